@@ -5,6 +5,7 @@
 mod command_v2;
 mod command_v3;
 mod command_v4;
+pub(super) mod placement_v9;
 mod snapshot_v1;
 mod snapshot_v2;
 mod snapshot_v3;

@@ -270,26 +270,6 @@ impl ClusterState {
         self.places.modified
     }
 
-    /// The members of the PGs of a pool that is about to be made.
-    pub(super) fn place_new(&self, pool: PoolId, pg_count: u32, rule: Rule) -> Vec<Vec<OsdId>> {
-        let mut rules = self.rules();
-        rules.insert(pool, rule);
-        let mut planner = Planner::new(self.disks(), rules);
-        for config in self.pgs.values().map(|pg| &pg.value) {
-            planner.add_pg(config.pg, Copies { members: config.members.clone(), in_sync: 0, is_busy: true });
-        }
-        let pgs = (0..pg_count).map(|index| PgId { pool, index });
-        pgs.clone().for_each(|pg| planner.add_pg(pg, Copies::default()));
-        planner.plan(Limits::NONE);
-        let mut leads = self.home_counts();
-        let mut members_of = |pg| {
-            let mut members = planner.members(pg).to_vec();
-            lead_evenly(pg, &mut members, &mut leads);
-            members
-        };
-        pgs.map(&mut members_of).collect()
-    }
-
     /// How many PGs each OSD is meant to lead.
     pub(super) fn home_counts(&self) -> BTreeMap<OsdId, u32> {
         let mut counts = BTreeMap::new();

@@ -108,7 +108,7 @@ impl Planner {
         self.pgs.values_mut().for_each(|copies| copies.is_busy = false);
     }
 
-    pub(super) fn members(&self, pg: PgId) -> &[OsdId] {
+    fn members(&self, pg: PgId) -> &[OsdId] {
         self.pgs.get(&pg).map_or(&[], |copies| &copies.members)
     }
 

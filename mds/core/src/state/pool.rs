@@ -1,6 +1,6 @@
 //! Pools: made with all their PGs, each at epoch 1.
 
-use super::planner::Rule;
+use super::format::placement_v9;
 use super::reserve::check_over_commit;
 use super::{ClusterState, Outcome, PoolRecord, Revised, exists, invalid};
 use ashlar_types::control::{ControlError, ControlReply, OverCommit};
@@ -30,7 +30,7 @@ impl ClusterState {
         let pg_count = pg_count(osds.len(), replicas);
         // What is to survive the loss of a machine does as soon as there are enough of them.
         let failure_domain = FailureDomain::Host;
-        let map = self.place_new(id, pg_count, Rule { replicas: replicas.into(), domain: failure_domain });
+        let map = placement_v9::place(id, pg_count, replicas, &osds, self.pgs.values().map(|pg| &pg.value));
         let info = PoolInfo { id, name, replicas, min_size, pg_count };
 
         self.next.pool += 1;
