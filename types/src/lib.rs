@@ -10,6 +10,7 @@ mod geometry;
 mod histogram;
 mod id_set;
 mod ids;
+mod level;
 mod name;
 mod payload;
 mod size;
@@ -43,6 +44,7 @@ pub use ids::{
     AttachmentId, BootId, ChunkId, ChunkIndex, ClusterId, Generation, JobId, LayerId, MdsId, OpId, OpNumber, OsdId,
     PgId, PoolId, Revision, SessionId, SnapshotId, StackRevision, VolumeId, WipeId,
 };
+pub use level::Level;
 pub use name::{Name, NameError};
 pub use payload::aligned_payload;
 pub use size::{SizeError, format_bytes, parse_size, size_text};

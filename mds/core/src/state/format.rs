@@ -14,7 +14,9 @@ mod snapshot_v5;
 mod snapshot_v6;
 mod snapshot_v7;
 
-use super::{ClusterState, Command};
+use super::{ClusterState, Command, Level2};
+use ashlar_types::Level;
+use ashlar_types::control::ControlRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -27,8 +29,9 @@ const COMMAND_VERSION: u16 = 10;
 const SNAPSHOT_MAGIC: [u8; 2] = *b"AS";
 /// 2: layers are a tree, and snapshots. 3: clones, deleted volumes that are kept for them, and merges. 4: snapshot groups,
 /// reservations, and limits of pools. 5: jobs, and the bin. 6: wipes and disk modes. 7: records, and
-/// volumes that wipe as they free. 8: where OSDs stand, and members of PGs that come and go.
-const SNAPSHOT_VERSION: u16 = 8;
+/// volumes that wipe as they free. 8: where OSDs stand, and members of PGs that come and go. 9: version 8, and behind it what level 2 has.
+const SNAPSHOT_VERSION: u16 = 9;
+const SNAPSHOT_VERSION_OF_LEVEL_1: u16 = 8;
 /// magic (2), version (2, LE), CRC32C of the payload (4, LE).
 const ENVELOPE_BYTES: usize = 8;
 
@@ -64,10 +67,33 @@ impl Command {
     }
 }
 
+/// Whether version 10 of the log has this kind of command, and of the requests in it.
+pub(super) fn is_of_version_10(command: &Command) -> bool {
+    const COMMANDS: u32 = 9;
+    const REQUESTS: u32 = 78;
+    match command {
+        Command::Request(ControlRequest::RecordsChange(change)) => {
+            change.command.iter().all(|inner| kind(inner) < REQUESTS)
+        }
+        Command::Request(request) => kind(request) < REQUESTS,
+        other => kind(other) < COMMANDS,
+    }
+}
+
+/// The number by which postcard tells the variants of an enum apart.
+fn kind(variant: &impl Serialize) -> u32 {
+    let bytes = postcard::to_stdvec(variant).expect("maps, strings and numbers in memory always encode");
+    postcard::from_bytes(&bytes).expect("an enum begins with the number of its variant")
+}
+
 impl ClusterState {
     /// The whole state, for a Raft snapshot.
     pub fn encode(&self) -> Vec<u8> {
-        seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, self)
+        if self.level() == Level::ONE {
+            assert!(self.level2 == Level2::default(), "U1");
+            return seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION_OF_LEVEL_1, self);
+        }
+        seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, &(self, &self.level2))
     }
 
     pub fn decode(bytes: &[u8]) -> Result<ClusterState, FormatError> {
@@ -80,7 +106,8 @@ impl ClusterState {
             (5, payload) => Ok(contents::<snapshot_v5::StateV5>(what, payload)?.into()),
             (6, payload) => Ok(contents::<snapshot_v6::StateV6>(what, payload)?.into()),
             (7, payload) => Ok(contents::<snapshot_v7::StateV7>(what, payload)?.into()),
-            (_, payload) => contents(what, payload),
+            (8, payload) => contents(what, payload),
+            (_, payload) => contents(what, payload).map(|(state, level2)| ClusterState { level2, ..state }),
         }
     }
 }

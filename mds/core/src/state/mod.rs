@@ -18,6 +18,7 @@ mod invariants;
 mod job;
 mod layer;
 mod layout;
+mod level;
 mod merge;
 mod mode;
 mod osd;
@@ -54,6 +55,7 @@ use group::Groups;
 use job::Jobs;
 use layer::LayerRecord;
 use layout::Places;
+use level::Level2;
 use merge::Merges;
 use mode::Modes;
 use osd::OsdRecord;
@@ -118,6 +120,9 @@ pub struct ClusterState {
     records: Records,
     wiping: WipingVolumes,
     places: Places,
+    /// Written behind the rest, and only once that level is reached (format.rs).
+    #[serde(skip)]
+    level2: Level2,
 }
 
 /// What a handler gives back.
@@ -151,6 +156,7 @@ impl ClusterState {
             records: Records::default(),
             wiping: WipingVolumes::default(),
             places: Places::default(),
+            level2: Level2::reached(),
         }
     }
 

@@ -6,6 +6,7 @@ use crate::state::group::Groups;
 use crate::state::job::Jobs;
 use crate::state::layer::LayerRecord;
 use crate::state::layout::Places;
+use crate::state::level::Level2;
 use crate::state::merge::Merges;
 use crate::state::mode::Modes;
 use crate::state::osd::OsdRecord;
@@ -113,6 +114,7 @@ pub(super) fn upgrade(old: StateV1) -> Option<ClusterState> {
         records: Records::default(),
         wiping: WipingVolumes::default(),
         places: Places::default(),
+        level2: Level2::default(),
     })
 }
 

@@ -1,0 +1,32 @@
+//! Rolling upgrades: the cluster's [`Level`], and the state that only level 2 has.
+//! U1: below level 2 the log and the snapshots are what older programs read. So [`Level2`] stays empty until then, and the leader
+//! proposes no command that [`Command::level`] puts above the cluster's level.
+
+use super::{ClusterState, Command};
+use ashlar_types::Level;
+use serde::{Deserialize, Serialize};
+
+/// What state version 9 has beyond version 8.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Level2 {
+    is_reached: bool,
+}
+
+impl Level2 {
+    pub(super) fn reached() -> Level2 {
+        Level2 { is_reached: true, ..Level2::default() }
+    }
+}
+
+impl ClusterState {
+    pub fn level(&self) -> Level {
+        if self.level2.is_reached { Level::TWO } else { Level::ONE }
+    }
+}
+
+impl Command {
+    /// The lowest level whose programs know this command. Kinds are only ever added at the end, so their numbers in the log tell.
+    pub fn level(&self) -> Level {
+        if super::format::is_of_version_10(self) { Level::ONE } else { Level::TWO }
+    }
+}

@@ -1,0 +1,24 @@
+//! The level of a cluster: which protocols and formats its daemons use with each other.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A program supports all levels up to its own, and uses nothing above its cluster's. So old and new programs work together until the
+/// level is raised, which is refused while an old one is left. A level never falls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Level(pub u32);
+
+impl Level {
+    /// Metadata log 10 and state 8. Programs that tell no level support this one.
+    pub const ONE: Level = Level(1);
+    /// Metadata log 11 and state 9.
+    pub const TWO: Level = Level(2);
+    /// The highest that this program supports; new clusters begin there.
+    pub const NEWEST: Level = Level::TWO;
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "level {}", self.0)
+    }
+}
