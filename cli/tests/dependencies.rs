@@ -9,13 +9,14 @@ use std::process::Command;
 const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-types", &[], &[]),
     ("ashlar-wire", &["ashlar-types"], &[]),
-    ("ashlar-wire-control", &["ashlar-types"], &[]),
+    ("ashlar-trust", &["ashlar-types"], &[]),
+    ("ashlar-wire-control", &["ashlar-trust", "ashlar-types"], &[]),
     // A simulated disk for crash tests drives the store through the same interface as the simulator does.
     ("ashlar-osd-core", &["ashlar-types", "ashlar-wire"], &["ashlar-sim-disk"]),
-    ("ashlar-osd", &["ashlar-osd-core", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &["ashlar-client"]),
+    ("ashlar-osd", &["ashlar-osd-core", "ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &["ashlar-client"]),
     ("ashlar-mds-core", &["ashlar-types", "ashlar-wire"], &[]),
-    ("ashlar-mds", &["ashlar-mds-core", "ashlar-types", "ashlar-wire-control"], &[]),
-    ("ashlar-client", &["ashlar-types", "ashlar-wire", "ashlar-wire-control"], &[]),
+    ("ashlar-mds", &["ashlar-mds-core", "ashlar-trust", "ashlar-types", "ashlar-wire-control"], &[]),
+    ("ashlar-client", &["ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &[]),
     ("ashlar-driver-nbd", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-driver-iscsi", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-images", &["ashlar-client", "ashlar-types"], &[]),

@@ -1,0 +1,75 @@
+//! What is wrong with a certificate, or with the files of this process.
+
+use crate::{Identity, Role};
+use ashlar_types::ClusterId;
+use rustls::{CertificateError, OtherError};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Why a certificate is not accepted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Distrust {
+    #[error("the certificate is not one of an Ashlar cluster")]
+    Unreadable,
+    #[error("the certificate is of cluster {found}, not of {expected}; check the address and the credentials")]
+    ForeignCluster { found: ClusterId, expected: ClusterId },
+    #[error("the certificate of {holder} is not signed by the CA that is trusted here ({cause:?})")]
+    WrongAuthority { holder: Box<Identity>, cause: webpki::Error },
+    #[error("the certificate is that of {holder}, but the role {expected} is needed")]
+    WrongRole { holder: Identity, expected: Role },
+    #[error("the certificate is that of {holder}, but the name {expected:?} is needed")]
+    WrongName { holder: Identity, expected: String },
+    #[error(
+        "the certificate of {holder} expired {} ago; if the clock is right, its host needs a new token and `ashlar join`",
+        span(*.seconds)
+    )]
+    Expired { holder: Identity, seconds: u64 },
+    #[error("the certificate of {holder} was issued {} from now; set the clock", span(*.seconds))]
+    NotYetValid { holder: Identity, seconds: u64 },
+}
+
+impl Distrust {
+    /// Why this side broke a handshake off, if a certificate was the reason.
+    pub fn of(error: &rustls::Error) -> Option<&Distrust> {
+        match error {
+            rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(cause))) => cause.downcast_ref(),
+            _ => None,
+        }
+    }
+}
+
+impl From<Distrust> for rustls::Error {
+    fn from(distrust: Distrust) -> rustls::Error {
+        CertificateError::Other(OtherError(Arc::new(distrust))).into()
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum TrustError {
+    #[error("cannot {action} {}: {source}", path.display())]
+    File { action: &'static str, path: PathBuf, source: io::Error },
+    #[error("{} holds a private key and is open to all users; `chmod o=` corrects that", path.display())]
+    Exposed { path: PathBuf },
+    #[error("{} is damaged: it lacks {lacks}", path.display())]
+    Damaged { path: PathBuf, lacks: &'static str },
+    #[error("{}: {source}", path.display())]
+    Unfit { path: PathBuf, source: Box<Distrust> },
+    #[error("a public key is an uncompressed point of the curve P-256")]
+    PublicKey,
+    #[error("cannot make a key or a certificate: {0}")]
+    Make(#[from] rcgen::Error),
+    #[error("the system gives no random numbers")]
+    Random,
+}
+
+/// A length of time for people, rounded.
+pub fn span(seconds: u64) -> String {
+    let rounded = |unit: u64| seconds.saturating_add(unit / 2) / unit;
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", rounded(60)),
+        7200..172_800 => format!("{} h", rounded(3600)),
+        _ => format!("{} days", rounded(86_400)),
+    }
+}

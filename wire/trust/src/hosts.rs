@@ -1,0 +1,93 @@
+//! What the cluster keeps of its hosts, as JSON in records (`ashlar_types::records`) that only administrators change. None holds a secret.
+
+use crate::{Fingerprint, Role, span};
+use ashlar_types::Name;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// All keys begin so.
+pub const PREFIX: &str = "trust-";
+/// By name: a [`Host`].
+pub const HOSTS: &str = "trust-host/";
+/// By name: the lowest generation that is accepted. Apart from the host's record, since each request is held against it.
+pub const REVOKED: &str = "trust-revoked/";
+/// By OSD, as `osd.7`: the name of the host that may run it, in the place of the one that did last.
+pub const MOVED_OSDS: &str = "trust-osd/";
+
+/// Seconds by which the clock of a host that joins may differ from the leader's.
+pub const CLOCK_SKEW_MAX: u64 = 5 * 60;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Host {
+    pub name: Name,
+    /// Of the certificates that it gets; rises with each revocation.
+    pub generation: u64,
+    /// For which it has got certificates of this generation.
+    pub roles: BTreeSet<Role>,
+    /// Its gateway works on jobs of volumes that are not attached to it, and so gets at their data.
+    pub takes_jobs: bool,
+    /// The newest token.
+    pub invitation: Option<Invitation>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invitation {
+    pub secret: Fingerprint,
+    pub roles: BTreeSet<Role>,
+    /// Seconds since 1970.
+    pub expires_at: u64,
+    /// The attempt that has used it. That one may ask again, since an answer can be lost.
+    pub used_by: Option<Fingerprint>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JoinRefusal {
+    #[error("the cluster doesn't know this token: it is wrong, replaced or revoked; `ashlar host add` makes a new one")]
+    Unknown,
+    #[error("the token expired {} ago; `ashlar host add` makes a new one", span(*.seconds))]
+    Expired { seconds: u64 },
+    #[error(
+        "the token has been used; if not by you, `ashlar host revoke` shuts out who did; `ashlar host add` makes a new one"
+    )]
+    Used,
+    #[error("this host's clock is {} {way} the cluster's; set it and join again with the same token", span(*.seconds))]
+    Clock { seconds: u64, way: &'static str },
+}
+
+impl Host {
+    pub fn new(name: Name) -> Host {
+        Host { name, generation: 0, roles: BTreeSet::new(), takes_jobs: false, invitation: None }
+    }
+
+    /// Uses the token up, and gives the roles that it is good for. `clock` is that of who joins, `now` the cluster's.
+    pub fn redeem(
+        &mut self,
+        secret: &[u8],
+        attempt: Fingerprint,
+        clock: u64,
+        now: u64,
+    ) -> Result<BTreeSet<Role>, JoinRefusal> {
+        // Hashes are compared, so the time that it takes tells nothing of the secret.
+        let invitation = self.invitation.as_mut().filter(|invitation| invitation.secret == Fingerprint::of(secret));
+        let invitation = invitation.ok_or(JoinRefusal::Unknown)?;
+        if invitation.used_by.is_some_and(|first| first != attempt) {
+            return Err(JoinRefusal::Used);
+        }
+        if now > invitation.expires_at {
+            return Err(JoinRefusal::Expired { seconds: now - invitation.expires_at });
+        }
+        if clock.abs_diff(now) > CLOCK_SKEW_MAX {
+            let way = if clock > now { "ahead of" } else { "behind" };
+            return Err(JoinRefusal::Clock { seconds: clock.abs_diff(now), way });
+        }
+        invitation.used_by = Some(attempt);
+        self.roles.extend(&invitation.roles);
+        Ok(invitation.roles.clone())
+    }
+
+    /// Without certificates and without a token.
+    #[must_use]
+    pub fn revoked(self) -> Host {
+        Host { generation: self.generation.saturating_add(1), ..Host::new(self.name) }
+    }
+}

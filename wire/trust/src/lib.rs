@@ -1,0 +1,29 @@
+//! Who is who in a cluster. One [`Authority`] signs certificates that name an [`Identity`]: cluster, role and host.
+//!
+//! A process has one PEM file, named by the key `credentials` of its configuration, and loads it as [`Credentials`]. Those give a
+//! rustls configuration for each new connection, from the file as it is then, so a renewal needs no restart. Peers are checked by CA,
+//! cluster and role, never by address. What a role may do is decided by whoever is asked. Why: docs/decisions/054-roles-in-certificates.md.
+
+#![forbid(unsafe_code)]
+
+mod authority;
+mod certificate;
+mod credentials;
+mod error;
+pub mod hosts;
+mod identity;
+pub mod local;
+mod pem_file;
+mod tls;
+mod token;
+
+pub use authority::{Authority, Issued, Key, LIFETIME_DEFAULT};
+pub use certificate::{Certificate, Fingerprint, unix_now};
+pub use credentials::Credentials;
+pub use error::{Distrust, TrustError, span};
+pub use identity::{Identity, Role};
+pub use tls::server_name;
+pub use token::{JoinToken, TokenError};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,82 @@
+//! Files with a private key and certificates. Replaced by a rename, so a reader never sees a key with another key's certificate.
+
+use crate::TrustError;
+use base64::Engine;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
+use std::path::Path;
+
+/// Ours have 2 KiB.
+const BYTES_MAX: u64 = 64 << 10;
+/// RFC 7468, 2: 64 characters.
+const LINE_BYTES: usize = 48;
+
+pub(crate) fn encode(key: &[u8], certificates: &[&[u8]]) -> Vec<u8> {
+    let line = |bytes| base64::engine::general_purpose::STANDARD.encode(bytes) + "\n";
+    let sections = [("PRIVATE KEY", key)].into_iter().chain(certificates.iter().map(|der| ("CERTIFICATE", *der)));
+    let sections = sections.flat_map(|(label, der)| {
+        let lines: String = der.chunks(LINE_BYTES).map(line).collect();
+        format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n").into_bytes()
+    });
+    sections.collect()
+}
+
+pub(crate) fn decode<const N: usize>(
+    path: &Path,
+    text: &[u8],
+) -> Result<(PrivatePkcs8KeyDer<'static>, [CertificateDer<'static>; N]), TrustError> {
+    let damaged = |lacks| TrustError::Damaged { path: path.to_owned(), lacks };
+    let key = PrivatePkcs8KeyDer::from_pem_slice(text).map_err(|_| damaged("a private key in PEM"))?;
+    let certificates: Vec<_> = CertificateDer::pem_slice_iter(text).map_while(Result::ok).take(N).collect();
+    Ok((key, certificates.try_into().map_err(|_| damaged("a certificate"))?))
+}
+
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TrustError> {
+    let failed = |source| TrustError::File { action: "read", path: path.to_owned(), source };
+    let file = File::open(path).map_err(failed)?;
+    let mut text = Vec::new();
+    (&file).take(BYTES_MAX).read_to_end(&mut text).map_err(failed)?;
+    match file.metadata().map_err(failed)?.mode() & 0o007 {
+        0 => Ok(text),
+        _ => Err(TrustError::Exposed { path: path.to_owned() }),
+    }
+}
+
+/// Makes the file's own folder if that is missing.
+pub(crate) fn write(path: &Path, text: &[u8]) -> Result<(), TrustError> {
+    let attempt = || {
+        let folder = folder_of(path);
+        match DirBuilder::new().mode(0o700).create(folder) {
+            Ok(()) => {
+                inherit_owner(folder)?;
+                File::open(folder_of(folder))?.sync_all()?;
+            }
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(error),
+        }
+        // With mode 0600, and a name of its own: the OSDs of a host may renew at the same time.
+        let mut fresh = tempfile::NamedTempFile::new_in(folder)?;
+        inherit_owner(fresh.path())?;
+        fresh.write_all(text)?;
+        fresh.as_file().sync_all()?;
+        fresh.persist(path)?;
+        File::open(folder)?.sync_all()
+    };
+    attempt().map_err(|source| TrustError::File { action: "write", path: path.to_owned(), source })
+}
+
+/// What root writes into the daemons' folder must stay readable for them.
+fn inherit_owner(path: &Path) -> io::Result<()> {
+    let folder = fs::metadata(folder_of(path))?;
+    if fs::symlink_metadata(path)?.uid() == 0 && folder.uid() != 0 {
+        lchown(path, Some(folder.uid()), Some(folder.gid()))?;
+    }
+    Ok(())
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
