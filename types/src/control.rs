@@ -1,16 +1,18 @@
 //! The control protocol's requests and answers as plain types. `wire/control` gives them their form on the network
 //! (gRPC); the metadata core takes and gives them as they are.
 
+use crate::audit::AuditPage;
+use crate::daemon::{GatewayInfo, LevelReport};
 use crate::job::{JobInfo, JobWork};
-use crate::layout::{FailureDomain, MovePlan, OsdChange, Supposition};
+use crate::layout::{FailureDomain, MovePlan, OsdChange, PoolSpec, Scope, Supposition};
 use crate::perf::{OsdPerf, PerfReport};
 use crate::records::{Condition, RecordKey, RecordsChange, RecordsDelta};
 use crate::scrub::{ScrubReport, ScrubTarget};
 use crate::view::{ClusterView, PoolInfo};
 use crate::wipe::{WipeInfo, WipeReport};
 use crate::{
-    AttachmentId, BootId, ClusterId, DiskName, Epoch, Generation, JobId, LayerId, MdsId, Name, OsdId, PgId, PoolId,
-    Revision, SessionId, SnapshotId, StackRevision, VolumeId, WipeId,
+    AttachmentId, BootId, ClusterId, DiskName, Epoch, Generation, JobId, LayerId, Level, MdsId, Name, OsdId, PgId,
+    PoolId, Revision, SessionId, SnapshotId, StackRevision, VolumeId, WipeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -428,6 +430,38 @@ pub enum ControlRequest {
     MdsLead {
         node: MdsId,
     },
+    /// Read, of the leader's memory. Answered by [`ControlReply::Levels`].
+    LevelStatus,
+    /// Ends a rolling upgrade. Refused while a daemon supports less, or, without `force`, is not heard.
+    LevelRaise {
+        level: Level,
+        force: bool,
+    },
+    /// Read: the next entries of the audit trail behind this number, from the oldest that is kept. Answered by [`ControlReply::Audit`].
+    AuditList {
+        after: u64,
+    },
+    /// Read: the whole state, secrets included. Answered by [`ControlReply::MdsBackup`].
+    MdsBackup,
+    /// Not in Raft: the leader's memory only. Every other second.
+    GatewayHeartbeat {
+        gateway: String,
+        host: String,
+        level: Level,
+    },
+    /// Read, of the leader's memory. Answered by [`ControlReply::Gateways`].
+    GatewayList,
+    /// As `PoolCreate`, with the rule that its copies follow from the start. The leader makes another command of it: in no log.
+    PoolCreateWithRule(Box<PoolSpec>),
+    /// Copies on other OSDs move in the background.
+    PoolSetScope {
+        name: Name,
+        scope: Scope,
+    },
+    OsdSetClass {
+        osd: OsdId,
+        class: Option<Name>,
+    },
 }
 
 /// What becomes of what is written to a volume, and whether it belongs to snapshots of several volumes.
@@ -588,6 +622,10 @@ pub enum ControlReply {
     Records(RecordsDelta),
     MovePlan(Box<MovePlan>),
     MdsNodes(Vec<MdsNode>),
+    Levels(LevelReport),
+    Audit(AuditPage),
+    MdsBackup(Vec<u8>),
+    Gateways(Vec<GatewayInfo>),
 }
 
 /// A node of the metadata service, as its leader sees it.

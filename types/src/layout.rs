@@ -1,6 +1,7 @@
 //! Where OSDs stand and how much they take, which members PGs exchange, and what a change of that would do (design.md §6).
 
-use crate::{Epoch, OsdId, PgId, PoolId};
+use crate::control::OverCommit;
+use crate::{Epoch, Name, OsdId, PgId, PoolId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -78,11 +79,68 @@ pub struct Layout {
     pub domains: BTreeMap<PoolId, FailureDomain>,
     /// PGs don't exchange members only to be better balanced.
     pub is_paused: bool,
+    /// The device class of each OSD that has one.
+    pub classes: BTreeMap<OsdId, Name>,
+    /// Of the pools that may not use every OSD.
+    pub scopes: BTreeMap<PoolId, Scope>,
 }
 
 impl Layout {
     pub fn place(&self, osd: OsdId) -> OsdPlace {
         self.osds.get(&osd).cloned().unwrap_or_default()
+    }
+
+    pub fn scope(&self, pool: PoolId) -> Scope {
+        self.scopes.get(&pool).cloned().unwrap_or_default()
+    }
+
+    /// Whether the pool may keep copies on that OSD.
+    pub fn admits(&self, pool: PoolId, osd: OsdId) -> bool {
+        self.scopes.get(&pool).is_none_or(|scope| scope.admits(self.classes.get(&osd), &self.place(osd).zone))
+    }
+}
+
+/// Which OSDs a pool may use. `None`: any.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scope {
+    pub class: Option<Name>,
+    pub zone: Option<Name>,
+}
+
+impl Scope {
+    pub fn admits(&self, class: Option<&Name>, zone: &str) -> bool {
+        self.class.as_ref().is_none_or(|own| Some(own) == class)
+            && self.zone.as_ref().is_none_or(|own| own.as_str() == zone)
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.class, &self.zone) {
+            (None, None) => write!(f, "all OSDs"),
+            (Some(class), None) => write!(f, "OSDs of class {class}"),
+            (None, Some(zone)) => write!(f, "OSDs in zone {zone}"),
+            (Some(class), Some(zone)) => write!(f, "OSDs of class {class} in zone {zone}"),
+        }
+    }
+}
+
+/// Everything that is asked of a new pool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolSpec {
+    pub name: Name,
+    pub replicas: u8,
+    /// `None`: one less than `replicas`, and at least 1.
+    pub min_size: Option<u8>,
+    pub over_commit: Option<OverCommit>,
+    pub failure_domain: FailureDomain,
+    pub scope: Scope,
+}
+
+impl PoolSpec {
+    /// On any OSDs, and on different hosts as soon as there are enough.
+    pub fn new(name: Name, replicas: u8, min_size: Option<u8>, over_commit: Option<OverCommit>) -> PoolSpec {
+        PoolSpec { name, replicas, min_size, over_commit, failure_domain: FailureDomain::Host, scope: Scope::default() }
     }
 }
 
@@ -119,6 +177,7 @@ pub enum Supposition {
         host: String,
         rack: String,
         zone: String,
+        class: Option<Name>,
         capacity: u64,
     },
 }

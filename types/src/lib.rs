@@ -17,13 +17,16 @@ mod size;
 mod time;
 mod version;
 
+pub mod audit;
 pub mod control;
+pub mod daemon;
 pub mod iscsi;
 pub mod job;
 pub mod layout;
 pub mod perf;
 pub mod records;
 pub mod scrub;
+pub mod survey;
 pub mod view;
 pub mod wipe;
 

@@ -254,6 +254,15 @@ fn goes_with_records(command: &ControlRequest) -> bool {
         | R::ViewSince { .. }
         | R::ServiceStatus
         | R::PerfStatus
+        | R::LevelStatus
+        | R::LevelRaise { .. }
+        | R::AuditList { .. }
+        | R::MdsBackup
+        | R::GatewayHeartbeat { .. }
+        | R::GatewayList
+        | R::PoolCreateWithRule(_)
+        | R::PoolSetScope { .. }
+        | R::OsdSetClass { .. }
         | R::SpaceUse { .. }
         | R::ScrubDone { .. }
         | R::BaseGrant { .. }

@@ -6,7 +6,7 @@ use std::{env, error::Error, fs, path::PathBuf};
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto/control.proto");
     let mut descriptors = protox::compile(["control.proto"], ["proto"])?;
-    tonic_prost_build::configure().compile_fds(descriptors.clone())?;
+    tonic_prost_build::configure().bytes(".ashlar.control.v1.WatchItem").compile_fds(descriptors.clone())?;
     // The golden file holds what is on the network, not how the file is commented.
     for file in &mut descriptors.file {
         file.source_code_info = None;

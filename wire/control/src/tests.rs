@@ -1,7 +1,10 @@
 //! Every message goes to its proto form, through bytes, and comes back the same; and what is wrong is refused by field.
 
 use crate::{ProtoError, proto};
+use ashlar_types::Level;
+use ashlar_types::audit::{AuditEntry, AuditPage};
 use ashlar_types::control::*;
+use ashlar_types::daemon::{GatewayInfo, LevelReport};
 use ashlar_types::job::*;
 use ashlar_types::layout::*;
 use ashlar_types::perf::*;
@@ -89,6 +92,8 @@ fn view() -> ClusterView {
             sweep: 3,
         }),
         layout: Some(Layout {
+            classes: [(OsdId(1), Name::new("ssd").expect("a name"))].into(),
+            scopes: [(PoolId(1), scope())].into(),
             osds: BTreeMap::from([
                 (OsdId(1), OsdPlace { rack: "r".into(), zone: "z".into(), weight: 50, out: Some(Out::Silent) }),
                 (OsdId(2), OsdPlace::default()),
@@ -259,6 +264,10 @@ fn records_change() -> RecordsChange {
     }
 }
 
+fn scope() -> Scope {
+    Scope { class: Name::new("ssd").ok(), zone: Name::new("east").ok() }
+}
+
 #[test]
 fn requests_come_back_the_same() {
     use ControlRequest as R;
@@ -426,10 +435,28 @@ fn requests_come_back_the_same() {
             suppose: vec![
                 Supposition::Change(osd, place()),
                 Supposition::LoseHost("h".into()),
-                Supposition::Add { host: "h".into(), rack: "r".into(), zone: String::new(), capacity: u64::MAX },
+                Supposition::Add {
+                    host: "h".into(),
+                    rack: "r".into(),
+                    zone: String::new(),
+                    class: scope().class,
+                    capacity: u64::MAX,
+                },
             ],
         },
         R::MdsList,
+        R::LevelStatus,
+        R::LevelRaise { level: Level::TWO, force: true },
+        R::AuditList { after: 9 },
+        R::MdsBackup,
+        R::GatewayHeartbeat { gateway: "g".into(), host: "h".into(), level: Level::TWO },
+        R::GatewayList,
+        R::PoolCreateWithRule(Box::new(PoolSpec {
+            scope: scope(),
+            ..PoolSpec::new(Name::new("p").expect("a name"), 3, Some(2), None)
+        })),
+        R::PoolSetScope { name: Name::new("p").expect("a name"), scope: scope() },
+        R::OsdSetClass { osd: OsdId(2), class: scope().class },
         R::MdsAdd { node: MdsId(4), address: "h:1".into() },
         R::MdsRemove { node: MdsId(4) },
         R::MdsLead { node: MdsId(4) },
@@ -498,6 +525,22 @@ fn answers_come_back_the_same() {
     };
     let node = MdsNode { id: MdsId(1), address: "h:1".into(), votes: true, leads: false, behind: 5, heard: true };
     let answers: Vec<Result<ControlReply, ControlError>> = vec![
+        Ok(R::Levels(LevelReport {
+            cluster: Level::ONE,
+            daemons: vec![("a".into(), None), ("b".into(), Some(Level::TWO))],
+        })),
+        Ok(R::Audit(AuditPage {
+            entries: vec![AuditEntry::after(None, 7, "by".into(), "what".into(), true)],
+            newest: 9,
+        })),
+        Ok(R::MdsBackup(vec![1, 2])),
+        Ok(R::Gateways(vec![GatewayInfo {
+            name: "g".into(),
+            host: "h".into(),
+            up: true,
+            nbd_address: "a".into(),
+            attachments: 3,
+        }])),
         Ok(R::MovePlan(Box::default())),
         Ok(R::MovePlan(Box::new(plan))),
         Ok(R::MdsNodes(vec![node])),
@@ -567,9 +610,9 @@ fn answers_come_back_the_same() {
 
 #[test]
 fn what_is_wrong_is_refused_by_field() {
-    let request = |kind| ControlRequest::try_from(proto::ControlRequest { request: Some(kind) });
+    let request = |kind| ControlRequest::try_from(proto::ControlRequest { level: 0, request: Some(kind) });
     use proto::control_request::Request as Kind;
-    let missing = ControlRequest::try_from(proto::ControlRequest { request: None });
+    let missing = ControlRequest::try_from(proto::ControlRequest { level: 0, request: None });
     assert_eq!(missing, Err(ProtoError::Missing("ControlRequest.request")));
     let create = proto::PoolCreate { name: "p".into(), replicas: 300, ..Default::default() };
     assert_eq!(request(Kind::PoolCreate(create)), Err(ProtoError::Range { field: "PoolCreate.replicas", found: 300 }));

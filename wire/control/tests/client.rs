@@ -65,7 +65,7 @@ impl Control for Node {
         let (items, stream) = tokio::sync::mpsc::channel(2);
         let revision = Revision(request.into_inner().revision + 1);
         let view = ClusterView { cluster: ClusterId(1), revision, ..ClusterView::default() };
-        let item = proto::WatchItem { item: Some(proto::watch_item::Item::View(view.into())) };
+        let item = proto::WatchItem { item: Some(view.into()) };
         items.send(Ok(item)).await.expect("room for two");
         Ok(Response::new(ReceiverStream::new(stream)))
     }

@@ -62,7 +62,7 @@ impl Control for Service {
     async fn watch(&self, _: Request<proto::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         self.note(Asked::Watch);
         let (sender, receiver) = tokio::sync::mpsc::channel(4);
-        let view = proto::watch_item::Item::View(self.view.clone().into());
+        let view = proto::watch_item::Item::from(self.view.clone());
         tokio::spawn(async move {
             let _ = sender.send(Ok(proto::WatchItem { item: Some(view) })).await;
             sender.closed().await;

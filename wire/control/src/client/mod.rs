@@ -33,6 +33,8 @@ pub enum ControlClientError {
     /// Only for requests that must not be sent twice.
     #[error("the connection to {address} broke before an answer came; the request may have taken effect ({source})")]
     Broken { address: String, source: Box<tonic::Status> },
+    #[error("{address} does not understand the request; upgrade the metadata nodes first")]
+    NotUnderstood { address: String, source: Box<tonic::Status> },
     #[error("an answer of {address} is not readable: {source}")]
     Protocol { address: String, source: ProtoError },
     #[error("{address:?} is not an address like HOST:PORT")]
@@ -109,6 +111,10 @@ impl ControlClient {
                 self.nodes.list_again(&client);
                 self.judge(request, address, answer.into_inner())
             }
+            // The node is well, and of a program that does not know this request.
+            Err(status) if status.code() == tonic::Code::InvalidArgument => {
+                Attempt::Decided(Err(ControlClientError::NotUnderstood { address, source: Box::new(status) }))
+            }
             Err(source) => {
                 self.nodes.forget(&address);
                 if is_repeatable(request) {
@@ -154,6 +160,14 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::ViewSince { .. }
         | R::ServiceStatus
         | R::PerfStatus
+        | R::LevelStatus
+        | R::LevelRaise { .. }
+        | R::AuditList { .. }
+        | R::MdsBackup
+        | R::GatewayHeartbeat { .. }
+        | R::GatewayList
+        | R::PoolSetScope { .. }
+        | R::OsdSetClass { .. }
         | R::SpaceUse { .. }
         | R::VolumeExtend { .. }
         | R::VolumeSet { .. }
@@ -194,6 +208,7 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::MdsAdd { .. }
         | R::MdsLead { .. } => true,
         R::PoolCreate { .. }
+        | R::PoolCreateWithRule(_)
         | R::VolumeCreate { .. }
         | R::VolumeCreateWiping { .. }
         | R::VolumeDelete { .. }

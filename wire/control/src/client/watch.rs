@@ -45,7 +45,7 @@ async fn follow(nodes: &Arc<Nodes>, from: &mut Revision, sender: &mpsc::Sender<C
             Err(_) => return nodes.forget(&address),
         };
         let view = match item {
-            proto::watch_item::Item::View(view) => ClusterView::try_from(view),
+            proto::watch_item::Item::View(view) => crate::convert::view_from_bytes(&view),
             proto::watch_item::Item::Error(error) => {
                 let leader = match ControlError::try_from(error) {
                     Ok(ControlError::NotLeader { leader }) => leader,

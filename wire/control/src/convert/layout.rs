@@ -1,10 +1,11 @@
 //! `ashlar_types::layout`, and nodes of the metadata service.
 
-use super::{ProtoError, each, pg_from_proto, pg_required, pg_to_proto, required};
+use super::{ProtoError, byte, each, name, optional_name, pg_from_proto, pg_required, pg_to_proto, required};
 use crate::proto;
-use ashlar_types::control::MdsNode;
+use ashlar_types::control::{MdsNode, OverCommit};
 use ashlar_types::layout::{
-    FailureDomain, Layout, MovePlan, MoveReason, OsdChange, OsdPlace, Out, PgMove, Supposition, Turnover,
+    FailureDomain, Layout, MovePlan, MoveReason, OsdChange, OsdPlace, Out, PgMove, PoolSpec, Scope, Supposition,
+    Turnover,
 };
 use ashlar_types::{Epoch, MdsId, OsdId, PgId, PoolId};
 
@@ -54,6 +55,8 @@ impl From<Layout> for proto::Layout {
         proto::Layout {
             osds: layout.osds.into_iter().map(osd).collect(),
             pools: layout.domains.into_iter().map(pool).collect(),
+            classes: layout.classes.into_iter().map(|(osd, class)| (osd.0, class.into())).collect(),
+            scopes: layout.scopes.into_iter().map(|(pool, scope)| (pool.0, scope.into())).collect(),
             is_paused: layout.is_paused,
         }
     }
@@ -75,10 +78,58 @@ impl TryFrom<proto::Layout> for Layout {
         let pool = |pool: proto::layout::Pool| {
             Ok((PoolId(pool.pool), domain_from_proto("Layout.failure_domain", pool.failure_domain)?))
         };
+        let class = |(osd, class): (u32, String)| Ok((OsdId(osd), name("Layout.classes", &class)?));
+        let scope = |(pool, scope): (u32, proto::Scope)| Ok((PoolId(pool), scope.try_into()?));
         Ok(Layout {
+            classes: layout.classes.into_iter().map(class).collect::<Result<_, ProtoError>>()?,
+            scopes: layout.scopes.into_iter().map(scope).collect::<Result<_, ProtoError>>()?,
             osds: layout.osds.into_iter().map(osd).collect::<Result<_, _>>()?,
             domains: layout.pools.into_iter().map(pool).collect::<Result<_, ProtoError>>()?,
             is_paused: layout.is_paused,
+        })
+    }
+}
+
+impl From<Scope> for proto::Scope {
+    fn from(scope: Scope) -> Self {
+        proto::Scope { class: scope.class.map(Into::into), zone: scope.zone.map(Into::into) }
+    }
+}
+
+impl TryFrom<proto::Scope> for Scope {
+    type Error = ProtoError;
+    fn try_from(scope: proto::Scope) -> Result<Self, ProtoError> {
+        Ok(Scope { class: optional_name("Scope.class", scope.class)?, zone: optional_name("Scope.zone", scope.zone)? })
+    }
+}
+
+impl From<PoolSpec> for proto::PoolSpec {
+    fn from(spec: PoolSpec) -> Self {
+        let pool = proto::PoolCreate {
+            name: spec.name.into(),
+            replicas: spec.replicas.into(),
+            min_size: spec.min_size.map(Into::into),
+            over_commit: spec.over_commit.map(|ratio| ratio.0),
+        };
+        proto::PoolSpec {
+            pool: Some(pool),
+            failure_domain: domain_to_proto(spec.failure_domain),
+            scope: Some(spec.scope.into()),
+        }
+    }
+}
+
+impl TryFrom<proto::PoolSpec> for PoolSpec {
+    type Error = ProtoError;
+    fn try_from(spec: proto::PoolSpec) -> Result<Self, ProtoError> {
+        let pool = required("PoolSpec.pool", spec.pool)?;
+        Ok(PoolSpec {
+            name: name("PoolSpec.name", &pool.name)?,
+            replicas: byte("PoolSpec.replicas", pool.replicas)?,
+            min_size: pool.min_size.map(|size| byte("PoolSpec.min_size", size)).transpose()?,
+            over_commit: pool.over_commit.map(OverCommit),
+            failure_domain: domain_from_proto("PoolSpec.failure_domain", spec.failure_domain)?,
+            scope: required("PoolSpec.scope", spec.scope)?.try_into()?,
         })
     }
 }
@@ -128,8 +179,8 @@ impl From<Supposition> for proto::Supposition {
         let what = match supposition {
             Supposition::Change(osd, change) => What::Change(proto::OsdSet { osd: osd.0, change: Some(change.into()) }),
             Supposition::LoseHost(host) => What::LoseHost(host),
-            Supposition::Add { host, rack, zone, capacity } => {
-                What::Add(proto::supposition::NewOsd { host, rack, zone, capacity })
+            Supposition::Add { host, rack, zone, class, capacity } => {
+                What::Add(proto::supposition::NewOsd { host, rack, zone, class: class.map(Into::into), capacity })
             }
         };
         proto::Supposition { what: Some(what) }
@@ -146,7 +197,8 @@ impl TryFrom<proto::Supposition> for Supposition {
             }
             What::LoseHost(host) => Supposition::LoseHost(host),
             What::Add(osd) => {
-                Supposition::Add { host: osd.host, rack: osd.rack, zone: osd.zone, capacity: osd.capacity }
+                let class = optional_name("Supposition.class", osd.class)?;
+                Supposition::Add { class, host: osd.host, rack: osd.rack, zone: osd.zone, capacity: osd.capacity }
             }
         })
     }

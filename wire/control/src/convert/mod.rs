@@ -1,6 +1,8 @@
 //! Proto messages to plain types and back. Plain to proto never fails; proto to plain checks every field that can be wrong.
 
+mod audit;
 mod bin;
+mod daemon;
 mod error;
 mod job;
 mod layout;
@@ -15,6 +17,9 @@ mod space;
 mod view;
 mod wipe;
 
+pub use daemon::level_from_proto;
+pub use view::view_from_bytes;
+
 use ashlar_types::{ClusterId, DiskName, Name, PgId, PoolId};
 
 use crate::proto;
@@ -24,6 +29,8 @@ use crate::proto;
 pub enum ProtoError {
     #[error("{0} is missing, or of a kind that this program does not know")]
     Missing(&'static str),
+    #[error(transparent)]
+    Decode(prost::DecodeError),
     #[error("{field} has {found} bytes, not {expected}")]
     Length { field: &'static str, found: usize, expected: usize },
     #[error("{field}: {found} is out of range")]
@@ -36,6 +43,10 @@ pub enum ProtoError {
 
 fn name(field: &'static str, text: &str) -> Result<Name, ProtoError> {
     Name::new(text).map_err(|source| ProtoError::Name { field, source })
+}
+
+fn optional_name(field: &'static str, text: Option<String>) -> Result<Option<Name>, ProtoError> {
+    text.map(|text| name(field, &text)).transpose()
 }
 
 fn names(field: &'static str, texts: &[String]) -> Result<Vec<Name>, ProtoError> {

@@ -83,6 +83,10 @@ impl From<ControlReply> for proto::ControlReply {
                 let reply = reply.map(|reply| Box::new((*reply).into()));
                 Kind::RecordsChanged(Box::new(proto::RecordsChanged { revision: revision.0, reply }))
             }
+            R::Levels(report) => Kind::Levels(report.into()),
+            R::Audit(page) => Kind::Audit(page.into()),
+            R::MdsBackup(bytes) => Kind::MdsBackup(bytes),
+            R::Gateways(all) => Kind::Gateways(proto::Gateways { gateways: all.into_iter().map(Into::into).collect() }),
             R::Records(delta) => Kind::Records(delta.into()),
             R::MovePlan(plan) => Kind::MovePlan((*plan).into()),
             R::MdsNodes(nodes) => {
@@ -133,6 +137,10 @@ impl TryFrom<proto::ControlReply> for ControlReply {
                 revision: Revision(changed.revision),
                 reply: changed.reply.map(|reply| Ok(Box::new((*reply).try_into()?))).transpose()?,
             },
+            Kind::Levels(report) => R::Levels(report.into()),
+            Kind::Audit(page) => R::Audit(page.try_into()?),
+            Kind::MdsBackup(bytes) => R::MdsBackup(bytes),
+            Kind::Gateways(all) => R::Gateways(all.gateways.into_iter().map(Into::into).collect()),
             Kind::Records(delta) => R::Records(delta.try_into()?),
             Kind::MovePlan(plan) => R::MovePlan(Box::new(plan.try_into()?)),
             Kind::MdsNodes(nodes) => R::MdsNodes(nodes.nodes.into_iter().map(Into::into).collect()),

@@ -8,7 +8,7 @@ use super::{ProtoError, byte, disk_name, each, name, names, pg_from_proto, pg_re
 use crate::proto;
 use crate::proto::control_request::Request as Kind;
 use ashlar_types::control::{AttachMode, ControlRequest, OsdHeartbeat, OsdUsage, OverCommit, PgChange, Provision};
-use ashlar_types::{BootId, Epoch, JobId, LayerId, MdsId, Name, OsdId, Revision, SessionId, VolumeId, WipeId};
+use ashlar_types::{BootId, Epoch, JobId, LayerId, Level, MdsId, Name, OsdId, Revision, SessionId, VolumeId, WipeId};
 
 impl From<ControlRequest> for proto::ControlRequest {
     fn from(request: ControlRequest) -> Self {
@@ -20,6 +20,21 @@ impl From<ControlRequest> for proto::ControlRequest {
                 min_size: min_size.map(Into::into),
                 over_commit: over_commit.map(|ratio| ratio.0),
             }),
+            R::PoolCreateWithRule(spec) => Kind::PoolCreateWithRule((*spec).into()),
+            R::PoolSetScope { name, scope } => {
+                Kind::PoolSetScope(proto::PoolSetScope { name: name.into(), scope: Some(scope.into()) })
+            }
+            R::OsdSetClass { osd, class } => {
+                Kind::OsdSetClass(proto::OsdSetClass { osd: osd.0, class: class.map(Into::into) })
+            }
+            R::LevelStatus => Kind::LevelStatus(proto::LevelStatus {}),
+            R::LevelRaise { level, force } => Kind::LevelRaise(proto::LevelRaise { level: level.0, force }),
+            R::AuditList { after } => Kind::AuditList(proto::AuditList { after }),
+            R::MdsBackup => Kind::MdsBackup(proto::MdsBackup {}),
+            R::GatewayHeartbeat { gateway, host, level } => {
+                Kind::GatewayHeartbeat(proto::GatewayHeartbeat { gateway, host, level: level.0 })
+            }
+            R::GatewayList => Kind::GatewayList(proto::GatewayList {}),
             R::PoolSet { name, over_commit } => {
                 Kind::PoolSet(proto::PoolSet { name: name.into(), over_commit: over_commit.map(|ratio| ratio.0) })
             }
@@ -201,7 +216,7 @@ impl From<ControlRequest> for proto::ControlRequest {
             }
             R::JobDone { job, session } => Kind::JobDone(proto::JobDone { job: job.0, session: session.0 }),
         };
-        proto::ControlRequest { request: Some(kind) }
+        proto::ControlRequest { level: Level::NEWEST.0, request: Some(kind) }
     }
 }
 
@@ -226,6 +241,22 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
                 min_size: r.min_size.map(|m| byte("PoolCreate.min_size", m)).transpose()?,
                 over_commit: r.over_commit.map(OverCommit),
             },
+            Kind::PoolCreateWithRule(spec) => R::PoolCreateWithRule(Box::new(spec.try_into()?)),
+            Kind::PoolSetScope(r) => R::PoolSetScope {
+                name: name("PoolSetScope.name", &r.name)?,
+                scope: required("PoolSetScope.scope", r.scope)?.try_into()?,
+            },
+            Kind::OsdSetClass(r) => {
+                R::OsdSetClass { osd: OsdId(r.osd), class: super::optional_name("OsdSetClass.class", r.class)? }
+            }
+            Kind::LevelStatus(_) => R::LevelStatus,
+            Kind::LevelRaise(r) => R::LevelRaise { level: Level(r.level), force: r.force },
+            Kind::AuditList(r) => R::AuditList { after: r.after },
+            Kind::MdsBackup(_) => R::MdsBackup,
+            Kind::GatewayHeartbeat(r) => {
+                R::GatewayHeartbeat { gateway: r.gateway, host: r.host, level: Level(r.level) }
+            }
+            Kind::GatewayList(_) => R::GatewayList,
             Kind::PoolSet(r) => {
                 R::PoolSet { name: name("PoolSet.name", &r.name)?, over_commit: r.over_commit.map(OverCommit) }
             }
@@ -483,6 +514,7 @@ impl From<OsdHeartbeat> for proto::OsdHeartbeat {
         let suspect = |(osd, boot): (OsdId, BootId)| proto::osd_heartbeat::Suspect { osd: osd.0, boot: boot.0 };
         let layer = |(layer, blocks): (LayerId, u64)| proto::osd_heartbeat::Layer { layer: layer.0, blocks };
         proto::OsdHeartbeat {
+            level: Level::NEWEST.0,
             osd: h.osd.0,
             boot: h.boot.0,
             suspects: h.suspects.into_iter().map(suspect).collect(),

@@ -9,6 +9,19 @@ use ashlar_types::view::{Barrier, ClusterView, Floor, Merge, OsdInfo, PgConfig, 
 use ashlar_types::{
     AttachmentId, BootId, Epoch, Generation, IdSet, LayerId, Numbered, OsdId, PoolId, Revision, StackRevision, VolumeId,
 };
+use prost::Message as _;
+
+/// Encodes the view; clones of the item share its bytes.
+impl From<ClusterView> for proto::watch_item::Item {
+    fn from(view: ClusterView) -> Self {
+        proto::watch_item::Item::View(proto::ClusterView::from(view).encode_to_vec().into())
+    }
+}
+
+/// The view of a watch's item.
+pub fn view_from_bytes(bytes: &[u8]) -> Result<ClusterView, ProtoError> {
+    proto::ClusterView::decode(bytes).map_err(ProtoError::Decode)?.try_into()
+}
 
 impl From<ClusterView> for proto::ClusterView {
     fn from(v: ClusterView) -> Self {
