@@ -9,6 +9,7 @@ mod node_thread;
 mod server;
 mod store;
 mod transport;
+mod views;
 
 pub use config::{ConfigError, MdsConfig, PeerConfig, bin_window_default, osd_out_after_default};
 pub use store::StoreError;

@@ -7,15 +7,15 @@ use crate::transport::Outgoing;
 use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{Duration, Revision, Tick};
+use ashlar_types::{Duration, Level, Revision, Tick};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::HashMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{oneshot, watch};
 
-/// Messages that wait for the thread.
-const INPUTS_MAX: usize = 8192;
+/// Messages that wait for the thread: a heartbeat of each OSD of the largest cluster, and requests beside them.
+const INPUTS_MAX: usize = 16_384;
 /// Events stepped through before the disk is written.
 const BATCH_MAX: usize = 256;
 const CLOCK_PERIOD: Duration = Duration::from_millis(1000);
@@ -24,7 +24,7 @@ type Answer = Result<ControlReply, ControlError>;
 
 pub(crate) enum Input {
     Event(NodeEvent),
-    Request { request: ControlRequest, answer: oneshot::Sender<Answer> },
+    Request { request: ControlRequest, by: String, answer: oneshot::Sender<Answer> },
     View { since: Revision, answer: oneshot::Sender<ClusterView> },
     Stop,
 }
@@ -34,6 +34,7 @@ pub(crate) enum Input {
 pub(crate) struct Published {
     pub(crate) view_revision: Revision,
     pub(crate) is_leader: bool,
+    pub(crate) level: Level,
     /// The address of another node that leads.
     pub(crate) leader: Option<String>,
     /// Changes when the group's nodes are others, or elsewhere.
@@ -45,6 +46,7 @@ impl Published {
         Published {
             view_revision: node.state().view_revision(),
             is_leader: node.is_leader(),
+            level: node.state().level(),
             leader: node.leader_address(),
             nodes_changed: node.nodes_changed(),
         }
@@ -58,9 +60,10 @@ pub(crate) struct NodeHandle {
 }
 
 impl NodeHandle {
-    pub(crate) async fn request(&self, request: ControlRequest) -> Answer {
+    /// `by`: the caller, for the audit trail.
+    pub(crate) async fn request(&self, request: ControlRequest, by: String) -> Answer {
         let (answer, answered) = oneshot::channel();
-        match self.inputs.try_send(Input::Request { request, answer }) {
+        match self.inputs.try_send(Input::Request { request, by, answer }) {
             Ok(()) => answered.await.unwrap_or(Err(ControlError::Undecided)),
             Err(TrySendError::Full(_)) => Err(ControlError::Busy),
             Err(TrySendError::Disconnected(_)) => Err(ControlError::NotLeader { leader: None }),
@@ -163,10 +166,10 @@ impl NodeThread {
     fn take(&mut self, input: Input) {
         match input {
             Input::Event(event) => self.step(event),
-            Input::Request { request, answer } => {
+            Input::Request { request, by, answer } => {
                 self.last_request += 1;
                 self.answers.insert(self.last_request, answer);
-                self.step(NodeEvent::Request { id: self.last_request, request });
+                self.step(NodeEvent::RequestBy { id: self.last_request, request, by });
             }
             Input::View { since, answer } => {
                 // Nobody waits any more: nothing to do.

@@ -2,10 +2,11 @@
 
 use crate::node_thread::{NodeHandle, Published};
 use crate::transport::{ADDRESS_HEADER, AddressBook, PIECES_HEADER};
+use crate::views::Views;
 use ashlar_mds_core::node::NodeEvent;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
 use ashlar_types::{BootId, ClusterId, MdsId, OsdId, Revision};
-use ashlar_wire_control::convert::cluster_from_bytes;
+use ashlar_wire_control::convert::{cluster_from_bytes, level_from_proto};
 use ashlar_wire_control::proto;
 use ashlar_wire_control::proto::control_server::Control;
 use ashlar_wire_control::proto::raft_transport_server::RaftTransport;
@@ -25,20 +26,36 @@ type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 pub(crate) struct ControlService {
     node: NodeHandle,
+    views: Arc<Views>,
 }
 
 impl ControlService {
     pub(crate) fn new(node: NodeHandle) -> ControlService {
-        ControlService { node }
+        ControlService { node, views: Arc::default() }
+    }
+
+    /// A program below the cluster's level would misread the view, and what its peers say.
+    fn check_level(&self, told: u32) -> Result<(), ControlError> {
+        let (own, needed) = (level_from_proto(told), self.node.published().borrow().level);
+        if own < needed {
+            return Err(ControlError::Invalid(format!(
+                "this program supports {own}, and the cluster is at {needed}; install the newer program"
+            )));
+        }
+        Ok(())
     }
 }
 
 #[tonic::async_trait]
 impl Control for ControlService {
     async fn request(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
+        if let Err(refusal) = self.check_level(request.get_ref().level) {
+            return Ok(Response::new(Err(refusal).into()));
+        }
+        let by = request.remote_addr().map_or_else(String::new, |address| address.ip().to_string());
         let request = ControlRequest::try_from(request.into_inner());
         let request = request.map_err(|e| Status::invalid_argument(e.to_string()))?;
-        Ok(Response::new(self.node.request(request).await.into()))
+        Ok(Response::new(self.node.request(request, by).await.into()))
     }
 
     type WatchStream = BoxStream<proto::WatchItem>;
@@ -46,7 +63,7 @@ impl Control for ControlService {
     async fn watch(&self, request: Request<proto::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let (items, stream) = mpsc::channel(ITEMS_WAITING_MAX);
         let from = Revision(request.into_inner().revision);
-        let watcher = Watcher { node: self.node.clone(), items };
+        let watcher = Watcher { node: self.node.clone(), views: self.views.clone(), items };
         tokio::spawn(watcher.run(from));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
@@ -67,6 +84,7 @@ impl Control for ControlService {
 /// clients ask who they are whenever they begin a watch.
 struct Watcher {
     node: NodeHandle,
+    views: Arc<Views>,
     items: mpsc::Sender<Result<proto::WatchItem, Status>>,
 }
 
@@ -75,7 +93,8 @@ impl Watcher {
         let mut published = self.node.published();
         let begin = published.borrow().nodes_changed;
         loop {
-            let Published { view_revision, is_leader, leader, nodes_changed } = published.borrow_and_update().clone();
+            let Published { view_revision, is_leader, leader, nodes_changed, .. } =
+                published.borrow_and_update().clone();
             if nodes_changed != begin {
                 return;
             }
@@ -85,9 +104,9 @@ impl Watcher {
                 return;
             }
             if view_revision > from {
-                let Some(view) = self.node.view_since(from).await else { return };
+                let Some(view) = self.views.since(&self.node, from, view_revision).await else { return };
                 from = view.revision;
-                if self.send(proto::watch_item::Item::View(view.into())).await.is_err() {
+                if self.send(view.item).await.is_err() {
                     return;
                 }
             }
@@ -121,12 +140,15 @@ async fn listen(
             },
         };
         let Ok(Some(heartbeat)) = heartbeat else { break };
+        let level = level_from_proto(heartbeat.level);
         let heartbeat = OsdHeartbeat::from(heartbeat);
         let from = (heartbeat.osd, heartbeat.boot);
-        let result = node.request(ControlRequest::OsdHeartbeat(heartbeat)).await;
+        let result = node.request(ControlRequest::OsdHeartbeat(heartbeat), String::new()).await;
         let answer = match result {
             Ok(ControlReply::Done { revision }) => {
-                heard = Some(from);
+                if heard.replace(from).is_none() {
+                    node.event(NodeEvent::OsdLevel { osd: from.0, boot: from.1, level });
+                }
                 proto::heartbeat_answer::Answer::Revision(revision.0)
             }
             Ok(_) => proto::heartbeat_answer::Answer::Revision(0),
@@ -189,6 +211,9 @@ impl RaftTransport for RaftService {
             };
             self.check(&message)?;
             let from = MdsId(message.from);
+            if sender.is_none() {
+                self.node.event(NodeEvent::PeerLevel { peer: from, level: level_from_proto(message.level) });
+            }
             if let (Some(address), None) = (&address, sender.replace(from)) {
                 self.book.tell(from, address);
             }

@@ -4,7 +4,7 @@
 
 use crate::node_thread::NodeHandle;
 use ashlar_mds_core::node::{NodeConfig, NodeEvent};
-use ashlar_types::{ClusterId, MdsId};
+use ashlar_types::{ClusterId, Level, MdsId};
 use ashlar_wire_control::convert::cluster_to_bytes;
 use ashlar_wire_control::proto::RaftMessage;
 use ashlar_wire_control::proto::raft_transport_client::RaftTransportClient;
@@ -220,7 +220,13 @@ impl Peer {
     }
 
     fn message(&self, message: Vec<u8>) -> RaftMessage {
-        RaftMessage { from: self.us.id.0, to: self.them.0, cluster: cluster_to_bytes(self.us.cluster), message }
+        RaftMessage {
+            level: Level::NEWEST.0,
+            from: self.us.id.0,
+            to: self.them.0,
+            cluster: cluster_to_bytes(self.us.cluster),
+            message,
+        }
     }
 
     fn pieces(&self, message: Vec<u8>) -> impl Stream<Item = RaftMessage> + Send + 'static {

@@ -3,10 +3,10 @@
 
 use super::MetadataNode;
 use crate::state::Command;
-use ashlar_types::{BootId, Duration, OsdId, Revision, Tick};
+use ashlar_types::{BootId, Duration, OsdId, PoolId, Revision, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Between two plans: each goes through all PGs.
+/// Between two turns of planning. A small cluster is planned whole in each, a large one some pools at a time.
 const PLAN_EVERY: Duration = Duration::from_millis(250);
 /// A plan that changed nothing may have been lost.
 const PLAN_AGAIN: Duration = Duration::from_millis(5000);
@@ -17,6 +17,8 @@ const FULL_PARTS: u64 = 8;
 pub(super) struct Balance {
     /// The view by which it planned last, and when that was.
     planned: Option<(Revision, Tick)>,
+    /// Where the round through the pools goes on.
+    next_pool: Option<PoolId>,
     /// Since when the OSDs are what they are.
     settled: Option<(Revision, Tick)>,
     /// Since when these processes are down.
@@ -26,12 +28,14 @@ pub(super) struct Balance {
 impl Balance {
     fn is_due(&mut self, revision: Revision, now: Tick) -> bool {
         let is_due = match self.planned {
-            Some((seen, at)) if seen == revision => at + PLAN_AGAIN <= now,
+            Some((seen, at)) if seen == revision && self.next_pool.is_none() => at + PLAN_AGAIN <= now,
             Some((_, at)) => at + PLAN_EVERY <= now,
             None => true,
         };
         if is_due {
-            self.planned = Some((revision, now));
+            // What changes during a round calls for another one.
+            let begun = self.next_pool.and(self.planned).map_or(revision, |(seen, _)| seen);
+            self.planned = Some((begun, now));
         }
         is_due
     }
@@ -59,7 +63,9 @@ impl MetadataNode {
             };
             let full: BTreeSet<OsdId> =
                 self.osd_usage().filter(|(_, usage)| is_full(usage)).map(|(osd, _)| osd).collect();
-            let moves = self.state.next_moves(&full, is_settled);
+            let (pools, next) = state.pools_of_turn(self.balance.next_pool.unwrap_or_default());
+            self.balance.next_pool = next;
+            let moves = self.state.next_moves(&pools, &full, is_settled);
             if !moves.is_empty() {
                 commands.push(Command::PgsMove { moves });
             }

@@ -148,6 +148,10 @@ impl Detector {
         self.osds.iter().map(|(osd, heard)| (*osd, heard))
     }
 
+    pub(super) fn heard_of(&self, osd: OsdId) -> Option<&Heard> {
+        self.osds.get(&osd)
+    }
+
     /// Whether this was not proposed a moment ago.
     pub(super) fn proposes(&mut self, verdict: &Verdict) -> bool {
         let now = self.ran;

@@ -9,9 +9,9 @@
 
 use super::members::{self, Members};
 use super::{MetadataNode, NodeAction, NodeError, SnapshotRecord};
-use crate::state::{ClusterState, FormatError};
+use crate::state::{ClusterState, Command, FormatError};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, MdsNode};
-use ashlar_types::{MdsId, Tick};
+use ashlar_types::{Level, MdsId, Tick};
 use raft::eraftpb::{ConfChangeV2, Entry, Message, MessageType, Snapshot};
 use raft_prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -222,7 +222,7 @@ impl MetadataNode {
         self.group.members.learners().filter(|node| self.is_heard(*node) && self.behind(*node) <= BEHIND_MAX)
     }
 
-    fn is_heard(&self, node: MdsId) -> bool {
+    pub(super) fn is_heard(&self, node: MdsId) -> bool {
         let patience = self.config.election_ticks_min as u64;
         let is_recent = |at: &u64| self.group.ticks - at <= patience;
         node == self.config.id || self.group.heard.get(&node).is_some_and(is_recent)
@@ -253,6 +253,12 @@ impl MetadataNode {
             ControlRequest::MdsLead { node } => self.judge_lead(*node),
             _ => return self.reply(id, Ok(ControlReply::MdsNodes(self.nodes())), actions),
         };
+        if matches!(step, Ok(Step::Change(_) | Step::Remove(..))) && self.state.level() >= Level::TWO {
+            // Raft's own entry has no room for the audit trail's. As a command the request changes nothing.
+            let entry = self.log_entry(Command::Request(request.clone()), &self.requests.caller);
+            // Dropped only where the change is too.
+            let _ = entry.map(|data| self.raft.propose(Vec::new(), data));
+        }
         let is_proposed = match step {
             Ok(Step::Nothing) => {
                 let revision = self.state.view_revision();

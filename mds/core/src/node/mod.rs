@@ -5,7 +5,7 @@
 //! N3: the failure detector lives in the leader's memory; a new leader gives every OSD a full grace period.
 //! N4: same configuration, durable state and events, same actions. Raft draws election timeouts at random; they are set
 //! after each step to a function of {seed, id, term}.
-//! Disk: durable.rs. Requests: requests.rs. Raft's Ready cycle: ready.rs. Detector: detector.rs. What moves: balance.rs. Jobs: work.rs. What expires: bin.rs. Barriers: passes.rs. The group's own nodes: members.rs, group.rs.
+//! Disk: durable.rs. Requests: requests.rs. Raft's Ready cycle: ready.rs. Detector: detector.rs. What moves: balance.rs. Jobs: work.rs. What expires: bin.rs. Barriers: passes.rs. The group's own nodes: members.rs, group.rs. Gateways and levels: roster.rs.
 
 mod balance;
 mod bin;
@@ -18,6 +18,7 @@ mod mirror;
 mod passes;
 mod ready;
 mod requests;
+mod roster;
 mod space;
 mod work;
 
@@ -32,7 +33,7 @@ pub use members::Members;
 use crate::state::{ClusterState, FormatError};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, MdsId, OsdId, Revision, Tick};
+use ashlar_types::{BootId, Level, MdsId, OsdId, Revision, Tick};
 use detector::Detector;
 use mirror::LogMirror;
 use raft::eraftpb::Message;
@@ -53,6 +54,12 @@ pub enum NodeEvent {
     Persisted { token: u64 },
     /// Answered by exactly one [`NodeAction::Reply`] with the same id.
     Request { id: u64, request: ControlRequest },
+    /// The same from a caller whom the audit trail can name.
+    RequestBy { id: u64, request: ControlRequest, by: String },
+    /// A peer's stream of messages began; its program supports this level.
+    PeerLevel { peer: MdsId, level: Level },
+    /// The same of an OSD's stream of heartbeats.
+    OsdLevel { osd: OsdId, boot: BootId, level: Level },
     /// Seconds since 1970, about each second. Only what expires and what is stamped depends on it, nothing of the protocol; it may jump.
     WallClock { unix: u64 },
     /// The heartbeat stream of an OSD process broke: starts detection, proves nothing.
@@ -122,6 +129,7 @@ pub struct MetadataNode {
     passes: passes::Passes,
     balance: balance::Balance,
     group: group::Group,
+    roster: roster::Roster,
     /// `None` until the first event.
     next_tick: Option<Tick>,
     leader: Option<MdsId>,
@@ -162,6 +170,7 @@ impl MetadataNode {
             passes: passes::Passes::default(),
             balance: balance::Balance::default(),
             group: group::Group::new(applied),
+            roster: roster::Roster::default(),
             next_tick: None,
             leader: None,
             failed: false,
@@ -185,7 +194,10 @@ impl MetadataNode {
             NodeEvent::RaftMessage { from, bytes } => self.on_raft_message(from, &bytes, actions),
             NodeEvent::PeerUnreachable { peer } => self.raft.report_unreachable(peer.0),
             NodeEvent::Persisted { token } => self.on_persisted(token, actions),
-            NodeEvent::Request { id, request } => self.on_request(now, id, request, actions),
+            NodeEvent::Request { id, request } => self.on_request(now, id, request, "anonymous".into(), actions),
+            NodeEvent::RequestBy { id, request, by } => self.on_request(now, id, request, by, actions),
+            NodeEvent::PeerLevel { peer, level } => self.on_peer_level(peer, level),
+            NodeEvent::OsdLevel { osd, boot, level } => self.on_osd_level(osd, boot, level),
             NodeEvent::WallClock { unix } => self.on_wall_clock(unix),
             NodeEvent::OsdConnectionLost { osd, boot } => self.detector.on_suspicion(&self.state, osd, boot),
         }

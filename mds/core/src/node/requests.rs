@@ -3,7 +3,8 @@
 use super::{MetadataNode, NodeAction};
 use crate::state::Command;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat, ServiceStatus};
-use ashlar_types::{MdsId, Tick};
+use ashlar_types::layout::PoolSpec;
+use ashlar_types::{Level, MdsId, Tick};
 use raft::ReadState;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,6 +20,7 @@ struct Write {
 struct Read {
     id: u64,
     request: ControlRequest,
+    by: String,
     deadline: Tick,
 }
 
@@ -33,6 +35,8 @@ pub(super) struct Requests {
     /// May be answered once this index is applied.
     confirmed_reads: VecDeque<(u64, Vec<Read>)>,
     last_context: u64,
+    /// Who made the request that is being handled.
+    pub(super) caller: String,
 }
 
 impl Requests {
@@ -65,6 +69,21 @@ fn is_of_group(request: &ControlRequest) -> bool {
     matches!(request, R::MdsList | R::MdsAdd { .. } | R::MdsRemove { .. } | R::MdsLead { .. })
 }
 
+/// Known to be a read without working out its answer, which may be large.
+fn is_costly_read(request: &ControlRequest) -> bool {
+    use ControlRequest as R;
+    matches!(
+        request,
+        R::RecordsSince { .. }
+            | R::RecordsOf { .. }
+            | R::MovePlan { .. }
+            | R::ViewSince { .. }
+            | R::VolumeList
+            | R::AuditList { .. }
+            | R::MdsBackup
+    )
+}
+
 fn keep(wanted: bool, id: u64, otherwise: &mut impl FnMut(u64)) -> bool {
     if !wanted {
         otherwise(id);
@@ -73,7 +92,15 @@ fn keep(wanted: bool, id: u64, otherwise: &mut impl FnMut(u64)) -> bool {
 }
 
 impl MetadataNode {
-    pub(super) fn on_request(&mut self, now: Tick, id: u64, request: ControlRequest, actions: &mut Vec<NodeAction>) {
+    pub(super) fn on_request(
+        &mut self,
+        now: Tick,
+        id: u64,
+        request: ControlRequest,
+        by: String,
+        actions: &mut Vec<NodeAction>,
+    ) {
+        self.requests.caller = by;
         if !self.is_leader() {
             return self.reply(id, Err(self.not_leader()), actions);
         }
@@ -81,14 +108,7 @@ impl MetadataNode {
             let result = self.on_heartbeat(heartbeat);
             return self.reply(id, result, actions);
         }
-        if request == ControlRequest::ServiceStatus {
-            return self.reply(id, Ok(ControlReply::Status(self.status())), actions);
-        }
-        if request == ControlRequest::PerfStatus {
-            return self.reply(id, Ok(ControlReply::Perf(self.detector.perf().collect())), actions);
-        }
-        if let ControlRequest::SpaceUse { volume } = &request {
-            let result = self.space_use(volume.as_ref());
+        if let Some(result) = self.answer_from_memory(now, &request) {
             return self.reply(id, result, actions);
         }
         if let ControlRequest::BarrierPassed { barrier, pgs } = &request {
@@ -112,8 +132,16 @@ impl MetadataNode {
         let deadline = now + self.config.request_timeout;
         match request {
             ControlRequest::JobTake { gateway, boot, shrinks_only } => {
+                self.on_gateway_asks(now, &gateway);
                 return self.on_job_take(id, (gateway, boot), shrinks_only, deadline, actions);
             }
+            ControlRequest::RegisterGateway { ref gateway, .. } => self.on_gateway_starts(gateway),
+            ControlRequest::PoolCreate { name, replicas, min_size, over_commit }
+                if self.state.level() >= Level::TWO =>
+            {
+                return self.propose_pool(id, PoolSpec::new(name, replicas, min_size, over_commit), deadline, actions);
+            }
+            ControlRequest::PoolCreateWithRule(spec) => return self.propose_pool(id, *spec, deadline, actions),
             ControlRequest::BinPurgeExpired { volume, secure } => {
                 return self.on_purge_expired(id, volume, secure, deadline, actions);
             }
@@ -122,12 +150,59 @@ impl MetadataNode {
             }
             _ => {}
         }
-        // What has changed of the records may be much: it is gathered once.
-        let is_of_records = matches!(request, ControlRequest::RecordsSince { .. } | ControlRequest::RecordsOf { .. });
-        if is_of_records || self.state.query(&request).is_some() {
-            self.requests.new_reads.push(Read { id, request, deadline });
+        if is_costly_read(&request) || self.state.query(&request).is_some() {
+            let by = std::mem::take(&mut self.requests.caller);
+            self.requests.new_reads.push(Read { id, request, by, deadline });
         } else {
             self.propose(id, Command::Request(request), deadline, actions);
+        }
+    }
+
+    /// `None`: the request goes on.
+    fn answer_from_memory(
+        &mut self,
+        now: Tick,
+        request: &ControlRequest,
+    ) -> Option<Result<ControlReply, ControlError>> {
+        use ControlRequest as R;
+        Some(match request {
+            R::ServiceStatus => Ok(ControlReply::Status(self.status())),
+            R::PerfStatus => Ok(ControlReply::Perf(self.detector.perf().collect())),
+            R::SpaceUse { volume } => self.space_use(volume.as_ref()),
+            R::GatewayHeartbeat { gateway, host, level } => self.on_gateway_heartbeat(now, gateway, host, *level),
+            R::GatewayList => self.gateways(now).map(ControlReply::Gateways),
+            R::LevelStatus => Ok(ControlReply::Levels(self.levels(now))),
+            R::LevelRaise { level, .. } if *level <= self.state.level() => {
+                Ok(ControlReply::Done { revision: self.state.view_revision() })
+            }
+            R::LevelRaise { level, force } => Err(self.check_raise(now, *level, *force).err()?),
+            _ => return None,
+        })
+    }
+
+    fn propose_pool(&mut self, id: u64, spec: PoolSpec, deadline: Tick, actions: &mut Vec<NodeAction>) {
+        match self.state.plan_pool(spec) {
+            Ok(command) => self.propose(id, command, deadline, actions),
+            // A new leader may not have applied yet what the caller counts on.
+            Err(_) if !self.raft.raft.commit_to_current_term() => self.reply(id, Err(ControlError::Busy), actions),
+            Err(refusal) => self.reply(id, Err(refusal), actions),
+        }
+    }
+
+    /// U1: a command as the log has it at the cluster's level.
+    pub(super) fn log_entry(&self, command: Command, by: &str) -> Result<Vec<u8>, ControlError> {
+        let level = match &command {
+            Command::Request(ControlRequest::LevelRaise { level, .. }) => *level,
+            _ => self.state.level(),
+        };
+        if level >= Level::TWO {
+            return Ok(command.audited(self.wall.unix.unwrap_or(0), by).encode());
+        }
+        match command.level() {
+            needed if needed > level => Err(ControlError::Invalid(format!(
+                "this needs {needed}, and the cluster is at {level}; `ashlar upgrade finish` raises it when all daemons are new"
+            ))),
+            _ => Ok(command.encode()),
         }
     }
 
@@ -147,7 +222,10 @@ impl MetadataNode {
     }
 
     pub(super) fn propose(&mut self, id: u64, command: Command, deadline: Tick, actions: &mut Vec<NodeAction>) {
-        let data = command.encode();
+        let data = match self.log_entry(command, &self.requests.caller) {
+            Ok(data) => data,
+            Err(refusal) => return self.reply(id, Err(refusal), actions),
+        };
         if self.raft.propose(Vec::new(), data).is_err() {
             // Dropped before it entered the log: leadership is on its way to another node.
             return self.reply(id, Err(self.not_leader()), actions);
@@ -167,8 +245,10 @@ impl MetadataNode {
 
     /// What the leader finds by itself; nobody waits for the answer.
     pub(super) fn propose_own(&mut self, command: Command) {
+        // What the cluster's level does not know is left undone.
+        let Ok(data) = self.log_entry(command, &self.config.id.to_string()) else { return };
         // Dropped where leadership is being lost; the next leader detects by itself.
-        let _ = self.raft.propose(Vec::new(), command.encode());
+        let _ = self.raft.propose(Vec::new(), data);
     }
 
     /// What only a leader knows. It may have lost the lead without having heard of it; the answer is for people.
@@ -253,7 +333,10 @@ impl MetadataNode {
                     }
                     Some(result) => self.reply(read.id, result, actions),
                     // What could be answered when it came needs a change of state by now.
-                    None => self.propose(read.id, Command::Request(read.request), read.deadline, actions),
+                    None => {
+                        self.requests.caller = read.by;
+                        self.propose(read.id, Command::Request(read.request), read.deadline, actions);
+                    }
                 }
             }
         }

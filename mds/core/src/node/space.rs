@@ -109,12 +109,13 @@ impl MetadataNode {
 
     /// What OSDs have told about what they are asked to keep.
     pub(super) fn judge_reserves(&mut self) {
-        let heard: BTreeMap<OsdId, &Heard> = self.detector.heard().collect();
         let mut verdicts = Vec::new();
         for (volume, since, osds) in self.state.asked_reserves() {
             // Not by a view in which more was reserved: who has gone since would count against those who are left.
             let by = self.state.reserves_modified().max(since);
-            let told = |osd: &OsdId| heard.get(osd).filter(|heard| heard.view >= by).and_then(|heard| heard.usage);
+            let told = |osd: &OsdId| {
+                self.detector.heard_of(*osd).filter(|heard| heard.view >= by).and_then(|heard| heard.usage)
+            };
             let Some(usages) = osds.iter().map(told).collect::<Option<Vec<_>>>() else { continue };
             verdicts.push(Verdict { volume, since, is_kept: usages.iter().all(|usage| usage.unfilled <= usage.free) });
         }

@@ -8,6 +8,8 @@ use ashlar_types::job::JobState;
 use raft::eraftpb::MessageType;
 use std::collections::BTreeMap;
 
+mod levels;
+
 fn config() -> NodeConfig {
     let peers: BTreeMap<_, _> = (1..=3).map(|id| (MdsId(id), format!("host{id}:7400"))).collect();
     NodeConfig::new(MdsId(1), peers, ClusterId(1), 7)

@@ -11,9 +11,10 @@
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, check_text, invalid, not_found};
 use ashlar_types::control::{AttachGrant, AttachMode, AttachmentInfo, ControlError, ControlReply};
+use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::{AttachmentId, BootId, DiskName, Generation, SessionId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const GATEWAYS_MAX: usize = 10_000;
 /// And as many of all its snapshots.
@@ -141,6 +142,7 @@ impl ClusterState {
             replaced: BTreeSet::new(),
         };
         record.attachments.insert(id, attachment);
+        self.census.attached.insert(volume);
         self.attachment_reply(volume, id)
     }
 
@@ -278,8 +280,32 @@ impl ClusterState {
 
     pub(super) fn attachment_list(&self, gateway: Option<&str>) -> Vec<AttachmentInfo> {
         let wanted = |a: &AttachmentRecord| gateway.is_none_or(|g| a.gateway == g);
-        let all = self.volumes.values().flat_map(|v| v.attachments.values().map(move |a| (v, a)));
+        let all = self.attached_volumes().flat_map(|v| v.attachments.values().map(move |a| (v, a)));
         all.filter(|(_, a)| wanted(a)).map(|(v, a)| self.attachment_info(v, a)).collect()
+    }
+
+    fn attached_volumes(&self) -> impl Iterator<Item = &VolumeRecord> {
+        self.census.attached.iter().map(|volume| &self.volumes[volume])
+    }
+
+    pub(crate) fn has_gateway(&self, name: &str) -> bool {
+        self.gateways.contains_key(name)
+    }
+
+    /// Those that have registered. Whether they are up, and where, only the leader knows.
+    pub(crate) fn gateway_list(&self) -> Vec<GatewayInfo> {
+        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+        for attachment in self.attached_volumes().flat_map(|volume| volume.attachments.values()) {
+            *counts.entry(&attachment.gateway).or_default() += 1;
+        }
+        let info = |(name, record): (&String, &GatewayRecord)| GatewayInfo {
+            name: name.clone(),
+            host: String::new(),
+            up: false,
+            nbd_address: record.nbd_address.clone(),
+            attachments: counts.get(name.as_str()).copied().unwrap_or(0),
+        };
+        self.gateways.iter().map(info).collect()
     }
 
     pub(super) fn attachment_info(&self, volume: &VolumeRecord, attachment: &AttachmentRecord) -> AttachmentInfo {
@@ -336,6 +362,9 @@ impl ClusterState {
     pub(super) fn end_attachments(&mut self, volume: VolumeId, ended: &[AttachmentId]) {
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         let gone: Vec<AttachmentRecord> = ended.iter().filter_map(|id| record.attachments.remove(id)).collect();
+        if record.attachments.is_empty() {
+            self.census.attached.remove(&volume);
+        }
         self.end_shrink_with_attachments(volume);
         if !gone.iter().any(|a| a.opened) {
             return;

@@ -76,6 +76,7 @@ impl ClusterState {
         let (is_closed, retired) = (record.floor.closed, std::mem::take(&mut record.retiring));
         for layer in &retired {
             self.layers.remove(layer);
+            self.census.layers.remove(record.pool);
         }
         if is_closed {
             self.remove_volume(volume);

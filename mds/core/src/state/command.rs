@@ -1,7 +1,7 @@
 //! The commands of the Raft log.
 
 use ashlar_types::control::ControlRequest;
-use ashlar_types::layout::PgMove;
+use ashlar_types::layout::{PgMove, PoolSpec};
 use ashlar_types::{BootId, Epoch, JobId, OsdId, PgId, Revision, SessionId, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +28,10 @@ pub enum Command {
     PgsMove { moves: Vec<(PgMove, Epoch)> },
     /// This process has been down for too long: its PGs move to other OSDs. Ignored unless it still is, and unless most OSDs stay.
     OsdSilent { osd: OsdId, boot: BootId },
+    /// A command with its entry for the audit trail. The leader words it, so that all nodes hash the same text whatever their program.
+    Audited { at: u64, by: String, what: String, command: Box<Command> },
+    /// A new pool with the members of each of its PGs, as the leader has planned them: the planner may change, what a log means may not.
+    PoolPlaced { spec: Box<PoolSpec>, members: Vec<Vec<OsdId>> },
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

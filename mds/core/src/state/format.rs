@@ -17,15 +17,17 @@ mod snapshot_v7;
 use super::{ClusterState, Command, Level2};
 use ashlar_types::Level;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::layout::FailureDomain;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 const COMMAND_MAGIC: [u8; 2] = *b"AC";
 /// 2: scrubs. Requests were added behind those of version 1, whose bytes mean the same. 3: snapshots, and names of disks.
 /// 4: clones, and snapshots that are deleted. 5: snapshot groups, reservations, and limits of pools. 6: jobs and the bin, 7: wipes and disk modes, 8: records
-/// and volumes that wipe as they free, 9: attachments that move, 10: members of PGs that move,
+/// and volumes that wipe as they free, 9: attachments that move, 10: members of PGs that move, 11: what level 2 has,
 /// all behind what there was, whose bytes mean the same.
-const COMMAND_VERSION: u16 = 10;
+const COMMAND_VERSION: u16 = 11;
+const COMMAND_VERSION_OF_LEVEL_1: u16 = 10;
 const SNAPSHOT_MAGIC: [u8; 2] = *b"AS";
 /// 2: layers are a tree, and snapshots. 3: clones, deleted volumes that are kept for them, and merges. 4: snapshot groups,
 /// reservations, and limits of pools. 5: jobs, and the bin. 6: wipes and disk modes. 7: records, and
@@ -52,8 +54,10 @@ pub enum FormatError {
 }
 
 impl Command {
+    /// In the version of the lowest level that knows it (U1).
     pub fn encode(&self) -> Vec<u8> {
-        seal(COMMAND_MAGIC, COMMAND_VERSION, self)
+        let version = if self.level() == Level::ONE { COMMAND_VERSION_OF_LEVEL_1 } else { COMMAND_VERSION };
+        seal(COMMAND_MAGIC, version, self)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Command, FormatError> {
@@ -97,8 +101,19 @@ impl ClusterState {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<ClusterState, FormatError> {
+        let (version, payload) = open("snapshot", SNAPSHOT_MAGIC, SNAPSHOT_VERSION, bytes)?;
+        let mut state = ClusterState::decode_version(version, payload)?;
+        if version < 8 {
+            // Nobody could choose one then. This is what a node has that applies the same pools from the log.
+            state.pools.values_mut().for_each(|pool| pool.value.failure_domain = FailureDomain::Host);
+        }
+        state.census = state.recount();
+        Ok(state)
+    }
+
+    fn decode_version(version: u16, payload: &[u8]) -> Result<ClusterState, FormatError> {
         let what = "snapshot";
-        match open(what, SNAPSHOT_MAGIC, SNAPSHOT_VERSION, bytes)? {
+        match (version, payload) {
             (1, payload) => snapshot_v1::upgrade(contents(what, payload)?).ok_or(FormatError::Contradiction { what }),
             (2, payload) => Ok(contents::<snapshot_v2::StateV2>(what, payload)?.into()),
             (3, payload) => Ok(contents::<snapshot_v3::StateV3>(what, payload)?.into()),

@@ -13,12 +13,12 @@ impl ClusterState {
     /// Where the state contradicts itself: our bug, never somebody's input.
     pub fn assert_invariants(&self) {
         assert!(self.view_revision.0 <= self.applied, "the view is not ahead of the log");
-        for (id, pg) in &self.pgs {
+        for (id, pg) in self.pgs.iter() {
             assert!(pg.value.pg == *id && pg.modified <= self.view_revision, "{id} is filed where it belongs");
             self.assert_pg(&pg.value);
         }
         for pool in self.pools.values().map(|p| &p.value.info) {
-            let of_pool = self.pgs.keys().filter(|pg| pg.pool == pool.id).count();
+            let of_pool = self.pgs.of_pool(pool.id).count();
             assert!(of_pool == pool.pg_count as usize, "{} has all its PGs", pool.id);
             assert!((1..=pool.replicas).contains(&pool.min_size), "R12: min_size lies within the copies");
         }
@@ -33,6 +33,7 @@ impl ClusterState {
         }
         assert!(self.volume_names.len() == self.listed_volumes().count(), "each volume that is listed has one name");
         self.assert_layers();
+        assert!(self.census == self.recount(), "volumes and layers are counted as they come and go");
         self.assert_clones();
         self.assert_merges();
         self.assert_reserves();

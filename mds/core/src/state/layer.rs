@@ -30,11 +30,7 @@ impl ClusterState {
             let most = format!("a cluster has at most {LAYERS_MAX}");
             return Err(invalid(format!("there are {all} layers already and no room for {more} more: {most}")));
         }
-        // Counted only where it can matter: a pool has no more than all of them.
-        if all + more <= LAYERS_PER_POOL_MAX {
-            return Ok(());
-        }
-        let in_pool = self.layers.values().filter(|layer| self.pool_of(layer) == pool).count();
+        let in_pool = self.census.layers.of(pool);
         if in_pool + more > LAYERS_PER_POOL_MAX {
             let most = format!("one has at most {LAYERS_PER_POOL_MAX}; delete volumes with snapshots");
             return Err(invalid(format!(
@@ -45,6 +41,12 @@ impl ClusterState {
     }
 
     pub(super) fn add_layer(&mut self, volume: VolumeId, parent: Option<LayerId>) -> LayerId {
+        self.add_layer_in(self.volumes[&volume].pool, volume, parent)
+    }
+
+    /// The same for a volume that is not filed yet.
+    pub(super) fn add_layer_in(&mut self, pool: PoolId, volume: VolumeId, parent: Option<LayerId>) -> LayerId {
+        self.census.layers.add(pool);
         let id = LayerId(self.next.layer);
         self.next.layer += 1;
         self.layers.insert(id, LayerRecord { volume, parent });

@@ -2,27 +2,24 @@
 //! checked and begun. A new member joins as any other (R8), and who is to leave goes with the epoch in which enough others are in sync (pg.rs).
 //! T1: members that are leaving are members, and not all of them. T2: of each member that came later it is known since when (`Turnover::since`).
 
-use super::planner::{Copies, Disk, Limits, Planner, Rule};
+use super::format::placement_v9::spread;
 use super::{ClusterState, Outcome, Revised, changed, check_text, invalid, not_found};
 use ashlar_types::control::{ControlError, ControlReply};
-use ashlar_types::layout::{FailureDomain, Layout, MovePlan, OsdChange, OsdPlace, Out, PgMove, Supposition, Turnover};
-use ashlar_types::view::{OsdInfo, PgConfig};
-use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, PoolId, Revision};
+use ashlar_types::layout::{FailureDomain, Layout, OsdChange, OsdPlace, Out, PgMove, Turnover};
+use ashlar_types::view::PgConfig;
+use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const WEIGHT_MAX: u32 = 1000;
-const SUPPOSITIONS_MAX: usize = 100;
-/// Copies on their way to one OSD at a time.
-const ARRIVING_MAX: u32 = 4;
 /// An OSD that is silent is out only as long as so many of three stay in: more at once are no lost disks but a lost network.
 const IN_OF_THREE: usize = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Places {
     modified: Revision,
-    osds: BTreeMap<OsdId, OsdPlace>,
-    is_paused: bool,
+    pub(super) osds: BTreeMap<OsdId, OsdPlace>,
+    pub(super) is_paused: bool,
     pub(super) turnovers: BTreeMap<PgId, Revised<Turnover>>,
 }
 
@@ -33,6 +30,8 @@ impl ClusterState {
             osds: self.places.osds.clone(),
             domains: self.pools.values().map(|p| (p.value.info.id, p.value.failure_domain)).collect(),
             is_paused: self.places.is_paused,
+            classes: self.level2.scopes.classes.clone(),
+            scopes: self.level2.scopes.pools.clone(),
         })
     }
 
@@ -44,7 +43,7 @@ impl ClusterState {
         self.places.modified = self.touch_view();
     }
 
-    fn place(&self, osd: OsdId) -> OsdPlace {
+    pub(super) fn place(&self, osd: OsdId) -> OsdPlace {
         self.places.osds.get(&osd).cloned().unwrap_or_default()
     }
 
@@ -110,7 +109,7 @@ impl ClusterState {
         if self.is_up(osd) {
             return Err(invalid(format!("{osd} is up; stop its daemon first")));
         }
-        let members = self.pgs.values().map(|pg| &pg.value).filter(|config| config.is_member(osd));
+        let members = self.pgs.of_member(osd);
         let (mut copies, mut last) = (0, 0);
         for config in members {
             copies += 1;
@@ -154,7 +153,7 @@ impl ClusterState {
             None => info.min_size,
         };
         info.min_size = min_size.unwrap_or(usual);
-        let able = self.disks().values().filter(|disk| disk.size > 0).count();
+        let able = self.osds_for(&self.scope_of(id)).count();
         super::pool::check_copies(info.replicas, info.min_size, able.max(usize::from(before.info.replicas)))?;
         let needs_more = |config: &&PgConfig| config.pg.pool == id && config.in_sync.len() < info.min_size.into();
         let waiting = self.pgs.values().map(|pg| &pg.value).filter(needs_more).count();
@@ -165,6 +164,9 @@ impl ClusterState {
             )));
         }
         let failure_domain = domain.unwrap_or(before.failure_domain);
+        if failure_domain != before.failure_domain {
+            self.check_scope(&self.scope_of(id), info.replicas, failure_domain)?;
+        }
         if info == before.info && failure_domain == before.failure_domain {
             return Ok(ControlReply::Pool(info));
         }
@@ -207,7 +209,7 @@ impl ClusterState {
     }
 
     /// A new member is on its way in. One that is leaving may have to wait for others than that.
-    fn is_turning_over(&self, config: &PgConfig) -> bool {
+    pub(super) fn is_turning_over(&self, config: &PgConfig) -> bool {
         let Some(turnover) = self.places.turnovers.get(&config.pg).map(|t| &t.value) else { return false };
         config.joining().any(|osd| turnover.since.contains_key(&osd) && self.is_up(osd))
     }
@@ -230,109 +232,9 @@ impl ClusterState {
         }
     }
 
-    /// By what the OSDs are to hold. Those that were removed are not among them, nor those that never started.
-    fn disks(&self) -> BTreeMap<OsdId, Disk> {
-        let infos = self.osds.values().map(|o| &o.value.info).filter(|o| o.boot != BootId(0));
-        disks_of(infos.map(|info| (info.clone(), self.place(info.id))))
-    }
-
-    fn rules(&self) -> BTreeMap<PoolId, Rule> {
-        let rule = |p: &super::PoolRecord| Rule { replicas: p.info.replicas.into(), domain: p.failure_domain };
-        self.pools.iter().map(|(id, pool)| (*id, rule(&pool.value))).collect()
-    }
-
-    fn planner(&self, disks: BTreeMap<OsdId, Disk>) -> Planner {
-        let mut planner = Planner::new(disks, self.rules());
-        for config in self.pgs.values().map(|pg| &pg.value) {
-            let leaving = self.leaving(config.pg);
-            let members: Vec<OsdId> = config.members.iter().copied().filter(|osd| !leaving.contains(osd)).collect();
-            // Without a primary there is nobody to learn from.
-            let is_busy = config.primary.is_none() || self.is_turning_over(config);
-            config.joining().filter(|osd| self.is_up(*osd)).for_each(|osd| planner.add_arriving(osd));
-            planner.add_pg(config.pg, Copies { members, in_sync: config.in_sync.len(), is_busy });
-        }
-        planner
-    }
-
-    /// What is to be moved next. `full`: OSDs that have no room for more.
-    pub(crate) fn next_moves(&self, full: &BTreeSet<OsdId>, balance: bool) -> Vec<(PgMove, Epoch)> {
-        let mut disks = self.disks();
-        for (osd, disk) in &mut disks {
-            disk.takes = self.is_up(*osd) && !full.contains(osd);
-        }
-        let balance = balance && !self.places.is_paused;
-        let moves = self.planner(disks).plan(Limits { arriving: ARRIVING_MAX, one_each: true, balance });
-        moves.into_iter().map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
-    }
-
     /// When the set of OSDs or what they are to hold last changed.
     pub(crate) fn layout_modified(&self) -> Revision {
         self.places.modified
-    }
-
-    /// How many PGs each OSD is meant to lead.
-    pub(super) fn home_counts(&self) -> BTreeMap<OsdId, u32> {
-        let mut counts = BTreeMap::new();
-        for osd in self.pgs.values().filter_map(|pg| pg.value.members.first()) {
-            *counts.entry(*osd).or_default() += 1;
-        }
-        counts
-    }
-
-    pub(super) fn move_plan(&self, suppose: &[Supposition]) -> Outcome {
-        if suppose.len() > SUPPOSITIONS_MAX {
-            return Err(invalid(format!("at most {SUPPOSITIONS_MAX} things are supposed at a time")));
-        }
-        let mut osds: BTreeMap<OsdId, (OsdInfo, OsdPlace)> = BTreeMap::new();
-        let known = self.osds.values().map(|o| &o.value.info).filter(|o| !self.is_removed(o.id));
-        for info in known.filter(|o| o.boot != BootId(0)) {
-            osds.insert(info.id, (info.clone(), self.place(info.id)));
-        }
-        let mut lost = BTreeSet::new();
-        for supposition in suppose {
-            match supposition {
-                Supposition::Change(osd, change) => {
-                    let (_, place) = osds.get_mut(osd).ok_or_else(|| not_found("OSD", osd))?;
-                    *place = changed_place(place.clone(), change)?;
-                }
-                Supposition::LoseHost(host) => {
-                    let on_host = osds.values_mut().filter(|(info, _)| info.host == *host);
-                    let before = lost.len();
-                    lost.extend(on_host.map(|(info, place)| {
-                        place.out = Some(Out::Silent);
-                        info.id
-                    }));
-                    if lost.len() == before {
-                        return Err(not_found("a host with OSDs", host));
-                    }
-                }
-                Supposition::Add { host, rack, zone, capacity } => {
-                    let newest = osds.keys().next_back().map_or(self.next.osd, |osd| self.next.osd.max(osd.0 + 1));
-                    let id = OsdId(newest);
-                    let (host, address) = (host.clone(), String::new());
-                    let info = OsdInfo { id, boot: BootId(1), up: true, address, host, capacity: *capacity };
-                    let place = OsdPlace { rack: rack.clone(), zone: zone.clone(), ..OsdPlace::default() };
-                    osds.insert(id, (info, place));
-                }
-            }
-        }
-        let mut planner = self.planner(disks_of(osds.values().cloned()));
-        planner.begin_anew();
-        let before: BTreeMap<OsdId, u32> = osds.keys().map(|osd| (*osd, planner.copies_on(*osd))).collect();
-        let mut plan = MovePlan::default();
-        for config in self.pgs.values().map(|pg| &pg.value) {
-            let left = config.in_sync.iter().filter(|osd| !lost.contains(osd)).count();
-            if left == 0 {
-                plan.unavailable.push(config.pg);
-            } else if left < usize::from(config.min_size) {
-                plan.read_only.push(config.pg);
-            }
-        }
-        plan.moves = planner.plan(Limits::NONE);
-        let domain = |pg: &PgId| self.pools[&pg.pool].value.failure_domain;
-        plan.unmet = self.pgs.keys().copied().filter(|pg| planner.is_shared(*pg, domain(pg))).collect();
-        plan.copies = before.into_iter().map(|(osd, now)| (osd, (now, planner.copies_on(osd)))).collect();
-        Ok(ControlReply::MovePlan(Box::new(plan)))
     }
 
     pub(super) fn assert_layout(&self) {
@@ -351,15 +253,14 @@ impl ClusterState {
 }
 
 /// The one that leads the fewest goes first.
-pub(super) fn lead_evenly(pg: PgId, members: &mut [OsdId], leads: &mut BTreeMap<OsdId, u32>) {
-    let load = |osd: &OsdId| (leads.get(osd).copied().unwrap_or(0), super::planner::spread(pg, *osd));
+pub(super) fn lead_evenly(pg: PgId, members: &mut [OsdId], leads: impl Fn(OsdId) -> u32) {
+    let load = |osd: &OsdId| (leads(*osd), spread(pg, *osd));
     let least = members.iter().enumerate().min_by_key(|(_, osd)| load(osd)).map(|(at, _)| at);
     let Some(least) = least else { return };
     members.swap(0, least);
-    *leads.entry(members[0]).or_default() += 1;
 }
 
-fn changed_place(mut place: OsdPlace, change: &OsdChange) -> Result<OsdPlace, ControlError> {
+pub(super) fn changed_place(mut place: OsdPlace, change: &OsdChange) -> Result<OsdPlace, ControlError> {
     match change {
         OsdChange::Out(true) => place.out = Some(Out::Asked),
         OsdChange::Out(false) => place.out = None,
@@ -374,29 +275,4 @@ fn changed_place(mut place: OsdPlace, change: &OsdChange) -> Result<OsdPlace, Co
         }
     }
     Ok(place)
-}
-
-fn disks_of(osds: impl Iterator<Item = (OsdInfo, OsdPlace)>) -> BTreeMap<OsdId, Disk> {
-    let mut numbers: BTreeMap<(String, String, String), u32> = BTreeMap::new();
-    let mut number = |zone: &str, rack: &str, host: &str| {
-        let next = u32::try_from(numbers.len()).expect("there are fewer places than OSDs");
-        *numbers.entry((zone.to_owned(), rack.to_owned(), host.to_owned())).or_insert(next)
-    };
-    let mut disks = BTreeMap::new();
-    for (info, place) in osds.filter(|(_, place)| place.out != Some(Out::Removed)) {
-        let weight = if place.takes_nothing() { 0 } else { u64::from(place.weight) };
-        // One of unknown size counts as the smallest.
-        let size = (info.capacity >> 20).max(1) * weight;
-        let (rack, zone) = (place.rack.as_str(), place.zone.as_str());
-        let disk = Disk {
-            // A host has its name in the whole cluster.
-            host: number("", "", &info.host),
-            rack: number(zone, rack, ""),
-            zone: number(zone, "", ""),
-            size,
-            takes: true,
-        };
-        disks.insert(info.id, disk);
-    }
-    disks
 }

@@ -2,7 +2,9 @@
 //! U1: below level 2 the log and the snapshots are what older programs read. So [`Level2`] stays empty until then, and the leader
 //! proposes no command that [`Command::level`] puts above the cluster's level.
 
-use super::{ClusterState, Command};
+use super::audit::Trail;
+use super::scope::Scopes;
+use super::{ClusterState, Command, Outcome};
 use ashlar_types::Level;
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +12,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Level2 {
     is_reached: bool,
+    pub(super) trail: Trail,
+    pub(super) scopes: Scopes,
 }
 
 impl Level2 {
@@ -21,6 +25,17 @@ impl Level2 {
 impl ClusterState {
     pub fn level(&self) -> Level {
         if self.level2.is_reached { Level::TWO } else { Level::ONE }
+    }
+
+    /// The leader has seen to it that all daemons support it.
+    pub(super) fn level_raise(&mut self, level: Level) -> Outcome {
+        assert!(level <= Level::NEWEST, "U1: the cluster goes to {level}, which this program does not support");
+        if level <= self.level() {
+            return self.unchanged();
+        }
+        self.level2.is_reached = true;
+        self.touch_view();
+        self.done()
     }
 }
 

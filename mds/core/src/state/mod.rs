@@ -3,13 +3,16 @@
 //! S2: a volume's floor is passed by all its PGs, or the volume has a pending barrier that carries it.
 //! S3: a handler checks everything before it changes anything, so a refusal leaves no trace.
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
-//! unordered maps. PG rules: pg.rs. Placement: planner.rs, layout.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
+//! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs.
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
+//! The audit trail: audit.rs. Rolling upgrades: level.rs.
 
 mod attachment;
+mod audit;
 mod barrier;
 mod bin;
+mod census;
 mod clone;
 mod command;
 pub(crate) mod format;
@@ -23,10 +26,13 @@ mod merge;
 mod mode;
 mod osd;
 mod pg;
+mod pg_table;
+mod plan;
 mod planner;
 mod pool;
 mod records;
 mod reserve;
+mod scope;
 mod scrub;
 mod shrink;
 mod snapshot;
@@ -43,14 +49,15 @@ pub(crate) use job::NO_GATEWAY;
 pub(crate) use reserve::Demand;
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_types::layout::FailureDomain;
-use ashlar_types::view::{Barrier, ClusterView, PgConfig, PoolInfo};
-use ashlar_types::{ClusterId, LayerId, Name, OsdId, PgId, PoolId, Revision, VolumeId};
+use ashlar_types::layout::{FailureDomain, PoolSpec};
+use ashlar_types::view::{Barrier, ClusterView, PoolInfo};
+use ashlar_types::{ClusterId, LayerId, Name, OsdId, PoolId, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use attachment::GatewayRecord;
 use bin::Bin;
+use census::Census;
 use group::Groups;
 use job::Jobs;
 use layer::LayerRecord;
@@ -59,6 +66,7 @@ use level::Level2;
 use merge::Merges;
 use mode::Modes;
 use osd::OsdRecord;
+use pg_table::PgTable;
 use records::Records;
 use reserve::Reserves;
 use scrub::Scrubs;
@@ -102,7 +110,7 @@ pub struct ClusterState {
     view_revision: Revision,
     osds: BTreeMap<OsdId, Revised<OsdRecord>>,
     pools: BTreeMap<PoolId, Revised<PoolRecord>>,
-    pgs: BTreeMap<PgId, Revised<PgConfig>>,
+    pgs: PgTable,
     volumes: BTreeMap<VolumeId, VolumeRecord>,
     volume_names: BTreeMap<Name, VolumeId>,
     layers: BTreeMap<LayerId, LayerRecord>,
@@ -123,6 +131,8 @@ pub struct ClusterState {
     /// Written behind the rest, and only once that level is reached (format.rs).
     #[serde(skip)]
     level2: Level2,
+    #[serde(skip)]
+    census: Census,
 }
 
 /// What a handler gives back.
@@ -138,7 +148,7 @@ impl ClusterState {
             view_revision: Revision(1),
             osds: BTreeMap::new(),
             pools: BTreeMap::new(),
-            pgs: BTreeMap::new(),
+            pgs: PgTable::default(),
             volumes: BTreeMap::new(),
             volume_names: BTreeMap::new(),
             layers: BTreeMap::new(),
@@ -157,6 +167,7 @@ impl ClusterState {
             wiping: WipingVolumes::default(),
             places: Places::default(),
             level2: Level2::reached(),
+            census: Census::default(),
         }
     }
 
@@ -164,7 +175,13 @@ impl ClusterState {
     pub fn apply(&mut self, index: u64, command: Command) -> Result<ControlReply, ControlError> {
         assert!(index > self.applied, "commands are applied once, in the order of the log");
         self.applied = index;
+        self.execute(command)
+    }
+
+    fn execute(&mut self, command: Command) -> Outcome {
         match command {
+            Command::Audited { at, by, what, command } => self.audited(at, by, what, *command),
+            Command::PoolPlaced { spec, members } => self.pool_placed(*spec, members),
             Command::Request(request) => self.apply_request(request),
             Command::OsdDown { osd, boot } => self.osd_down(osd, boot),
             Command::OsdUp { osd, boot } => self.osd_up(osd, boot),
@@ -181,8 +198,11 @@ impl ClusterState {
         use ControlRequest as R;
         match request {
             R::PoolCreate { name, replicas, min_size, over_commit } => {
-                self.pool_create(name, replicas, min_size, over_commit)
+                self.pool_create(PoolSpec::new(name, replicas, min_size, over_commit))
             }
+            R::PoolSetScope { name, scope } => self.pool_set_scope(&name, scope),
+            R::OsdSetClass { osd, class } => self.osd_set_class(osd, class),
+            R::LevelRaise { level, .. } => self.level_raise(level),
             R::PoolSet { name, over_commit } => self.pool_set(&name, over_commit),
             R::PoolSetCopies { name, replicas, min_size, failure_domain } => {
                 self.pool_set_copies(&name, replicas, min_size, failure_domain)
@@ -263,6 +283,12 @@ impl ClusterState {
             | R::ViewSince { .. }
             | R::ServiceStatus
             | R::PerfStatus
+            | R::LevelStatus
+            | R::AuditList { .. }
+            | R::MdsBackup
+            | R::GatewayHeartbeat { .. }
+            | R::GatewayList
+            | R::PoolCreateWithRule(_)
             | R::SpaceUse { .. }
             | R::RecordsSince { .. }
             | R::RecordsOf { .. }
@@ -288,6 +314,8 @@ impl ClusterState {
             R::SnapshotGroupList => self.snapshot_group_list(),
             R::SnapshotGroupShow { name } => self.snapshot_group_show(name),
             R::BinList => self.bin_list(),
+            R::AuditList { after } => self.audit_list(*after),
+            R::MdsBackup => Ok(ControlReply::MdsBackup(self.encode())),
             R::WipeList => self.wipe_list(),
             R::AttachmentList { gateway } => Ok(ControlReply::Attachments(self.attachment_list(gateway.as_deref()))),
             R::ViewSince { revision } => Ok(ControlReply::View(Box::new(self.view_since(*revision)))),
@@ -312,7 +340,7 @@ impl ClusterState {
             revision: self.view_revision,
             osds: changed(&self.osds, revision, |o| o.info.clone()),
             pools: changed(&self.pools, revision, |p| p.info.clone()),
-            pgs: changed(&self.pgs, revision, PgConfig::clone),
+            pgs: self.pgs.since(revision),
             barriers: self.barriers.values().cloned().collect(),
             merges: self.merges.pending.values().cloned().collect(),
             scrubs: self.scrubs.since(revision),
@@ -384,7 +412,7 @@ fn exists(what: &str, name: impl ToString) -> ControlError {
 }
 
 /// Free text that is kept in the state is bounded and printable.
-fn check_text(what: &str, text: &str, empty_allowed: bool) -> Result<(), ControlError> {
+pub(crate) fn check_text(what: &str, text: &str, empty_allowed: bool) -> Result<(), ControlError> {
     const BYTES_MAX: usize = 255;
     if text.is_empty() && !empty_allowed {
         return Err(invalid(format!("{what} must not be empty")));

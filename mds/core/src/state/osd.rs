@@ -130,6 +130,11 @@ impl ClusterState {
         self.osds.values().map(|o| &o.value.info).filter(|o| o.up).map(|o| (o.id, o.boot))
     }
 
+    /// The OSDs that have started and were not removed.
+    pub(crate) fn osds_known(&self) -> impl Iterator<Item = &OsdInfo> {
+        self.osds.values().map(|o| &o.value.info).filter(|o| o.boot != BootId(0) && !self.is_removed(o.id))
+    }
+
     pub(super) fn boot_of(&self, osd: OsdId) -> BootId {
         self.osds.get(&osd).map_or(BootId(0), |o| o.value.info.boot)
     }

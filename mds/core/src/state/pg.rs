@@ -3,7 +3,7 @@
 //! member is never removed; nobody else is ever made primary (R2). `min_size` is the primary's business (R12).
 
 use super::layout::lead_evenly;
-use super::{ClusterState, Outcome, invalid, not_found};
+use super::{ClusterState, Outcome, Revised, invalid, not_found};
 use ashlar_types::control::{ControlError, PgChange};
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BootId, Epoch, OsdId, PgId, PoolId};
@@ -16,6 +16,7 @@ const EPOCHS_RESERVED: u32 = 1 << 16;
 struct Wanted {
     members: Vec<OsdId>,
     in_sync: Vec<OsdId>,
+    min_size: u8,
     /// The member that placement meant to lead becomes the primary if it is up and in sync.
     goes_home: bool,
     /// Stays or becomes the primary only if nobody else can.
@@ -26,12 +27,16 @@ struct Wanted {
 
 impl Wanted {
     fn of(config: &PgConfig, in_sync: Vec<OsdId>) -> Wanted {
-        Wanted { members: config.members.clone(), in_sync, goes_home: false, avoid: None, next_epoch: false }
+        Wanted {
+            members: config.members.clone(),
+            in_sync,
+            min_size: config.min_size,
+            goes_home: false,
+            avoid: None,
+            next_epoch: false,
+        }
     }
 }
-
-/// How many PGs each OSD leads, so that a failed OSD's PGs are shared out evenly.
-pub(super) type PrimaryCounts = BTreeMap<OsdId, u32>;
 
 impl ClusterState {
     pub(super) fn pg_change(&mut self, pg: PgId, epoch: Epoch, from: OsdId, change: PgChange) -> Outcome {
@@ -45,8 +50,7 @@ impl ClusterState {
         let Some(wanted) = self.wanted_by_request(config, from, change)? else {
             return self.unchanged();
         };
-        let mut counts = self.primary_counts();
-        let changed = self.reconfigure(pg, wanted, &mut counts);
+        let changed = self.reconfigure(pg, wanted);
         assert!(changed, "R2: an accepted change gives a new epoch");
         self.done()
     }
@@ -98,34 +102,31 @@ impl ClusterState {
     /// A process of `osd` began. Where it is in sync it held the old epochs, which no process may hold twice (R7); a joining
     /// member contributes nothing (R8), its primary sees the new boot in the view.
     pub(super) fn pgs_on_new_boot(&mut self, osd: OsdId) {
-        let mut counts = self.primary_counts();
         for pg in self.pgs_in_sync_at(osd) {
             let config = &self.pgs[&pg].value;
             let wanted = Wanted::of(config, self.those_up(&config.in_sync));
-            self.reconfigure(pg, Wanted { avoid: Some(osd), next_epoch: true, ..wanted }, &mut counts);
+            self.reconfigure(pg, Wanted { avoid: Some(osd), next_epoch: true, ..wanted });
         }
     }
 
     /// A process is back that was taken for dead, with all it knew: it takes over where nobody else can.
     pub(super) fn pgs_on_up_again(&mut self, osd: OsdId) {
-        let mut counts = self.primary_counts();
         for pg in self.pgs_in_sync_at(osd) {
             let config = &self.pgs[&pg].value;
             let wanted = Wanted::of(config, self.those_up(&config.in_sync));
-            self.reconfigure(pg, wanted, &mut counts);
+            self.reconfigure(pg, wanted);
         }
     }
 
     /// `osd` is down: it leaves `in_sync` where somebody else remains (R2), and leads nothing.
     pub(super) fn pgs_on_down(&mut self, osd: OsdId) {
-        let mut counts = self.primary_counts();
         for pg in self.pgs_in_sync_at(osd) {
             let mut in_sync = self.pgs[&pg].value.in_sync.clone();
             if in_sync.iter().any(|m| self.is_up(*m)) {
                 in_sync.retain(|m| *m != osd);
             }
             let wanted = Wanted::of(&self.pgs[&pg].value, in_sync);
-            self.reconfigure(pg, wanted, &mut counts);
+            self.reconfigure(pg, wanted);
         }
     }
 
@@ -140,11 +141,10 @@ impl ClusterState {
     pub(super) fn rebalance(&mut self, pgs: &[(PgId, Epoch)]) -> Outcome {
         let wanted: BTreeMap<PgId, Epoch> = pgs.iter().copied().collect();
         let present: Vec<_> = self.out_of_place().filter(|(pg, epoch)| wanted.get(pg) == Some(epoch)).collect();
-        let mut counts = self.primary_counts();
         for (pg, _) in &present {
             let config = &self.pgs[pg].value;
             let wanted = Wanted { goes_home: true, ..Wanted::of(config, config.in_sync.clone()) };
-            self.reconfigure(*pg, wanted, &mut counts);
+            self.reconfigure(*pg, wanted);
         }
         if present.is_empty() { self.unchanged() } else { self.done() }
     }
@@ -163,22 +163,18 @@ impl ClusterState {
             self.leaving(pg).into_iter().chain(from).filter(|osd| Some(*osd) != to).collect();
         let modified = self.touch_view();
         self.note_members(pg, leaving, None, modified);
-        let mut counts = self.primary_counts();
-        assert!(self.reconfigure(pg, wanted, &mut counts), "R2: other members come with a new epoch");
+        assert!(self.reconfigure(pg, wanted), "R2: other members come with a new epoch");
         self.note_members(pg, self.leaving(pg), new, self.view_revision);
         true
     }
 
     /// R12: what has changed is a rule of the pool.
     pub(super) fn pgs_of_other_min_size(&mut self, pool: PoolId, min_size: u8) {
-        let mut counts = self.primary_counts();
         let pgs: Vec<PgId> = self.pgs.keys().copied().filter(|pg| pg.pool == pool).collect();
         for pg in pgs {
             let config = &self.pgs[&pg].value;
             let wanted = Wanted { next_epoch: true, ..Wanted::of(config, config.in_sync.clone()) };
-            if self.reconfigure(pg, wanted, &mut counts) {
-                self.pgs.get_mut(&pg).expect("just changed").value.min_size = min_size;
-            }
+            self.reconfigure(pg, Wanted { min_size, ..wanted });
         }
     }
 
@@ -196,15 +192,15 @@ impl ClusterState {
         wanted.members.retain(stays);
         wanted.in_sync.retain(stays);
         if wanted.members.first().copied() != first {
-            lead_evenly(pg, &mut wanted.members, &mut self.home_counts());
+            lead_evenly(pg, &mut wanted.members, |osd| self.pgs.roles(osd).home);
         }
     }
 
     /// Makes the next configuration if it differs from the present one. Says whether it does.
-    fn reconfigure(&mut self, pg: PgId, mut wanted: Wanted, counts: &mut PrimaryCounts) -> bool {
+    fn reconfigure(&mut self, pg: PgId, mut wanted: Wanted) -> bool {
         self.let_go(pg, &mut wanted);
         let now = &self.pgs[&pg].value;
-        let primary = self.choose_primary(now, &wanted, counts);
+        let primary = self.choose_primary(now, &wanted);
         let primary_boot = primary.map_or(BootId(0), |p| self.boot_of(p));
         let same = now.in_sync == wanted.in_sync && now.primary == primary && now.primary_boot == primary_boot;
         let same = same && now.members == wanted.members;
@@ -214,25 +210,15 @@ impl ClusterState {
         }
         assert!(!wanted.in_sync.is_empty(), "R2: the last in-sync member is never removed");
         assert!(primary.is_none_or(|p| wanted.in_sync.contains(&p)), "R2: only an in-sync member is made primary");
-        if let Some(old) = now.primary {
-            counts.entry(old).and_modify(|n| *n -= 1);
-        }
-        if let Some(new) = primary {
-            *counts.entry(new).or_default() += 1;
-        }
+        let Wanted { members, in_sync, min_size, .. } = wanted;
+        let value = PgConfig { pg, epoch: now.epoch.next(), members, in_sync, primary, primary_boot, min_size };
         let modified = self.touch_view();
-        let record = self.pgs.get_mut(&pg).expect("looked up above");
-        record.modified = modified;
-        record.value.epoch = record.value.epoch.next();
-        record.value.members = wanted.members;
-        record.value.in_sync = wanted.in_sync;
-        record.value.primary = primary;
-        record.value.primary_boot = primary_boot;
+        self.pgs.insert(pg, Revised { modified, value });
         self.note_members(pg, self.leaving(pg), None, modified);
         true
     }
 
-    fn choose_primary(&self, now: &PgConfig, wanted: &Wanted, counts: &PrimaryCounts) -> Option<OsdId> {
+    fn choose_primary(&self, now: &PgConfig, wanted: &Wanted) -> Option<OsdId> {
         let able: Vec<OsdId> = self.those_up_or_none(&wanted.in_sync);
         let home = wanted.members.first().filter(|_| wanted.goes_home);
         if let Some(home) = home.filter(|osd| able.contains(osd)) {
@@ -242,7 +228,7 @@ impl ClusterState {
         if let Some(present) = now.primary.filter(|p| able.contains(p) && willing(p)) {
             return Some(present);
         }
-        let load = |osd: &OsdId| counts.get(osd).copied().unwrap_or(0);
+        let load = |osd: &OsdId| self.pgs.roles(*osd).primary;
         able.iter().filter(|o| willing(o)).min_by_key(|o| load(o)).or(able.first()).copied()
     }
 
@@ -257,14 +243,6 @@ impl ClusterState {
     }
 
     fn pgs_in_sync_at(&self, osd: OsdId) -> Vec<PgId> {
-        self.pgs.values().filter(|p| p.value.is_in_sync(osd)).map(|p| p.value.pg).collect()
-    }
-
-    fn primary_counts(&self) -> PrimaryCounts {
-        let mut counts = PrimaryCounts::new();
-        for primary in self.pgs.values().filter_map(|p| p.value.primary) {
-            *counts.entry(primary).or_default() += 1;
-        }
-        counts
+        self.pgs.of_member(osd).filter(|config| config.is_in_sync(osd)).map(|config| config.pg).collect()
     }
 }

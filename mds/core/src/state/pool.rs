@@ -2,9 +2,9 @@
 
 use super::format::placement_v9;
 use super::reserve::check_over_commit;
-use super::{ClusterState, Outcome, PoolRecord, Revised, exists, invalid};
-use ashlar_types::control::{ControlError, ControlReply, OverCommit};
-use ashlar_types::layout::FailureDomain;
+use super::{ClusterState, Command, Outcome, PoolRecord, Revised, exists, invalid};
+use ashlar_types::control::{ControlError, ControlReply};
+use ashlar_types::layout::PoolSpec;
 use ashlar_types::view::{OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, PoolId};
 use std::collections::BTreeMap;
@@ -15,22 +15,30 @@ const REPLICAS_MAX: u8 = 5;
 const DEFAULT_POOL: &str = "default";
 
 impl ClusterState {
-    /// `min_size` is one less than `replicas` unless given, but at least 1: one failure costs no availability (R12: 2 of 3).
-    pub(super) fn pool_create(
-        &mut self,
-        name: Name,
-        replicas: u8,
-        min_size: Option<u8>,
-        over_commit: Option<OverCommit>,
-    ) -> Outcome {
-        check_over_commit(over_commit)?;
-        let min_size = min_size.unwrap_or(replicas.saturating_sub(1).max(1));
-        let osds = self.check_pool(&name, replicas, min_size)?;
-        let id = PoolId(self.next.pool);
-        let pg_count = pg_count(osds.len(), replicas);
-        // What is to survive the loss of a machine does as soon as there are enough of them.
-        let failure_domain = FailureDomain::Host;
-        let map = placement_v9::place(id, pg_count, replicas, &osds, self.pgs.values().map(|pg| &pg.value));
+    /// The command that makes this pool, for the leader to propose.
+    pub fn plan_pool(&self, spec: PoolSpec) -> Result<Command, ControlError> {
+        let osds = self.check_pool(&spec)?;
+        let members = self.place_new(&spec, pg_count(osds.len(), spec.replicas));
+        Ok(Command::PoolPlaced { spec: Box::new(spec), members })
+    }
+
+    /// An entry of level 1, which names no members.
+    pub(super) fn pool_create(&mut self, spec: PoolSpec) -> Outcome {
+        let osds = self.check_pool(&spec)?;
+        let (id, pg_count) = (PoolId(self.next.pool), pg_count(osds.len(), spec.replicas));
+        let map = placement_v9::place(id, pg_count, spec.replicas, &osds, self.pgs.values().map(|pg| &pg.value));
+        self.pool_placed(spec, map)
+    }
+
+    pub(super) fn pool_placed(&mut self, spec: PoolSpec, map: Vec<Vec<OsdId>>) -> Outcome {
+        let osds = self.check_pool(&spec)?;
+        if !map.iter().flatten().all(|osd| osds.contains_key(osd)) {
+            // The OSDs have changed since it was planned; clients ask again by themselves.
+            return Err(ControlError::Busy);
+        }
+        let (id, min_size) = (PoolId(self.next.pool), min_size(&spec));
+        let pg_count = u32::try_from(map.len()).expect("planned for a number of PGs");
+        let PoolSpec { name, replicas, over_commit, failure_domain, scope, .. } = spec;
         let info = PoolInfo { id, name, replicas, min_size, pg_count };
 
         self.next.pool += 1;
@@ -41,22 +49,24 @@ impl ClusterState {
             self.pgs.insert(pg, Revised { modified, value: config });
         }
         self.pools.insert(id, Revised { modified, value: PoolRecord { info: info.clone(), failure_domain } });
-        self.layout_changes();
+        self.set_scope(id, scope);
         self.set_over_commit(id, over_commit);
         Ok(ControlReply::Pool(info))
     }
 
-    /// The OSDs that a new pool may use: those that have started at least once. One that was only given an id has no disk yet.
-    fn check_pool(&self, name: &Name, replicas: u8, min_size: u8) -> Result<BTreeMap<OsdId, OsdInfo>, ControlError> {
+    /// The OSDs that a new pool may use.
+    fn check_pool(&self, spec: &PoolSpec) -> Result<BTreeMap<OsdId, OsdInfo>, ControlError> {
+        check_over_commit(spec.over_commit)?;
+        let name = &spec.name;
         if self.pools.values().any(|p| p.value.info.name == *name) {
             return Err(exists("pool", name));
         }
         if self.pools.len() >= POOLS_MAX {
             return Err(invalid(format!("there are {POOLS_MAX} pools already, which is the most a cluster has")));
         }
-        let started = self.osds.values().map(|o| &o.value.info).filter(|o| o.boot != BootId(0));
-        let osds: BTreeMap<_, _> = started.filter(|o| self.is_to_hold(o.id)).map(|o| (o.id, o.clone())).collect();
-        check_copies(replicas, min_size, osds.len())?;
+        self.check_scope(&spec.scope, spec.replicas, spec.failure_domain)?;
+        let osds: BTreeMap<_, _> = self.osds_for(&spec.scope).map(|o| (o.id, o.clone())).collect();
+        check_copies(spec.replicas, min_size(spec), osds.len())?;
         Ok(osds)
     }
 
@@ -79,7 +89,13 @@ impl ClusterState {
     }
 }
 
-/// How many PGs a pool gets: about 32 copies for each OSD, a power of two, at least 8.
+/// One less than `replicas` unless given, but at least 1: one failure costs no availability (R12: 2 of 3).
+fn min_size(spec: &PoolSpec) -> u8 {
+    spec.min_size.unwrap_or(spec.replicas.saturating_sub(1).max(1))
+}
+
+/// How many PGs a pool gets: about 32 copies for each OSD, a power of two, at least 8. What `PoolCreate` entries mean depends on it, so it is
+/// frozen as placement_v9.rs is; [`ClusterState::plan_pool`] is free to choose otherwise.
 fn pg_count(osds: usize, replicas: u8) -> u32 {
     const COPIES_PER_OSD: usize = 32;
     const PGS_MIN: usize = 8;

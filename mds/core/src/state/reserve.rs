@@ -175,8 +175,7 @@ impl ClusterState {
         self.reserves.volumes.iter().filter_map(|(id, reserve)| {
             let (since, _) = reserve.asked?;
             let pool = self.volumes[id].pool;
-            let members =
-                self.pgs.iter().filter(|(pg, _)| pg.pool == pool).flat_map(|(_, config)| &config.value.members);
+            let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
             let up = members.copied().filter(|osd| self.is_up(*osd));
             Some((*id, since, up.collect()))
         })
@@ -204,7 +203,7 @@ impl ClusterState {
     /// What making a volume takes; nothing of a pool that isn't there.
     pub(crate) fn demand_of_new(&self, pool: Option<&Name>, size: u64) -> Demand {
         let Ok(pool) = self.pool_for_volume(pool) else { return Demand::new() };
-        let pgs: Vec<_> = self.pgs.iter().filter(|(pg, _)| pg.pool == pool).map(|(_, config)| &config.value).collect();
+        let pgs: Vec<_> = self.pgs.of_pool(pool).collect();
         // Where its chunks will be isn't known before it has an id. They spread evenly, the more there are the better.
         let chunks = u64::from(chunks_of(size.min(RESERVED_BYTES_MAX)));
         let each = chunks.div_ceil(pgs.len().max(1) as u64);
@@ -293,7 +292,7 @@ impl ClusterState {
         let info = &self.pools[&pool].value.info;
         let sizes = self.volumes.values().filter(|v| v.pool == pool && !v.hidden && !v.floor.closed).map(|v| v.size);
         let provisioned = sizes.fold(0u64, u64::saturating_add).saturating_mul(info.replicas.into());
-        let members = self.pgs.iter().filter(|(pg, _)| pg.pool == pool).flat_map(|(_, config)| &config.value.members);
+        let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
         let osds: BTreeSet<&OsdId> = members.collect();
         let capacity = osds.iter().map(|osd| self.osds[osd].value.info.capacity).fold(0u64, u64::saturating_add);
         let over_commit = self.reserves.over_commit.get(&pool).copied();

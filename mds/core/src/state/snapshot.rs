@@ -144,7 +144,7 @@ impl ClusterState {
             }
             _ => None,
         };
-        let of_pool = self.pgs.values().map(|pg| &pg.value).filter(|config| config.pg.pool == volume.pool);
+        let of_pool = self.pgs.of_pool(volume.pool);
         let in_trouble = of_pool.filter_map(|config| trouble(config).map(|trouble| (config.pg, trouble))).next();
         in_trouble
             .map_or(Ok(()), |(pg, trouble)| Err(invalid(format!("{refusal} now: {pg} {trouble}; see `ashlar status`"))))

@@ -7,12 +7,14 @@ use ashlar_types::control::{
 use ashlar_types::layout::{MoveReason, OsdChange, PgMove};
 use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::scrub::{PgScrub, ScrubReport, ScrubTarget, ScrubWish};
+use ashlar_types::view::PgConfig;
 use ashlar_types::wipe::WipeReport;
 use ashlar_types::{
-    AttachmentId, BootId, DiskName, Epoch, Generation, JobId, LayerId, SessionId, StackRevision, WipeId,
+    AttachmentId, BootId, DiskName, Epoch, Generation, JobId, LayerId, PgId, SessionId, StackRevision, WipeId,
 };
 
 mod attachments;
+mod audit;
 mod bin;
 mod clones;
 mod groups;
@@ -68,7 +70,7 @@ impl Cluster {
         let mut view = before.view_since(Revision(0));
         view.apply(self.state.view_since(view.revision));
         assert_eq!(view, self.state.view_since(Revision(0)), "a difference leads to the whole");
-        for (pg, config) in &before.pgs {
+        for (pg, config) in before.pgs.iter() {
             assert!(self.state.pgs[pg].value.epoch >= config.value.epoch, "R2: epochs never fall");
             assert!(self.state.pgs[pg].value.epoch.0 <= config.value.epoch.0 + 1, "one change, one epoch");
         }
@@ -257,7 +259,7 @@ fn damaged_bytes_are_told_apart() {
         Command::decode(&bytes)
     };
     assert!(matches!(damage(0, b'x'), Err(FormatError::Magic { .. })));
-    assert!(matches!(damage(2, 11), Err(FormatError::Version { found: 11, .. })));
+    assert!(matches!(damage(2, 12), Err(FormatError::Version { found: 12, .. })));
     assert!(matches!(damage(9, 77), Err(FormatError::Checksum { .. })));
     assert!(matches!(Command::decode(&good[..7]), Err(FormatError::Short { len: 7, .. })));
     assert!(ClusterState::decode(&good).is_err());
@@ -404,6 +406,7 @@ fn golden_cluster_of_version_2() -> Cluster {
 
 fn golden_cluster_of_version_1() -> Cluster {
     let mut cluster = Cluster::with_volume(1, 1);
+    cluster.state.level2 = Level2::default();
     cluster.ask(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: false }).expect("free");
     cluster.ask(ControlRequest::ScrubStart { target: ScrubTarget::All, deep: true }).expect("in sync");
     cluster

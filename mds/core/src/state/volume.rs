@@ -115,7 +115,7 @@ impl ClusterState {
             let most = format!("a cluster has at most {VOLUMES_MAX}");
             return Err(invalid(format!("there are {all} volumes already{kept} and no room for {more} more: {most}")));
         }
-        let in_pool = self.volumes.values().filter(|v| v.pool == pool).count();
+        let in_pool = self.census.volumes.of(pool);
         if in_pool + more > VOLUMES_PER_POOL_MAX {
             let kept = self.kept_text(|v| v.pool == pool);
             let most = format!("one has at most {VOLUMES_PER_POOL_MAX}; make another pool");
@@ -137,7 +137,7 @@ impl ClusterState {
     pub(super) fn add_volume(&mut self, name: Name, size: u64, pool: PoolId, origin: Option<BaseLayer>) -> VolumeId {
         let id = VolumeId(self.next.volume);
         self.next.volume += 1;
-        let top = self.add_layer(id, None);
+        let top = self.add_layer_in(pool, id, None);
         // Mixed with the cluster's identity only so that two clusters don't place alike.
         let cluster = (self.cluster.0 as u64) ^ ((self.cluster.0 >> 64) as u64);
         let record = VolumeRecord {
@@ -159,6 +159,7 @@ impl ClusterState {
             hidden: false,
         };
         self.volumes.insert(id, record);
+        self.census.volumes.add(pool);
         self.volume_names.insert(name, id);
         id
     }
@@ -167,6 +168,7 @@ impl ClusterState {
     pub(super) fn remove_volume(&mut self, volume: VolumeId) {
         let is_listed = self.is_listed(&self.volumes[&volume]);
         let record = self.volumes.remove(&volume).expect("the caller looked it up");
+        self.census.volumes.remove(record.pool);
         // The name of one that was hidden or in the bin may be another's by now.
         if is_listed {
             self.volume_names.remove(&record.name);

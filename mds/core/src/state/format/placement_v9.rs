@@ -74,6 +74,6 @@ fn place_one(
 }
 
 /// Breaks ties differently for each PG, so that the partners of one OSD are many and its recovery is shared by all.
-fn spread(pg: PgId, osd: OsdId) -> u64 {
+pub(crate) fn spread(pg: PgId, osd: OsdId) -> u64 {
     mix(u64::from(pg.pool.0) << 48 ^ u64::from(pg.index) << 16 ^ u64::from(osd.0))
 }

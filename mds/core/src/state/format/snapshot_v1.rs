@@ -2,6 +2,7 @@
 
 use crate::state::attachment::{AttachmentRecord, GatewayRecord};
 use crate::state::bin::Bin;
+use crate::state::census::Census;
 use crate::state::group::Groups;
 use crate::state::job::Jobs;
 use crate::state::layer::LayerRecord;
@@ -96,7 +97,7 @@ pub(super) fn upgrade(old: StateV1) -> Option<ClusterState> {
         view_revision: old.view_revision,
         osds: old.osds,
         pools: old.pools,
-        pgs: old.pgs,
+        pgs: old.pgs.into(),
         volumes,
         volume_names: old.volume_names,
         layers,
@@ -115,6 +116,7 @@ pub(super) fn upgrade(old: StateV1) -> Option<ClusterState> {
         wiping: WipingVolumes::default(),
         places: Places::default(),
         level2: Level2::default(),
+        census: Census::default(),
     })
 }
 

@@ -2,6 +2,7 @@
 
 use crate::state::attachment::GatewayRecord;
 use crate::state::bin::Bin;
+use crate::state::census::Census;
 use crate::state::group::Groups;
 use crate::state::job::Jobs;
 use crate::state::layer::LayerRecord;
@@ -48,7 +49,7 @@ impl From<StateV3> for ClusterState {
             view_revision: old.view_revision,
             osds: old.osds,
             pools: old.pools,
-            pgs: old.pgs,
+            pgs: old.pgs.into(),
             volumes: old.volumes,
             volume_names: old.volume_names,
             layers: old.layers,
@@ -67,6 +68,7 @@ impl From<StateV3> for ClusterState {
             wiping: WipingVolumes::default(),
             places: Places::default(),
             level2: Level2::default(),
+            census: Census::default(),
         }
     }
 }

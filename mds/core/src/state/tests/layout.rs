@@ -1,7 +1,7 @@
 //! T1 and T2: members that come and go, and what operators say of OSDs. What is planned: planner.rs.
 
 use super::*;
-use ashlar_types::layout::{MovePlan, Out, Supposition};
+use ashlar_types::layout::{MovePlan, Out, Scope, Supposition};
 
 impl Cluster {
     fn say(&mut self, osd: u32, change: OsdChange) -> Outcome {
@@ -10,7 +10,7 @@ impl Cluster {
 
     /// Begins what the leader would begin now. Says how much that is.
     fn begin_moves(&mut self) -> usize {
-        let moves = self.state.next_moves(&Default::default(), true);
+        let moves = self.state.next_moves(&[PoolId(1)], &Default::default(), true);
         let count = moves.len();
         self.command(Command::PgsMove { moves }).expect("never refused");
         count
@@ -180,7 +180,7 @@ fn balance_can_wait_but_safety_does_not() {
 fn a_move_is_compare_and_set_on_the_epoch() {
     let mut cluster = Cluster::with_pool(4, 3);
     cluster.say(1, OsdChange::Out(true)).expect("there");
-    let moves = cluster.state.next_moves(&Default::default(), true);
+    let moves = cluster.state.next_moves(&[PoolId(1)], &Default::default(), true);
     let (first, _) = moves[0];
     let primary = cluster.pg(first.pg.index).primary.expect("up");
     cluster.change(first.pg.index, primary, PgChange::NextEpoch).expect("asked by the primary");
@@ -197,7 +197,13 @@ fn a_plan_says_what_a_lost_host_would_do() {
     assert!(plan.unavailable.is_empty() && plan.read_only.is_empty() && plan.unmet.is_empty());
     let both = ["host1", "host2"].map(|host| Supposition::LoseHost(host.into())).to_vec();
     assert!(!cluster.plan(both).unavailable.is_empty(), "some have both copies there");
-    let add = Supposition::Add { host: "new".into(), rack: String::new(), zone: String::new(), capacity: 1 << 40 };
+    let add = Supposition::Add {
+        host: "new".into(),
+        rack: String::new(),
+        zone: String::new(),
+        class: None,
+        capacity: 1 << 40,
+    };
     assert!(cluster.plan(vec![add]).moves.len().abs_diff(128 / 5) <= 1);
     let unknown = ControlRequest::MovePlan { suppose: vec![Supposition::LoseHost("none".into())] };
     assert!(cluster.ask(unknown).is_err());
@@ -239,4 +245,52 @@ fn who_is_about_to_leave_may_stay_after_all() {
     cluster.settle();
     assert!(cluster.pg(moving.pg.index).is_in_sync(OsdId(1)), "three are left, and it is one of them");
     assert!(cluster.state.pgs.values().all(|pg| pg.value.in_sync.len() == 3));
+}
+
+/// OSDs 1 to 3 are of class `ssd`, 4 to 6 of class `hdd`.
+fn with_two_classes() -> Cluster {
+    let mut cluster = Cluster::with_osds(6);
+    for osd in 1..=6 {
+        let class = Some(name(if osd <= 3 { "ssd" } else { "hdd" }));
+        cluster.ask(ControlRequest::OsdSetClass { osd: OsdId(osd), class }).expect("it exists");
+    }
+    cluster
+}
+
+fn pool_on(class: &str) -> PoolSpec {
+    PoolSpec { scope: Scope { class: Some(name(class)), zone: None }, ..PoolSpec::new(name("p"), 3, None, None) }
+}
+
+#[test]
+fn a_pool_keeps_to_its_class_and_moves_when_that_changes() {
+    let mut cluster = with_two_classes();
+    cluster.command(cluster.state.plan_pool(pool_on("ssd")).expect("possible")).expect("made");
+    let holders = |cluster: &Cluster| (1..=6).filter(|osd| cluster.copies_on(*osd) > 0).collect::<Vec<_>>();
+    assert_eq!((cluster.settle(), holders(&cluster)), (0, vec![1, 2, 3]));
+    cluster.ask(ControlRequest::PoolSetScope { name: name("p"), scope: pool_on("hdd").scope }).expect("enough");
+    cluster.settle();
+    assert_eq!(holders(&cluster), [4, 5, 6]);
+}
+
+#[test]
+fn a_scope_without_enough_osds_is_refused() {
+    let refusal = with_two_classes().state.plan_pool(pool_on("nvme")).expect_err("there are none");
+    assert!(refusal.to_string().contains("3 OSDs of class nvme, but there are 0"), "{refusal}");
+}
+
+#[test]
+fn a_pool_is_planned_again_if_an_osd_went_out_meanwhile() {
+    let mut cluster = Cluster::with_osds(4);
+    let planned = cluster.state.plan_pool(PoolSpec::new(name("p"), 3, None, None)).expect("possible");
+    cluster.say(1, OsdChange::Out(true)).expect("it exists");
+    assert_eq!(cluster.command(planned), Err(ControlError::Busy));
+}
+
+/// Never edit: logs in the field hold `PoolCreate` entries that meant this.
+#[test]
+fn pools_of_old_log_entries_are_placed_as_they_were() {
+    let mut cluster = Cluster::with_pool(5, 3);
+    cluster.pool("q", 2).expect("made");
+    let members: Vec<u8> = cluster.state.pgs.values().flat_map(|pg| &pg.value.members).map(|osd| osd.0 as u8).collect();
+    assert_eq!((members.len(), crc32c::crc32c(&members)), (448, 0));
 }

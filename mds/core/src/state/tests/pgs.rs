@@ -167,7 +167,9 @@ fn a_process_that_stopped_is_not_taken_for_up() {
 fn epochs_that_are_used_up_end_in_a_refusal() {
     let mut cluster = Cluster::with_pool(1, 1);
     let pg = cluster.pg(0).pg;
-    cluster.state.pgs.get_mut(&pg).expect("exists").value.epoch = Epoch(Epoch::MAX.0 - 1);
+    let mut worn = cluster.state.pgs[&pg].clone();
+    worn.value.epoch = Epoch(Epoch::MAX.0 - 1);
+    cluster.state.pgs.insert(pg, worn);
     assert!(refusal(cluster.change(0, OsdId(1), PgChange::NextEpoch)).contains("used up"));
     cluster.down(1);
     cluster.register(1, 50).expect("nothing panics");

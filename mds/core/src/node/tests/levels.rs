@@ -1,0 +1,89 @@
+//! U1 and U2: a new program in a cluster of level 1.
+
+use super::*;
+
+/// A group of one on the golden state of version 8, which has two OSDs that are up.
+struct Old {
+    node: MetadataNode,
+    disk: DurableState,
+}
+
+impl Old {
+    fn new() -> Old {
+        let hex: String = include_str!("../../../golden/snapshot-v8.hex").lines().collect();
+        let data: Vec<u8> =
+            (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect();
+        let config = NodeConfig::new(MdsId(1), [(MdsId(1), "h:1".to_owned())].into(), ClusterId(7), 7);
+        let config = NodeConfig { snapshot_entries: 1, ..config };
+        let mut disk = DurableState::bootstrap(&config);
+        (disk.snapshot.index, disk.snapshot.data) = (1000, data);
+        let mut old = Old { node: MetadataNode::restore(config, disk.clone()).expect("readable"), disk };
+        old.give(NodeEvent::Timer);
+        old
+    }
+
+    fn give(&mut self, event: NodeEvent) -> Option<Result<ControlReply, ControlError>> {
+        let (mut actions, mut answer) = (Vec::new(), None);
+        self.node.step(Tick(1), event, &mut actions);
+        for action in actions {
+            match action {
+                NodeAction::Persist(persist) => {
+                    let token = persist.token;
+                    self.disk.apply(persist);
+                    answer = answer.or(self.give(NodeEvent::Persisted { token }));
+                }
+                NodeAction::Reply { result, .. } => answer = Some(result),
+                _ => {}
+            }
+        }
+        answer
+    }
+
+    fn ask(&mut self, request: ControlRequest) -> Result<ControlReply, String> {
+        self.give(NodeEvent::Request { id: 1, request }).expect("answered").map_err(|refusal| refusal.to_string())
+    }
+
+    fn osds_support(&mut self, level: Level) {
+        for (osd, boot) in self.node.state().osds_up().collect::<Vec<_>>() {
+            self.give(NodeEvent::OsdLevel { osd, boot, level });
+        }
+    }
+
+    fn raise(&mut self, force: bool) -> Result<ControlReply, String> {
+        self.ask(ControlRequest::LevelRaise { level: Level::TWO, force })
+    }
+
+    /// The newest of any log entry, and the snapshot's.
+    fn versions(&self) -> (Option<u8>, u8) {
+        (self.disk.entries.iter().filter_map(|entry| entry.data.get(2).copied()).max(), self.disk.snapshot.data[2])
+    }
+}
+
+#[test]
+fn nothing_new_is_written_before_the_level_is_raised() {
+    let mut old = Old::new();
+    let name = ashlar_types::Name::new("q").expect("a name");
+    let new = ControlRequest::OsdSetClass { osd: OsdId(1), class: Some(name.clone()) };
+    old.ask(ControlRequest::PoolCreate { name, replicas: 1, min_size: None, over_commit: None }).expect("made");
+    assert!(old.ask(new.clone()).expect_err("too early").contains("upgrade finish"));
+    assert_eq!(old.versions(), (Some(10), 8));
+    old.osds_support(Level::TWO);
+    old.raise(false).expect("all are new");
+    old.ask(new).expect("known by now");
+    assert_eq!(old.versions(), (Some(11), 9));
+}
+
+#[test]
+fn an_old_daemon_holds_the_level_even_against_force() {
+    let mut old = Old::new();
+    old.osds_support(Level::ONE);
+    assert!(old.raise(true).expect_err("refused").contains("osd.1, osd.2 must be restarted"));
+}
+
+#[test]
+fn a_silent_daemon_holds_the_level_unless_forced() {
+    let mut old = Old::new();
+    assert!(old.raise(false).expect_err("refused").contains("--force"));
+    old.raise(true).expect("forced");
+    assert_eq!(old.node.state().level(), Level::TWO);
+}

@@ -1,0 +1,50 @@
+//! Counts of volumes and layers, kept up as they come and go, so that making one costs the same among a million. Not stored: a state that is
+//! read is counted anew, and the invariants hold both against each other.
+
+use super::ClusterState;
+use ashlar_types::{PoolId, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Census {
+    pub volumes: PerPool,
+    pub layers: PerPool,
+    /// Volumes with an attachment, of their own or of a snapshot.
+    pub attached: BTreeSet<VolumeId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct PerPool(BTreeMap<PoolId, usize>);
+
+impl PerPool {
+    pub(super) fn of(&self, pool: PoolId) -> usize {
+        self.0.get(&pool).copied().unwrap_or(0)
+    }
+
+    pub(super) fn add(&mut self, pool: PoolId) {
+        *self.0.entry(pool).or_default() += 1;
+    }
+
+    pub(super) fn remove(&mut self, pool: PoolId) {
+        match self.of(pool) - 1 {
+            0 => self.0.remove(&pool),
+            left => self.0.insert(pool, left),
+        };
+    }
+}
+
+impl ClusterState {
+    pub(super) fn recount(&self) -> Census {
+        let mut census = Census::default();
+        for volume in self.volumes.values() {
+            census.volumes.add(volume.pool);
+            if !volume.attachments.is_empty() {
+                census.attached.insert(volume.id);
+            }
+        }
+        for volume in self.layers.values().filter_map(|layer| self.volumes.get(&layer.volume)) {
+            census.layers.add(volume.pool);
+        }
+        census
+    }
+}

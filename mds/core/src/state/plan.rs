@@ -1,0 +1,213 @@
+//! What the planner is told of the cluster, and what is made of its answer: the next moves, the members of a new pool, and `what-if`.
+//! Nothing here changes the state.
+
+use super::layout::{changed_place, lead_evenly};
+use super::planner::{Copies, Disk, Limits, Planner, Rule, is_shared};
+use super::{ClusterState, Outcome, invalid, not_found};
+use ashlar_types::control::{ControlError, ControlReply};
+use ashlar_types::layout::{MovePlan, OsdPlace, Out, PgMove, PoolSpec, Scope, Supposition};
+use ashlar_types::view::PgConfig;
+use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, PoolId};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+const SUPPOSITIONS_MAX: usize = 100;
+/// Copies on their way to one OSD at a time.
+const ARRIVING_MAX: u32 = 4;
+/// The leader plans no further pool in the same turn once it has so many PGs: heartbeats wait meanwhile.
+const PGS_PER_TURN: u32 = 4096;
+
+/// An OSD as it is, or is supposed to be.
+struct Site<'a> {
+    osd: OsdId,
+    host: &'a str,
+    capacity: u64,
+    class: Option<&'a Name>,
+    place: Cow<'a, OsdPlace>,
+}
+
+impl ClusterState {
+    /// The pools that are planned together, from `first` on, and with which one the next turn begins, if any is left.
+    pub(crate) fn pools_of_turn(&self, first: PoolId) -> (Vec<PoolId>, Option<PoolId>) {
+        let (mut pools, mut pgs) = (Vec::new(), 0);
+        for (id, pool) in self.pools.range(first..) {
+            if pgs >= PGS_PER_TURN {
+                return (pools, Some(*id));
+            }
+            pools.push(*id);
+            pgs += pool.value.info.pg_count;
+        }
+        (pools, None)
+    }
+
+    /// What is to be moved next in these pools. `full`: OSDs that have no room for more.
+    pub(crate) fn next_moves(&self, pools: &[PoolId], full: &BTreeSet<OsdId>, balance: bool) -> Vec<(PgMove, Epoch)> {
+        let sites = self.sites();
+        let mut disks = self.disks(&sites);
+        for disk in &mut disks {
+            disk.takes = self.is_up(disk.osd) && !full.contains(&disk.osd);
+        }
+        let limits = Limits { arriving: ARRIVING_MAX, one_each: true, balance: balance && !self.places.is_paused };
+        // Without a primary there is nobody to learn from.
+        let is_busy = |config: &PgConfig| config.primary.is_none() || self.is_turning_over(config);
+        let pgs = pools.iter().map(|pool| (*pool, self.copies(*pool, is_busy))).collect();
+        let (moves, _) = self.plan(&sites, &mut disks, pgs, limits);
+        moves.into_iter().map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
+    }
+
+    /// The members of the PGs of a pool that is about to be made, the primary first.
+    pub(super) fn place_new(&self, spec: &PoolSpec, pg_count: u32) -> Vec<Vec<OsdId>> {
+        let mut sites = self.sites();
+        // A host that takes nothing must not make a rule seem possible.
+        sites.retain(|site| !site.place.takes_nothing());
+        let pool = PoolId(self.next.pool);
+        let pgs = (0..pg_count).map(|index| Copies { pg: PgId { pool, index }, ..Copies::default() }).collect();
+        let rule = Rule { replicas: spec.replicas.into(), domain: spec.failure_domain };
+        let (_, pgs) =
+            Planner::new(&mut self.disks(&sites), in_scope(&sites, &spec.scope), rule, pgs, Limits::NONE).plan();
+        let mut leads: BTreeMap<OsdId, u32> = BTreeMap::new();
+        let with_primary = |Copies { pg, mut members, .. }| {
+            lead_evenly(pg, &mut members, |osd| self.pgs.roles(osd).home + leads.get(&osd).unwrap_or(&0));
+            *leads.entry(members[0]).or_default() += 1;
+            members
+        };
+        pgs.into_iter().map(with_primary).collect()
+    }
+
+    pub(super) fn move_plan(&self, suppose: &[Supposition]) -> Outcome {
+        let (sites, lost) = self.supposed(suppose)?;
+        let mut plan = MovePlan::default();
+        let mut copies: BTreeMap<OsdId, (u32, u32)> = sites.iter().map(|site| (site.osd, (0, 0))).collect();
+        for config in self.pgs.values().map(|pg| &pg.value) {
+            let left = config.in_sync.iter().filter(|osd| !lost.contains(osd)).count();
+            if left == 0 {
+                plan.unavailable.push(config.pg);
+            } else if left < usize::from(config.min_size) {
+                plan.read_only.push(config.pg);
+            }
+        }
+        // For what would become of everything nobody has to wait for what is under way.
+        let pgs: Vec<_> = self.pools.keys().map(|pool| (*pool, self.copies(*pool, |_| false))).collect();
+        for osd in pgs.iter().flat_map(|(_, pgs)| pgs).flat_map(|pg| &pg.members) {
+            copies.entry(*osd).or_default().0 += 1;
+        }
+        let mut disks = self.disks(&sites);
+        let (moves, pgs) = self.plan(&sites, &mut disks, pgs, Limits::NONE);
+        for Copies { pg, members, .. } in pgs {
+            members.iter().for_each(|osd| copies.entry(*osd).or_default().1 += 1);
+            if is_shared(&disks, &members, self.pools[&pg.pool].value.failure_domain) {
+                plan.unmet.push(pg);
+            }
+        }
+        Ok(ControlReply::MovePlan(Box::new(MovePlan { moves, copies, ..plan })))
+    }
+
+    /// Repairs of all pools, the most endangered pool first, come before the balance of any.
+    fn plan(
+        &self,
+        sites: &[Site<'_>],
+        disks: &mut [Disk],
+        mut pools: Vec<(PoolId, Vec<Copies>)>,
+        limits: Limits,
+    ) -> (Vec<PgMove>, Vec<Copies>) {
+        pools.sort_by_cached_key(|(_, pgs)| pgs.iter().map(|copies| copies.in_sync).min());
+        let repairs = (limits.balance && pools.len() > 1).then_some(Limits { balance: false, ..limits });
+        let mut moves = Vec::new();
+        for limits in repairs.into_iter().chain([limits]) {
+            for (id, pgs) in &mut pools {
+                let pool = &self.pools[id].value;
+                let rule = Rule { replicas: pool.info.replicas.into(), domain: pool.failure_domain };
+                let (more, after) =
+                    Planner::new(disks, in_scope(sites, &self.scope_of(*id)), rule, std::mem::take(pgs), limits).plan();
+                moves.extend(more);
+                *pgs = after;
+            }
+        }
+        (moves, pools.into_iter().flat_map(|(_, pgs)| pgs).collect())
+    }
+
+    fn copies(&self, pool: PoolId, is_busy: impl Fn(&PgConfig) -> bool) -> Vec<Copies> {
+        let copies = |config: &PgConfig| {
+            let leaving = self.leaving(config.pg);
+            let members = config.members.iter().copied().filter(|osd| !leaving.contains(osd)).collect();
+            Copies { pg: config.pg, members, in_sync: config.in_sync.len(), is_busy: is_busy(config) }
+        };
+        self.pgs.of_pool(pool).map(copies).collect()
+    }
+
+    /// The OSDs that have started and were not removed, and any other that a PG names.
+    fn sites(&self) -> Vec<Site<'_>> {
+        let mut sites = Vec::with_capacity(self.osds.len());
+        for info in self.osds.values().map(|osd| &osd.value.info) {
+            let place = self.places.osds.get(&info.id).map_or_else(Cow::default, Cow::Borrowed);
+            let exists = info.boot != BootId(0) && place.out != Some(Out::Removed);
+            if exists || self.pgs.roles(info.id).member > 0 {
+                sites.push(Site {
+                    osd: info.id,
+                    host: &info.host,
+                    capacity: info.capacity,
+                    class: self.class_of(info.id),
+                    place,
+                });
+            }
+        }
+        sites
+    }
+
+    /// The sites as they would be, and which of them would be lost.
+    fn supposed<'a>(&'a self, suppose: &'a [Supposition]) -> Result<(Vec<Site<'a>>, BTreeSet<OsdId>), ControlError> {
+        if suppose.len() > SUPPOSITIONS_MAX {
+            return Err(invalid(format!("at most {SUPPOSITIONS_MAX} things are supposed at a time")));
+        }
+        let (mut sites, mut lost, mut next) = (self.sites(), BTreeSet::new(), self.next.osd);
+        for supposition in suppose {
+            match supposition {
+                Supposition::Change(osd, change) => {
+                    let site = sites.iter_mut().find(|site| site.osd == *osd).ok_or_else(|| not_found("OSD", osd))?;
+                    site.place = Cow::Owned(changed_place(site.place.as_ref().clone(), change)?);
+                }
+                Supposition::LoseHost(host) if sites.iter().all(|site| site.host != host) => {
+                    return Err(not_found("a host with OSDs", host));
+                }
+                Supposition::LoseHost(host) => {
+                    for site in sites.iter_mut().filter(|site| site.host == host) {
+                        site.place.to_mut().out = Some(Out::Silent);
+                        lost.insert(site.osd);
+                    }
+                }
+                Supposition::Add { host, rack, zone, class, capacity } => {
+                    let place = Cow::Owned(OsdPlace { rack: rack.clone(), zone: zone.clone(), ..OsdPlace::default() });
+                    sites.push(Site { osd: OsdId(next), host, capacity: *capacity, class: class.as_ref(), place });
+                    next += 1;
+                }
+            }
+        }
+        Ok((sites, lost))
+    }
+
+    fn disks(&self, sites: &[Site<'_>]) -> Vec<Disk> {
+        let (mut hosts, mut racks, mut zones) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut disks = Vec::with_capacity(sites.len());
+        for Site { osd, host, capacity, place, .. } in sites {
+            let weight = if place.takes_nothing() { 0 } else { u64::from(place.weight) };
+            let roles = self.pgs.roles(*osd);
+            // A place has the number of its first OSD. A host has its name in the whole cluster, a rack in its zone.
+            disks.push(Disk {
+                osd: *osd,
+                host: *hosts.entry(*host).or_insert(osd.0),
+                rack: *racks.entry((&place.rack, &place.zone)).or_insert(osd.0),
+                zone: *zones.entry(&place.zone).or_insert(osd.0),
+                // One of unknown size counts as the smallest.
+                size: (capacity >> 20).max(1) * weight,
+                takes: true,
+                copies: roles.member,
+                arriving: roles.joining,
+            });
+        }
+        disks
+    }
+}
+
+fn in_scope(sites: &[Site<'_>], scope: &Scope) -> Vec<bool> {
+    sites.iter().map(|site| scope.admits(site.class, &site.place.zone)).collect()
+}
