@@ -143,6 +143,7 @@ pub fn manage_volume(
     if !is_suitable {
         return Err(refuse(&info.name, "it is not what the volume type asks for"));
     }
+    let own: Vec<Pool> = pools.iter().filter(|pool| pool.name == info.pool_name).cloned().collect();
     let volume = Volume {
         id: id.to_string(),
         project_id: caller.project_id.clone(),
@@ -153,7 +154,7 @@ pub fn manage_volume(
         status: Status::Available,
         cluster_name: info.name.clone(),
         pool: info.pool_name.to_string(),
-        availability_zone: scheduler::zone(volume_type, request.availability_zone.as_deref())?,
+        availability_zone: scheduler::zone(&own, volume_type, request.availability_zone.as_deref())?,
         volume_type_id: Some(volume_type.id.clone()),
         metadata: request.described.metadata.clone(),
         is_bootable: request.is_bootable,

@@ -40,6 +40,8 @@ pub struct Running {
     pub host: String,
     /// Of a backend.
     pub pool: Option<Name>,
+    /// The availability zones that it serves, its own first; never empty.
+    pub zones: Vec<String>,
     pub is_up: bool,
 }
 

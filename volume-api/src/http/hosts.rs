@@ -28,7 +28,7 @@ struct HostView {
     #[serde(rename = "host_name")]
     host_name: String,
     service: &'static str,
-    zone: &'static str,
+    zone: String,
     service_status: &'static str,
     service_state: &'static str,
     #[serde(serialize_with = "as_text")]
@@ -44,15 +44,17 @@ fn is_enabled(state: &State, service: &Running) -> bool {
 #[utoipa::path(get, path = "/os-hosts", responses((status = 200, body = HostViews)))]
 async fn list(call: Call) -> Result<Json<HostViews>, Fault> {
     call.caller.must_see_all("volume_extension:hosts")?;
-    let is_zone = call.query.get("zone").is_none_or(|zone| zone.is_empty() || zone == scheduler::ZONE);
+    let asked = call.query.get("zone").filter(|zone| !zone.is_empty());
     let mut running = call.api.service.running().await?;
     let disabled = |state: &State| Ok(running.iter().map(|service| !is_enabled(state, service)).collect::<Vec<bool>>());
     let mut disabled = call.read(disabled).await?.into_iter();
-    running.retain(|_| is_zone && disabled.next() == Some(false));
+    running.retain(|service| {
+        disabled.next() == Some(false) && asked.is_none_or(|zone| service.zones.iter().any(|own| own == zone))
+    });
     let hosts = running.into_iter().map(|service| HostView {
         host_name: service.host,
         service: service.binary.word(),
-        zone: scheduler::ZONE,
+        zone: service.zones[0].clone(),
         service_status: if service.is_up { "available" } else { "unavailable" },
         service_state: "enabled",
         last_update: Service::now(),
@@ -187,7 +189,7 @@ struct Zones {
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 struct Zone {
-    zone_name: &'static str,
+    zone_name: String,
     zone_state: ZoneState,
 }
 
@@ -202,7 +204,16 @@ struct ZoneState {
 async fn zones(call: Call) -> Result<Json<Zones>, Fault> {
     let mut running = call.api.service.running().await?;
     running.retain(|service| service.binary == Binary::Volume);
-    let available = call.read(|state| Ok(running.iter().any(|service| is_enabled(state, service)))).await?;
-    let zone = Zone { zone_name: scheduler::ZONE, zone_state: ZoneState { available } };
-    Ok(Json(Zones { availability_zone_info: vec![zone] }))
+    let zones = call.read(|state| {
+        let mut zones = BTreeMap::<String, bool>::new();
+        for service in &running {
+            for zone in &service.zones {
+                *zones.entry(zone.clone()).or_default() |= is_enabled(state, service);
+            }
+        }
+        zones.extend(running.is_empty().then(|| (scheduler::ZONE.to_owned(), false)));
+        Ok(zones)
+    });
+    let zone = |(zone_name, available)| Zone { zone_name, zone_state: ZoneState { available } };
+    Ok(Json(Zones { availability_zone_info: zones.await?.into_iter().map(zone).collect() }))
 }

@@ -32,7 +32,7 @@ struct ServiceViews {
 struct ServiceView {
     binary: &'static str,
     host: String,
-    zone: &'static str,
+    zone: String,
     /// `enabled` or `disabled`
     status: &'static str,
     /// `up` or `down`
@@ -62,7 +62,7 @@ impl ServiceView {
         ServiceView {
             binary: running.binary.word(),
             host: running.host.clone(),
-            zone: crate::core::scheduler::ZONE,
+            zone: running.zones[0].clone(),
             status: if setting.is_disabled { "disabled" } else { "enabled" },
             state: up,
             updated_at: Service::now(),

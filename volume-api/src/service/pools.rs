@@ -3,7 +3,9 @@
 use super::{Service, unreachable};
 use crate::core::Fault;
 use crate::core::scheduler::Pool;
+use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply, ControlRequest, PoolSpace};
+use ashlar_types::layout::Layout;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,12 +14,21 @@ use std::time::{Duration, Instant};
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// As they were last told.
-pub(super) type Reported = Option<(Instant, Arc<[Pool]>)>;
+pub(super) type Reported = Option<Report>;
+
+#[derive(Debug)]
+pub(super) struct Report {
+    at: Instant,
+    pools: Arc<[Pool]>,
+    /// Kept, so that only what has changed of the view is asked for.
+    layout: Layout,
+    revision: Revision,
+}
 
 impl Service {
     pub async fn pools(&self) -> Result<Arc<[Pool]>, Fault> {
         let mut reported = self.pools.lock().await;
-        if let Some((at, pools)) = &*reported
+        if let Some(Report { at, pools, .. }) = &*reported
             && at.elapsed() < AGE_MAX
         {
             return Ok(pools.clone());
@@ -28,11 +39,18 @@ impl Service {
                 (ControlReply::Pools(infos), ControlReply::Space(space)) => (infos, space),
                 _ => unreachable!("the control client gives each request its own kind of answer"),
             };
+        let revision = reported.as_ref().map_or(Revision(0), |report| report.revision);
+        let ControlReply::View(view) = ask(ControlRequest::ViewSince { revision }).await? else {
+            unreachable!("the control client gives each request its own kind of answer")
+        };
+        let layout = view.layout.or_else(|| Some(reported.take()?.layout)).unwrap_or_default();
         let spaces: BTreeMap<_, PoolSpace> = space.pools.into_iter().collect();
         // One that was made between the two questions is there next time.
-        let pools =
-            infos.iter().filter_map(|info| Some(Pool::new(info, spaces.get(&info.id)?))).collect::<Arc<[Pool]>>();
-        *reported = Some((Instant::now(), pools.clone()));
+        let pools = infos
+            .iter()
+            .filter_map(|info| Some(Pool::new(info, spaces.get(&info.id)?, &layout)))
+            .collect::<Arc<[Pool]>>();
+        *reported = Some(Report { at: Instant::now(), pools: pools.clone(), layout, revision: view.revision });
         Ok(pools)
     }
 }

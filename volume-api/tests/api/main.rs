@@ -26,3 +26,4 @@ mod versions;
 mod volume_actions;
 mod volume_types;
 mod volumes;
+mod zones;

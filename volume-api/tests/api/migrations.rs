@@ -37,7 +37,7 @@ fn retype(new_type: &str, policy: &str) -> Value {
     json!({"os-retype": {"new_type": new_type, "migration_policy": policy}})
 }
 
-async fn until_migration(cloud: &Cloud, status: &str, id: &str) -> Value {
+pub async fn until_migration(cloud: &Cloud, status: &str, id: &str) -> Value {
     let asked = async {
         loop {
             let volume = shown(cloud, id).await;

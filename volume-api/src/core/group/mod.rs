@@ -114,9 +114,11 @@ pub fn create(
     let state = draft.state();
     let group_type = group_type::of_name_or_id(state, caller, &request.group_type)?;
     let mut volume_type_ids = Vec::new();
+    let mut zone = request.availability_zone.clone();
     for asked in &request.volume_types {
         let volume_type = volume_type::of_name_or_id(state, caller, asked)?;
-        scheduler::zone(volume_type, request.availability_zone.as_deref())?;
+        let possible = scheduler::zone(pools, volume_type, request.availability_zone.as_deref())?;
+        zone.get_or_insert(possible);
         if !volume_type_ids.contains(&volume_type.id) {
             volume_type_ids.push(volume_type.id.clone());
         }
@@ -133,7 +135,7 @@ pub fn create(
         description: request.description.clone(),
         group_type_id: group_type.id.clone(),
         volume_type_ids,
-        availability_zone: scheduler::ZONE.to_owned(),
+        availability_zone: zone.expect("each type has one"),
         status: if is_possible { Status::Available } else { Status::Error },
         group_snapshot_id: None,
         source_group_id: None,

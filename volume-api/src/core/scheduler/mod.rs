@@ -2,19 +2,20 @@
 //! old; the cluster itself refuses what would be too much.
 
 mod capability;
+mod zone;
 
 pub use capability::{Capabilities, Capability};
+pub use zone::{ZONE, zone, zones_of_pool};
 
-use super::volume_type::{Specs, VolumeType, provision, zones};
-use super::{Fault, State, Volume, service};
+use super::volume_type::{Specs, VolumeType, provision};
+use super::{State, Volume, service};
 use ashlar_types::Name;
 use ashlar_types::control::{OverCommit, PoolSpace, Provision};
+use ashlar_types::layout::{FailureDomain, Layout};
 use ashlar_types::view::PoolInfo;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// A cluster is one availability zone.
-pub const ZONE: &str = "nova";
 const GIB: u64 = 1 << 30;
 
 /// A pool as it reports itself. Bytes are those of volumes: of what the OSDs have, one copy counts.
@@ -26,10 +27,14 @@ pub struct Pool {
     /// The sizes of its volumes.
     pub promised: u64,
     pub over_commit: Option<OverCommit>,
+    /// The availability zones that it serves; never empty.
+    pub zones: Vec<String>,
+    pub class: Option<Name>,
+    pub failure_domain: FailureDomain,
 }
 
 impl Pool {
-    pub fn new(info: &PoolInfo, space: &PoolSpace) -> Pool {
+    pub fn new(info: &PoolInfo, space: &PoolSpace, layout: &Layout) -> Pool {
         let copies = u64::from(info.replicas).max(1);
         let used = &space.used;
         let taken = [used.live, used.snapshots, used.shared, used.garbage, used.reserved];
@@ -40,6 +45,9 @@ impl Pool {
             free: space.capacity.saturating_sub(taken) / copies,
             promised: space.provisioned / copies,
             over_commit: space.over_commit,
+            zones: zones_of_pool(layout, info.id),
+            class: layout.scope(info.id).class,
+            failure_domain: layout.domains.get(&info.id).copied().unwrap_or(FailureDomain::Host),
         }
     }
 
@@ -55,6 +63,7 @@ impl Pool {
         let mut all = BTreeMap::from([
             ("volume_backend_name", text(self.name.as_str())),
             ("pool_name", text(self.name.as_str())),
+            ("failure_domain", text(self.failure_domain.word())),
             ("vendor_name", text("Ashlar")),
             ("driver_version", text(env!("CARGO_PKG_VERSION"))),
             ("storage_protocol", Capability::Texts(vec!["nbd".to_owned(), "iSCSI".to_owned()])),
@@ -72,6 +81,7 @@ impl Pool {
             ("replication_enabled", Capability::Flag(false)),
             ("QoS_support", Capability::Flag(false)),
         ]);
+        all.extend(self.class.iter().map(|class| ("device_class", text(class.as_str()))));
         if let Some(ratio) = self.over_commit {
             all.insert("max_over_subscription_ratio", Capability::Number(f64::from(ratio.0) / 100.0));
         }
@@ -92,6 +102,8 @@ pub struct Wish<'a> {
     /// Bytes.
     pub size: u64,
     pub hints: &'a Hints,
+    /// `None`: any that the type allows.
+    pub zone: Option<&'a str>,
 }
 
 /// `None`: nothing fits.
@@ -101,6 +113,7 @@ pub fn choose<'p>(state: &State, pools: &'p [Pool], wish: &Wish<'_>) -> Option<&
             && has_room(pool, wish.size, provision(wish.volume_type))
             && capability::satisfies(&pool.capabilities(), &wish.volume_type.extra_specs)
             && is_where_hinted(state, pool, wish.hints)
+            && pool.zone_for(wish.volume_type, wish.zone).is_some()
     };
     pools.iter().filter(fits).max_by_key(|pool| weight(pool))
 }
@@ -109,7 +122,7 @@ pub fn choose<'p>(state: &State, pools: &'p [Pool], wish: &Wish<'_>) -> Option<&
 pub fn can_stay(state: &State, pools: &[Pool], pool: &str, volume_type: &VolumeType) -> bool {
     let own = pools.iter().find(|candidate| candidate.name.as_str() == pool);
     // It has its room already.
-    let wish = Wish { volume_type, size: 0, hints: &Hints::default() };
+    let wish = Wish { volume_type, size: 0, hints: &Hints::default(), zone: None };
     own.is_some_and(|own| choose(state, std::slice::from_ref(own), &wish).is_some())
 }
 
@@ -128,25 +141,6 @@ fn is_where_hinted(state: &State, pool: &Pool, hints: &Hints) -> bool {
     let is_here = |id: &String| state.get::<Volume>(id).is_some_and(|volume| volume.pool == pool.name.as_str());
     let same = &hints.same_host;
     (same.is_empty() || same.iter().any(is_here)) && !hints.different_host.iter().any(is_here)
-}
-
-/// The availability zone of a volume: the one that was asked for, if it exists and the type has it.
-pub fn zone(volume_type: &VolumeType, asked: Option<&str>) -> Result<String, Fault> {
-    if let Some(zones) = zones(volume_type)
-        && !zones.contains(&ZONE)
-    {
-        return Err(Fault::bad_request(format!(
-            "Volume type is only supported in these availability zones: {}",
-            zones.join(", ")
-        )));
-    }
-    match asked {
-        Some(asked) if asked != ZONE => {
-            let asked: String = asked.chars().take(100).collect();
-            Err(Fault::bad_request(format!("Availability zone '{asked}' is invalid.")))
-        }
-        _ => Ok(ZONE.to_owned()),
-    }
 }
 
 #[cfg(test)]

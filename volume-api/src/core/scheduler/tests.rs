@@ -3,7 +3,16 @@ use crate::core::state::Document;
 
 fn pool(name: &str, total: u64, free: u64, promised: u64, over_commit: Option<u32>) -> Pool {
     let name = name.parse().expect("a name");
-    Pool { name, total, free, promised, over_commit: over_commit.map(OverCommit) }
+    Pool {
+        name,
+        total,
+        free,
+        promised,
+        over_commit: over_commit.map(OverCommit),
+        zones: vec![ZONE.into()],
+        class: None,
+        failure_domain: FailureDomain::Host,
+    }
 }
 
 fn volume_type(specs: &[(&str, &str)]) -> VolumeType {
@@ -13,7 +22,7 @@ fn volume_type(specs: &[(&str, &str)]) -> VolumeType {
 }
 
 fn chosen(pools: &[Pool], size: u64, specs: &[(&str, &str)]) -> Option<String> {
-    let wish = Wish { volume_type: &volume_type(specs), size, hints: &Hints::default() };
+    let wish = Wish { volume_type: &volume_type(specs), size, hints: &Hints::default(), zone: None };
     choose(&State::new(), pools, &wish).map(|pool| pool.name.to_string())
 }
 
@@ -50,8 +59,12 @@ fn types_name_their_pool_and_what_it_can() {
 
 #[test]
 fn volumes_stay_in_zones_that_exist_and_their_type_has() {
+    let pools = [pool("a", 1, 1, 0, None)];
     let zoned = volume_type(&[("RESKEY:availability_zones", "far, nova")]);
-    assert_eq!(zone(&zoned, None).as_deref(), Ok("nova"));
-    assert_eq!(zone(&zoned, Some("far")).expect_err("no such zone").code, 400);
-    assert_eq!(zone(&volume_type(&[("RESKEY:availability_zones", "far")]), None).expect_err("elsewhere").code, 400);
+    assert_eq!(zone(&pools, &zoned, None).as_deref(), Ok("nova"));
+    assert_eq!(zone(&pools, &zoned, Some("far")).expect_err("no such zone").code, 400);
+    assert_eq!(
+        zone(&pools, &volume_type(&[("RESKEY:availability_zones", "far")]), None).expect_err("elsewhere").code,
+        400
+    );
 }

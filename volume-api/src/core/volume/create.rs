@@ -62,9 +62,13 @@ pub fn create(
     volume_type::check_volume_size(volume_type, size)?;
     quota::check_volume_size(state, &caller.project_id, size)?;
     request.group_id.as_deref().map_or(Ok(()), |id| group::admit(state, caller, id, &volume_type.id))?;
-    let availability_zone = scheduler::zone(volume_type, request.availability_zone.as_deref())?;
+    // A copy is in its source's zone, where nothing speaks against that.
+    let inherited = origin.map(|origin| origin.volume.availability_zone.as_str());
+    let inherited = inherited.filter(|zone| scheduler::zone(pools, volume_type, Some(zone)).is_ok());
+    let zone = request.availability_zone.as_deref().or(inherited);
+    let zone_unplaced = scheduler::zone(pools, volume_type, zone)?;
     let provision = volume_type::provision(volume_type);
-    let wish = Wish { volume_type, size: bytes, hints: &request.hints };
+    let wish = Wish { volume_type, size: bytes, hints: &request.hints, zone };
     // What it shares with its source is read there: best beside it.
     let beside = origin.and_then(|origin| pools.iter().find(|pool| pool.name.as_str() == origin.volume.pool));
     let beside = beside.and_then(|pool| scheduler::choose(state, std::slice::from_ref(pool), &wish));
@@ -95,7 +99,7 @@ pub fn create(
         status,
         cluster_name: Name::new(&format!("volume-{id}")).expect("a UUID is letters, digits and '-'"),
         pool: pool.map_or(String::new(), |pool| pool.name.to_string()),
-        availability_zone,
+        availability_zone: pool.and_then(|pool| pool.zone_for(volume_type, zone)).map_or(zone_unplaced, str::to_owned),
         volume_type_id: Some(volume_type.id.clone()),
         metadata: request.metadata.clone(),
         is_bootable: origin.is_some_and(|origin| origin.volume.is_bootable),

@@ -28,6 +28,9 @@ pub struct Successor {
     pub pool: Name,
     /// By id: what the volume becomes with it. `None`: it keeps its type.
     pub volume_type: Option<String>,
+    /// `None`: begun by a program that knew one zone only.
+    #[serde(default)]
+    pub zone: Option<String>,
 }
 
 impl Successor {
@@ -58,13 +61,13 @@ pub fn migrate(draft: &mut Draft<'_>, caller: &Caller, id: &str, pool: &Pool, ta
     }
     must_be_unused(state, volume)?;
     let volume_type = volume_type::of_volume(state, volume).map_or_else(|| state.find(volume_type::DEFAULT_ID), Ok)?;
-    let wish = Wish { volume_type, size: bytes(volume.size)?, hints: &Hints::default() };
+    let wish = Wish { volume_type, size: bytes(volume.size)?, hints: &Hints::default(), zone: None };
     if scheduler::choose(state, std::slice::from_ref(pool), &wish).is_none() {
         let migration_status = Some(ERROR.to_owned());
         draft.put(&Volume { migration_status, updated_at: Some(draft.now()), ..(**volume).clone() });
         return Ok(Placing::NoPool);
     }
-    begin(draft, volume, pool, None, task);
+    begin(draft, volume, pool, pool.zone_after(volume_type, &volume.availability_zone), None, task);
     Ok(Placing::Done)
 }
 
@@ -77,8 +80,9 @@ pub(super) fn migrate_for(
     task: Uuid,
 ) -> Result<Placing, Fault> {
     let state = draft.state();
-    let wish = Wish { volume_type: new_type, size: bytes(volume.size)?, hints: &Hints::default() };
-    let Some(pool) = scheduler::choose(state, pools, &wish) else { return Ok(Placing::NoPool) };
+    let wish = Wish { volume_type: new_type, size: bytes(volume.size)?, hints: &Hints::default(), zone: None };
+    let in_its_zone = scheduler::choose(state, pools, &Wish { zone: Some(&volume.availability_zone), ..wish });
+    let Some(pool) = in_its_zone.or_else(|| scheduler::choose(state, pools, &wish)) else { return Ok(Placing::NoPool) };
     if state.of_parent::<Snapshot>(&volume.id).next().is_some() {
         return Err(Fault::bad_request(format!(
             "Invalid volume: Volume {} has snapshots, and its new type needs it to move to another pool.",
@@ -88,7 +92,7 @@ pub(super) fn migrate_for(
     must_be_unused(state, volume)?;
     let retyped = Volume { volume_type_id: Some(new_type.id.clone()), ..volume.clone() };
     quota::admit_type(draft, &volume.project_id, &retyped.uses())?;
-    begin(draft, volume, pool, Some(new_type), task);
+    begin(draft, volume, pool, pool.zone_after(new_type, &volume.availability_zone), Some(new_type), task);
     Ok(Placing::Done)
 }
 
@@ -106,10 +110,11 @@ fn must_be_unused(state: &State, volume: &Volume) -> Result<(), Fault> {
     )))
 }
 
-fn begin(draft: &mut Draft<'_>, volume: &Volume, pool: &Pool, new_type: Option<&VolumeType>, task: Uuid) {
+fn begin(draft: &mut Draft<'_>, volume: &Volume, pool: &Pool, zone: String, new_type: Option<&VolumeType>, task: Uuid) {
     let successor = Successor {
         name: Name::new(&format!("volume-{task}")).expect("a UUID is letters, digits and '-'"),
         pool: pool.name.clone(),
+        zone: Some(zone),
         volume_type: new_type.map(|new_type| new_type.id.clone()),
     };
     draft.put(&Volume {
@@ -146,6 +151,7 @@ pub fn change_over(
         status: Status::Available,
         cluster_name: successor.name.clone(),
         pool: successor.pool.to_string(),
+        availability_zone: successor.zone.as_ref().unwrap_or(&volume.availability_zone).clone(),
         updated_at: Some(draft.now()),
         ..volume.clone()
     };

@@ -38,6 +38,9 @@ pub fn retype(
         return if may_move { migrate_for(draft, volume, new_type, pools, task) } else { Ok(Placing::NoPool) };
     }
     let mut next = (**volume).clone();
+    if let Some(pool) = pools.iter().find(|pool| pool.name.as_str() == volume.pool) {
+        next.availability_zone = pool.zone_after(new_type, &volume.availability_zone);
+    }
     next.volume_type_id = Some(new_type.id.clone());
     next.is_multiattach = new_type.is_multiattach();
     next.updated_at = Some(draft.now());

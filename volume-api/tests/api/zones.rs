@@ -1,0 +1,80 @@
+//! Availability zones are the zones of the cluster's OSDs.
+
+use crate::migrations::until_migration;
+use crate::support::{ADMIN, Cloud, MEMBER, TestCluster};
+use ashlar_types::OsdId;
+use ashlar_types::control::ControlRequest;
+use ashlar_types::layout::{OsdChange, Scope};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// The pool `default` spans east and west; the pool `local` keeps to east, and has more room.
+fn two_zones() -> Cloud {
+    let cluster = TestCluster::new();
+    for (osd, zone) in [(1, "east"), (2, "west")] {
+        let change = OsdChange::Place { rack: String::new(), zone: zone.into() };
+        cluster.ask(ControlRequest::OsdSet { osd: OsdId(osd), change }).expect("placed");
+    }
+    let name = || "local".parse().expect("a name");
+    cluster
+        .ask(ControlRequest::PoolCreate { name: name(), replicas: 1, min_size: None, over_commit: None })
+        .expect("made");
+    cluster
+        .ask(ControlRequest::PoolSetScope { name: name(), scope: Scope { class: None, zone: "east".parse().ok() } })
+        .expect("set");
+    Cloud::on(Arc::new(cluster))
+}
+
+async fn create(cloud: &Cloud, volume: Value) -> Value {
+    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({ "volume": volume })).await;
+    let path = format!("GET /v3/volumes/{}", made["volume"]["id"].as_str().expect("an id"));
+    cloud.expect(200, ADMIN, &path, Value::Null).await["volume"].clone()
+}
+
+#[tokio::test]
+async fn the_zones_of_osds_are_listed() {
+    let listed = two_zones().expect(200, MEMBER, "GET /v3/os-availability-zone", Value::Null).await;
+    let names: Value = listed["availabilityZoneInfo"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|zone| zone["zoneName"].clone())
+        .collect();
+    assert_eq!(names, json!(["east", "nova", "west"]));
+}
+
+#[tokio::test]
+async fn a_volume_goes_to_a_pool_that_serves_its_zone() {
+    let cloud = two_zones();
+    for (asked, zone, pool) in
+        [(Some("west"), "west", "default"), (Some("nova"), "nova", "default"), (None, "east", "local")]
+    {
+        let volume = create(&cloud, json!({"size": 1, "availability_zone": asked})).await;
+        assert_eq!(volume["availability_zone"], zone);
+        assert_eq!(volume["os-vol-host-attr:host"], format!("ashlar@{pool}#{pool}"));
+    }
+    cloud.expect(400, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1, "availability_zone": "north"}})).await;
+}
+
+#[tokio::test]
+async fn a_copy_is_in_the_zone_of_its_source() {
+    let cloud = two_zones();
+    let source = create(&cloud, json!({"size": 1, "availability_zone": "west"})).await;
+    assert_eq!(create(&cloud, json!({"source_volid": source["id"]})).await["availability_zone"], "west");
+}
+
+#[tokio::test]
+async fn a_volume_that_leaves_its_zone_says_so() {
+    let cloud = two_zones();
+    let volume = create(&cloud, json!({"size": 1, "availability_zone": "west"})).await;
+    let id = volume["id"].as_str().expect("an id");
+    cloud
+        .expect(
+            202,
+            ADMIN,
+            &format!("POST /v3/volumes/{id}/action"),
+            json!({"os-migrate_volume": {"host": "ashlar@local#local"}}),
+        )
+        .await;
+    assert_eq!(until_migration(&cloud, "success", id).await["availability_zone"], "east");
+}
