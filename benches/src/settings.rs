@@ -103,6 +103,14 @@ pub enum Command {
     Api,
     /// Device bytes for each byte written at random, of the store core on a simulated disk far larger than its index cache
     Store(StoreArgs),
+    /// The metadata service's core with a simulated cluster: state, placement, heartbeats, a host's death
+    Scale {
+        /// With 20 OSDs each
+        #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(4..=500))]
+        hosts: u32,
+        #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+        volumes: u32,
+    },
     /// One job on a volume of a running cluster, through the library
     Load(LoadArgs),
 }
