@@ -1,8 +1,10 @@
 //! The command line: its spelling, which other people's scripts rely on, and nothing else.
 
+mod audit;
 mod backup;
 mod bin;
 mod diff;
+mod gateway;
 mod group;
 mod identity;
 mod iscsi;
@@ -15,13 +17,16 @@ mod pool;
 mod provision;
 mod snapshot;
 mod transfer;
+mod upgrade;
 mod volume;
 mod wipe;
 mod wipe_freed;
 
+pub use audit::AuditCommand;
 pub use backup::{BackupCommand, VerifyArgs};
 pub use bin::{BinCommand, DeleteArgs, PurgeArgs};
 pub use diff::{Compared, SnapshotDiffArgs, VolumeDiffArgs};
+pub use gateway::{GatewayAction, GatewayCommand};
 pub use group::SnapshotGroupCommand;
 pub use identity::{IdentityCommand, RestoreAdminArgs};
 pub use iscsi::IscsiCommand;
@@ -34,6 +39,7 @@ pub use pool::{PoolCommand, PoolCreateArgs, PoolSetArgs};
 pub use provision::{OverCommitArg, ProvisionArg, ReserveArgs, VolumeSetArgs};
 pub use snapshot::{SnapshotArg, SnapshotCommand};
 pub use transfer::{ExportArgs, ImportArgs};
+pub use upgrade::UpgradeCommand;
 pub use volume::{AttachArgs, CloneArgs, VolumeCommand};
 pub use wipe::WipeCommand;
 pub use wipe_freed::SwitchArg;
@@ -118,13 +124,19 @@ pub enum Command {
     Scrub(ScrubArgs),
     /// Where the time of requests goes, in each OSD and in all of them
     Perf(PerfArgs),
+    /// The audit trail: who changed what, and when
+    #[command(subcommand)]
+    Audit(AuditCommand),
+    /// Rolling upgrades: which daemons are new, and the step that ends one
+    #[command(subcommand)]
+    Upgrade(UpgradeCommand),
     /// Try the code against faults
     #[command(subcommand)]
     Chaos(ChaosCommand),
     /// Metadata nodes: who they are; `--config` runs one in the foreground
     Mds(MdsCommand),
-    /// Run a gateway, which serves volumes over NBD, in the foreground
-    Gateway(DaemonArgs),
+    /// Gateways, which serve volumes over NBD and iSCSI; `--config` runs one in the foreground
+    Gateway(GatewayCommand),
     /// Run an instance of the volume API (OpenStack Block Storage v3) in the foreground
     Api(DaemonArgs),
 }

@@ -61,8 +61,10 @@ pub enum CliError {
     Document { key: String, source: serde_json::Error },
     #[error("gateway {gateway:?} serves no iSCSI: its configuration has no [iscsi], or it has not started yet")]
     NoPortal { gateway: String },
-    #[error("say which gateway with --gateway; {known}")]
-    WhichGateway { known: String },
+    #[error("no {wanted} is up; `ashlar gateway list` lists all, --gateway names one")]
+    NoGateway { wanted: String },
+    #[error("the audit trail {of} is broken")]
+    Chain { of: String, source: ashlar_types::audit::ChainError },
     #[error("the gateway at {address} does not serve {volume:?} yet: {reason}")]
     Gateway { address: String, volume: String, reason: String },
     /// Whoever had it may still write to these PGs.

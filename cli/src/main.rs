@@ -30,7 +30,9 @@ mod up;
 #[global_allocator]
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-use args::{BackupCommand, ChaosCommand, Command, CommandLine, Global, IdentityCommand, OsdAction};
+use args::{
+    AuditCommand, BackupCommand, ChaosCommand, Command, CommandLine, GatewayAction, Global, IdentityCommand, OsdAction,
+};
 use clap::Parser;
 use clap::error::ErrorKind;
 use commands::osd_set;
@@ -89,7 +91,17 @@ fn run(command_line: CommandLine) -> Result<Output, CliError> {
                 Err(CliError::Conflict { what: "say what to do with metadata nodes; see `ashlar mds --help`".into() })
             }
         },
-        Command::Gateway(args) => daemon::gateway::run(&args),
+        Command::Gateway(gateway) => match (gateway.command, gateway.daemon) {
+            (None, Some(args)) => daemon::gateway::run(&args),
+            (Some(GatewayAction::List) | None, _) => {
+                ask(place, async |control, _| commands::gateway::list(control).await)
+            }
+        },
+        Command::Audit(AuditCommand::Verify { file: Some(file), offline: true }) => {
+            commands::audit::verify_offline(&file)
+        }
+        Command::Audit(command) => ask(place, async |control, _| commands::audit::run(control, command).await),
+        Command::Upgrade(command) => ask(place, async |control, _| commands::upgrade::run(control, command).await),
         Command::Api(args) => daemon::api::run(&args),
         Command::Osd(osd) => match (osd.command, osd.daemon) {
             (Some(action), _) => osd_action(place, action),

@@ -93,14 +93,6 @@ impl Place {
         let runs = |service| matches!(running(&layout.pid_file(service)), Ok(Some(_)));
         Some(cluster.gateways().map(|(service, entry)| (entry.clone(), runs(service))).collect())
     }
-
-    /// The first gateway of the folder, if this names a folder.
-    pub fn gateway(&self) -> Option<String> {
-        match self {
-            Place::Addresses(_) => None,
-            Place::Folder(folder) => open_folder(folder).ok().map(|(_, cluster)| cluster.gateway.name),
-        }
-    }
 }
 
 fn open_folder(folder: &Path) -> Result<(Layout, ClusterFile), CliError> {

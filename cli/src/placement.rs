@@ -1,6 +1,6 @@
 //! Where copies are, how far apart and how evenly, and which are on their way: as the cluster view tells.
 
-use ashlar_types::layout::{FailureDomain, OsdPlace, Out};
+use ashlar_types::layout::{FailureDomain, OsdPlace, Out, Scope};
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig};
 use ashlar_types::{OsdId, PgId, PoolId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +14,20 @@ pub fn forget_removed(view: &mut ClusterView) {
 
 pub fn place(view: &ClusterView, osd: OsdId) -> OsdPlace {
     view.layout.as_ref().map(|layout| layout.place(osd)).unwrap_or_default()
+}
+
+/// Empty where it has none.
+pub fn class(view: &ClusterView, osd: OsdId) -> String {
+    view.layout.as_ref().and_then(|layout| layout.classes.get(&osd)).map(ToString::to_string).unwrap_or_default()
+}
+
+pub fn scope(view: &ClusterView, pool: PoolId) -> Scope {
+    view.layout.as_ref().map(|layout| layout.scope(pool)).unwrap_or_default()
+}
+
+/// Whether the pool's scope has this OSD.
+pub fn admits(view: &ClusterView, pool: PoolId, osd: OsdId) -> bool {
+    view.layout.as_ref().is_none_or(|layout| layout.admits(pool, osd))
 }
 
 /// Members but for those that go.
@@ -114,6 +128,7 @@ pub fn apart(view: &ClusterView, pool: PoolId) -> Apart {
     let is_apart = |domain: &FailureDomain| members.iter().all(|osds| !is_shared(view, osds, *domain));
     let now = DOMAINS.into_iter().take_while(is_apart).last().unwrap_or(FailureDomain::Osd);
     let takers = view.osds.values().filter(|osd| osd.boot.0 != 0 && !place(view, osd.id).takes_nothing());
+    let takers = takers.filter(|osd| admits(view, pool, osd.id));
     let parts = takers.map(|osd| part(view, osd, wanted)).collect::<BTreeSet<_>>().len();
     let replicas = view.pools.get(&pool).map_or(0, |pool| pool.replicas.into());
     Apart { wanted, now, parts, replicas }

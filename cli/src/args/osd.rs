@@ -46,7 +46,7 @@ pub enum OsdAction {
         #[arg(value_parser = weight_range(), allow_hyphen_values = true)]
         percent: u32,
     },
-    /// Say where an OSD stands
+    /// Say where an OSD stands, and of which class its disk is
     Place(OsdPlaceArgs),
     /// Take an OSD that was emptied out of the cluster, for good
     Remove {
@@ -72,7 +72,7 @@ pub enum OsdAction {
 }
 
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("where").required(true).multiple(true).args(["rack", "zone"]))]
+#[command(group = ArgGroup::new("where").required(true).multiple(true).args(["rack", "zone", "class"]))]
 pub struct OsdPlaceArgs {
     #[arg(value_parser = osd)]
     pub id: OsdId,
@@ -82,6 +82,9 @@ pub struct OsdPlaceArgs {
     /// [default: as before]
     #[arg(long, value_parser = name)]
     pub zone: Option<Name>,
+    /// The kind of disk, like ssd or hdd; `none` takes it away [default: as before]
+    #[arg(long, value_parser = name)]
+    pub class: Option<Name>,
 }
 
 #[derive(Debug, Args)]
@@ -104,6 +107,9 @@ pub struct OsdCreateArgs {
     /// Likewise
     #[arg(long, value_parser = name)]
     pub zone: Option<Name>,
+    /// The kind of disk, like ssd or hdd, for pools that keep to one
+    #[arg(long, value_parser = name)]
+    pub class: Option<Name>,
     /// How much of what its size calls for it takes, in percent
     #[arg(long, value_name = "PERCENT", default_value_t = OsdPlace::WEIGHT, value_parser = weight_range(), allow_hyphen_values = true)]
     pub weight: u32,

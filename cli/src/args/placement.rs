@@ -70,12 +70,15 @@ pub enum ExplainCommand {
 
 /// What is supposed; each may be given several times.
 #[derive(Debug, Args)]
-#[group(id = "supposed", required = true, multiple = true, args = ["add_osd", "lose_host", "out", "in_again", "weight"])]
+#[group(id = "supposed", required = true, multiple = true, args = ["add_osd", "lose", "lose_host", "out", "in_again", "weight"])]
 pub struct WhatIfArgs {
-    /// A new OSD, as host=h4,size=1TiB, with rack=R and zone=Z if it has them
+    /// A new OSD, as host=h4,size=1TiB, with rack=R, zone=Z and class=C if it has them
     #[arg(long, value_name = "host=H,size=SIZE", value_parser = new_osd)]
     pub add_osd: Vec<Supposition>,
     /// All OSDs of this host are gone for good
+    #[arg(long, value_name = "host=HOST", value_parser = lost_host)]
+    pub lose: Vec<String>,
+    /// The same
     #[arg(long, value_name = "HOST")]
     pub lose_host: Vec<String>,
     /// This OSD is to be emptied
@@ -93,7 +96,7 @@ impl WhatIfArgs {
     pub fn suppositions(self) -> Vec<Supposition> {
         let set = |out| move |osd| Supposition::Change(osd, OsdChange::Out(out));
         let mut all = self.add_osd;
-        all.extend(self.lose_host.into_iter().map(Supposition::LoseHost));
+        all.extend(self.lose.into_iter().chain(self.lose_host).map(Supposition::LoseHost));
         all.extend(self.out.into_iter().map(set(true)));
         all.extend(self.in_again.into_iter().map(set(false)));
         all.extend(self.weight);
@@ -102,15 +105,16 @@ impl WhatIfArgs {
 }
 
 fn new_osd(text: &str) -> Result<Supposition, String> {
-    let (mut host, mut rack, mut zone, mut capacity) = (None, None, None, None);
+    let (mut host, mut rack, mut zone, mut class, mut capacity) = (None, None, None, None, None);
     for part in text.split(',') {
         let (key, value) = part.split_once('=').ok_or_else(|| format!("{part:?} is not KEY=VALUE"))?;
         let is_given_before = match key {
             "host" => host.replace(value.to_owned()).is_some(),
             "rack" => rack.replace(value.to_owned()).is_some(),
             "zone" => zone.replace(value.to_owned()).is_some(),
+            "class" => class.replace(name(value).map_err(|error| error.to_string())?).is_some(),
             "size" => capacity.replace(size(value).map_err(|error| error.to_string())?).is_some(),
-            _ => return Err(format!("{key:?} is none of host, rack, zone and size")),
+            _ => return Err(format!("{key:?} is none of host, rack, zone, class and size")),
         };
         if is_given_before {
             return Err(format!("{key} is given twice"));
@@ -118,7 +122,11 @@ fn new_osd(text: &str) -> Result<Supposition, String> {
     }
     let host = host.filter(|host| !host.is_empty()).ok_or("it needs host=NAME")?;
     let capacity = capacity.ok_or("it needs size=SIZE")?;
-    Ok(Supposition::Add { host, rack: rack.unwrap_or_default(), zone: zone.unwrap_or_default(), capacity })
+    Ok(Supposition::Add { host, rack: rack.unwrap_or_default(), zone: zone.unwrap_or_default(), class, capacity })
+}
+
+fn lost_host(text: &str) -> Result<String, &'static str> {
+    text.strip_prefix("host=").map(str::to_owned).ok_or("as host=h3")
 }
 
 fn weight(text: &str) -> Result<Supposition, String> {
@@ -184,7 +192,7 @@ mod tests {
         let Ok(Command::WhatIf(args)) = parse(line) else { panic!("{line}") };
         let (rack, zone) = ("r".to_owned(), String::new());
         let expected = [
-            Supposition::Add { host: "h4".into(), rack, zone, capacity: 1 << 40 },
+            Supposition::Add { class: None, host: "h4".into(), rack, zone, capacity: 1 << 40 },
             Supposition::LoseHost("h3".into()),
             Supposition::Change(OsdId(1), OsdChange::Out(true)),
             Supposition::Change(OsdId(2), OsdChange::Out(false)),

@@ -2,6 +2,7 @@
 
 use super::{FailureDomainArg, OverCommitArg, bin, name, provision};
 use ashlar_types::Name;
+use ashlar_types::layout::Scope;
 use clap::{ArgGroup, Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
@@ -32,6 +33,8 @@ pub struct PoolCreateArgs {
     /// What no two copies share, as soon as there is enough of it [default: host]
     #[arg(long, value_name = "DOMAIN")]
     pub failure_domain: Option<FailureDomainArg>,
+    #[command(flatten)]
+    pub scope: ScopeArgs,
     /// How many times what its OSDs hold its volumes may have in all, as 20 or 1.5 [default: none, which is no limit]
     #[arg(long, value_name = "RATIO", value_parser = provision::over_commit, allow_hyphen_values = true)]
     pub over_commit: Option<OverCommitArg>,
@@ -40,7 +43,7 @@ pub struct PoolCreateArgs {
     pub bin_retention: Option<u64>,
 }
 
-const CHANGES: [&str; 5] = ["replicas", "min_size", "failure_domain", "over_commit", "bin_retention"];
+const CHANGES: [&str; 7] = ["class", "zone", "replicas", "min_size", "failure_domain", "over_commit", "bin_retention"];
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("change").required(true).multiple(true).args(CHANGES))]
@@ -56,10 +59,34 @@ pub struct PoolSetArgs {
     /// What no two copies share, as soon as there is enough of it
     #[arg(long, value_name = "DOMAIN")]
     pub failure_domain: Option<FailureDomainArg>,
+    #[command(flatten)]
+    pub scope: ScopeArgs,
     /// How many times what its OSDs hold its volumes may have in all, as 20 or 1.5, or none. Volumes that are there stay
     #[arg(long, value_name = "RATIO", value_parser = provision::over_commit, allow_hyphen_values = true)]
     pub over_commit: Option<OverCommitArg>,
     /// Keep volumes that are deleted from now on in the bin for so long, like 12h or 7d; 0: not at all
     #[arg(long, value_name = "TIME", value_parser = bin::retention, allow_hyphen_values = true)]
     pub bin_retention: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+pub struct ScopeArgs {
+    /// Keep its copies on OSDs of this class only; `any` lifts that
+    #[arg(long, value_parser = name)]
+    class: Option<Name>,
+    /// Keep its copies in this zone only, which is then its availability zone; `any` lifts that
+    #[arg(long, value_parser = name)]
+    zone: Option<Name>,
+}
+
+impl ScopeArgs {
+    pub fn is_given(&self) -> bool {
+        self.class.is_some() || self.zone.is_some()
+    }
+
+    /// What isn't given stays as before.
+    pub fn over(self, before: Scope) -> Scope {
+        let is_limit = |name: &Name| name.as_str() != "any";
+        Scope { class: self.class.or(before.class).filter(is_limit), zone: self.zone.or(before.zone).filter(is_limit) }
+    }
 }

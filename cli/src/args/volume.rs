@@ -172,7 +172,10 @@ pub struct AttachArgs {
     /// A file whose first line is the secret, 12 to 100 characters, instead of one that is made up
     #[arg(long, value_name = "FILE", requires = "chap")]
     pub chap_secret_file: Option<PathBuf>,
-    /// The gateway that shall serve it [default: the one of the cluster's folder]
+    /// The least loaded gateway of this host shall serve it
+    #[arg(long, conflicts_with = "gateway")]
+    pub host: Option<String>,
+    /// The gateway that shall serve it [default: the least loaded of those nearest to this machine]
     #[arg(long)]
     pub gateway: Option<String>,
     /// Others may have it at the same time, if they also say so

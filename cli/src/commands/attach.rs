@@ -23,15 +23,15 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const ELSEWHERE_PATIENCE: Duration = Duration::from_secs(3);
 
 pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<Output, CliError> {
-    let ours = place.gateway();
-    let gateway = match args.gateway.clone().or_else(|| ours.clone()) {
-        Some(gateway) => gateway,
-        None => return Err(CliError::WhichGateway { known: known_gateways(control).await? }),
+    let ours: Vec<String> = place.gateways().into_iter().flatten().map(|(entry, _)| entry.name).collect();
+    let gateway = match (&args.gateway, &args.host, &ours[..]) {
+        (Some(gateway), ..) | (None, None, [gateway]) => gateway.clone(),
+        _ => super::gateway::choose(control, &args).await?,
     };
     if args.iscsi {
         return iscsi::run(control, gateway, args).await;
     }
-    let is_ours = ours.as_ref() == Some(&gateway);
+    let is_ours = ours.contains(&gateway);
     let (mode, read_only) = (mode(&args), args.read_only);
     let request = ControlRequest::Attach { name: args.name.clone(), gateway, mode, read_only };
     let reply = match (mode, &args.name.snapshot) {
@@ -57,18 +57,6 @@ async fn alone(control: &Control, name: &Name, attach: ControlRequest) -> Result
     let change = forget(control.view().await?.cluster, volume, attach)?;
     let (_, reply) = documents::change(control.client(), change).await?;
     Ok(reply.expect("a change that carries a request has its answer"))
-}
-
-async fn known_gateways(control: &Control) -> Result<String, CliError> {
-    let reply = control.ask(ControlRequest::AttachmentList { gateway: None }).await?;
-    let ControlReply::Attachments(list) = reply else { return Err(CliError::unexpected("attachment list", &reply)) };
-    let mut names: Vec<String> = list.into_iter().map(|attachment| attachment.gateway).collect();
-    names.sort();
-    names.dedup();
-    Ok(match names.is_empty() {
-        true => "it is the `name` in the gateway's configuration".to_owned(),
-        false => format!("in use are {}", names.join(", ")),
-    })
 }
 
 /// The metadata service says who has the volume. Whether the gateway serves it, the gateway itself is asked, as a client would: one of

@@ -29,7 +29,7 @@ pub async fn create(control: &Control, place: &Place, args: OsdCreateArgs) -> Re
     let new = NewDisk { bytes: args.size, preallocate: args.preallocate, force: args.force };
     disk::check(config.clone(), new).await?;
     let (id, cluster) = control.osd_create(host).await?;
-    if let Err(failure) = osd_set::describe_new(control, id, args.rack, args.zone, args.weight).await {
+    if let Err(failure) = osd_set::describe_new(control, id, args.rack, args.zone, args.class, args.weight).await {
         // It would be in every list as one that never started.
         control.ask(ControlRequest::OsdRemove { osd: id }).await?;
         return Err(failure);

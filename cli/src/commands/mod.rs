@@ -1,6 +1,7 @@
 //! The admin commands: each asks the metadata service and says the answer to people or to programs.
 
 pub mod attach;
+pub mod audit;
 pub mod backup;
 pub mod balance;
 mod barrier;
@@ -14,6 +15,7 @@ pub mod drain;
 pub mod explain;
 pub mod export;
 mod flatten;
+pub mod gateway;
 mod group;
 pub mod identity;
 pub mod import;
@@ -38,6 +40,7 @@ mod space;
 pub mod status;
 mod time;
 mod tree;
+pub mod upgrade;
 pub mod volume;
 pub mod what_if;
 pub mod wipe;

@@ -26,7 +26,8 @@ pub async fn list(control: &Control) -> Result<Output, CliError> {
 }
 
 pub fn osd_table(view: &ClusterView, service: &ServiceStatus) -> Table {
-    let mut table = Table::new(&["OSD", "STATE", "IN", "USED", "SIZE", "COPIES", "HOST", "RACK", "ZONE", "ADDRESS"]);
+    let mut table =
+        Table::new(&["OSD", "STATE", "IN", "USED", "SIZE", "COPIES", "HOST", "RACK", "ZONE", "CLASS", "ADDRESS"]);
     for osd in view.osds.values() {
         let usage = service.usage.get(&osd.id);
         let used = usage.map_or("-".to_owned(), |usage| format_bytes(usage.used));
@@ -35,7 +36,8 @@ pub fn osd_table(view: &ClusterView, service: &ServiceStatus) -> Table {
         let copies = placement::copies_on(view, osd.id).to_string();
         let cells =
             [osd.id.to_string(), state.to_owned(), describe_in(&place), used, format_bytes(osd.capacity), copies];
-        let stands = [&osd.host, &place.rack, &place.zone, &osd.address].map(|text| or_dash(text));
+        let stands = [&osd.host, &place.rack, &place.zone, &placement::class(view, osd.id), &osd.address]
+            .map(|text| or_dash(text));
         table.row(cells.into_iter().chain(stands));
     }
     table
@@ -80,6 +82,7 @@ pub fn osds_json(view: &ClusterView, service: &ServiceStatus) -> Vec<Value> {
             "host": osd.host,
             "rack": place.rack,
             "zone": place.zone,
+            "class": placement::class(view, osd.id),
             "weight": place.weight,
             "out": place.out.map(out_word),
             "capacity": osd.capacity,

@@ -51,17 +51,32 @@ pub async fn reweight(control: &Control, id: OsdId, weight: u32) -> Result<Outpu
 }
 
 pub async fn place(control: &Control, args: OsdPlaceArgs) -> Result<Output, CliError> {
-    let before = placement::place(&control.view().await?, args.id);
+    if let Some(class) = args.class {
+        set_class(control, args.id, class).await?;
+    }
+    let view = control.view().await?;
+    let (before, class) = (placement::place(&view, args.id), placement::class(&view, args.id));
     let rack = args.rack.map_or(before.rack, String::from);
     let zone = args.zone.map_or(before.zone, String::from);
     set(control, args.id, OsdChange::Place { rack: rack.clone(), zone: zone.clone() }).await?;
     let part = |what: &str, name: &str| if name.is_empty() { format!("no {what}") } else { format!("{what} {name}") };
-    let text = format!("{} stands in {}, {}", args.id, part("rack", &rack), part("zone", &zone));
-    Ok(Output::new(text, json!({ "osd": args.id.0, "rack": rack, "zone": zone })))
+    let text = format!(
+        "{} stands in {}, {}, with {}",
+        args.id,
+        part("rack", &rack),
+        part("zone", &zone),
+        part("class", &class)
+    );
+    Ok(Output::new(text, json!({ "osd": args.id.0, "rack": rack, "zone": zone, "class": class })))
 }
 
 pub async fn set(control: &Control, osd: OsdId, change: OsdChange) -> Result<(), CliError> {
     control.ask(ControlRequest::OsdSet { osd, change }).await.map(drop)
+}
+
+async fn set_class(control: &Control, osd: OsdId, class: Name) -> Result<(), CliError> {
+    let class = Some(class).filter(|class| class.as_str() != "none");
+    control.ask(ControlRequest::OsdSetClass { osd, class }).await.map(drop)
 }
 
 /// What is known of a new OSD before it starts. If it can't be said, the OSD is none.
@@ -70,8 +85,12 @@ pub async fn describe_new(
     id: OsdId,
     rack: Option<Name>,
     zone: Option<Name>,
+    class: Option<Name>,
     weight: u32,
 ) -> Result<(), CliError> {
+    if let Some(class) = class {
+        set_class(control, id, class).await?;
+    }
     let (rack, zone) = (rack.map_or_else(String::new, String::from), zone.map_or_else(String::new, String::from));
     set(control, id, OsdChange::Place { rack, zone }).await?;
     set(control, id, OsdChange::Weight(weight)).await

@@ -243,7 +243,13 @@ pub mod tests {
         let (service, reason) = (service(&[100, 300, 5]), MoveReason::Balance);
         let suppose = [
             Supposition::LoseHost("a".into()),
-            Supposition::Add { host: "d".into(), rack: String::new(), zone: String::new(), capacity: 1 << 30 },
+            Supposition::Add {
+                class: None,
+                host: "d".into(),
+                rack: String::new(),
+                zone: String::new(),
+                capacity: 1 << 30,
+            },
         ];
         let plan = MovePlan {
             moves: vec![PgMove { pg: PG, from: Some(OsdId(1)), to: Some(OsdId(4)), reason }],

@@ -6,9 +6,10 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::placement;
-use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::layout::{PoolSpec, Scope};
 use ashlar_types::view::{ClusterView, PoolInfo};
+use ashlar_types::{Level, Name};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
@@ -44,11 +45,24 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
 }
 
 async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliError> {
-    let PoolCreateArgs { name, replicas, min_size, failure_domain, over_commit, bin_retention } = args;
+    let PoolCreateArgs { name, replicas, min_size, failure_domain, scope, over_commit, bin_retention } = args;
     let over_commit = over_commit.and_then(|arg| arg.0);
-    let reply = control.ask(ControlRequest::PoolCreate { name, replicas, min_size, over_commit }).await?;
+    // A cluster of level 1 takes the failure domain in a second step.
+    let has_rule = scope.is_given() || super::upgrade::level(control).await? >= Level::TWO;
+    let request = if has_rule {
+        let usual = PoolSpec::new(name, replicas, min_size, over_commit);
+        let failure_domain = failure_domain.map_or(usual.failure_domain, Into::into);
+        ControlRequest::PoolCreateWithRule(Box::new(PoolSpec {
+            failure_domain,
+            scope: scope.over(Scope::default()),
+            ..usual
+        }))
+    } else {
+        ControlRequest::PoolCreate { name, replicas, min_size, over_commit }
+    };
+    let reply = control.ask(request).await?;
     let ControlReply::Pool(pool) = reply else { return Err(CliError::unexpected("pool create", &reply)) };
-    if failure_domain.is_some() {
+    if failure_domain.is_some() && !has_rule {
         let failure_domain = failure_domain.map(Into::into);
         let name = pool.name.clone();
         control.ask(ControlRequest::PoolSetCopies { name, replicas: None, min_size: None, failure_domain }).await?;
@@ -72,8 +86,16 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
 }
 
 async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
-    let PoolSetArgs { name, replicas, min_size, failure_domain, over_commit, bin_retention } = args;
+    let PoolSetArgs { name, replicas, min_size, failure_domain, scope, over_commit, bin_retention } = args;
     let (mut said, mut json) = (Vec::new(), json!({ "name": name }));
+    if scope.is_given() {
+        let view = control.view().await?;
+        let before = view.pools.values().find(|pool| pool.name == name).map(|pool| placement::scope(&view, pool.id));
+        let scope = scope.over(before.unwrap_or_default());
+        said.push(format!("pool {name} uses {scope}; copies move in the background"));
+        json["scope"] = json!(scope);
+        control.ask(ControlRequest::PoolSetScope { name: name.clone(), scope }).await?;
+    }
     if replicas.is_some() || min_size.is_some() || failure_domain.is_some() {
         let failure_domain = failure_domain.map(Into::into);
         let request = ControlRequest::PoolSetCopies { name: name.clone(), replicas, min_size, failure_domain };
@@ -112,6 +134,7 @@ fn describe(pool: &PoolInfo, view: &ClusterView) -> String {
     let _ = writeln!(text, "name        {}", pool.name);
     let _ = writeln!(text, "id          {}", pool.id);
     let _ = writeln!(text, "replicas    {}, writes need {}", pool.replicas, pool.min_size);
+    let _ = writeln!(text, "uses        {}", placement::scope(view, pool.id));
     let _ = writeln!(text, "apart       {}", placement::apart(view, pool.id).describe());
     let _ = writeln!(text, "pgs         {}", pool.pg_count);
     text
@@ -136,6 +159,7 @@ pub fn pool_json(pool: &PoolInfo, view: &ClusterView) -> Value {
         "replicas": pool.replicas,
         "min_size": pool.min_size,
         "pg_count": pool.pg_count,
+        "scope": placement::scope(view, pool.id),
         "failure_domain": apart.wanted.word(),
         "failure_domain_met": apart.is_met(),
     })

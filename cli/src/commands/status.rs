@@ -3,7 +3,7 @@
 use super::osd::{osd_table, osds_json};
 use super::pool::pool_json;
 use super::volume::{attachment_json, describe_attachment};
-use super::{balance, job, scrub, space, wipe, wipe_freed};
+use super::{balance, job, scrub, space, upgrade, wipe, wipe_freed};
 use crate::cluster_file::GatewayEntry;
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
@@ -16,7 +16,7 @@ use ashlar_types::control::{AttachmentInfo, VolumeInfo};
 use ashlar_types::job::{JobInfo, JobState};
 use ashlar_types::view::ClusterView;
 use ashlar_types::wipe::{WipeInfo, WipeState};
-use ashlar_types::{PoolId, format_bytes};
+use ashlar_types::{Level, PoolId, format_bytes};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
@@ -24,6 +24,7 @@ use std::fmt::Write as _;
 const JOBS_SHOWN: usize = 10;
 
 struct Facts {
+    level: Level,
     service: ServiceStatus,
     view: ClusterView,
     volumes: Vec<VolumeInfo>,
@@ -64,7 +65,8 @@ pub async fn run(control: &Control, place: &Place) -> Result<Output, CliError> {
     problems.extend(wipe_freed::problems(&service));
     let gateways = place.gateways();
     let (pgs, moving) = (health::summarize(&view), placement::moving(&view));
-    let facts = Facts { pgs, moving, problems, service, view, volumes, jobs, wipes, gateways };
+    let level = upgrade::level(control).await?;
+    let facts = Facts { level, pgs, moving, problems, service, view, volumes, jobs, wipes, gateways };
     Ok(Output::new(for_people(&facts), for_programs(&facts)))
 }
 
@@ -92,6 +94,9 @@ fn for_people(facts: &Facts) -> String {
     let view = &facts.view;
     let _ = writeln!(text, "cluster  {} at {}: {health}", view.cluster, view.revision);
     let _ = writeln!(text, "mds      leader {}", facts.service.leader);
+    if facts.level < Level::NEWEST {
+        let _ = writeln!(text, "upgrade  {}", upgrade::describe(facts.level));
+    }
     let up = view.osds.values().filter(|osd| osd.up).count();
     let _ = writeln!(text, "osds     {} of {} up", up, view.osds.len());
     text.push_str(&indent(&osd_table(view, &facts.service).render()));
@@ -178,6 +183,7 @@ fn for_programs(facts: &Facts) -> Value {
         "cluster": view.cluster.to_string(),
         "revision": view.revision.0,
         "healthy": facts.problems.is_empty(),
+        "level": facts.level,
         "mds_leader": facts.service.leader,
         "osds": osds_json(view, &facts.service),
         "gateways": facts.gateways.as_ref().map(|all| all.iter().map(gateway_json).collect::<Vec<_>>()),

@@ -11,6 +11,9 @@ use std::path::PathBuf;
 pub struct GatewayConfig {
     /// Its name in the cluster; `volume attach --gateway` names it. One process at a time has it.
     pub name: String,
+    /// The machine's name, as its OSDs have it: for `volume attach --host`, and to tell who is near. Default: this machine's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     /// The metadata nodes, `HOST:PORT` each.
     pub mds: Vec<String>,
     /// `ADDRESS:PORT` to serve NBD on.
@@ -112,6 +115,9 @@ impl GatewayConfig {
         if self.name.is_empty() {
             return Err("name: must not be empty".to_owned());
         }
+        if self.host.as_deref() == Some("") {
+            return Err("host: must not be empty".to_owned());
+        }
         if self.mds.is_empty() {
             return Err("mds: name at least one address".to_owned());
         }
@@ -148,6 +154,7 @@ mod tests {
     fn config() -> GatewayConfig {
         GatewayConfig {
             name: "host-1".into(),
+            host: None,
             mds: vec!["127.0.0.1:7400".into()],
             nbd_listen: "127.0.0.1:10809".parse().expect("an address"),
             nbd_advertise: None,

@@ -147,6 +147,7 @@ mod tests {
         let proof = ProofConfig { user: "u".into(), secret_file: "/s".into() };
         let gateway = GatewayConfig {
             name: "g".into(),
+            host: Some("h".into()),
             mds: Vec::new(),
             nbd_listen: "127.0.0.1:1".parse().expect("an address"),
             nbd_advertise: Some("h:1".into()),

@@ -11,7 +11,7 @@ use crate::output::Output;
 use ashlar_client::{Gateway, GatewayOptions, OpenError};
 use ashlar_driver_nbd::{ExportEntry, ExportFuture, Exports, Limits, Server};
 use ashlar_types::control::{AttachmentInfo, ControlRequest};
-use ashlar_types::{BlockDevice, BootId};
+use ashlar_types::{BlockDevice, BootId, Level};
 use ashlar_wire_control::ControlClient;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use rustix::thread::disable_transparent_huge_pages;
@@ -29,6 +29,7 @@ const _: () = assert!(
     "a gateway ends by itself before `down` kills it"
 );
 
+const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
 /// Between two tries to reach the metadata service at the start.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -83,6 +84,7 @@ async fn serve(config: GatewayConfig) -> Result<(), CliError> {
         registered = control.request(request) => drop(registered?),
         ended = &mut ended => return ended,
     }
+    heartbeat(&config, &control).await;
     let iscsi = match &config.iscsi {
         Some(iscsi) => {
             let portal = Portal { gateway: gateway.clone(), control: control.clone(), name: config.name.clone(), boot };
@@ -115,6 +117,7 @@ async fn serve(config: GatewayConfig) -> Result<(), CliError> {
     tracing::info!(gateway = %config.name, %boot, %address, socket = %config.nbd_socket.display(), "serving");
     tokio::select! {
         () = gateway.work() => {}
+        () = heartbeats(&config, &control) => {}
         ended = &mut ended => ended?,
     }
     let iscsi = async {
@@ -125,6 +128,22 @@ async fn serve(config: GatewayConfig) -> Result<(), CliError> {
     tokio::join!(server.shutdown(), iscsi);
     gateway.shutdown().await;
     Ok(())
+}
+
+async fn heartbeats(config: &GatewayConfig, control: &ControlClient) {
+    loop {
+        tokio::time::sleep(HEARTBEAT_PERIOD).await;
+        heartbeat(config, control).await;
+    }
+}
+
+/// Without them the gateway serves all the same, and only isn't chosen for new attachments.
+async fn heartbeat(config: &GatewayConfig, control: &ControlClient) {
+    let host = config.host.clone().unwrap_or_else(crate::up::host_name);
+    let request = ControlRequest::GatewayHeartbeat { gateway: config.name.clone(), host, level: Level::NEWEST };
+    if let Err(error) = control.request_within(request, HEARTBEAT_PERIOD).await {
+        tracing::debug!(%error, "a heartbeat was lost");
+    }
 }
 
 /// Daemons may start in any order: waits for the metadata service as long as it takes.

@@ -79,6 +79,7 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
     });
     let fresh = GatewayConfig {
         name: entry.name.clone(),
+        host: None,
         mds: cluster.mds_addresses(),
         nbd_listen,
         nbd_advertise: None,

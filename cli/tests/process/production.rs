@@ -121,7 +121,7 @@ impl ByHand {
 #[test]
 fn three_metadata_nodes_lose_their_leader_and_io_goes_on() {
     let mut cluster = ByHand::start(3);
-    let refused = run(&mut cluster.command(&["volume", "attach", "v"]));
+    let refused = run(&mut cluster.command(&["volume", "attach", "v", "--host", "nowhere"]));
     assert!(refused.stderr.contains("--gateway"), "{}", refused.stderr);
     let address = cluster.attach("v");
 

@@ -1,0 +1,182 @@
+//! `ashlar audit list|verify|export`. An export is a line of JSON for each entry, and grows by being exported to again: kept elsewhere, it
+//! is what shows that the cluster's own trail was not rewritten.
+
+use super::time::utc;
+use crate::args::AuditCommand;
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::{Output, Table};
+use ashlar_types::audit::{AuditEntry, AuditHash, AuditPage, ChainError};
+use ashlar_types::control::{ControlReply, ControlRequest};
+use serde_json::{Value, json};
+use std::fs::{File, OpenOptions};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// Far more than an entry takes.
+const LINE_BYTES_MAX: u64 = 64 << 10;
+
+pub async fn run(control: &Control, command: AuditCommand) -> Result<Output, CliError> {
+    match command {
+        AuditCommand::List { last, matching } => list(control, last, matching).await,
+        AuditCommand::Verify { file, .. } => {
+            let mut chain = file.as_deref().map(read_export).transpose()?.unwrap_or_default();
+            chain.follow(entries(control, 0).await?)?;
+            Ok(chain.report())
+        }
+        AuditCommand::Export { file } => export(control, &file).await,
+    }
+}
+
+pub fn verify_offline(file: &Path) -> Result<Output, CliError> {
+    Ok(read_export(file)?.report())
+}
+
+async fn list(control: &Control, last: usize, matching: Option<String>) -> Result<Output, CliError> {
+    let after = match matching {
+        Some(_) => 0,
+        None => page(control, u64::MAX).await?.newest.saturating_sub(last as u64),
+    };
+    let mut entries = entries(control, after).await?;
+    entries.retain(|entry| matching.as_ref().is_none_or(|text| entry.by.contains(text) || entry.what.contains(text)));
+    let shown = &entries[entries.len().saturating_sub(last)..];
+    let mut table = Table::new(&["ENTRY", "TIME", "BY", "OUTCOME", "CHANGE"]);
+    for entry in shown {
+        let outcome = if entry.refused { "refused" } else { "done" };
+        table.row([entry.number.to_string(), utc(entry.at), entry.by.clone(), outcome.into(), entry.what.clone()]);
+    }
+    Ok(Output::new(table.render(), shown.iter().map(to_json).collect()))
+}
+
+async fn export(control: &Control, path: &Path) -> Result<Output, CliError> {
+    let failed = |source| CliError::File { action: "write", path: path.to_owned(), source };
+    let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(path).map_err(failed)?;
+    // Two at once would both append the same.
+    rustix::fs::flock(&file, rustix::fs::FlockOperation::LockExclusive).map_err(|errno| failed(errno.into()))?;
+    let mut chain = read_export(path)?;
+    let new =
+        chain.follow(entries(control, chain.last.as_ref().map_or(0, |last| last.number.saturating_sub(1))).await?)?;
+    let lines: String = new.iter().map(|entry| format!("{}\n", to_json(entry))).collect();
+    let length = file.metadata().map_err(failed)?.len();
+    if let Err(error) = file.write_all(lines.as_bytes()).and_then(|()| file.sync_all()) {
+        // Half a line would look like tampering. Where this fails too, the first error is the one to tell.
+        let _ = file.set_len(length);
+        return Err(failed(error));
+    }
+    let mut output = chain.report();
+    output.human = format!("{} entries appended to {}; {}", new.len(), path.display(), output.human);
+    output.json["appended"] = new.len().into();
+    Ok(output)
+}
+
+/// The ends of what has been verified.
+#[derive(Default)]
+struct Chain {
+    first: Option<u64>,
+    last: Option<AuditEntry>,
+}
+
+impl Chain {
+    fn push(&mut self, entry: &AuditEntry) -> Result<(), ChainError> {
+        entry.verify(self.last.as_ref())?;
+        self.first.get_or_insert(entry.number);
+        self.last = Some(entry.clone());
+        Ok(())
+    }
+
+    /// Verifies the cluster's entries, and goes on with those behind its own end, which it returns.
+    fn follow(&mut self, mut entries: Vec<AuditEntry>) -> Result<Vec<AuditEntry>, CliError> {
+        let broken = |source| CliError::Chain { of: "of the cluster".into(), source };
+        let mut theirs = Chain::default();
+        entries.iter().try_for_each(|entry| theirs.push(entry)).map_err(broken)?;
+        if let Some(last) = &self.last {
+            let number = last.number;
+            let why = match entries.iter().find(|entry| entry.number >= number) {
+                Some(entry) if entry == last || entry.verify(Some(last)).is_ok() => None,
+                Some(entry) if entry.number - number > 1 => {
+                    Some("it no longer keeps what follows; export to a new file, and more often")
+                }
+                _ => Some("it is another cluster's, was restored from a backup, or one of the two was rewritten"),
+            };
+            if let Some(why) = why {
+                return Err(CliError::Conflict {
+                    what: format!("the cluster's audit trail does not continue the file's entry {number}: {why}"),
+                });
+            }
+            entries.retain(|entry| entry.number > number);
+        }
+        entries.iter().try_for_each(|entry| self.push(entry)).map_err(broken)?;
+        Ok(entries)
+    }
+
+    fn report(&self) -> Output {
+        let (Some(first), Some(last)) = (self.first, &self.last) else {
+            return Output::new("the trail is empty", json!({ "first": null, "last": null, "hash": null }));
+        };
+        let (last, hash) = (last.number, hex(&last.hash));
+        Output::new(
+            format!("entries {first} to {last} are one chain, which ends in {hash}"),
+            json!({ "first": first, "last": last, "hash": hash }),
+        )
+    }
+}
+
+fn read_export(path: &Path) -> Result<Chain, CliError> {
+    let failed = |source| CliError::File { action: "read", path: path.to_owned(), source };
+    let mut reader = BufReader::new(File::open(path).map_err(failed)?);
+    let mut chain = Chain::default();
+    for number in 1_u64.. {
+        let mut line = Vec::new();
+        if (&mut reader).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).map_err(failed)? == 0 {
+            break;
+        }
+        let unreadable = || CliError::Config {
+            path: path.to_owned(),
+            reason: format!("line {number} is not a whole entry of an audit trail"),
+        };
+        let entry = line.strip_suffix(b"\n").and_then(from_json).ok_or_else(unreadable)?;
+        chain.push(&entry).map_err(|source| CliError::Chain { of: format!("in {}", path.display()), source })?;
+    }
+    Ok(chain)
+}
+
+/// At least up to the one that is the newest now.
+async fn entries(control: &Control, after: u64) -> Result<Vec<AuditEntry>, CliError> {
+    let AuditPage { mut entries, newest } = page(control, after).await?;
+    while let Some(after) = entries.last().map(|last| last.number).filter(|last| *last < newest) {
+        let more = page(control, after).await?.entries;
+        if more.is_empty() {
+            break;
+        }
+        entries.extend(more);
+    }
+    Ok(entries)
+}
+
+async fn page(control: &Control, after: u64) -> Result<AuditPage, CliError> {
+    match control.ask(ControlRequest::AuditList { after }).await? {
+        ControlReply::Audit(page) => Ok(page),
+        reply => Err(CliError::unexpected("audit list", &reply)),
+    }
+}
+
+fn to_json(entry: &AuditEntry) -> Value {
+    let mut value = json!(entry);
+    (value["previous"], value["hash"]) = (hex(&entry.previous).into(), hex(&entry.hash).into());
+    value
+}
+
+fn from_json(line: &[u8]) -> Option<AuditEntry> {
+    let mut value: Value = serde_json::from_slice(line).ok()?;
+    for field in ["previous", "hash"] {
+        let digits = value.get(field)?.as_str()?;
+        let bytes = (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok());
+        value[field] = bytes.collect::<Option<Value>>()?;
+    }
+    serde_json::from_value(value).ok()
+}
+
+fn hex(hash: &AuditHash) -> String {
+    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+}

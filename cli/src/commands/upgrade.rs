@@ -1,0 +1,52 @@
+//! `ashlar upgrade status|finish`.
+
+use crate::args::UpgradeCommand;
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::{Output, Table};
+use ashlar_types::Level;
+use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::daemon::LevelReport;
+use ashlar_wire_control::ControlClientError;
+use serde_json::{Value, json};
+
+pub async fn run(control: &Control, command: UpgradeCommand) -> Result<Output, CliError> {
+    if let UpgradeCommand::Finish { force } = command {
+        control.ask(ControlRequest::LevelRaise { level: Level::NEWEST, force }).await?;
+    }
+    let report = report(control).await?;
+    let mut table = Table::new(&["DAEMON", "SUPPORTS"]);
+    for (name, level) in &report.daemons {
+        table.row([name.clone(), level.map_or("not heard".to_owned(), |level| level.to_string())]);
+    }
+    let daemons: Value = report.daemons.iter().map(|(name, level)| json!({ "name": name, "level": level })).collect();
+    Ok(Output::new(
+        table.render() + &describe(report.cluster),
+        json!({ "level": report.cluster, "newest": Level::NEWEST, "daemons": daemons }),
+    ))
+}
+
+/// The cluster's, also while a program leads that does not know the question.
+pub async fn level(control: &Control) -> Result<Level, CliError> {
+    match report(control).await {
+        Err(CliError::Control(ControlClientError::NotUnderstood { .. })) => Ok(Level::ONE),
+        report => Ok(report?.cluster),
+    }
+}
+
+pub fn describe(level: Level) -> String {
+    match level < Level::NEWEST {
+        true => format!(
+            "the cluster is at {level}; `ashlar upgrade finish` raises it to {} once all daemons support that",
+            Level::NEWEST
+        ),
+        false => format!("the cluster is at {level}"),
+    }
+}
+
+async fn report(control: &Control) -> Result<LevelReport, CliError> {
+    match control.ask(ControlRequest::LevelStatus).await? {
+        ControlReply::Levels(report) => Ok(report),
+        reply => Err(CliError::unexpected("upgrade status", &reply)),
+    }
+}
