@@ -169,6 +169,7 @@ fn grant(size: u64) -> AttachGrant {
         size,
         read_only: false,
         base: None,
+        capability: None,
     }
 }
 

@@ -13,7 +13,11 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-wire-control", &["ashlar-trust", "ashlar-types"], &[]),
     // A simulated disk for crash tests drives the store through the same interface as the simulator does.
     ("ashlar-osd-core", &["ashlar-types", "ashlar-wire"], &["ashlar-sim-disk"]),
-    ("ashlar-osd", &["ashlar-osd-core", "ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &["ashlar-client"]),
+    (
+        "ashlar-osd",
+        &["ashlar-osd-core", "ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"],
+        &["ashlar-client"],
+    ),
     ("ashlar-mds-core", &["ashlar-types", "ashlar-wire"], &[]),
     ("ashlar-mds", &["ashlar-mds-core", "ashlar-trust", "ashlar-types", "ashlar-wire-control"], &[]),
     ("ashlar-client", &["ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &[]),

@@ -2,6 +2,7 @@
 //! (gRPC); the metadata core takes and gives them as they are.
 
 use crate::audit::AuditPage;
+use crate::capability::{Capability, KeyRing};
 use crate::daemon::{GatewayInfo, LevelReport};
 use crate::job::{JobInfo, JobWork};
 use crate::layout::{FailureDomain, MovePlan, OsdChange, PoolSpec, Scope, Supposition};
@@ -462,6 +463,19 @@ pub enum ControlRequest {
         osd: OsdId,
         class: Option<Name>,
     },
+    /// Read, for OSDs only: the keys that verify capabilities. Answered by [`ControlReply::CapabilityKeys`].
+    CapabilityKeys,
+    /// Moves on to the next key ahead of time. The leader makes another command of it: in no log.
+    KeysRotate,
+    /// Read: what is needed to ask which layer of a volume or snapshot has each block. Without attachment and session, like `BaseGrant`.
+    LayersGrant {
+        volume: VolumeId,
+        snapshot: Option<SnapshotId>,
+    },
+    /// Turns TLS on the data path on or off.
+    DataTlsSet {
+        on: bool,
+    },
 }
 
 /// What becomes of what is written to a volume, and whether it belongs to snapshots of several volumes.
@@ -594,6 +608,7 @@ pub enum ControlReply {
     Attachment(AttachmentInfo),
     Attachments(Vec<AttachmentInfo>),
     Opened(AttachGrant),
+    CapabilityKeys(KeyRing),
     OsdCreated {
         osd: OsdId,
         cluster: ClusterId,
@@ -855,7 +870,7 @@ pub struct AttachmentInfo {
     pub nbd_socket: String,
 }
 
-/// What a gateway needs to do I/O on a volume. Signed in a later version.
+/// What a gateway needs to do I/O on a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachGrant {
     pub volume: VolumeId,
@@ -873,6 +888,8 @@ pub struct AttachGrant {
     pub read_only: bool,
     /// Of a clone: what is read where none of its layers was ever written.
     pub base: Option<BaseLayer>,
+    /// `None` while the cluster has no keys. In a box, since it would make every answer larger.
+    pub capability: Option<Box<Capability>>,
 }
 
 /// What a linked clone stands on: a frozen layer of another volume.

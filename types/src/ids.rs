@@ -50,6 +50,8 @@ id!(/// Rises each time the stack of layers of a volume changes.
     StackRevision(u32), "stack.");
 id!(/// One client of one attachment generation. A session numbers its requests (R10).
     SessionId(u64), "session.");
+id!(/// A key that signs capabilities, from 1, rising with each rotation.
+    KeyNumber(u64), "key.");
 id!(/// The number of a request in its session, from 1, rising.
     OpNumber(u64), "op.");
 id!(/// The revision of the metadata state: the Raft index of the command that last changed it.
@@ -72,6 +74,10 @@ impl SessionId {
     /// gets here.
     pub fn drawn(random: u64) -> SessionId {
         SessionId(random | 1 << 63)
+    }
+
+    pub fn is_drawn(self) -> bool {
+        self == SessionId::drawn(self.0)
     }
 }
 

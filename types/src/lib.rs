@@ -18,6 +18,7 @@ mod time;
 mod version;
 
 pub mod audit;
+pub mod capability;
 pub mod control;
 pub mod daemon;
 pub mod iscsi;
@@ -44,8 +45,8 @@ pub use geometry::{
 pub use histogram::Histogram;
 pub use id_set::{IdSet, Numbered};
 pub use ids::{
-    AttachmentId, BootId, ChunkId, ChunkIndex, ClusterId, Generation, JobId, LayerId, MdsId, OpId, OpNumber, OsdId,
-    PgId, PoolId, Revision, SessionId, SnapshotId, StackRevision, VolumeId, WipeId,
+    AttachmentId, BootId, ChunkId, ChunkIndex, ClusterId, Generation, JobId, KeyNumber, LayerId, MdsId, OpId, OpNumber,
+    OsdId, PgId, PoolId, Revision, SessionId, SnapshotId, StackRevision, VolumeId, WipeId,
 };
 pub use level::Level;
 pub use name::{Name, NameError};

@@ -266,6 +266,10 @@ fn goes_with_records(command: &ControlRequest) -> bool {
         | R::SpaceUse { .. }
         | R::ScrubDone { .. }
         | R::BaseGrant { .. }
+        | R::LayersGrant { .. }
+        | R::CapabilityKeys
+        | R::KeysRotate
+        | R::DataTlsSet { .. }
         | R::SessionGrant { .. }
         | R::JobList
         | R::JobTake { .. }

@@ -1,5 +1,6 @@
 //! The cluster view: what the metadata service publishes to OSDs and gateways, by revision.
 
+use crate::capability::DataPath;
 use crate::layout::{Layout, Turnover};
 use crate::scrub::PgScrub;
 use crate::wipe::{FreedWipes, Wipe};
@@ -16,6 +17,8 @@ use std::collections::BTreeMap;
 pub struct ClusterView {
     pub cluster: ClusterId,
     pub revision: Revision,
+    /// Always complete.
+    pub data_path: DataPath,
     pub osds: BTreeMap<OsdId, OsdInfo>,
     pub pools: BTreeMap<PoolId, PoolInfo>,
     pub pgs: BTreeMap<PgId, PgConfig>,
@@ -45,6 +48,7 @@ impl ClusterView {
         }
         self.cluster = newer.cluster;
         self.revision = newer.revision;
+        self.data_path = newer.data_path;
         self.osds.extend(newer.osds);
         self.pools.extend(newer.pools);
         for (pg, config) in newer.pgs {

@@ -11,13 +11,14 @@ use crate::message::{
     IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun, LayersReply, LayersRequest, LeaseGrant,
     LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare, Prepared, Promise, PromiseReply, Push,
     Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk, ReportedWrite, ReservedGrant, ReservedRequest, RetryId,
-    Stack, WriteMeta,
+    Scope, SignedHello, SignedStack, Stack, WriteMeta,
 };
+use ashlar_types::capability::{Secret, Signature};
 use ashlar_types::view::{Fences, Floor, PgConfig};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, BootId, ChunkId, ChunkIndex, ClusterId, Crc,
-    Epoch, Generation, IdSet, LayerId, OpId, OpNumber, OsdId, PgId, PoolId, STACK_LAYERS_MAX, SessionId, StackRevision,
-    Tick, Version, VolumeId,
+    Epoch, Generation, IdSet, KeyNumber, LayerId, OpId, OpNumber, OsdId, PgId, PoolId, STACK_LAYERS_MAX, SessionId,
+    StackRevision, Tick, Version, VolumeId,
 };
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -27,6 +28,9 @@ pub(crate) fn put(message: &Message, out: &mut BytesMut) -> Bytes {
     let no_payload = Bytes::new();
     match message {
         Message::Hello(m) => m.put(out),
+        Message::SignedHello(m) => m.put(out),
+        Message::SignedStack(m) => m.put(out),
+        Message::Renew(m) => m.put(out),
         Message::HelloReply(m) => m.put(out),
         Message::IoRequest(m) => {
             m.put(out);
@@ -88,6 +92,9 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
     let from = &mut Reader::new(kind, body);
     let message = match kind {
         Kind::Hello => Message::Hello(Field::get(from)?),
+        Kind::SignedHello => Message::SignedHello(Field::get(from)?),
+        Kind::SignedStack => Message::SignedStack(Field::get(from)?),
+        Kind::Renew => Message::Renew(Field::get(from)?),
         Kind::HelloReply => Message::HelloReply(Field::get(from)?),
         Kind::IoRequest => Message::IoRequest(told_apart(IoRequest { payload, ..IoRequest::get(from)? })),
         Kind::IoReply => Message::IoReply(IoReply { payload, ..IoReply::get(from)? }),
@@ -200,8 +207,12 @@ fn contradiction(message: &Message) -> Option<&'static str> {
             (!is_right).then_some("the payload isn't the present blocks")
         }
         Message::LayersReply(m) => runs_contradiction(&m.runs),
-        Message::Stack(m) if m.layers.is_empty() => Some("a stack without layers"),
-        Message::Stack(m) if m.layers.len() > STACK_LAYERS_MAX => Some("more layers than a stack has"),
+        Message::Stack(m) | Message::SignedStack(SignedStack { stack: m, .. }) if m.layers.is_empty() => {
+            Some("a stack without layers")
+        }
+        Message::Stack(m) | Message::SignedStack(SignedStack { stack: m, .. }) if m.layers.len() > STACK_LAYERS_MAX => {
+            Some("more layers than a stack has")
+        }
         Message::Prepare(m) => match &m.write.change {
             Change::Write { range, crcs } => {
                 let is_right = m.payload.len() == range.bytes() as usize && crcs.len() == usize::from(range.count());
@@ -301,10 +312,11 @@ macro_rules! tags {
 newtype! {
     AttachmentId(u64) BootId(u64) ChunkIndex(u32) ClusterId(u128) Crc(u32) Epoch(u32) Generation(u32) LayerId(u64)
     OpNumber(u64) OsdId(u32) PoolId(u32) SessionId(u64) StackRevision(u32) Tick(u64) VolumeId(u64)
+    KeyNumber(u64) Secret([u8; 32])
 }
 
 tags! {
-    HelloStatus { Welcome = 1, WrongCluster = 2, WrongOsd = 3, Stale = 4, Starting = 5 }
+    HelloStatus { Welcome = 1, WrongCluster = 2, WrongOsd = 3, Stale = 4, Starting = 5, Denied = 6, Expired = 7 }
     IoStatus {
         Ok = 1, WrongEpoch = 2, Retry = 3, NoSpace = 4, Fenced = 5, StaleStack = 6, LayerGone = 7, StaleOp = 8,
         Invalid = 9, Medium = 10, BadChecksum = 11, NeedsBase = 12, Written = 13, OkBusy = 14, Differs = 15,
@@ -330,6 +342,10 @@ layout! {
         session: SessionId, volume: VolumeId, attachment: AttachmentId, generation: Generation, read_only: bool,
     }
     HelloReply { osd: OsdId, boot: BootId, status: HelloStatus }
+    Signature { key: KeyNumber, tag: Secret }
+    Scope { pool: PoolId, layers_only: bool }
+    SignedHello { hello: Hello, scope: Option<Scope>, signature: Signature }
+    SignedStack { stack: Stack, signature: Signature }
 
     IoRequest {
         op: OpId, lowest_unanswered: OpNumber, pg: PgId, epoch: Epoch, volume: VolumeId, attachment: AttachmentId,

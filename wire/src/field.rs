@@ -119,6 +119,16 @@ impl Field for u128 {
     }
 }
 
+impl<const N: usize> Field for [u8; N] {
+    const MIN_BYTES: usize = N;
+    fn put(&self, out: &mut BytesMut) {
+        out.put_slice(self);
+    }
+    fn get(from: &mut Reader<'_>) -> Result<[u8; N], FrameError> {
+        from.take()
+    }
+}
+
 impl Field for bool {
     const MIN_BYTES: usize = 1;
     fn put(&self, out: &mut BytesMut) {

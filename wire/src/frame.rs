@@ -25,10 +25,12 @@ pub enum DataVersion {
     /// `LayersRequest`, `LayersReply`: which layer has each block (differences between snapshots). `ReservedRequest`, `ReservedGrant`: space that is
     /// reserved.
     V4 = 4,
+    /// `SignedHello`, `SignedStack`, `Renew`: capabilities.
+    V5 = 5,
 }
 
 impl DataVersion {
-    pub const NEWEST: DataVersion = DataVersion::V4;
+    pub const NEWEST: DataVersion = DataVersion::V5;
 }
 
 /// Every part of a frame is filled up to this, in bytes.
@@ -86,10 +88,13 @@ pub enum Kind {
     LayersReply = 30,
     ReservedRequest = 31,
     ReservedGrant = 32,
+    SignedHello = 33,
+    SignedStack = 34,
+    Renew = 35,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 32] = [
+    pub const ALL: [Kind; 35] = [
         Kind::Hello,
         Kind::HelloReply,
         Kind::IoRequest,
@@ -122,6 +127,9 @@ impl Kind {
         Kind::LayersReply,
         Kind::ReservedRequest,
         Kind::ReservedGrant,
+        Kind::SignedHello,
+        Kind::SignedStack,
+        Kind::Renew,
     ];
 
     fn from_number(number: u16) -> Result<Kind, FrameError> {
@@ -135,6 +143,9 @@ impl Kind {
         match message {
             Message::Hello(_) => Kind::Hello,
             Message::HelloReply(_) => Kind::HelloReply,
+            Message::SignedHello(_) => Kind::SignedHello,
+            Message::SignedStack(_) => Kind::SignedStack,
+            Message::Renew(_) => Kind::Renew,
             Message::IoRequest(_) => Kind::IoRequest,
             Message::IoReply(_) => Kind::IoReply,
             Message::Prepare(_) => Kind::Prepare,
@@ -173,6 +184,7 @@ impl Kind {
             Kind::Stack => DataVersion::V2,
             Kind::OverRequest | Kind::OverReply => DataVersion::V3,
             Kind::LayersRequest | Kind::LayersReply | Kind::ReservedRequest | Kind::ReservedGrant => DataVersion::V4,
+            Kind::SignedHello | Kind::SignedStack | Kind::Renew => DataVersion::V5,
             _ => DataVersion::V1,
         }
     }
@@ -194,7 +206,7 @@ impl Kind {
 
     /// Hellos are read whatever cluster they come from, so that their receiver can say what is wrong.
     pub fn is_greeting(self) -> bool {
-        matches!(self, Kind::Hello | Kind::HelloReply)
+        matches!(self, Kind::Hello | Kind::SignedHello | Kind::HelloReply)
     }
 }
 

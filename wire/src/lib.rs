@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod body;
+mod claim;
 mod decoder;
 mod error;
 mod field;
@@ -14,6 +15,7 @@ mod message;
 #[cfg(test)]
 mod tests;
 
+pub use claim::{Claim, Rejection, capability_of, derive_key};
 pub use decoder::Decoder;
 pub use error::FrameError;
 pub use field::MAX_LIST_ITEMS;
@@ -27,5 +29,5 @@ pub use message::{
     IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun, LayersReply, LayersRequest, LeaseGrant,
     LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare, Prepared, Promise, PromiseReply, Push,
     Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk, ReportedWrite, ReservedGrant, ReservedRequest, RetryId,
-    STACKS_KEPT, Stack, WriteMeta,
+    STACKS_KEPT, Scope, SignedHello, SignedStack, Stack, WriteMeta,
 };

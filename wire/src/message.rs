@@ -1,22 +1,28 @@
 //! The messages of the data protocol, grouped by who speaks: clients, then OSDs among themselves. The R-numbers are
 //! the invariants of design.md §5.
 
+use ashlar_types::capability::Signature;
+use ashlar_types::control::AttachGrant;
 use ashlar_types::view::{Fences, PgConfig};
 use ashlar_types::{
     AttachmentId, BlockIndex, BlockRange, BootId, ChunkId, ChunkIndex, ClusterId, Crc, Epoch, Generation, LayerId,
-    OpId, OpNumber, OsdId, PgId, SessionId, StackRevision, Tick, Version, VolumeId,
+    OpId, OpNumber, OsdId, PgId, PoolId, SessionId, StackRevision, Tick, Version, VolumeId,
 };
 use bytes::Bytes;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     Hello(Hello),
+    SignedHello(SignedHello),
     HelloReply(HelloReply),
+    /// The connection's hello, signed with a newer key. Has no reply: a connection that is not renewed is closed when its key expires.
+    Renew(Signature),
 
     IoRequest(IoRequest),
     IoReply(IoReply),
     /// Has no reply: it stands before the requests that need it.
     Stack(Stack),
+    SignedStack(SignedStack),
     OverRequest(OverRequest),
     OverReply(OverReply),
     LayersRequest(LayersRequest),
@@ -53,6 +59,7 @@ impl Message {
     pub fn is_answered(&self) -> bool {
         match self {
             Message::Hello(_)
+            | Message::SignedHello(_)
             | Message::IoRequest(_)
             | Message::OverRequest(_)
             | Message::LayersRequest(_)
@@ -69,6 +76,8 @@ impl Message {
             | Message::DigestRequest(_) => true,
             Message::Commit(_)
             | Message::Stack(_)
+            | Message::SignedStack(_)
+            | Message::Renew(_)
             | Message::HelloReply(_)
             | Message::IoReply(_)
             | Message::OverReply(_)
@@ -106,7 +115,7 @@ pub enum PeerHello {
     Client(ClientHello),
 }
 
-/// What a gateway may do, as the metadata service granted it. Signed in a later version.
+/// What a gateway may do, as the metadata service granted it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientHello {
     pub session: SessionId,
@@ -114,6 +123,31 @@ pub struct ClientHello {
     pub attachment: AttachmentId,
     pub generation: Generation,
     pub read_only: bool,
+}
+
+impl From<&AttachGrant> for ClientHello {
+    fn from(grant: &AttachGrant) -> ClientHello {
+        let AttachGrant { session, volume, attachment, generation, read_only, .. } = *grant;
+        ClientHello { session, volume, attachment, generation, read_only }
+    }
+}
+
+/// Takes the place of [`Hello`] once the cluster has keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedHello {
+    pub hello: Hello,
+    /// Of a client; an OSD has none.
+    pub scope: Option<Scope>,
+    pub signature: Signature,
+}
+
+/// What a capability limits beyond [`ClientHello`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Scope {
+    /// Only the PGs of the volume's pool know its floor.
+    pub pool: PoolId,
+    /// Nothing but [`LayersRequest`]s.
+    pub layers_only: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,8 +165,12 @@ pub enum HelloStatus {
     WrongOsd,
     /// A newer connection or a newer boot of the same peer is known.
     Stale,
-    /// Not ready to serve yet (mounting); try again.
+    /// Not ready to serve yet (mounting, or waiting for the view or for keys); try again.
     Starting,
+    /// The signature is missing or wrong.
+    Denied,
+    /// The key that signed is no longer valid: renew the capability.
+    Expired,
 }
 
 /// One request of a client for a part of one chunk.
@@ -218,6 +256,13 @@ pub struct Stack {
     pub revision: StackRevision,
     /// Top first; at most [`ashlar_types::STACK_LAYERS_MAX`].
     pub layers: Vec<LayerId>,
+}
+
+/// Takes the place of [`Stack`] behind a [`SignedHello`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedStack {
+    pub stack: Stack,
+    pub signature: Signature,
 }
 
 /// Stacks that an OSD keeps of a connection, the last ones it was told. A client needs the newest, and those of writes that it sent with an older

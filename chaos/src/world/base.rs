@@ -1,9 +1,9 @@
 //! What clones stand on, as their gateways read it: a session of the volume library for each base of each client. In a gateway it is a part of the
 //! client's process; here a process of its own, that ends with it.
 
-use super::{Input, Process, Purpose, World};
+use super::{Input, Process, Purpose, World, keys};
 use crate::net::{NetEvent, ProcId};
-use ashlar_client::core::{ClientAction, ClientEvent, ClientLimits, VolumeClient};
+use ashlar_client::core::{ClientAction, ClientEvent, VolumeClient};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
 use ashlar_types::{BlockOp, BlockRequest, SessionId};
 use std::sync::Arc;
@@ -87,8 +87,7 @@ impl World {
                 self.step_base(id, ClientEvent::View(Arc::from(view)));
             }
             (Purpose::Shell, Ok(ControlReply::Opened(grant))) if base.session.is_some() => {
-                let (revision, layers, base) = (grant.stack_revision, grant.layers, grant.base);
-                self.step_base(id, ClientEvent::Stack { revision, layers, base });
+                self.step_base(id, grant.into());
             }
             (Purpose::Shell, Err(ControlError::NotFound { .. })) if base.session.is_some() => {
                 self.step_base(id, ClientEvent::Gone);
@@ -97,7 +96,7 @@ impl World {
                 let session = SessionId::drawn(self.rng.next_u64());
                 self.trace(|| format!("base {id} opened {grant:?} as {session}"));
                 let below = grant.base.map(|layer| self.begin_base(ProcId::Base(id), layer));
-                let client = VolumeClient::new(AttachGrant { session, ..grant }, ClientLimits::default());
+                let client = VolumeClient::new(AttachGrant { session, ..grant }, keys::client_limits());
                 let base = self.bases.get_mut(&id).expect("it was just there");
                 base.below = below;
                 base.session = Some(Box::new(client));

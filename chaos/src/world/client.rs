@@ -1,14 +1,14 @@
 //! Gateway processes, one attachment each: the volume library's core, a workload on it, and the history of both.
 
 use super::sizes::Sizing;
-use super::{Happening, Input, Phase, Process, Purpose, World, shrink};
+use super::{Happening, Input, Phase, Process, Purpose, World, keys, shrink};
 use crate::aim::Aim;
 use crate::check::{ClientNumber, OpKind, OpRef, SnapshotRef};
 use crate::clock::{Instant, MS};
 use crate::net::{NetEvent, ProcId};
 use crate::run::Reason;
 use crate::workload::{Request, Workload};
-use ashlar_client::core::{ClientAction, ClientEvent, ClientLimits, VolumeClient};
+use ashlar_client::core::{ClientAction, ClientEvent, VolumeClient};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::{
     AttachmentId, BlockError, BlockOp, BlockReply, BlockRequest, BootId, DiskName, Name, PoolId, SECTOR_BYTES,
@@ -205,8 +205,7 @@ impl World {
             }
             (Purpose::Shell, Ok(ControlReply::Opened(grant))) => {
                 if client.is_running() && client.session == grant.session {
-                    let (revision, layers, base) = (grant.stack_revision, grant.layers, grant.base);
-                    return self.step_client(id, ClientEvent::Stack { revision, layers, base });
+                    return self.step_client(id, grant.into());
                 }
                 if !matches!(client.state, ClientState::Opening) {
                     return;
@@ -226,7 +225,7 @@ impl World {
                 let client = self.clients.get_mut(&id).expect("it was just there");
                 client.base = base;
                 let size = grant.size;
-                let session = VolumeClient::new(grant, ClientLimits::default());
+                let session = VolumeClient::new(grant, keys::client_limits());
                 client.state = ClientState::Running(Box::new(session));
                 self.size_granted(id, size);
                 self.watch(ProcId::Client(id));

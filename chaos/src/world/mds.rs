@@ -1,6 +1,6 @@
 //! Metadata nodes: the core, and a disk that keeps what was persisted and forgets what was not, a write batch at a time.
 
-use super::{Happening, Input, Process, World};
+use super::{Happening, Input, Process, World, keys};
 use crate::clock::{Instant, MS};
 use crate::net::ProcId;
 use crate::plant::Plant;
@@ -38,6 +38,7 @@ impl World {
             config.snapshot_entries = self.rng.between(20, 400);
             config.log_entries_kept = self.rng.between(5, 100);
             self.hurry_placement(&mut config);
+            self.hurry_keys(&mut config);
             let process = Process::new(self.new_clock());
             let durable = DurableState::bootstrap(&config);
             let node = MdsProcess {
@@ -58,12 +59,14 @@ impl World {
     pub(super) fn start_mds(&mut self, id: MdsId) {
         let Some(mds) = self.mds.get_mut(&id).filter(|m| !m.process.is_up) else { return };
         mds.process.begin();
+        let entropy = keys::entropy(&mds.config, mds.process.life);
         match MetadataNode::restore(mds.config.clone(), mds.durable.clone()) {
             Ok(node) => mds.node = Some(node),
             Err(error) => return self.fail(Reason::Stopped(format!("{id} cannot start: {error}"))),
         }
         self.trace(|| format!("{id} starts"));
         self.step_mds(id, NodeEvent::Timer);
+        self.step_mds(id, NodeEvent::Entropy(entropy));
     }
 
     /// The process is killed, or its machine loses power: for a log that is synced before it counts these are the same, but for

@@ -10,6 +10,7 @@ mod client;
 mod clones;
 mod control;
 mod jobs;
+mod keys;
 mod mds;
 mod modes;
 mod moves;

@@ -1,9 +1,9 @@
 //! Processes of gateways that work on jobs: the library's filler on a session of its own, as client/src/shell/worker.rs has them.
 
-use super::{Happening, Input, Process, Purpose, World};
+use super::{Happening, Input, Process, Purpose, World, keys};
 use crate::clock::{Instant, MS};
 use crate::net::{NetEvent, ProcId};
-use ashlar_client::core::{ClientAction, ClientEvent, ClientLimits, FillAction, FillKind, Filler, VolumeClient};
+use ashlar_client::core::{ClientAction, ClientEvent, FillAction, FillKind, Filler, VolumeClient};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::job::{JobKind, JobWork};
 use ashlar_types::{BlockRequest, BootId, JobId, SessionId, Tick};
@@ -180,8 +180,7 @@ impl World {
                 match result {
                     Ok(ControlReply::JobWork(work)) if is_taken => return self.begin_work(id, *work),
                     Ok(ControlReply::JobWork(work)) => {
-                        let (revision, layers, base) = (work.grant.stack_revision, work.grant.layers, work.grant.base);
-                        return self.step_worker(id, ClientEvent::Stack { revision, layers, base });
+                        return self.step_worker(id, work.grant.into());
                     }
                     Err(ControlError::NotFound { .. }) => {
                         self.trace(|| format!("worker {id} has lost its job"));
@@ -210,7 +209,7 @@ impl World {
         let filler = Filler::new(kind, job.position, grant.size, job.rate);
         let session = grant.session;
         let base = grant.base.map(|layer| self.begin_base(ProcId::Worker(id), layer));
-        let client = VolumeClient::new(grant, ClientLimits::default());
+        let client = VolumeClient::new(grant, keys::client_limits());
         let work = Work { job: job.id, session, client, filler, base, wakes: [None; 2] };
         let worker = self.workers.get_mut(&id).expect("it was just answered");
         worker.state = WorkerState::Working(Box::new(work));

@@ -19,6 +19,8 @@ pub struct ClientLimits {
     pub retry_max: Duration,
     /// Between two demands for the view.
     pub view_interval: Duration,
+    /// A capability is renewed within this time after a rotation of the keys.
+    pub renewal_spread: Duration,
     /// How many damaged answers to one part are asked again before it fails.
     pub damaged_retries_max: u32,
     /// Chunks that one `Extents` request looks at; its answer says how far it went.
@@ -39,6 +41,7 @@ impl Default for ClientLimits {
             retry_min: Duration::from_millis(1),
             retry_max: Duration::from_millis(50),
             view_interval: Duration::from_millis(100),
+            renewal_spread: Duration::from_millis(3_600_000),
             damaged_retries_max: 3,
             extents_chunks_max: 64,
             layers_chunks_max: 256 << 10,

@@ -16,6 +16,7 @@ mod limits;
 mod link;
 mod presence;
 mod range_lock;
+mod renewal;
 mod request;
 mod router;
 mod shrink;
@@ -35,6 +36,7 @@ pub use shrink::{ShrinkAction, ShrinkJob, ShrinkJobAction, ShrinkRefusal, Shrink
 pub use size::{KnownSize, SizeMark};
 pub(crate) use trouble::cut;
 
+use ashlar_types::capability::Capability;
 use ashlar_types::control::{AttachGrant, BaseLayer};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{
@@ -70,7 +72,12 @@ pub enum ClientEvent {
     Release(u64),
     /// The layers of the volume, top first, and what it stands on, as of this revision: the answer to [`ClientAction::WantStack`]. An older one does
     /// no harm. A clone that was flattened stands on nothing from this revision on; no volume begins to stand on something.
-    Stack { revision: StackRevision, layers: Vec<LayerId>, base: Option<BaseLayer> },
+    Stack {
+        revision: StackRevision,
+        layers: Vec<LayerId>,
+        base: Option<BaseLayer>,
+        capability: Option<Box<Capability>>,
+    },
     /// The metadata service knows the session no more: another answer to [`ClientAction::WantStack`]. Who waits for a stack sends nothing, so no
     /// OSD would tell it.
     Gone,
@@ -78,6 +85,14 @@ pub enum ClientEvent {
     BaseRead { key: u64, result: Result<BlockReply, BlockError> },
     /// The time of the newest [`ClientAction::WakeAt`] has come. An early or spurious one does no harm.
     Timer,
+}
+
+impl From<AttachGrant> for ClientEvent {
+    /// A session's grant as it is now.
+    fn from(grant: AttachGrant) -> ClientEvent {
+        let AttachGrant { stack_revision: revision, layers, base, capability, .. } = grant;
+        ClientEvent::Stack { revision, layers, base, capability }
+    }
 }
 
 /// What a session wants done, in order for each OSD.
@@ -95,7 +110,7 @@ pub enum ClientAction {
     WantView,
     /// Nobody's request reaches behind what [`ClientEvent::Hold`] has said.
     Held,
-    /// The volume has another stack than this session knows: ask for the grant again, and hand in what it says. Said again after a while.
+    /// The volume has another stack than this session knows, or its capability is due for renewal: ask for the grant again, and hand in what it says. Said again after a while.
     WantStack,
     /// One timer, replaced by each of these.
     WakeAt(Tick),
@@ -200,8 +215,8 @@ impl VolumeClient {
                 self.requests.resize(size);
                 self.awaits_hold = false;
             }
-            ClientEvent::Stack { revision, layers, base } => {
-                self.router.on_stack(now, revision, layers, base, actions);
+            ClientEvent::Stack { revision, layers, base, capability } => {
+                self.router.on_stack(now, revision, layers, base, capability.map(|c| *c), actions);
                 self.requests.set_has_base(self.router.has_base());
             }
             ClientEvent::Gone => self.on_fenced(actions),

@@ -14,10 +14,12 @@ use super::lane::{Gate, Lane, LaneId};
 use super::layers::{Placement, open_layers, verified_layers};
 use super::link::{Link, LinkState};
 use super::presence::StackState;
+use super::renewal::Renewal;
 use super::request::{Part, PartOutput, Sent, Wanted};
 use super::stacks::Stacks;
 use super::window::Window;
 use super::{ClientAction, SessionProgress};
+use ashlar_types::capability::Capability;
 use ashlar_types::control::{AttachGrant, BaseLayer};
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig, place_chunk};
 use ashlar_types::{
@@ -26,7 +28,7 @@ use ashlar_types::{
 };
 use ashlar_wire::{
     ClientHello, Hello, HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, LayersReply, LayersRequest,
-    Message, OverRequest, PeerHello, Stack,
+    Message, OverRequest, PeerHello, Scope, SignedHello,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -57,6 +59,7 @@ pub(super) struct Router {
     links: BTreeMap<OsdId, Link>,
     window: Window,
     stacks: Stacks,
+    renewal: Renewal,
     /// Of a clone that was flattened: the first stack with which it stands on nothing. What an OSD calls unwritten in answer to a part with an older
     /// one may have been filled since.
     flattened: Option<StackRevision>,
@@ -73,10 +76,15 @@ pub(super) struct Router {
 }
 
 impl Router {
-    pub(super) fn new(grant: AttachGrant, limits: ClientLimits, progress: SessionProgress) -> Router {
-        let stacks = Stacks::new(grant.stack_revision, grant.layers.clone());
+    pub(super) fn new(mut grant: AttachGrant, limits: ClientLimits, progress: SessionProgress) -> Router {
+        let mut stacks = Stacks::new(grant.stack_revision, grant.layers.clone());
+        let capability = grant.capability.take().map(|capability| *capability);
+        if let Some(capability) = capability {
+            stacks.sign_newest(grant.layers.clone(), capability.stack);
+        }
         Router {
             stacks,
+            renewal: Renewal::new(capability, grant.session, limits.renewal_spread),
             flattened: None,
             restarts: VecDeque::new(),
             stack_not_before: Tick(0),
@@ -153,6 +161,7 @@ impl Router {
         }
         self.revision = view.revision;
         self.cluster = view.cluster;
+        self.renewal.on_view(now, view.data_path.key);
         for (osd, info) in &view.osds {
             self.osds.insert(*osd, info.clone());
             let leads_there = |link: &Link| link.boot == info.boot && link.address == info.address;
@@ -203,9 +212,15 @@ impl Router {
         revision: StackRevision,
         layers: Vec<LayerId>,
         base: Option<BaseLayer>,
+        capability: Option<Capability>,
         actions: &mut Vec<ClientAction>,
     ) {
-        if self.stacks.learn(revision, layers) {
+        let is_newer = self.stacks.learn(revision, layers.clone());
+        let is_newest = revision == self.stacks.newest() && layers.first() == Some(&self.stacks.top(revision));
+        if let Some(capability) = capability.filter(|_| is_newest) {
+            self.on_capability(now, capability, layers, actions);
+        }
+        if is_newer {
             if base.is_none() && self.grant.base.take().is_some() {
                 self.flattened = Some(revision);
             }
@@ -215,24 +230,63 @@ impl Router {
         }
     }
 
+    /// Of the newest stack. Open connections are renewed in place, so that no request waits.
+    fn on_capability(
+        &mut self,
+        now: Tick,
+        capability: Capability,
+        layers: Vec<LayerId>,
+        actions: &mut Vec<ClientAction>,
+    ) {
+        let is_renewed = self.renewal.on_granted(capability);
+        let has_other_layers = self.stacks.sign_newest(layers, capability.stack);
+        for (osd, link) in &mut self.links {
+            if is_renewed || has_other_layers {
+                link.told.clear();
+            }
+            if is_renewed && matches!(link.state, LinkState::Greeting { .. } | LinkState::Up) {
+                actions.push(ClientAction::LinkSend(*osd, Message::Renew(capability.session)));
+            }
+        }
+        if has_other_layers {
+            self.ask_for_layers_anew(now, actions);
+        }
+        // A late answer may have brought an old one.
+        self.want_stack(now, actions);
+    }
+
+    /// Answers that are under way name places in the stack as it was. Under new numbers, those answers count for nothing.
+    fn ask_for_layers_anew(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
+        let is_asked = |part: &Part| part.wanted() == Wanted::Layers && part.stack.is_some();
+        let asked: Vec<OpNumber> =
+            self.window.iter().filter(|(_, part)| is_asked(part)).map(|(number, _)| number).collect();
+        for number in asked {
+            if let Some(mut part) = self.take_out(now, number, actions) {
+                (part.sent, part.stack) = (None, None);
+                self.restarts.push_back(part);
+            }
+        }
+    }
+
     pub(super) fn on_link_up(&mut self, now: Tick, osd: OsdId, actions: &mut Vec<ClientAction>) {
         let Some(link) = self.links.get_mut(&osd) else { return };
         let LinkState::Dialing { .. } = link.state else { return };
         let deadline = now + self.limits.connect_timeout;
         link.state = LinkState::Greeting { deadline };
         link.told.clear();
-        let client = ClientHello {
-            session: self.grant.session,
-            volume: self.grant.volume,
-            attachment: self.grant.attachment,
-            generation: self.grant.generation,
-            read_only: self.grant.read_only,
-        };
+        let client = ClientHello::from(&self.grant);
         let hello =
             Hello { cluster: self.cluster, to: osd, from: PeerHello::Client(client), connection: self.next_connection };
         self.next_connection += 1;
         self.wake_by(deadline);
-        actions.push(ClientAction::LinkSend(osd, Message::Hello(hello)));
+        let greeting = match self.renewal.capability() {
+            Some(Capability { layers_only, session: signature, .. }) => {
+                let scope = Some(Scope { pool: self.grant.pool, layers_only });
+                Message::SignedHello(SignedHello { hello, scope, signature })
+            }
+            None => Message::Hello(hello),
+        };
+        actions.push(ClientAction::LinkSend(osd, greeting));
     }
 
     pub(super) fn on_link_down(&mut self, now: Tick, osd: OsdId, actions: &mut Vec<ClientAction>) {
@@ -264,6 +318,11 @@ impl Router {
                 link.heard_at = now;
             }
             HelloStatus::Starting if expected => self.back_off_link(now, from),
+            HelloStatus::Denied | HelloStatus::Expired => {
+                self.back_off_link(now, from);
+                self.renewal.on_refused();
+                self.want_stack(now, actions);
+            }
             HelloStatus::Welcome
             | HelloStatus::Starting
             | HelloStatus::Stale
@@ -654,8 +713,7 @@ impl Router {
         let layers = self.stacks.layers(stack_revision);
         part.layers_above = u32::try_from(layers.len()).expect("a stack has few layers");
         if self.links.get_mut(&osd).is_some_and(|link| link.told.is_news(stack_revision)) {
-            let stack = Stack { revision: stack_revision, layers: layers.to_vec() };
-            actions.push(ClientAction::LinkSend(osd, Message::Stack(stack)));
+            actions.push(ClientAction::LinkSend(osd, self.stacks.message(stack_revision)));
         }
         assert!(part.sent.is_none(), "T1: a part that waits isn't sent");
         let patience = Duration(self.limits.answer_timeout.0 << part.timeouts.min(3));
@@ -805,13 +863,17 @@ impl Router {
         self.wake_by(self.view_not_before);
     }
 
-    /// Asks for a newer stack if one is wanted.
+    /// Asks for a newer stack or capability if one is wanted.
     fn want_stack(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
         if !self.stacks.is_wanted() {
-            return;
+            let Some(due) = self.renewal.due() else { return };
+            if now < due {
+                return self.wake_by(due);
+            }
         }
         if now >= self.stack_not_before {
             self.stack_not_before = now + self.limits.view_interval;
+            self.renewal.on_asked(now);
             actions.push(ClientAction::WantStack);
         }
         self.wake_by(self.stack_not_before);

@@ -2,14 +2,17 @@
 //! ones while a part that went out with one of them has no answer. K1: a number is sent with one revision only, so that a refusal says which one
 //! is too old, however late it comes; and a write that is sent anew, under another number, is not there by the older one: the PG said so.
 
+use ashlar_types::capability::Signature;
 use ashlar_types::{LayerId, StackRevision};
-use ashlar_wire::STACKS_KEPT;
+use ashlar_wire::{Message, STACKS_KEPT, SignedStack, Stack};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Debug)]
 pub(super) struct Stacks {
     /// Never empty. Layers top first, at least one.
     known: BTreeMap<StackRevision, Vec<LayerId>>,
+    /// Of those that came with a capability.
+    signatures: BTreeMap<StackRevision, Signature>,
     /// There is one of at least this revision.
     wanted: Option<StackRevision>,
 }
@@ -19,7 +22,7 @@ impl Stacks {
     /// Without a layer.
     pub(super) fn new(revision: StackRevision, layers: Vec<LayerId>) -> Stacks {
         assert!(!layers.is_empty(), "a volume has a layer");
-        Stacks { known: BTreeMap::from([(revision, layers)]), wanted: None }
+        Stacks { known: BTreeMap::from([(revision, layers)]), signatures: BTreeMap::new(), wanted: None }
     }
 
     pub(super) fn newest(&self) -> StackRevision {
@@ -30,6 +33,24 @@ impl Stacks {
     /// For a revision that is neither the newest nor held by anything ([`Stacks::forget_but`]).
     pub(super) fn layers(&self, revision: StackRevision) -> &[LayerId] {
         self.known.get(&revision).expect("K1: what is under way holds its stack")
+    }
+
+    /// Takes over the layers that were signed, and says whether they are others: a merge takes one out without a new revision.
+    pub(super) fn sign_newest(&mut self, layers: Vec<LayerId>, signature: Signature) -> bool {
+        let newest = self.newest();
+        let are_others = self.layers(newest) != layers;
+        self.known.insert(newest, layers);
+        self.signatures.insert(newest, signature);
+        are_others
+    }
+
+    /// What tells it to an OSD.
+    pub(super) fn message(&self, revision: StackRevision) -> Message {
+        let stack = Stack { revision, layers: self.layers(revision).to_vec() };
+        match self.signatures.get(&revision) {
+            Some(signature) => Message::SignedStack(SignedStack { stack, signature: *signature }),
+            None => Message::Stack(stack),
+        }
     }
 
     pub(super) fn top(&self, revision: StackRevision) -> LayerId {
@@ -63,6 +84,7 @@ impl Stacks {
     pub(super) fn forget_but(&mut self, held: &BTreeSet<StackRevision>) {
         let newest = self.newest();
         self.known.retain(|revision, _| *revision == newest || held.contains(revision));
+        self.signatures.retain(|revision, _| self.known.contains_key(revision));
     }
 }
 

@@ -4,6 +4,7 @@ mod base;
 mod fake;
 mod layers;
 mod model;
+mod renewal;
 mod scripted;
 mod shrinks;
 mod stacks;
@@ -35,6 +36,7 @@ fn grant(size: u64) -> AttachGrant {
         size,
         read_only: false,
         base: None,
+        capability: None,
     }
 }
 
@@ -81,6 +83,7 @@ fn view(revision: u64, pg_count: u32, epoch: u32, primary: Option<u32>) -> Clust
         merges: Vec::new(),
         scrubs: BTreeMap::new(),
         reservations: None,
+        data_path: Default::default(),
         wipes: vec![],
         wipe_freed: None,
         layout: None,
@@ -95,6 +98,8 @@ struct Rig {
     links: Vec<OsdId>,
     hellos: Vec<(OsdId, ashlar_wire::Hello)>,
     stacks: Vec<(OsdId, ashlar_wire::Stack)>,
+    /// Each signature that was sent, by its message and its key.
+    signed: Vec<(ashlar_wire::Kind, u64)>,
     requests: Vec<(OsdId, IoRequest)>,
     over: Vec<(OsdId, OverRequest)>,
     layers: Vec<(OsdId, IoRequest)>,
@@ -117,6 +122,7 @@ impl Rig {
             links: Vec::new(),
             hellos: Vec::new(),
             stacks: Vec::new(),
+            signed: Vec::new(),
             requests: Vec::new(),
             over: Vec::new(),
             layers: Vec::new(),
@@ -153,6 +159,17 @@ impl Rig {
                     self.links.push(osd);
                 }
                 ClientAction::LinkSend(osd, Message::Hello(hello)) => self.hellos.push((osd, hello)),
+                ClientAction::LinkSend(osd, Message::SignedHello(signed)) => {
+                    self.signed.push((ashlar_wire::Kind::SignedHello, signed.signature.key.0));
+                    self.hellos.push((osd, signed.hello));
+                }
+                ClientAction::LinkSend(osd, Message::SignedStack(signed)) => {
+                    self.stacks.push((osd, signed.stack));
+                    self.signed.push((ashlar_wire::Kind::SignedStack, signed.signature.key.0));
+                }
+                ClientAction::LinkSend(_, Message::Renew(signature)) => {
+                    self.signed.push((ashlar_wire::Kind::Renew, signature.key.0));
+                }
                 ClientAction::LinkSend(osd, Message::Stack(stack)) => self.stacks.push((osd, stack)),
                 ClientAction::LinkSend(osd, Message::IoRequest(request)) => self.requests.push((osd, request)),
                 ClientAction::LinkSend(osd, Message::OverRequest(request)) => self.over.push((osd, request)),

@@ -8,7 +8,7 @@ use super::connection::{Connection, LinkError, Open};
 use super::same_host::Target;
 use super::volume::{Shared, request_stack};
 use crate::core::{ClientAction, ClientEvent, SessionProgress, VolumeClient};
-use ashlar_types::control::{AttachGrant, ControlError};
+use ashlar_types::control::ControlError;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, OsdId, Tick};
 use ashlar_wire::Message;
@@ -274,9 +274,10 @@ impl Engine {
         let (cluster, shared) = (self.cluster.clone(), self.shared.clone());
         self.asked = Some(tokio::spawn(async move {
             match request_stack(&cluster, &shared).await {
-                Ok(grant) => grant.map(|AttachGrant { stack_revision: revision, layers, base, .. }| {
-                    tracing::debug!(volume = %shared.name, %revision, layers = layers.len(), "another stack");
-                    ClientEvent::Stack { revision, layers, base }
+                Ok(grant) => grant.map(|grant| {
+                    let (revision, layers) = (grant.stack_revision, grant.layers.len());
+                    tracing::debug!(volume = %shared.name, %revision, layers, "granted again");
+                    ClientEvent::from(grant)
                 }),
                 Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Some(ClientEvent::Gone),
                 Err(error) => {

@@ -71,8 +71,27 @@ impl DiskState {
         }
     }
 
+    /// A cluster without keys may have a metadata service that doesn't know the request, and its OSDs ask for no capability.
+    pub(super) async fn grant(
+        self,
+        cluster: &Cluster,
+        name: DiskName,
+        session: SessionId,
+    ) -> Result<AttachGrant, ControlClientError> {
+        if cluster.view().data_path.key.is_none() {
+            return Ok(self.unsigned_grant(name, session));
+        }
+        let DiskId { volume, snapshot } = self.id;
+        match cluster.control().request(ControlRequest::LayersGrant { volume, snapshot }).await? {
+            ControlReply::Opened(grant) if !grant.layers.is_empty() => {
+                Ok(AttachGrant { name, session, base: None, ..grant })
+            }
+            _ => Err(wrong_answer("a grant")),
+        }
+    }
+
     /// The newest stack revision, as that of what is frozen under clones: who only looks causes nothing that others could see.
-    pub(super) fn grant(self, name: DiskName, session: SessionId) -> AttachGrant {
+    fn unsigned_grant(self, name: DiskName, session: SessionId) -> AttachGrant {
         AttachGrant {
             volume: self.id.volume,
             name,
@@ -87,6 +106,7 @@ impl DiskState {
             read_only: true,
             // What the volume stands on is not asked.
             base: None,
+            capability: None,
         }
     }
 }
@@ -102,7 +122,7 @@ impl Observer {
     pub async fn open(cluster: &Cluster, name: &DiskName) -> Result<Observer, OpenError> {
         let named = |source| OpenError::Control { name: name.clone(), source };
         let state = DiskState::look(cluster, name).await.map_err(named)?;
-        let grant = state.clone().grant(name.clone(), SessionId::drawn(random()));
+        let grant = state.clone().grant(cluster, name.clone(), SessionId::drawn(random())).await.map_err(named)?;
         let (limits, progress) = (ClientLimits::default(), SessionProgress::default());
         let volume = Volume::run(cluster, grant, limits, progress, None, GrantedBy::Looking(state.id));
         Ok(Observer { volume, state })

@@ -284,7 +284,7 @@ pub(super) async fn request_stack(
             let gone = || ControlError::NotFound { what: "disk".to_owned(), name: name.to_string() };
             // Its name is another one's by now.
             let state = Some(state).filter(|state| state.id == id).ok_or_else(gone)?;
-            return Ok(Some(state.grant(name.clone(), session)));
+            return state.grant(cluster, name.clone(), session).await.map(Some);
         }
     }
     match cluster.control().request(ControlRequest::SessionGrant { name: name.clone(), session }).await? {

@@ -44,6 +44,7 @@ pub fn grant(session: u64, size: u64) -> AttachGrant {
         size,
         read_only: false,
         base: None,
+        capability: None,
     }
 }
 
@@ -156,6 +157,7 @@ impl FakeMds {
             merges: Vec::new(),
             scrubs: BTreeMap::new(),
             reservations: None,
+            data_path: Default::default(),
             wipes: vec![],
             wipe_freed: None,
             layout: None,

@@ -5,11 +5,13 @@ use crate::MdsError;
 use crate::store::Store;
 use crate::transport::Outgoing;
 use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist};
+use ashlar_types::capability::Secret;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{Duration, Level, Revision, Tick};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::HashMap;
+use std::io::Read;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{oneshot, watch};
@@ -100,6 +102,8 @@ pub(crate) fn start(
     raft_out: Outgoing,
 ) -> std::io::Result<(NodeHandle, oneshot::Receiver<Result<(), MdsError>>)> {
     let (inputs, receiver) = sync_channel(INPUTS_MAX);
+    let mut entropy = Secret([0; 32]);
+    std::fs::File::open("/dev/urandom")?.read_exact(&mut entropy.0)?;
     let (publish, published) = watch::channel(Published::of(&node));
     let (ended, done) = oneshot::channel();
     let thread = NodeThread {
@@ -115,7 +119,7 @@ pub(crate) fn start(
         failed: None,
     };
     std::thread::Builder::new().name("mds-node".into()).spawn(move || {
-        let result = thread.run(&receiver);
+        let result = thread.run(entropy, &receiver);
         // Closed before its end is told, so that whoever hears of it can open the folder.
         drop(receiver);
         let _ = ended.send(result);
@@ -139,8 +143,9 @@ struct NodeThread {
 }
 
 impl NodeThread {
-    fn run(mut self, inputs: &Receiver<Input>) -> Result<(), MdsError> {
+    fn run(mut self, entropy: Secret, inputs: &Receiver<Input>) -> Result<(), MdsError> {
         self.step(NodeEvent::Timer);
+        self.step(NodeEvent::Entropy(entropy));
         loop {
             self.tell_time();
             self.sync()?;

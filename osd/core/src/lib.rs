@@ -8,6 +8,7 @@ mod credit;
 mod env;
 mod event;
 mod housekeeping;
+mod keys;
 mod lease;
 mod leaving;
 mod net;

@@ -5,10 +5,18 @@
 //! receiver wait for megabytes that nobody sends; whatever comes behind it would be lost in there.
 //! Called by `Osd`. Knows nothing of placement groups.
 
+mod signed;
+
+use crate::keys::Admission;
 use crate::{Action, ConnId};
+use ashlar_types::capability::Signature;
 use ashlar_types::view::{ClusterView, Fences, OsdInfo};
-use ashlar_types::{BootId, ClusterId, Duration, Epoch, LayerId, OpNumber, OsdId, SessionId, StackRevision, Tick};
-use ashlar_wire::{ClientHello, Hello, HelloReply, HelloStatus, IoReply, Message, PeerHello, STACKS_KEPT, Stack};
+use ashlar_types::{
+    BootId, ClusterId, Duration, Epoch, KeyNumber, LayerId, OpNumber, OsdId, SessionId, StackRevision, Tick,
+};
+use ashlar_wire::{
+    ClientHello, Hello, HelloReply, HelloStatus, IoReply, Message, PeerHello, STACKS_KEPT, Scope, Stack,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -32,6 +40,8 @@ pub(crate) enum Peer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Client {
     pub hello: ClientHello,
+    /// `None` where no capability was asked for.
+    scope: Option<Scope>,
     /// What it has named lately, by revision.
     stacks: Vec<NamedStack>,
     /// What it was told of blocks that were not as it expected (Q3 in pg/compare.rs).
@@ -47,24 +57,30 @@ pub(crate) struct NamedStack {
     revision: StackRevision,
     pub top: LayerId,
     pub below: Below,
+    /// N5.
+    pub is_proven: bool,
 }
 
 /// The layers below a top one, uppermost first; `None` where there are none.
 pub(crate) type Below = Option<Arc<[LayerId]>>;
 
 impl Client {
+    fn new(hello: ClientHello, scope: Option<Scope>) -> Client {
+        Client { hello, scope, stacks: Vec::new(), differences: BTreeMap::new() }
+    }
+
     pub(crate) fn stack(&self, revision: StackRevision) -> Option<&NamedStack> {
         self.stacks.iter().find(|stack| stack.revision == revision)
     }
 
-    fn name(&mut self, stack: &Stack) {
+    fn name(&mut self, stack: &Stack, is_proven: bool) {
         let Some((top, below)) = stack.layers.split_first() else { return };
         self.stacks.retain(|known| known.revision != stack.revision);
         if self.stacks.len() == STACKS_KEPT {
             self.stacks.remove(0);
         }
         let below = if below.is_empty() { None } else { Some(below.into()) };
-        self.stacks.push(NamedStack { revision: stack.revision, top: *top, below });
+        self.stacks.push(NamedStack { revision: stack.revision, top: *top, below, is_proven });
     }
 
     /// What it was told when it asked for this before, of the PG in this epoch.
@@ -104,7 +120,12 @@ pub(crate) struct Net {
     me: OsdId,
     boot: BootId,
     cluster: ClusterId,
+    admission: Admission,
     conns: BTreeMap<ConnId, Peer>,
+    /// The key that each connection was last signed with (N4).
+    vouched: BTreeMap<ConnId, KeyNumber>,
+    forgeries: u64,
+    warn_not_before: Tick,
     sessions: BTreeMap<SessionId, Session>,
     /// Sessions without a connection, in the order in which they lost it.
     ended: BTreeMap<u64, SessionId>,
@@ -122,7 +143,11 @@ impl Net {
             me,
             boot,
             cluster,
+            admission: Admission::Nobody,
             conns: BTreeMap::new(),
+            vouched: BTreeMap::new(),
+            forgeries: 0,
+            warn_not_before: Tick(0),
             sessions: BTreeMap::new(),
             ended: BTreeMap::new(),
             last_ended: 0,
@@ -144,19 +169,26 @@ impl Net {
 
     /// Handles the first message of a connection. One that says hello again would be two peers, of which only the last is forgotten when it
     /// closes: it is closed now.
-    pub(crate) fn on_hello(&mut self, conn: ConnId, hello: Hello, mounted: bool, actions: &mut Vec<Action>) {
+    pub(crate) fn on_hello(
+        &mut self,
+        conn: ConnId,
+        hello: Hello,
+        signed: Option<(Option<Scope>, Signature)>,
+        mounted: bool,
+        now: Tick,
+        actions: &mut Vec<Action>,
+    ) {
         if self.conns.contains_key(&conn) {
-            self.on_closed(conn);
-            actions.push(Action::Close(conn));
-            return;
+            return self.close(conn, actions);
         }
-        let status = self.judge(&hello, mounted);
+        let judged = match self.judge(&hello, mounted) {
+            HelloStatus::Welcome => self.authenticate(conn, &hello.from, signed, now, actions),
+            refusal => Err(refusal),
+        };
+        let status = judged.as_ref().err().copied().unwrap_or(HelloStatus::Welcome);
         let reply = HelloReply { osd: self.me, boot: self.boot, status };
         actions.push(Action::Send(conn, Message::HelloReply(reply)));
-        if status != HelloStatus::Welcome {
-            actions.push(Action::Close(conn));
-            return;
-        }
+        let Ok(peer) = judged else { return actions.push(Action::Close(conn)) };
         let older = match &hello.from {
             PeerHello::Osd { id, boot } => {
                 self.osds.insert(*id, (*boot, hello.connection, conn)).map(|(_, _, older)| older)
@@ -172,21 +204,15 @@ impl Net {
         };
         if let Some(older) = older.filter(|o| *o != conn) {
             self.conns.remove(&older);
+            self.vouched.remove(&older);
             actions.push(Action::Close(older));
         }
-        let peer = match hello.from {
-            PeerHello::Osd { id, boot } => Peer::Osd { id, boot },
-            PeerHello::Client(hello) => {
-                Peer::Client(Client { hello, stacks: Vec::new(), differences: BTreeMap::new() })
-            }
-        };
         self.conns.insert(conn, peer);
     }
 
-    pub(crate) fn on_stack(&mut self, conn: ConnId, stack: &Stack) {
-        if let Some(Peer::Client(client)) = self.conns.get_mut(&conn) {
-            client.name(stack);
-        }
+    fn close(&mut self, conn: ConnId, actions: &mut Vec<Action>) {
+        self.on_closed(conn);
+        actions.push(Action::Close(conn));
     }
 
     /// A client is about to be told of a difference, and has the answers to all that it asked for before `lowest`. False: there is no room to remember it.
@@ -222,6 +248,7 @@ impl Net {
     }
 
     pub(crate) fn on_closed(&mut self, conn: ConnId) {
+        self.vouched.remove(&conn);
         match self.conns.remove(&conn) {
             Some(Peer::Osd { id, .. }) if self.osds.get(&id).is_some_and(|(_, _, c)| *c == conn) => {
                 self.osds.remove(&id);
@@ -272,6 +299,10 @@ impl Net {
     ) -> Option<Tick> {
         assert!(osd != self.me, "N2: an OSD has no link to itself");
         let info = view.osds.get(&osd).filter(|info| info.up)?;
+        if matches!(self.admission, Admission::Nobody) && !self.is_ready(osd) {
+            // Its hello would be refused.
+            return Some(now + LINK_RETRY);
+        }
         match self.links.get(&osd) {
             Some(link) if link.boot == info.boot => match link.state {
                 LinkState::Ready => return None,
@@ -305,7 +336,7 @@ impl Net {
             from: PeerHello::Osd { id: self.me, boot: self.boot },
             connection: self.last_connection,
         };
-        actions.push(Action::LinkSend(osd, Message::Hello(hello)));
+        actions.push(Action::LinkSend(osd, self.greeting(hello)));
     }
 
     /// Returns whether the link was ready.
@@ -427,7 +458,9 @@ mod tests {
 
     impl Rig {
         fn new() -> Rig {
-            Rig { net: Net::new(OsdId(1), BootId(1), ClusterId(7)), last_conn: 0 }
+            let mut net = Net::new(OsdId(1), BootId(1), ClusterId(7));
+            net.on_demand(false);
+            Rig { net, last_conn: 0 }
         }
 
         /// Says hello; the connection, if it was welcome.
@@ -447,7 +480,7 @@ mod tests {
                 read_only: false,
             };
             let hello = Hello { cluster: ClusterId(7), to: OsdId(1), from: PeerHello::Client(client), connection };
-            self.net.on_hello(conn, hello, true, &mut vec![]);
+            self.net.on_hello(conn, hello, None, true, Tick(1), &mut vec![]);
         }
     }
 

@@ -5,6 +5,7 @@
 
 use crate::env::Env;
 use crate::housekeeping::Housekeeping;
+use crate::keys::KeyFetch;
 use crate::leaving::Leaving;
 use crate::net::Peer;
 use crate::perf::Perf;
@@ -19,7 +20,9 @@ use ashlar_types::control::{ControlRequest, OsdUsage};
 use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, LayerId, OsdId, PgId, Revision, Tick};
-use ashlar_wire::{IoKind, IoStatus, LayersRequest, LeaseGrant, LeaseRequest, Message, OverRequest};
+use ashlar_wire::{
+    IoKind, IoStatus, LayersRequest, LeaseGrant, LeaseRequest, Message, OverRequest, SignedHello, SignedStack,
+};
 use std::collections::BTreeMap;
 
 const ROUNDS_MAX: usize = 16;
@@ -87,6 +90,7 @@ pub struct Osd<P: Policy = Honest> {
     env: Env<P>,
     pgs: BTreeMap<PgId, Pg>,
     keeping: Housekeeping,
+    key_fetch: KeyFetch,
     has_failed: bool,
     store_events: Vec<StoreEvent>,
     wanted_scrub: WantedScrub,
@@ -102,6 +106,7 @@ impl<P: Policy> Osd<P> {
             env: Env::new(config, now),
             pgs: BTreeMap::new(),
             keeping: Housekeeping::default(),
+            key_fetch: KeyFetch::default(),
             has_failed: false,
             store_events: Vec::new(),
             wanted_scrub: WantedScrub::default(),
@@ -130,7 +135,10 @@ impl<P: Policy> Osd<P> {
             Event::LinkReceived(osd, message) => self.on_reply(osd, message),
             Event::View(view) => self.on_view(view),
             // A refused request was of an older epoch, which the view tells; a lost one is repeated by its PG.
-            Event::ControlAnswer(number, result) => self.wanted_scrub.on_answer(number, result.is_ok()),
+            Event::ControlAnswer(number, result) => {
+                self.wanted_scrub.on_answer(number, result.is_ok());
+                self.key_fetch.on_answer(number, &result, &mut self.env);
+            }
             Event::Timer => {}
             Event::Scrub { deep } => self.wanted_scrub.begin(deep, self.env.now),
         }
@@ -154,6 +162,7 @@ impl<P: Policy> Osd<P> {
             }
         }
         self.keeping.act(self.env.now, &mut self.env.store);
+        self.key_fetch.act(&mut self.env);
         self.ask_for_scrub();
         self.wiping.act(&mut self.env);
         self.wiping_freed.act(&mut self.env, self.wiping.is_held_up());
@@ -253,6 +262,7 @@ impl<P: Policy> Osd<P> {
             self.env.net.pose_as(info.boot);
         }
         if is_news {
+            self.key_fetch.on_view(&mut self.env);
             self.wiping.on_view(self.env.me(), &self.env.view.wipes, self.env.now);
         }
         if is_news && self.env.mounted {
@@ -287,11 +297,13 @@ impl<P: Policy> Osd<P> {
     }
 
     fn on_received(&mut self, conn: ConnId, message: Message) {
-        if let Message::Hello(hello) = message {
-            self.env.net.on_hello(conn, hello, self.env.mounted, &mut self.env.actions);
-            return;
-        }
+        let (now, mounted, actions) = (self.env.now, self.env.mounted, &mut self.env.actions);
         match (self.env.net.peer(conn), message) {
+            (_, Message::Hello(hello)) => self.env.net.on_hello(conn, hello, None, mounted, now, actions),
+            (_, Message::SignedHello(SignedHello { hello, scope, signature })) => {
+                self.env.net.on_hello(conn, hello, Some((scope, signature)), mounted, now, actions);
+            }
+            (Some(_), Message::Renew(signature)) => self.env.net.on_renew(conn, signature),
             (Some(Peer::Client(_)), Message::IoRequest(request)) => self.on_io_request(conn, request, Form::Plain),
             (Some(Peer::Client(_)), Message::OverRequest(OverRequest { request, base })) => {
                 self.on_io_request(conn, request, Form::Over(base));
@@ -299,7 +311,10 @@ impl<P: Policy> Osd<P> {
             (Some(Peer::Client(_)), Message::LayersRequest(LayersRequest { request })) => {
                 self.on_io_request(conn, request, Form::Layers);
             }
-            (Some(Peer::Client(_)), Message::Stack(stack)) => self.env.net.on_stack(conn, &stack),
+            (Some(Peer::Client(_)), Message::Stack(stack)) => self.env.net.on_stack(conn, &stack, None, now, actions),
+            (Some(Peer::Client(_)), Message::SignedStack(SignedStack { stack, signature })) => {
+                self.env.net.on_stack(conn, &stack, Some(signature), now, actions);
+            }
             (Some(Peer::Osd { id, boot }), message) => {
                 let from = (*id, *boot);
                 self.on_peer_request(conn, from, message);

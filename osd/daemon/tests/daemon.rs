@@ -121,6 +121,8 @@ fn a_daemon_registers_beats_answers_and_stops_in_order() {
     assert_eq!((first.osd, first.boot, first.suspects.len()), (OSD, boot, 0));
     assert!(first.usage.total > 0 && first.usage.used <= first.usage.total, "{:?}", first.usage);
 
+    // It lets nobody in before it has a view.
+    mds.hears(|asked| matches!(asked, Asked::Heartbeat(beat) if beat.view == Revision(7)).then_some(()));
     assert_eq!(greet(&address, OsdId(9)), HelloReply { osd: OSD, boot, status: HelloStatus::WrongOsd });
     assert_eq!(greet(&address, OSD), HelloReply { osd: OSD, boot, status: HelloStatus::Welcome });
 

@@ -3,6 +3,7 @@
 use crate::{ProtoError, proto};
 use ashlar_types::Level;
 use ashlar_types::audit::{AuditEntry, AuditPage};
+use ashlar_types::capability::{Capability, DataPath, KeyRing, Secret, Signature};
 use ashlar_types::control::*;
 use ashlar_types::daemon::{GatewayInfo, LevelReport};
 use ashlar_types::job::*;
@@ -101,6 +102,7 @@ fn view() -> ClusterView {
             domains: BTreeMap::from([(PoolId(3), FailureDomain::Rack)]),
             is_paused: true,
         }),
+        data_path: DataPath { key: Some(KeyNumber(3)), tls: true },
         turnovers: BTreeMap::from([(
             PG,
             Turnover { leaving: BTreeSet::from([OsdId(1)]), since: BTreeMap::from([(OsdId(2), Epoch(5))]) },
@@ -458,6 +460,10 @@ fn requests_come_back_the_same() {
         R::PoolSetScope { name: Name::new("p").expect("a name"), scope: scope() },
         R::OsdSetClass { osd: OsdId(2), class: scope().class },
         R::MdsAdd { node: MdsId(4), address: "h:1".into() },
+        R::CapabilityKeys,
+        R::KeysRotate,
+        R::DataTlsSet { on: true },
+        R::LayersGrant { volume: VolumeId(1), snapshot: Some(SnapshotId(2)) },
         R::MdsRemove { node: MdsId(4) },
         R::MdsLead { node: MdsId(4) },
     ]);
@@ -482,7 +488,10 @@ fn space_report() -> SpaceReport {
 fn answers_come_back_the_same() {
     use ControlError as E;
     use ControlReply as R;
+    let [previous, current, next] = [1, 2, 3].map(|byte| Secret([byte; 32]));
+    let [session, stack] = [4, 5].map(|byte| Signature { key: KeyNumber(3), tag: Secret([byte; 32]) });
     let grant = AttachGrant {
+        capability: Some(Box::new(Capability { layers_only: true, session, stack })),
         volume: VolumeId(1),
         name: disk("v@s"),
         attachment: AttachmentId(2),
@@ -541,6 +550,7 @@ fn answers_come_back_the_same() {
             nbd_address: "a".into(),
             attachments: 3,
         }])),
+        Ok(R::CapabilityKeys(KeyRing { number: KeyNumber(3), previous, current, next })),
         Ok(R::MovePlan(Box::default())),
         Ok(R::MovePlan(Box::new(plan))),
         Ok(R::MdsNodes(vec![node])),
@@ -685,6 +695,7 @@ fn histograms_of_other_versions_are_taken_as_far_as_they_are_understood() {
 fn the_grant_of_a_clone_is_told_in_a_field_of_its_own() {
     use proto::control_reply::Reply as Kind;
     let grant = |base| AttachGrant {
+        capability: None,
         volume: VolumeId(1),
         name: disk("v"),
         attachment: AttachmentId(2),

@@ -1,6 +1,6 @@
 //! Random messages that contradict nothing, from a seed.
 
-use crate::message::{Change, Message, Outcome, PeerHello};
+use crate::message::{Change, Message, Outcome, PeerHello, SignedStack};
 use crate::{FetchReply, IoKind, IoReply, IoRequest, Kind, LayersReply, OverReply, OverRequest, Prepare, Push, Stack};
 use ashlar_types::{
     BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, Crc, IdSet, LayerId, Numbered, STACK_LAYERS_MAX, Version,
@@ -63,6 +63,12 @@ integers!(u8 u16 u32 u64);
 impl Sample for u128 {
     fn sample(rng: &mut Rng) -> u128 {
         u128::from(rng.next()) << 64 | u128::from(rng.next())
+    }
+}
+
+impl<const N: usize> Sample for [u8; N] {
+    fn sample(rng: &mut Rng) -> [u8; N] {
+        std::array::from_fn(|_| rng.next() as u8)
     }
 }
 
@@ -187,6 +193,14 @@ fn blocks(rng: &mut Rng, count: usize) -> Bytes {
 pub(crate) fn message(kind: Kind, rng: &mut Rng) -> Message {
     match kind {
         Kind::Hello => Message::Hello(Sample::sample(rng)),
+        Kind::SignedHello => Message::SignedHello(Sample::sample(rng)),
+        Kind::Renew => Message::Renew(Sample::sample(rng)),
+        Kind::SignedStack => {
+            let mut signed = SignedStack::sample(rng);
+            signed.stack.layers.truncate(STACK_LAYERS_MAX - 1);
+            signed.stack.layers.push(Sample::sample(rng));
+            Message::SignedStack(signed)
+        }
         Kind::HelloReply => Message::HelloReply(Sample::sample(rng)),
         Kind::IoRequest => {
             let bytes = rng.below(rng.list_max * u64::from(BLOCK_BYTES)) as usize;

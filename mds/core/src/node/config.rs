@@ -38,6 +38,8 @@ pub struct NodeConfig {
     pub osd_out_after: Duration,
     /// PGs exchange members for balance only after the OSDs have been the same for this long. 10 s: several that are added move once.
     pub balance_after: Duration,
+    /// The keys of capabilities are rotated this often, so a capability lasts for one to two of these. 12 hours.
+    pub key_period: Duration,
     /// A snapshot of the state is taken after this many log entries at the earliest; one of a large state, when the log is a quarter as large. 1,000.
     pub snapshot_entries: u64,
     /// Log entries kept before the snapshot, so that a follower that was away shortly needs no snapshot. 1,000.
@@ -73,6 +75,7 @@ impl NodeConfig {
             rebalance_after: Duration::from_millis(20_000),
             osd_out_after: Duration::from_millis(600_000),
             balance_after: Duration::from_millis(10_000),
+            key_period: Duration::from_millis(12 * 3_600_000),
             snapshot_entries: 1000,
             log_entries_kept: 1000,
             snapshot_resend_ticks: 40,

@@ -13,6 +13,7 @@ mod config;
 mod detector;
 mod durable;
 mod group;
+mod keys;
 mod members;
 mod mirror;
 mod passes;
@@ -31,6 +32,7 @@ pub use durable::{DurableState, EntryKind, HardState, LogEntry, Persist, Snapsho
 pub use members::Members;
 
 use crate::state::{ClusterState, FormatError};
+use ashlar_types::capability::Secret;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, Level, MdsId, OsdId, Revision, Tick};
@@ -62,6 +64,8 @@ pub enum NodeEvent {
     OsdLevel { osd: OsdId, boot: BootId, level: Level },
     /// Seconds since 1970, about each second. Only what expires and what is stamped depends on it, nothing of the protocol; it may jump.
     WallClock { unix: u64 },
+    /// Random bytes that nobody else knows, once after each start. The keys that this node proposes are derived from them.
+    Entropy(Secret),
     /// The heartbeat stream of an OSD process broke: starts detection, proves nothing.
     OsdConnectionLost { osd: OsdId, boot: BootId },
 }
@@ -126,6 +130,7 @@ pub struct MetadataNode {
     requests: Requests,
     detector: Detector,
     wall: bin::Wall,
+    rotation: keys::Rotation,
     passes: passes::Passes,
     balance: balance::Balance,
     group: group::Group,
@@ -167,6 +172,7 @@ impl MetadataNode {
             requests: Requests::default(),
             detector: Detector::default(),
             wall: bin::Wall::default(),
+            rotation: keys::Rotation::default(),
             passes: passes::Passes::default(),
             balance: balance::Balance::default(),
             group: group::Group::new(applied),
@@ -198,6 +204,7 @@ impl MetadataNode {
             NodeEvent::RequestBy { id, request, by } => self.on_request(now, id, request, by, actions),
             NodeEvent::PeerLevel { peer, level } => self.on_peer_level(peer, level),
             NodeEvent::OsdLevel { osd, boot, level } => self.on_osd_level(osd, boot, level),
+            NodeEvent::Entropy(entropy) => self.rotation.entropy = Some(entropy),
             NodeEvent::WallClock { unix } => self.on_wall_clock(unix),
             NodeEvent::OsdConnectionLost { osd, boot } => self.detector.on_suspicion(&self.state, osd, boot),
         }
@@ -275,6 +282,7 @@ impl MetadataNode {
         self.raft.tick();
         self.requests.expire(now, actions);
         self.retry_snapshots();
+        self.on_key_tick(now);
         self.on_group_tick(now, actions);
         if self.is_leader() {
             self.propose_early_passes();

@@ -142,6 +142,7 @@ impl MetadataNode {
                 return self.propose_pool(id, PoolSpec::new(name, replicas, min_size, over_commit), deadline, actions);
             }
             ControlRequest::PoolCreateWithRule(spec) => return self.propose_pool(id, *spec, deadline, actions),
+            ControlRequest::KeysRotate => return self.on_keys_rotate(id, deadline, actions),
             ControlRequest::BinPurgeExpired { volume, secure } => {
                 return self.on_purge_expired(id, volume, secure, deadline, actions);
             }

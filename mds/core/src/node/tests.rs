@@ -164,6 +164,27 @@ fn too_many_requests_are_told_to_come_later() {
     assert_eq!(actions.iter().filter(undecided).count(), 4096);
 }
 
+#[test]
+fn keys_age_while_the_service_runs_and_by_no_clock() {
+    let (mut node, mut give) = alone_with_a_bin("00:00-24:00");
+    node.config.key_period = ashlar_types::Duration::from_millis(1000);
+    let mut run = |node: &mut MetadataNode, event, millis| {
+        give(node, event);
+        (0..millis).for_each(|_| give(node, NodeEvent::Timer));
+        node.state().keys().cloned().expect("it has keys")
+    };
+    let first = run(&mut node, NodeEvent::Entropy(Secret([7; 32])), 100);
+    for unix in [1_000 + 3_600, 0, 4_000_000_000] {
+        assert_eq!(run(&mut node, NodeEvent::WallClock { unix }, 100), first);
+    }
+    let second = run(&mut node, NodeEvent::Timer, 1000);
+    assert_eq!(second, first.rotated(second.next));
+    assert!(![first.previous, first.current, first.next].contains(&second.next));
+    let last = node.raft.raft.raft_log.last_index();
+    node.step(Tick(7 * 24 * 3_600_000_000), NodeEvent::Timer, &mut Vec::new());
+    assert_eq!(node.raft.raft.raft_log.last_index(), last, "a week in which it stood still doesn't count");
+}
+
 /// A group of one whose disk writes at once, with a volume in the bin from 1,000 s on, for 100 s by its own clock.
 fn alone_with_a_bin(window: &str) -> (MetadataNode, impl FnMut(&mut MetadataNode, NodeEvent)) {
     let peers = BTreeMap::from([(MdsId(1), "host1:7400".to_owned())]);

@@ -248,7 +248,7 @@ impl ClusterState {
             Some(barrier) if !attachment.active || (attachment.shared && attachment.snapshot.is_none()) => {
                 Err(ControlError::Fencing { waiting_for: self.waiting_for(barrier) })
             }
-            _ => Ok(ControlReply::Opened(self.grant(volume, attachment))),
+            _ => Ok(ControlReply::Opened(self.signed(self.grant(volume, attachment)))),
         }
     }
 
@@ -346,6 +346,7 @@ impl ClusterState {
             read_only: attachment.read_only,
             // Of a snapshot of a clone too: it is read through what the clone stands on.
             base: self.base_of(volume),
+            capability: None,
         }
     }
 

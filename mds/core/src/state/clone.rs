@@ -106,8 +106,13 @@ impl ClusterState {
         let record = self.volumes.get(&volume).ok_or_else(unknown)?;
         let clone = record.clones.get(&layer).and_then(BTreeSet::first).ok_or_else(unknown)?;
         let origin = self.volumes.get(clone).and_then(|clone| clone.origin).expect("O1: a clone names its origin");
-        Ok(ControlReply::Opened(AttachGrant {
-            volume,
+        Ok(ControlReply::Opened(self.signed(self.unattached_grant(record, layer, origin.size))))
+    }
+
+    /// Read-only, and without a session: who asks draws one.
+    pub(super) fn unattached_grant(&self, record: &VolumeRecord, layer: LayerId, size: u64) -> AttachGrant {
+        AttachGrant {
+            volume: record.id,
             name: record.name.clone().into(),
             attachment: AttachmentId::FROZEN,
             generation: Generation(0),
@@ -116,10 +121,11 @@ impl ClusterState {
             placement_key: record.placement_key,
             stack_revision: record.stack_revision,
             layers: self.stack(layer),
-            size: origin.size,
+            size,
             read_only: true,
             base: self.base_of(record),
-        }))
+            capability: None,
+        }
     }
 
     /// Deletes a volume on which clones stand, as far as none of them needs it (O3). The caller has checked that nobody has it.

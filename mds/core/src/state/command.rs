@@ -1,5 +1,6 @@
 //! The commands of the Raft log.
 
+use ashlar_types::capability::KeyRing;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{PgMove, PoolSpec};
 use ashlar_types::{BootId, Epoch, JobId, OsdId, PgId, Revision, SessionId, VolumeId};
@@ -32,6 +33,8 @@ pub enum Command {
     Audited { at: u64, by: String, what: String, command: Box<Command> },
     /// A new pool with the members of each of its PGs, as the leader has planned them: the planner may change, what a log means may not.
     PoolPlaced { spec: Box<PoolSpec>, members: Vec<Vec<OsdId>> },
+    /// The keys of capabilities from now on. Ignored unless they are the first ones, or follow the present ones.
+    KeysRotate(KeyRing),
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

@@ -364,8 +364,9 @@ impl ClusterState {
             size: job.total,
             read_only: false,
             base,
+            capability: None,
         };
-        Ok(ControlReply::JobWork(Box::new(JobWork { job: self.job_info(job), grant })))
+        Ok(ControlReply::JobWork(Box::new(JobWork { job: self.job_info(job), grant: self.signed(grant) })))
     }
 
     pub(super) fn lowest_layer(&self, volume: &VolumeRecord) -> LayerId {

@@ -3,6 +3,7 @@
 //! proposes no command that [`Command::level`] puts above the cluster's level.
 
 use super::audit::Trail;
+use super::capability::DataAccess;
 use super::scope::Scopes;
 use super::{ClusterState, Command, Outcome};
 use ashlar_types::Level;
@@ -14,6 +15,7 @@ pub(super) struct Level2 {
     is_reached: bool,
     pub(super) trail: Trail,
     pub(super) scopes: Scopes,
+    pub(super) data_access: DataAccess,
 }
 
 impl Level2 {

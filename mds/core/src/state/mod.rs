@@ -12,6 +12,7 @@ mod attachment;
 mod audit;
 mod barrier;
 mod bin;
+mod capability;
 mod census;
 mod clone;
 mod command;
@@ -184,6 +185,7 @@ impl ClusterState {
             Command::PoolPlaced { spec, members } => self.pool_placed(*spec, members),
             Command::Request(request) => self.apply_request(request),
             Command::OsdDown { osd, boot } => self.osd_down(osd, boot),
+            Command::KeysRotate(keys) => self.keys_rotate(keys),
             Command::OsdUp { osd, boot } => self.osd_up(osd, boot),
             Command::Rebalance { pgs } => self.rebalance(&pgs),
             Command::ReserveJudged(verdict) => self.reserve_judged(&verdict),
@@ -234,6 +236,7 @@ impl ClusterState {
                 self.volume_create(name, size, pool, provision, true)
             }
             R::VolumeSetWipeFreed { names, on } => self.volume_set_wipe_freed(&names, on),
+            R::DataTlsSet { on } => self.data_tls_set(on),
             R::MergeDone { merge, pgs } => self.merge_done(merge, &pgs),
             R::VolumeFlatten { name, rate } => self.volume_flatten(&name, rate),
             R::JobSet { job, rate, paused } => self.job_set(job, rate, paused),
@@ -279,6 +282,9 @@ impl ClusterState {
             | R::JobGrant { .. }
             | R::JobTake { .. }
             | R::BaseGrant { .. }
+            | R::LayersGrant { .. }
+            | R::CapabilityKeys
+            | R::KeysRotate
             | R::AttachmentList { .. }
             | R::ViewSince { .. }
             | R::ServiceStatus
@@ -321,6 +327,8 @@ impl ClusterState {
             R::ViewSince { revision } => Ok(ControlReply::View(Box::new(self.view_since(*revision)))),
             R::SessionGrant { name, session } => self.session_grant(name, *session),
             R::BaseGrant { volume, layer } => self.base_grant(*volume, *layer),
+            R::LayersGrant { volume, snapshot } => self.layers_grant(*volume, *snapshot),
+            R::CapabilityKeys => self.capability_keys(),
             R::JobList => self.job_list(),
             R::JobGrant { job, session } => self.job_grant(*job, *session),
             // Which one is to be had the leader says, by what it has heard of workers (node/work.rs).
@@ -338,6 +346,7 @@ impl ClusterState {
         ClusterView {
             cluster: self.cluster,
             revision: self.view_revision,
+            data_path: self.data_path(),
             osds: changed(&self.osds, revision, |o| o.info.clone()),
             pools: changed(&self.pools, revision, |p| p.info.clone()),
             pgs: self.pgs.since(revision),

@@ -16,6 +16,7 @@ use ashlar_types::{
 mod attachments;
 mod audit;
 mod bin;
+mod capabilities;
 mod clones;
 mod groups;
 mod jobs;

@@ -372,8 +372,11 @@ impl Pg {
         let is_over = base.is_some();
         let base = over::split(&mut request, base.unwrap_or_default());
         let is_right = !is_layers || request.kind == IoKind::Extents;
-        let judged =
-            if is_right { self.judge_request(conn, &request, base.as_ref(), env) } else { Err(IoStatus::Invalid) };
+        let judged = if is_right {
+            self.judge_request(conn, &request, is_layers, base.as_ref(), env)
+        } else {
+            Err(IoStatus::Invalid)
+        };
         let below = match judged {
             Ok(below) => below,
             Err(status) => {
@@ -417,6 +420,7 @@ impl Pg {
         &self,
         conn: ConnId,
         request: &IoRequest,
+        is_layers: bool,
         base: Option<&SentBase>,
         env: &Env<P>,
     ) -> Result<Below, IoStatus> {
@@ -424,6 +428,7 @@ impl Pg {
         let hello = &client.hello;
         let is_capable = hello.session == request.op.session
             && hello.volume == request.volume
+            && client.is_in_scope(self.id.pool, is_layers)
             && hello.attachment == request.attachment
             && hello.generation == request.generation
             && (hello.read_only || hello.attachment != AttachmentId::FROZEN)
@@ -445,6 +450,10 @@ impl Pg {
             return Err(IoStatus::WrongEpoch);
         }
         self.judge_standing(request, env)?;
+        if !stack.is_proven {
+            // N5 in net/signed.rs: an honest client has a newer stack, whose barrier is on its way here.
+            return Err(IoStatus::Retry);
+        }
         if let Some(state) = env.store.pg(self.id) {
             let lowest = state.sessions.get(&request.op.session).map(|s| s.lowest_unanswered);
             if lowest.is_some_and(|lowest| request.op.number < lowest) {

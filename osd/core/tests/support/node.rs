@@ -4,14 +4,15 @@ use super::config;
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::{Action, ConnId, Event, Honest, Osd, OsdConfig};
 use ashlar_sim_disk::SimDisk;
-use ashlar_types::control::ControlRequest;
+use ashlar_types::capability::KeyRing;
+use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::layout::Turnover;
 use ashlar_types::view::{Barrier, ClusterView, Floor, Merge, OsdInfo, PgConfig, Reservations};
 use ashlar_types::wipe::{FreedWipes, Wipe};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BootId, CHUNK_BYTES, ChunkId, ChunkIndex, ClusterId, Crc, Duration, Epoch, Generation,
-    IdSet, LayerId, OpId, OpNumber, OsdId, PgId, PoolId, Revision, SessionId, StackRevision, Tick, Version, VolumeId,
-    WipeId,
+    IdSet, KeyNumber, LayerId, OpId, OpNumber, OsdId, PgId, PoolId, Revision, SessionId, StackRevision, Tick, Version,
+    VolumeId, WipeId,
 };
 use ashlar_wire::{
     ClientHello, CreditGrant, Decided, FloorRaised, Hello, HelloReply, HelloStatus, IoKind, IoRequest, IoStatus,
@@ -23,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub const ME: OsdId = OsdId(7);
 pub const PG: PgId = PgId { pool: PoolId(1), index: 0 };
-const CLUSTER: ClusterId = ClusterId(0xc1);
+pub const CLUSTER: ClusterId = ClusterId(0xc1);
 const CLIENT: ConnId = ConnId(1);
 const SESSION: SessionId = SessionId(9);
 
@@ -57,6 +58,10 @@ pub struct Node {
     pub unwritten: BTreeMap<OpNumber, Vec<std::ops::Range<u16>>>,
     /// Of questions which layer has what: runs, and the next chunk that has anything.
     pub layers: BTreeMap<OpNumber, (Vec<LayerRun>, Option<ChunkIndex>)>,
+    /// How hellos were answered.
+    pub greeted: BTreeMap<ConnId, HelloStatus>,
+    /// What the metadata service answers when it is asked for keys; `None`: nothing.
+    pub keys: Option<KeyRing>,
     pub warnings: Vec<String>,
     pub controls: Vec<ControlRequest>,
     pub closed: BTreeSet<ConnId>,
@@ -117,6 +122,14 @@ pub fn good_answers(message: &Message) -> Vec<Message> {
 impl Node {
     /// Mounted, in a view of `ME` and OSDs 8 and 9, without a PG.
     pub fn new(capacity: u64) -> Node {
+        let mut node = Node::without_view(capacity);
+        node.show_view();
+        node.hello(CLIENT, 1);
+        node.name_stack(1, &[1]);
+        node
+    }
+
+    pub fn without_view(capacity: u64) -> Node {
         let store = config(capacity, 1 << 20, true);
         let mut disk = SimDisk::new(capacity, true);
         disk.perform(Store::<Honest>::format(&store).expect("the configuration is good"));
@@ -138,6 +151,8 @@ impl Node {
             payloads: BTreeMap::new(),
             unwritten: BTreeMap::new(),
             layers: BTreeMap::new(),
+            greeted: BTreeMap::new(),
+            keys: None,
             warnings: vec![],
             controls: vec![],
             closed: BTreeSet::new(),
@@ -150,8 +165,6 @@ impl Node {
         node.step(Event::Start);
         // What an earlier process may have granted has run out.
         node.pass(1000);
-        node.hello(CLIENT, 1);
-        node.name_stack(1, &[1]);
         node
     }
 
@@ -293,6 +306,12 @@ impl Node {
         self.show_view();
     }
 
+    /// The view names the key that signs.
+    pub fn name_key(&mut self, key: KeyNumber) {
+        self.view.data_path.key = Some(key);
+        self.show_view();
+    }
+
     fn show_view(&mut self) {
         self.view.revision = Revision(self.view.revision.0 + 1);
         self.step(Event::View(self.view.clone()));
@@ -428,7 +447,7 @@ impl Node {
         IoRequest { payload, crcs, ..self.request_as(number, PG, chunk, IoKind::CompareAndWrite, bytes, tag) }
     }
 
-    fn request_as(
+    pub fn request_as(
         &self,
         number: OpNumber,
         pg: PgId,
@@ -516,6 +535,9 @@ impl Node {
                     self.answers.insert(reply.op.number, reply.status);
                     self.payloads.insert(reply.op.number, reply.payload);
                 }
+                Action::Send(conn, Message::HelloReply(reply)) => {
+                    self.greeted.insert(conn, reply.status);
+                }
                 Action::Send(..) => {}
                 Action::Close(conn) => {
                     self.closed.insert(conn);
@@ -523,7 +545,7 @@ impl Node {
                 Action::Link { osd, .. } => follow.push(Event::LinkUp(osd)),
                 Action::LinkSend(osd, message) => {
                     let answers = match &message {
-                        Message::Hello(_) => {
+                        Message::Hello(_) | Message::SignedHello(_) => {
                             let (boot, status) = (BootId(u64::from(osd.0) * 10), HelloStatus::Welcome);
                             vec![Message::HelloReply(HelloReply { osd, boot, status })]
                         }
@@ -531,6 +553,10 @@ impl Node {
                     };
                     self.sent.push((osd, message));
                     follow.extend(answers.into_iter().map(|m| Event::LinkReceived(osd, m)));
+                }
+                Action::Control(number, ControlRequest::CapabilityKeys) => {
+                    let reply = self.keys.clone().map(ControlReply::CapabilityKeys);
+                    follow.extend(reply.map(|reply| Event::ControlAnswer(number, Ok(reply))));
                 }
                 Action::Control(_, request) => self.controls.push(request),
                 Action::WakeAt(at) => self.wake = Some(at),

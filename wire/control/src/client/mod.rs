@@ -180,6 +180,9 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::MoveAttachment { .. }
         | R::SessionGrant { .. }
         | R::BaseGrant { .. }
+        | R::LayersGrant { .. }
+        | R::CapabilityKeys
+        | R::DataTlsSet { .. }
         | R::RegisterGateway { .. }
         | R::OsdRegister { .. }
         | R::OsdHeartbeat(_)
@@ -227,6 +230,7 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::VolumeClone { .. }
         | R::Attach { .. }
         | R::Detach { .. }
+        | R::KeysRotate
         | R::JobCancel { .. }
         | R::JobTake { .. }
         | R::JobDone { .. }

@@ -2,6 +2,7 @@
 
 mod audit;
 mod bin;
+mod capability;
 mod daemon;
 mod error;
 mod job;

@@ -88,6 +88,7 @@ impl From<ControlReply> for proto::ControlReply {
             R::MdsBackup(bytes) => Kind::MdsBackup(bytes),
             R::Gateways(all) => Kind::Gateways(proto::Gateways { gateways: all.into_iter().map(Into::into).collect() }),
             R::Records(delta) => Kind::Records(delta.into()),
+            R::CapabilityKeys(keys) => Kind::CapabilityKeys(keys.into()),
             R::MovePlan(plan) => Kind::MovePlan((*plan).into()),
             R::MdsNodes(nodes) => {
                 Kind::MdsNodes(proto::MdsNodes { nodes: nodes.into_iter().map(Into::into).collect() })
@@ -142,6 +143,7 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::MdsBackup(bytes) => R::MdsBackup(bytes),
             Kind::Gateways(all) => R::Gateways(all.gateways.into_iter().map(Into::into).collect()),
             Kind::Records(delta) => R::Records(delta.try_into()?),
+            Kind::CapabilityKeys(keys) => R::CapabilityKeys(keys.try_into()?),
             Kind::MovePlan(plan) => R::MovePlan(Box::new(plan.try_into()?)),
             Kind::MdsNodes(nodes) => R::MdsNodes(nodes.nodes.into_iter().map(Into::into).collect()),
         })
@@ -319,6 +321,7 @@ impl From<AttachGrant> for proto::AttachGrant {
             size: g.size,
             read_only: g.read_only,
             base: g.base.map(Into::into),
+            capability: g.capability.map(|c| (*c).into()),
         }
     }
 }
@@ -339,6 +342,7 @@ impl TryFrom<proto::AttachGrant> for AttachGrant {
             size: g.size,
             read_only: g.read_only,
             base: g.base.map(Into::into),
+            capability: g.capability.map(TryInto::try_into).transpose()?.map(Box::new),
         })
     }
 }

@@ -8,7 +8,9 @@ use super::{ProtoError, byte, disk_name, each, name, names, pg_from_proto, pg_re
 use crate::proto;
 use crate::proto::control_request::Request as Kind;
 use ashlar_types::control::{AttachMode, ControlRequest, OsdHeartbeat, OsdUsage, OverCommit, PgChange, Provision};
-use ashlar_types::{BootId, Epoch, JobId, LayerId, Level, MdsId, Name, OsdId, Revision, SessionId, VolumeId, WipeId};
+use ashlar_types::{
+    BootId, Epoch, JobId, LayerId, Level, MdsId, Name, OsdId, Revision, SessionId, SnapshotId, VolumeId, WipeId,
+};
 
 impl From<ControlRequest> for proto::ControlRequest {
     fn from(request: ControlRequest) -> Self {
@@ -111,6 +113,12 @@ impl From<ControlRequest> for proto::ControlRequest {
             }
             R::SessionGrant { name, session } => {
                 Kind::SessionGrant(proto::SessionGrant { name: name.to_string(), session: session.0 })
+            }
+            R::CapabilityKeys => Kind::CapabilityKeys(proto::CapabilityKeys {}),
+            R::KeysRotate => Kind::KeysRotate(proto::KeysRotate {}),
+            R::DataTlsSet { on } => Kind::DataTlsSet(proto::DataTlsSet { on }),
+            R::LayersGrant { volume, snapshot } => {
+                Kind::LayersGrant(proto::LayersGrant { volume: volume.0, snapshot: snapshot.map(|id| id.0) })
             }
             R::BaseGrant { volume, layer } => Kind::BaseGrant(proto::BaseGrant { volume: volume.0, layer: layer.0 }),
             R::SnapshotDelete { volume, name } => {
@@ -349,6 +357,10 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
             Kind::SessionGrant(r) => {
                 R::SessionGrant { name: disk_name("SessionGrant.name", &r.name)?, session: SessionId(r.session) }
             }
+            Kind::CapabilityKeys(_) => R::CapabilityKeys,
+            Kind::KeysRotate(_) => R::KeysRotate,
+            Kind::DataTlsSet(r) => R::DataTlsSet { on: r.on },
+            Kind::LayersGrant(r) => R::LayersGrant { volume: VolumeId(r.volume), snapshot: r.snapshot.map(SnapshotId) },
             Kind::BaseGrant(r) => R::BaseGrant { volume: VolumeId(r.volume), layer: LayerId(r.layer) },
             Kind::SnapshotDelete(r) => R::SnapshotDelete {
                 volume: name("SnapshotDelete.volume", &r.volume)?,

@@ -5,9 +5,11 @@ use super::scrub::{scrub_from_proto, scrub_to_proto};
 use super::{ProtoError, byte, cluster_from_bytes, cluster_to_bytes, each, name, pg_from_proto, pg_required};
 use super::{pg_to_proto, required};
 use crate::proto;
+use ashlar_types::capability::DataPath;
 use ashlar_types::view::{Barrier, ClusterView, Floor, Merge, OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{
-    AttachmentId, BootId, Epoch, Generation, IdSet, LayerId, Numbered, OsdId, PoolId, Revision, StackRevision, VolumeId,
+    AttachmentId, BootId, Epoch, Generation, IdSet, KeyNumber, LayerId, Numbered, OsdId, PoolId, Revision,
+    StackRevision, VolumeId,
 };
 use prost::Message as _;
 
@@ -28,6 +30,8 @@ impl From<ClusterView> for proto::ClusterView {
         proto::ClusterView {
             cluster: cluster_to_bytes(v.cluster),
             revision: v.revision.0,
+            capability_key: v.data_path.key.map(|key| key.0),
+            data_tls: v.data_path.tls,
             osds: v.osds.into_values().map(Into::into).collect(),
             pools: v.pools.into_values().map(Into::into).collect(),
             pgs: v.pgs.into_values().map(Into::into).collect(),
@@ -49,6 +53,7 @@ impl TryFrom<proto::ClusterView> for ClusterView {
         Ok(ClusterView {
             cluster: cluster_from_bytes("ClusterView.cluster", &v.cluster)?,
             revision: Revision(v.revision),
+            data_path: DataPath { key: v.capability_key.map(KeyNumber), tls: v.data_tls },
             osds: v.osds.into_iter().map(|o| (OsdId(o.id), o.into())).collect(),
             pools: each::<_, PoolInfo>(v.pools)?.into_iter().map(|p| (p.id, p)).collect(),
             pgs: each::<_, PgConfig>(v.pgs)?.into_iter().map(|p| (p.pg, p)).collect(),

@@ -31,6 +31,7 @@ fn grant(size: u64) -> ControlReply {
         size,
         read_only: false,
         base: None,
+        capability: None,
     })
 }
 

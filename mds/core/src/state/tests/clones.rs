@@ -131,6 +131,7 @@ fn a_frozen_layer_with_clones_is_read_without_an_attachment() {
     cluster.clone_one("c@s", "d").expect("cloned");
     let grant = cluster.base_grant(VolumeId(1), 2).expect("a clone stands there");
     let expected = AttachGrant {
+        capability: None,
         volume: VolumeId(1),
         name: disk("v"),
         attachment: AttachmentId::FROZEN,

@@ -1,0 +1,75 @@
+//! Who may use the data path: the keys that sign grants (design.md §7), and whether it runs over TLS.
+//! Y1: keys leave in one answer only, that to `CapabilityKeys`. The view has the number of the current one.
+//! Y2: a key is in the ring for one rotation before it signs, and for one after.
+//! When keys are rotated: node/keys.rs.
+
+use super::{ClusterState, Outcome, not_found};
+use ashlar_types::capability::{DataPath, KeyRing};
+use ashlar_types::control::{AttachGrant, ControlReply};
+use ashlar_types::{SnapshotId, VolumeId};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DataAccess {
+    keys: Option<KeyRing>,
+    tls: bool,
+}
+
+impl ClusterState {
+    pub(crate) fn keys(&self) -> Option<&KeyRing> {
+        self.level2.data_access.keys.as_ref()
+    }
+
+    pub(crate) fn data_path(&self) -> DataPath {
+        DataPath { key: self.keys().map(|keys| keys.number), tls: self.level2.data_access.tls }
+    }
+
+    /// Y2: of two rotations that were proposed from the same ring, the first counts.
+    pub(super) fn keys_rotate(&mut self, keys: KeyRing) -> Outcome {
+        if self.keys().is_some_and(|old| old.rotated(keys.next) != keys) {
+            return self.unchanged();
+        }
+        self.level2.data_access.keys = Some(keys);
+        self.touch_view();
+        self.done()
+    }
+
+    pub(super) fn data_tls_set(&mut self, on: bool) -> Outcome {
+        if std::mem::replace(&mut self.level2.data_access.tls, on) == on {
+            return self.unchanged();
+        }
+        self.touch_view();
+        self.done()
+    }
+
+    pub(super) fn capability_keys(&self) -> Outcome {
+        self.keys()
+            .cloned()
+            .map(ControlReply::CapabilityKeys)
+            .ok_or_else(|| not_found("key ring of cluster", self.cluster))
+    }
+
+    /// The top layer of a volume changes, and no floor fences who has no attachment: so this grant gives no data.
+    pub(super) fn layers_grant(&self, volume: VolumeId, snapshot: Option<SnapshotId>) -> Outcome {
+        let listed = self.volumes.get(&volume).filter(|record| self.is_listed(record));
+        let record = listed.ok_or_else(|| not_found("volume", volume))?;
+        let (top, size) = match snapshot {
+            None => (record.top, record.size),
+            Some(id) => {
+                let found = record.snapshots.values().find(|snapshot| snapshot.id == id);
+                found.map(|snapshot| (snapshot.layer, snapshot.size)).ok_or_else(|| not_found("snapshot", id))?
+            }
+        };
+        let grant = AttachGrant { base: None, ..self.unattached_grant(record, top, size) };
+        Ok(ControlReply::Opened(self.with_capability(grant, true)))
+    }
+
+    pub(super) fn signed(&self, grant: AttachGrant) -> AttachGrant {
+        self.with_capability(grant, false)
+    }
+
+    fn with_capability(&self, grant: AttachGrant, layers_only: bool) -> AttachGrant {
+        let capability = self.keys().map(|keys| ashlar_wire::capability_of(&grant, layers_only, self.cluster, keys));
+        AttachGrant { capability: capability.map(Box::new), ..grant }
+    }
+}
