@@ -369,6 +369,7 @@ impl Cores {
             other @ (ClientAction::Complete(..)
             | ClientAction::ReadBase { .. }
             | ClientAction::WantView
+            | ClientAction::Unreachable(_)
             | ClientAction::WantStack
             | ClientAction::Held
             | ClientAction::Fenced) => {

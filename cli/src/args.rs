@@ -84,6 +84,8 @@ pub enum Command {
     Down(DownArgs),
     /// How the cluster is, what is wrong and what to do about it
     Status,
+    /// Only what is wrong, what it means and what to do; fails if anything is
+    Health,
     /// OSDs: one process and one disk each
     Osd(Box<OsdCommand>),
     /// Whether PGs exchange members to be better balanced, and what moves

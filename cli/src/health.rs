@@ -1,5 +1,7 @@
 //! What is wrong with a cluster, what it means and what to do: from the cluster view alone.
 
+pub mod faults;
+
 use crate::placement;
 use ashlar_types::layout::{FailureDomain, Out};
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig, PoolInfo};

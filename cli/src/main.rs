@@ -113,6 +113,7 @@ fn run(command_line: CommandLine) -> Result<Output, CliError> {
         Command::Down(args) => down::run(&args, place),
         Command::Up(args) => block_on(up::run(args, place, json)),
         Command::Status => ask(place, async |control, place| commands::status::run(control, place).await),
+        Command::Health => ask(place, async |control, place| commands::status::health(control, place).await),
         Command::Pool(command) => ask(place, async |control, _| commands::pool::run(control, command).await),
         Command::Balance(args) => {
             ask(place, async |control, _| commands::balance::run(control, args.command.unwrap_or_default()).await)
@@ -149,7 +150,12 @@ fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliErro
             ask(place, async |control, _| osd_set::reweight(control, id, percent).await)
         }
         OsdAction::Place(args) => ask(place, async |control, _| osd_set::place(control, args).await),
-        OsdAction::Remove { id } => ask(place, async |control, place| osd_set::remove(control, place, id).await),
+        OsdAction::Replace { id, with, wait } => {
+            ask(place, async |control, _| commands::drain::replace(control, id, with, wait).await)
+        }
+        OsdAction::Remove { id, force, accept_data_loss } => {
+            ask(place, async |control, place| osd_set::remove(control, place, id, force, accept_data_loss).await)
+        }
         OsdAction::Kill { id } => commands::osd::kill(place, id),
         OsdAction::Start { id } => block_on(commands::osd::start(place, id)),
         OsdAction::Create(args) => {

@@ -8,6 +8,7 @@ use crate::job::{JobInfo, JobWork};
 use crate::layout::{FailureDomain, MovePlan, OsdChange, PoolSpec, Scope, Supposition};
 use crate::perf::{OsdPerf, PerfReport};
 use crate::records::{Condition, RecordKey, RecordsChange, RecordsDelta};
+use crate::recovery::RecoveryStatus;
 use crate::scrub::{ScrubReport, ScrubTarget};
 use crate::view::{ClusterView, PoolInfo};
 use crate::wipe::{WipeInfo, WipeReport};
@@ -476,6 +477,30 @@ pub enum ControlRequest {
     DataTlsSet {
         on: bool,
     },
+    /// A gateway gets no answer from these OSDs, if any. Answered as `ViewSince`, but by any node that knows a leader, with what it has applied.
+    OsdsUnreachable {
+        osds: Vec<OsdId>,
+        revision: Revision,
+    },
+    /// What an OSD finds of the members of its PGs; repeated each second for as long as it is so.
+    PeersFailing {
+        from: OsdId,
+        slow: Vec<OsdId>,
+        unreachable: Vec<OsdId>,
+    },
+    /// Read. Answered by [`ControlReply::Recovery`].
+    RecoveryStatus,
+    /// Begins the job that moves all copies of an OSD to another one of the same host.
+    OsdReplace {
+        osd: OsdId,
+        with: OsdId,
+    },
+    /// As `OsdRemove`, of an OSD that still is a member of PGs.
+    OsdAbandon {
+        osd: OsdId,
+        /// Also where it has the last in-sync copy.
+        accept_data_loss: bool,
+    },
 }
 
 /// What becomes of what is written to a volume, and whether it belongs to snapshots of several volumes.
@@ -641,6 +666,7 @@ pub enum ControlReply {
     Audit(AuditPage),
     MdsBackup(Vec<u8>),
     Gateways(Vec<GatewayInfo>),
+    Recovery(RecoveryStatus),
 }
 
 /// A node of the metadata service, as its leader sees it.

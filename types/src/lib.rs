@@ -26,6 +26,7 @@ pub mod job;
 pub mod layout;
 pub mod perf;
 pub mod records;
+pub mod recovery;
 pub mod scrub;
 pub mod survey;
 pub mod view;

@@ -282,6 +282,11 @@ fn goes_with_records(command: &ControlRequest) -> bool {
         | R::RecordsOf { .. }
         | R::OsdSet { .. }
         | R::OsdRemove { .. }
+        | R::OsdReplace { .. }
+        | R::OsdAbandon { .. }
+        | R::OsdsUnreachable { .. }
+        | R::PeersFailing { .. }
+        | R::RecoveryStatus
         | R::BalancePause { .. }
         | R::MovePlan { .. }
         | R::MdsList

@@ -148,7 +148,8 @@ impl World {
                 self.read_base(below, key, op);
             }
             ClientAction::Held => {}
-            ClientAction::WantView => self.watch(me),
+            ClientAction::WantView => self.want_view(me),
+            ClientAction::Unreachable(osds) => self.report_unreachable(me, osds),
             ClientAction::WantStack => self.open_base(id),
             ClientAction::WakeAt(tick) => self.wake_at(me, tick),
             ClientAction::Fenced => self.trace(|| format!("base {id} is closed")),

@@ -48,7 +48,7 @@ pub struct ClientProcess {
     /// Of its present session.
     pub number: ClientNumber,
     pub in_flight: BTreeMap<u64, OpRef>,
-    workload: Workload,
+    pub(super) workload: Workload,
     is_submit_coming: bool,
     /// What it still has to read in the end, as blocks.
     pub last_reads: Vec<u64>,
@@ -353,12 +353,8 @@ impl World {
                 self.net.send_on_link(self.now, me, osd, &message);
             }
             ClientAction::Complete(tag, result) => self.on_complete(id, tag, result),
-            // The watch asks often enough; asking at once only makes it more lively.
-            ClientAction::WantView => {
-                if self.rng.permille(500) {
-                    self.watch(me);
-                }
-            }
+            ClientAction::WantView => self.want_view(me),
+            ClientAction::Unreachable(osds) => self.report_unreachable(me, osds),
             ClientAction::WantStack => {
                 let client = &self.clients[&id];
                 let request = ControlRequest::SessionGrant { name: client.disk_name(), session: client.session };

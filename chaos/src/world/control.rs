@@ -3,8 +3,8 @@
 use super::{Input, Purpose, Try, World};
 use crate::clock::MS;
 use crate::net::ProcId;
-use ashlar_types::MdsId;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::{MdsId, OsdId};
 
 /// After this time without an answer a shell asks another node.
 const PATIENCE: u64 = 400 * MS;
@@ -16,6 +16,16 @@ impl World {
         let Some(process) = self.process(from) else { return };
         let call = process.open_call(purpose, request);
         self.transmit(from, call);
+    }
+
+    /// To every node, once. What they answer comes like the news of a watch.
+    pub(super) fn report_unreachable(&mut self, from: ProcId, osds: Vec<OsdId>) {
+        let Some((revision, leader)) = self.process(from).map(|p| (p.revision, p.target)) else { return };
+        for node in (1..=self.shape.mds_nodes).map(MdsId) {
+            self.process(from).expect("it was just there").target = node;
+            self.call(from, Purpose::Watch, ControlRequest::OsdsUnreachable { osds: osds.clone(), revision });
+        }
+        self.process(from).expect("it was just there").target = leader;
     }
 
     fn transmit(&mut self, from: ProcId, call: u64) {
@@ -77,6 +87,9 @@ impl World {
         let nodes = self.shape.mds_nodes;
         let process = self.process(id)?;
         let open = process.calls.get(&call)?;
+        if is_report(&open.request) {
+            return process.calls.remove(&call).map(|open| (open.purpose, open.request, result));
+        }
         let is_transient = matches!(result, Err(ControlError::NotLeader { .. } | ControlError::Undecided));
         if is_transient {
             process.target = match &result {
@@ -96,7 +109,7 @@ impl World {
             }
         }
         let open = self.process(id)?.calls.remove(&call)?;
-        if matches!(open.purpose, Purpose::Watch) {
+        if matches!(open.purpose, Purpose::Watch) && self.process(id)?.view_call != call {
             let at = self.now + self.rng.between(10, 40) * MS;
             self.put(at, id, Input::WatchAgain);
         }
@@ -115,7 +128,7 @@ impl World {
         let nodes = self.shape.mds_nodes;
         let Some(process) = self.process(id) else { return };
         let Some(open) = process.calls.get(&call) else { return };
-        if matches!(open.purpose, Purpose::Core(_) | Purpose::Heartbeat) {
+        if matches!(open.purpose, Purpose::Core(_) | Purpose::Heartbeat) || is_report(&open.request) {
             process.calls.remove(&call);
             return;
         }
@@ -129,10 +142,27 @@ impl World {
         }
     }
 
+    /// As a gateway does: one question to the leader at a time beside the watch, and to all nodes while that is overdue.
+    pub(super) fn want_view(&mut self, id: ProcId) {
+        let Some(process) = self.process(id) else { return };
+        match process.calls.get(&process.view_call).map(|open| open.tries) {
+            None => {
+                process.view_call = process.last_call + 1;
+                self.watch(id);
+            }
+            Some(1) => {}
+            Some(_) => self.report_unreachable(id, Vec::new()),
+        }
+    }
+
     pub(super) fn watch(&mut self, id: ProcId) {
         let Some(revision) = self.process(id).map(|p| p.revision) else { return };
         self.call(id, Purpose::Watch, ControlRequest::ViewSince { revision });
     }
+}
+
+fn is_report(request: &ControlRequest) -> bool {
+    matches!(request, ControlRequest::OsdsUnreachable { .. })
 }
 
 fn node_at(address: &str, otherwise: MdsId) -> MdsId {

@@ -9,6 +9,8 @@ mod base;
 mod client;
 mod clones;
 mod control;
+#[cfg(test)]
+mod drills;
 mod jobs;
 mod keys;
 mod mds;
@@ -156,6 +158,8 @@ pub struct Shape {
     /// Typical times of a disk's operations, in microseconds.
     pub disk_write: u64,
     pub disk_flush: u64,
+    /// Where it is given, the bytes of operations pass one after the other, at this rate.
+    pub disk_bytes_per_micro: Option<u64>,
     /// Whether OSDs write few blocks through the disk's cache.
     pub write_through: bool,
     /// Chances in a thousand that a timer comes some milliseconds late; all come some microseconds late.
@@ -177,6 +181,9 @@ pub struct Stats {
     pub answered: u64,
     pub crashes: u64,
     pub epochs: u64,
+    /// What recovery has sent, and how many of its chunks were acknowledged.
+    pub pushed_bytes: u64,
+    pub pushes_answered: u64,
     pub registers: u64,
     pub unknown: u64,
     /// Two runs of one seed give the same number.
@@ -185,14 +192,20 @@ pub struct Stats {
 
 impl World {
     pub fn new(seed: u64, options: Options) -> World {
+        World::shaped(seed, options, |_, _| {})
+    }
+
+    /// With changes to what the seed has drawn.
+    fn shaped(seed: u64, options: Options, change: impl FnOnce(&mut Shape, &mut WorkloadProfile)) -> World {
         let mut rng = Rng::new(seed);
         let aim = options.aim.unwrap_or_else(|| draw_aim(&mut rng, options.plant.or(options.aim_as_if)));
-        let shape = Shape::draw(&mut rng, aim);
+        let mut shape = Shape::draw(&mut rng, aim);
         let mut workload = WorkloadProfile::draw(&mut rng);
         if aim == crate::aim::Aim::FullDisk {
             workload.filling_permille = 300;
             workload.chunks = 4;
         }
+        change(&mut shape, &mut workload);
         let profile = NetProfile {
             delay: *rng.choose(&[30, 100, 100, 400]).expect("not empty"),
             late_rest_permille: *rng.choose(&[0, 200, 600]).expect("not empty"),
@@ -504,6 +517,7 @@ impl Shape {
             load_time: rng.between(4, 15) * SECOND,
             disk_write: *rng.choose(&[20, 60, 400]).expect("not empty"),
             disk_flush: *rng.choose(&[40, 300, 3000]).expect("not empty"),
+            disk_bytes_per_micro: None,
             write_through: rng.below(2) == 0,
             late_timer_permille: *rng.choose(&[0, 5, 50]).expect("not empty"),
             deletes: rng.permille(250),

@@ -473,7 +473,7 @@ impl World {
             (ControlRequest::ScrubCancel { .. }, Ok(ControlReply::Scrub { .. })) => {}
             (ControlRequest::PoolCreate { .. } | ControlRequest::VolumeCreate { .. }, Ok(_)) => {}
             (ControlRequest::VolumeSetWipeFreed { .. }, Ok(ControlReply::Volumes(_))) => {}
-            (ControlRequest::OsdSet { .. }, Ok(_)) => {}
+            (ControlRequest::OsdSet { .. } | ControlRequest::PoolSetCopies { .. }, Ok(_)) => {}
             // Nobody had it; or it was asked twice.
             (ControlRequest::Detach { .. }, Ok(_) | Err(ControlError::NotFound { .. })) => {}
             (

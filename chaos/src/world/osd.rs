@@ -37,6 +37,8 @@ pub struct OsdProcess {
     linked: BTreeMap<OsdId, BootId>,
     slow_until: Instant,
     slow_factor: u64,
+    /// Until when the disk transfers what was submitted so far.
+    busy_until: Instant,
     pub(super) trouble: Trouble,
 }
 
@@ -74,6 +76,7 @@ impl World {
             linked: BTreeMap::new(),
             slow_until: 0,
             slow_factor: 1,
+            busy_until: 0,
             trouble: Trouble::default(),
         };
         self.osds.insert(osd, new);
@@ -290,6 +293,7 @@ impl World {
             Action::Send(conn, message) => {
                 self.trace(|| format!("{osd} -> conn {} {}", conn.0, brief(&message)));
                 self.check_reply(osd, conn.0, &message);
+                self.stats.pushes_answered += u64::from(matches!(message, Message::Pushed(_)));
                 self.net.send_on_conn(self.now, conn.0, &message);
             }
             Action::Close(conn) => self.net.close(self.now, conn.0),
@@ -300,6 +304,9 @@ impl World {
             Action::LinkSend(peer, message) => {
                 self.trace(|| format!("{osd} -> {peer} {}", brief(&message)));
                 self.note_link_send(&message);
+                if let Message::Push(push) = &message {
+                    self.stats.pushed_bytes += push.payload.len() as u64;
+                }
                 self.net.send_on_link(self.now, me, peer, &message);
             }
             Action::Control(number, request) => {
@@ -355,6 +362,15 @@ impl World {
         let o = self.osds.get_mut(&osd).expect("it has just acted");
         if self.now < o.slow_until {
             delay *= o.slow_factor;
+        }
+        if let Some(rate) = self.shape.disk_bytes_per_micro {
+            let bytes = match &op {
+                DiskOp::Write { data, .. } => data.iter().map(|piece| piece.len() as u64).sum(),
+                DiskOp::Read { len, .. } => u64::from(*len),
+                DiskOp::Flush | DiskOp::Discard { .. } => 0,
+            };
+            o.busy_until = o.busy_until.max(self.now) + bytes / rate;
+            delay += o.busy_until - self.now;
         }
         o.disk.submit(io, op);
         self.put(self.now + delay, ProcId::Osd(osd), Input::Disk(io));

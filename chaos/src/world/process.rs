@@ -105,6 +105,8 @@ pub struct Process {
     pub is_poll_coming: bool,
     pub target: MdsId,
     pub last_call: u64,
+    /// The last one that asked for the view beside the watch.
+    pub view_call: u64,
     pub calls: BTreeMap<u64, Call>,
     /// The view that its core has.
     pub revision: Revision,
@@ -129,6 +131,7 @@ impl Process {
             is_poll_coming: false,
             target: MdsId(1),
             last_call: 0,
+            view_call: 0,
             calls: BTreeMap::new(),
             revision: Revision(0),
             blind_until: 0,

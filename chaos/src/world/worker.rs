@@ -246,7 +246,8 @@ impl World {
                 self.read_base(base, key, op);
             }
             ClientAction::Held => {}
-            ClientAction::WantView => self.watch(me),
+            ClientAction::WantView => self.want_view(me),
+            ClientAction::Unreachable(osds) => self.report_unreachable(me, osds),
             ClientAction::WantStack => {
                 let request = ControlRequest::JobGrant { job: work.job, session: work.session };
                 self.call(me, Purpose::Shell, request);

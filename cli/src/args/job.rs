@@ -1,4 +1,4 @@
-//! Jobs: what gateways do for volumes in the background.
+//! Jobs: what gateways do for volumes in the background, and copies that move between OSDs.
 
 use ashlar_types::{JobId, Name};
 use clap::{Args, Subcommand};
@@ -30,7 +30,7 @@ pub enum JobCommand {
         #[arg(value_parser = rate, allow_hyphen_values = true)]
         rate: Rate,
     },
-    /// Give a job up; what is done stays
+    /// Give a job up: what is done for a volume stays, an OSD or a pool gets its setting back
     Cancel {
         #[arg(value_parser = job)]
         job: JobId,

@@ -38,6 +38,17 @@ pub enum OsdAction {
         #[arg(long)]
         wait: bool,
     },
+    /// Move all copies of an OSD, working or dead, to a new one in the same host, and nothing else
+    Replace {
+        #[arg(value_parser = osd)]
+        id: OsdId,
+        /// The new OSD; made with `--weight 0` it takes nothing before this, and gets the old one's weight
+        #[arg(long, value_name = "ID", value_parser = osd)]
+        with: OsdId,
+        /// Return when all copies have moved; Ctrl-C leaves it going on
+        #[arg(long)]
+        wait: bool,
+    },
     /// How much of what its size calls for an OSD takes
     Reweight {
         #[arg(value_parser = osd)]
@@ -52,6 +63,12 @@ pub enum OsdAction {
     Remove {
         #[arg(value_parser = osd)]
         id: OsdId,
+        /// Also one that is down and was not emptied, as long as others have all its data
+        #[arg(long)]
+        force: bool,
+        /// Also if it has the only good copy of some data; without this the refusal says what would be lost
+        #[arg(long, requires = "force")]
+        accept_data_loss: bool,
     },
     /// Kill an OSD of this machine with SIGKILL, to try what happens; `start` brings it back
     Kill {

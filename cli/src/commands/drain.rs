@@ -1,6 +1,7 @@
-//! `ashlar osd drain`: has an OSD hold nothing, if its copies have a place elsewhere, and waits until that is so. The wish lives in the metadata
+//! `ashlar osd drain` and `replace`: has an OSD hold nothing, if its copies have a place elsewhere, and waits until that is so. The wish lives in the metadata
 //! service, so the command may end while it goes on.
 
+use super::move_job;
 use super::osd_set::{out, set};
 use super::plan::{self, CopyBytes, count, time_text};
 use crate::control::Control;
@@ -8,6 +9,7 @@ use crate::error::CliError;
 use crate::output::{Output, note};
 use crate::placement;
 use crate::transfer::{StatusLine, interrupts};
+use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{OsdChange, Supposition};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, format_bytes};
@@ -36,6 +38,24 @@ pub async fn run(control: &Control, id: OsdId, wait: bool) -> Result<Output, Cli
         return out(control, id).await;
     }
     set(control, id, OsdChange::Out(true)).await?;
+    attend(control, id, view).await
+}
+
+pub async fn replace(control: &Control, id: OsdId, with: OsdId, wait: bool) -> Result<Output, CliError> {
+    let view = control.view().await?;
+    control.ask(ControlRequest::OsdReplace { osd: id, with }).await?;
+    if wait {
+        return attend(control, id, view).await;
+    }
+    let copies = placement::copies_on(&view, id);
+    let text = format!("{id} is out: its {} to {with}", count(copies, "copy moves", "copies move"));
+    let output = Output::new(text, json!({ "osd": id.0, "with": with.0, "copies": copies }));
+    move_job::announce(control, |goal| goal.osd() == Some(id), output).await
+}
+
+/// `view`: from before it was to be emptied.
+async fn attend(control: &Control, id: OsdId, view: ClusterView) -> Result<Output, CliError> {
+    let copies = placement::copies_on(&view, id);
     let service = control.status().await?;
     let drain = Drain { id, copies, copy_bytes: CopyBytes::new(&view, &service).of_osd(id), begun: Instant::now() };
     drain.wait(control, view).await
@@ -72,7 +92,15 @@ impl Drain {
                     .output(left)
                     .failed(Some(format!("{} is in again: somebody wanted that meanwhile", self.id))));
             }
-            let now = placement::copies_on(&view, self.id);
+            // A member that is down leaves at once: the job knows of the copies that are still being made in its place.
+            let now = match placement::copies_on(&view, self.id) {
+                0 => {
+                    let job =
+                        move_job::status(control).await?.jobs.into_iter().find(|job| job.goal.osd() == Some(self.id));
+                    job.map_or(0, |job| usize::try_from(job.left).unwrap_or(usize::MAX))
+                }
+                copies => copies,
+            };
             if now != left {
                 (left, changed) = (now, Instant::now());
             } else if changed.elapsed() > DOUBT {

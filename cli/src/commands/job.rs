@@ -1,5 +1,6 @@
 //! `ashlar job`, and waiting for one.
 
+use super::move_job;
 use super::volume::ask_volume;
 use crate::args::{JobArgs, JobCommand};
 use crate::control::Control;
@@ -20,6 +21,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 const UNNOTICED: Duration = Duration::from_secs(15);
 
 pub async fn run(control: &Control, command: JobCommand) -> Result<Output, CliError> {
+    if let Some(output) = move_job::run(control, &command).await? {
+        return Ok(output);
+    }
     match command {
         JobCommand::List => {
             let jobs = list(control).await?;
@@ -34,7 +38,15 @@ pub async fn run(control: &Control, command: JobCommand) -> Result<Output, CliEr
                 let waits_for = job.trouble.clone().or_else(|| job.waits_for.clone()).unwrap_or_else(|| "-".to_owned());
                 table.row([job.id.to_string(), kind, volume, state, done, size, rate, gateway, waits_for]);
             }
-            Ok(Output::new(table.render(), jobs.iter().map(job_json).collect()))
+            let (mut text, mut json) = (table.render(), jobs.iter().map(job_json).collect::<Vec<_>>());
+            let moves = move_job::status(control).await?.jobs;
+            if !moves.is_empty() {
+                let view = control.view().await?;
+                let of_moves = move_job::table(&moves, &view).render();
+                text = if jobs.is_empty() { of_moves } else { format!("{text}\n{of_moves}") };
+                json.extend(moves.iter().map(|job| move_job::job_json(job, &view)));
+            }
+            Ok(Output::new(text, json.into()))
         }
         JobCommand::Show { job } => {
             let job = find(control, job).await?;

@@ -26,6 +26,7 @@ mod kept;
 pub mod mds;
 mod merges;
 mod mode;
+mod move_job;
 pub mod osd;
 pub mod osd_set;
 pub mod perf;

@@ -1,5 +1,6 @@
 //! What an operator says of an OSD: that it is to hold nothing, how much it takes, where it stands, and that it is gone.
 
+use super::move_job::announce;
 use super::osd::load;
 use super::plan::{CopyBytes, count};
 use crate::args::OsdPlaceArgs;
@@ -36,18 +37,21 @@ pub async fn out(control: &Control, id: OsdId) -> Result<Output, CliError> {
             id.0
         ),
     };
-    Ok(Output::new(text, json!({ "osd": id.0, "out": "asked", "copies": copies, "bytes": bytes })))
+    let output = Output::new(text, json!({ "osd": id.0, "out": "asked", "copies": copies, "bytes": bytes }));
+    announce(control, |goal| goal.osd() == Some(id), output).await
 }
 
 pub async fn take_in(control: &Control, id: OsdId) -> Result<Output, CliError> {
     set(control, id, OsdChange::Out(false)).await?;
-    Ok(Output::new(format!("{id} is in, and takes copies"), json!({ "osd": id.0, "out": null })))
+    let output = Output::new(format!("{id} is in, and takes copies"), json!({ "osd": id.0, "out": null }));
+    announce(control, |goal| goal.osd() == Some(id), output).await
 }
 
 pub async fn reweight(control: &Control, id: OsdId, weight: u32) -> Result<Output, CliError> {
     set(control, id, OsdChange::Weight(weight)).await?;
     let text = format!("{id} takes {weight} % of what its size calls for; copies move in the background");
-    Ok(Output::new(text, json!({ "osd": id.0, "weight": weight })))
+    let output = Output::new(text, json!({ "osd": id.0, "weight": weight }));
+    announce(control, |goal| goal.osd() == Some(id), output).await
 }
 
 pub async fn place(control: &Control, args: OsdPlaceArgs) -> Result<Output, CliError> {
@@ -96,21 +100,38 @@ pub async fn describe_new(
     set(control, id, OsdChange::Weight(weight)).await
 }
 
-pub async fn remove(control: &Control, place: &Place, id: OsdId) -> Result<Output, CliError> {
-    let copies = placement::copies_on(&control.view().await?, id);
-    if copies > 0 {
+pub async fn remove(
+    control: &Control,
+    place: &Place,
+    id: OsdId,
+    force: bool,
+    accept_data_loss: bool,
+) -> Result<Output, CliError> {
+    let view = control.view().await?;
+    let copies = placement::copies_on(&view, id);
+    if copies > 0 && view.osds.get(&id).is_some_and(|osd| osd.up) {
         let copies = count(copies, "copy", "copies");
         let what = format!("{id} has {copies}; `ashlar osd drain {} --wait` moves them to others first", id.0);
         return Err(CliError::Conflict { what });
     }
+    let request = match force {
+        true => ControlRequest::OsdAbandon { osd: id, accept_data_loss },
+        false => ControlRequest::OsdRemove { osd: id },
+    };
     let Some(layout) = folder_of(place, id)? else {
-        control.ask(ControlRequest::OsdRemove { osd: id }).await?;
+        control.ask(request).await?;
         let text = format!("{id} is no longer of this cluster; its disk can be used for something else");
         return Ok(Output::new(text, json!({ "osd": id.0, "removed": true })));
     };
     let lock = process::lock_folder(&layout.lock_file(), layout.root(), FOLDER_PATIENCE)?;
-    stop(control, &layout, id).await?;
-    control.ask(ControlRequest::OsdRemove { osd: id }).await?;
+    if copies > 0 {
+        // It is down already, and a refusal must leave it able to start.
+        control.ask(request).await?;
+        stop(control, &layout, id).await?;
+    } else {
+        stop(control, &layout, id).await?;
+        control.ask(request).await?;
+    }
     let disk = forget(&layout, id)?;
     drop(lock);
     let kept = match &disk {

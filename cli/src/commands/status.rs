@@ -1,9 +1,9 @@
-//! `ashlar status`: how the cluster is, what is wrong, what it means and what to do.
+//! `ashlar status` and `ashlar health`: how the cluster is, what is wrong, what it means and what to do.
 
 use super::osd::{osd_table, osds_json};
 use super::pool::pool_json;
 use super::volume::{attachment_json, describe_attachment};
-use super::{balance, job, scrub, space, upgrade, wipe, wipe_freed};
+use super::{balance, job, move_job, scrub, space, upgrade, wipe, wipe_freed};
 use crate::cluster_file::GatewayEntry;
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
@@ -12,11 +12,13 @@ use crate::output::Output;
 use crate::place::Place;
 use crate::placement::{self, Moving};
 use crate::up::describe_gateway;
-use ashlar_types::control::{AttachmentInfo, VolumeInfo};
+use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::job::{JobInfo, JobState};
+use ashlar_types::recovery::MoveJob;
 use ashlar_types::view::ClusterView;
 use ashlar_types::wipe::{WipeInfo, WipeState};
 use ashlar_types::{Level, PoolId, format_bytes};
+use ashlar_wire_control::ControlClientError;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
@@ -32,6 +34,7 @@ struct Facts {
     moving: Moving,
     problems: Vec<Problem>,
     jobs: Vec<JobInfo>,
+    moves: Vec<MoveJob>,
     wipes: Vec<WipeInfo>,
     /// Of this machine's folder, and whether they run; `None` where the cluster is known by its addresses only.
     gateways: Option<Vec<(GatewayEntry, bool)>>,
@@ -45,6 +48,27 @@ impl Facts {
 }
 
 pub async fn run(control: &Control, place: &Place) -> Result<Output, CliError> {
+    let facts = gather(control, place).await?;
+    Ok(Output::new(for_people(&facts), for_programs(&facts)))
+}
+
+pub async fn health(control: &Control, place: &Place) -> Result<Output, CliError> {
+    let problems = match gather(control, place).await {
+        Ok(facts) => facts.problems,
+        Err(CliError::Control(ControlClientError::Unreachable { tried, .. })) => {
+            vec![health::faults::without_leader(&tried)]
+        }
+        Err(error) => return Err(error),
+    };
+    let json = json!({ "healthy": problems.is_empty(), "problems": problems });
+    Ok(match problems.len() {
+        0 => Output::new("healthy: all OSDs and metadata nodes are up, and all data has all its copies", json),
+        count => Output::new(describe(&problems).trim_start(), json)
+            .failed(Some(super::plan::count(count, "problem", "problems"))),
+    })
+}
+
+async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let view = control.view().await?;
     let volumes = control.volumes().await?;
     let mut service = control.status().await?;
@@ -52,6 +76,12 @@ pub async fn run(control: &Control, place: &Place) -> Result<Output, CliError> {
     service.usage.retain(|osd, _| view.osds.contains_key(osd));
     let mut problems = health::problems(&view);
     problems.extend(damage(&service));
+    let recovery = move_job::status(control).await?;
+    problems.extend(health::faults::of_osds(&recovery.faults, &view));
+    match control.ask(ControlRequest::MdsList).await? {
+        ControlReply::MdsNodes(nodes) => problems.extend(health::faults::of_metadata_nodes(&nodes)),
+        reply => return Err(CliError::unexpected("mds list", &reply)),
+    }
     let name_of = |pool: PoolId| view.pools.get(&pool).map_or_else(|| pool.to_string(), |info| info.name.to_string());
     let mut space = space::of_pools(control).await?;
     space.osds.retain(|(osd, _)| view.osds.contains_key(osd));
@@ -66,8 +96,7 @@ pub async fn run(control: &Control, place: &Place) -> Result<Output, CliError> {
     let gateways = place.gateways();
     let (pgs, moving) = (health::summarize(&view), placement::moving(&view));
     let level = upgrade::level(control).await?;
-    let facts = Facts { level, pgs, moving, problems, service, view, volumes, jobs, wipes, gateways };
-    Ok(Output::new(for_people(&facts), for_programs(&facts)))
+    Ok(Facts { level, pgs, moving, problems, service, view, volumes, jobs, moves: recovery.jobs, wipes, gateways })
 }
 
 fn damage(service: &ServiceStatus) -> Vec<Problem> {
@@ -138,8 +167,11 @@ fn for_people(facts: &Facts) -> String {
     for attachment in attachments(&facts.volumes) {
         let _ = writeln!(text, "         {}: {}", attachment.name, describe_attachment(attachment));
     }
-    if !facts.jobs.is_empty() {
-        let _ = writeln!(text, "jobs     {}", facts.jobs.len());
+    if !facts.jobs.is_empty() || !facts.moves.is_empty() {
+        let _ = writeln!(text, "jobs     {}", facts.jobs.len() + facts.moves.len());
+    }
+    for work in facts.moves.iter().take(JOBS_SHOWN) {
+        let _ = writeln!(text, "         {}", move_job::summary(work, view));
     }
     for work in facts.jobs.iter().take(JOBS_SHOWN) {
         let _ = writeln!(text, "         {}: {}", work.volume_name, job::summary(work));
@@ -152,7 +184,12 @@ fn for_people(facts: &Facts) -> String {
     if facts.wipes_freed() {
         let _ = writeln!(text, "freed    {}", wipe_freed::describe(&waiting));
     }
-    for problem in &facts.problems {
+    text + &describe(&facts.problems)
+}
+
+fn describe(problems: &[Problem]) -> String {
+    let mut text = String::new();
+    for problem in problems {
         let _ =
             writeln!(text, "\nproblem  {}\n  means  {}\n  do     {}", problem.what, problem.means, problem.what_to_do);
     }
@@ -171,6 +208,7 @@ fn indent(table: &str) -> String {
 
 fn for_programs(facts: &Facts) -> Value {
     let view = &facts.view;
+    let moves = facts.moves.iter().map(|job| move_job::job_json(job, view));
     let barriers: Vec<Value> = view
         .barriers
         .iter()
@@ -196,7 +234,7 @@ fn for_programs(facts: &Facts) -> Value {
         "bin_bytes": facts.service.bin_bytes,
         "attachments": attachments(&facts.volumes).map(attachment_json).collect::<Vec<_>>(),
         "barriers": barriers,
-        "jobs": facts.jobs.iter().map(job::job_json).collect::<Vec<_>>(),
+        "jobs": facts.jobs.iter().map(job::job_json).chain(moves).collect::<Vec<_>>(),
         "unwiped": facts.wipes_freed().then(|| wipe_freed::waiting_json(&wipe_freed::waiting(view, &facts.service))),
         "wipes": facts.wipes.iter().map(wipe::wipe_json).collect::<Vec<_>>(),
         "scrub": scrub::scrubs_json(view),

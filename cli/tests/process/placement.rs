@@ -188,3 +188,62 @@ fn what_would_move_and_why_is_told_by_the_code_that_decides() {
     cluster.ok(&["osd", "in", "3"]);
     assert_eq!(osd(&cluster, 3)["out"], Value::Null);
 }
+
+#[test]
+fn a_drain_is_a_job_and_a_dead_disk_is_replaced() {
+    let cluster = Cluster::up(&[]);
+    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    assert_eq!(nbd.write(0, &[7; 4096]).expect("connected"), Ok(()));
+    // With three OSDs for three copies it can't get anywhere.
+    let job = cluster.json(&["osd", "out", "1"])["job"].to_string();
+    assert!(cluster.ok(&["job", "pause", &job]).contains("drain osd.1, paused, 0 %"));
+    assert_eq!(cluster.json(&["job", "list"])[0]["copies_left"], osd(&cluster, 1)["pgs"]);
+    assert_eq!(cluster.status()["jobs"][0]["state"], "paused");
+    assert!(cluster.fails(&["job", "rate", &job, "1MiB"]).contains("takes no rate"));
+    cluster.ok(&["job", "cancel", &job]);
+    assert_eq!((&osd(&cluster, 1)["out"], cluster.json(&["job", "list"])), (&Value::Null, json!([])));
+
+    cluster.ok(&["balance", "pause"]);
+    cluster.up_again(&["--osds", "4"]);
+    kill(&cluster, 1);
+    let health = cluster.run(&["health"]);
+    assert!(!health.ok && health.stdout.contains("osd.1 is down"), "{health:?}");
+    assert_eq!(cluster.json(&["osd", "replace", "1", "--with", "4", "--wait"])["empty"], true);
+    cluster.ok(&["osd", "remove", "1"]);
+    assert!(cluster.ok(&["health"]).starts_with("healthy"));
+    [2, 3].into_iter().for_each(|id| kill(&cluster, id));
+    assert_eq!(nbd.read(0, 4096).expect("connected"), Ok(vec![7; 4096]), "from the new OSD alone");
+}
+
+fn kill(cluster: &Cluster, id: u32) {
+    cluster.ok(&["osd", "kill", &id.to_string()]);
+    wait_until(
+        "it is not down",
+        PATIENCE,
+        || if osd(cluster, id)["up"] == false { Ok(()) } else { Err(id.to_string()) },
+    );
+}
+
+#[test]
+fn the_last_good_copy_is_removed_only_by_force_and_the_volume_works_afterwards() {
+    let cluster = Cluster::up(&[]);
+    cluster.ok(&["pool", "set", "default", "--min-size", "1"]);
+    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    for id in 1..=3 {
+        // The others miss its barrier.
+        cluster.ok(&["snapshot", "create", &format!("v@s{id}")]);
+        assert_eq!(nbd.write(0, &[id; 4096]).expect("connected"), Ok(()));
+        kill(&cluster, id.into());
+    }
+    cluster.ok(&["osd", "start", "1"]);
+    cluster.ok(&["osd", "start", "2"]);
+    for line in [cluster.fails(&["osd", "remove", "3"]), cluster.fails(&["osd", "remove", "3", "--force"])] {
+        assert!(line.contains("--force --accept-data-loss") && line.contains("100 % of every volume"), "{line}");
+    }
+    cluster.ok(&["osd", "remove", "3", "--force", "--accept-data-loss"]);
+    assert_eq!(nbd.read(0, 4096).expect("connected"), Ok(vec![2; 4096]), "the newest that is left");
+    assert_eq!(nbd.write(4096, &[4; 4096]).expect("connected"), Ok(()));
+    cluster.ok(&["pool", "set", "default", "--replicas", "2"]);
+    wait_settled(&cluster);
+    assert_eq!(cluster.json(&["scrub", "--deep", "--wait"])["mismatches"], 0);
+}

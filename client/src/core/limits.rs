@@ -7,8 +7,10 @@ pub struct ClientLimits {
     pub unanswered_max: usize,
     /// How far the numbers of unanswered parts may lie apart: an OSD keeps that many retry ids of a session at most.
     pub span_max: usize,
-    /// A part without an answer for this long is sent again; doubled each time, up to eight times this.
+    /// A part without an answer for this long is sent again; doubled each time, up to sixteen times this.
     pub answer_timeout: Duration,
+    /// An OSD that lets that time pass, and answers no hello for this much longer, is reported as unreachable.
+    pub greeting_grace: Duration,
     /// A connection that isn't open and greeted by then is given up.
     pub connect_timeout: Duration,
     /// Between attempts to connect to one OSD; doubled from the first to the second.
@@ -34,7 +36,8 @@ impl Default for ClientLimits {
         ClientLimits {
             unanswered_max: 256,
             span_max: 4096,
-            answer_timeout: Duration::from_millis(2000),
+            answer_timeout: Duration::from_millis(1000),
+            greeting_grace: Duration::from_millis(500),
             connect_timeout: Duration::from_millis(1000),
             reconnect_min: Duration::from_millis(5),
             reconnect_max: Duration::from_millis(250),

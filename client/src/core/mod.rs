@@ -108,6 +108,8 @@ pub enum ClientAction {
     Complete(u64, Result<BlockReply, BlockError>),
     /// The view seems stale: fetch what is newer now. An answer without news needn't be handed in.
     WantView,
+    /// Tell any metadata node that these OSDs answer nothing, and bring the view that it answers with. Repeated while it is so.
+    Unreachable(Vec<OsdId>),
     /// Nobody's request reaches behind what [`ClientEvent::Hold`] has said.
     Held,
     /// The volume has another stack than this session knows, or its capability is due for renewal: ask for the grant again, and hand in what it says. Said again after a while.

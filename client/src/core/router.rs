@@ -5,6 +5,8 @@
 //! can't be sent again. T3: a link that is `Up` leads to the process that the view names. T4: a connection is told a stack before a request
 //! that names it.
 
+mod reach;
+
 use super::ClientLimits;
 use super::base::Stretch;
 use super::data::{
@@ -57,6 +59,7 @@ pub(super) struct Router {
     configs: BTreeMap<u32, PgConfig>,
     lanes: BTreeMap<LaneId, Lane>,
     links: BTreeMap<OsdId, Link>,
+    reach: reach::Reach,
     window: Window,
     stacks: Stacks,
     renewal: Renewal,
@@ -97,6 +100,7 @@ impl Router {
             configs: BTreeMap::new(),
             lanes: BTreeMap::new(),
             links: BTreeMap::new(),
+            reach: reach::Reach::default(),
             window: Window::new(progress.next_number, limits.unanswered_max, limits.span_max),
             next_connection: progress.next_connection,
             view_not_before: Tick(0),
@@ -167,6 +171,7 @@ impl Router {
             let leads_there = |link: &Link| link.boot == info.boot && link.address == info.address;
             if self.links.get(osd).is_some_and(|link| !leads_there(link)) {
                 self.close_link(*osd, now);
+                self.reach.trust(*osd);
             }
         }
         if let Some(pool) = view.pools.get(&self.grant.pool) {
@@ -310,6 +315,7 @@ impl Router {
     ) {
         let Some(link) = self.links.get_mut(&from) else { return };
         let LinkState::Greeting { .. } = link.state else { return };
+        self.reach.trust(from);
         // R7: another process than the view names can't serve; dialling again gives the view time to catch up.
         let expected = reply.osd == from && reply.boot == link.boot;
         match reply.status {
@@ -447,6 +453,7 @@ impl Router {
         self.wake_armed = None;
         self.give_up_slow_links(now, actions);
         self.repeat_unanswered(now, actions);
+        self.probe_doubted(now, actions);
         self.want_stack(now, actions);
         self.pump_all(now, actions);
     }
@@ -716,7 +723,7 @@ impl Router {
             actions.push(ClientAction::LinkSend(osd, self.stacks.message(stack_revision)));
         }
         assert!(part.sent.is_none(), "T1: a part that waits isn't sent");
-        let patience = Duration(self.limits.answer_timeout.0 << part.timeouts.min(3));
+        let patience = Duration(self.limits.answer_timeout.0 << part.timeouts.min(4));
         let deadline = now + patience;
         part.sent = Some(Sent { osd, epoch, at: now, deadline });
         let mut request = IoRequest {
@@ -766,11 +773,17 @@ impl Router {
             return None;
         };
         let osd = info.id;
+        self.open_link(now, osd, actions).then_some((osd, epoch))
+    }
+
+    /// Whether the link to an OSD is up. If not, sees to it that it will be.
+    fn open_link(&mut self, now: Tick, osd: OsdId, actions: &mut Vec<ClientAction>) -> bool {
+        let Some(info) = self.osds.get(&osd) else { return false };
         let link = self.links.entry(osd).or_default();
         match link.state {
             LinkState::Up => {
                 assert!(link.boot == info.boot, "T3: a link that is up leads to the process that the view names");
-                return Some((osd, epoch));
+                return true;
             }
             LinkState::Dialing { .. } | LinkState::Greeting { .. } => {}
             LinkState::Closed { not_before } if now < not_before => self.wake_by(not_before),
@@ -780,10 +793,11 @@ impl Router {
                 link.boot = info.boot;
                 link.address.clone_from(&info.address);
                 actions.push(ClientAction::Link { osd, boot: info.boot, address: info.address.clone() });
+                self.reach.doubt(osd, now + self.limits.answer_timeout + self.limits.greeting_grace);
                 self.wake_by(deadline);
             }
         }
-        None
+        false
     }
 
     /// A link is of no use any more; what was sent over it is sent again.
@@ -843,7 +857,7 @@ impl Router {
             }
             let silent = self.links.get(&sent.osd).is_some_and(|l| l.state == LinkState::Up && l.heard_at <= sent.at);
             if silent {
-                self.close_link(sent.osd, now);
+                self.on_silence(now, sent.osd, sent.at);
             } else if self.window.get(*number).is_some_and(|part| part.sent.is_some()) {
                 self.unsend(*number);
             }

@@ -177,7 +177,7 @@ impl Rig {
                 ClientAction::LinkSend(_, message) => panic!("a client doesn't send {message:?}"),
                 ClientAction::ReadBase { key, op } => self.base_reads.push((key, op)),
                 ClientAction::Complete(tag, result) => self.completed.push((tag, result)),
-                ClientAction::WantView => self.views_wanted += 1,
+                ClientAction::WantView | ClientAction::Unreachable(_) => self.views_wanted += 1,
                 ClientAction::WantStack => self.stacks_wanted += 1,
                 ClientAction::Held => self.holds += 1,
                 ClientAction::WakeAt(at) => self.wake = Some(at),

@@ -4,12 +4,19 @@ use super::control::{Control, ControlFuture};
 use super::engine::Command;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{ClusterId, Revision};
+use ashlar_types::{ClusterId, OsdId, Revision};
 use ashlar_wire_control::ControlClientError;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc::WeakUnboundedSender;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
+
+/// A leader that takes longer to tell the view may be out of reach: the other nodes are asked too.
+const LEADER_PATIENCE: Duration = Duration::from_millis(200);
+/// Between two rounds over all nodes, however many volumes ask.
+const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
 /// A handle; clones are the same cluster. The watch ends with the last of them and of the volumes.
 #[derive(Clone)]
@@ -29,6 +36,11 @@ struct State {
     follower: Option<AbortHandle>,
     view: Arc<ClusterView>,
     volumes: Vec<WeakUnboundedSender<Command>>,
+    /// Still to be reported.
+    unreachable: BTreeSet<OsdId>,
+    /// Since when the leader owes the view.
+    asked_at: Option<Instant>,
+    is_asking_all: bool,
 }
 
 impl Cluster {
@@ -39,7 +51,14 @@ impl Cluster {
             _ => return Err(wrong_answer("a view")),
         };
         let views = control.watch(view.revision);
-        let state = State { follower: None, view: Arc::from(view), volumes: Vec::new() };
+        let state = State {
+            follower: None,
+            view: Arc::from(view),
+            volumes: Vec::new(),
+            unreachable: BTreeSet::new(),
+            asked_at: None,
+            is_asking_all: false,
+        };
         let (id, wanted) = (state.view.cluster, Arc::new(Notify::new()));
         let inner = Arc::new(Inner { control, id, wanted: wanted.clone(), state: Mutex::new(state) });
         let follower = tokio::spawn(follow(Arc::downgrade(&inner), views, wanted)).abort_handle();
@@ -63,6 +82,19 @@ impl Cluster {
     /// A volume finds the view stale.
     pub(super) fn want_view(&self) {
         self.inner.wanted.notify_one();
+        let is_overdue = self.inner.lock().asked_at.is_some_and(|at| at.elapsed() > LEADER_PATIENCE);
+        if is_overdue {
+            self.report_unreachable(Vec::new());
+        }
+    }
+
+    /// Tells all metadata nodes, and takes the view from the first that answers. Called within a tokio runtime.
+    pub(super) fn report_unreachable(&self, osds: Vec<OsdId>) {
+        let mut state = self.inner.lock();
+        state.unreachable.extend(osds);
+        if !std::mem::replace(&mut state.is_asking_all, true) {
+            tokio::spawn(self.inner.clone().ask_all());
+        }
     }
 
     /// From now on the volume gets each view, beginning with all that is known.
@@ -92,6 +124,26 @@ impl Drop for Inner {
 impl Inner {
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Until nothing is left to report.
+    async fn ask_all(self: Arc<Self>) {
+        loop {
+            let osds = std::mem::take(&mut self.lock().unreachable).into_iter().collect();
+            let revision = self.lock().view.revision;
+            // Otherwise volumes ask again.
+            if let Ok(ControlReply::View(view)) =
+                self.control.request_anywhere(ControlRequest::OsdsUnreachable { osds, revision }).await
+            {
+                self.on_view(*view);
+            }
+            tokio::time::sleep(ROUND_PAUSE).await;
+            let mut state = self.lock();
+            state.is_asking_all = !state.unreachable.is_empty();
+            if !state.is_asking_all {
+                return;
+            }
+        }
     }
 
     fn on_view(&self, difference: ClusterView) {
@@ -131,11 +183,13 @@ async fn follow(cluster: std::sync::Weak<Inner>, mut views: mpsc::Receiver<Clust
                 let Some(cluster) = cluster.upgrade() else { return };
                 let (control, revision) = (cluster.control.clone(), cluster.lock().view.revision);
                 let request = ControlRequest::ViewSince { revision };
+                cluster.lock().asked_at = Some(Instant::now());
                 asked = Some(Box::pin(async move { control.request(request).await }));
             }
             answer = answer_to(&mut asked) => {
                 asked = None;
                 let Some(cluster) = cluster.upgrade() else { return };
+                cluster.lock().asked_at = None;
                 match answer {
                     Ok(ControlReply::View(view)) => cluster.on_view(*view),
                     Ok(_) => tracing::warn!(error = %wrong_answer("a view"), "no newer view"),

@@ -12,11 +12,20 @@ pub type ControlFuture<'a> = Pin<Box<dyn Future<Output = Result<ControlReply, Co
 pub trait Control: Send + Sync + 'static {
     fn request(&self, request: ControlRequest) -> ControlFuture<'_>;
 
+    /// For what any node answers, where the leader may be out of reach.
+    fn request_anywhere(&self, request: ControlRequest) -> ControlFuture<'_> {
+        self.request(request)
+    }
+
     /// Views from `from` on, each a difference, for as long as the receiver lives. Called within a tokio runtime.
     fn watch(&self, from: Revision) -> mpsc::Receiver<ClusterView>;
 }
 
 impl Control for ControlClient {
+    fn request_anywhere(&self, request: ControlRequest) -> ControlFuture<'_> {
+        Box::pin(ControlClient::request_anywhere(self, request))
+    }
+
     fn request(&self, request: ControlRequest) -> ControlFuture<'_> {
         Box::pin(ControlClient::request(self, request))
     }

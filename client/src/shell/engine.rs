@@ -356,6 +356,7 @@ impl Engine {
             },
             ClientAction::Complete(key, result) => self.waiting.complete(key, result),
             ClientAction::WantView => self.cluster.want_view(),
+            ClientAction::Unreachable(osds) => self.cluster.report_unreachable(osds),
             ClientAction::WantStack => self.ask_for_stack(),
             // Who asked may have gone.
             ClientAction::Held => _ = self.holding.take().map(|held| held.send(())),

@@ -212,7 +212,9 @@ impl FakeMds {
             return answer;
         }
         match request {
-            ControlRequest::ViewSince { .. } => Ok(ControlReply::View(Box::new(state.view.clone()))),
+            ControlRequest::ViewSince { .. } | ControlRequest::OsdsUnreachable { .. } => {
+                Ok(ControlReply::View(Box::new(state.view.clone())))
+            }
             ControlRequest::OpenAttachment { .. } => {
                 let next = state.grants.front().cloned().expect("a grant was prepared");
                 if state.grants.len() > 1 {

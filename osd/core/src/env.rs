@@ -4,6 +4,8 @@ use crate::credit::CreditLedger;
 use crate::lease::Grants;
 use crate::net::Net;
 use crate::osd::OsdConfig;
+use crate::pace::{Need, Pace};
+use crate::peers::Peers;
 use crate::perf::Perf;
 use crate::pg::Pending;
 use crate::policy::Policy;
@@ -11,7 +13,7 @@ use crate::store::Store;
 use crate::store::api::{ReadKind, StoreOp, Token};
 use crate::{Action, ConnId};
 use ashlar_types::control::{ControlRequest, PgChange};
-use ashlar_types::view::{ClusterView, Fences, RESERVED_BLOCKS_PER_CHUNK, RESERVED_HEADROOM_BLOCKS};
+use ashlar_types::view::{ClusterView, Fences, PgConfig, RESERVED_BLOCKS_PER_CHUNK, RESERVED_HEADROOM_BLOCKS};
 use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, OsdId, PgId, Tick};
 use ashlar_wire::{IoKind, IoRequest, LeaseRequest, Message};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,9 +23,6 @@ const SMALL_LATELY: Duration = Duration::from_millis(200);
 
 /// How long an unanswered request to the metadata service waits before it is sent again.
 const CONTROL_RETRY: Duration = Duration::from_millis(300);
-
-/// Chunks that one OSD reads for joining members or has on the way to them at a time; each holds up to 4 MiB.
-const PUSHES_MAX: usize = 8;
 
 /// Chunks that one OSD merges as the primary of their PGs at a time.
 const MERGES_MAX: usize = 4;
@@ -68,8 +67,8 @@ pub(crate) struct Env<P: Policy> {
     merged: BTreeMap<u64, BTreeSet<PgId>>,
     merges: usize,
     merge_waiters: BTreeSet<PgId>,
-    pushes: usize,
-    push_waiters: BTreeSet<PgId>,
+    pub pace: Pace,
+    pub peers: Peers,
     scrubs: usize,
     scrub_waiters: BTreeSet<PgId>,
 }
@@ -130,8 +129,8 @@ impl<P: Policy> Env<P> {
             merged: BTreeMap::new(),
             merges: 0,
             merge_waiters: BTreeSet::new(),
-            pushes: 0,
-            push_waiters: BTreeSet::new(),
+            pace: Pace::default(),
+            peers: Peers::default(),
             scrubs: 0,
             scrub_waiters: BTreeSet::new(),
             config,
@@ -352,23 +351,22 @@ impl<P: Policy> Env<P> {
         self.net.drop_fenced_sessions(fences);
     }
 
-    /// Takes the right to have one more push under way; without it the PG is woken when one ends.
-    pub(crate) fn take_push_slot(&mut self, pg: PgId) -> bool {
-        if self.pushes < PUSHES_MAX {
-            self.pushes += 1;
-            return true;
-        }
-        self.push_waiters.insert(pg);
-        false
+    /// Takes the right to have one more push under way; without it the PG is woken when it is its turn.
+    pub(crate) fn take_push_slot(&mut self, config: &PgConfig) -> bool {
+        self.pace.take(config.pg, Need::of(config), &self.perf.slack, self.now)
     }
 
     pub(crate) fn release_push_slots(&mut self, count: usize) {
-        assert!(count <= self.pushes, "a push ends once");
-        self.pushes -= count;
-        for _ in 0..count {
-            if let Some(pg) = self.push_waiters.pop_first() {
-                self.wake(pg, self.now);
-            }
+        self.pace.release(count);
+    }
+
+    /// Lets recovery go on as far as its pace allows.
+    pub(crate) fn resume_pushes(&mut self) {
+        while let Some(receipt) = self.pace.next_receipt(&self.perf.slack, self.now) {
+            self.reply(receipt.conn, receipt.message);
+        }
+        if let Some(pg) = self.pace.next_waiter(&self.perf.slack, self.now) {
+            self.wake(pg, self.now);
         }
     }
 

@@ -13,6 +13,8 @@ mod lease;
 mod leaving;
 mod net;
 mod osd;
+mod pace;
+mod peers;
 mod perf;
 mod pg;
 mod policy;

@@ -103,6 +103,8 @@ struct Link {
     state: LinkState,
     /// Since when something is asked and nothing was heard (N3).
     asked: Option<Tick>,
+    /// The same over all connections to this process, hellos included.
+    unheard: Option<Tick>,
 }
 
 #[derive(Debug)]
@@ -319,7 +321,12 @@ impl Net {
     }
 
     fn open(&mut self, info: &OsdInfo, now: Tick, actions: &mut Vec<Action>) {
-        self.links.insert(info.id, Link { boot: info.boot, state: LinkState::Connecting { since: now }, asked: None });
+        let older = self.links.get(&info.id).filter(|link| link.boot == info.boot);
+        let unheard = older.and_then(|link| link.unheard).or(Some(now));
+        self.links.insert(
+            info.id,
+            Link { boot: info.boot, state: LinkState::Connecting { since: now }, asked: None, unheard },
+        );
         actions.push(Action::Link { osd: info.id, boot: info.boot, address: info.address.clone() });
     }
 
@@ -354,6 +361,7 @@ impl Net {
             return false;
         }
         let right = reply.status == HelloStatus::Welcome && reply.osd == osd && reply.boot == link.boot;
+        link.unheard = link.unheard.filter(|_| !right);
         link.state = if right { LinkState::Ready } else { LinkState::Idle { retry_at: now + LINK_RETRY } };
         right
     }
@@ -367,6 +375,7 @@ impl Net {
         if let Some(link) = self.links.get_mut(&osd).filter(|link| link.state == LinkState::Ready) {
             if message.is_answered() {
                 link.asked.get_or_insert(now);
+                link.unheard.get_or_insert(now);
             }
             self.touched.insert(osd);
             actions.push(Action::LinkSend(osd, message));
@@ -376,8 +385,26 @@ impl Net {
     /// Something arrived on a link.
     pub(crate) fn on_heard(&mut self, osd: OsdId) {
         if let Some(link) = self.links.get_mut(&osd) {
-            link.asked = None;
+            (link.asked, link.unheard) = (None, None);
         }
+    }
+
+    /// OSDs that owe an answer, and since when.
+    pub(crate) fn unheard(&self) -> impl Iterator<Item = (OsdId, Tick)> + '_ {
+        self.links.iter().filter_map(|(osd, link)| Some((*osd, link.unheard?)))
+    }
+
+    /// Processes that are down or replaced owe nothing.
+    pub(crate) fn excuse_absent(&mut self, view: &ClusterView) {
+        for (osd, link) in &mut self.links {
+            if !view.osds.get(osd).is_some_and(|info| info.up && info.boot == link.boot) {
+                link.unheard = None;
+            }
+        }
+    }
+
+    pub(crate) fn linked(&self) -> impl Iterator<Item = OsdId> + '_ {
+        self.links.keys().copied()
     }
 
     /// Links to be given up (N3).
@@ -413,7 +440,7 @@ mod tests {
 
     fn ready_link() -> Net {
         let mut net = Net::new(OsdId(1), BootId(1), ClusterId(1));
-        let link = Link { boot: BootId(2), state: LinkState::Ready, asked: None };
+        let link = Link { boot: BootId(2), state: LinkState::Ready, asked: None, unheard: None };
         net.links.insert(PEER, link);
         net
     }

@@ -8,7 +8,7 @@ use crate::housekeeping::Housekeeping;
 use crate::keys::KeyFetch;
 use crate::leaving::Leaving;
 use crate::net::Peer;
-use crate::perf::Perf;
+use crate::perf::{Job, Perf};
 use crate::pg::{Form, Pg};
 use crate::policy::{Honest, Policy};
 use crate::store::Store;
@@ -21,7 +21,8 @@ use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, LayerId, OsdId, PgId, Revision, Tick};
 use ashlar_wire::{
-    IoKind, IoStatus, LayersRequest, LeaseGrant, LeaseRequest, Message, OverRequest, SignedHello, SignedStack,
+    IoKind, IoStatus, JoinChunks, JoinStart, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverRequest,
+    SignedHello, SignedStack,
 };
 use std::collections::BTreeMap;
 
@@ -156,6 +157,10 @@ impl<P: Policy> Osd<P> {
             self.env.warn(format!("{osd} has answered nothing for long; opening a new connection"));
             self.on_link_down(osd);
         }
+        if self.env.look_at_peers() {
+            self.pgs.values_mut().for_each(|pg| pg.leave_unfit_members(&mut self.env));
+        }
+        self.env.resume_pushes();
         for pg in self.env.due() {
             if let Some(pg) = self.pgs.get_mut(&pg) {
                 pg.on_timer(&mut self.env);
@@ -188,7 +193,9 @@ impl<P: Policy> Osd<P> {
         let keeping = self.keeping.next(self.env.now, &self.env.store);
         let wiping = self.wiping.next(self.env.now).into_iter().chain(self.wiping_freed.next(&self.env));
         let leaving = self.leaving.next(self.env.now);
-        if let Some(at) = self.env.next_timer().into_iter().chain(keeping).chain(wiping).chain(leaving).min() {
+        let pace = self.env.pace.next(&self.env.perf.slack, self.env.now).map(|at| at.max(self.env.now));
+        let timers = [self.env.next_timer(), pace, self.env.next_look_at_peers()];
+        if let Some(at) = timers.into_iter().flatten().chain(keeping).chain(wiping).chain(leaving).min() {
             actions.push(Action::WakeAt(at));
         }
     }
@@ -327,6 +334,7 @@ impl<P: Policy> Osd<P> {
     fn on_io_request(&mut self, conn: ConnId, request: ashlar_wire::IoRequest, form: Form) {
         let is_small = request.len < SMALL_BYTES && request.kind != IoKind::Fill && !matches!(form, Form::Layers);
         self.env.client_asks(is_small);
+        self.env.perf.on_request(if request.kind.is_write() { Job::Write } else { Job::Read }, self.env.now);
         match self.pgs.get_mut(&request.pg) {
             Some(pg) => pg.on_request(conn, request, form, &mut self.env),
             None => {
@@ -355,6 +363,12 @@ impl<P: Policy> Osd<P> {
             Message::ReservedRequest(m) => m.pg,
             Message::Decide(m) => m.pg,
             Message::RaiseFloor(m) => m.pg,
+            // A new member that the view has not reached: unanswered, its primary would wait for seconds.
+            Message::JoinStart(JoinStart { pg, epoch, join, after, .. }) if !self.pgs.contains_key(pg) => {
+                let (pg, epoch, join, after, outcome) = (*pg, *epoch, *join, *after, Outcome::NotYet);
+                let refusal = JoinChunks { pg, epoch, join, outcome, after, chunks: vec![], last: false };
+                return self.env.reply(conn, Message::JoinChunks(refusal));
+            }
             Message::JoinStart(m) => m.pg,
             Message::Push(m) => m.pg,
             Message::FetchRequest(m) => m.pg,

@@ -1,5 +1,5 @@
 //! Where the time of requests goes: a histogram for each stage, kept here, filled by the placement groups and by the shell.
-//! Nothing of it is ever looked at by the core itself.
+//! The core never looks at the histograms; only the pace of recovery depends on what is measured here (`slack.rs`).
 //!
 //! The core knows the time at which each turn of the shell's loop began; the shell says when all of it is handled, with one more look at the
 //! clock, before it gives to the kernel what leaves: whoever that wakes must not be able to have done something before it was asked.
@@ -7,8 +7,10 @@
 //! end of its turn, but for answers that the shell sends before. So the time that this process works on a turn is in the stage that ends
 //! with it, and not in what it waits for next.
 
+mod slack;
 mod stopwatch;
 
+pub(crate) use slack::Slack;
 pub(crate) use stopwatch::{Job, Lap, Stopwatch};
 
 use ashlar_types::perf::{PerfReport, Stage};
@@ -45,6 +47,9 @@ pub struct Perf {
     /// Whether this turn had anything to do with I/O: a process that only keeps itself alive has nothing to tell.
     has_io: bool,
     finished: Vec<(Job, Stopwatch)>,
+    pub(crate) slack: Slack,
+    /// When the last turn that worked on a push began, and its number.
+    push_turn: Option<Moment>,
 }
 
 const _: () = assert!(Stage::COUNT <= u32::BITS as usize, "a bit for each stage");
@@ -61,6 +66,8 @@ impl Perf {
             messages: 0,
             has_io: false,
             finished: Vec::new(),
+            slack: Slack::default(),
+            push_turn: None,
         }
     }
 
@@ -69,6 +76,22 @@ impl Perf {
         self.turn_began = now;
         self.messages += 1;
         self.has_io = true;
+    }
+
+    /// The turn that began at `now` works on a push.
+    pub(crate) fn on_push(&mut self, now: Tick) {
+        self.slack.on_push(now);
+        self.push_turn = Some(self.when_sent(now));
+    }
+
+    /// A client's request is received. Right after a turn that worked on a push, it has waited for that turn.
+    pub(crate) fn on_request(&mut self, job: Job, now: Tick) {
+        if let Some(began) = self.push_turn.filter(|began| began.turn + 1 == self.turn) {
+            let ended = self.time_of(began);
+            if now - ended < ended - began.at {
+                self.slack.on_waited(job, ended - began.at);
+            }
+        }
     }
 
     /// What the present turn, which began at `now`, gives to others leaves at its end (M1).

@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Between two turns of planning. A small cluster is planned whole in each, a large one some pools at a time.
 const PLAN_EVERY: Duration = Duration::from_millis(250);
+/// Small copies arrive faster than that, and disks would wait for the next ones. So a cluster that is cheap to plan is planned each tick, for so long after a move.
+const EAGER_FOR: Duration = Duration::from_millis(1000);
+const EAGER_PGS_MAX: usize = 1024;
 /// A plan that changed nothing may have been lost.
 const PLAN_AGAIN: Duration = Duration::from_millis(5000);
 /// An OSD with less than a part of so many free gets no more copies.
@@ -19,6 +22,10 @@ pub(super) struct Balance {
     planned: Option<(Revision, Tick)>,
     /// Where the round through the pools goes on.
     next_pool: Option<PoolId>,
+    /// This round has found moves, or has not looked for all.
+    is_unbalanced: bool,
+    /// Until then each change of the view is planned for at once.
+    eager_until: Tick,
     /// Since when the OSDs are what they are.
     settled: Option<(Revision, Tick)>,
     /// Since when these processes are down.
@@ -29,7 +36,7 @@ impl Balance {
     fn is_due(&mut self, revision: Revision, now: Tick) -> bool {
         let is_due = match self.planned {
             Some((seen, at)) if seen == revision && self.next_pool.is_none() => at + PLAN_AGAIN <= now,
-            Some((_, at)) => at + PLAN_EVERY <= now,
+            Some((_, at)) => at + PLAN_EVERY <= now || now < self.eager_until,
             None => true,
         };
         if is_due {
@@ -66,7 +73,15 @@ impl MetadataNode {
             let (pools, next) = state.pools_of_turn(self.balance.next_pool.unwrap_or_default());
             self.balance.next_pool = next;
             let moves = self.state.next_moves(&pools, &full, is_settled);
+            self.balance.is_unbalanced |= !is_settled || !moves.is_empty();
+            let jobs = state.finished_move_jobs(next.is_none() && !std::mem::take(&mut self.balance.is_unbalanced));
+            if !jobs.is_empty() {
+                commands.push(Command::MoveJobsDone { jobs });
+            }
             if !moves.is_empty() {
+                if state.pg_total() <= EAGER_PGS_MAX {
+                    self.balance.eager_until = now + EAGER_FOR;
+                }
                 commands.push(Command::PgsMove { moves });
             }
         }

@@ -144,6 +144,10 @@ impl Detector {
         (!pgs.is_empty()).then_some(Command::Rebalance { pgs })
     }
 
+    pub(super) fn was_heard_within(&self, osd: OsdId, span: Duration) -> bool {
+        self.osds.get(&osd).is_some_and(|heard| heard.usage.is_some() && self.ran - heard.at <= span)
+    }
+
     pub(super) fn heard(&self) -> impl Iterator<Item = (OsdId, &Heard)> {
         self.osds.iter().map(|(osd, heard)| (*osd, heard))
     }

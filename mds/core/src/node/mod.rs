@@ -18,6 +18,7 @@ mod members;
 mod mirror;
 mod passes;
 mod ready;
+mod recovery;
 mod requests;
 mod roster;
 mod space;
@@ -132,6 +133,7 @@ pub struct MetadataNode {
     wall: bin::Wall,
     rotation: keys::Rotation,
     passes: passes::Passes,
+    recovery: recovery::Recovery,
     balance: balance::Balance,
     group: group::Group,
     roster: roster::Roster,
@@ -174,6 +176,7 @@ impl MetadataNode {
             wall: bin::Wall::default(),
             rotation: keys::Rotation::default(),
             passes: passes::Passes::default(),
+            recovery: recovery::Recovery::default(),
             balance: balance::Balance::default(),
             group: group::Group::new(applied),
             roster: roster::Roster::default(),
@@ -284,6 +287,7 @@ impl MetadataNode {
         self.retry_snapshots();
         self.on_key_tick(now);
         self.on_group_tick(now, actions);
+        self.on_recovery_tick(now);
         if self.is_leader() {
             self.propose_early_passes();
             self.watch_workers();

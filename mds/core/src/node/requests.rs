@@ -79,6 +79,7 @@ fn is_costly_read(request: &ControlRequest) -> bool {
             | R::MovePlan { .. }
             | R::ViewSince { .. }
             | R::VolumeList
+            | R::RecoveryStatus
             | R::AuditList { .. }
             | R::MdsBackup
     )
@@ -101,6 +102,9 @@ impl MetadataNode {
         actions: &mut Vec<NodeAction>,
     ) {
         self.requests.caller = by;
+        if let Some(result) = self.on_report(&request) {
+            return self.reply(id, result, actions);
+        }
         if !self.is_leader() {
             return self.reply(id, Err(self.not_leader()), actions);
         }
@@ -332,6 +336,9 @@ impl MetadataNode {
                         let jobs = self.with_silent_workers(jobs);
                         self.reply(read.id, Ok(ControlReply::Jobs(jobs)), actions);
                     }
+                    Some(Ok(ControlReply::Recovery(status))) => {
+                        self.reply(read.id, Ok(ControlReply::Recovery(self.with_estimates(status))), actions);
+                    }
                     Some(result) => self.reply(read.id, result, actions),
                     // What could be answered when it came needs a change of state by now.
                     None => {
@@ -352,6 +359,7 @@ impl MetadataNode {
             // N3: nothing that was heard or not heard before counts.
             self.detector = super::Detector::default();
             self.passes = super::passes::Passes::default();
+            self.recovery = super::recovery::Recovery::default();
             self.balance = super::balance::Balance::default();
         }
         if !self.is_leader() {

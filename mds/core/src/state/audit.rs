@@ -91,6 +91,8 @@ impl Command {
             }
             Command::Request(request) => format!("{request:?}"),
             Command::PoolPlaced { spec, .. } => format!("PoolCreate({spec:?})"),
+            // Repeated for as long as a fault lasts; its end is recorded.
+            Command::FaultsReported { .. } => return None,
             Command::PgsMove { moves } => format!("PgsMove {{ moves: {} }}", moves.len()),
             other => format!("{other:?}"),
         })

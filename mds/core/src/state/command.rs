@@ -3,6 +3,7 @@
 use ashlar_types::capability::KeyRing;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{PgMove, PoolSpec};
+use ashlar_types::recovery::Fault;
 use ashlar_types::{BootId, Epoch, JobId, OsdId, PgId, Revision, SessionId, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +36,12 @@ pub enum Command {
     PoolPlaced { spec: Box<PoolSpec>, members: Vec<Vec<OsdId>> },
     /// The keys of capabilities from now on. Ignored unless they are the first ones, or follow the present ones.
     KeysRotate(KeyRing),
+    /// These were reported, for the first time or again. Ignored of OSDs that are down.
+    FaultsReported { faults: Vec<(OsdId, Fault)> },
+    /// Nobody has reported these for a while.
+    FaultsOver { faults: Vec<(OsdId, Fault)> },
+    /// Nothing is left to move for these jobs.
+    MoveJobsDone { jobs: Vec<JobId> },
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

@@ -85,6 +85,11 @@ impl JobRecord {
 }
 
 impl Jobs {
+    pub(super) fn next_id(&mut self) -> JobId {
+        self.next += 1;
+        JobId(self.next - 1)
+    }
+
     pub(super) fn of(&self, volume: VolumeId) -> Option<&JobRecord> {
         self.all.get(&volume).filter(|job| !job.has_failed())
     }
@@ -196,8 +201,7 @@ impl ClusterState {
         total: u64,
         rate: Option<u64>,
     ) -> JobId {
-        let id = JobId(self.jobs.next);
-        self.jobs.next += 1;
+        let id = self.jobs.next_id();
         let job = JobRecord {
             id,
             kind,

@@ -6,6 +6,7 @@ use super::format::placement_v9::spread;
 use super::{ClusterState, Outcome, Revised, changed, check_text, invalid, not_found};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::layout::{FailureDomain, Layout, OsdChange, OsdPlace, Out, PgMove, Turnover};
+use ashlar_types::recovery::MoveGoal;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, Revision};
 use serde::{Deserialize, Serialize};
@@ -47,7 +48,7 @@ impl ClusterState {
         self.places.osds.get(&osd).cloned().unwrap_or_default()
     }
 
-    fn set_place(&mut self, osd: OsdId, place: OsdPlace) {
+    pub(super) fn set_place(&mut self, osd: OsdId, place: OsdPlace) {
         self.places.osds.insert(osd, place);
         self.layout_changes();
     }
@@ -70,6 +71,7 @@ impl ClusterState {
             return self.unchanged();
         }
         self.set_place(osd, place);
+        self.begin_osd_job(osd, &before);
         self.done()
     }
 
@@ -109,19 +111,16 @@ impl ClusterState {
         if self.is_up(osd) {
             return Err(invalid(format!("{osd} is up; stop its daemon first")));
         }
-        let members = self.pgs.of_member(osd);
-        let (mut copies, mut last) = (0, 0);
-        for config in members {
-            copies += 1;
-            last += u32::from(config.in_sync == [osd]);
-        }
+        self.check_not_last(osd)?;
+        let copies = self.pgs.roles(osd).member;
         if copies > 0 {
-            let only =
-                if last > 0 { format!(", and of {last} of them it has the only good copy") } else { String::new() };
             return Err(invalid(format!(
-                "{osd} is a member of {copies} placement groups{only}; `ashlar osd drain` moves them to others first"
+                "{osd} is a member of {copies} placement groups; `ashlar osd drain {} --wait` moves them to others first. \
+                 With --force they have a copy less until another OSD can take it",
+                osd.0
             )));
         }
+        self.end_jobs_like(MoveGoal::Drain(osd));
         let place = OsdPlace { out: Some(Out::Removed), ..self.place(osd) };
         self.set_place(osd, place);
         self.done()
@@ -180,6 +179,7 @@ impl ClusterState {
         if is_other {
             self.pgs_of_other_min_size(id, info.min_size);
         }
+        self.begin_pool_job(before.info);
         Ok(ControlReply::Pool(info))
     }
 
@@ -201,8 +201,9 @@ impl ClusterState {
                 (None, Some(_)) => staying < wanted,
                 (None, None) => false,
             };
-            if is_present && from && to && is_useful {
-                is_any |= self.exchange(next.pg, next.from, next.to);
+            if is_present && from && to && is_useful && self.exchange(next.pg, next.from, next.to) {
+                self.on_move_begun(next);
+                is_any = true;
             }
         }
         if is_any { self.done() } else { self.unchanged() }

@@ -16,6 +16,7 @@ pub(super) struct Level2 {
     pub(super) trail: Trail,
     pub(super) scopes: Scopes,
     pub(super) data_access: DataAccess,
+    pub(super) recovery: super::recovery::Recovery,
 }
 
 impl Level2 {

@@ -8,6 +8,7 @@
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! The audit trail: audit.rs. Rolling upgrades: level.rs.
 
+mod abandon;
 mod attachment;
 mod audit;
 mod barrier;
@@ -25,6 +26,7 @@ mod layout;
 mod level;
 mod merge;
 mod mode;
+mod move_job;
 mod osd;
 mod pg;
 mod pg_table;
@@ -32,6 +34,7 @@ mod plan;
 mod planner;
 mod pool;
 mod records;
+mod recovery;
 mod reserve;
 mod scope;
 mod scrub;
@@ -47,6 +50,7 @@ mod tests;
 pub use command::{Command, Verdict};
 pub use format::FormatError;
 pub(crate) use job::NO_GATEWAY;
+pub(crate) use recovery::FAULTS_MAX;
 pub(crate) use reserve::Demand;
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
@@ -187,6 +191,9 @@ impl ClusterState {
             Command::OsdDown { osd, boot } => self.osd_down(osd, boot),
             Command::KeysRotate(keys) => self.keys_rotate(keys),
             Command::OsdUp { osd, boot } => self.osd_up(osd, boot),
+            Command::FaultsReported { faults } => self.faults_reported(&faults),
+            Command::FaultsOver { faults } => self.faults_over(&faults),
+            Command::MoveJobsDone { jobs } => self.move_jobs_done(&jobs),
             Command::Rebalance { pgs } => self.rebalance(&pgs),
             Command::ReserveJudged(verdict) => self.reserve_judged(&verdict),
             Command::JobTake { job, replaces, gateway, boot } => self.job_take(job, replaces, gateway, boot),
@@ -210,6 +217,8 @@ impl ClusterState {
                 self.pool_set_copies(&name, replicas, min_size, failure_domain)
             }
             R::OsdSet { osd, change } => self.osd_set(osd, &change),
+            R::OsdReplace { osd, with } => self.osd_replace(osd, with),
+            R::OsdAbandon { osd, accept_data_loss } => self.osd_abandon(osd, accept_data_loss),
             R::OsdRemove { osd } => self.osd_remove(osd),
             R::BalancePause { paused } => self.balance_pause(paused),
             R::VolumeCreate { name, size, pool, provision } => self.volume_create(name, size, pool, provision, false),
@@ -239,6 +248,8 @@ impl ClusterState {
             R::DataTlsSet { on } => self.data_tls_set(on),
             R::MergeDone { merge, pgs } => self.merge_done(merge, &pgs),
             R::VolumeFlatten { name, rate } => self.volume_flatten(&name, rate),
+            R::JobSet { job, rate, paused } if self.is_move_job(job) => self.move_job_set(job, rate, paused),
+            R::JobCancel { job } if self.is_move_job(job) => self.move_job_cancel(job),
             R::JobSet { job, rate, paused } => self.job_set(job, rate, paused),
             R::JobCancel { job } => self.job_cancel(job),
             R::JobProgress { job, session, position, filled, trouble } => {
@@ -295,6 +306,9 @@ impl ClusterState {
             | R::GatewayHeartbeat { .. }
             | R::GatewayList
             | R::PoolCreateWithRule(_)
+            | R::RecoveryStatus
+            | R::OsdsUnreachable { .. }
+            | R::PeersFailing { .. }
             | R::SpaceUse { .. }
             | R::RecordsSince { .. }
             | R::RecordsOf { .. }
@@ -330,6 +344,7 @@ impl ClusterState {
             R::LayersGrant { volume, snapshot } => self.layers_grant(*volume, *snapshot),
             R::CapabilityKeys => self.capability_keys(),
             R::JobList => self.job_list(),
+            R::RecoveryStatus => self.recovery_status(),
             R::JobGrant { job, session } => self.job_grant(*job, *session),
             // Which one is to be had the leader says, by what it has heard of workers (node/work.rs).
             R::JobTake { .. } => Ok(ControlReply::JobTaken(None)),

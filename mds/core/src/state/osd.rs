@@ -96,6 +96,7 @@ impl ClusterState {
             return self.unchanged();
         }
         self.set_up(osd, false);
+        self.forget_faults_of(osd);
         self.pgs_on_down(osd);
         self.done()
     }

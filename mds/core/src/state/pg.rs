@@ -130,12 +130,37 @@ impl ClusterState {
         }
     }
 
+    /// Faults of these OSDs have come or gone: primaries make way for members that are better off.
+    pub(super) fn pgs_on_faults(&mut self, osds: &BTreeSet<OsdId>) {
+        let is_unfit = |c: &&PgConfig| {
+            let is_better =
+                |primary| c.in_sync.iter().any(|m| self.handicap(*m, &c.members) < self.handicap(primary, &c.members));
+            c.epoch.0 < Epoch::MAX.0 - EPOCHS_RESERVED && c.primary.is_some_and(is_better)
+        };
+        let unfit = osds.iter().flat_map(|osd| self.pgs.of_member(*osd)).filter(is_unfit);
+        let changes: BTreeMap<_, _> = unfit.map(|c| (c.pg, Wanted::of(c, c.in_sync.clone()))).collect();
+        for (pg, wanted) in changes {
+            self.reconfigure(pg, wanted);
+        }
+    }
+
+    /// For abandon.rs alone: each PG with its members and those of them that count as in sync. Nobody is leaving any more.
+    pub(super) fn pgs_set_members(&mut self, changes: Vec<(PgId, Vec<OsdId>, Vec<OsdId>)>) {
+        let modified = self.touch_view();
+        for (pg, members, in_sync) in changes {
+            self.note_members(pg, BTreeSet::new(), None, modified);
+            let wanted = Wanted { members, ..Wanted::of(&self.pgs[&pg].value, in_sync) };
+            self.reconfigure(pg, wanted);
+        }
+    }
+
     /// PGs whose members are all in sync but whose primary is not the one that placement meant, with their epochs. Restarts
     /// move primaries away and only this moves them back.
     pub(crate) fn out_of_place(&self) -> impl Iterator<Item = (PgId, Epoch)> + '_ {
         let whole = |c: &&PgConfig| c.in_sync.len() == c.members.len() && c.epoch.0 < Epoch::MAX.0 - EPOCHS_RESERVED;
         let led_elsewhere = |c: &&PgConfig| c.primary.is_some() && c.primary != c.members.first().copied();
-        self.pgs.values().map(|p| &p.value).filter(whole).filter(led_elsewhere).map(|c| (c.pg, c.epoch))
+        let is_fit = |c: &&PgConfig| self.fittest(c.members.clone(), &c.members).first() == c.members.first();
+        self.pgs.values().map(|p| &p.value).filter(whole).filter(led_elsewhere).filter(is_fit).map(|c| (c.pg, c.epoch))
     }
 
     pub(super) fn rebalance(&mut self, pgs: &[(PgId, Epoch)]) -> Outcome {
@@ -212,6 +237,7 @@ impl ClusterState {
         assert!(primary.is_none_or(|p| wanted.in_sync.contains(&p)), "R2: only an in-sync member is made primary");
         let Wanted { members, in_sync, min_size, .. } = wanted;
         let value = PgConfig { pg, epoch: now.epoch.next(), members, in_sync, primary, primary_boot, min_size };
+        self.note_runner_up(pg, &value.in_sync);
         let modified = self.touch_view();
         self.pgs.insert(pg, Revised { modified, value });
         self.note_members(pg, self.leaving(pg), None, modified);
@@ -219,17 +245,19 @@ impl ClusterState {
     }
 
     fn choose_primary(&self, now: &PgConfig, wanted: &Wanted) -> Option<OsdId> {
-        let able: Vec<OsdId> = self.those_up_or_none(&wanted.in_sync);
+        let mut able: Vec<OsdId> = self.those_up_or_none(&wanted.in_sync);
+        if able.len() > 1 {
+            able.retain(|osd| wanted.avoid != Some(*osd));
+        }
+        let able = self.fittest(able, &wanted.members);
         let home = wanted.members.first().filter(|_| wanted.goes_home);
         if let Some(home) = home.filter(|osd| able.contains(osd)) {
             return Some(*home);
         }
-        let willing = |osd: &OsdId| wanted.avoid != Some(*osd);
-        if let Some(present) = now.primary.filter(|p| able.contains(p) && willing(p)) {
+        if let Some(present) = now.primary.filter(|p| able.contains(p)) {
             return Some(present);
         }
-        let load = |osd: &OsdId| self.pgs.roles(*osd).primary;
-        able.iter().filter(|o| willing(o)).min_by_key(|o| load(o)).or(able.first()).copied()
+        able.into_iter().min_by_key(|osd| self.pgs.roles(*osd).primary)
     }
 
     /// Those of `in_sync` that are up; all of them where none is, since the last are never removed.

@@ -27,6 +27,10 @@ struct Site<'a> {
 }
 
 impl ClusterState {
+    pub(crate) fn pg_total(&self) -> usize {
+        self.pgs.len()
+    }
+
     /// The pools that are planned together, from `first` on, and with which one the next turn begins, if any is left.
     pub(crate) fn pools_of_turn(&self, first: PoolId) -> (Vec<PoolId>, Option<PoolId>) {
         let (mut pools, mut pgs) = (Vec::new(), 0);
@@ -47,12 +51,16 @@ impl ClusterState {
         for disk in &mut disks {
             disk.takes = self.is_up(disk.osd) && !full.contains(&disk.osd);
         }
-        let limits = Limits { arriving: ARRIVING_MAX, one_each: true, balance: balance && !self.places.is_paused };
+        let steering = self.steering(full, ARRIVING_MAX);
+        let balance = balance && !self.places.is_paused && !steering.holds_balance;
+        let limits = Limits { arriving: ARRIVING_MAX, one_each: true, balance };
         // Without a primary there is nobody to learn from.
-        let is_busy = |config: &PgConfig| config.primary.is_none() || self.is_turning_over(config);
+        let is_busy = |config: &PgConfig| {
+            config.primary.is_none() || self.is_turning_over(config) || steering.held.contains(&config.pg)
+        };
         let pgs = pools.iter().map(|pool| (*pool, self.copies(*pool, is_busy))).collect();
         let (moves, _) = self.plan(&sites, &mut disks, pgs, limits);
-        moves.into_iter().map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
+        steering.moves.into_iter().chain(moves).map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
     }
 
     /// The members of the PGs of a pool that is about to be made, the primary first.

@@ -25,6 +25,7 @@ mod merges;
 mod modes;
 mod pgs;
 mod records;
+mod recovery;
 mod reserves;
 mod scrubs;
 mod shrinks;

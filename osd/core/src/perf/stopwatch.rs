@@ -69,6 +69,7 @@ impl Stopwatch {
     pub(super) fn stop(mut self, job: Job, perf: &mut Perf, now: Tick) {
         self.come(self.lap, perf, now);
         let [admit, lease, store, members, answer] = self.laps.map(u64::from);
+        perf.slack.on_served(job, admit + lease + store + members + answer, now);
         match job {
             Job::Write => {
                 perf.add(Stage::Write, admit + store + members + answer);

@@ -125,7 +125,7 @@ impl Pg {
                 }
                 self.lose_joiner(member, env);
             }
-            if !env.net.is_ready(member) {
+            if !env.net.is_ready(member) || self.must_wait_to_join(member, env) {
                 continue;
             }
             let Some(primary) = self.primary() else { return };
@@ -318,7 +318,7 @@ impl Pg {
     }
 
     fn next_push<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) -> Option<(ChunkId, Version)> {
-        let (pg, now) = (self.id, env.now);
+        let now = env.now;
         let primary = self.primary()?;
         let join = primary.joins.get(&member).filter(|j| matches!(j.stage, Stage::Pushing))?;
         if join.slots() >= WINDOW {
@@ -335,7 +335,7 @@ impl Pg {
                 (*chunk, *join.todo.get(chunk)?)
             }
         };
-        env.take_push_slot(pg).then_some((chunk, from))
+        env.take_push_slot(&self.config).then_some((chunk, from))
     }
 
     /// Holds a push slot. Returns whether to go on with further chunks.
@@ -501,6 +501,8 @@ impl Pg {
         } else {
             join.sent.insert(chunk, Sent { from, to });
             let payload = super::read::join_pieces(data.into_values().collect());
+            env.perf.on_push(env.now);
+            env.pace.charge(payload.len(), env.now);
             let ids = env.store.ids_of(pg, chunk);
             let ids = ids.into_iter().filter(|id| id.version <= to).collect();
             let push = Push { pg, epoch, join: join.number, chunk, from, to, blocks, ids, payload };

@@ -4,6 +4,7 @@
 use super::{Pending, Pg, Withheld, payload_matches, promised};
 use crate::ConnId;
 use crate::env::Env;
+use crate::pace::Receipt;
 use crate::perf::{Job, Lap, Stopwatch};
 use crate::policy::Policy;
 use crate::store::Store;
@@ -434,12 +435,14 @@ impl Pg {
             env.reply(conn, answer(outcome));
             return;
         }
+        env.perf.on_push(env.now);
+        let receipt = Receipt { conn, message: answer(Outcome::Ok), bytes: payload.len() };
         let op = if to == Version::NONE {
             StoreOp::DropChunk { pg, chunk }
         } else {
             StoreOp::Push { pg, chunk, from, to, blocks, ids, payload }
         };
-        env.store(pg, op, Pending::Answer { conn, message: answer(Outcome::Ok) });
+        env.store(pg, op, Pending::Pushed(Box::new(receipt)));
     }
 
     pub(crate) fn on_credit_request<P: Policy>(&mut self, conn: ConnId, request: CreditRequest, env: &mut Env<P>) {

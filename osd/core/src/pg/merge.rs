@@ -189,6 +189,7 @@ impl Pg {
         let Some(primary) = self.primary() else { return };
         let telling = primary.tellings;
         let in_flight = InFlight {
+            answered: env.now,
             write,
             payload: Bytes::new(),
             is_loaded: true,

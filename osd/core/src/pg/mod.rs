@@ -20,10 +20,12 @@ mod read;
 mod repair;
 mod scrub;
 mod stack;
+mod unfit;
 mod write;
 
 use crate::ConnId;
 use crate::env::{DigestRead, Env};
+use crate::pace::{Need, Receipt};
 use crate::perf::Stopwatch;
 use crate::policy::Policy;
 use crate::store::api::ReadOutcome;
@@ -62,6 +64,8 @@ pub(crate) enum Pending {
         conn: ConnId,
         message: Message,
     },
+    /// The same of a push, which goes when the pace of recovery allows.
+    Pushed(Box<Receipt>),
     /// A member's promise: what it reports is built then, when every earlier prepare is settled.
     MemberPromise {
         conn: ConnId,
@@ -308,6 +312,10 @@ impl Pg {
                 self.answer_prepare(epoch, chunk, version, attempt, watch, env);
             }
             Pending::Answer { conn, message } => env.reply(conn, message),
+            Pending::Pushed(receipt) => {
+                env.perf.on_push(env.now);
+                env.pace.hold(*receipt, Need::of(&self.config), env.now);
+            }
             Pending::MemberPromise { conn, promise } => self.answer_promise(conn, promise, env),
             Pending::OwnPromise { epoch } => self.on_own_promise(epoch, env),
             Pending::OwnDecision { epoch } => {

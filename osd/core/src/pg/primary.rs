@@ -155,6 +155,8 @@ pub(super) struct InFlight {
     pub is_loaded: bool,
     pub waiting: BTreeSet<OsdId>,
     pub since: Tick,
+    /// When somebody last said that it is durable.
+    pub answered: Tick,
     /// Of a write kept from an earlier epoch: how often its data could not be read, and when it is tried again.
     pub unread: Option<(u32, Tick)>,
     /// Commits told up to this telling were sent before it: who answers it has heard of them.
@@ -331,6 +333,7 @@ impl Pg {
                 is_loaded: !matches!(write.change, Change::Write { .. }),
                 waiting: BTreeSet::new(),
                 since: now,
+                answered: now,
                 unread: None,
                 telling: 0,
                 watch: None,

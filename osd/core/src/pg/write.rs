@@ -328,7 +328,18 @@ impl Pg {
         let telling = primary.tellings;
         let (watch, sent) = (Some(watch), env.perf.when_sent(now));
         let (since, unread) = (now, None);
-        ops.chain.push_back(InFlight { write, payload, is_loaded: true, waiting, since, unread, telling, watch, sent });
+        ops.chain.push_back(InFlight {
+            write,
+            payload,
+            is_loaded: true,
+            waiting,
+            since,
+            answered: now,
+            unread,
+            telling,
+            watch,
+            sent,
+        });
         self.keep_timer(env);
     }
 
@@ -345,6 +356,8 @@ impl Pg {
         outcome: Outcome,
         env: &mut Env<P>,
     ) {
+        // Of two, the other member has the network against it.
+        let has_peers = self.config.in_sync.len() > 2;
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         if outcome != Outcome::Ok {
             self.on_prepare_refused(from, outcome, env);
@@ -354,6 +367,9 @@ impl Pg {
         let Some(in_flight) = ops.chain.iter_mut().find(|w| w.write.version == version) else { return };
         if in_flight.waiting.remove(&from) {
             in_flight.on_prepared(from == env.config.store.osd, &mut env.perf, env.now);
+            if has_peers {
+                in_flight.compare(from, &mut env.peers, env.now);
+            }
         }
         let telling = in_flight.telling;
         self.has_heard(from, telling);

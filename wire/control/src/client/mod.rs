@@ -20,6 +20,8 @@ use tokio::time::Instant;
 
 /// How long a request is tried if nobody says otherwise. Longer than an election and the service's own limit (5 s).
 const DEADLINE: Duration = Duration::from_secs(10);
+/// Short, since one node that is cut off delays the next attempt while the others elect a leader.
+const ANYWHERE_LIMIT: Duration = Duration::from_millis(400);
 /// Between two rounds over all nodes.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -81,6 +83,24 @@ impl ControlClient {
                 Err(_) => return Err(ControlError::Undecided.into()),
             }
         }
+    }
+
+    /// Asks all nodes at once, for what any of them answers, and gives the first answer that is no refusal.
+    pub async fn request_anywhere(&self, request: ControlRequest) -> Result<ControlReply, ControlClientError> {
+        let (answers, mut answered) = mpsc::channel(1);
+        for address in self.nodes.addresses() {
+            let (nodes, answers) = (self.nodes.clone(), answers.clone());
+            let message = proto::ControlRequest::from(request.clone());
+            // Goes on after the first answer: that node may have lost its leader without knowing.
+            tokio::spawn(tokio::time::timeout(ANYWHERE_LIMIT, async move {
+                let mut client = nodes.connect_to(address).await.1.ok()?;
+                let answer = client.request(message).await.ok()?.into_inner();
+                let result: Result<ControlReply, ControlError> = answer.try_into().ok()?;
+                answers.try_send(result.ok()?).ok()
+            }));
+        }
+        drop(answers);
+        answered.recv().await.ok_or_else(|| self.unreachable(ANYWHERE_LIMIT))
     }
 
     /// Views from `from` on, for as long as the receiver lives: each is a difference for [`ClusterView::apply`]. Follows the
@@ -204,6 +224,9 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::RecordsSince { .. }
         | R::RecordsOf { .. }
         | R::OsdSet { .. }
+        | R::OsdReplace { .. }
+        | R::OsdsUnreachable { .. }
+        | R::RecoveryStatus
         | R::PoolSetCopies { .. }
         | R::BalancePause { .. }
         | R::MovePlan { .. }
@@ -236,6 +259,9 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::JobDone { .. }
         | R::ShrinkEnd { .. }
         | R::OsdCreate { .. }
+        | R::OsdAbandon { .. }
+        // Soon out of date; its sender repeats what is still so.
+        | R::PeersFailing { .. }
         | R::OsdRemove { .. }
         | R::MdsRemove { .. }
         | R::RecordsChange(_) => false,

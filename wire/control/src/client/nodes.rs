@@ -56,12 +56,16 @@ impl Nodes {
 
     /// The supposed leader, connected. An error had no effect anywhere.
     pub(super) async fn connect(&self) -> (String, Result<Stub<Channel>, tonic::transport::Error>) {
-        let (address, channel) = {
+        let address = {
             let known = self.lock();
-            let address = known.addresses[known.supposed_leader].clone();
-            let channel = known.channels.get(&address).cloned();
-            (address, channel)
+            known.addresses[known.supposed_leader].clone()
         };
+        self.connect_to(address).await
+    }
+
+    /// One of [`Nodes::addresses`], connected.
+    pub(super) async fn connect_to(&self, address: String) -> (String, Result<Stub<Channel>, tonic::transport::Error>) {
+        let channel = self.lock().channels.get(&address).cloned();
         let channel = match channel {
             Some(channel) => channel,
             None => match endpoint(&address).expect("checked when it was taken in").connect().await {

@@ -10,6 +10,7 @@ mod layout;
 mod mode;
 mod perf;
 mod records;
+mod recovery;
 mod reply;
 mod request;
 mod scrub;

@@ -89,6 +89,7 @@ impl From<ControlReply> for proto::ControlReply {
             R::Gateways(all) => Kind::Gateways(proto::Gateways { gateways: all.into_iter().map(Into::into).collect() }),
             R::Records(delta) => Kind::Records(delta.into()),
             R::CapabilityKeys(keys) => Kind::CapabilityKeys(keys.into()),
+            R::Recovery(status) => Kind::Recovery(status.into()),
             R::MovePlan(plan) => Kind::MovePlan((*plan).into()),
             R::MdsNodes(nodes) => {
                 Kind::MdsNodes(proto::MdsNodes { nodes: nodes.into_iter().map(Into::into).collect() })
@@ -144,6 +145,7 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::Gateways(all) => R::Gateways(all.gateways.into_iter().map(Into::into).collect()),
             Kind::Records(delta) => R::Records(delta.try_into()?),
             Kind::CapabilityKeys(keys) => R::CapabilityKeys(keys.try_into()?),
+            Kind::Recovery(status) => R::Recovery(status.try_into()?),
             Kind::MovePlan(plan) => R::MovePlan(Box::new(plan.try_into()?)),
             Kind::MdsNodes(nodes) => R::MdsNodes(nodes.nodes.into_iter().map(Into::into).collect()),
         })

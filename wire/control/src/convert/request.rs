@@ -3,6 +3,7 @@
 use super::layout::{domain_from_proto, domain_to_proto};
 use super::mode::disk_mode;
 use super::perf::{stages_from_proto, stages_to_proto};
+use super::recovery::{osds_from_proto, osds_to_proto};
 use super::space::provision;
 use super::{ProtoError, byte, disk_name, each, name, names, pg_from_proto, pg_required, pg_to_proto, required};
 use crate::proto;
@@ -91,6 +92,19 @@ impl From<ControlRequest> for proto::ControlRequest {
                 Kind::MoveAttachment(proto::MoveAttachment { name: name.to_string(), from, to })
             }
             R::OsdSet { osd, change } => Kind::OsdSet(proto::OsdSet { osd: osd.0, change: Some(change.into()) }),
+            R::OsdsUnreachable { osds, revision } => {
+                Kind::OsdsUnreachable(proto::OsdsUnreachable { osds: osds_to_proto(osds), revision: revision.0 })
+            }
+            R::PeersFailing { from, slow, unreachable } => Kind::PeersFailing(proto::PeersFailing {
+                from: from.0,
+                slow: osds_to_proto(slow),
+                unreachable: osds_to_proto(unreachable),
+            }),
+            R::RecoveryStatus => Kind::RecoveryStatus(proto::Nothing {}),
+            R::OsdReplace { osd, with } => Kind::OsdReplace(proto::OsdReplace { osd: osd.0, with: with.0 }),
+            R::OsdAbandon { osd, accept_data_loss } => {
+                Kind::OsdAbandon(proto::OsdAbandon { osd: osd.0, accept_data_loss })
+            }
             R::OsdRemove { osd } => Kind::OsdRemove(proto::OsdRemove { osd: osd.0 }),
             R::PoolSetCopies { name, replicas, min_size, failure_domain } => {
                 Kind::PoolSetCopies(proto::PoolSetCopies {
@@ -330,6 +344,17 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
             Kind::OsdSet(r) => {
                 R::OsdSet { osd: OsdId(r.osd), change: required("OsdSet.change", r.change)?.try_into()? }
             }
+            Kind::OsdsUnreachable(r) => {
+                R::OsdsUnreachable { osds: osds_from_proto(r.osds), revision: Revision(r.revision) }
+            }
+            Kind::PeersFailing(r) => R::PeersFailing {
+                from: OsdId(r.from),
+                slow: osds_from_proto(r.slow),
+                unreachable: osds_from_proto(r.unreachable),
+            },
+            Kind::RecoveryStatus(_) => R::RecoveryStatus,
+            Kind::OsdReplace(r) => R::OsdReplace { osd: OsdId(r.osd), with: OsdId(r.with) },
+            Kind::OsdAbandon(r) => R::OsdAbandon { osd: OsdId(r.osd), accept_data_loss: r.accept_data_loss },
             Kind::OsdRemove(r) => R::OsdRemove { osd: OsdId(r.osd) },
             Kind::PoolSetCopies(r) => {
                 let domain = |value| domain_from_proto("PoolSetCopies.failure_domain", value);

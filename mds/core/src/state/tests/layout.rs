@@ -4,12 +4,12 @@ use super::*;
 use ashlar_types::layout::{MovePlan, Out, Scope, Supposition};
 
 impl Cluster {
-    fn say(&mut self, osd: u32, change: OsdChange) -> Outcome {
+    pub(super) fn say(&mut self, osd: u32, change: OsdChange) -> Outcome {
         self.ask(ControlRequest::OsdSet { osd: OsdId(osd), change })
     }
 
     /// Begins what the leader would begin now. Says how much that is.
-    fn begin_moves(&mut self) -> usize {
+    pub(super) fn begin_moves(&mut self) -> usize {
         let moves = self.state.next_moves(&[PoolId(1)], &Default::default(), true);
         let count = moves.len();
         self.command(Command::PgsMove { moves }).expect("never refused");
@@ -17,7 +17,7 @@ impl Cluster {
     }
 
     /// Primaries bring all members back that are up. Says how many.
-    fn join_all(&mut self) -> usize {
+    pub(super) fn join_all(&mut self) -> usize {
         let mut joined = 0;
         for index in 0..self.state.pgs.len() as u32 {
             while let Some(primary) = self.pg(index).primary {
@@ -30,7 +30,7 @@ impl Cluster {
         joined
     }
 
-    fn settle(&mut self) -> usize {
+    pub(super) fn settle(&mut self) -> usize {
         let mut moves = 0;
         for _ in 0..1000 {
             let begun = self.begin_moves();
@@ -42,7 +42,7 @@ impl Cluster {
         panic!("moves have no end");
     }
 
-    fn copies_on(&self, osd: u32) -> usize {
+    pub(super) fn copies_on(&self, osd: u32) -> usize {
         self.state.pgs.values().filter(|pg| pg.value.is_member(OsdId(osd))).count()
     }
 

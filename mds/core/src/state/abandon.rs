@@ -1,0 +1,91 @@
+//! Removes an OSD whose disk is lost while it still is a member of PGs.
+//! Where it has the last in-sync copy this is the one exception to R2, made only for an operator who accepts the loss: an outdated copy is declared
+//! current. All other copies are dropped and made anew from it, since they may hold writes that it lacks, and a join never takes those back (R8).
+
+use super::format::placement_v9::spread;
+use super::{ClusterState, Outcome, invalid, not_found};
+use ashlar_types::control::ControlError;
+use ashlar_types::view::PgConfig;
+use ashlar_types::{Level, OsdId, PgId, PoolId, VolumeId};
+use std::collections::BTreeSet;
+
+impl ClusterState {
+    pub(super) fn osd_abandon(&mut self, osd: OsdId, accept_data_loss: bool) -> Outcome {
+        if !self.osds.contains_key(&osd) || self.is_removed(osd) {
+            return Err(not_found("OSD", osd));
+        }
+        if self.is_up(osd) {
+            let way = format!("`ashlar osd drain {} --wait` moves its copies to others without losing any", osd.0);
+            return Err(invalid(format!("{osd} is up; {way}")));
+        }
+        if !accept_data_loss {
+            self.check_not_last(osd)?;
+        }
+        let without = |osds: &[OsdId]| osds.iter().copied().filter(|other| *other != osd).collect::<Vec<_>>();
+        let (mut changes, mut damaged) = (Vec::new(), BTreeSet::<PoolId>::new());
+        for config in self.pgs.of_member(osd) {
+            if config.in_sync == [osd] {
+                let heir = self.heir(config)?;
+                damaged.insert(config.pg.pool);
+                changes.push((config.pg, vec![heir], vec![heir]));
+            } else {
+                changes.push((config.pg, without(&config.members), without(&config.in_sync)));
+            }
+        }
+        self.pgs_set_members(changes);
+        // An heir has missed barriers too: it would refuse the present stacks, and serve gateways that are fenced.
+        let volumes: Vec<VolumeId> =
+            self.volumes.values().filter(|v| damaged.contains(&v.pool)).map(|v| v.id).collect();
+        for volume in volumes {
+            self.raise_floor(volume, |_| {});
+        }
+        self.osd_remove(osd)
+    }
+
+    /// Refuses where the OSD has the last in-sync copy of anything, and says what it would cost to insist.
+    pub(super) fn check_not_last(&self, osd: OsdId) -> Result<(), ControlError> {
+        let last: Vec<PgId> = self.pgs.of_member(osd).filter(|c| c.in_sync == [osd]).map(|c| c.pg).collect();
+        if last.is_empty() {
+            return Ok(());
+        }
+        let cost = self.pools.values().map(|pool| &pool.value.info).filter_map(|pool| {
+            let percent = (last.iter().filter(|pg| pg.pool == pool.id).count() * 100).div_ceil(pool.pg_count as usize);
+            (percent > 0).then(|| format!("about {percent} % of every volume and snapshot in pool {}", pool.name))
+        });
+        Err(invalid(format!(
+            "{osd} has the only good copy of {} placement groups; start it, and nothing is lost. If its disk is gone for good, \
+             `ashlar osd remove {} --force --accept-data-loss` goes on without it: {} may then read as older data or as zeroes, without an error",
+            last.len(),
+            osd.0,
+            cost.collect::<Vec<_>>().join(" and ")
+        )))
+    }
+
+    /// Who has the best of what is left of a PG: the member that was in sync last, else any, else an OSD with nothing.
+    fn heir(&self, config: &PgConfig) -> Result<OsdId, ControlError> {
+        let pg = config.pg;
+        let runner_up = self.level2.recovery.runners_up.get(&pg).copied().filter(|osd| config.is_member(*osd));
+        match runner_up.or_else(|| config.joining().min_by_key(|osd| !self.is_up(*osd))) {
+            Some(heir) if self.is_up(heir) => Ok(heir),
+            Some(heir) => Err(invalid(format!(
+                "{heir} has the newest other copy of {pg}, and is down; start it first, or `ashlar osd remove {} --force` if it is lost too",
+                heir.0
+            ))),
+            None => {
+                let takers = self.osds_up().map(|(osd, _)| osd).filter(|osd| self.is_to_hold(*osd));
+                let taker = takers.min_by_key(|osd| spread(pg, *osd));
+                taker.ok_or_else(|| invalid(format!("no OSD is up that could take {pg}; add one first")))
+            }
+        }
+    }
+
+    /// A PG is about to have these members in sync.
+    pub(super) fn note_runner_up(&mut self, pg: PgId, in_sync: &[OsdId]) {
+        let left = self.pgs[&pg].value.in_sync.iter().copied().find(|osd| !in_sync.contains(osd));
+        if in_sync.len() > 1 {
+            self.level2.recovery.runners_up.remove(&pg);
+        } else if let Some(left) = left.filter(|_| self.level() >= Level::TWO) {
+            self.level2.recovery.runners_up.insert(pg, left);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! When recovery may push the next chunk: as fast as it goes while no client is at work, otherwise as far as clients' latency allows (`perf/slack.rs`).
+//! C1: PGs with fewer copies go first. C2: a PG below `min_size` is not paced, since its clients wait for the recovery itself.
+//! C3: however clients fare, recovery gets [`BYTES_PER_SECOND_MIN`], so it ends.
+//! A receiver paces its senders by answering late, since each has only so many pushes under way. Why: docs/decisions/059-pacing-recovery.md.
+
+use crate::ConnId;
+use crate::perf::Slack;
+use ashlar_types::view::PgConfig;
+use ashlar_types::{Duration, PgId, Tick};
+use ashlar_wire::Message;
+use std::collections::{BTreeSet, VecDeque};
+
+/// Chunks that one OSD reads for joining members or has on the way to them at a time; each holds up to 4 MiB.
+const PUSHES_MAX: usize = 8;
+const PUSHES_BESIDE_CLIENTS: usize = 2;
+/// C2: beyond those of other PGs, whose answers may be held.
+const PUSHES_URGENT: usize = 2;
+/// Clients are at work for this long after a request.
+const IDLE_AFTER: Duration = Duration::from_millis(200);
+const BYTES_PER_SECOND_MIN: u64 = 8 << 20;
+/// What a push costs beside its data.
+const PUSH_BYTES_MIN: u64 = 16 << 10;
+/// How much of the least rate can be saved up, and how much of it can be spent ahead.
+const SAVED_MAX: Duration = Duration::from_millis(100);
+const OWED_MAX: Duration = Duration::from_millis(1000);
+/// Well within a primary's patience with a joining member.
+const HOLD_MAX: Duration = Duration::from_millis(2000);
+const HELD_MAX: usize = 1024;
+
+/// How badly a PG needs another copy; the least is the worst off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Need {
+    takes_writes: bool,
+    copies: usize,
+}
+
+impl Need {
+    pub(crate) fn of(config: &PgConfig) -> Need {
+        let copies = config.in_sync.len();
+        Need { takes_writes: copies >= usize::from(config.min_size), copies }
+    }
+}
+
+/// The answer to a push that is durable here.
+#[derive(Clone, Debug)]
+pub(crate) struct Receipt {
+    pub conn: ConnId,
+    pub message: Message,
+    pub bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Pace {
+    pushes: usize,
+    waiters: BTreeSet<(Need, PgId)>,
+    /// With the time at which each goes at the latest.
+    held: VecDeque<(Tick, Receipt)>,
+    /// C3: from then on a push is due, whatever it does to clients.
+    due_at: Tick,
+}
+
+impl Pace {
+    /// Takes the right to have one more push under way; without it the PG comes out of [`Pace::next_waiter`] later.
+    pub(crate) fn take(&mut self, pg: PgId, need: Need, slack: &Slack, now: Tick) -> bool {
+        let is_first = self.waiters.first().is_none_or(|(other, _)| need <= *other);
+        let may = is_first && self.free_at(need, slack, now).is_some_and(|at| at <= now);
+        if may {
+            self.pushes += 1;
+        } else {
+            self.waiters.insert((need, pg));
+        }
+        may
+    }
+
+    pub(crate) fn release(&mut self, count: usize) {
+        assert!(count <= self.pushes, "a push ends once");
+        self.pushes -= count;
+    }
+
+    pub(crate) fn charge(&mut self, bytes: usize, now: Tick) {
+        let span = Duration::from_micros((bytes as u64).max(PUSH_BYTES_MIN) * 1_000_000 / BYTES_PER_SECOND_MIN);
+        let from = self.due_at.max(Tick(now.0.saturating_sub(SAVED_MAX.0)));
+        self.due_at = (from + span).min(now + OWED_MAX);
+    }
+
+    pub(crate) fn hold(&mut self, receipt: Receipt, need: Need, now: Tick) {
+        if need.takes_writes && self.held.len() < HELD_MAX {
+            self.held.push_back((now + HOLD_MAX, receipt));
+        } else {
+            self.held.push_front((now, receipt));
+        }
+    }
+
+    pub(crate) fn next_receipt(&mut self, slack: &Slack, now: Tick) -> Option<Receipt> {
+        self.receipt_at(slack, now).filter(|at| *at <= now)?;
+        let (_, receipt) = self.held.pop_front()?;
+        self.charge(receipt.bytes, now);
+        Some(receipt)
+    }
+
+    /// The PG whose turn it is, if it may push now.
+    pub(crate) fn next_waiter(&mut self, slack: &Slack, now: Tick) -> Option<PgId> {
+        self.waiter_at(slack, now).filter(|at| *at <= now)?;
+        self.waiters.pop_first().map(|(_, pg)| pg)
+    }
+
+    /// When to be asked again, if nothing else happens.
+    pub(crate) fn next(&self, slack: &Slack, now: Tick) -> Option<Tick> {
+        self.receipt_at(slack, now).into_iter().chain(self.waiter_at(slack, now)).min()
+    }
+
+    fn receipt_at(&self, slack: &Slack, now: Tick) -> Option<Tick> {
+        self.held.front().map(|(latest, _)| self.allowed_at(slack, now).min(*latest))
+    }
+
+    fn waiter_at(&self, slack: &Slack, now: Tick) -> Option<Tick> {
+        self.free_at(self.waiters.first()?.0, slack, now)
+    }
+
+    /// `None`: not before a push has ended.
+    fn free_at(&self, need: Need, slack: &Slack, now: Tick) -> Option<Tick> {
+        match self.pushes {
+            pushes if !need.takes_writes => (pushes < PUSHES_MAX + PUSHES_URGENT).then_some(now),
+            PUSHES_MAX.. => None,
+            PUSHES_BESIDE_CLIENTS.. if !slack.is_ample() => Some(idle_at(slack, now)),
+            _ => Some(self.allowed_at(slack, now)),
+        }
+    }
+
+    fn allowed_at(&self, slack: &Slack, now: Tick) -> Tick {
+        if slack.is_used_up() { self.due_at.min(idle_at(slack, now)) } else { now }
+    }
+}
+
+fn idle_at(slack: &Slack, now: Tick) -> Tick {
+    slack.served_at().map_or(now, |at| at + IDLE_AFTER)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,164 @@
+//! What this OSD finds of others that the metadata service takes for up: which answer nothing, and which are slow. Known once for all PGs, so that a
+//! client doesn't wait for each PG to find out by itself. Reported to the metadata service, which moves primaries; what PGs do: `pg/unfit.rs`.
+//! Nothing is sent while all requests are answered. Why: docs/decisions/058-partial-partitions.md.
+
+use crate::env::Env;
+use crate::policy::Policy;
+use ashlar_types::control::ControlRequest;
+use ashlar_types::{Duration, OsdId, Tick};
+use ashlar_wire::{LeaseRequest, Message};
+use std::collections::BTreeMap;
+
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Silence is counted in looks, so that a pause of this OSD is held against nobody. After so many the peer is pinged,
+const LOOKS_TO_DOUBT: u32 = 3;
+/// reported,
+const LOOKS_TO_REPORT: u32 = 8;
+/// and, unless another primary has taken over by then, left behind.
+const LOOKS_TO_GIVE_UP: u32 = 11;
+const REPORT_EVERY: Duration = Duration::from_millis(1000);
+
+/// A member lags with a write if it takes so many times as long as all others (design.md §5), and this much longer.
+const LAG_FACTOR: u64 = 5;
+const LAG_MIN: Duration = Duration::from_millis(5);
+/// It is slow if it lags with most writes, during this time and at least so many.
+const TRIAL: Duration = Duration::from_millis(5000);
+const TRIAL_WRITES_MIN: u64 = 20;
+/// Unless it is found slow again meanwhile.
+const SLOW_FOR: Duration = Duration::from_millis(30_000);
+
+#[derive(Debug)]
+struct Trial {
+    since: Tick,
+    writes: u64,
+    lagged: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Peers {
+    look_at: Tick,
+    report_at: Tick,
+    /// Since when each owes an answer, and at how many looks it did.
+    silent: BTreeMap<OsdId, (Tick, u32)>,
+    trials: BTreeMap<OsdId, Trial>,
+    /// Until when. This OSD may be among them.
+    slow: BTreeMap<OsdId, Tick>,
+}
+
+impl Peers {
+    /// A member has a write durable after `took`. `others`: how long all others took, if it is the last.
+    pub(crate) fn on_prepared(&mut self, member: OsdId, took: Duration, others: Option<Duration>, now: Tick) {
+        let lags = others.is_some_and(|others| took.0 >= (others.0 * LAG_FACTOR).max(others.0 + LAG_MIN.0));
+        if lags {
+            self.trials.entry(member).or_insert(Trial { since: now, writes: 0, lagged: 0 }).lagged += 1;
+        }
+        let Some(trial) = self.trials.get_mut(&member) else { return };
+        trial.writes += 1;
+        if trial.writes < TRIAL_WRITES_MIN {
+            return;
+        }
+        if trial.lagged * 2 <= trial.writes {
+            self.trials.remove(&member);
+        } else if trial.since + TRIAL <= now && lags {
+            self.trials.remove(&member);
+            self.slow.insert(member, now + SLOW_FOR);
+        }
+    }
+
+    pub(crate) fn is_slow(&self, osd: OsdId) -> bool {
+        self.slow.contains_key(&osd)
+    }
+
+    pub(crate) fn is_in_doubt(&self, osd: OsdId) -> bool {
+        self.silent.get(&osd).is_some_and(|(_, looks)| *looks >= LOOKS_TO_DOUBT)
+    }
+
+    pub(crate) fn is_given_up(&self, osd: OsdId) -> bool {
+        self.silent.get(&osd).is_some_and(|(_, looks)| *looks >= LOOKS_TO_GIVE_UP)
+    }
+
+    fn silent_for(&self, looks_min: u32) -> Vec<OsdId> {
+        self.silent.iter().filter(|(_, (_, looks))| *looks >= looks_min).map(|(osd, _)| *osd).collect()
+    }
+
+    fn has_just_reached(&self, count: u32) -> bool {
+        self.silent.values().any(|(_, looks)| *looks == count)
+    }
+}
+
+impl<P: Policy> Env<P> {
+    /// With each poll. Returns whether PGs have to look at their members.
+    pub(crate) fn look_at_peers(&mut self) -> bool {
+        let now = self.now;
+        if now < self.peers.look_at {
+            return false;
+        }
+        self.peers.look_at = now + LOOK_EVERY;
+        self.net.excuse_absent(&self.view);
+        let before = std::mem::take(&mut self.peers.silent);
+        for (osd, since) in self.net.unheard() {
+            let looks = before.get(&osd).filter(|(known, _)| *known == since).map_or(0, |(_, looks)| *looks);
+            self.peers.silent.insert(osd, (since, looks.saturating_add(1)));
+        }
+        self.peers.slow.retain(|_, until| now < *until);
+        self.ping();
+        self.report_peers();
+        !self.peers.slow.is_empty() || !self.peers.silent_for(LOOKS_TO_GIVE_UP).is_empty()
+    }
+
+    pub(crate) fn next_look_at_peers(&self) -> Option<Tick> {
+        let peers = &self.peers;
+        (!peers.silent.is_empty() || !peers.slow.is_empty() || self.net.unheard().next().is_some())
+            .then_some(peers.look_at)
+    }
+
+    /// A request for no leases is answered whatever the peer's disk does.
+    fn ping(&mut self) {
+        let mut osds = self.peers.silent_for(LOOKS_TO_DOUBT);
+        for osd in &osds {
+            self.net.want(*osd, self.now, &self.view, &mut self.actions);
+        }
+        if self.peers.has_just_reached(LOOKS_TO_DOUBT) {
+            // Networks fail by hosts and racks, and it may be this OSD that is cut off.
+            osds = self.net.linked().collect();
+        }
+        for osd in osds {
+            let ping = Message::LeaseRequest(LeaseRequest { asked_at: self.now, pgs: Vec::new() });
+            self.net.send(osd, ping, self.now, &mut self.actions);
+        }
+    }
+
+    fn report_peers(&mut self) {
+        let unreachable = self.peers.silent_for(LOOKS_TO_REPORT);
+        let is_due = self.peers.report_at <= self.now || self.peers.has_just_reached(LOOKS_TO_REPORT);
+        if is_due && !(unreachable.is_empty() && self.peers.slow.is_empty()) {
+            self.peers.report_at = self.now + REPORT_EVERY;
+            let (from, slow) = (self.me(), self.peers.slow.keys().copied().collect());
+            self.control(ControlRequest::PeersFailing { from, slow, unreachable });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// After 20 s of writes, with the microseconds that the member and the others take for each.
+    fn is_found_slow(took: impl Fn(u64) -> (u64, u64)) -> bool {
+        let mut peers = Peers::default();
+        for write in 0..2000 {
+            let (own, others) = took(write);
+            peers.on_prepared(OsdId(1), Duration(own), Some(Duration(others)), Tick(write * 10_000));
+        }
+        peers.is_slow(OsdId(1))
+    }
+
+    #[test]
+    fn only_a_member_that_lags_far_and_for_long_is_slow() {
+        assert!(is_found_slow(|_| (10_000, 2000)));
+        assert!(!is_found_slow(|_| (40_000, 10_000)), "four times");
+        assert!(!is_found_slow(|_| (1000, 20)), "a network away");
+        assert!(!is_found_slow(|write| (if write % 3 == 0 { 50_000 } else { 200 }, 200)), "now and then");
+        assert!(!is_found_slow(|write| (if write < 400 { 50_000 } else { 200 }, 200)), "for four seconds");
+    }
+}
