@@ -31,7 +31,7 @@ pub use group::SnapshotGroupCommand;
 pub use identity::{IdentityCommand, RestoreAdminArgs};
 pub use iscsi::IscsiCommand;
 pub use job::{FlattenArgs, JobArgs, JobCommand};
-pub use mds::{MdsAction, MdsAddArgs, MdsCommand};
+pub use mds::{MdsAction, MdsAddArgs, MdsCommand, MdsRestoreArgs};
 pub use mode::DiskModeArg;
 pub use osd::{FsckArgs, InspectArgs, InspectKind, OsdAction, OsdCommand, OsdCreateArgs, OsdPlaceArgs};
 pub use placement::{BalanceArgs, BalanceCommand, ExplainCommand, FailureDomainArg, WhatIfArgs};

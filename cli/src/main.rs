@@ -31,11 +31,12 @@ mod up;
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 use args::{
-    AuditCommand, BackupCommand, ChaosCommand, Command, CommandLine, GatewayAction, Global, IdentityCommand, OsdAction,
+    AuditCommand, BackupCommand, ChaosCommand, Command, CommandLine, GatewayAction, Global, IdentityCommand, MdsAction,
+    OsdAction,
 };
 use clap::Parser;
 use clap::error::ErrorKind;
-use commands::osd_set;
+use commands::{mds, mds_backup, osd_set};
 use control::Control;
 use error::CliError;
 use output::Output;
@@ -85,7 +86,7 @@ fn run(command_line: CommandLine) -> Result<Output, CliError> {
     let Global { cluster: place, json } = command_line.global;
     match command_line.command {
         Command::Mds(mds) => match (mds.command, mds.daemon) {
-            (Some(action), _) => ask(place, async |control, _| commands::mds::run(control, action).await),
+            (Some(action), _) => mds_action(place, action),
             (None, Some(args)) => daemon::mds::run(&args),
             (None, None) => {
                 Err(CliError::Conflict { what: "say what to do with metadata nodes; see `ashlar mds --help`".into() })
@@ -140,6 +141,20 @@ fn run(command_line: CommandLine) -> Result<Output, CliError> {
     }
 }
 
+fn mds_action(place: Option<Place>, action: MdsAction) -> Result<Output, CliError> {
+    match action {
+        MdsAction::List => ask(place, async |control, _| mds::list(control).await),
+        MdsAction::Add(args) => ask(place, async |control, _| mds::add(control, args).await),
+        MdsAction::Remove { id } => ask(place, async |control, _| mds::remove(control, id).await),
+        MdsAction::TransferLeader { id } => ask(place, async |control, _| mds::transfer_leader(control, id).await),
+        MdsAction::Backup { file, config: None } => {
+            ask(place, async |control, _| mds_backup::backup(control, &file).await)
+        }
+        MdsAction::Backup { file, config: Some(config) } => mds_backup::salvage(&config, &file),
+        MdsAction::Restore(args) => mds_backup::restore(place, &args),
+    }
+}
+
 fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliError> {
     match action {
         OsdAction::List => ask(place, async |control, _| commands::osd::list(control).await),
@@ -162,6 +177,7 @@ fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliErro
             ask(place, async |control, place| commands::disk::create(control, place, args).await)
         }
         OsdAction::Inspect(args) => commands::inspect::inspect(&args),
+        OsdAction::Survey { disk, file } => mds_backup::survey(&disk, &file),
         OsdAction::Fsck(args) => commands::inspect::fsck(&args),
     }
 }

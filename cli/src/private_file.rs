@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// Replaces it as a whole. Never readable for others, not even for a moment.
-pub fn write(path: &Path, text: &str) -> Result<(), CliError> {
+pub fn write(path: &Path, contents: &(impl AsRef<[u8]> + ?Sized)) -> Result<(), CliError> {
     let attempt = || {
         let fresh = path.with_extension("new");
         // One that a crash left may have other permissions.
@@ -16,7 +16,7 @@ pub fn write(path: &Path, text: &str) -> Result<(), CliError> {
             _ => {}
         }
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?;
-        file.write_all(text.as_bytes())?;
+        file.write_all(contents.as_ref())?;
         file.sync_all()?;
         fs::rename(&fresh, path)
     };

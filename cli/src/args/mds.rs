@@ -30,6 +30,15 @@ pub enum MdsAction {
         #[arg(value_parser = mds)]
         id: MdsId,
     },
+    /// Write all metadata to a file, secrets included
+    Backup {
+        file: PathBuf,
+        /// Read the folder of the stopped node with this configuration, which needs no majority
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+    },
+    /// Make a group of one node from a backup, while all daemons are stopped (docs/recover.md)
+    Restore(MdsRestoreArgs),
 }
 
 #[derive(Debug, Args)]
@@ -42,6 +51,20 @@ pub struct MdsAddArgs {
     /// Folder of its log and state, on its machine
     #[arg(long, value_name = "PATH", default_value = "/var/lib/ashlar/mds")]
     pub data_dir: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub struct MdsRestoreArgs {
+    pub file: PathBuf,
+    /// Of the node to be; its data folder must be empty [default: that of the cluster's folder, whose disks are then surveyed]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// What `osd survey` wrote, for every OSD
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    pub survey: Vec<PathBuf>,
+    /// Also if the disks hold what the backup does not know, which is lost
+    #[arg(long)]
+    pub accept_data_loss: bool,
 }
 
 fn mds(text: &str) -> Result<MdsId, &'static str> {

@@ -86,6 +86,8 @@ pub enum OsdAction {
     Inspect(InspectArgs),
     /// Check everything on the disk of a stopped OSD; only reads
     Fsck(FsckArgs),
+    /// Write down what the disk of a stopped OSD holds, for `mds restore`; only reads the disk
+    Survey { disk: PathBuf, file: PathBuf },
 }
 
 #[derive(Debug, Args)]

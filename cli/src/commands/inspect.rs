@@ -35,13 +35,7 @@ pub fn inspect(args: &InspectArgs) -> Result<Output, CliError> {
 }
 
 pub fn fsck(args: &FsckArgs) -> Result<Output, CliError> {
-    let file = open(&args.path)?;
-    // A running OSD holds the disk: what it is changing would look like damage.
-    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared) {
-        Ok(()) => {}
-        Err(Errno::WOULDBLOCK) => return Err(CliError::DiskInUse { path: args.path.clone() }),
-        Err(errno) => return Err(CliError::File { action: "lock", path: args.path.clone(), source: errno.into() }),
-    }
+    let file = open_stopped(&args.path)?;
     let report = check(&mut |at, len| read(&file, at, len), !args.no_data);
     Ok(Output::new(report.to_string(), to_json(&report)).failed(verdict(&args.path, &report)))
 }
@@ -58,7 +52,17 @@ fn open(path: &Path) -> Result<File, CliError> {
     File::open(path).map_err(|source| CliError::File { action: "open", path: path.to_owned(), source })
 }
 
-fn read(file: &File, at: u64, len: u32) -> io::Result<Vec<u8>> {
+/// A running OSD holds its disk: what it is changing would look like damage.
+pub fn open_stopped(path: &Path) -> Result<File, CliError> {
+    let file = open(path)?;
+    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared) {
+        Ok(()) => Ok(file),
+        Err(Errno::WOULDBLOCK) => Err(CliError::DiskInUse { path: path.to_owned() }),
+        Err(errno) => Err(CliError::File { action: "lock", path: path.to_owned(), source: errno.into() }),
+    }
+}
+
+pub fn read(file: &File, at: u64, len: u32) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0u8; len as usize];
     file.read_exact_at(&mut bytes, at)?;
     Ok(bytes)

@@ -1,31 +1,29 @@
 //! `ashlar mds list|add|remove|transfer-leader`: the group of metadata nodes.
 
-use crate::args::{MdsAction, MdsAddArgs};
+use crate::args::MdsAddArgs;
 use crate::config::{ConfigFile as _, MdsConfig, PeerConfig};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
+use ashlar_types::MdsId;
 use ashlar_types::control::{ControlReply, ControlRequest, MdsNode};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 
-pub async fn run(control: &Control, action: MdsAction) -> Result<Output, CliError> {
-    match action {
-        MdsAction::List => {
-            let nodes = nodes(control).await?;
-            Ok(Output::new(describe(&nodes), nodes.iter().map(node_json).collect::<Vec<Value>>().into()))
-        }
-        MdsAction::Add(args) => add(control, args).await,
-        MdsAction::Remove { id } => {
-            control.ask(ControlRequest::MdsRemove { node: id }).await?;
-            let text = format!("{id} is removed; its process stops by itself, and its folder can be deleted then");
-            Ok(Output::new(text, json!({ "mds": id.0, "removed": true })))
-        }
-        MdsAction::TransferLeader { id } => {
-            control.ask(ControlRequest::MdsLead { node: id }).await?;
-            Ok(Output::new(format!("{id} leads"), json!({ "mds": id.0, "leads": true })))
-        }
-    }
+pub async fn list(control: &Control) -> Result<Output, CliError> {
+    let nodes = nodes(control).await?;
+    Ok(Output::new(describe(&nodes), nodes.iter().map(node_json).collect::<Vec<Value>>().into()))
+}
+
+pub async fn remove(control: &Control, id: MdsId) -> Result<Output, CliError> {
+    control.ask(ControlRequest::MdsRemove { node: id }).await?;
+    let text = format!("{id} is removed; its process stops by itself, and its folder can be deleted then");
+    Ok(Output::new(text, json!({ "mds": id.0, "removed": true })))
+}
+
+pub async fn transfer_leader(control: &Control, id: MdsId) -> Result<Output, CliError> {
+    control.ask(ControlRequest::MdsLead { node: id }).await?;
+    Ok(Output::new(format!("{id} leads"), json!({ "mds": id.0, "leads": true })))
 }
 
 async fn nodes(control: &Control) -> Result<Vec<MdsNode>, CliError> {
@@ -35,7 +33,7 @@ async fn nodes(control: &Control) -> Result<Vec<MdsNode>, CliError> {
     }
 }
 
-async fn add(control: &Control, args: MdsAddArgs) -> Result<Output, CliError> {
+pub async fn add(control: &Control, args: MdsAddArgs) -> Result<Output, CliError> {
     let MdsAddArgs { id, address, data_dir } = args;
     control.ask(ControlRequest::MdsAdd { node: id, address: address.clone() }).await?;
     let port = address.rsplit_once(':').map_or("", |(_, port)| port);
@@ -96,7 +94,6 @@ fn describe(nodes: &[MdsNode]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ashlar_types::MdsId;
 
     fn node(id: u64, votes: bool) -> MdsNode {
         MdsNode { id: MdsId(id), address: format!("h{id}:7400"), votes, leads: id == 1, behind: 0, heard: true }

@@ -24,6 +24,7 @@ pub mod iscsi;
 pub mod job;
 mod kept;
 pub mod mds;
+pub mod mds_backup;
 mod merges;
 mod mode;
 mod move_job;

@@ -34,6 +34,7 @@ mod perf;
 mod placement;
 mod production;
 mod provision;
+mod restore;
 mod same_host;
 mod scrub;
 mod shrinks;

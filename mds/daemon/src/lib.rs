@@ -4,6 +4,7 @@
 //!
 //! [`run`] is everything; [`MdsConfig`] is what it takes.
 
+pub mod backup;
 mod config;
 mod node_thread;
 mod server;
@@ -33,6 +34,10 @@ pub enum MdsError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Node(#[from] NodeError),
+    #[error(
+        "a restored node begins as a group of one; take the other nodes out of `peers`, and add new ones with `ashlar mds add`"
+    )]
+    NotAlone,
     #[error("cannot listen on {address}: {source}")]
     Listen { address: SocketAddr, source: io::Error },
     #[error("the control server ended: {source}")]

@@ -3,7 +3,7 @@
 //! The shell chooses where the parts lie (the daemon: RocksDB); [`DurableState::apply`] says what a [`Persist`] means.
 
 use super::{Members, NodeConfig, NodeError};
-use crate::state::ClusterState;
+use crate::state::{ClusterState, Command};
 use ashlar_types::{ClusterId, MdsId};
 use std::ops::Range;
 
@@ -84,6 +84,33 @@ impl DurableState {
         let data = ClusterState::new(cluster).encode();
         let snapshot = SnapshotRecord { index: 0, term: 0, members: Members::default(), data };
         DurableState { hard_state: HardState::default(), snapshot, entries: Vec::new() }
+    }
+
+    /// A group of this node alone, with a state that was restored.
+    pub fn restored(config: &NodeConfig, state: &ClusterState) -> DurableState {
+        let alone = config
+            .peers
+            .iter()
+            .filter(|(id, _)| **id == config.id)
+            .map(|(id, address)| (*id, address.clone()))
+            .collect();
+        let index = state.applied();
+        // The index is above any term of the group before, so no node of that can take the lead from this one.
+        let snapshot = SnapshotRecord { index, term: index, members: Members::voting(&alone), data: state.encode() };
+        DurableState { hard_state: HardState { term: index, vote: 0, commit: index }, snapshot, entries: Vec::new() }
+    }
+
+    /// The state after the whole log, committed or not: without a majority nobody can tell, and each entry is something that was asked for.
+    pub fn newest_state(&self, config: &NodeConfig) -> Result<ClusterState, NodeError> {
+        let mut state = self.check(config)?;
+        let later = self.entries.iter().filter(|entry| entry.index > self.snapshot.index);
+        for entry in later.filter(|entry| entry.kind == EntryKind::Command && !entry.data.is_empty()) {
+            let command =
+                Command::decode(&entry.data).map_err(|source| NodeError::LogEntry { index: entry.index, source })?;
+            // A refusal is an answer, for which nobody waits.
+            let _ = state.apply(entry.index, command);
+        }
+        Ok(state)
     }
 
     pub fn apply(&mut self, persist: Persist) {

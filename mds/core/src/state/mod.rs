@@ -36,6 +36,7 @@ mod pool;
 mod records;
 mod recovery;
 mod reserve;
+mod restore;
 mod scope;
 mod scrub;
 mod shrink;
@@ -52,6 +53,7 @@ pub use format::FormatError;
 pub(crate) use job::NO_GATEWAY;
 pub(crate) use recovery::FAULTS_MAX;
 pub(crate) use reserve::Demand;
+pub use restore::{Finding, RestoreError, decode_survey, encode_survey};
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::layout::{FailureDomain, PoolSpec};

@@ -27,6 +27,7 @@ mod pgs;
 mod records;
 mod recovery;
 mod reserves;
+mod restores;
 mod scrubs;
 mod shrinks;
 mod snapshots;

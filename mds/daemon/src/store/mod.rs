@@ -7,6 +7,7 @@ mod format;
 
 use crate::config::Settings;
 use ashlar_mds_core::node::{DurableState, LogEntry, NodeConfig, Persist};
+use ashlar_mds_core::state::ClusterState;
 use ashlar_types::{ClusterId, MdsId};
 use format::{Damage, Identity, Key, Value};
 use rocksdb::{DB, DBRecoveryMode, Direction, IteratorMode, LogLevel, Options, WriteBatch, WriteOptions};
@@ -19,6 +20,10 @@ pub enum StoreError {
     Folder { path: PathBuf, source: io::Error },
     #[error("{path} holds other files and no metadata node; choose an empty folder")]
     NotOurs { path: PathBuf },
+    #[error("{path} holds no metadata node")]
+    NoNode { path: PathBuf },
+    #[error("{path} holds a metadata node; move that folder aside, a restore overwrites nothing")]
+    Occupied { path: PathBuf },
     #[error("RocksDB in {path} cannot be opened: {source}")]
     Open { path: PathBuf, source: rocksdb::Error },
     #[error("reading {path}: {source}")]
@@ -59,6 +64,25 @@ pub(crate) fn open(settings: &Settings) -> Result<Opened, StoreError> {
     let node_config = node_config(settings, cluster);
     let durable = store.load()?;
     Ok(Opened { store, durable, node_config })
+}
+
+/// Opens a folder that has a node.
+pub(crate) fn open_existing(settings: &Settings) -> Result<Opened, StoreError> {
+    if !settings.data_dir.join("CURRENT").exists() {
+        return Err(StoreError::NoNode { path: settings.data_dir.clone() });
+    }
+    open(settings)
+}
+
+/// Begins a folder that has no node with this state.
+pub(crate) fn restore(settings: &Settings, state: &ClusterState) -> Result<(), StoreError> {
+    let store = Store { db: open_db(&settings.data_dir)?, path: settings.data_dir.clone(), stored: 0..0 };
+    if !store.is_empty()? {
+        return Err(StoreError::Occupied { path: store.path });
+    }
+    let config = node_config(settings, state.cluster());
+    let durable = DurableState::restored(&config, state);
+    store.begin(config, durable).map(drop)
 }
 
 fn node_config(settings: &Settings, cluster: ClusterId) -> NodeConfig {
@@ -141,8 +165,12 @@ impl Store {
         let node_config = node_config(settings, cluster);
         let durable =
             if settings.join { DurableState::joining(cluster) } else { DurableState::bootstrap(&node_config) };
+        self.begin(node_config, durable)
+    }
+
+    fn begin(self, node_config: NodeConfig, durable: DurableState) -> Result<Opened, StoreError> {
         let mut batch = WriteBatch::default();
-        put(&mut batch, Key::Identity, Identity { cluster, id: settings.id }.encode());
+        put(&mut batch, Key::Identity, Identity { cluster: node_config.cluster, id: node_config.id }.encode());
         put(&mut batch, Key::HardState, format::encode_hard_state(&durable.hard_state));
         put(&mut batch, Key::Snapshot, format::encode_snapshot(&durable.snapshot));
         self.write(batch)?;

@@ -35,6 +35,7 @@ mod space;
 mod state;
 mod stats;
 mod submit;
+pub mod survey;
 mod trim;
 mod units;
 mod wipe;

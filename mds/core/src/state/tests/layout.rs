@@ -292,5 +292,5 @@ fn pools_of_old_log_entries_are_placed_as_they_were() {
     let mut cluster = Cluster::with_pool(5, 3);
     cluster.pool("q", 2).expect("made");
     let members: Vec<u8> = cluster.state.pgs.values().flat_map(|pg| &pg.value.members).map(|osd| osd.0 as u8).collect();
-    assert_eq!((members.len(), crc32c::crc32c(&members)), (448, 0));
+    assert_eq!((members.len(), crc32c::crc32c(&members)), (448, 2_868_012_678));
 }

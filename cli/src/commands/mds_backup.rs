@@ -1,0 +1,124 @@
+//! `ashlar mds backup|restore` and `ashlar osd survey`: the way back when the metadata service has lost its majority.
+
+use super::inspect;
+use crate::args::MdsRestoreArgs;
+use crate::config::{self, MdsConfig};
+use crate::control::Control;
+use crate::error::CliError;
+use crate::layout::Service;
+use crate::output::Output;
+use crate::place::Place;
+use crate::{private_file, process};
+use ashlar_mds::backup::{self, ClusterState, Finding, FormatError};
+use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::survey::Survey;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// For the state of the largest cluster to arrive.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+pub async fn backup(control: &Control, file: &Path) -> Result<Output, CliError> {
+    match control.clone().with_patience(PATIENCE).ask(ControlRequest::MdsBackup).await? {
+        ControlReply::MdsBackup(bytes) => save(&bytes, file),
+        reply => Err(CliError::unexpected("mds backup", &reply)),
+    }
+}
+
+pub fn salvage(config: &Path, file: &Path) -> Result<Output, CliError> {
+    save(&backup::salvage(&config::load(config)?)?.encode(), file)
+}
+
+/// Only what can be read back replaces an older backup.
+fn save(bytes: &[u8], file: &Path) -> Result<Output, CliError> {
+    let state = ClusterState::decode(bytes).map_err(|error| unreadable(file, &error))?;
+    write(file, bytes)?;
+    let (cluster, revision) = (state.cluster().to_string(), state.applied());
+    let text =
+        format!("{} has the metadata of cluster {cluster} at revision {revision}; it holds secrets", file.display());
+    Ok(Output::new(text, json!({ "file": file, "cluster": cluster, "revision": revision, "bytes": bytes.len() })))
+}
+
+pub fn survey(disk: &Path, file: &Path) -> Result<Output, CliError> {
+    let survey = survey_disk(disk)?;
+    write(file, &backup::encode_survey(&survey))?;
+    let Survey { osd, is_damaged, pgs, .. } = survey;
+    let damage = if is_damaged { "; the disk is damaged, `ashlar osd fsck` says how" } else { "" };
+    let text = format!("{} has what {osd} holds of {} placement groups{damage}", file.display(), pgs.len());
+    Ok(Output::new(text, json!({ "file": file, "osd": osd.0, "pgs": pgs.len(), "damaged": is_damaged })))
+}
+
+pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, CliError> {
+    let state = load(&args.file, ClusterState::decode)?;
+    let (config, mut surveys) = match &args.config {
+        Some(config) => (config.clone(), Vec::new()),
+        None => survey_folder(place)?,
+    };
+    let config: MdsConfig = config::load(&config)?;
+    for file in &args.survey {
+        surveys.push(load(file, backup::decode_survey)?);
+    }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let (state, findings) =
+        state.restored(&surveys, now).map_err(|error| CliError::Conflict { what: error.to_string() })?;
+    let is_restored = args.accept_data_loss || !findings.iter().any(Finding::is_loss);
+    let mut lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
+    let value = json!({ "restored": is_restored, "findings": lines });
+    if is_restored {
+        backup::restore(&config, &state)?;
+        lines.push(format!("{} is restored; start this node, then the OSDs, then the rest", config.data_dir.display()));
+    }
+    let refusal =
+        "nothing is restored, since data would be lost; use a newer backup and all surveys, or --accept-data-loss";
+    Ok(Output::new(lines.join("\n"), value).failed((!is_restored).then(|| refusal.to_owned())))
+}
+
+/// The configuration of its metadata node, and what its disks hold.
+fn survey_folder(place: Option<Place>) -> Result<(PathBuf, Vec<Survey>), CliError> {
+    let (layout, cluster) = Place::local(place, "mds restore without --config")?;
+    for service in cluster.services() {
+        if process::running(&layout.pid_file(service))?.is_some() {
+            return Err(CliError::Conflict {
+                what: format!("{service} runs; stop the cluster with `ashlar down` first"),
+            });
+        }
+    }
+    let node = cluster.mds.first().ok_or_else(|| CliError::NoCluster { folder: layout.root().to_owned() })?;
+    // One that is gone is reported as not surveyed.
+    let surveys = cluster.osd.iter().filter(|osd| osd.disk.exists()).map(|osd| survey_disk(&osd.disk));
+    Ok((layout.config(Service::Mds(node.id)), surveys.collect::<Result<_, _>>()?))
+}
+
+fn survey_disk(path: &Path) -> Result<Survey, CliError> {
+    let disk = inspect::open_stopped(path)?;
+    let survey = ashlar_osd_core::store::survey::survey(&mut |at, len| inspect::read(&disk, at, len));
+    survey.ok_or_else(|| CliError::Config { path: path.to_owned(), reason: "is not the disk of an OSD".into() })
+}
+
+/// Arguments in the wrong order must not cost a disk.
+fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+    if path.exists() && (!path.is_file() || crate::disk::owner(path).is_some()) {
+        return Err(CliError::Config {
+            path: path.to_owned(),
+            reason: "is a disk or a folder, and is not overwritten".into(),
+        });
+    }
+    private_file::write(path, bytes)
+}
+
+fn load<T>(path: &Path, decode: fn(&[u8]) -> Result<T, FormatError>) -> Result<T, CliError> {
+    if crate::disk::owner(path).is_some() {
+        return Err(CliError::Config {
+            path: path.to_owned(),
+            reason: "is a disk; `ashlar osd survey` reads those".into(),
+        });
+    }
+    let bytes =
+        std::fs::read(path).map_err(|source| CliError::File { action: "read", path: path.to_owned(), source })?;
+    decode(&bytes).map_err(|error| unreadable(path, &error))
+}
+
+fn unreadable(path: &Path, error: &FormatError) -> CliError {
+    CliError::Config { path: path.to_owned(), reason: error.to_string() }
+}

@@ -1,0 +1,97 @@
+//! The metadata is lost, and comes back from a backup that the disks have left behind.
+
+use crate::support::Cluster;
+use crate::support::nbd::Nbd;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+/// A block in each chunk of a volume of 256 MiB, so in nearly every PG.
+const CHUNKS: u64 = 64;
+
+pub fn fill(address: &str, volume: &str, byte: u8) {
+    let mut nbd = Nbd::connect(address, volume).expect("served");
+    (0..CHUNKS).for_each(|chunk| nbd.write(chunk << 22, &[byte; 4096]).expect("connected").expect("written"));
+}
+
+#[track_caller]
+pub fn assert_holds(address: &str, volume: &str, byte: u8) {
+    let mut nbd = Nbd::connect(address, volume).expect("served");
+    for chunk in 0..CHUNKS {
+        let block = nbd.read(chunk << 22, 4096).expect("connected").expect("read");
+        assert!(block == [byte; 4096], "chunk {chunk} of {volume} has {}, not {byte}", block[0]);
+    }
+}
+
+fn path(cluster: &Cluster, name: &str) -> String {
+    cluster.dir().join(name).display().to_string()
+}
+
+fn lose_metadata(cluster: &Cluster) {
+    cluster.kill_everything();
+    std::fs::remove_dir_all(path(cluster, "mds.1/data")).expect("ours");
+}
+
+#[test]
+fn writes_after_the_backup_survive_although_it_takes_a_stale_osd_for_in_sync() {
+    let cluster = Cluster::up(&[]);
+    let (address, backup) = (cluster.volume("v", "256MiB").address, path(&cluster, "backup"));
+    fill(&address, "v", 1);
+    cluster.ok(&["mds", "backup", &backup]);
+    assert!(cluster.fails(&["mds", "restore", &backup]).contains("ashlar down"));
+    cluster.attach(&["v", "--force"]);
+    cluster.ok(&["osd", "kill", "1"]);
+    fill(&address, "v", 2);
+    lose_metadata(&cluster);
+    cluster.ok(&["mds", "restore", &backup]);
+    cluster.up_again(&[]);
+    assert_holds(&address, "v", 2);
+    cluster.wait_in_sync(PATIENCE);
+    fill(&address, "v", 3);
+    assert_holds(&address, "v", 3);
+    cluster.ok(&["scrub", "--deep", "--wait"]);
+}
+
+#[test]
+fn what_the_backup_does_not_know_is_lost_only_by_consent_and_never_shows_in_new_volumes() {
+    let cluster = Cluster::up(&[]);
+    let (address, backup) = (cluster.volume("v", "256MiB").address, path(&cluster, "backup"));
+    cluster.ok(&["volume", "create", "doomed", "--size", "8MiB"]);
+    cluster.ok(&["mds", "backup", &backup]);
+    cluster.ok(&["volume", "delete", "doomed"]);
+    fill(&cluster.volume("later", "256MiB").address, "later", 9);
+    fill(&address, "v", 1);
+    cluster.ok(&["snapshot", "create", "v@s"]);
+    fill(&address, "v", 2);
+    lose_metadata(&cluster);
+    let refused = cluster.run(&["mds", "restore", &backup]);
+    for said in ["2 layers", "volume v was snapshotted", "volume doomed was deleted"] {
+        assert!(!refused.ok && refused.stdout.contains(said), "{refused:?}");
+    }
+    cluster.ok(&["mds", "restore", &backup, "--accept-data-loss"]);
+    cluster.up_again(&[]);
+    assert_holds(&address, "v", 1);
+    fill(&address, "v", 3);
+    assert_holds(&cluster.volume("new", "256MiB").address, "new", 0);
+}
+
+#[test]
+fn the_folder_of_a_stopped_node_is_a_backup_that_lacks_nothing() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let address = cluster.volume("v", "256MiB").address;
+    cluster.ok(&["snapshot", "create", "v@s"]);
+    fill(&address, "v", 1);
+    cluster.ok(&["down"]);
+    let [backup, config, disk, survey] =
+        ["backup", "mds.1/config.toml", "osd.1/disk", "survey"].map(|name| path(&cluster, name));
+    cluster.ok(&["mds", "backup", &backup, "--config", &config]);
+    assert!(cluster.fails(&["osd", "survey", &disk, &disk]).contains("not overwritten"));
+    cluster.ok(&["osd", "survey", &disk, &survey]);
+    let restore = ["mds", "restore", &backup, "--config", &config, "--survey", &survey];
+    assert!(cluster.fails(&restore).contains("overwrites nothing"));
+    lose_metadata(&cluster);
+    assert!(cluster.run(&restore[..5]).stdout.contains("osd.1 was not surveyed"));
+    cluster.ok(&restore);
+    cluster.up_again(&[]);
+    assert_holds(&address, "v", 1);
+    cluster.ok(&["snapshot", "show", "v@s"]);
+}

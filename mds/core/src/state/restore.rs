@@ -1,0 +1,186 @@
+//! Brings a backup of the state in line with the disks, which have gone on since (docs/decisions/061-restoring-metadata.md). All daemons are
+//! stopped meanwhile. Which copy of a PG counts: restore/copies.rs.
+//! X1: no epoch, id, generation or revision is given out that the lost history may have used.
+//! X2: what the disks show to be lost is reported, for the operator to accept.
+
+mod copies;
+
+use super::format::{contents, open, seal};
+use super::{ClusterState, FormatError};
+use ashlar_types::survey::Survey;
+use ashlar_types::view::Fences;
+use ashlar_types::{CHUNK_BYTES, ClusterId, LayerId, Name, OsdId, PgId, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+const SURVEY_MAGIC: [u8; 2] = *b"AV";
+const SURVEY_VERSION: u16 = 1;
+/// X1: ids of volumes and layers that were given out and have left no trace on any disk.
+const IDS_SKIPPED: u64 = 1_000_000;
+/// X1: counters that nobody reads go on from the time of day, in steps that no cluster uses up in a second.
+const COUNTS_PER_SECOND: u64 = 1 << 20;
+
+/// Where backup and disks disagree.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Finding {
+    #[error("{0} was not surveyed, or its disk is damaged: writes that only it has are lost")]
+    Unread(OsdId),
+    #[error("no surveyed copy of {0} has all that the others have: the most complete one counts")]
+    Incomplete(PgId),
+    #[error("{0} layers on the disks were made after the backup: the volumes and the writes in them are lost")]
+    UnknownLayers(usize),
+    #[error("volume {0} was snapshotted or reverted after the backup: it goes back to that moment")]
+    WentBack(Name),
+    #[error("layers of volume {0} were dropped or merged after the backup: it and its snapshots may be incomplete")]
+    LayersGone(Name),
+    #[error("volume {0} was deleted after the backup, and stays deleted")]
+    Deleted(Name),
+    #[error("volume {0} was extended after the backup: it gets a size that covers its data; extend it to what it was")]
+    Extended(Name),
+}
+
+impl Finding {
+    pub fn is_loss(&self) -> bool {
+        !matches!(self, Finding::Deleted(_) | Finding::Extended(_))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RestoreError {
+    #[error("the survey of {osd} is of cluster {found}, the backup of cluster {expected}")]
+    Foreign { osd: OsdId, found: ClusterId, expected: ClusterId },
+    #[error("there are two surveys of {0}")]
+    Twice(OsdId),
+    #[error("the backup cannot account for {0}, which split off after it was made; use a newer one")]
+    Split(PgId),
+}
+
+pub fn encode_survey(survey: &Survey) -> Vec<u8> {
+    seal(SURVEY_MAGIC, SURVEY_VERSION, survey)
+}
+
+pub fn decode_survey(bytes: &[u8]) -> Result<Survey, FormatError> {
+    contents("survey", open("survey", SURVEY_MAGIC, SURVEY_VERSION, bytes)?.1)
+}
+
+impl ClusterState {
+    /// The state to begin again with, as if a command had made it. `now`: seconds since 1970.
+    pub fn restored(mut self, surveys: &[Survey], now: u64) -> Result<(ClusterState, Vec<Finding>), RestoreError> {
+        let (taken_at, fresh) = (self.applied, now.saturating_mul(COUNTS_PER_SECOND));
+        for counter in [&mut self.applied, &mut self.next.session, &mut self.next.attachment, &mut self.next.barrier] {
+            *counter = fresh.max(*counter + COUNTS_PER_SECOND);
+        }
+        self.layout_changes();
+        let mut findings = self.restore_osds(surveys)?;
+        findings.extend(self.restore_pgs(surveys, findings.len())?);
+        findings.extend(self.restore_volumes(surveys));
+        let losses = findings.iter().filter(|finding| finding.is_loss()).count();
+        self.note(now, "restore".into(), format!("MdsRestore {{ backup: rev.{taken_at}, losses: {losses} }}"));
+        self.assert_invariants();
+        Ok((self, findings))
+    }
+
+    fn restore_osds(&mut self, surveys: &[Survey]) -> Result<Vec<Finding>, RestoreError> {
+        let mut is_whole = BTreeMap::new();
+        for Survey { cluster, osd, is_damaged, .. } in surveys {
+            if *cluster != self.cluster {
+                return Err(RestoreError::Foreign { osd: *osd, found: *cluster, expected: self.cluster });
+            }
+            if is_whole.insert(*osd, !is_damaged).is_some() {
+                return Err(RestoreError::Twice(*osd));
+            }
+        }
+        let all: BTreeSet<OsdId> = self.osds_known().map(|osd| osd.id).chain(is_whole.keys().copied()).collect();
+        all.iter().for_each(|osd| self.osd_found_stopped(*osd));
+        Ok(all.into_iter().filter(|osd| is_whole.get(osd) != Some(&true)).map(Finding::Unread).collect())
+    }
+
+    fn restore_volumes(&mut self, surveys: &[Survey]) -> Vec<Finding> {
+        // By pool: what a PG is told of ids that are gone takes in those of other pools.
+        let mut fences: BTreeMap<_, Fences> = BTreeMap::new();
+        let mut ends: BTreeMap<LayerId, u64> = BTreeMap::new();
+        for (pg, copy) in surveys.iter().flat_map(|survey| &survey.pgs) {
+            fences.entry(pg.pool).or_default().raise(&copy.fences);
+            self.next.pool = self.next.pool.max(pg.pool.0 + 1);
+            for chunk in copy.committed.keys().chain(copy.prepared.iter().map(|(chunk, _)| chunk)) {
+                let end = ends.entry(chunk.layer).or_default();
+                *end = (*end).max((u64::from(chunk.index.0) + 1) * u64::from(CHUNK_BYTES));
+            }
+        }
+        let unknown = ends.range(LayerId(self.next.layer)..).count();
+        let mut findings: Vec<Finding> = (unknown > 0).then_some(Finding::UnknownLayers(unknown)).into_iter().collect();
+        let volumes =
+            fences.values().flat_map(|f| f.gone.ranges().map(|(_, last)| last).chain(f.floors.keys().copied()));
+        self.next.volume = volumes.map(|id| id.0).fold(self.next.volume, u64::max) + IDS_SKIPPED;
+        let layers = fences.values().flat_map(|f| f.retired.ranges().map(|(_, last)| last)).chain(ends.keys().copied());
+        self.next.layer = layers.map(|id| id.0).fold(self.next.layer, u64::max) + IDS_SKIPPED;
+        for id in self.volumes.keys().copied().collect::<Vec<_>>() {
+            if let Some(fences) = fences.get(&self.volumes[&id].pool) {
+                findings.extend(self.restore_volume(id, fences, &ends));
+            }
+        }
+        findings
+    }
+
+    /// `ends`: up to which byte each layer has chunks.
+    fn restore_volume(&mut self, id: VolumeId, fences: &Fences, ends: &BTreeMap<LayerId, u64>) -> Vec<Finding> {
+        let volume = &self.volumes[&id];
+        let (name, seen) = (volume.name.clone(), fences.floors.get(&id).cloned().unwrap_or_default());
+        let is_gone = fences.gone.contains(id) || seen.closed;
+        if volume.floor.closed {
+            return Vec::new();
+        }
+        let ended: Vec<_> =
+            volume.attachments.keys().copied().filter(|id| is_gone || *id < seen.oldest_attachment).collect();
+        let mut findings = Vec::new();
+        if is_gone {
+            // What is in the bin, or only kept for its clones, goes by itself.
+            if self.is_listed(volume) {
+                findings.extend(
+                    volume
+                        .clones
+                        .values()
+                        .flatten()
+                        .filter(|clone| !fences.gone.contains(**clone))
+                        .map(|clone| Finding::LayersGone(self.volumes[clone].name.clone())),
+                );
+                self.end_attachments(id, &ended);
+                self.end(id);
+            }
+            findings.push(Finding::Deleted(name));
+            return findings;
+        }
+        let went_back = seen.stack_revision > volume.stack_revision;
+        let is_top_gone = fences.retired.contains(volume.top);
+        if self.layers_in_use(volume).iter().any(|layer| fences.retired.contains(*layer)) {
+            findings.push(Finding::LayersGone(name.clone()));
+        } else if went_back {
+            findings.push(Finding::WentBack(name.clone()));
+        }
+        let end = ends.get(&volume.top).copied().unwrap_or(0);
+        if !is_top_gone && end > volume.size.next_multiple_of(CHUNK_BYTES.into()) {
+            self.volumes.get_mut(&id).expect("looked up above").size = end;
+            self.revise_reserve(id, true);
+            findings.push(Finding::Extended(name));
+        }
+        let record = self.volumes.get_mut(&id).expect("looked up above");
+        let mut is_raised = went_back;
+        if went_back {
+            record.stack_revision.0 = seen.stack_revision.0 + 1;
+        }
+        for attachment in record.attachments.values_mut() {
+            // A process may have had it since, so the next one has to pass a barrier when it ends.
+            attachment.opened = true;
+            if let Some(generation) = seen.generations.get(&attachment.id).filter(|seen| **seen > attachment.generation)
+            {
+                attachment.generation = *generation;
+                record.floor.generations.insert(attachment.id, *generation);
+                is_raised = true;
+            }
+        }
+        if is_raised {
+            self.raise_floor(id, |_| {});
+        }
+        self.end_attachments(id, &ended);
+        findings
+    }
+}

@@ -1,0 +1,101 @@
+//! Who is in sync after a restore. The backup's word counts for a PG of which no disk has heard a later epoch. Otherwise members may have
+//! fallen behind or been exchanged, and only the versions of the chunks tell who has every acknowledged write.
+
+use super::{Finding, RestoreError};
+use crate::state::{ClusterState, Revised};
+use ashlar_types::layout::Turnover;
+use ashlar_types::survey::{PgSurvey, Survey};
+use ashlar_types::view::{PgConfig, place_chunk};
+use ashlar_types::{BootId, ChunkId, Epoch, OsdId, PgId, Version};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// X1: epochs that only a disk knows which was not surveyed.
+const EPOCHS_SKIPPED: u32 = 1000;
+
+type Copy<'a> = (OsdId, &'a PgSurvey);
+
+impl ClusterState {
+    /// `unread`: so many OSDs may have more than is known of them.
+    pub(super) fn restore_pgs(&mut self, surveys: &[Survey], unread: usize) -> Result<Vec<Finding>, RestoreError> {
+        let mut all: BTreeMap<PgId, Vec<Copy<'_>>> = BTreeMap::new();
+        for survey in surveys.iter().filter(|survey| !self.is_removed(survey.osd)) {
+            survey.pgs.iter().for_each(|(pg, copy)| all.entry(*pg).or_default().push((survey.osd, copy)));
+        }
+        if let Some(pg) = all.keys().find(|pg| self.pools.contains_key(&pg.pool) && !self.pgs.contains_key(pg)) {
+            return Err(RestoreError::Split(*pg));
+        }
+        let (modified, mut findings) = (self.touch_view(), Vec::new());
+        for before in self.pgs.values().map(|pg| pg.value.clone()).collect::<Vec<_>>() {
+            let (pg, copies) = (before.pg, all.remove(&before.pg).unwrap_or_default());
+            let promised = copies.iter().map(|(_, copy)| copy.promised).fold(before.epoch, Epoch::max);
+            let epoch = Epoch(promised.0.saturating_add(EPOCHS_SKIPPED)).min(Epoch::MAX);
+            let mut config = PgConfig { epoch, primary: None, primary_boot: BootId(0), ..before.clone() };
+            if promised > before.epoch {
+                let quorum = usize::from(before.min_size).saturating_sub(unread);
+                let (mut holders, is_complete) = self.holders(pg, copies, quorum);
+                findings.extend((!is_complete).then_some(Finding::Incomplete(pg)));
+                let replicas = usize::from(self.pools[&pg.pool].value.info.replicas);
+                holders.truncate(replicas);
+                holders.sort_by_key(|osd| before.members.iter().position(|member| member == osd));
+                let others = before.members.iter().filter(|osd| !holders.contains(osd));
+                config.members = holders.iter().chain(others).copied().take(replicas).collect();
+                config.in_sync = holders;
+                // They may have left and come back meanwhile, so they begin with nothing (T2).
+                let value =
+                    Turnover { since: config.joining().map(|osd| (osd, epoch)).collect(), ..Turnover::default() };
+                self.places.turnovers.insert(pg, Revised { modified, value });
+            } else if copies.iter().any(|(osd, _)| before.is_in_sync(*osd)) {
+                // One that was not surveyed may have gone on alone, and must not contradict the others later.
+                config.in_sync.retain(|member| copies.iter().any(|(osd, _)| osd == member));
+            }
+            self.pgs.insert(pg, Revised { modified, value: config });
+        }
+        Ok(findings)
+    }
+
+    /// The best copy and those that agree with it, and whether it has every write that may have been acknowledged: one that is committed
+    /// anywhere, or prepared at `quorum` OSDs (R12) and rolled back nowhere.
+    fn holders(&self, pg: PgId, mut copies: Vec<Copy<'_>>, quorum: usize) -> (Vec<OsdId>, bool) {
+        let rolled_back: BTreeSet<_> = copies.iter().flat_map(|(_, copy)| &copy.rolled_back).collect();
+        // Who has not promised an epoch in which something was committed was not in sync then.
+        let newest = copies
+            .iter()
+            .flat_map(|(_, copy)| copy.committed.values().map(|version| version.epoch().min(copy.promised)))
+            .max();
+        copies.retain(|(_, copy)| Some(copy.promised) >= newest);
+        let is_live = |chunk: ChunkId| copies.iter().all(|(_, copy)| !copy.fences.retired.contains(chunk.layer));
+        let counts = |(chunk, _): &(ChunkId, Version)| self.pg_of(*chunk) == Some(pg) && is_live(*chunk);
+        let is_widespread = |(chunk, version): &(ChunkId, Version)| {
+            copies.iter().filter(|(_, copy)| copy.has(*chunk, *version)).count() >= quorum
+        };
+        let decided: BTreeSet<_> = copies.iter().flat_map(|(_, copy)| committed(copy)).filter(counts).collect();
+        let prepared = copies.iter().flat_map(|(_, copy)| &copy.prepared).filter(|write| !rolled_back.contains(write));
+        let undecided: BTreeSet<_> = prepared.copied().filter(counts).filter(is_widespread).collect();
+        let lacks = |copy: &PgSurvey| {
+            [&decided, &undecided]
+                .map(|writes| writes.iter().filter(|(chunk, version)| !copy.has(*chunk, *version)).count())
+        };
+        let mut ranked = copies.clone();
+        ranked.sort_by_cached_key(|(_, copy)| (lacks(copy), Reverse(copy.promised)));
+        let (first, best) = ranked[0];
+        let covers =
+            |one: &PgSurvey, other| committed(other).all(|(chunk, version)| !is_live(chunk) || one.has(chunk, version));
+        let agrees = |copy| lacks(copy) == [0, 0] && covers(copy, best) && covers(best, copy);
+        (
+            ranked.iter().filter(|(osd, copy)| *osd == first || agrees(copy)).map(|(osd, _)| *osd).collect(),
+            lacks(best) == [0, 0],
+        )
+    }
+
+    /// `None`: of a layer that the backup does not know.
+    fn pg_of(&self, chunk: ChunkId) -> Option<PgId> {
+        let volume = &self.volumes[&self.layers.get(&chunk.layer)?.volume];
+        let pg_count = self.pools[&volume.pool].value.info.pg_count;
+        Some(PgId { pool: volume.pool, index: place_chunk(volume.placement_key, chunk.index, pg_count) })
+    }
+}
+
+fn committed(copy: &PgSurvey) -> impl Iterator<Item = (ChunkId, Version)> {
+    copy.committed.iter().map(|(chunk, version)| (*chunk, *version)).filter(|(_, version)| *version != Version::NONE)
+}
