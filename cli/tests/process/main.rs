@@ -40,3 +40,4 @@ mod scrub;
 mod shrinks;
 mod snapshots;
 mod unattended;
+mod upgrade;

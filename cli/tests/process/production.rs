@@ -6,6 +6,7 @@ use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
 use crate::support::{run, run_ok};
 use serde_json::Value;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,13 +19,19 @@ pub struct ByHand {
     pub folder: tempfile::TempDir,
     /// Their addresses, in the order of their ids.
     pub mds: Vec<String>,
+    /// For the next daemons and commands.
+    pub program: PathBuf,
 }
 
 impl ByHand {
     pub fn start(mds_nodes: usize) -> ByHand {
+        ByHand::start_with(&binary(), mds_nodes)
+    }
+
+    pub fn start_with(program: &Path, mds_nodes: usize) -> ByHand {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let mds: Vec<String> = (0..mds_nodes).map(|_| format!("127.0.0.1:{}", free_port())).collect();
-        let mut by_hand = ByHand { daemons: Daemons::default(), folder, mds };
+        let mut by_hand = ByHand { daemons: Daemons::default(), folder, mds, program: program.to_owned() };
         (1..=mds_nodes).for_each(|id| by_hand.start_mds(id));
         (1..=3).for_each(|id| by_hand.start_new_osd(id));
         let config = format!(
@@ -66,7 +73,7 @@ impl ByHand {
         let host = format!("host-{id}");
         let printed = self.json(&["osd", "create", "--disk", &disk, "--size", "1GiB", "--host", &host]);
         assert_eq!(printed["osd"], id);
-        let again = run(&mut self.command(&["osd", "create", "--disk", &disk]));
+        let again = run(Command::new(binary()).args(self.command(&["osd", "create", "--disk", &disk]).get_args()));
         assert!(again.stderr.contains("--force"), "a disk in use is not taken: {}", again.stderr);
         let config = printed["config_toml"].as_str().expect("the configuration").to_owned();
         self.run_daemon(&format!("osd-{id}"), "osd", &config);
@@ -76,13 +83,13 @@ impl ByHand {
         let path = self.folder.path().join(format!("{name}.toml"));
         std::fs::write(&path, config).expect("ours");
         let log = std::fs::File::create(self.folder.path().join(format!("{name}.log"))).expect("ours");
-        let mut command = Command::new(binary());
+        let mut command = Command::new(&self.program);
         command.arg(subcommand).arg("--config").arg(path).stderr(log);
         self.daemons.start(name, &mut command);
     }
 
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(&self.program);
         command.args(arguments).args(["--cluster", &self.mds.join(",")]);
         command
     }
