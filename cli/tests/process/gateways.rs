@@ -69,3 +69,16 @@ fn a_gateway_goes_when_no_volume_is_attached_to_it() {
     cluster.ok(&["down"]);
     assert_eq!(cluster.pids(), []);
 }
+
+#[test]
+fn volumes_go_to_the_least_loaded_gateway() {
+    let cluster = Cluster::up(&["--osds", "1", "--gateways", "2"]);
+    assert_ne!(cluster.volume("a", "8MiB").address, cluster.volume("b", "8MiB").address);
+    let listed = cluster.json(&["gateway", "list"]);
+    assert!(
+        listed.as_array().expect("a list").iter().all(|gateway| gateway["up"] == true && gateway["attachments"] == 1),
+        "{listed}"
+    );
+    assert!(cluster.fails(&["volume", "attach", "a", "--force", "--host", "nowhere"]).contains("no gateway on host"));
+    cluster.attach(&["a", "--force", "--host", listed[0]["host"].as_str().expect("told")]);
+}

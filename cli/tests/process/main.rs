@@ -7,6 +7,7 @@ mod wipes;
 
 mod api;
 mod api_kills;
+mod audit;
 mod backups;
 mod bad_input;
 mod bin;
