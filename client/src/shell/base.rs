@@ -68,7 +68,7 @@ impl Bases {
         Box::pin(async move {
             let key = (base.volume, base.layer);
             // One of which all clones had gone is over, though there may be new ones now.
-            if let Some(disk) = open.get(&key).and_then(Weak::upgrade).filter(|disk| !disk.volume.is_fenced()) {
+            if let Some(disk) = open.get(&key).and_then(Weak::upgrade).filter(|disk| !disk.is_over()) {
                 return Ok(disk);
             }
             let named = |source| OpenError::Control { name: clone.clone(), source };
@@ -207,6 +207,12 @@ impl Read {
 impl BaseDisk {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A gateway is granted a base only while it has a clone of it, and a lower one may be the first to learn that it had none.
+    fn is_over(&self) -> bool {
+        let below = self.below.as_ref().filter(|_| self.volume.stack().has_base);
+        self.volume.is_fenced() || below.is_some_and(|below| below.is_over())
     }
 
     /// As the map of a chunk says.
