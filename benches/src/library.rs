@@ -51,7 +51,7 @@ impl Library {
     ) -> Result<Library, BenchError> {
         let Attachments { mds, names, gateway } = attachments.clone();
         let runtime = load_runtime()?;
-        let control = ControlClient::new(mds)?;
+        let control = ControlClient::of_user(mds)?;
         let volumes = runtime.block_on(open_all(&control, &names, &gateway, mode))?;
         let device = Joined::of(volumes.iter().map(|volume| volume.clone() as Arc<dyn BlockDevice>).collect())?;
         let blocks = device.info().size / u64::from(BLOCK_BYTES);
@@ -130,7 +130,7 @@ pub fn gateway_name() -> String {
 pub fn create_volumes(mds: &[String], names: Vec<String>, bytes: u64) -> Result<(), BenchError> {
     let runtime = control_runtime()?;
     runtime.block_on(async {
-        let control = ControlClient::new(mds.iter().cloned())?;
+        let control = ControlClient::of_user(mds.iter().cloned())?;
         let create = |name: String| {
             let control = control.clone();
             async move {
@@ -162,7 +162,7 @@ impl Attachments {
     pub fn detach(self) -> Result<(), BenchError> {
         let runtime = control_runtime()?;
         runtime.block_on(async {
-            let control = ControlClient::new(self.mds)?;
+            let control = ControlClient::of_user(self.mds)?;
             let detach = |name: String| {
                 let (control, gateway) = (control.clone(), Some(self.gateway.clone()));
                 async move {

@@ -6,6 +6,7 @@ mod bin;
 mod diff;
 mod gateway;
 mod group;
+mod host;
 mod identity;
 mod iscsi;
 mod job;
@@ -28,6 +29,7 @@ pub use bin::{BinCommand, DeleteArgs, PurgeArgs};
 pub use diff::{Compared, SnapshotDiffArgs, VolumeDiffArgs};
 pub use gateway::{GatewayAction, GatewayCommand};
 pub use group::SnapshotGroupCommand;
+pub use host::{HostAddArgs, HostCommand, InitArgs, JoinArgs, SiteArgs};
 pub use identity::{IdentityCommand, RestoreAdminArgs};
 pub use iscsi::IscsiCommand;
 pub use job::{FlattenArgs, JobArgs, JobCommand};
@@ -68,7 +70,7 @@ pub struct CommandLine {
 #[derive(Clone, Debug, Args)]
 pub struct Global {
     /// The cluster: its folder, or HOST:PORT of its metadata nodes (several with commas) [default: $ASHLAR_CLUSTER, else
-    /// ~/.ashlar, the folder of `ashlar up`]
+    /// ~/.ashlar, the folder of `ashlar up`, else /etc/ashlar, that of `ashlar init` and `join`]
     #[arg(long, global = true, value_name = "DIR|HOST:PORT", value_parser = Place::parse)]
     pub cluster: Option<Place>,
     /// Print JSON for programs
@@ -82,6 +84,13 @@ pub enum Command {
     Up(UpArgs),
     /// Stop the cluster of a folder; its data stays
     Down(DownArgs),
+    /// Begin a cluster of several machines on this one: its id, its CA and its first metadata node
+    Init(InitArgs),
+    /// Make this machine a host of a cluster, with a token of `ashlar host add`
+    Join(JoinArgs),
+    /// Hosts: who may join, with which roles, and who is shut out
+    #[command(subcommand)]
+    Host(HostCommand),
     /// How the cluster is, what is wrong and what to do about it
     Status,
     /// Only what is wrong, what it means and what to do; fails if anything is
@@ -221,6 +230,12 @@ pub struct UpArgs {
     /// Stay, restart what dies, and stop everything at Ctrl-C
     #[arg(long)]
     pub foreground: bool,
+    /// Make a new cluster without TLS: every user of this machine may do everything with it
+    #[arg(long, conflicts_with = "tls")]
+    pub plaintext: bool,
+    /// Turn TLS on for a cluster that was made without, and is down
+    #[arg(long)]
+    pub tls: bool,
 }
 
 /// A day: whoever waits longer waits for ever.

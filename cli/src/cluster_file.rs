@@ -3,6 +3,7 @@
 
 use crate::config::parse_cluster;
 use crate::error::CliError;
+use crate::keyring::Keyring;
 use crate::layout::{Layout, Service};
 use ashlar_types::{ClusterId, MdsId, OsdId};
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,9 @@ pub struct ClusterFile {
     pub version: u32,
     /// The cluster's identity, 32 hexadecimal digits.
     pub cluster: String,
+    /// Whether its daemons have credentials.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tls: bool,
     /// Where `up` begins to look for OSDs' ports, for who keeps a range for this cluster.
     #[serde(default = "usual_osd_port", skip_serializing_if = "is_usual_osd_port")]
     pub osd_port_first: u16,
@@ -112,6 +116,7 @@ impl ClusterFile {
         ClusterFile {
             version: VERSION,
             cluster: cluster.to_string(),
+            tls: false,
             osd_port_first: OSD_PORT,
             osd_ids_unused: Vec::new(),
             gateway,
@@ -149,6 +154,10 @@ impl ClusterFile {
 
     pub fn id(&self, layout: &Layout) -> Result<ClusterId, CliError> {
         parse_cluster(&self.cluster).map_err(|reason| CliError::Config { path: layout.cluster_file(), reason })
+    }
+
+    pub fn keyring(&self, layout: &Layout) -> Option<Keyring> {
+        self.tls.then(|| Keyring::below(layout.root()))
     }
 
     pub fn mds_addresses(&self) -> Vec<String> {

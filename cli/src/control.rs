@@ -2,12 +2,14 @@
 
 use crate::error::CliError;
 use crate::placement;
+use ashlar_trust::{Credentials, Role, local, unix_now};
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, VolumeInfo};
 use ashlar_types::perf::OsdPerf;
 use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{ClusterId, Name, OsdId, PgId, Revision};
 use ashlar_wire_control::ControlClient;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 /// How long an election, or a restart of all nodes, may take.
@@ -34,8 +36,24 @@ pub struct ServiceStatus {
 }
 
 impl Control {
-    pub fn new(addresses: Vec<String>) -> Result<Control, CliError> {
-        Ok(Control { client: ControlClient::new(addresses)?, patience: PATIENCE })
+    pub fn new(addresses: Vec<String>, credentials: Option<&Path>) -> Result<Control, CliError> {
+        let credentials = credentials.map(Credentials::load).transpose()?;
+        if let Some(expired) = credentials.as_ref().filter(|own| own.check_time(unix_now()).is_err()) {
+            expired.renew_locally()?;
+        }
+        Ok(Control { client: ControlClient::with_credentials(addresses, credentials)?, patience: PATIENCE })
+    }
+
+    /// By a daemon's configuration. One without credentials that is started by hand beside a cluster of `ashlar up` has those of its user.
+    pub fn of_daemon(
+        mds: &[String],
+        credentials: Option<&Path>,
+        role: Role,
+        name: Option<&str>,
+    ) -> Result<Control, CliError> {
+        let Some(path) = credentials else { return Control::new(mds.to_vec(), local::find(mds).as_deref()) };
+        Credentials::load(path)?.check_holder(role, None, name)?;
+        Control::new(mds.to_vec(), credentials)
     }
 
     /// For those who ask by themselves.

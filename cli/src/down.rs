@@ -50,6 +50,7 @@ pub fn stop_all(layout: &Layout, cluster: &ClusterFile, patience: Duration) -> R
     killed.extend(stop(layout, &pick(|s| matches!(s, Service::Gateway(_) | Service::Api)), patience)?);
     killed.extend(stop(layout, &pick(|s| matches!(s, Service::Mds(_))), patience)?);
     killed.extend(stop(layout, &pick(|s| matches!(s, Service::Osd(_))), patience)?);
+    crate::up::tls::withdraw(layout, cluster);
     Ok(killed)
 }
 

@@ -53,6 +53,10 @@ pub enum CliError {
     Down { folder: PathBuf },
     #[error(transparent)]
     Control(#[from] ControlClientError),
+    #[error(transparent)]
+    Trust(#[from] ashlar_trust::TrustError),
+    #[error(transparent)]
+    Token(#[from] ashlar_trust::TokenError),
     /// A peer of another version, or our bug.
     #[error("the metadata service answered {request} with something else: {reply}")]
     Unexpected { request: &'static str, reply: String },

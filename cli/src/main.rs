@@ -12,6 +12,8 @@ mod documents;
 mod down;
 mod error;
 mod health;
+mod host_folder;
+mod keyring;
 mod layout;
 mod master_key;
 mod name_template;
@@ -34,6 +36,7 @@ use args::{
     AuditCommand, BackupCommand, ChaosCommand, Command, CommandLine, GatewayAction, Global, IdentityCommand, MdsAction,
     OsdAction,
 };
+use ashlar_trust::Role;
 use clap::Parser;
 use clap::error::ErrorKind;
 use commands::{mds, mds_backup, osd_set};
@@ -111,6 +114,9 @@ fn run(command_line: CommandLine) -> Result<Output, CliError> {
                 Err(CliError::Conflict { what: "say what to do with OSDs; see `ashlar osd --help`".into() })
             }
         },
+        Command::Init(args) => commands::enrol::init(args),
+        Command::Join(args) => block_on(commands::enrol::join(args)),
+        Command::Host(command) => ask(place, async |control, place| commands::host::run(control, place, command).await),
         Command::Down(args) => down::run(&args, place),
         Command::Up(args) => block_on(up::run(args, place, json)),
         Command::Status => ask(place, async |control, place| commands::status::run(control, place).await),
@@ -144,7 +150,7 @@ fn run(command_line: CommandLine) -> Result<Output, CliError> {
 fn mds_action(place: Option<Place>, action: MdsAction) -> Result<Output, CliError> {
     match action {
         MdsAction::List => ask(place, async |control, _| mds::list(control).await),
-        MdsAction::Add(args) => ask(place, async |control, _| mds::add(control, args).await),
+        MdsAction::Add(args) => ask_as(Role::Mds, place, async |control, place| mds::add(control, place, args).await),
         MdsAction::Remove { id } => ask(place, async |control, _| mds::remove(control, id).await),
         MdsAction::TransferLeader { id } => ask(place, async |control, _| mds::transfer_leader(control, id).await),
         MdsAction::Backup { file, config: None } => {
@@ -174,7 +180,7 @@ fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliErro
         OsdAction::Kill { id } => commands::osd::kill(place, id),
         OsdAction::Start { id } => block_on(commands::osd::start(place, id)),
         OsdAction::Create(args) => {
-            ask(place, async |control, place| commands::disk::create(control, place, args).await)
+            ask_as(Role::Osd, place, async |control, place| commands::disk::create(control, place, args).await)
         }
         OsdAction::Inspect(args) => commands::inspect::inspect(&args),
         OsdAction::Survey { disk, file } => mds_backup::survey(&disk, &file),
@@ -187,9 +193,25 @@ fn ask(
     place: Option<Place>,
     command: impl AsyncFnOnce(&Control, &Place) -> Result<Output, CliError>,
 ) -> Result<Output, CliError> {
+    ask_as(Role::Admin, place, command)
+}
+
+/// The same for one that a host of this role may give too.
+fn ask_as(
+    role: Role,
+    place: Option<Place>,
+    command: impl AsyncFnOnce(&Control, &Place) -> Result<Output, CliError>,
+) -> Result<Output, CliError> {
     let place = Place::or_default(place)?;
-    let control = Control::new(place.mds_addresses()?)?;
-    block_on(command(&control, &place))
+    let control = Control::new(place.mds_addresses()?, place.credentials(role)?.as_deref())?;
+    block_on(async {
+        let output = command(&control, &place).await?;
+        // No daemon looks after an administrator's certificate.
+        if let Err(error) = control.client().renew_if_due().await {
+            output::note(&format!("ashlar: the certificate is due for renewal, which failed: {error}"));
+        }
+        Ok(output)
+    })
 }
 
 fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {

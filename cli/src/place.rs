@@ -2,14 +2,19 @@
 
 use crate::cluster_file::{ClusterFile, GatewayEntry, MdsEntry};
 use crate::error::CliError;
+use crate::host_folder::{FOLDER_DEFAULT, HostFolder};
 use crate::layout::{Layout, Service};
 use crate::process::running;
+use ashlar_trust::{Role, local};
 use std::path::{Path, PathBuf};
 
 /// What `--cluster` and `$ASHLAR_CLUSTER` name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
+    /// Of `ashlar up`.
     Folder(PathBuf),
+    /// Of `ashlar init` or `ashlar join`.
+    Host(HostFolder),
     /// `HOST:PORT` of metadata nodes.
     Addresses(Vec<String>),
 }
@@ -28,7 +33,7 @@ impl Place {
         if !text.contains('/') && parts.iter().all(|part| is_address(part)) {
             return Ok(Place::Addresses(parts.into_iter().map(str::to_owned).collect()));
         }
-        Ok(Place::Folder(PathBuf::from(text)))
+        Ok(HostFolder::at(Path::new(text)).map_or_else(|| Place::Folder(PathBuf::from(text)), Place::Host))
     }
 
     /// The folder of `ashlar up`: `~/.ashlar`.
@@ -39,7 +44,7 @@ impl Place {
         }
     }
 
-    /// What `--cluster` says, else `$ASHLAR_CLUSTER` (empty is as good as unset), else the folder of `up`.
+    /// What `--cluster` says, else `$ASHLAR_CLUSTER` (empty is as good as unset), else the folder of `up`, or this host's if only that is there.
     pub fn or_default(place: Option<Place>) -> Result<Place, CliError> {
         if let Some(place) = place {
             return Ok(place);
@@ -48,14 +53,22 @@ impl Place {
             Ok(text) if !text.trim().is_empty() => {
                 Place::parse(&text).map_err(|error| CliError::Conflict { what: format!("$ASHLAR_CLUSTER: {error}") })
             }
-            _ => Place::default_folder().map(Place::Folder),
+            _ => {
+                let own = Place::default_folder();
+                let host =
+                    HostFolder::at(Path::new(FOLDER_DEFAULT)).filter(|_| !own.as_ref().is_ok_and(|own| own.exists()));
+                host.map_or_else(|| own.map(Place::Folder), |host| Ok(Place::Host(host)))
+            }
         }
     }
 
     /// The folder that `up` and `down` work on.
     pub fn folder_for(dir: Option<PathBuf>, place: Option<Place>, command: &'static str) -> Result<PathBuf, CliError> {
         match (dir, Place::or_default(place)) {
-            (Some(dir), _) => Ok(dir),
+            (Some(dir), _) if HostFolder::at(&dir).is_none() => Ok(dir),
+            (Some(_), _) | (None, Ok(Place::Host(_))) => Err(CliError::Conflict {
+                what: format!("`{command}` works on a folder of `ashlar up`, not on one of `ashlar init` or `join`"),
+            }),
             (None, Ok(Place::Folder(dir))) => Ok(dir),
             (None, Ok(Place::Addresses(_))) => Err(CliError::NeedsFolder { command }),
             (None, Err(error)) => Err(error),
@@ -72,6 +85,7 @@ impl Place {
     pub fn mds_addresses(&self) -> Result<Vec<String>, CliError> {
         match self {
             Place::Addresses(addresses) => Ok(addresses.clone()),
+            Place::Host(folder) => Ok(folder.load()?.mds),
             Place::Folder(folder) => {
                 let (layout, cluster) = open_folder(folder)?;
                 // Nodes that a person runs elsewhere have no pid file here; ours, when they are down, answer nobody.
@@ -84,6 +98,22 @@ impl Place {
                 Ok(cluster.mds_addresses())
             }
         }
+    }
+
+    /// The file for a command that an administrator may give, or `role`. `None`: without TLS.
+    pub fn credentials(&self, role: Role) -> Result<Option<PathBuf>, CliError> {
+        let found = match self {
+            Place::Host(folder) => Some(folder.keyring().for_command(role)),
+            Place::Folder(folder) => {
+                let (layout, cluster) = open_folder(folder)?;
+                cluster.keyring(&layout).map(|keyring| keyring.path(Role::Admin))
+            }
+            Place::Addresses(addresses) if addresses.iter().all(|at| local::loopback_port(at).is_some()) => {
+                local::find(addresses)
+            }
+            Place::Addresses(_) => HostFolder::at(Path::new(FOLDER_DEFAULT)).map(|own| own.keyring().for_command(role)),
+        };
+        Ok(local::named().or(found))
     }
 
     /// The gateways of the folder, if this names one, and whether each runs.

@@ -23,7 +23,7 @@ pub struct Control {
 impl Control {
     pub fn connect(mds: &[String]) -> Result<Control, BenchError> {
         let runtime = control_runtime()?;
-        let client = runtime.block_on(async { ControlClient::new(mds.iter().cloned()) })?;
+        let client = runtime.block_on(async { ControlClient::of_user(mds.iter().cloned()) })?;
         let control = Control { runtime, client };
         // The connection is made with the first request, which is not to be measured.
         control.view()?;

@@ -38,7 +38,7 @@ impl Served {
         let (name, boot) = (gateway_name(), BootId(RandomState::new().build_hasher().finish() | 1));
         let options = GatewayOptions { base_cache_bytes: cache_bytes, jobs_max: 0, ..GatewayOptions::default() };
         let (control, gateway) = runtime.block_on(async {
-            let control = ControlClient::new(mds.iter().cloned())?;
+            let control = ControlClient::of_user(mds.iter().cloned())?;
             let gateway = Gateway::connect(Arc::new(control.clone()), name.clone(), boot, options).await?;
             Ok::<_, BenchError>((control, gateway))
         })?;

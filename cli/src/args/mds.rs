@@ -18,7 +18,7 @@ pub struct MdsCommand {
 pub enum MdsAction {
     /// List the metadata nodes: who leads, who votes, and who is behind
     List,
-    /// Let a new node join; prints the configuration to start it with
+    /// Let a new node join; prints the configuration to start it with, and saves it if this is its host
     Add(MdsAddArgs),
     /// Take a node out for good; its process stops by itself
     Remove {
@@ -48,9 +48,9 @@ pub struct MdsAddArgs {
     pub id: MdsId,
     /// HOST:PORT at which clients and the other nodes reach it
     pub address: String,
-    /// Folder of its log and state, on its machine
-    #[arg(long, value_name = "PATH", default_value = "/var/lib/ashlar/mds")]
-    pub data_dir: PathBuf,
+    /// Folder of its log and state, on its machine [default: /var/lib/ashlar/mds, or mds in the --dir of `ashlar join`]
+    #[arg(long, value_name = "PATH")]
+    pub data_dir: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]

@@ -133,8 +133,8 @@ pub struct OsdCreateArgs {
     #[arg(long, value_name = "PERCENT", default_value_t = OsdPlace::WEIGHT, value_parser = weight_range(), allow_hyphen_values = true)]
     pub weight: u32,
     /// Also if the disk holds something else, which is lost
-    #[arg(long)]
-    pub force: bool,
+    #[arg(long, alias = "force")]
+    pub wipe: bool,
 }
 
 #[derive(Debug, Args)]

@@ -1,32 +1,45 @@
 //! `ashlar osd create`: makes a disk an OSD's.
 
-use super::osd_set;
+use super::{mds, osd_set};
 use crate::args::OsdCreateArgs;
+use crate::cluster_file::replace_file;
 use crate::config::ConfigFile as _;
 use crate::config::OsdDaemonConfig;
 use crate::control::Control;
 use crate::disk::{self, NewDisk};
 use crate::error::CliError;
+use crate::keyring::Keyring;
 use crate::output::Output;
 use crate::place::Place;
 use crate::up::host_name;
+use ashlar_trust::Role;
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
 use serde_json::json;
+use std::net::SocketAddr;
 
-pub async fn create(control: &Control, place: &Place, args: OsdCreateArgs) -> Result<Output, CliError> {
+pub async fn create(control: &Control, place: &Place, mut args: OsdCreateArgs) -> Result<Output, CliError> {
     let absolute = |source| CliError::File { action: "find", path: args.disk.clone(), source };
     let path = std::path::absolute(&args.disk).map_err(absolute)?;
-    if let (false, Some((cluster, osd))) = (args.force, disk::owner(&path)) {
-        let what = format!("disk {} holds {osd} of cluster {cluster}; --force destroys it", path.display());
+    if let (false, Some((cluster, osd))) = (args.wipe, disk::owner(&path)) {
+        let what = format!("disk {} holds {osd} of cluster {cluster}; --wipe destroys it", path.display());
         return Err(CliError::Conflict { what });
     }
+    // Without a host's folder an example; where it listens only its machine knows.
+    let (mut listen, mut nodes) = ("127.0.0.1:0".to_owned(), place.mds_addresses()?);
+    if let Place::Host(folder) = place {
+        folder.check_writable()?;
+        let own = folder.load()?;
+        (args.rack, args.zone) = (args.rack.or(own.rack), args.zone.or(own.zone));
+        args.host = args.host.or(Some(own.name.into()));
+        (listen, nodes) = (SocketAddr::new(own.storage_address, 0).to_string(), mds::addresses(control).await?);
+    }
     let host = args.host.clone().unwrap_or_else(host_name);
+    let credentials = Keyring::of(control).map(|keyring| keyring.provide(Role::Osd, &host)).transpose()?;
     let cluster = control.view().await?.cluster;
-    let config = OsdDaemonConfig::new(path.clone(), OsdId(0), cluster, place.mds_addresses()?);
-    // An example; where it listens only its machine knows.
-    let config = OsdDaemonConfig { listen: "127.0.0.1:0".to_owned(), host: host.clone(), ..config };
-    let new = NewDisk { bytes: args.size, preallocate: args.preallocate, force: args.force };
+    let config = OsdDaemonConfig::new(path.clone(), OsdId(0), cluster, nodes);
+    let config = OsdDaemonConfig { listen, credentials, host: host.clone(), ..config };
+    let new = NewDisk { bytes: args.size, preallocate: args.preallocate, force: args.wipe };
     disk::check(config.clone(), new).await?;
     let (id, cluster) = control.osd_create(host).await?;
     if let Err(failure) = osd_set::describe_new(control, id, args.rack, args.zone, args.class, args.weight).await {
@@ -36,10 +49,15 @@ pub async fn create(control: &Control, place: &Place, args: OsdCreateArgs) -> Re
     }
     let config = OsdDaemonConfig { osd: id, cluster, ..config };
     disk::prepare(config.clone(), new).await?;
-    let text = format!(
-        "# {id} of cluster {cluster}: save this, correct the addresses, and run `ashlar osd --config FILE`.\n{}",
-        config.to_toml()
-    );
+    let way = match place {
+        Place::Host(folder) => {
+            let daemon = format!("osd-{}", id.0);
+            replace_file(&folder.config(&daemon), &config.to_toml())?;
+            format!("this is saved as {}; run `{}`", folder.config(&daemon).display(), folder.start_command(&daemon))
+        }
+        _ => "save this, correct the addresses, and run `ashlar osd --config FILE`".to_owned(),
+    };
+    let text = format!("# {id} of cluster {cluster}: {way}.\n{}", config.to_toml());
     Ok(Output::new(
         text,
         json!({ "osd": id.0, "disk": path, "config": config.to_json(), "config_toml": config.to_toml() }),

@@ -36,7 +36,8 @@ pub async fn choose(control: &Control, args: &AttachArgs) -> Result<String, CliE
             portals.iter().any(|kept| kept.value.name == gateway.name && !kept.value.address.is_empty())
         });
     }
-    best(&control.view().await?, &host_name(), &able, &holders).map(str::to_owned).ok_or_else(|| {
+    let caller = control.client().credentials().map_or_else(host_name, |own| own.identity().name.into());
+    best(&control.view().await?, &caller, &able, &holders).map(str::to_owned).ok_or_else(|| {
         let on_host = args.host.as_ref().map_or_else(String::new, |host| format!(" on host {host:?}"));
         CliError::NoGateway { wanted: format!("{}gateway{on_host}", if args.iscsi { "iSCSI " } else { "" }) }
     })

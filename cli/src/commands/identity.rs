@@ -9,6 +9,7 @@ use crate::openrc;
 use crate::output::Output;
 use crate::place::Place;
 use crate::up::host_name;
+use ashlar_trust::Role;
 use ashlar_volume_api::core::Fault;
 use ashlar_volume_api::service::{Identity, Service};
 use serde_json::json;
@@ -25,7 +26,7 @@ pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Res
         return Err(refused("keystone: users and their roles are there, not in the cluster"));
     }
     let openrc = config.openrc.as_ref().ok_or_else(|| refused("openrc: must say where the new password goes"))?;
-    let control = Control::new(config.mds.clone())?;
+    let control = Control::of_daemon(&config.mds, config.credentials.as_deref(), Role::Api, None)?;
     // Who can't reach the cluster keeps his old password.
     control.view().await?;
     let url = config.identity_url();

@@ -4,11 +4,16 @@ use crate::args::MdsAddArgs;
 use crate::config::{ConfigFile as _, MdsConfig, PeerConfig};
 use crate::control::Control;
 use crate::error::CliError;
+use crate::host_folder::{FOLDER_DEFAULT, HostFolder};
+use crate::keyring::Keyring;
 use crate::output::{Output, Table};
+use crate::place::Place;
+use ashlar_trust::{Role, local};
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlReply, ControlRequest, MdsNode};
 use serde_json::{Value, json};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
     let nodes = nodes(control).await?;
@@ -33,8 +38,23 @@ async fn nodes(control: &Control) -> Result<Vec<MdsNode>, CliError> {
     }
 }
 
-pub async fn add(control: &Control, args: MdsAddArgs) -> Result<Output, CliError> {
+pub async fn addresses(control: &Control) -> Result<Vec<String>, CliError> {
+    Ok(nodes(control).await?.into_iter().map(|node| node.address).collect())
+}
+
+pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<Output, CliError> {
     let MdsAddArgs { id, address, data_dir } = args;
+    // The node is to run on this machine if it has that address, and the CA's key.
+    let is_here = UdpSocket::bind(address.as_str()).is_ok();
+    let own_keys = Keyring::of(control).filter(|keyring| is_here && keyring.authority().exists());
+    let own_folder = match place {
+        Place::Host(folder) if own_keys.is_some() && !folder.config("mds").exists() => Some(folder),
+        _ => None,
+    };
+    own_folder.map(HostFolder::check_writable).transpose()?;
+    let usual = HostFolder::new(Path::new(FOLDER_DEFAULT))?;
+    let data_dir = data_dir.unwrap_or_else(|| own_folder.unwrap_or(&usual).data().join("mds"));
+    let credentials = control.client().credentials().map(|_| own_keys.unwrap_or(usual.keyring()).path(Role::Mds));
     control.ask(ControlRequest::MdsAdd { node: id, address: address.clone() }).await?;
     let port = address.rsplit_once(':').map_or("", |(_, port)| port);
     let listen = address.parse::<SocketAddr>().map_or_else(|_| format!("0.0.0.0:{port}"), |listen| listen.to_string());
@@ -42,6 +62,8 @@ pub async fn add(control: &Control, args: MdsAddArgs) -> Result<Output, CliError
     let config = MdsConfig {
         id: id.0,
         data_dir,
+        allow_plaintext: credentials.is_none() && local::loopback_port(&listen).is_none(),
+        credentials,
         listen,
         peers: peers.collect(),
         join: true,
@@ -50,7 +72,15 @@ pub async fn add(control: &Control, args: MdsAddArgs) -> Result<Output, CliError
         osd_out_after: ashlar_mds::osd_out_after_default(),
     };
     let toml = config.to_toml();
-    let text = format!("# {id} may join: save this on its machine, and run `ashlar mds --config FILE` there.\n{toml}");
+    let way = match own_folder {
+        Some(folder) => {
+            folder.write_config("mds", &toml)?;
+            folder.set_mds(&config.peers.iter().map(|peer| peer.address.clone()).collect::<Vec<_>>())?;
+            format!("this is saved as {}; run `{}`", folder.config("mds").display(), folder.start_command("mds"))
+        }
+        None => "save this on its machine, and run `ashlar mds --config FILE` there".to_owned(),
+    };
+    let text = format!("# {id} may join: {way}.\n{toml}");
     Ok(Output::new(text, json!({ "mds": id.0, "config": config.to_json(), "config_toml": toml })))
 }
 

@@ -16,6 +16,9 @@ pub struct ApiConfig {
     pub listen: SocketAddr,
     /// The metadata nodes, `HOST:PORT` each.
     pub mds: Vec<String>,
+    /// The file with its key and certificate. Default: none, for a cluster without TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<PathBuf>,
     /// `http://HOST:PORT` or `https://...` as clients reach it, for links in answers. Without it they begin as the client's request did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_endpoint: Option<String>,

@@ -16,6 +16,9 @@ pub struct GatewayConfig {
     pub host: Option<String>,
     /// The metadata nodes, `HOST:PORT` each.
     pub mds: Vec<String>,
+    /// The file with its key and certificate. Default: none, for a cluster without TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<PathBuf>,
     /// `ADDRESS:PORT` to serve NBD on.
     pub nbd_listen: SocketAddr,
     /// `HOST:PORT` at which clients reach that, if it isn't what `nbd_listen` says. Must be given where that is all addresses.
@@ -157,6 +160,7 @@ mod tests {
             host: None,
             mds: vec!["127.0.0.1:7400".into()],
             nbd_listen: "127.0.0.1:10809".parse().expect("an address"),
+            credentials: None,
             nbd_advertise: None,
             nbd_socket: "/run/nbd.sock".into(),
             nbd_connections_max: GatewayConfig::CONNECTIONS_DEFAULT,

@@ -136,10 +136,13 @@ mod tests {
             bin_window: "01:00-05:00".into(),
             osd_out_after: 1,
             join: true,
+            credentials: Some("/c".into()),
+            allow_plaintext: true,
         };
         let osd = OsdDaemonConfig {
             advertise: Some("h:1".into()),
             capacity: Some(1),
+            credentials: Some("/c".into()),
             log_bytes: Some(1),
             index_cache_bytes: Some(1),
             ..OsdDaemonConfig::new("/d", OsdId(1), ClusterId(1), Vec::new())
@@ -148,6 +151,7 @@ mod tests {
         let gateway = GatewayConfig {
             name: "g".into(),
             host: Some("h".into()),
+            credentials: Some("/c".into()),
             mds: Vec::new(),
             nbd_listen: "127.0.0.1:1".parse().expect("an address"),
             nbd_advertise: Some("h:1".into()),
@@ -184,6 +188,7 @@ mod tests {
             public_endpoint: Some("http://h".into()),
             gateway: Some("g".into()),
             iscsi_chap: true,
+            credentials: Some("/c".into()),
             connections_max: 1,
             backup_folder: Some("/b".into()),
             backup_s3: Some(s3),

@@ -9,6 +9,7 @@ use crate::error::CliError;
 use crate::output::Output;
 use crate::up::host_name;
 use crate::{master_key, openrc};
+use ashlar_trust::Role;
 use ashlar_types::ClusterId;
 use ashlar_volume_api::core::Fault;
 use ashlar_volume_api::core::secret::seal::MasterKey;
@@ -43,7 +44,8 @@ fn threads() -> usize {
 
 async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
     let daemon = |what| move |source: std::io::Error| CliError::Daemon { what, source: source.into() };
-    let control = Control::new(config.mds.clone())?;
+    let control = Control::of_daemon(&config.mds, config.credentials.as_deref(), Role::Api, None)?;
+    tokio::spawn(control.client().clone().keep_renewed());
     let mut ended = std::pin::pin!(asked_to_end());
     let cluster = tokio::select! {
         cluster = find_cluster(&control) => cluster,
@@ -95,10 +97,11 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
 
 /// Daemons may start in any order: waits for the metadata service as long as it takes.
 async fn find_cluster(control: &Control) -> ClusterId {
+    let mut told = None;
     loop {
         match control.view().await {
             Ok(view) => return view.cluster,
-            Err(error) => tracing::warn!(error = error.one_line(), "waiting for the metadata service"),
+            Err(error) => super::tell_of_waiting(&mut told, &error),
         }
         tokio::time::sleep(PAUSE).await;
     }

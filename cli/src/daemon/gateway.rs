@@ -5,11 +5,13 @@ use super::iscsi::{self, Portal};
 use super::{asked_to_end, runtime};
 use crate::args::DaemonArgs;
 use crate::config::GatewayConfig;
+use crate::control::Control;
 use crate::down;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_client::{Gateway, GatewayOptions, OpenError};
 use ashlar_driver_nbd::{ExportEntry, ExportFuture, Exports, Limits, Server};
+use ashlar_trust::Role;
 use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::{BlockDevice, BootId, Level};
 use ashlar_wire_control::ControlClient;
@@ -57,7 +59,9 @@ fn raise_open_files_limit() {
 }
 
 async fn serve(config: GatewayConfig) -> Result<(), CliError> {
-    let control = ControlClient::new(config.mds.clone())?;
+    let control = Control::of_daemon(&config.mds, config.credentials.as_deref(), Role::Gateway, Some(&config.name))?;
+    let control = control.client().clone();
+    tokio::spawn(control.clone().keep_renewed());
     let boot = BootId(super::random_u64()?);
     let mut ended = std::pin::pin!(asked_to_end());
     let gateway = tokio::select! {
@@ -152,11 +156,12 @@ async fn connect(config: &GatewayConfig, control: &ControlClient, boot: BootId) 
     let base_cache_bytes = config.clone_cache_bytes.unwrap_or(defaults.base_cache_bytes);
     let jobs_max = config.jobs_max.unwrap_or(defaults.jobs_max);
     let options = GatewayOptions { close_patience: CLOSE_PATIENCE, base_cache_bytes, jobs_max, ..defaults };
+    let mut told = None;
     loop {
         let control = Arc::new(control.clone());
         match Gateway::connect(control, config.name.clone(), boot, options).await {
             Ok(gateway) => return gateway,
-            Err(error) => tracing::warn!(%error, "waiting for the metadata service"),
+            Err(error) => super::tell_of_waiting(&mut told, &error),
         }
         tokio::time::sleep(PAUSE).await;
     }

@@ -14,6 +14,7 @@ use crate::output::Output;
 use crate::process;
 use serde_json::Value;
 use std::io::IsTerminal;
+use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -92,6 +93,15 @@ async fn asked_to_end() -> Result<(), CliError> {
         std::process::exit(1);
     });
     Ok(())
+}
+
+/// A certificate is refused at once, so without a limit this would be said several times a second.
+fn tell_of_waiting(told: &mut Option<Instant>, error: &dyn std::error::Error) {
+    const PERIOD: Duration = Duration::from_secs(10);
+    if told.is_none_or(|told| told.elapsed() >= PERIOD) {
+        *told = Some(Instant::now());
+        tracing::warn!(error = crate::error::reasons(error), "waiting for the metadata service");
+    }
 }
 
 /// For what must differ each time a process starts.

@@ -1,5 +1,6 @@
 //! The daemons' configuration files as `up` decides them.
 
+use super::tls;
 use crate::cluster_file::ClusterFile;
 use crate::config::{self, ApiConfig, GatewayConfig, IscsiConfig, MdsConfig, OsdDaemonConfig, PeerConfig};
 use crate::error::CliError;
@@ -29,6 +30,8 @@ fn write_mds(layout: &Layout, cluster: &ClusterFile, id: MdsId) -> Result<(), Cl
         bin_window: ashlar_mds::bin_window_default(),
         osd_out_after: ashlar_mds::osd_out_after_default(),
         join: false,
+        credentials: tls::credentials(layout, cluster, Service::Mds(id))?,
+        allow_plaintext: false,
     };
     // All but these two is up's own.
     config::write_decided(&layout.config(Service::Mds(id)), fresh, |config, fresh| {
@@ -40,11 +43,13 @@ fn write_mds(layout: &Layout, cluster: &ClusterFile, id: MdsId) -> Result<(), Cl
 fn write_osd(layout: &Layout, cluster: &ClusterFile, id: OsdId) -> Result<(), CliError> {
     let Some(entry) = cluster.osd.iter().find(|osd| osd.id == id) else { return Ok(()) };
     let fresh = osd_config(layout, cluster, id, &entry.disk, &entry.address)?;
+    let fresh = OsdDaemonConfig { credentials: tls::credentials(layout, cluster, Service::Osd(id))?, ..fresh };
     config::write_decided(&layout.config(Service::Osd(id)), fresh, |config, fresh| {
         config.disk = fresh.disk;
         config.osd = fresh.osd;
         config.cluster = fresh.cluster;
         config.mds = fresh.mds;
+        config.credentials = fresh.credentials;
         config.listen = fresh.listen;
     })
 }
@@ -81,6 +86,7 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
         name: entry.name.clone(),
         host: None,
         mds: cluster.mds_addresses(),
+        credentials: tls::credentials(layout, cluster, Service::Gateway(number))?,
         nbd_listen,
         nbd_advertise: None,
         nbd_socket: entry.nbd_socket.clone(),
@@ -92,6 +98,7 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
     config::write_decided(&layout.config(Service::Gateway(number)), fresh, |config, fresh| {
         config.name = fresh.name;
         config.mds = fresh.mds;
+        config.credentials = fresh.credentials;
         config.nbd_listen = fresh.nbd_listen;
         config.nbd_socket = fresh.nbd_socket;
         config.iscsi = match (config.iscsi.take(), fresh.iscsi) {
@@ -111,6 +118,7 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliError> {
     let fresh = ApiConfig {
         listen,
         mds: cluster.mds_addresses(),
+        credentials: tls::credentials(layout, cluster, Service::Api)?,
         public_endpoint: None,
         gateway: Some(cluster.gateway.name.clone()),
         iscsi_chap: true,
@@ -125,6 +133,7 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliError> {
     config::write_decided(&path, fresh, |config, fresh| {
         config.listen = fresh.listen;
         config.mds = fresh.mds;
+        config.credentials = fresh.credentials;
         config.gateway = fresh.gateway;
         config.openrc = fresh.openrc;
         config.master_key_file = fresh.master_key_file;

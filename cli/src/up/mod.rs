@@ -9,8 +9,10 @@ mod plan;
 mod ports;
 mod services;
 mod supervise;
+pub mod tls;
 
 pub use configs::host_name;
+pub use ports::{API_PORT, MDS_PORT, NBD_PORT};
 pub use services::Services;
 
 use crate::args::UpArgs;
@@ -50,7 +52,8 @@ pub async fn run(args: UpArgs, place: Option<Place>, as_json: bool) -> Result<Ou
     let _held = args.foreground.then(|| process::hold_pid_file(&layout.supervisor_file())).transpose()?;
     let begin = Instant::now();
     let wish = wish(&args)?;
-    let (cluster, mut failures) = begin_cluster(&layout, &wish).await?;
+    let (mut cluster, mut failures) = begin_cluster(&layout, &wish).await?;
+    tls::decide(&layout, &mut cluster, &args)?;
     let mut services = Services::new(&layout, cluster);
     tokio::select! {
         brought_up = bring_everything_up(&mut services, wish.gateways) => failures.extend(brought_up?),
@@ -156,7 +159,7 @@ fn new_cluster(layout: &Layout) -> Result<ClusterFile, CliError> {
     Ok(ClusterFile::new(cluster, MdsEntry { id, address: mds }, gateway))
 }
 
-fn random_u128() -> Result<u128, CliError> {
+pub fn random_u128() -> Result<u128, CliError> {
     let mut bytes = [0u8; 16];
     crate::random::fill(&mut bytes)?;
     // 0 stands for no cluster.
@@ -173,6 +176,7 @@ async fn bring_everything_up(
     if let Some(failure) = services.bring_up(&mds).await?.into_iter().next() {
         return Err(failure);
     }
+    tls::publish(services.layout, &services.cluster);
     let control = services.control()?;
     let mut failures = add_pending(services, &control).await?;
     let is_whole = failures.is_empty();
@@ -296,6 +300,7 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
         "folder": layout.root(),
         "cluster": cluster.cluster,
         "mds": cluster.mds_addresses(),
+        "tls": cluster.tls,
         "nbd_address": cluster.gateway.nbd,
         "nbd_socket": cluster.gateway.nbd_socket,
         "iscsi_address": cluster.gateway.iscsi,

@@ -3,13 +3,14 @@
 //! taken its port in between. One that finds its port taken ends with [`EXIT_ADDRESS_IN_USE`] and gets another port.
 //! S2: a metadata node keeps its address as long as any daemon runs that was told it.
 
-use super::{configs, ports};
+use super::{configs, ports, tls};
 use crate::cluster_file::{ApiEntry, ClusterFile};
 use crate::control::Control;
 use crate::error::{CliError, EXIT_ADDRESS_IN_USE};
 use crate::layout::{Layout, Service};
 use crate::output::note;
 use crate::process;
+use ashlar_trust::Role;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, OsdId};
 use ashlar_volume_api::http::CLUSTER_HEADER;
@@ -49,19 +50,22 @@ impl<'a> Services<'a> {
     }
 
     pub fn control(&self) -> Result<Control, CliError> {
-        Control::new(self.cluster.mds_addresses())
+        let admin = self.cluster.keyring(self.layout).map(|keyring| keyring.path(Role::Admin));
+        Control::new(self.cluster.mds_addresses(), admin.as_deref())
     }
 
     /// Starts what does not run and waits until all serve. What fails is returned with its reason; the others are waited for.
     pub async fn bring_up(&mut self, services: &[Service]) -> Result<Vec<CliError>, CliError> {
+        let control = self.control()?;
         let before = if services.iter().any(|s| matches!(s, Service::Osd(_))) {
-            self.control()?.view().await?
+            control.view().await?
         } else {
             ClusterView::default()
         };
         let mut failures = Vec::new();
         let mut waiting = Vec::new();
         for service in services {
+            tls::follow_host(self.layout, &control, &before, *service).await?;
             match self.start_if_down(*service) {
                 Ok(is_new) => {
                     let boot_before = boot_of(&before, *service).filter(|_| is_new);

@@ -162,7 +162,7 @@ impl Cloud {
     /// Keys of what the API keeps with the metadata service.
     fn records(&self) -> Vec<String> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let client = ControlClient::new(self.mds.clone()).expect("addresses");
+        let client = ControlClient::of_user(self.mds.clone()).expect("addresses");
         let (mut keys, mut revision, mut whole_at) = (Vec::new(), Revision(0), Revision(0));
         loop {
             let reply = runtime.block_on(client.request(ControlRequest::RecordsSince { revision, whole_at }));

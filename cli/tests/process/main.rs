@@ -20,6 +20,7 @@ mod differences;
 mod gateways;
 mod golden;
 mod groups;
+mod hosts;
 mod images;
 mod iscsi;
 mod iscsi_discovery;

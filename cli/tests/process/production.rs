@@ -74,7 +74,7 @@ impl ByHand {
         let printed = self.json(&["osd", "create", "--disk", &disk, "--size", "1GiB", "--host", &host]);
         assert_eq!(printed["osd"], id);
         let again = run(Command::new(binary()).args(self.command(&["osd", "create", "--disk", &disk]).get_args()));
-        assert!(again.stderr.contains("--force"), "a disk in use is not taken: {}", again.stderr);
+        assert!(again.stderr.contains("--wipe"), "a disk in use is not taken: {}", again.stderr);
         let config = printed["config_toml"].as_str().expect("the configuration").to_owned();
         self.run_daemon(&format!("osd-{id}"), "osd", &config);
     }

@@ -35,6 +35,12 @@ pub struct MdsConfig {
     /// nodes, since the leader's counts.
     #[serde(default = "osd_out_after_default")]
     pub osd_out_after: u64,
+    /// The file with this node's key and certificate; the CA's key lies beside it. Without it there is no TLS, and everybody may do everything.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<PathBuf>,
+    /// Whoever comes without TLS may do everything, also beside `credentials` and beyond loopback: while a cluster changes over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_plaintext: bool,
 }
 
 /// A machine has started again by then.
@@ -101,6 +107,11 @@ impl MdsConfig {
         };
         if listen.port() == 0 {
             return wrong("listen", "a port must be named; 0 would give another one at each start".into());
+        }
+        if self.credentials.is_none() && !self.allow_plaintext && !listen.ip().is_loopback() {
+            let way =
+                "docs/security.md says how a cluster gets them; until then `allow_plaintext = true` lets everybody in";
+            return wrong("credentials", format!("are needed to listen on {}; {way}", listen.ip()));
         }
         let cluster = match &self.cluster {
             None => None,
@@ -171,6 +182,8 @@ mod tests {
             bin_window: bin_window_default(),
             osd_out_after: osd_out_after_default(),
             join: false,
+            credentials: None,
+            allow_plaintext: false,
         }
     }
 
@@ -219,6 +232,7 @@ mod tests {
         assert_eq!(refused(|c| c.data_dir = "".into()), "data_dir");
         assert_eq!(refused(|c| c.listen = "localhost".into()), "listen");
         assert_eq!(refused(|c| c.listen = "127.0.0.1:0".into()), "listen");
+        assert_eq!(refused(|c| c.listen = "0.0.0.0:7400".into()), "credentials");
         assert_eq!(refused(|c| c.peers.clear()), "peers");
         assert_eq!(refused(|c| c.peers[0].address = "nowhere".into()), "peers");
         assert_eq!(refused(|c| c.peers.push(PeerConfig { id: 2, address: "b:1".into() })), "peers");

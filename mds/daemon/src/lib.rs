@@ -4,8 +4,12 @@
 //!
 //! [`run`] is everything; [`MdsConfig`] is what it takes.
 
+mod access;
 pub mod backup;
+mod caller;
 mod config;
+mod enrolment;
+mod listener;
 mod node_thread;
 mod server;
 mod store;
@@ -16,13 +20,16 @@ pub use config::{ConfigError, MdsConfig, PeerConfig, bin_window_default, osd_out
 pub use store::StoreError;
 
 use ashlar_mds_core::node::{MetadataNode, NodeError};
-use ashlar_wire_control::MESSAGE_BYTES_MAX;
 use ashlar_wire_control::proto::control_server::ControlServer;
+use ashlar_wire_control::proto::enrolment_server::EnrolmentServer;
 use ashlar_wire_control::proto::raft_transport_server::RaftTransportServer;
+use ashlar_wire_control::{ControlClient, ControlClientError, MESSAGE_BYTES_MAX};
+use enrolment::{EnrolmentService, Keys};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
@@ -38,6 +45,10 @@ pub enum MdsError {
         "a restored node begins as a group of one; take the other nodes out of `peers`, and add new ones with `ashlar mds add`"
     )]
     NotAlone,
+    #[error(transparent)]
+    Credentials(#[from] ashlar_trust::TrustError),
+    #[error(transparent)]
+    Control(#[from] ControlClientError),
     #[error("cannot listen on {address}: {source}")]
     Listen { address: SocketAddr, source: io::Error },
     #[error("the control server ended: {source}")]
@@ -54,7 +65,17 @@ const GOODBYE: Duration = Duration::from_millis(500);
 /// Runs a metadata node until `shutdown` is ready, or until it cannot go on. Begins a new data folder if there is none.
 /// Returns `Ok` once everything is stopped and the folder is closed.
 pub async fn run(config: MdsConfig, shutdown: impl Future<Output = ()>) -> Result<(), MdsError> {
-    let settings = config.check()?;
+    let mut settings = config.check()?;
+    let keys = config.credentials.as_deref().map(|path| Keys::load(path, settings.cluster)).transpose()?;
+    let credentials = keys.as_ref().map(|keys| keys.credentials.clone());
+    // So a folder of another cluster is refused, and a new one gets the certificate's.
+    settings.cluster = credentials.as_ref().map(|own| own.identity().cluster).or(settings.cluster);
+    let renewal =
+        ControlClient::with_credentials(settings.peers.values().cloned(), credentials.clone())?.keep_renewed();
+    let door = listener::Door { credentials, allows_plaintext: config.allow_plaintext };
+    if door.allows_plaintext {
+        tracing::warn!("allow_plaintext is set: whoever reaches this node may do everything");
+    }
     let opened = store::open(&settings)?;
     let cluster = opened.node_config.cluster;
     let node = MetadataNode::restore(opened.node_config.clone(), opened.durable)?;
@@ -63,7 +84,7 @@ pub async fn run(config: MdsConfig, shutdown: impl Future<Output = ()>) -> Resul
     tracing::info!(mds = settings.id.0, %cluster, listen = %settings.listen, "metadata node starts");
 
     let book = Arc::new(transport::AddressBook::default());
-    let raft_out = transport::Outgoing::new(&opened.node_config, book.clone());
+    let raft_out = transport::Outgoing::new(&opened.node_config, book.clone(), door.clone());
     let told_of_peers = raft_out.node();
     let (handle, mut done) =
         node_thread::start(node, opened.store, raft_out).map_err(|source| MdsError::Thread { source })?;
@@ -71,16 +92,22 @@ pub async fn run(config: MdsConfig, shutdown: impl Future<Output = ()>) -> Resul
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let control = server::ControlService::new(handle.clone());
     let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book);
+    let enrolment = keys.map(|keys| EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys)));
+    let (accepted, connections) = tokio::sync::mpsc::channel(1);
     let server = Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(5)))
         // Requests are small, so tonic's own limit (4 MiB) holds for them; the snapshots of older nodes are not.
-        .add_service(ControlServer::new(control))
+        .add_service(ControlServer::with_interceptor(control, caller::turn_strangers_away))
         .add_service(RaftTransportServer::new(raft).max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .serve_with_incoming_shutdown(incoming, async {
+        .add_optional_service(enrolment.map(|service| service.max_decoding_message_size(enrolment::REQUEST_BYTES_MAX)))
+        .serve_with_incoming_shutdown(ReceiverStream::new(connections), async {
             // Told to stop, or nobody is left who could tell: the same.
             let _ = stopped.await;
         });
     let mut server = tokio::spawn(server);
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(door.serve(incoming, accepted));
+    tasks.spawn(renewal);
 
     let ended = tokio::select! {
         () = shutdown => None,
@@ -97,6 +124,7 @@ pub async fn run(config: MdsConfig, shutdown: impl Future<Output = ()>) -> Resul
         None => done.await.unwrap_or(Err(MdsError::Panicked)),
     };
     let _ = stop.send(());
+    tasks.shutdown().await;
     // A client that does not hang up is left behind.
     let _ = tokio::time::timeout(GOODBYE, &mut server).await;
     server.abort();

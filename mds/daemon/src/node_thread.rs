@@ -2,9 +2,12 @@
 //! All events that wait are stepped through before the disk is written, so one flush serves them all.
 
 use crate::MdsError;
+use crate::access::{self, Refusal};
+use crate::caller::{Caller, Denial, Revocations};
 use crate::store::Store;
 use crate::transport::Outgoing;
 use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist};
+use ashlar_trust::Identity;
 use ashlar_types::capability::Secret;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
@@ -22,11 +25,12 @@ const INPUTS_MAX: usize = 16_384;
 const BATCH_MAX: usize = 256;
 const CLOCK_PERIOD: Duration = Duration::from_millis(1000);
 
-type Answer = Result<ControlReply, ControlError>;
+/// What the node said, unless the caller was not allowed to ask.
+type Answer = Result<Result<ControlReply, ControlError>, Denial>;
 
 pub(crate) enum Input {
     Event(NodeEvent),
-    Request { request: ControlRequest, by: String, answer: oneshot::Sender<Answer> },
+    Request { caller: Caller, request: ControlRequest, answer: oneshot::Sender<Answer> },
     View { since: Revision, answer: oneshot::Sender<ClusterView> },
     Stop,
 }
@@ -41,16 +45,18 @@ pub(crate) struct Published {
     pub(crate) leader: Option<String>,
     /// Changes when the group's nodes are others, or elsewhere.
     pub(crate) nodes_changed: u64,
+    pub(crate) revocations: Revocations,
 }
 
 impl Published {
-    fn of(node: &MetadataNode) -> Published {
+    fn of(node: &MetadataNode, revocations: Revocations) -> Published {
         Published {
             view_revision: node.state().view_revision(),
             is_leader: node.is_leader(),
             level: node.state().level(),
             leader: node.leader_address(),
             nodes_changed: node.nodes_changed(),
+            revocations,
         }
     }
 }
@@ -62,14 +68,17 @@ pub(crate) struct NodeHandle {
 }
 
 impl NodeHandle {
-    /// `by`: the caller, for the audit trail.
-    pub(crate) async fn request(&self, request: ControlRequest, by: String) -> Answer {
+    pub(crate) async fn request(&self, caller: Caller, request: ControlRequest) -> Answer {
         let (answer, answered) = oneshot::channel();
-        match self.inputs.try_send(Input::Request { request, by, answer }) {
-            Ok(()) => answered.await.unwrap_or(Err(ControlError::Undecided)),
-            Err(TrySendError::Full(_)) => Err(ControlError::Busy),
-            Err(TrySendError::Disconnected(_)) => Err(ControlError::NotLeader { leader: None }),
+        match self.inputs.try_send(Input::Request { caller, request, answer }) {
+            Ok(()) => answered.await.unwrap_or(Ok(Err(ControlError::Undecided))),
+            Err(TrySendError::Full(_)) => Ok(Err(ControlError::Busy)),
+            Err(TrySendError::Disconnected(_)) => Ok(Err(ControlError::NotLeader { leader: None })),
         }
+    }
+
+    pub(crate) fn admit<'a>(&self, caller: &'a Caller) -> Result<Option<&'a Identity>, Denial> {
+        caller.admit(&self.published.borrow().revocations)
     }
 
     /// `None` when the node has stopped, or has too much to do.
@@ -91,7 +100,7 @@ impl NodeHandle {
     pub(crate) fn stop(&self) {
         // Where the queue is full the thread is behind, not gone: it takes this as soon as it has room.
         let inputs = self.inputs.clone();
-        std::thread::spawn(move || inputs.send(Input::Stop));
+        std::thread::spawn(move || drop(inputs.send(Input::Stop)));
     }
 }
 
@@ -104,13 +113,15 @@ pub(crate) fn start(
     let (inputs, receiver) = sync_channel(INPUTS_MAX);
     let mut entropy = Secret([0; 32]);
     std::fs::File::open("/dev/urandom")?.read_exact(&mut entropy.0)?;
-    let (publish, published) = watch::channel(Published::of(&node));
+    let revocations = (node.state().applied(), Revocations::of(node.state()));
+    let (publish, published) = watch::channel(Published::of(&node, revocations.1.clone()));
     let (ended, done) = oneshot::channel();
     let thread = NodeThread {
         node,
         store,
         raft_out,
         publish,
+        revocations,
         answers: HashMap::new(),
         last_request: 0,
         timer: now(),
@@ -132,6 +143,8 @@ struct NodeThread {
     store: Store,
     raft_out: Outgoing,
     publish: watch::Sender<Published>,
+    /// As of this index of the log.
+    revocations: (u64, Revocations),
     /// By the id given to the node; never iterated.
     answers: HashMap<u64, oneshot::Sender<Answer>>,
     last_request: u64,
@@ -171,10 +184,14 @@ impl NodeThread {
     fn take(&mut self, input: Input) {
         match input {
             Input::Event(event) => self.step(event),
-            Input::Request { request, by, answer } => {
+            Input::Request { caller, mut request, answer } => {
+                if let Some(refusal) = self.refusal(&caller, &mut request) {
+                    let _ = answer.send(refusal);
+                    return;
+                }
                 self.last_request += 1;
                 self.answers.insert(self.last_request, answer);
-                self.step(NodeEvent::RequestBy { id: self.last_request, request, by });
+                self.step(NodeEvent::RequestBy { id: self.last_request, request, by: caller.to_string() });
             }
             Input::View { since, answer } => {
                 // Nobody waits any more: nothing to do.
@@ -182,6 +199,36 @@ impl NodeThread {
             }
             Input::Stop => {}
         }
+    }
+
+    /// The answer to a request that the node is not to see.
+    fn refusal(&mut self, caller: &Caller, request: &mut ControlRequest) -> Option<Answer> {
+        let who = match caller.admit(&self.revocations()) {
+            Ok(who) => who?,
+            Err(denial) => return Some(Err(denial)),
+        };
+        let verdict = access::authorise(who, request, self.node.state());
+        // A follower grants and changes nothing, so its old state may let a request pass; it must not refuse one.
+        if (self.node.is_leader() || verdict.is_err())
+            && let Err(error) = self.node.check_up_to_date()
+        {
+            return Some(Ok(Err(error)));
+        }
+        Some(match verdict.err()? {
+            Refusal::Outdated(error) => Ok(Err(error)),
+            Refusal::Forbidden(what) => {
+                tracing::info!(%caller, what, "denied");
+                Err(Denial::Forbidden { who: who.clone(), what })
+            }
+        })
+    }
+
+    fn revocations(&mut self) -> Revocations {
+        let state = self.node.state();
+        if self.revocations.0 != state.applied() {
+            self.revocations = (state.applied(), Revocations::of(state));
+        }
+        self.revocations.1.clone()
     }
 
     fn step(&mut self, event: NodeEvent) {
@@ -193,7 +240,7 @@ impl NodeThread {
                 NodeAction::Send { to, bytes } => self.raft_out.send(to, self.node.address(to), bytes),
                 NodeAction::Reply { id, result } => {
                     if let Some(answer) = self.answers.remove(&id) {
-                        let _ = answer.send(result);
+                        let _ = answer.send(Ok(result));
                     }
                 }
                 NodeAction::NextTimer(at) => self.timer = at,
@@ -228,8 +275,9 @@ impl NodeThread {
         Ok(())
     }
 
-    fn tell(&self) {
-        let news = Published::of(&self.node);
+    fn tell(&mut self) {
+        let revocations = self.revocations();
+        let news = Published::of(&self.node, revocations);
         self.publish.send_if_modified(|old| {
             let changed = *old != news;
             *old = news;

@@ -1,9 +1,12 @@
 //! The gRPC services: messages in, events to the node, answers out.
 
+use crate::access;
+use crate::caller::{Caller, Denial};
 use crate::node_thread::{NodeHandle, Published};
 use crate::transport::{ADDRESS_HEADER, AddressBook, PIECES_HEADER};
 use crate::views::Views;
 use ashlar_mds_core::node::NodeEvent;
+use ashlar_trust::Role;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
 use ashlar_types::{BootId, ClusterId, MdsId, OsdId, Revision};
 use ashlar_wire_control::convert::{cluster_from_bytes, level_from_proto};
@@ -49,21 +52,27 @@ impl ControlService {
 #[tonic::async_trait]
 impl Control for ControlService {
     async fn request(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
+        let caller = Caller::of(&request);
+        let who = self.node.admit(&caller)?;
         if let Err(refusal) = self.check_level(request.get_ref().level) {
             return Ok(Response::new(Err(refusal).into()));
         }
-        let by = request.remote_addr().map_or_else(String::new, |address| address.ip().to_string());
         let request = ControlRequest::try_from(request.into_inner());
         let request = request.map_err(|e| Status::invalid_argument(e.to_string()))?;
-        Ok(Response::new(self.node.request(request, by).await.into()))
+        let mut answer = self.node.request(caller.clone(), request).await?;
+        if let (Some(who), Ok(reply)) = (who, &mut answer) {
+            access::redact(who, reply);
+        }
+        Ok(Response::new(answer.into()))
     }
 
     type WatchStream = BoxStream<proto::WatchItem>;
 
     async fn watch(&self, request: Request<proto::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let caller = Caller::of(&request);
         let (items, stream) = mpsc::channel(ITEMS_WAITING_MAX);
         let from = Revision(request.into_inner().revision);
-        let watcher = Watcher { node: self.node.clone(), views: self.views.clone(), items };
+        let watcher = Watcher { node: self.node.clone(), views: self.views.clone(), caller, items };
         tokio::spawn(watcher.run(from));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
@@ -74,8 +83,9 @@ impl Control for ControlService {
         &self,
         request: Request<Streaming<proto::OsdHeartbeat>>,
     ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+        let caller = Caller::of(&request);
         let (answers, stream) = mpsc::channel(ITEMS_WAITING_MAX);
-        tokio::spawn(listen(self.node.clone(), request.into_inner(), answers));
+        tokio::spawn(listen(self.node.clone(), caller, request.into_inner(), answers));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 }
@@ -85,6 +95,7 @@ impl Control for ControlService {
 struct Watcher {
     node: NodeHandle,
     views: Arc<Views>,
+    caller: Caller,
     items: mpsc::Sender<Result<proto::WatchItem, Status>>,
 }
 
@@ -93,8 +104,12 @@ impl Watcher {
         let mut published = self.node.published();
         let begin = published.borrow().nodes_changed;
         loop {
-            let Published { view_revision, is_leader, leader, nodes_changed, .. } =
+            let Published { view_revision, is_leader, leader, nodes_changed, revocations, .. } =
                 published.borrow_and_update().clone();
+            if let Err(denial) = self.caller.admit(&revocations) {
+                let _ = self.items.send(Err(denial.into())).await;
+                return;
+            }
             if nodes_changed != begin {
                 return;
             }
@@ -122,9 +137,11 @@ impl Watcher {
     }
 }
 
-/// The heartbeats of one OSD process. Their end is told to the detector, whatever its cause.
+/// The heartbeats of one OSD process. Their end is told to the detector, unless this side ends them: an OSD whose connection has outlived its
+/// certificate is back at once with the new one.
 async fn listen(
     node: NodeHandle,
+    caller: Caller,
     mut heartbeats: Streaming<proto::OsdHeartbeat>,
     answers: mpsc::Sender<Result<proto::HeartbeatAnswer, Status>>,
 ) {
@@ -143,7 +160,13 @@ async fn listen(
         let level = level_from_proto(heartbeat.level);
         let heartbeat = OsdHeartbeat::from(heartbeat);
         let from = (heartbeat.osd, heartbeat.boot);
-        let result = node.request(ControlRequest::OsdHeartbeat(heartbeat), String::new()).await;
+        let result = match node.request(caller.clone(), ControlRequest::OsdHeartbeat(heartbeat)).await {
+            Ok(result) => result,
+            Err(denial) => {
+                let _ = answers.send(Err(denial.into())).await;
+                return;
+            }
+        };
         let answer = match result {
             Ok(ControlReply::Done { revision }) => {
                 if heard.replace(from).is_none() {
@@ -175,6 +198,15 @@ impl RaftService {
         RaftService { node, id, cluster, book }
     }
 
+    fn admit(&self, caller: &Caller) -> Result<(), Denial> {
+        match self.node.admit(caller)? {
+            Some(who) if who.role != Role::Mds => {
+                Err(Denial::Forbidden { who: who.clone(), what: "act as a metadata node".into() })
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn check(&self, message: &proto::RaftMessage) -> Result<(), Status> {
         let cluster = cluster_from_bytes("RaftMessage.cluster", &message.cluster);
         if cluster.as_ref() != Ok(&self.cluster) || message.to != self.id.0 {
@@ -190,6 +222,8 @@ impl RaftTransport for RaftService {
         &self,
         request: Request<Streaming<proto::RaftMessage>>,
     ) -> Result<Response<proto::RaftEnd>, Status> {
+        let caller = Caller::of(&request);
+        self.admit(&caller)?;
         let address = request.metadata().get(ADDRESS_HEADER).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let mut pieces = request.metadata().contains_key(PIECES_HEADER).then(Vec::new);
         let mut sender = None;
@@ -203,6 +237,7 @@ impl RaftTransport for RaftService {
                     Err(_) => return Err(Status::unavailable("the node has stopped")),
                 },
             };
+            self.admit(&caller)?;
             let Some(message) = message else {
                 if let (Some(bytes), Some(from)) = (pieces, sender) {
                     self.node.event(NodeEvent::RaftMessage { from, bytes });

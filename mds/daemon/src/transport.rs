@@ -2,12 +2,14 @@
 //! T1: a large message, which only a snapshot is, goes in pieces by a call of its own: heartbeats don't wait behind it. One at a time to each peer.
 //! T2: each call says where its sender is reached. A node that was away may not know who leads by now, and has to answer him.
 
+use crate::listener::Door;
 use crate::node_thread::NodeHandle;
 use ashlar_mds_core::node::{NodeConfig, NodeEvent};
 use ashlar_types::{ClusterId, Level, MdsId};
 use ashlar_wire_control::convert::cluster_to_bytes;
 use ashlar_wire_control::proto::RaftMessage;
 use ashlar_wire_control::proto::raft_transport_client::RaftTransportClient;
+use ashlar_wire_control::{DialError, Security, dial};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -18,7 +20,7 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 /// `HOST:PORT` of the sender (T2).
 pub(crate) const ADDRESS_HEADER: &str = "ashlar-address";
@@ -31,9 +33,6 @@ const PIECE_BYTES: usize = 1 << 20;
 const MESSAGES_MAX: usize = 1024;
 /// Peers whose addresses are kept: far more than a group ever has.
 const PEERS_MAX: usize = 64;
-const CONNECT_LIMIT: Duration = Duration::from_secs(1);
-/// A peer that is stopped but not closed is given up after twice this.
-const KEEPALIVE: Duration = Duration::from_secs(1);
 /// Between two attempts to connect.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -94,8 +93,9 @@ pub(crate) struct Outgoing {
     tasks: JoinSet<()>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 struct Sender {
+    door: Door,
     id: MdsId,
     cluster: ClusterId,
     /// None where no header can hold it.
@@ -105,9 +105,9 @@ struct Sender {
 
 impl Outgoing {
     /// Has to be called within a tokio runtime.
-    pub(crate) fn new(config: &NodeConfig, book: Arc<AddressBook>) -> Outgoing {
+    pub(crate) fn new(config: &NodeConfig, book: Arc<AddressBook>, door: Door) -> Outgoing {
         let address = config.peers.get(&config.id).and_then(|address| address.parse().ok());
-        let us = Sender { id: config.id, cluster: config.cluster, address, book };
+        let us = Sender { door, id: config.id, cluster: config.cluster, address, book };
         let (runtime, peers) = (Handle::current(), BTreeMap::new());
         Outgoing { us, node: Arc::default(), runtime, peers, tasks: JoinSet::new() }
     }
@@ -197,18 +197,22 @@ impl Peer {
     async fn connect(&self) -> Result<RaftTransportClient<Channel>, Failure> {
         let mut failure = Failure::from("nobody has told its address");
         for address in self.us.book.of(self.them) {
-            let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-                .connect_timeout(CONNECT_LIMIT)
-                .tcp_nodelay(true)
-                .http2_keep_alive_interval(KEEPALIVE)
-                .keep_alive_timeout(KEEPALIVE)
-                .keep_alive_while_idle(true);
-            match endpoint.connect().await {
+            match self.dial(&address).await {
                 Ok(channel) => return Ok(RaftTransportClient::new(channel)),
                 Err(error) => failure = error.into(),
             }
         }
         Err(failure)
+    }
+
+    async fn dial(&self, address: &str) -> Result<Channel, DialError> {
+        let Door { credentials, allows_plaintext } = &self.us.door;
+        let Some(credentials) = credentials else { return dial(address, &Security::Plaintext).await };
+        match dial(address, &Security::Member(credentials.clone())).await {
+            // The peer may not have changed over yet.
+            Err(_) if *allows_plaintext => dial(address, &Security::Plaintext).await,
+            dialled => dialled,
+        }
     }
 
     fn request<T>(&self, messages: T) -> Request<T> {

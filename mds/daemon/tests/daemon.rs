@@ -59,6 +59,8 @@ fn group(folder: &Path, size: usize) -> Vec<Daemon> {
         bin_window: bin_window_default(),
         osd_out_after: osd_out_after_default(),
         join: false,
+        credentials: None,
+        allow_plaintext: false,
     };
     peers.iter().map(|peer| Daemon { config: config(peer), running: None }).collect()
 }

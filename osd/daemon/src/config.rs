@@ -1,6 +1,7 @@
 //! Configuration of one OSD. Read once at start, checked whole, printed; nothing in it changes while the daemon runs.
 
 use crate::error::OsdError;
+use ashlar_trust::{Credentials, Role};
 use ashlar_types::{ClusterId, OsdId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -22,6 +23,9 @@ pub struct OsdDaemonConfig {
     pub cluster: ClusterId,
     /// Endpoints of the metadata service, `HOST:PORT` each; at least one. No default.
     pub mds: Vec<String>,
+    /// The file with the key and certificate of this host's OSDs. Default: none, for a cluster without TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<PathBuf>,
     /// Where to listen for the data protocol, `IP:PORT`; port 0 chooses a free one. Default `0.0.0.0:0`.
     #[serde(default = "default_listen")]
     pub listen: String,
@@ -52,6 +56,7 @@ impl OsdDaemonConfig {
             osd,
             cluster,
             mds,
+            credentials: None,
             listen: default_listen(),
             advertise: None,
             host: default_host(),
@@ -102,6 +107,13 @@ impl OsdDaemonConfig {
         check_size("capacity", self.capacity, 64 * MIB, u64::MAX >> 1)?;
         check_size("log_bytes", self.log_bytes, 4 * MIB, 16 << 30)?;
         check_size("index_cache_bytes", self.index_cache_bytes, MIB, 1 << 40)
+    }
+
+    pub(crate) fn load_credentials(&self) -> Result<Option<Credentials>, OsdError> {
+        let Some(path) = &self.credentials else { return Ok(None) };
+        let credentials = Credentials::load(path)?;
+        credentials.check_holder(Role::Osd, Some(self.cluster), Some(&self.host))?;
+        Ok(Some(credentials))
     }
 
     pub(crate) fn listen_address(&self) -> Result<SocketAddr, OsdError> {

@@ -118,6 +118,7 @@ impl Control {
     }
 
     async fn serve(self: Arc<Self>, mut inbox: mpsc::Receiver<ToControl>, shutdown: Shutdown) -> Result<(), OsdError> {
+        tokio::spawn(self.client.clone().keep_renewed());
         let mut views = self.client.watch(Revision(0));
         let mut stop = shutdown.sender.subscribe();
         let mut alive = None;
@@ -244,6 +245,7 @@ impl Control {
                 )) => {
                     return Err(error);
                 }
+                Err(ControlClientError::Denied { reason }) => return Err(ControlError::Invalid(reason)),
                 Err(error) if !has_warned => {
                     tracing::warn!(osd = osd.0, %error, "cannot register yet");
                     has_warned = true;
@@ -299,6 +301,8 @@ impl Control {
         }
         match sent {
             Err(ControlClientError::Refused(ControlError::Invalid(_) | ControlError::NotFound { .. })) => false,
+            // Registering connects anew, and says why if that fails too.
+            Err(ControlClientError::Denied { .. } | ControlClientError::Untrusted { .. }) => false,
             Err(error) => {
                 tracing::debug!(osd = osd.0, %error, "a heartbeat was lost");
                 tokio::time::sleep(HEARTBEAT_RETRY).await;

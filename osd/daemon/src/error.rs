@@ -22,7 +22,7 @@ pub enum OsdError {
     InUse { disk: PathBuf },
     #[error("disk {}: has {have} bytes, the configuration says {need}", disk.display())]
     TooSmall { disk: PathBuf, have: u64, need: u64 },
-    #[error("disk {}: holds {found}; nothing was written. Use --force to destroy it", disk.display())]
+    #[error("disk {}: holds {found}; nothing was written. Use --wipe to destroy it", disk.display())]
     Occupied { disk: PathBuf, found: String },
     /// The file system under a disk file is full; the disk itself is undamaged.
     #[error("disk {}: the file system that holds this file is full; free some space and start the OSD again", disk.display())]
@@ -41,6 +41,8 @@ pub enum OsdError {
     System { what: &'static str, source: io::Error },
     #[error("{source}")]
     Control { source: ashlar_wire_control::ControlClientError },
+    #[error(transparent)]
+    Credentials(#[from] ashlar_trust::TrustError),
     /// Another process serves this OSD now, or the cluster doesn't know it.
     #[error("{osd} is refused by the metadata service: {source}")]
     Refused { osd: ashlar_types::OsdId, source: ashlar_types::control::ControlError },

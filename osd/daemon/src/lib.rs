@@ -75,6 +75,7 @@ pub fn run(config: OsdDaemonConfig, shutdown: Shutdown) -> Result<(), OsdError> 
 pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Result<(), OsdError> {
     config.check()?;
     tracing::info!(osd = config.osd.0, ?config, "configuration");
+    let credentials = config.load_credentials()?;
     allow_many_descriptors();
     let disk = Disk::open(&config.disk)?;
     let store = mkfs::store_config(&config, &disk)?;
@@ -90,7 +91,8 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     };
     tracing::info!(osd = config.osd.0, %boot, address = identity.address, disk = %config.disk.display(), "starts");
 
-    let client = ControlClient::new(config.mds.clone()).map_err(|source| OsdError::Control { source })?;
+    let client = ControlClient::with_credentials(config.mds.clone(), credentials)
+        .map_err(|source| OsdError::Control { source })?;
     let (port, inbox) = DataPort::new().map_err(|source| OsdError::System { what: "eventfd", source })?;
     let (outbox, control_inbox) = tokio::sync::mpsc::channel(CONTROL_WAITING_MAX);
     let shared = Arc::new(Shared::default());

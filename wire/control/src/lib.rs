@@ -6,9 +6,11 @@
 
 mod client;
 pub mod convert;
+mod dial;
 
-pub use client::{ControlClient, ControlClientError, HeartbeatStream};
+pub use client::{ControlClient, ControlClientError, HeartbeatStream, Joined};
 pub use convert::ProtoError;
+pub use dial::{DialError, Security, Untrusted, dial};
 
 /// The largest message taken, in bytes: a view or a Raft snapshot of a large cluster.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;

@@ -4,7 +4,8 @@ use crate::{Distrust, Identity};
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use std::time::{SystemTime, UNIX_EPOCH};
-use yasna::{ASN1Result, BERReader};
+use yasna::models::{GeneralizedTime, UTCTime};
+use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader};
 
 /// A certificate is valid from so long before it was issued: a clock that is set to the wrong time zone shuts nobody out.
 pub(crate) const BACKDATED: u64 = 24 * 60 * 60;
@@ -61,12 +62,18 @@ fn validity(der: &[u8]) -> ASN1Result<(u64, u64)> {
     yasna::parse_der(&validity, |reader| reader.read_sequence(|both| Ok((time(both.next())?, time(both.next())?))))
 }
 
-fn time(reader: BERReader<'_, '_>) -> ASN1Result<u64> {
-    let seconds = match reader.lookahead_tag()? {
-        yasna::tags::TAG_UTCTIME => reader.read_utctime()?.datetime().unix_timestamp(),
-        _ => reader.read_generalized_time()?.datetime().unix_timestamp(),
+/// RFC 5280, 4.1.2.5: digits and `Z`. That is checked first, since yasna panics on an offset that leads out of the year 9999.
+pub(crate) fn time(reader: BERReader<'_, '_>) -> ASN1Result<u64> {
+    let field = reader.read_tagged_der()?;
+    let text = field.value();
+    let digits = text.strip_suffix(b"Z").filter(|digits| digits.iter().all(u8::is_ascii_digit));
+    let time = match digits.map(<[u8]>::len) {
+        Some(12) => UTCTime::parse(text).map(|time| *time.datetime()),
+        Some(14) => GeneralizedTime::parse(text).map(|time| *time.datetime()),
+        _ => None,
     };
-    Ok(u64::try_from(seconds).unwrap_or(0))
+    let time = time.ok_or(ASN1Error::new(ASN1ErrorKind::Invalid))?;
+    Ok(u64::try_from(time.unix_timestamp()).unwrap_or(0))
 }
 
 /// A SHA-256 hash.

@@ -96,14 +96,18 @@ impl Credentials {
         tls::server(Verifier { is_mandatory: false, ..loaded.verifier() }, loaded.key.clone())
     }
 
-    /// A new key and certificate without asking anybody, if the CA's key lies beside the file. Says whether it does.
+    /// A new key and certificate without asking anybody, if the key of their CA lies beside the file. Says whether it does.
     pub fn renew_locally(&self) -> Result<bool, TrustError> {
         let authority = Authority::path_beside(&self.path);
         if !authority.exists() {
             return Ok(false);
         }
         let certificate = self.certificate();
-        Authority::load(&authority)?.issue(&certificate.identity, certificate.lifetime(), &self.path)?;
+        let authority = Authority::load(&authority)?;
+        if authority.fingerprint() != self.authority() {
+            return Ok(false);
+        }
+        authority.issue(&certificate.identity, certificate.lifetime(), &self.path)?;
         Ok(true)
     }
 

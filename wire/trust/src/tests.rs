@@ -120,6 +120,7 @@ fn no_damaged_byte_of_a_certificate_panics() {
     // With both of X.509's forms of a time: it ends in 2050.
     let (_, issued) = Cluster::new(1).sign(Role::Osd, 2_524_000_000);
     assert_eq!(Certificate::parse(&issued.certificate).map(|read| read.lifetime()), Ok(LIFETIME_DEFAULT));
+    assert!(yasna::parse_der(b"\x18\x1399991231235959-0100", certificate::time).is_err());
     for at in 0..issued.certificate.len() {
         assert!(Certificate::parse(&issued.certificate[..at]).is_err());
         for byte in [0, b'+', b'-', b'.', b'0', b'6', b'9', b'Z', 0x80, 0xff] {

@@ -15,7 +15,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 // Deprecated for its lack of post-quantum key exchange; the alternative is a second, large C library beside ring.
-#[allow(deprecated)]
+#[expect(deprecated)]
 pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
 

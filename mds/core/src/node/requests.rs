@@ -370,6 +370,15 @@ impl MetadataNode {
         }
     }
 
+    /// Whether it leads and has applied all that earlier leaders committed: only then may a request be judged by its state.
+    pub fn check_up_to_date(&self) -> Result<(), ControlError> {
+        if !self.is_leader() {
+            return Err(self.not_leader());
+        }
+        let raft = &self.raft.raft;
+        if raft.raft_log.match_term(self.disk.applied, raft.term) { Ok(()) } else { Err(ControlError::Busy) }
+    }
+
     pub(super) fn not_leader(&self) -> ControlError {
         ControlError::NotLeader { leader: self.leader_address() }
     }

@@ -32,8 +32,8 @@ enum End {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Worker {
     attachment: AttachmentId,
-    session: SessionId,
-    gateway: String,
+    pub(super) session: SessionId,
+    pub(super) gateway: String,
     pub(super) boot: BootId,
     /// Z2
     active: bool,

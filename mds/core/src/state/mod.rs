@@ -19,6 +19,7 @@ mod clone;
 mod command;
 pub(crate) mod format;
 mod group;
+mod holders;
 mod invariants;
 mod job;
 mod layer;

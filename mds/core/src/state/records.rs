@@ -224,6 +224,16 @@ impl Records {
 }
 
 impl ClusterState {
+    pub fn record(&self, key: &str) -> Option<&Record> {
+        self.records.live.get(&RecordKey::new(key).ok()?)
+    }
+
+    /// Those whose keys begin with `prefix`, each with the rest of its key.
+    pub fn records_below(&self, prefix: &str) -> impl Iterator<Item = (&str, &Record)> {
+        let from = self.records.live.range(RecordKey::new(prefix).unwrap_or_else(|_| RecordKey::first())..);
+        from.map_while(move |(key, record)| Some((key.as_str().strip_prefix(prefix)?, record)))
+    }
+
     /// Refuses what the log would refuse as well, without an entry that has to be written for it. It may be asked of a state that is not the newest.
     pub(crate) fn check_records_change(&self, change: &RecordsChange) -> Result<(), ControlError> {
         change.check().map_err(|error| invalid(error.to_string()))?;

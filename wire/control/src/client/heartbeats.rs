@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
 
 /// An answer that takes longer means that this node is of no use; three of them fit into the service's patience.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
@@ -66,6 +67,9 @@ impl HeartbeatStream {
         let _ = open.sender.send(heartbeat.into()).await;
         let answer = match open.answers.message().await {
             Ok(Some(proto::HeartbeatAnswer { answer: Some(answer) })) => answer,
+            Err(status) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
+                return Err(ControlClientError::of_status(open.address.clone(), status));
+            }
             _ => return Err(tried),
         };
         match answer {

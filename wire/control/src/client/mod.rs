@@ -2,13 +2,16 @@
 //! C1: a request that changes state is sent again only if it had no effect (nobody was reached, or a node said so) or if
 //! doing it twice is the same as once. C2: it ends by its deadline. C3: cheap to clone; all clones share connections.
 
+mod enrol;
 mod heartbeats;
 mod nodes;
 mod watch;
 
+pub use enrol::Joined;
 pub use heartbeats::HeartbeatStream;
 
-use crate::{ProtoError, proto};
+use crate::{DialError, ProtoError, Security, Untrusted, proto};
+use ashlar_trust::{Credentials, TrustError};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
@@ -41,6 +44,28 @@ pub enum ControlClientError {
     Protocol { address: String, source: ProtoError },
     #[error("{address:?} is not an address like HOST:PORT")]
     Address { address: String },
+    #[error("no trusted connection to {address}: {why}")]
+    Untrusted { address: String, why: Box<Untrusted> },
+    /// The caller's role doesn't allow it; in the node's words.
+    #[error("{reason}")]
+    Denied { reason: String },
+    #[error(transparent)]
+    Credentials(#[from] TrustError),
+}
+
+impl ControlClientError {
+    fn of_status(address: String, status: tonic::Status) -> ControlClientError {
+        let reason = status.message().to_owned();
+        match status.code() {
+            // The node is well, and of a program that does not know this request.
+            tonic::Code::InvalidArgument => ControlClientError::NotUnderstood { address, source: Box::new(status) },
+            tonic::Code::PermissionDenied => ControlClientError::Denied { reason },
+            tonic::Code::Unauthenticated => {
+                ControlClientError::Untrusted { address, why: Box::new(Untrusted::Rejected(reason)) }
+            }
+            _ => ControlClientError::Broken { address, source: Box::new(status) },
+        }
+    }
 }
 
 /// See the header of this file.
@@ -50,17 +75,42 @@ pub struct ControlClient {
 }
 
 /// What one attempt at one node came to.
-enum Attempt {
-    Decided(Result<ControlReply, ControlClientError>),
+enum Attempt<T> {
+    Decided(Result<T, ControlClientError>),
     /// It had no effect, or may be repeated.
     Again,
+    /// It had no effect, and at this node it would have none again.
+    Untrusted(ControlClientError),
 }
 
 impl ControlClient {
     /// `addresses`: `HOST:PORT` of metadata nodes, at least one; others are learned from the answers. Connects when it is
-    /// first used.
+    /// first used, without TLS.
     pub fn new(addresses: impl IntoIterator<Item = String>) -> Result<ControlClient, ControlClientError> {
-        Ok(ControlClient { nodes: Arc::new(Nodes::new(addresses)?) })
+        ControlClient::with_credentials(addresses, None)
+    }
+
+    /// With mutual TLS, if there are any.
+    pub fn with_credentials(
+        addresses: impl IntoIterator<Item = String>,
+        credentials: Option<Credentials>,
+    ) -> Result<ControlClient, ControlClientError> {
+        let security = credentials.map_or(Security::Plaintext, Security::Member);
+        Ok(ControlClient { nodes: Arc::new(Nodes::new(addresses, security)?) })
+    }
+
+    /// With the credentials that this user has for these addresses, if any: see [`ashlar_trust::local`].
+    pub fn of_user(addresses: impl IntoIterator<Item = String>) -> Result<ControlClient, ControlClientError> {
+        let addresses: Vec<String> = addresses.into_iter().collect();
+        let path = ashlar_trust::local::named().or_else(|| ashlar_trust::local::find(&addresses));
+        ControlClient::with_credentials(addresses, path.as_deref().map(Credentials::load).transpose()?)
+    }
+
+    pub fn credentials(&self) -> Option<&Credentials> {
+        match &self.nodes.security {
+            Security::Member(credentials) => Some(credentials),
+            Security::Plaintext | Security::Joining(_) => None,
+        }
     }
 
     pub async fn request(&self, request: ControlRequest) -> Result<ControlReply, ControlClientError> {
@@ -72,17 +122,33 @@ impl ControlClient {
         request: ControlRequest,
         limit: Duration,
     ) -> Result<ControlReply, ControlClientError> {
+        self.persist(limit, is_repeatable(&request), || self.attempt(&request)).await
+    }
+
+    /// Makes attempts until one decides (C1, C2).
+    async fn persist<T, F: Future<Output = Attempt<T>>>(
+        &self,
+        limit: Duration,
+        is_repeatable: bool,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, ControlClientError> {
         let deadline = Instant::now() + limit;
+        let (mut untrusted, mut in_a_row) = (None, 0);
         loop {
-            let attempt = tokio::time::timeout_at(deadline, self.attempt(&request)).await;
-            match attempt {
+            match tokio::time::timeout_at(deadline, attempt()).await {
                 Ok(Attempt::Decided(result)) => return result,
-                Ok(Attempt::Again) if Instant::now() + PAUSE < deadline => tokio::time::sleep(PAUSE).await,
-                Ok(Attempt::Again) => return Err(self.unreachable(limit)),
-                Err(_) if is_repeatable(&request) => return Err(self.unreachable(limit)),
+                Ok(Attempt::Again) => in_a_row = 0,
+                Ok(Attempt::Untrusted(error)) => (untrusted, in_a_row) = (Some(error), in_a_row + 1),
+                Err(_) if is_repeatable => break,
                 Err(_) => return Err(ControlError::Undecided.into()),
             }
+            // One more than there are nodes: the first round may have used connections that were made with an older certificate.
+            if in_a_row > self.nodes.addresses().len() || Instant::now() + PAUSE >= deadline {
+                break;
+            }
+            tokio::time::sleep(PAUSE).await;
         }
+        Err(untrusted.unwrap_or_else(|| self.unreachable(limit)))
     }
 
     /// Asks all nodes at once, for what any of them answers, and gives the first answer that is no refusal.
@@ -119,34 +185,52 @@ impl ControlClient {
     }
 
     /// Tries the supposed leader and goes on to another node where that is the way.
-    async fn attempt(&self, request: &ControlRequest) -> Attempt {
+    async fn attempt(&self, request: &ControlRequest) -> Attempt<ControlReply> {
         let (address, connected) = self.nodes.connect().await;
-        let Ok(mut client) = connected else {
-            self.nodes.try_next(&address);
-            return Attempt::Again;
+        let mut client = match connected {
+            Ok(client) => client,
+            Err(error) => return self.on_unconnected(address, error),
         };
         let message = proto::ControlRequest::from(request.clone());
         match client.request(message).await {
             Ok(answer) => {
                 self.nodes.list_again(&client);
-                self.judge(request, address, answer.into_inner())
+                self.judge(address, answer.into_inner().try_into(), is_repeatable(request))
             }
-            // The node is well, and of a program that does not know this request.
-            Err(status) if status.code() == tonic::Code::InvalidArgument => {
-                Attempt::Decided(Err(ControlClientError::NotUnderstood { address, source: Box::new(status) }))
-            }
-            Err(source) => {
-                self.nodes.forget(&address);
-                if is_repeatable(request) {
-                    return Attempt::Again;
-                }
-                Attempt::Decided(Err(ControlClientError::Broken { address, source: Box::new(source) }))
-            }
+            Err(status) => self.on_status(address, status, is_repeatable(request)),
         }
     }
 
-    fn judge(&self, request: &ControlRequest, address: String, answer: proto::ControlAnswer) -> Attempt {
-        let result: Result<ControlReply, ControlError> = match answer.try_into() {
+    fn on_unconnected<T>(&self, address: String, error: DialError) -> Attempt<T> {
+        self.nodes.try_next(&address);
+        match error {
+            DialError::Untrusted(why) => {
+                Attempt::Untrusted(ControlClientError::Untrusted { address, why: Box::new(why) })
+            }
+            DialError::Address | DialError::Network(_) => Attempt::Again,
+        }
+    }
+
+    fn on_status<T>(&self, address: String, status: tonic::Status, is_repeatable: bool) -> Attempt<T> {
+        let attempt = match ControlClientError::of_status(address.clone(), status) {
+            answer @ (ControlClientError::Denied { .. } | ControlClientError::NotUnderstood { .. }) => {
+                return Attempt::Decided(Err(answer));
+            }
+            untrusted @ ControlClientError::Untrusted { .. } => Attempt::Untrusted(untrusted),
+            _ if is_repeatable => Attempt::Again,
+            broken => Attempt::Decided(Err(broken)),
+        };
+        self.nodes.forget(&address);
+        attempt
+    }
+
+    fn judge<T>(
+        &self,
+        address: String,
+        answer: Result<Result<T, ControlError>, ProtoError>,
+        is_repeatable: bool,
+    ) -> Attempt<T> {
+        let result = match answer {
             Ok(result) => result,
             Err(source) => return Attempt::Decided(Err(ControlClientError::Protocol { address, source })),
         };
@@ -156,7 +240,7 @@ impl ControlClient {
                 Attempt::Again
             }
             Err(ControlError::Busy) => Attempt::Again,
-            Err(ControlError::Undecided) if is_repeatable(request) => Attempt::Again,
+            Err(ControlError::Undecided) if is_repeatable => Attempt::Again,
             decided => Attempt::Decided(decided.map_err(Into::into)),
         }
     }

@@ -2,18 +2,15 @@
 //! Nodes come and go: the leader is asked for the list when a watch begins (it ends watches when the list changes), and now and then.
 
 use super::ControlClientError;
+use crate::dial::{DialError, Security, dial, endpoint};
 use crate::proto::control_client::ControlClient as Stub;
 use crate::{MESSAGE_BYTES_MAX, proto};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
-/// A refused connection says so at once; this is for hosts that don't answer at all.
-const CONNECT_LIMIT: Duration = Duration::from_secs(1);
-/// A node that is stopped but not closed is given up after this: twice, once to ask and once to wait.
-const KEEPALIVE: Duration = Duration::from_secs(1);
 /// Nodes learned from answers are kept up to this many.
 const NODES_MAX: usize = 16;
 /// For clients that watch nothing.
@@ -34,10 +31,14 @@ pub(super) struct Nodes {
     /// Never given up: another network may show the nodes at other addresses than they know.
     configured: Vec<String>,
     known: Mutex<Known>,
+    pub(super) security: Security,
 }
 
 impl Nodes {
-    pub(super) fn new(addresses: impl IntoIterator<Item = String>) -> Result<Nodes, ControlClientError> {
+    pub(super) fn new(
+        addresses: impl IntoIterator<Item = String>,
+        security: Security,
+    ) -> Result<Nodes, ControlClientError> {
         let addresses: Vec<String> = addresses.into_iter().collect();
         if addresses.is_empty() {
             return Err(ControlClientError::Address { address: String::new() });
@@ -47,7 +48,7 @@ impl Nodes {
         }
         let configured = addresses.clone();
         let known = Known { addresses, supposed_leader: 0, channels: BTreeMap::new(), listed: Instant::now() };
-        Ok(Nodes { configured, known: Mutex::new(known) })
+        Ok(Nodes { configured, known: Mutex::new(known), security })
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {
@@ -55,20 +56,29 @@ impl Nodes {
     }
 
     /// The supposed leader, connected. An error had no effect anywhere.
-    pub(super) async fn connect(&self) -> (String, Result<Stub<Channel>, tonic::transport::Error>) {
-        let address = {
-            let known = self.lock();
-            known.addresses[known.supposed_leader].clone()
-        };
-        self.connect_to(address).await
+    pub(super) async fn connect(&self) -> (String, Result<Stub<Channel>, DialError>) {
+        self.connect_to(self.supposed_leader()).await
+    }
+
+    pub(super) fn supposed_leader(&self) -> String {
+        let known = self.lock();
+        known.addresses[known.supposed_leader].clone()
     }
 
     /// One of [`Nodes::addresses`], connected.
-    pub(super) async fn connect_to(&self, address: String) -> (String, Result<Stub<Channel>, tonic::transport::Error>) {
+    pub(super) async fn connect_to(&self, address: String) -> (String, Result<Stub<Channel>, DialError>) {
+        let (address, channel) = self.channel(address).await;
+        let stub = |channel| {
+            Stub::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX)
+        };
+        (address, channel.map(stub))
+    }
+
+    pub(super) async fn channel(&self, address: String) -> (String, Result<Channel, DialError>) {
         let channel = self.lock().channels.get(&address).cloned();
         let channel = match channel {
             Some(channel) => channel,
-            None => match endpoint(&address).expect("checked when it was taken in").connect().await {
+            None => match Box::pin(dial(&address, &self.security)).await {
                 Ok(channel) => {
                     self.lock().channels.insert(address.clone(), channel.clone());
                     channel
@@ -76,10 +86,7 @@ impl Nodes {
                 Err(error) => return (address, Err(error)),
             },
         };
-        let stub = Stub::new(channel)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        (address, Ok(stub))
+        (address, Ok(channel))
     }
 
     /// The connection broke: the next use connects again, to another node.
@@ -163,20 +170,4 @@ impl Nodes {
         // Nothing in here leaves the map half changed, so a panic elsewhere is no reason to stop.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn endpoint(address: &str) -> Option<Endpoint> {
-    let (host, port) = address.rsplit_once(':')?;
-    if host.is_empty() || port.parse::<u16>().is_err() {
-        return None;
-    }
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    Some(
-        endpoint
-            .connect_timeout(CONNECT_LIMIT)
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE)
-            .keep_alive_while_idle(true),
-    )
 }

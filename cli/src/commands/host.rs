@@ -1,0 +1,202 @@
+//! `ashlar host list|add|revoke|assign|refresh`: which hosts the cluster lets in (`ashlar_trust::hosts`).
+
+use super::{barrier, mds};
+use crate::args::{HostAddArgs, HostCommand};
+use crate::control::Control;
+use crate::documents::{self, Kept};
+use crate::error::CliError;
+use crate::output::{Output, Table, note};
+use crate::place::Place;
+use ashlar_trust::hosts::{HOSTS, Host, Invitation, MOVED_OSDS, REVOKED};
+use ashlar_trust::{Credentials, Fingerprint, JoinToken, Role, span, unix_now};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::records::RecordsChange;
+use ashlar_types::{Name, OsdId};
+use ashlar_wire_control::{ControlClient, ControlClientError};
+use serde_json::{Value, json};
+
+/// Previous, current and next. An OSD's host knows them all, and a gateway's capabilities for bases end only with them.
+const KEYS_VALID: usize = 3;
+
+pub async fn run(control: &Control, place: &Place, command: HostCommand) -> Result<Output, CliError> {
+    let Some(own) = control.client().credentials() else {
+        // A cluster with TLS says itself what is missing.
+        control.status().await?;
+        return Err(CliError::Conflict {
+            what: "this cluster has no CA; docs/security.md says how it gets one".into(),
+        });
+    };
+    match command {
+        HostCommand::List => list(control, own).await,
+        HostCommand::Add(args) => add(control, own, args).await,
+        HostCommand::Revoke { name } => revoke(control, own, &name).await,
+        HostCommand::Assign { name, osd } => {
+            record_founder(control, own).await?;
+            known(control, &name).await?;
+            assign(control, name.as_str(), osd).await?;
+            let text =
+                format!("{osd} may run on {name} and nowhere else; set `host` and `credentials` in its configuration");
+            Ok(Output::new(text, json!({ "osd": osd.0, "host": name })))
+        }
+        HostCommand::Refresh => refresh(control, place).await,
+    }
+}
+
+pub fn words<'a>(roles: impl IntoIterator<Item = &'a Role>) -> String {
+    roles.into_iter().map(|role| role.word()).collect::<Vec<_>>().join(",")
+}
+
+async fn find(control: &Control, name: &Name) -> Result<Option<Kept<Host>>, CliError> {
+    documents::one(control.client(), &format!("{HOSTS}{name}")).await
+}
+
+async fn known(control: &Control, name: &Name) -> Result<Kept<Host>, CliError> {
+    let unknown = || CliError::Conflict { what: format!("there is no host {name}; `ashlar host list` lists them") };
+    find(control, name).await?.ok_or_else(unknown)
+}
+
+/// The host that made the CA did so before there was a cluster that could keep a record of it.
+fn founder(own: &Credentials) -> Host {
+    Host { roles: Role::ALL.into(), takes_jobs: true, ..Host::new(own.identity().name) }
+}
+
+async fn record_founder(control: &Control, own: &Credentials) -> Result<(), CliError> {
+    let host = founder(own);
+    if find(control, &host.name).await?.is_some() {
+        return Ok(());
+    }
+    match documents::change(control.client(), documents::put(&format!("{HOSTS}{}", host.name), None, &host)?).await {
+        Err(CliError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) => Ok(()),
+        changed => changed.map(drop),
+    }
+}
+
+async fn list(control: &Control, own: &Credentials) -> Result<Output, CliError> {
+    let mut hosts: Vec<Host> =
+        documents::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
+    if hosts.is_empty() {
+        hosts.push(founder(own));
+    }
+    let (mut table, mut values) = (Table::new(&["HOST", "STATE", "ROLES", "JOBS", "TOKEN"]), Vec::new());
+    let now = unix_now();
+    for host in hosts {
+        let state = match (host.roles.is_empty(), &host.invitation) {
+            (false, _) => "joined",
+            (true, Some(_)) => "invited",
+            (true, None) => "revoked",
+        };
+        let open = host.invitation.filter(|token| token.used_by.is_none());
+        let token = open.as_ref().map_or_else(String::new, |token| match token.expires_at.checked_sub(now) {
+            Some(left) => format!("for {}, {} left", words(&token.roles), span(left)),
+            None => "expired".to_owned(),
+        });
+        let jobs = if host.takes_jobs { "yes" } else { "no" };
+        table.row([host.name.to_string(), state.into(), words(&host.roles), jobs.into(), token]);
+        let token = open.map(|token| json!({ "roles": token.roles, "expires_at": token.expires_at }));
+        values.push(
+            json!({ "name": host.name, "state": state, "roles": host.roles, "jobs": host.takes_jobs, "token": token }),
+        );
+    }
+    Ok(Output::new(table.render(), Value::Array(values)))
+}
+
+async fn add(control: &Control, own: &Credentials, args: HostAddArgs) -> Result<Output, CliError> {
+    let HostAddArgs { name, roles, jobs, expires } = args;
+    record_founder(control, own).await?;
+    let token = JoinToken::draw(own, name.clone(), mds::addresses(control).await?)?;
+    let (secret, expires_at) = (Fingerprint::of(&token.secret), unix_now() + expires);
+    let (revision, host) = find(control, &name).await?.map(|kept| (kept.revision, kept.value)).unzip();
+    let mut host = host.unwrap_or_else(|| Host::new(name.clone()));
+    host.takes_jobs |= jobs;
+    host.invitation = Some(Invitation { secret, roles: roles.iter().copied().collect(), expires_at, used_by: None });
+    documents::change(control.client(), documents::put(&format!("{HOSTS}{name}"), revision, &host)?).await?;
+    note(&format!("Within {}, run `ashlar join TOKEN` on {name}. Keep it secret until then.", span(expires)));
+    let token = token.encode();
+    Ok(Output::new(token.clone(), json!({ "name": name, "roles": roles, "expires_at": expires_at, "token": token })))
+}
+
+async fn revoke(control: &Control, own: &Credentials, name: &Name) -> Result<Output, CliError> {
+    if own.identity().name == *name {
+        let what =
+            format!("{name} is this host, and would lock itself out; revoke it from another one with the role admin");
+        return Err(CliError::Conflict { what });
+    }
+    let Kept { revision, value: host } = known(control, name).await?;
+    let had_authority = host.roles.contains(&Role::Mds);
+    let has_joined = !host.roles.is_empty() || host.generation > 0;
+    let host = host.revoked();
+    let mut change = documents::put(&format!("{HOSTS}{name}"), Some(revision), &host)?;
+    change.put.extend(documents::put(&format!("{REVOKED}{name}"), None, &host.generation)?.put);
+    documents::change(control.client(), change).await?;
+    let fenced = fence(control, name.as_str()).await?;
+    if has_joined && control.view().await?.data_path.key.is_some() {
+        for _ in 0..KEYS_VALID {
+            control.ask(ControlRequest::KeysRotate).await?;
+        }
+    }
+    let mut text = format!("{name} is shut out: its certificates and its token are refused.");
+    if !fenced.is_empty() {
+        text.push_str(&format!(
+            " Fenced: {}; `volume attach --force` gives them to another gateway.",
+            fenced.join(", ")
+        ));
+    }
+    if had_authority {
+        text.push_str(" It had the CA's key: if that may be stolen, replace the CA (docs/security.md).");
+    }
+    Ok(Output::new(text, json!({ "name": name, "revoked": true, "fenced": fenced, "had_authority": had_authority })))
+}
+
+/// I/O doesn't pass the metadata service, so the grants that the gateway holds must end at the OSDs. Volumes stay attached: a detach would
+/// drop what was written to a non-persistent one.
+async fn fence(control: &Control, gateway: &str) -> Result<Vec<String>, CliError> {
+    let attachments = match control.ask(ControlRequest::AttachmentList { gateway: Some(gateway.into()) }).await? {
+        ControlReply::Attachments(attachments) => attachments,
+        reply => return Err(CliError::unexpected("attachment list", &reply)),
+    };
+    for name in attachments.iter().map(|attachment| attachment.name.clone()) {
+        let request = match name.snapshot {
+            Some(_) => ControlRequest::Detach { name, gateway: Some(gateway.into()) },
+            None => ControlRequest::MoveAttachment { name, from: gateway.into(), to: gateway.into() },
+        };
+        match control.ask(request).await {
+            // Somebody has taken it meanwhile, which fences too.
+            Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => {}
+            done => drop(done?),
+        }
+    }
+    for attachment in &attachments {
+        barrier::wait_until_passed(control, &attachment.name, attachment.volume, "taken from the revoked host").await?;
+    }
+    Ok(attachments.iter().map(|attachment| attachment.name.to_string()).collect())
+}
+
+pub async fn assign(control: &Control, host: &str, osd: OsdId) -> Result<(), CliError> {
+    if !control.view().await?.osds.contains_key(&osd) {
+        return Err(CliError::Conflict {
+            what: format!("{osd} does not exist; `ashlar osd list` lists those that do"),
+        });
+    }
+    let change =
+        RecordsChange { conditions: Vec::new(), ..documents::put(&format!("{MOVED_OSDS}{osd}"), None, &host)? };
+    documents::change(control.client(), change).await.map(drop)
+}
+
+async fn refresh(control: &Control, place: &Place) -> Result<Output, CliError> {
+    let Place::Host(folder) = place else {
+        let what = "`host refresh` works on a folder of `ashlar init` or `ashlar join`; name it with --cluster DIR";
+        return Err(CliError::Conflict { what: what.into() });
+    };
+    let mds = mds::addresses(control).await?;
+    folder.set_mds(&mds)?;
+    let roles: Vec<Role> = folder.keyring().roles().collect();
+    // One that has expired doesn't keep the others from being renewed.
+    let mut outcome = Ok(());
+    for role in &roles {
+        let credentials = Credentials::load(&folder.keyring().path(*role))?;
+        outcome = outcome.and(ControlClient::with_credentials(mds.clone(), Some(credentials))?.renew().await);
+    }
+    outcome?;
+    let text = format!("renewed the certificates for {}; the metadata nodes are {}", words(&roles), mds.join(", "));
+    Ok(Output::new(text, json!({ "renewed": roles, "mds": mds })))
+}

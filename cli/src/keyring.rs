@@ -1,0 +1,76 @@
+//! The folder `credentials` of a host or of `ashlar up`: `ROLE.pem` for each role, and with the role mds the CA's key.
+
+use crate::control::Control;
+use crate::error::CliError;
+use ashlar_trust::{Authority, Credentials, Identity, Role};
+use ashlar_types::{ClusterId, Name};
+use std::path::{Path, PathBuf};
+
+#[derive(Clone, Debug)]
+pub struct Keyring(PathBuf);
+
+impl Keyring {
+    pub fn below(folder: &Path) -> Keyring {
+        Keyring(folder.join("credentials"))
+    }
+
+    /// The one that a command has its credentials from. `None`: it speaks plaintext.
+    pub fn of(control: &Control) -> Option<Keyring> {
+        let file = std::path::absolute(control.client().credentials()?.path()).ok()?;
+        file.parent().map(|folder| Keyring(folder.to_owned()))
+    }
+
+    pub fn path(&self, role: Role) -> PathBuf {
+        self.0.join(format!("{role}.pem"))
+    }
+
+    pub fn authority(&self) -> PathBuf {
+        Authority::path_beside(&self.path(Role::Mds))
+    }
+
+    pub fn roles(&self) -> impl Iterator<Item = Role> {
+        Role::ALL.into_iter().filter(|role| self.path(*role).exists())
+    }
+
+    /// For a command that `role` may give. With any other the cluster itself says which role is missing.
+    pub fn for_command(&self, role: Role) -> PathBuf {
+        let mut paths = [Role::Admin, role, Role::Api].into_iter().chain(Role::ALL).map(|role| self.path(role));
+        paths.find(|path| path.exists()).unwrap_or_else(|| self.path(role))
+    }
+
+    /// A new CA, and credentials of these roles.
+    pub fn create(&self, cluster: ClusterId, name: &Name, roles: &[Role], lifetime: u64) -> Result<(), CliError> {
+        let authority = Authority::generate(cluster)?;
+        authority.save(&self.authority())?;
+        for role in roles {
+            authority.issue(&Identity::new(cluster, *role, name.clone()), lifetime, &self.path(*role))?;
+        }
+        Ok(())
+    }
+
+    /// Credentials of this role and name; made if they are missing and the CA's key is here.
+    pub fn provide(&self, role: Role, name: &str) -> Result<PathBuf, CliError> {
+        let name = holder_name(name)?;
+        let usual = self.path(role);
+        if usual.exists() && Credentials::load(&usual)?.identity().name == name {
+            return Ok(usual);
+        }
+        if !self.authority().exists() {
+            let way = format!("`ashlar host add {name} --roles {role}` prints the token for `ashlar join`");
+            return Err(CliError::Conflict { what: format!("{} has none for {role}:{name}; {way}", self.0.display()) });
+        }
+        let path = self.0.join(format!("{role}-{name}.pem"));
+        let node = Credentials::load(&self.path(Role::Mds))?;
+        if !Credentials::load(&path).is_ok_and(|present| present.authority() == node.authority()) {
+            let own = node.identity();
+            let identity =
+                if own.name == name { Identity { role, ..own } } else { Identity::new(own.cluster, role, name) };
+            Authority::load(&self.authority())?.issue(&identity, node.certificate().lifetime(), &path)?;
+        }
+        Ok(path)
+    }
+}
+
+pub fn holder_name(text: &str) -> Result<Name, CliError> {
+    Name::new(text).map_err(|error| CliError::Conflict { what: format!("no certificate can have this name: {error}") })
+}

@@ -1,0 +1,93 @@
+//! Whether the daemons of a folder speak TLS, and with which credentials. A new cluster does unless it is told not to; one that has run
+//! stays as it is unless it is told to.
+
+use super::host_name;
+use crate::args::UpArgs;
+use crate::cluster_file::ClusterFile;
+use crate::commands::host;
+use crate::config::{self, OsdDaemonConfig};
+use crate::control::Control;
+use crate::error::CliError;
+use crate::keyring::{Keyring, holder_name};
+use crate::layout::{Layout, Service};
+use crate::output::note;
+use crate::process;
+use ashlar_trust::{LIFETIME_DEFAULT, Role, local};
+use ashlar_types::OsdId;
+use ashlar_types::view::ClusterView;
+use std::path::PathBuf;
+
+pub fn decide(layout: &Layout, cluster: &mut ClusterFile, args: &UpArgs) -> Result<(), CliError> {
+    let refuse = |what: &str| Err(CliError::Conflict { what: what.to_owned() });
+    if cluster.tls {
+        return if args.plaintext {
+            refuse("--plaintext: this cluster was made with TLS, and keeps it")
+        } else {
+            Ok(())
+        };
+    }
+    let has_run = cluster.services().into_iter().any(|service| layout.config(service).exists());
+    if args.plaintext || (has_run && !args.tls) {
+        return Ok(());
+    }
+    for service in cluster.services() {
+        if process::running(&layout.pid_file(service))?.is_some() {
+            return refuse("--tls: the daemons have to start anew; run `ashlar down` first");
+        }
+    }
+    let (name, roles) = (holder_name(&host_name())?, [Role::Mds, Role::Api, Role::Admin]);
+    Keyring::below(layout.root()).create(cluster.id(layout)?, &name, &roles, LIFETIME_DEFAULT)?;
+    cluster.tls = true;
+    cluster.save(layout)
+}
+
+pub fn credentials(layout: &Layout, cluster: &ClusterFile, service: Service) -> Result<Option<PathBuf>, CliError> {
+    let Some(keyring) = cluster.keyring(layout) else { return Ok(None) };
+    Ok(Some(match service {
+        Service::Mds(_) => keyring.path(Role::Mds),
+        Service::Api => keyring.path(Role::Api),
+        Service::Osd(id) => keyring.provide(Role::Osd, &host_of(layout, id)?)?,
+        Service::Gateway(number) => keyring.provide(Role::Gateway, &cluster.gateway(number).name)?,
+    }))
+}
+
+/// A person may have given an OSD of the folder another host, to try failure domains; or the machine has another name by now.
+pub async fn follow_host(
+    layout: &Layout,
+    control: &Control,
+    view: &ClusterView,
+    service: Service,
+) -> Result<(), CliError> {
+    let (Service::Osd(id), Some(_)) = (service, control.client().credentials()) else { return Ok(()) };
+    // A file that is not readable is told of when the OSD is started.
+    match (host_of(layout, id), view.osds.get(&id)) {
+        (Ok(name), Some(osd)) if osd.host != name => host::assign(control, &name, id).await,
+        _ => Ok(()),
+    }
+}
+
+fn host_of(layout: &Layout, id: OsdId) -> Result<String, CliError> {
+    let path = layout.config(Service::Osd(id));
+    if path.exists() { Ok(config::load::<OsdDaemonConfig>(&path)?.host) } else { Ok(host_name()) }
+}
+
+/// So that `--cluster HOST:PORT` works for this user, as long as the folder's nodes have those ports.
+pub fn publish(layout: &Layout, cluster: &ClusterFile) {
+    let admin = cluster.keyring(layout).map(|keyring| keyring.path(Role::Admin));
+    for address in cluster.mds_addresses() {
+        if let (Err(error), Some(admin)) = (local::remember(&address, admin.as_deref()), &admin) {
+            let admin = admin.display();
+            note(&format!("--cluster {address} needs ASHLAR_CREDENTIALS={admin}: ~/.local/state/ashlar: {error}"));
+        }
+    }
+}
+
+pub fn withdraw(layout: &Layout, cluster: &ClusterFile) {
+    let Ok(admin) = Keyring::below(layout.root()).path(Role::Admin).canonicalize() else { return };
+    for address in cluster.mds_addresses() {
+        if local::find(std::slice::from_ref(&address)).as_ref() == Some(&admin) {
+            // If it stays, the next `up` at that port replaces it.
+            let _ = local::remember(&address, None);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Which host or gateway has what: the facts by which the daemon decides whether a caller may ask something. Nothing here changes state.
+
+use super::ClusterState;
+use ashlar_types::view::OsdInfo;
+use ashlar_types::{JobId, LayerId, Name, OsdId, PgId, SessionId, VolumeId};
+
+impl ClusterState {
+    pub fn osd_info(&self, osd: OsdId) -> Option<&OsdInfo> {
+        self.osds.get(&osd).map(|record| &record.value.info)
+    }
+
+    pub fn has_member_on(&self, pg: PgId, host: &str) -> bool {
+        let is_there = |osd: &OsdId| self.osd_info(*osd).is_some_and(|info| info.host == host);
+        self.pgs.get(&pg).is_some_and(|config| config.value.members.iter().any(is_there))
+    }
+
+    pub fn has_session(&self, gateway: &str, volume: &Name, session: SessionId) -> bool {
+        let Ok(volume) = self.volume(volume) else { return false };
+        volume.attachments.values().any(|a| a.gateway == gateway && a.session == session)
+    }
+
+    pub fn is_worker(&self, gateway: &str, job: JobId, session: SessionId) -> bool {
+        let worker = self.jobs.get(job).and_then(|job| job.worker.as_ref());
+        worker.is_some_and(|worker| worker.gateway == gateway && worker.session == session)
+    }
+
+    pub fn has_volume_of(&self, gateway: &str, job: JobId) -> bool {
+        self.jobs.get(job).is_some_and(|job| self.uses(gateway, job.volume))
+    }
+
+    /// Whether the gateway uses a clone that stands on this layer, directly or through other clones.
+    pub fn stands_on(&self, gateway: &str, volume: VolumeId, layer: LayerId) -> bool {
+        let first = self.volumes.get(&volume).and_then(|volume| volume.clones.get(&layer));
+        let mut left: Vec<_> = first.into_iter().collect();
+        // O1: clones are younger than their origins, so this ends.
+        while let Some(clones) = left.pop() {
+            if clones.iter().any(|clone| self.uses(gateway, *clone)) {
+                return true;
+            }
+            left.extend(clones.iter().filter_map(|clone| self.volumes.get(clone)).flat_map(|c| c.clones.values()));
+        }
+        false
+    }
+
+    /// By an attachment, or for a job.
+    fn uses(&self, gateway: &str, volume: VolumeId) -> bool {
+        let worker = self.jobs.of(volume).and_then(|job| job.worker.as_ref());
+        worker.is_some_and(|worker| worker.gateway == gateway)
+            || self.volumes.get(&volume).is_some_and(|v| v.attachments.values().any(|a| a.gateway == gateway))
+    }
+}

@@ -1,0 +1,215 @@
+//! Who may ask what: one rule for each request, held against the leader's state before the node sees the request. No I/O.
+//! The table has no default, so a new request doesn't compile until it has a rule. In words: docs/security.md.
+//! P1: a session, job or base that is not the gateway's own is answered as one that doesn't exist. A gateway that has just lost it asks
+//! in good faith, and knows what that answer means.
+
+mod records;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use records::redact;
+
+use ashlar_mds_core::state::ClusterState;
+use ashlar_trust::Role::{Admin, Api, Gateway, Mds, Osd};
+use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS};
+use ashlar_trust::{Identity, Role};
+use ashlar_types::control::{ControlError, ControlRequest};
+use ashlar_types::scrub::ScrubTarget;
+use ashlar_types::{BootId, OsdId};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// What the caller is not allowed to do.
+    Forbidden(String),
+    /// What the state machine would say to somebody who is merely late.
+    Outdated(ControlError),
+}
+
+type Verdict = Result<(), Refusal>;
+
+struct Asker<'a> {
+    role: Role,
+    name: &'a str,
+    state: &'a ClusterState,
+}
+
+/// May narrow the request to the part that is allowed.
+pub(crate) fn authorise(who: &Identity, request: &mut ControlRequest, state: &ClusterState) -> Verdict {
+    Asker { role: who.role, name: who.name.as_str(), state }.may(request)
+}
+
+impl Asker<'_> {
+    fn may(&self, request: &mut ControlRequest) -> Verdict {
+        use ControlRequest as R;
+        let Asker { role, name: own, state } = *self;
+        match request {
+            R::ViewSince { .. } | R::MdsList | R::ServiceStatus | R::PoolList => Ok(()),
+
+            R::PoolCreate { .. }
+            | R::PoolSet { .. }
+            | R::PoolSetCopies { .. }
+            | R::PoolKeepDeleted { .. }
+            | R::BalancePause { .. }
+            | R::MovePlan { .. }
+            | R::PerfStatus
+            | R::ScrubCancel { .. }
+            | R::BinPurgeExpired { .. }
+            | R::WipeForget { .. }
+            | R::PoolCreateWithRule(_)
+            | R::PoolSetScope { .. }
+            | R::LevelStatus
+            | R::LevelRaise { .. }
+            | R::AuditList { .. }
+            | R::MdsBackup
+            | R::KeysRotate
+            | R::DataTlsSet { .. }
+            | R::RecoveryStatus
+            | R::OsdReplace { .. }
+            | R::OsdAbandon { .. }
+            | R::MdsRemove { .. }
+            | R::MdsLead { .. } => self.is(&[Admin], "administer the cluster"),
+            R::MdsAdd { .. } => self.is(&[Admin, Mds], "add a metadata node"),
+
+            R::VolumeCreate { .. }
+            | R::VolumeCreateWiping { .. }
+            | R::VolumeList
+            | R::VolumeDelete { .. }
+            | R::VolumeExtend { .. }
+            | R::VolumeShrink { .. }
+            | R::VolumeSet { .. }
+            | R::VolumeSetMode { .. }
+            | R::VolumeSetWipeFreed { .. }
+            | R::VolumeRevert { .. }
+            | R::VolumeClone { .. }
+            | R::VolumeFlatten { .. }
+            | R::VolumeToBin { .. }
+            | R::VolumeWipe { .. }
+            | R::SnapshotCreate { .. }
+            | R::SnapshotList { .. }
+            | R::SnapshotDelete { .. }
+            | R::SnapshotGroupCreate { .. }
+            | R::SnapshotGroupList
+            | R::SnapshotGroupShow { .. }
+            | R::SnapshotGroupDelete { .. }
+            | R::BinList
+            | R::BinRestore { .. }
+            | R::BinPurge { .. }
+            | R::BinWipe { .. }
+            | R::WipeList
+            | R::GatewayList
+            | R::LayersGrant { .. }
+            | R::JobList
+            | R::JobSet { .. }
+            | R::JobCancel { .. }
+            | R::ShrinkStart { .. }
+            | R::Attach { .. }
+            | R::Detach { .. }
+            | R::MoveAttachment { .. }
+            | R::AttachmentList { gateway: None } => self.is(&[Admin, Api], "manage volumes"),
+            R::VolumeShow { .. } | R::SnapshotShow { .. } | R::SpaceUse { .. } => {
+                self.is(&[Admin, Api, Gateway], "look at volumes")
+            }
+
+            R::RegisterGateway { gateway, .. }
+            | R::GatewayHeartbeat { gateway, .. }
+            | R::OpenAttachment { gateway, .. }
+            | R::AttachmentList { gateway: Some(gateway) } => self.is_gateway(gateway),
+            R::OsdsUnreachable { .. } => self.is_gateway(own),
+            R::JobTake { gateway, shrinks_only, .. } => {
+                *shrinks_only |= role == Gateway && !self.takes_jobs();
+                self.is_gateway(gateway)
+            }
+            R::SessionGrant { name, session } => {
+                self.has("session", *session, || state.has_session(own, &name.volume, *session))
+            }
+            R::BaseGrant { volume, layer } => self.has("base", *layer, || state.stands_on(own, *volume, *layer)),
+            R::JobGrant { job, session } | R::JobProgress { job, session, .. } | R::JobDone { job, session } => {
+                self.has("worker", *session, || state.is_worker(own, *job, *session))
+            }
+            R::ShrinkEnd { job, .. } => self.has("job", *job, || state.has_volume_of(own, *job)),
+
+            R::OsdCreate { .. } | R::OsdSet { .. } | R::OsdSetClass { .. } | R::OsdRemove { .. } if role == Admin => {
+                Ok(())
+            }
+            R::OsdCreate { host } => self.is_osd_host(host),
+            R::OsdSet { osd, .. } | R::OsdSetClass { osd, .. } | R::OsdRemove { osd } => self.is_creating(*osd),
+            R::OsdRegister { osd, host, .. } => self.is_osd_host(host).and_then(|()| self.runs(*osd)),
+            R::CapabilityKeys => self.is(&[Osd], "read the keys of capabilities"),
+            R::OsdHeartbeat(heartbeat) => self.runs(heartbeat.osd),
+            R::OsdStopping { osd, .. }
+            | R::WipeDone { osd, .. }
+            | R::PeersFailing { from: osd, .. }
+            | R::PgChange { from: osd, .. }
+            | R::ScrubDone { from: osd, .. } => self.runs(*osd),
+            R::ScrubStart { .. } if role == Admin => Ok(()),
+            R::BarrierPassed { pgs, .. }
+            | R::MergeDone { pgs, .. }
+            | R::ScrubStart { target: ScrubTarget::Pgs(pgs), .. } => {
+                // One of them may have moved away since; its new primary reports by itself.
+                pgs.retain(|pg| state.has_member_on(*pg, own));
+                self.is(&[Osd], "act as an OSD")
+            }
+            R::ScrubStart { .. } => self.is(&[Admin], "administer the cluster"),
+
+            R::RecordsSince { .. } => self.is(&[Admin, Api], "read all records"),
+            R::RecordsOf { prefix, .. } => self.may_read(prefix),
+            R::RecordsChange(change) => self.may_change(change),
+        }
+    }
+
+    fn is(&self, roles: &[Role], what: &str) -> Verdict {
+        allow(roles.contains(&self.role), || {
+            let roles: Vec<&str> = roles.iter().map(|role| role.word()).collect();
+            format!("{what}: that takes the role {}", roles.join(" or "))
+        })
+    }
+
+    /// Imports, exports and backups attach volumes to gateways within their own processes, under names of their own.
+    fn is_gateway(&self, gateway: &str) -> Verdict {
+        self.is(&[Gateway, Admin, Api], "act as a gateway")?;
+        allow(self.role != Gateway || gateway == self.name, || format!("act as the gateway {gateway:.255}"))
+    }
+
+    /// P1.
+    fn has(&self, what: &str, which: impl ToString, is_own: impl FnOnce() -> bool) -> Verdict {
+        self.is_gateway(self.name)?;
+        match self.role != Gateway || is_own() {
+            true => Ok(()),
+            false => Err(Refusal::Outdated(ControlError::NotFound { what: what.into(), name: which.to_string() })),
+        }
+    }
+
+    /// A name without a record was never given a token: it is of the host that made the CA.
+    fn takes_jobs(&self) -> bool {
+        let record = self.state.record(&format!("{HOSTS}{}", self.name));
+        record.is_none_or(|record| serde_json::from_slice(&record.value).is_ok_and(|host: Host| host.takes_jobs))
+    }
+
+    fn is_osd_host(&self, host: &str) -> Verdict {
+        self.is(&[Osd], "act as an OSD")?;
+        allow(host == self.name, || format!("act for the host {host:.255}"))
+    }
+
+    fn runs(&self, osd: OsdId) -> Verdict {
+        self.is(&[Osd], "act as an OSD")?;
+        let unknown = || Refusal::Outdated(ControlError::NotFound { what: "OSD".into(), name: osd.to_string() });
+        let last = &self.state.osd_info(osd).ok_or_else(unknown)?.host;
+        let moved: Option<String> = self.document(&format!("{MOVED_OSDS}{osd}"));
+        let (host, own) = (moved.as_ref().unwrap_or(last), self.name);
+        allow(host == own, || {
+            format!(
+                "act as {osd}, which belongs to {host}; if its disk has moved, `ashlar host assign {own} {osd}` says so"
+            )
+        })
+    }
+
+    /// `osd create` says where the new OSD stands, or takes it back.
+    fn is_creating(&self, osd: OsdId) -> Verdict {
+        let is_new = self.state.osd_info(osd).is_some_and(|info| info.boot == BootId(0));
+        if is_new && self.role == Osd { self.runs(osd) } else { self.is(&[Admin], "administer the cluster") }
+    }
+}
+
+fn allow(is_allowed: bool, what: impl FnOnce() -> String) -> Verdict {
+    if is_allowed { Ok(()) } else { Err(Refusal::Forbidden(what())) }
+}

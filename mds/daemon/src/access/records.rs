@@ -1,0 +1,101 @@
+//! Who may read and change which records. Gateways keep iSCSI's state in some of them; the others hold the volume API's users and keys.
+
+use super::{Asker, Refusal, Verdict, allow};
+use ashlar_trust::Role::{Admin, Api, Gateway};
+use ashlar_trust::{Identity, hosts};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiSessions, IscsiTarget, RESERVATIONS, SESSIONS, TARGETS};
+use ashlar_types::records::{Condition, RecordsChange};
+use serde::de::DeserializeOwned;
+
+impl Asker<'_> {
+    pub(super) fn document<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
+        parse(&self.state.record(key)?.value)
+    }
+
+    pub(super) fn may_read(&self, prefix: &str) -> Verdict {
+        let is_of_iscsi = [TARGETS, GATEWAYS, RESERVATIONS].iter().any(|kind| prefix.starts_with(kind));
+        if self.role == Gateway && is_of_iscsi { Ok(()) } else { self.is(&[Admin, Api], "read these records") }
+    }
+
+    pub(super) fn may_change(&self, change: &mut RecordsChange) -> Verdict {
+        if self.role == Gateway {
+            return self.may_change_iscsi(change);
+        }
+        self.is(&[Admin, Api], "change records")?;
+        let mut keys = change.put.iter().map(|(key, _)| key).chain(&change.delete);
+        if keys.any(|key| key.as_str().starts_with(hosts::PREFIX)) {
+            self.is(&[Admin], "add or revoke hosts")?;
+        }
+        change.command.as_mut().map_or(Ok(()), |command| self.may(command))
+    }
+
+    fn may_change_iscsi(&self, change: &RecordsChange) -> Verdict {
+        for condition in &change.conditions {
+            // Whether a condition holds tells of a record too.
+            match condition {
+                Condition::Unchanged { prefix, .. } => self.may_read(prefix)?,
+                Condition::At { key, revision } => {
+                    self.may_read(key.as_str())?;
+                    if self.state.record(key.as_str()).map(|record| record.revision).unwrap_or_default() != *revision {
+                        return Err(Refusal::Outdated(ControlError::Conflict(condition.clone())));
+                    }
+                }
+            }
+        }
+        if change.command.is_some() {
+            return allow(self.is_path_switch(change), || "manage volumes: that takes the role admin or api".into());
+        }
+        for (key, value) in &change.put {
+            allow(self.may_put(key.as_str(), value), || format!("change the record {key}"))?;
+        }
+        let is_own = |key: &str| key.strip_prefix(SESSIONS) == Some(self.name);
+        change.delete.iter().try_for_each(|key| allow(is_own(key.as_str()), || format!("delete the record {key}")))
+    }
+
+    /// Others read these and go by the name within.
+    fn may_put(&self, key: &str, value: &[u8]) -> bool {
+        if key.strip_prefix(GATEWAYS) == Some(self.name) {
+            return parse(value).is_some_and(|portal: IscsiGateway| portal.name == self.name);
+        }
+        if key.strip_prefix(SESSIONS) == Some(self.name) {
+            return parse(value).is_some_and(|sessions: IscsiSessions| sessions.gateway == self.name);
+        }
+        key.strip_prefix(RESERVATIONS).is_some_and(|target| self.served(&format!("{TARGETS}{target}")).is_some())
+    }
+
+    /// Whether a gateway that is one of a target's paths takes its volume over, and changes nothing else. The condition keeps that true
+    /// until the change is applied.
+    fn is_path_switch(&self, change: &RecordsChange) -> bool {
+        let ([(key, value)], []) = (&change.put[..], &change.delete[..]) else { return false };
+        let Some(target) = self.served(key.as_str()) else { return false };
+        let (name, from) = (target.volume_name.clone().into(), target.gateways.first().cloned().unwrap_or_default());
+        change.command == Some(ControlRequest::MoveAttachment { name, from, to: self.name.to_owned() })
+            && parse(value) == Some(target.moved_to(self.name))
+            && change.conditions.iter().any(|condition| matches!(condition, Condition::At { key: at, .. } if at == key))
+    }
+
+    fn served(&self, key: &str) -> Option<IscsiTarget> {
+        self.document(key).filter(|target| key.starts_with(TARGETS) && serves(self.name, target))
+    }
+}
+
+/// Takes the initiators, with their CHAP secrets, out of the targets that a gateway doesn't serve. The records stay: it pages by their keys.
+pub(crate) fn redact(who: &Identity, reply: &mut ControlReply) {
+    let (Gateway, ControlReply::Records(page)) = (who.role, reply) else { return };
+    for record in page.records.iter_mut().filter(|record| record.key.as_str().starts_with(TARGETS)) {
+        let target: Option<IscsiTarget> = parse(&record.value);
+        if !target.as_ref().is_some_and(|target| serves(who.name.as_str(), target)) {
+            let bare = target.map(|target| IscsiTarget { initiators: Vec::new(), ..target });
+            record.value = serde_json::to_vec(&bare).expect("our own structures have a JSON form").into();
+        }
+    }
+}
+
+fn serves(gateway: &str, target: &IscsiTarget) -> bool {
+    target.gateways.iter().any(|path| path == gateway)
+}
+
+fn parse<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
+    serde_json::from_slice(value).ok()
+}

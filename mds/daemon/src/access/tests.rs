@@ -1,0 +1,191 @@
+use super::*;
+use ControlRequest as R;
+use ashlar_mds_core::state::Command;
+use ashlar_types::control::{AttachGrant, AttachMode, ControlReply, PgChange, Provision};
+use ashlar_types::iscsi::{IscsiInitiator, IscsiLogin, IscsiTarget};
+use ashlar_types::records::{Condition, RecordsChange};
+use ashlar_types::{ClusterId, Epoch, PgId, Revision, VolumeId};
+use serde::Serialize;
+
+fn of<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
+    text.parse().expect("well formed")
+}
+
+fn who(text: &str) -> Identity {
+    let (role, name) = text.split_once(':').expect("ROLE:NAME");
+    Identity::new(ClusterId(1), of(role), of(name))
+}
+
+fn register(osd: u32, host: &str) -> R {
+    R::OsdRegister { osd: OsdId(osd), boot: BootId(1), address: "a:1".into(), host: host.into(), capacity: 1 << 40 }
+}
+
+fn attach(volume: &str, gateway: &str) -> R {
+    R::Attach { name: of(volume), gateway: gateway.into(), mode: AttachMode::Force, read_only: false }
+}
+
+fn put(key: &str, value: &impl Serialize) -> RecordsChange {
+    RecordsChange { put: vec![(of(key), serde_json::to_vec(value).expect("JSON"))], ..RecordsChange::default() }
+}
+
+fn change(change: RecordsChange) -> R {
+    R::RecordsChange(Box::new(change))
+}
+
+/// osd.1 on h1, osd.2 on h2, and the volume v.
+struct World(ClusterState);
+
+impl World {
+    fn new() -> World {
+        let mut world = World(ClusterState::new(ClusterId(1)));
+        for (osd, host) in [(1, "h1"), (2, "h2")] {
+            world.apply(R::OsdCreate { host: host.into() });
+            world.apply(register(osd, host));
+        }
+        world.apply(R::PoolCreate { name: of("default"), replicas: 1, min_size: None, over_commit: None });
+        world.apply(R::VolumeCreate { name: of("v"), size: 1 << 20, pool: None, provision: Provision::Thin });
+        world
+    }
+
+    fn run(&mut self, command: Command) -> ControlReply {
+        self.0.apply(self.0.applied() + 1, command).expect("accepted")
+    }
+
+    fn apply(&mut self, request: R) -> ControlReply {
+        let reply = self.run(Command::Request(request));
+        for barrier in self.0.view_since(Revision(0)).barriers {
+            self.run(Command::Request(R::BarrierPassed { barrier: barrier.id, pgs: self.pgs() }));
+        }
+        reply
+    }
+
+    fn pgs(&self) -> Vec<PgId> {
+        self.0.view_since(Revision(0)).pgs.into_keys().collect()
+    }
+
+    fn open(&mut self, volume: &str, gateway: &str) -> AttachGrant {
+        self.apply(attach(volume, gateway));
+        match self.apply(R::OpenAttachment { name: of(volume), gateway: gateway.into(), boot: BootId(1) }) {
+            ControlReply::Opened(grant) => grant,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Returns the request for the clone's base.
+    fn clone_of(&mut self, volume: &str, clone: &str) -> R {
+        self.apply(R::SnapshotCreate { volume: of(volume), name: of("s"), taken_at: 0, thin: false });
+        let made =
+            self.apply(R::VolumeClone { source: of(&format!("{volume}@s")), names: vec![of(clone)], pool: None });
+        let ControlReply::Volumes(made) = made else { panic!("{made:?}") };
+        let base = made[0].origin.as_ref().expect("a clone").base;
+        R::BaseGrant { volume: base.volume, layer: base.layer }
+    }
+
+    /// Who may ask this as it stands.
+    fn allowed(&self, request: &R) -> String {
+        let all = ["admin:h1", "api:h1", "mds:h1", "osd:h1", "osd:h2", "gateway:h1", "gateway:h2"];
+        let may = |caller: &&str| {
+            let mut narrowed = request.clone();
+            authorise(&who(caller), &mut narrowed, &self.0).is_ok() && narrowed == *request
+        };
+        all.into_iter().filter(may).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn an_osd_speaks_for_the_osds_and_pgs_of_its_own_host_only() {
+    let mut world = World::new();
+    let (pg, config) = world.0.view_since(Revision(0)).pgs.pop_first().expect("a PG");
+    let passed = R::BarrierPassed { barrier: 1, pgs: vec![pg] };
+    assert_eq!(world.allowed(&passed), format!("osd:h{}", config.members[0].0));
+    assert_eq!(world.allowed(&R::PgChange { pg, epoch: Epoch(1), from: OsdId(2), change: PgChange::Resign }), "osd:h2");
+    assert_eq!(world.allowed(&R::OsdCreate { host: "h2".into() }), "admin:h1 osd:h2");
+    assert_eq!(world.allowed(&R::OsdRemove { osd: OsdId(1) }), "admin:h1");
+    assert_eq!([1, 2, 3].map(|osd| world.allowed(&register(osd, "h1"))), ["osd:h1", "", ""]);
+    world.apply(change(put("trust-osd/osd.2", &"h1")));
+    assert_eq!(["h1", "h2"].map(|host| world.allowed(&register(2, host))), ["osd:h1", ""]);
+}
+
+#[test]
+fn a_gateway_gets_grants_only_for_what_is_attached_to_it() {
+    let mut world = World::new();
+    let bases = [world.clone_of("v", "child"), world.clone_of("child", "grandchild")];
+    assert_eq!(world.allowed(&attach("v", "h1")), "admin:h1 api:h1");
+    assert_eq!(world.allowed(&bases[0]), "admin:h1 api:h1");
+    let AttachGrant { name, session, .. } = world.open("grandchild", "h2");
+    let open = R::OpenAttachment { name: name.clone(), gateway: "h2".into(), boot: BootId(2) };
+    for request in bases.into_iter().chain([open, R::SessionGrant { name, session }]) {
+        assert_eq!(world.allowed(&request), "admin:h1 api:h1 gateway:h2", "{request:?}");
+    }
+}
+
+#[test]
+fn a_gateway_works_on_other_volumes_only_if_its_host_takes_jobs() {
+    let mut world = World::new();
+    let base = world.clone_of("v", "child");
+    let take = R::JobTake { gateway: "h2".into(), boot: BootId(1), shrinks_only: false };
+    for takes_jobs in [false, true] {
+        world.apply(change(put("trust-host/h2", &Host { takes_jobs, ..Host::new(of("h2")) })));
+        assert_eq!(world.allowed(&take).contains("gateway:h2"), takes_jobs);
+    }
+    let ControlReply::Job(job) = world.apply(R::VolumeFlatten { name: of("child"), rate: None }) else { panic!() };
+    let taken = world.run(Command::JobTake { job: job.id, replaces: None, gateway: "h2".into(), boot: BootId(1) });
+    let ControlReply::JobTaken(Some((job, session))) = taken else { panic!("{taken:?}") };
+    for request in [base, R::JobGrant { job, session }, R::JobDone { job, session }] {
+        assert_eq!(world.allowed(&request), "admin:h1 api:h1 gateway:h2", "{request:?}");
+    }
+}
+
+#[test]
+fn records_are_no_way_around_the_roles() {
+    let world = World::new();
+    let carrying = |command| change(RecordsChange { command: Some(command), ..RecordsChange::default() });
+    let reads = ["", "i", "secret/"].map(|prefix| R::RecordsOf { prefix: prefix.into(), after: None });
+    let all = R::RecordsSince { revision: Revision(0), whole_at: Revision(0) };
+    for request in reads.into_iter().chain([all, change(put("user/x", &1)), carrying(attach("v", "h1"))]) {
+        assert_eq!(world.allowed(&request), "admin:h1 api:h1", "{request:?}");
+    }
+    let pardon = change(RecordsChange { delete: vec![of("trust-revoked/h2")], ..RecordsChange::default() });
+    let pool = carrying(R::PoolSet { name: of("default"), over_commit: None });
+    for request in [pardon, pool, change(put("trust-host/x", &1))] {
+        assert_eq!(world.allowed(&request), "admin:h1", "{request:?}");
+    }
+}
+
+#[test]
+fn only_a_path_of_a_target_takes_its_volume_and_reads_its_secrets() {
+    const KEY: &str = "iscsi-target/t";
+    let mut world = World::new();
+    let login = Some(IscsiLogin { user: "u".into(), secret: "s3cret".into() });
+    let target = IscsiTarget {
+        name: "t".into(),
+        volume: VolumeId(1),
+        volume_name: of("v"),
+        gateways: vec!["h3".into(), "h2".into()],
+        tenure: 0,
+        initiators: vec![IscsiInitiator { name: None, login, mutual: None }],
+    };
+    world.apply(change(put(KEY, &target)));
+    let switch = |volume: &str, to: &str, target: &IscsiTarget| RecordsChange {
+        conditions: vec![Condition::At { key: of(KEY), revision: world.0.record(KEY).expect("put").revision }],
+        command: Some(R::MoveAttachment { name: of(volume), from: "h3".into(), to: to.into() }),
+        ..put(KEY, &target.moved_to(to))
+    };
+    for good in [switch("v", "h2", &target), put("iscsi-reservations/t", &1)] {
+        assert_eq!(world.allowed(&change(good)), "admin:h1 api:h1 gateway:h2");
+    }
+    for bad in [
+        switch("v", "h1", &target),
+        switch("other", "h2", &target),
+        switch("v", "h2", &IscsiTarget { volume_name: of("other"), ..target.clone() }),
+        RecordsChange { conditions: Vec::new(), ..switch("v", "h2", &target) },
+        put(KEY, &target),
+    ] {
+        assert_eq!(world.allowed(&change(bad)), "admin:h1 api:h1");
+    }
+    for (gateway, is_told) in [("gateway:h1", false), ("gateway:h2", true)] {
+        let mut reply = world.apply(R::RecordsOf { prefix: KEY.into(), after: None });
+        redact(&who(gateway), &mut reply);
+        assert_eq!(format!("{reply:?}").contains("s3cret"), is_told);
+    }
+}

@@ -1,0 +1,105 @@
+//! Who is at the other end of a connection, and whether the cluster still accepts them. Connections outlive certificates and revocations,
+//! so that is asked for each request and each message of a stream.
+
+use ashlar_mds_core::state::ClusterState;
+use ashlar_trust::hosts::REVOKED;
+use ashlar_trust::{Certificate, Distrust, Identity, unix_now};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use tonic::{Request, Status};
+
+/// Shown as `admin:NAME`.
+#[derive(Clone, Debug)]
+pub(crate) enum Caller {
+    Certified(Arc<Certificate>),
+    /// Without TLS, at a node that allows that: may do everything.
+    Plaintext(IpAddr),
+    /// With TLS and without a certificate: may show a token.
+    Newcomer,
+    /// Without TLS, at a node that requires it: is told so.
+    Stranger,
+    /// The node itself, which looks up and uses up a token.
+    Enrolment,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Denial {
+    #[error(
+        "this cluster requires a certificate: a command finds it by --cluster DIR or $ASHLAR_CREDENTIALS, a daemon by its setting `credentials`"
+    )]
+    NoCertificate,
+    #[error(transparent)]
+    OutOfDate(Distrust),
+    #[error("the certificate of {0} is revoked; its host needs a new token and `ashlar join`")]
+    Revoked(Identity),
+    #[error("{who} is not allowed to {what}")]
+    Forbidden { who: Identity, what: String },
+}
+
+impl From<Denial> for Status {
+    fn from(denial: Denial) -> Status {
+        match denial {
+            Denial::Forbidden { .. } => Status::permission_denied(denial.to_string()),
+            // The client connects again, with the certificate that it has by now.
+            _ => Status::unauthenticated(denial.to_string()),
+        }
+    }
+}
+
+/// The lowest generation that is accepted, by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Revocations(Arc<BTreeMap<String, u64>>);
+
+impl Revocations {
+    pub(crate) fn of(state: &ClusterState) -> Revocations {
+        let names = state.records_below(REVOKED).map(|(name, record)| (name.to_owned(), lowest(&record.value)));
+        Revocations(Arc::new(names.collect()))
+    }
+}
+
+/// A revocation that is not readable lets nobody in.
+fn lowest(value: &[u8]) -> u64 {
+    serde_json::from_slice(value).unwrap_or(u64::MAX)
+}
+
+/// Before the call's message is read: who has proved nothing gets no memory for it.
+pub(crate) fn turn_strangers_away(request: Request<()>) -> Result<Request<()>, Status> {
+    match Caller::of(&request) {
+        Caller::Newcomer | Caller::Stranger => Err(Denial::NoCertificate.into()),
+        Caller::Certified(_) | Caller::Plaintext(_) | Caller::Enrolment => Ok(request),
+    }
+}
+
+impl Caller {
+    pub(crate) fn of<T>(request: &Request<T>) -> Caller {
+        request.extensions().get().cloned().unwrap_or(Caller::Stranger)
+    }
+
+    /// `None`: somebody to whom no rule applies.
+    pub(crate) fn admit(&self, revocations: &Revocations) -> Result<Option<&Identity>, Denial> {
+        let certificate = match self {
+            Caller::Plaintext(_) | Caller::Enrolment => return Ok(None),
+            Caller::Newcomer | Caller::Stranger => return Err(Denial::NoCertificate),
+            Caller::Certified(certificate) => certificate,
+        };
+        certificate.check_time(unix_now()).map_err(Denial::OutOfDate)?;
+        let identity = &certificate.identity;
+        match revocations.0.get(identity.name.as_str()) {
+            Some(lowest) if identity.generation < *lowest => Err(Denial::Revoked(identity.clone())),
+            _ => Ok(Some(identity)),
+        }
+    }
+}
+
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Caller::Certified(certificate) => certificate.identity.fmt(f),
+            Caller::Plaintext(from) => from.fmt(f),
+            Caller::Newcomer | Caller::Stranger => f.write_str("anonymous"),
+            Caller::Enrolment => f.write_str("join"),
+        }
+    }
+}

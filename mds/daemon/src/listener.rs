@@ -1,0 +1,119 @@
+//! Accepts connections and finds out who they are from. TLS and plain HTTP/2 share the port and differ in their first byte: so a cluster
+//! can change over while it runs, and who comes without TLS is told why that fails.
+
+use crate::caller::Caller;
+use ashlar_trust::{Certificate, Credentials};
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio_rustls::TlsAcceptor;
+use tokio_stream::StreamExt;
+use tonic::transport::server::{Connected, TcpIncoming};
+
+/// RFC 8446, 5.1.
+const TLS_HANDSHAKE: u8 = 22;
+const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
+/// Beyond these the oldest is dropped: connections that say nothing keep nobody else out.
+const HANDSHAKES_MAX: usize = 512;
+/// After a failed `accept`, which is mostly for want of descriptors.
+const PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Clone)]
+pub(crate) struct Door {
+    pub(crate) credentials: Option<Credentials>,
+    pub(crate) allows_plaintext: bool,
+}
+
+impl Door {
+    /// Listens for as long as it is polled.
+    pub(crate) async fn serve(self, mut incoming: TcpIncoming, server: mpsc::Sender<io::Result<Connection>>) {
+        let mut handshakes: VecDeque<JoinHandle<()>> = VecDeque::new();
+        while let Some(accepted) = incoming.next().await {
+            let stream = match accepted {
+                Ok(stream) => stream,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(PAUSE).await;
+                    continue;
+                }
+            };
+            handshakes.retain(|handshake| !handshake.is_finished());
+            if handshakes.len() >= HANDSHAKES_MAX
+                && let Some(oldest) = handshakes.pop_front()
+            {
+                oldest.abort();
+            }
+            let (door, server) = (self.clone(), server.clone());
+            handshakes.push_back(tokio::spawn(async move {
+                let from = stream.peer_addr().ok();
+                match tokio::time::timeout(HANDSHAKE_LIMIT, door.greet(stream)).await.unwrap_or_else(|e| Err(e.into()))
+                {
+                    Ok(connection) => drop(server.send(Ok(connection)).await),
+                    // No louder, or anybody could fill the log.
+                    Err(error) => tracing::debug!(?from, %error, "a handshake failed"),
+                }
+            }));
+        }
+    }
+
+    async fn greet(&self, stream: TcpStream) -> io::Result<Connection> {
+        let plain = Caller::Plaintext(stream.peer_addr()?.ip());
+        let Some(credentials) = &self.credentials else {
+            return Ok(Connection { stream: Box::pin(stream), caller: plain });
+        };
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        if first != [TLS_HANDSHAKE] {
+            let caller = if self.allows_plaintext { plain } else { Caller::Stranger };
+            return Ok(Connection { stream: Box::pin(stream), caller });
+        }
+        let stream = TlsAcceptor::from(credentials.open_server_config()).accept(stream).await?;
+        let caller = Certificate::of_peer(stream.get_ref().1).map(Arc::new).map_or(Caller::Newcomer, Caller::Certified);
+        Ok(Connection { stream: Box::pin(stream), caller })
+    }
+}
+
+trait Duplex: AsyncRead + AsyncWrite + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Send> Duplex for T {}
+
+/// tonic hands its [`Caller`] to each call that comes by it.
+pub(crate) struct Connection {
+    stream: Pin<Box<dyn Duplex>>,
+    caller: Caller,
+}
+
+impl Connected for Connection {
+    type ConnectInfo = Caller;
+
+    fn connect_info(&self) -> Caller {
+        self.caller.clone()
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.stream.as_mut().poll_read(cx, into)
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.stream.as_mut().poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.as_mut().poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.as_mut().poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,120 @@
+//! How a host gets its certificates: the first ones by a token, each later one by the one before.
+
+use super::nodes::Nodes;
+use super::{Attempt, ControlClient, ControlClientError, DEADLINE};
+use crate::proto::enrolment_client::EnrolmentClient;
+use crate::{Security, proto};
+use ashlar_trust::{Authority, Credentials, Issued, JoinToken, Key, Role, TrustError, unix_now};
+use ashlar_types::control::ControlError;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Between two looks at a certificate's age, and so between two attempts to renew it.
+const RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(60);
+const RENEWAL_PERIOD_MIN: Duration = Duration::from_millis(200);
+
+/// What a token was good for.
+#[derive(Debug)]
+pub struct Joined {
+    pub roles: Vec<(Role, Key, Issued)>,
+    /// With the role mds.
+    pub authority: Option<Authority>,
+}
+
+#[derive(Clone)]
+enum Question {
+    Join(proto::JoinRequest),
+    Renew(proto::RenewRequest),
+}
+
+impl ControlClient {
+    /// Uses a token up. `clock`: this host's time, in seconds since 1970.
+    pub async fn join(token: &JoinToken, clock: u64) -> Result<Joined, ControlClientError> {
+        let client =
+            ControlClient { nodes: Arc::new(Nodes::new(token.mds.clone(), Security::Joining(token.clone()))?) };
+        // Only the cluster knows which of them are wanted.
+        let keys = Role::ALL.into_iter().map(|role| Ok((role, Key::generate()?)));
+        let keys = keys.collect::<Result<Vec<_>, TrustError>>()?;
+        let question = Question::Join(proto::JoinRequest {
+            host: token.host.to_string(),
+            secret: token.secret.to_vec(),
+            clock,
+            public_keys: keys.iter().map(|(role, key)| (role.to_string(), key.public().to_vec())).collect(),
+        });
+        let answer = client.persist(DEADLINE, true, || client.enrol(question.clone())).await?;
+        let authority = answer.authority_pem.as_ref().map(|pem| Authority::from_pem(Path::new("the CA"), pem));
+        let roles = keys.into_iter().filter_map(|(role, key)| Some((role, key, issued(&answer, role)?)));
+        Ok(Joined { roles: roles.collect(), authority: authority.transpose()? })
+    }
+
+    /// Puts a new key and certificate into the file of this client's credentials, if it has any.
+    pub async fn renew(&self) -> Result<(), ControlClientError> {
+        let Some(credentials) = self.credentials().cloned() else { return Ok(()) };
+        let local = credentials.clone();
+        if aside(move || local.renew_locally()).await? {
+            return Ok(());
+        }
+        let key = Key::generate()?;
+        let question = Question::Renew(proto::RenewRequest { public_key: key.public().to_vec() });
+        let answer = self.persist(DEADLINE, true, || self.enrol(question.clone())).await?;
+        let missing = || ControlError::Invalid("the metadata service sent no certificate for this role".into());
+        let issued = issued(&answer, credentials.identity().role).ok_or_else(missing)?;
+        Ok(aside(move || Credentials::save(credentials.path(), &key, &issued)).await.map(drop)?)
+    }
+
+    /// Says whether it was due.
+    pub async fn renew_if_due(&self) -> Result<bool, ControlClientError> {
+        match self.credentials().is_some_and(|credentials| credentials.certificate().is_due(unix_now())) {
+            true => self.renew().await.map(|()| true),
+            false => Ok(false),
+        }
+    }
+
+    /// A task for as long as a daemon runs.
+    pub async fn keep_renewed(self) {
+        let Some(credentials) = self.credentials() else { return };
+        loop {
+            let path = credentials.path().display();
+            match self.renew_if_due().await {
+                Ok(true) => tracing::info!(%path, "renewed the certificate"),
+                Ok(false) => {}
+                Err(error) => tracing::warn!(%path, %error, "cannot renew the certificate"),
+            }
+            let period = Duration::from_secs(credentials.certificate().lifetime()) / 20;
+            tokio::time::sleep(period.clamp(RENEWAL_PERIOD_MIN, RENEWAL_PERIOD_MAX)).await;
+        }
+    }
+
+    async fn enrol(&self, question: Question) -> Attempt<proto::Enrolled> {
+        let (address, channel) = self.nodes.channel(self.nodes.supposed_leader()).await;
+        let mut client = match channel {
+            Ok(channel) => EnrolmentClient::new(channel),
+            Err(error) => return self.on_unconnected(address, error),
+        };
+        let answer = match question {
+            Question::Join(request) => client.join(request).await,
+            Question::Renew(request) => client.renew(request).await,
+        };
+        let mut answer = match answer {
+            Ok(answer) => answer.into_inner(),
+            Err(status) => return self.on_status(address, status, true),
+        };
+        let error = answer.error.take().map(ControlError::try_from).transpose();
+        self.judge(address, error.map(|error| error.map_or(Ok(answer), Err)), true)
+    }
+}
+
+fn issued(answer: &proto::Enrolled, role: Role) -> Option<Issued> {
+    Some(Issued { certificate: answer.certificates.get(role.word())?.clone(), authority: answer.authority.clone() })
+}
+
+/// A flush of the system's disk must not hold up the heartbeats on this thread.
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(done) => done,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops this task too.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}

@@ -1,0 +1,116 @@
+//! Connections to a metadata node, for clients and for other nodes: plain, or with TLS.
+
+use ashlar_trust::{Credentials, Distrust, JoinToken, Role, TrustError, server_name, unix_now};
+use hyper_util::rt::TokioIo;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::{TlsConnector, rustls};
+use tonic::transport::{Channel, Endpoint};
+
+/// A refused connection says so at once; this is for hosts that don't answer at all.
+const CONNECT_LIMIT: Duration = Duration::from_secs(1);
+/// A node that is stopped but not closed is given up after this: twice, once to ask and once to wait.
+const KEEPALIVE: Duration = Duration::from_secs(1);
+
+/// As whom to connect.
+#[derive(Clone, Debug)]
+pub enum Security {
+    Plaintext,
+    Member(Credentials),
+    Joining(JoinToken),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum DialError {
+    #[error("it is not an address like HOST:PORT")]
+    Address,
+    #[error(transparent)]
+    Network(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Untrusted(#[from] Untrusted),
+}
+
+/// Why two sides that reach each other don't talk. Trying again doesn't help.
+#[derive(Debug, thiserror::Error)]
+pub enum Untrusted {
+    #[error(transparent)]
+    Own(TrustError),
+    #[error(transparent)]
+    Peer(Box<Distrust>),
+    #[error("it doesn't speak TLS, as a metadata node without `credentials` doesn't ({0})")]
+    NoTls(rustls::Error),
+    /// In the node's words.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+pub async fn dial(address: &str, security: &Security) -> Result<Channel, DialError> {
+    let endpoint = endpoint(address).ok_or(DialError::Address)?;
+    let config = match security {
+        Security::Plaintext => return endpoint.connect().await.map_err(network),
+        Security::Joining(token) => token.client_config(),
+        Security::Member(credentials) => {
+            // The node would refuse it too, but TLS has no words for why.
+            credentials.check_time(unix_now()).map_err(Untrusted::Own)?;
+            credentials.client_config(Role::Mds)
+        }
+    };
+    // The first handshake is made here, where its error keeps its type; tonic makes the later ones when the connection has broken.
+    let first = tokio::time::timeout(CONNECT_LIMIT, handshake(address, config.clone())).await.map_err(network)?;
+    let mut first = Some(first.map_err(classify)?);
+    let (address, security) = (address.to_owned(), security.clone());
+    let connector = tower::service_fn(move |_| {
+        let (first, address) = (first.take(), address.clone());
+        let config = match &security {
+            Security::Member(credentials) => credentials.client_config(Role::Mds),
+            _ => config.clone(),
+        };
+        async move {
+            match first {
+                Some(stream) => Ok(TokioIo::new(stream)),
+                None => handshake(&address, config).await.map(TokioIo::new),
+            }
+        }
+    });
+    endpoint.connect_with_connector(connector).await.map_err(network)
+}
+
+async fn handshake(address: &str, config: Arc<rustls::ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    TlsConnector::from(config).connect(server_name(), stream).await
+}
+
+fn classify(error: io::Error) -> DialError {
+    let Some(tls) = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) else {
+        return network(error);
+    };
+    match (Distrust::of(tls), tls) {
+        (Some(distrust), _) => Untrusted::Peer(Box::new(distrust.clone())).into(),
+        (None, rustls::Error::InvalidMessage(_)) => Untrusted::NoTls(tls.clone()).into(),
+        (None, _) => network(error),
+    }
+}
+
+fn network(error: impl std::error::Error + Send + Sync + 'static) -> DialError {
+    DialError::Network(Box::new(error))
+}
+
+pub(crate) fn endpoint(address: &str) -> Option<Endpoint> {
+    let (host, port) = address.rsplit_once(':')?;
+    if host.is_empty() || port.parse::<u16>().is_err() {
+        return None;
+    }
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
+    Some(
+        endpoint
+            .connect_timeout(CONNECT_LIMIT)
+            .tcp_nodelay(true)
+            .http2_keep_alive_interval(KEEPALIVE)
+            .keep_alive_timeout(KEEPALIVE)
+            .keep_alive_while_idle(true),
+    )
+}
