@@ -3,6 +3,7 @@
 mod audit;
 mod backup;
 mod bin;
+mod data_path;
 mod diff;
 mod gateway;
 mod group;
@@ -26,6 +27,7 @@ mod wipe_freed;
 pub use audit::AuditCommand;
 pub use backup::{BackupCommand, VerifyArgs};
 pub use bin::{BinCommand, DeleteArgs, PurgeArgs};
+pub use data_path::{DataPathCommand, TlsState};
 pub use diff::{Compared, SnapshotDiffArgs, VolumeDiffArgs};
 pub use gateway::{GatewayAction, GatewayCommand};
 pub use group::SnapshotGroupCommand;
@@ -99,6 +101,9 @@ pub enum Command {
     Osd(Box<OsdCommand>),
     /// Whether PGs exchange members to be better balanced, and what moves
     Balance(BalanceArgs),
+    /// Capabilities and TLS between gateways and OSDs
+    #[command(subcommand)]
+    DataPath(DataPathCommand),
     /// Where copies are, and why
     #[command(subcommand)]
     Explain(ExplainCommand),

@@ -125,6 +125,7 @@ fn run(command_line: CommandLine) -> Result<Output, CliError> {
         Command::Balance(args) => {
             ask(place, async |control, _| commands::balance::run(control, args.command.unwrap_or_default()).await)
         }
+        Command::DataPath(command) => ask(place, async |control, _| commands::data_path::run(control, command).await),
         Command::Explain(command) => ask(place, async |control, _| commands::explain::run(control, command).await),
         Command::WhatIf(args) => ask(place, async |control, _| commands::what_if::run(control, args).await),
         Command::Volume(command) => {

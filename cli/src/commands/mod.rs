@@ -8,6 +8,7 @@ mod barrier;
 pub mod bin;
 pub mod chaos;
 mod clone;
+pub mod data_path;
 pub mod detach;
 mod diff;
 pub mod disk;

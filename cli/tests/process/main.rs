@@ -16,6 +16,7 @@ mod clone_data;
 mod clones;
 mod crash;
 mod damaged;
+mod data_path;
 mod differences;
 mod gateways;
 mod golden;

@@ -2,6 +2,7 @@
 //! there is, into buffers of which payloads are slices.
 
 use super::same_host::{Stream, Target};
+use ashlar_trust::{Credentials, Distrust, Role};
 use ashlar_types::ClusterId;
 use ashlar_wire::{Decoder, Encoder, FrameError, Message};
 use bytes::{Buf, Bytes};
@@ -11,6 +12,7 @@ use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncReadExt, AsyncWrite};
+use tokio_rustls::{TlsConnector, rustls};
 
 /// Pieces for one write; the kernel takes 1,024 at most (IOV_MAX), and this many fit on the stack.
 const PIECES_PER_WRITE: usize = 64;
@@ -19,14 +21,28 @@ const PIECES_PER_WRITE: usize = 64;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LinkError {
     #[error("{0}")]
-    Io(#[from] io::Error),
+    Io(io::Error),
+    #[error("{}", explained(.0))]
+    Tls(Box<rustls::Error>),
+    #[error("the cluster demands TLS on the data path, and this process has no `credentials`")]
+    NoCredentials,
     #[error("closed by the other side")]
     Closed,
     #[error(transparent)]
     Frame(#[from] FrameError),
 }
 
-type Dial = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Send>>;
+impl From<io::Error> for LinkError {
+    fn from(error: io::Error) -> LinkError {
+        error.downcast().map_or_else(LinkError::Io, |error| LinkError::Tls(Box::new(error)))
+    }
+}
+
+fn explained(error: &rustls::Error) -> String {
+    Distrust::of(error).map_or_else(|| error.to_string(), ToString::to_string)
+}
+
+type Dial = Pin<Box<dyn Future<Output = Result<Box<dyn Stream>, LinkError>> + Send>>;
 
 pub(super) enum Connection {
     Dialing(Dial),
@@ -38,17 +54,34 @@ pub(super) struct Open {
     decoder: Decoder,
     encoder: Encoder,
     out: VecDeque<Bytes>,
+    /// TLS takes more than the socket does, and keeps the rest until it is flushed.
+    needs_flush: bool,
 }
 
 impl Connection {
     pub(super) fn dial(target: Target) -> Connection {
-        Connection::Dialing(Box::pin(target.connect()))
+        Connection::Dialing(Box::pin(async { Ok(target.connect().await?) }))
+    }
+
+    /// Over a Unix socket too: any process of this host can take the name of an OSD that is elsewhere.
+    pub(super) fn dial_tls(target: Target, credentials: Option<Credentials>) -> Connection {
+        Connection::Dialing(Box::pin(async move {
+            let connector = TlsConnector::from(credentials.ok_or(LinkError::NoCredentials)?.client_config(Role::Osd));
+            let stream = connector.connect(ashlar_trust::server_name(), target.connect().await?).await?;
+            Ok(Box::new(stream) as Box<dyn Stream>)
+        }))
     }
 }
 
 impl Open {
     pub(super) fn new(stream: Box<dyn Stream>, cluster: ClusterId) -> Open {
-        Open { stream, decoder: Decoder::greeting_first(cluster), encoder: Encoder::new(cluster), out: VecDeque::new() }
+        Open {
+            stream,
+            decoder: Decoder::greeting_first(cluster),
+            encoder: Encoder::new(cluster),
+            out: VecDeque::new(),
+            needs_flush: false,
+        }
     }
 
     pub(super) fn send(&mut self, message: &Message) {
@@ -75,6 +108,7 @@ impl Open {
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Result<(), LinkError> {
         if !self.encoder.is_empty() {
             self.encoder.take(&mut self.out);
+            self.needs_flush = true;
         }
         while !self.out.is_empty() {
             let mut slices = [IoSlice::new(&[]); PIECES_PER_WRITE];
@@ -88,6 +122,9 @@ impl Open {
                 Poll::Ready(Ok(written)) => self.drop_written(written),
                 Poll::Ready(Err(error)) => return Err(error.into()),
             }
+        }
+        if self.needs_flush {
+            self.needs_flush = Pin::new(&mut self.stream).poll_flush(cx)?.is_pending();
         }
         Ok(())
     }
@@ -103,3 +140,6 @@ impl Open {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

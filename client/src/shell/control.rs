@@ -1,3 +1,4 @@
+use ashlar_trust::Credentials;
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
@@ -19,11 +20,20 @@ pub trait Control: Send + Sync + 'static {
 
     /// Views from `from` on, each a difference, for as long as the receiver lives. Called within a tokio runtime.
     fn watch(&self, from: Revision) -> mpsc::Receiver<ClusterView>;
+
+    /// Who this process is, also for OSDs where the data path has TLS.
+    fn credentials(&self) -> Option<&Credentials> {
+        None
+    }
 }
 
 impl Control for ControlClient {
     fn request_anywhere(&self, request: ControlRequest) -> ControlFuture<'_> {
         Box::pin(ControlClient::request_anywhere(self, request))
+    }
+
+    fn credentials(&self) -> Option<&Credentials> {
+        ControlClient::credentials(self)
     }
 
     fn request(&self, request: ControlRequest) -> ControlFuture<'_> {

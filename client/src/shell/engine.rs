@@ -26,6 +26,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep};
 
 const COMMANDS_PER_BATCH: usize = 256;
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
 pub(super) enum Command {
     Submit(BlockRequest, Arc<dyn Completions>),
@@ -63,6 +64,10 @@ pub(super) struct Engine {
     batch: Vec<Command>,
     waiting: Waiting,
     connections: BTreeMap<OsdId, Connection>,
+    /// Whether they have TLS, by the newest view.
+    has_tls: bool,
+    /// Of a failure of TLS, which comes again with each attempt.
+    warned_at: Option<Instant>,
     inbox: Vec<Message>,
     actions: Vec<ClientAction>,
     started: Instant,
@@ -98,6 +103,8 @@ impl Engine {
             batch: Vec::with_capacity(COMMANDS_PER_BATCH),
             waiting: Waiting::default(),
             connections: BTreeMap::new(),
+            has_tls: false,
+            warned_at: None,
             inbox: Vec::new(),
             actions: Vec::new(),
             started,
@@ -194,7 +201,7 @@ impl Engine {
                 self.holding = None;
                 self.step(ClientEvent::Release(size));
             }
-            Command::View(view) => self.step(ClientEvent::View(view)),
+            Command::View(view) => self.on_view(view),
             // Who told of a smaller size last was late: without a hold volumes only grow.
             Command::Resized(size) if size <= self.core.size() => {}
             Command::Resized(size) => self.step(ClientEvent::Resized(size)),
@@ -204,6 +211,15 @@ impl Engine {
                 self.arm();
             }
         }
+    }
+
+    fn on_view(&mut self, view: Arc<ClusterView>) {
+        if std::mem::replace(&mut self.has_tls, view.data_path.tls) != self.has_tls {
+            for osd in std::mem::take(&mut self.connections).into_keys() {
+                self.step(ClientEvent::LinkDown(osd));
+            }
+        }
+        self.step(ClientEvent::View(view));
     }
 
     fn poll_connections(&mut self, cx: &mut Context<'_>) -> bool {
@@ -220,7 +236,7 @@ impl Engine {
                         busy = true;
                     }
                     Poll::Ready(Err(error)) => {
-                        self.on_link_error(osd, &error.into());
+                        self.on_link_error(osd, &error);
                         busy = true;
                     }
                 },
@@ -309,6 +325,12 @@ impl Engine {
             LinkError::Io(_) | LinkError::Closed => {
                 tracing::debug!(volume = %self.shared.name, %osd, %error, "connection lost");
             }
+            LinkError::Tls(_) | LinkError::NoCredentials => {
+                if self.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                    self.warned_at = Some(Instant::now());
+                    tracing::warn!(volume = %self.shared.name, %osd, %error, "no TLS connection");
+                }
+            }
             LinkError::Frame(_) => tracing::warn!(volume = %self.shared.name, %osd, %error, "connection closed"),
         }
         self.connections.remove(&osd);
@@ -343,7 +365,11 @@ impl Engine {
             ClientAction::Link { osd, boot, address } => {
                 tracing::debug!(volume = %self.shared.name, %osd, address, "connecting");
                 let target = Target { cluster: self.cluster.id(), osd, boot, address };
-                self.connections.insert(osd, Connection::dial(target));
+                let connection = match self.has_tls {
+                    false => Connection::dial(target),
+                    true => Connection::dial_tls(target, self.cluster.control().credentials().cloned()),
+                };
+                self.connections.insert(osd, connection);
             }
             ClientAction::LinkSend(osd, message) => {
                 if let Some(Connection::Open(open)) = self.connections.get_mut(&osd) {

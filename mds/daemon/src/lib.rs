@@ -90,7 +90,7 @@ pub async fn run(config: MdsConfig, shutdown: impl Future<Output = ()>) -> Resul
         node_thread::start(node, opened.store, raft_out).map_err(|source| MdsError::Thread { source })?;
     let _ = told_of_peers.set(handle.clone());
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let control = server::ControlService::new(handle.clone());
+    let control = server::ControlService::new(handle.clone(), keys.is_some() && !config.allow_plaintext);
     let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book);
     let enrolment = keys.map(|keys| EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys)));
     let (accepted, connections) = tokio::sync::mpsc::channel(1);

@@ -30,11 +30,13 @@ type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub(crate) struct ControlService {
     node: NodeHandle,
     views: Arc<Views>,
+    /// Of every caller. Only then all daemons are known to have one.
+    demands_certificates: bool,
 }
 
 impl ControlService {
-    pub(crate) fn new(node: NodeHandle) -> ControlService {
-        ControlService { node, views: Arc::default() }
+    pub(crate) fn new(node: NodeHandle, demands_certificates: bool) -> ControlService {
+        ControlService { node, views: Arc::default(), demands_certificates }
     }
 
     /// A program below the cluster's level would misread the view, and what its peers say.
@@ -59,6 +61,11 @@ impl Control for ControlService {
         }
         let request = ControlRequest::try_from(request.into_inner());
         let request = request.map_err(|e| Status::invalid_argument(e.to_string()))?;
+        if matches!(request, ControlRequest::DataTlsSet { on: true }) && !self.demands_certificates {
+            let why =
+                "daemons that have no certificates would be shut out; change the cluster over from plaintext first";
+            return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/security.md)"))).into()));
+        }
         let mut answer = self.node.request(caller.clone(), request).await?;
         if let (Some(who), Ok(reply)) = (who, &mut answer) {
             access::redact(who, reply);

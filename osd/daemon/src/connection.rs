@@ -3,6 +3,8 @@
 //! C3: a connection whose operations are in flight is kept until they have completed, even when it is dead.
 
 use crate::ring::{Descriptor, MAX_PIECES, Op};
+use crate::tls::Tls;
+use ashlar_trust::Identity;
 use ashlar_types::{ClusterId, OsdId, Tick};
 use ashlar_wire::{Decoder, Encoder, FrameError, Message};
 use bytes::{Buf, Bytes, BytesMut};
@@ -40,12 +42,24 @@ enum State {
     Dead,
 }
 
+/// Why nothing more is taken from a connection.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StreamError {
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error("TLS: {0}")]
+    Tls(#[from] io::Error),
+    #[error("its hello doesn't fit the role in the certificate of {0}")]
+    Role(Box<Identity>),
+}
+
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub role: Role,
     /// Who it is, for the log.
     pub peer: String,
     socket: Descriptor,
+    tls: Option<Box<Tls>>,
     decoder: Decoder,
     encoder: Encoder,
     /// Cut off the encoder, not yet handed to the kernel.
@@ -60,7 +74,13 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(role: Role, socket: Descriptor, cluster: ClusterId, greet_until: Tick) -> Connection {
+    pub(crate) fn new(
+        role: Role,
+        socket: Descriptor,
+        tls: Option<Box<Tls>>,
+        cluster: ClusterId,
+        greet_until: Tick,
+    ) -> Connection {
         prepare_socket(&socket);
         let peer = match rustix::net::getpeername(&socket) {
             Ok(address) => {
@@ -73,6 +93,7 @@ impl Connection {
             role,
             peer,
             socket,
+            tls,
             decoder: Decoder::greeting_first(cluster),
             encoder: Encoder::new(cluster),
             waiting: VecDeque::new(),
@@ -117,8 +138,16 @@ impl Connection {
     }
 
     /// The next message of what was received.
-    pub(crate) fn next(&mut self) -> Result<Option<Message>, FrameError> {
-        let message = self.decoder.next()?;
+    pub(crate) fn next(&mut self) -> Result<Option<Message>, StreamError> {
+        let mut message = self.decoder.next()?;
+        if let Some(tls) = &mut self.tls {
+            while message.is_none() && tls.open(self.decoder.buffer())? {
+                message = self.decoder.next()?;
+            }
+            if message.as_ref().is_some_and(|message| !tls.allows(message)) {
+                return Err(StreamError::Role(Box::new(tls.peer.clone())));
+            }
+        }
         if message.is_some() && !self.is_greeted() {
             self.state = State::Open;
         }
@@ -131,7 +160,10 @@ impl Connection {
             return None;
         }
         self.is_receiving = true;
-        let buffer = self.decoder.take_buffer();
+        let buffer = match &mut self.tls {
+            None => self.decoder.take_buffer(),
+            Some(tls) => tls.take_buffer(),
+        };
         Some(Op::Receive { socket: self.socket.clone(), buffer, is_drained: self.is_drained })
     }
 
@@ -139,7 +171,10 @@ impl Connection {
         assert!(self.is_receiving, "C1");
         self.is_receiving = false;
         self.is_drained = buffer.len() < buffer.capacity();
-        self.decoder.put_buffer(buffer);
+        match &mut self.tls {
+            None => self.decoder.put_buffer(buffer),
+            Some(tls) => tls.put_buffer(buffer),
+        }
     }
 
     /// Sends what the socket takes at once: a call of its own costs less than an operation's completion. What is left, unless all is
@@ -149,7 +184,7 @@ impl Connection {
     /// As the system says; the connection must be ended.
     pub(crate) fn send(&mut self) -> io::Result<(usize, Option<Op>)> {
         let mut sent = 0;
-        while let Some(mut pieces) = self.next_pieces() {
+        while let Some(mut pieces) = self.next_pieces()? {
             match send_now(&self.socket, &pieces) {
                 Ok(bytes) if bytes == self.sending_bytes => {
                     sent += bytes;
@@ -170,21 +205,27 @@ impl Connection {
         Ok((sent, None))
     }
 
-    fn next_pieces(&mut self) -> Option<Vec<Bytes>> {
+    fn next_pieces(&mut self) -> io::Result<Option<Vec<Bytes>>> {
         if self.is_sending || self.state == State::Dead {
-            return None;
+            return Ok(None);
         }
         self.waiting_bytes += self.encoder.len();
         self.encoder.take(&mut self.waiting);
         if self.waiting.is_empty() {
-            return None;
+            return Ok(None);
+        }
+        if let Some(tls) = &mut self.tls {
+            let (plain_bytes, records) = tls.seal(&mut self.waiting)?;
+            self.waiting_bytes -= plain_bytes;
+            (self.sending_bytes, self.is_sending) = (records.len(), true);
+            return Ok(Some(vec![records]));
         }
         let count = self.waiting.len().min(MAX_PIECES);
         let pieces: Vec<Bytes> = self.waiting.drain(..count).collect();
         self.sending_bytes = pieces.iter().map(Bytes::len).sum();
         self.waiting_bytes -= self.sending_bytes;
         self.is_sending = true;
-        Some(pieces)
+        Ok(Some(pieces))
     }
 
     pub(crate) fn on_sent(&mut self) {

@@ -40,6 +40,7 @@ counters! {
     disk_errors_total
     connections_accepted_total
     connections_refused_total
+    handshakes_failed_total
     /// Closed for a malformed frame.
     connections_malformed_total
     /// Closed because their peer didn't read.

@@ -10,6 +10,7 @@ mod control;
 mod counters;
 mod disk;
 mod error;
+mod handshake;
 mod mkfs;
 mod perf_outbox;
 mod ring;
@@ -17,6 +18,7 @@ mod same_host;
 mod shell;
 mod signature;
 mod space_outbox;
+mod tls;
 
 pub use config::OsdDaemonConfig;
 pub use control::Shutdown;
@@ -91,7 +93,7 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     };
     tracing::info!(osd = config.osd.0, %boot, address = identity.address, disk = %config.disk.display(), "starts");
 
-    let client = ControlClient::with_credentials(config.mds.clone(), credentials)
+    let client = ControlClient::with_credentials(config.mds.clone(), credentials.clone())
         .map_err(|source| OsdError::Control { source })?;
     let (port, inbox) = DataPort::new().map_err(|source| OsdError::System { what: "eventfd", source })?;
     let (outbox, control_inbox) = tokio::sync::mpsc::channel(CONTROL_WAITING_MAX);
@@ -104,7 +106,7 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
 
     let core = Osd::<P>::new(OsdConfig { store, boot, unix_at_tick_0: clock::unix_at_tick_0() }, clock::now());
     let (osd, cluster) = (config.osd, config.cluster);
-    let parts = Parts { core, osd, cluster, disk, listeners, port, inbox, outbox, shared };
+    let parts = Parts { core, osd, cluster, disk, listeners, credentials, port, inbox, outbox, shared };
     let served = Shell::new(parts).and_then(Shell::run);
     // The data thread's end of the channel is gone now, so the control thread ends too.
     let controlled = control.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));

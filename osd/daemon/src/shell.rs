@@ -7,6 +7,7 @@
 
 mod network;
 mod perf;
+mod secure;
 mod storage;
 
 use crate::clock;
@@ -14,12 +15,14 @@ use crate::connection::Connection;
 use crate::counters::{Counters, add};
 use crate::disk::Disk;
 use crate::error::OsdError;
+use crate::handshake::{Handshaker, Secured, Side};
 use crate::ring::{Completion, Descriptor, Looked, Op, Ring};
 use ashlar_osd_core::{Action, Event, IoId, Moment, Perf, SpaceNews};
+use ashlar_trust::Credentials;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::perf::PerfReport;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, BusyPoll, ClusterId, Duration, OsdId, Tick};
+use ashlar_types::{BootId, BusyPoll, ClusterId, Duration, OsdId, Revision, Tick};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -70,6 +73,8 @@ pub(crate) enum ToData {
         serial: u64,
         result: io::Result<OwnedFd>,
     },
+    /// From the thread of handshakes.
+    Secured(Side, Secured),
     /// Asks for a sign of life: the number is written to `Alive`.
     Beat(u64),
     Stop,
@@ -156,6 +161,7 @@ pub(crate) struct Parts<C> {
     pub cluster: ClusterId,
     pub disk: Disk,
     pub listeners: Vec<Descriptor>,
+    pub credentials: Option<Credentials>,
     pub port: DataPort,
     pub inbox: mpsc::Receiver<ToData>,
     pub outbox: tokio::sync::mpsc::Sender<ToControl>,
@@ -172,6 +178,11 @@ pub(crate) struct Shell<C> {
     /// Listening sockets on which no connection is awaited.
     listeners: Vec<Descriptor>,
     accept_again_at: Option<Tick>,
+    /// Whether connections have TLS, by the newest view. All that are usable are of that kind.
+    has_tls: bool,
+    view_revision: Revision,
+    handshaker: Handshaker,
+    handshake_warning_at: Tick,
     event: Descriptor,
     inbox: mpsc::Receiver<ToData>,
     outbox: tokio::sync::mpsc::Sender<ToControl>,
@@ -244,6 +255,10 @@ impl<C: Core> Shell<C> {
             is_host_full: false,
             listeners: parts.listeners,
             accept_again_at: None,
+            has_tls: false,
+            view_revision: Revision(0),
+            handshaker: Handshaker::new(parts.credentials, parts.port.clone()),
+            handshake_warning_at: Tick(0),
             event: parts.port.event,
             inbox: parts.inbox,
             outbox: parts.outbox,
@@ -421,7 +436,11 @@ impl<C: Core> Shell<C> {
 
     fn on_message(&mut self, message: ToData) {
         match message {
-            ToData::View(view) => self.event(Event::View(*view)),
+            ToData::View(view) => {
+                self.follow_tls(&view);
+                self.event(Event::View(*view));
+            }
+            ToData::Secured(side, result) => self.on_secured(side, result),
             ToData::ControlAnswer(id, answer) => self.event(Event::ControlAnswer(id, answer)),
             ToData::Connected { osd, serial, result } => self.on_connected(osd, serial, result),
             ToData::Beat(number) => {

@@ -189,3 +189,13 @@ fn only_a_path_of_a_target_takes_its_volume_and_reads_its_secrets() {
         assert_eq!(format!("{reply:?}").contains("s3cret"), is_told);
     }
 }
+
+#[test]
+fn only_osds_get_keys_and_no_gateway_looks_at_layers() {
+    let world = World::new();
+    assert_eq!(world.allowed(&R::CapabilityKeys), "osd:h1 osd:h2");
+    assert_eq!(world.allowed(&R::LayersGrant { volume: VolumeId(1), snapshot: None }), "admin:h1 api:h1");
+    for request in [R::KeysRotate, R::DataTlsSet { on: false }] {
+        assert_eq!(world.allowed(&request), "admin:h1");
+    }
+}

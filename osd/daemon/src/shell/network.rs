@@ -5,15 +5,21 @@ use super::{
     QUEUED_BYTES_PAUSE, Shell, Tag, ToControl,
 };
 use crate::clock;
-use crate::connection::{Connection, Role};
+use crate::connection::{Connection, Role, StreamError};
 use crate::counters::add;
+use crate::handshake::Side;
 use crate::ring::{Descriptor, Done, Op};
+use crate::tls::Tls;
 use ashlar_osd_core::{ConnId, Event};
 use ashlar_types::{BootId, OsdId};
+use ashlar_wire::FrameError;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// The first byte of a TLS connection (RFC 8446, 5.1).
+const TLS_HANDSHAKE: u8 = 22;
 
 impl<C: Core> Shell<C> {
     // ---- Connections.
@@ -30,7 +36,7 @@ impl<C: Core> Shell<C> {
         match result {
             Ok(Done::Accepted(socket)) if self.connections.len() < CONNECTIONS_MAX => {
                 add(&self.shared.counters.connections_accepted_total, 1);
-                self.add_connection(Role::Inbound, Arc::new(socket));
+                self.on_socket(Side::Accepted, socket);
                 self.accept();
             }
             Ok(_) => {
@@ -47,15 +53,26 @@ impl<C: Core> Shell<C> {
         }
     }
 
-    fn add_connection(&mut self, role: Role, socket: Descriptor) -> u64 {
+    pub(super) fn establish(&mut self, side: Side, socket: OwnedFd, tls: Option<Box<Tls>>) {
+        let role = match side {
+            Side::Accepted => Role::Inbound,
+            Side::Dialed { osd, .. } => Role::Link(osd),
+        };
         self.last_key += 1;
         let key = self.last_key;
         let until = self.now + GREETING_TIME;
-        self.connections.insert(key, Connection::new(role, socket, self.cluster, until));
+        self.connections.insert(key, Connection::new(role, Arc::new(socket), tls, self.cluster, until));
         self.deadlines.insert((until, key));
         self.shared.counters.connections_open.store(self.connections.len() as u64, Ordering::Relaxed);
-        self.receive(key);
-        key
+        if let Role::Link(osd) = role {
+            if let Some(link) = self.links.get_mut(&osd) {
+                link.key = Some(key);
+            }
+            self.tell(ToControl::Trust(osd));
+            self.event(Event::LinkUp(osd));
+        }
+        // The hello may have come together with the end of the handshake.
+        self.deliver(key);
     }
 
     /// Goes on reading, unless the peer leaves too many replies unread. Replies on a link are read in any case: two OSDs that
@@ -79,6 +96,12 @@ impl<C: Core> Shell<C> {
             Ok(Done::Accepted(_)) => unreachable!("a receive gives bytes"),
             Err(error) => return self.end(key, &error.to_string()),
         }
+        self.deliver(key);
+    }
+
+    /// Gives the core all messages that have arrived, then goes on receiving.
+    fn deliver(&mut self, key: u64) {
+        let Some(connection) = self.connections.get_mut(&key) else { return };
         loop {
             match connection.next() {
                 Ok(Some(message)) => {
@@ -91,6 +114,12 @@ impl<C: Core> Shell<C> {
                     self.core.step(self.now, event, &mut self.actions);
                 }
                 Ok(None) => return self.receive(key),
+                // One of the two views is behind, as it is for a moment after a start or a change.
+                Err(StreamError::Frame(FrameError::Magic { found: [TLS_HANDSHAKE, ..] }))
+                    if !connection.is_greeted() =>
+                {
+                    return self.end(key, "TLS is off");
+                }
                 Err(error) => {
                     add(&self.shared.counters.connections_malformed_total, 1);
                     tracing::warn!(osd = self.osd.0, peer = connection.peer, %error, "malformed frame: the connection is closed");
@@ -171,7 +200,8 @@ impl<C: Core> Shell<C> {
         let result = connection.send();
         let after = connection.queued_bytes();
         let has_said_all = connection.has_said_all();
-        self.queued_bytes -= before - after;
+        // Records are a little longer than what they carry.
+        self.queued_bytes = self.queued_bytes + after - before;
         match result {
             Ok((bytes, op)) => {
                 add(&self.shared.counters.sends_total, u64::from(bytes > 0));
@@ -239,18 +269,11 @@ impl<C: Core> Shell<C> {
     }
 
     pub(super) fn on_connected(&mut self, osd: OsdId, serial: u64, result: io::Result<OwnedFd>) {
-        if self.links.get(&osd).is_none_or(|link| link.serial != serial) {
+        if !self.is_newest_attempt(osd, serial) {
             return; // another attempt has replaced this one
         }
         match result {
-            Ok(socket) => {
-                let key = self.add_connection(Role::Link(osd), Arc::new(socket));
-                if let Some(link) = self.links.get_mut(&osd) {
-                    link.key = Some(key);
-                }
-                self.tell(ToControl::Trust(osd));
-                self.event(Event::LinkUp(osd));
-            }
+            Ok(socket) => self.on_socket(Side::Dialed { osd, serial }, socket),
             Err(error) => {
                 tracing::debug!(osd = self.osd.0, to = osd.0, %error, "no connection");
                 self.link_down(osd);
@@ -258,8 +281,12 @@ impl<C: Core> Shell<C> {
         }
     }
 
+    pub(super) fn is_newest_attempt(&self, osd: OsdId, serial: u64) -> bool {
+        self.links.get(&osd).is_some_and(|link| link.serial == serial)
+    }
+
     /// The newest link to this OSD is no more.
-    fn link_down(&mut self, osd: OsdId) {
+    pub(super) fn link_down(&mut self, osd: OsdId) {
         if let Some(link) = self.links.remove(&osd) {
             self.tell(ToControl::Suspect(osd, link.boot));
             self.deferred.push(Event::LinkDown(osd));

@@ -1,3 +1,4 @@
+mod tls;
 mod toy;
 
 use super::{ToControl, ToData};

@@ -4,6 +4,7 @@ use super::super::{Core, DataPort, Parts, Shared, Shell, ToControl, ToData};
 use crate::disk::Disk;
 use crate::error::OsdError;
 use ashlar_osd_core::{Action, ConnId, DiskOp, Event, IoId, Perf, SpaceNews};
+use ashlar_trust::Credentials;
 use ashlar_types::control::OsdUsage;
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BootId, ChunkId, ClusterId, Crc, Epoch, Generation, OpId, OpNumber, OsdId, PgId, Tick,
@@ -180,6 +181,10 @@ pub(super) struct Running {
 }
 
 pub(super) fn start(first: Vec<Action>) -> Running {
+    start_with(first, None)
+}
+
+pub(super) fn start_with(first: Vec<Action>, credentials: Option<Credentials>) -> Running {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     file.as_file().set_len(DISK_BYTES).expect("sparse");
     let path = file.path().to_owned();
@@ -196,6 +201,7 @@ pub(super) fn start(first: Vec<Action>) -> Running {
         cluster: CLUSTER,
         disk,
         listeners: vec![Arc::new(listener.into())],
+        credentials,
         port: port.clone(),
         inbox,
         outbox: outbox_in,
@@ -217,7 +223,7 @@ impl Running {
         let stream = TcpStream::connect(self.address).expect("connected");
         stream.set_nodelay(true).expect("a socket option");
         stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a socket option");
-        Client { stream, decoder: Decoder::new(CLUSTER) }
+        Client::over(stream)
     }
 
     pub(super) fn hears(&self, expected: Heard) {
@@ -243,8 +249,8 @@ impl Running {
 }
 
 /// A blocking client of the data protocol.
-pub(super) struct Client {
-    pub stream: TcpStream,
+pub(super) struct Client<S = TcpStream> {
+    pub stream: S,
     decoder: Decoder,
 }
 
@@ -253,7 +259,11 @@ pub(super) fn bytes_of(message: &Message) -> Vec<u8> {
     [&frame.head[..], &frame.payload[..], frame.tail()].concat()
 }
 
-impl Client {
+impl<S: Read + Write> Client<S> {
+    pub(super) fn over(stream: S) -> Client<S> {
+        Client { stream, decoder: Decoder::new(CLUSTER) }
+    }
+
     pub(super) fn send(&mut self, message: &Message) {
         self.stream.write_all(&bytes_of(message)).expect("sent");
     }

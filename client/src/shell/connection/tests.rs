@@ -1,0 +1,65 @@
+use super::*;
+use ashlar_trust::{Authority, Identity, LIFETIME_DEFAULT};
+use ashlar_types::{BootId, OsdId};
+use ashlar_wire::{HelloReply, HelloStatus};
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+
+const CLUSTER: ClusterId = ClusterId(5);
+
+struct Issuer(Authority, tempfile::TempDir);
+
+impl Issuer {
+    fn new() -> Issuer {
+        Issuer(Authority::generate(CLUSTER).expect("a CA"), tempfile::tempdir().expect("a folder"))
+    }
+
+    fn issue(&self, role: Role) -> Credentials {
+        let identity = Identity::new(CLUSTER, role, "h1".parse().expect("a name"));
+        self.0.issue(&identity, LIFETIME_DEFAULT, &self.1.path().join(role.word())).expect("issued")
+    }
+}
+
+async fn dial(own: Option<Credentials>, server: Credentials) -> Result<(), String> {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("bound").to_string();
+    tokio::spawn(async move { TlsAcceptor::from(server.server_config()).accept(listener.accept().await?.0).await });
+    let target = Target { cluster: CLUSTER, osd: OsdId(1), boot: BootId(1), address };
+    let Connection::Dialing(dial) = Connection::dial_tls(target, own) else { panic!("it is not open yet") };
+    dial.await.map(drop).map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn only_an_osd_of_the_cluster_is_spoken_to_and_the_error_says_why_not() {
+    let (issuer, other) = (Issuer::new(), Issuer::new());
+    let own = Some(issuer.issue(Role::Gateway));
+    assert_eq!(dial(own.clone(), issuer.issue(Role::Osd)).await, Ok(()));
+    for (own, server, why) in [
+        (own.clone(), issuer.issue(Role::Api), "the role osd is needed"),
+        (own, other.issue(Role::Osd), "not signed by the CA"),
+        (None, issuer.issue(Role::Osd), "no `credentials`"),
+    ] {
+        let error = dial(own, server).await.expect_err(why);
+        assert!(error.contains(why), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn what_tls_has_taken_and_the_socket_has_not_is_sent_without_a_further_message() {
+    const FRAMES: usize = 40;
+    let (issuer, (near, far)) = (Issuer::new(), tokio::io::duplex(4096));
+    let connector = TlsConnector::from(issuer.issue(Role::Gateway).client_config(Role::Osd));
+    let acceptor = TlsAcceptor::from(issuer.issue(Role::Osd).server_config());
+    let both = tokio::try_join!(connector.connect(ashlar_trust::server_name(), near), acceptor.accept(far));
+    let (near, far) = both.expect("a handshake");
+    let (mut near, mut far) = (Open::new(Box::new(near), CLUSTER), Open::new(Box::new(far), CLUSTER));
+    let message = Message::HelloReply(HelloReply { osd: OsdId(1), boot: BootId(1), status: HelloStatus::Welcome });
+    (0..FRAMES).for_each(|_| near.send(&message));
+    let mut inbox = Vec::new();
+    let all = std::future::poll_fn(|cx| {
+        near.poll_flush(cx).and_then(|()| far.poll_receive(cx, &mut inbox)).expect("connected");
+        if inbox.len() == FRAMES { Poll::Ready(()) } else { Poll::Pending }
+    });
+    tokio::time::timeout(Duration::from_secs(60), all).await.expect("all of it arrives");
+}

@@ -1,0 +1,126 @@
+//! TLS handshakes, on a thread of their own that begins with the first one. All clients of a restarted OSD come at once: on the data thread
+//! their signatures would hold up requests, on the control thread heartbeats.
+
+use crate::shell::{DataPort, ToData};
+use crate::tls::Tls;
+use ashlar_trust::{Certificate, Credentials, Distrust, Role};
+use ashlar_types::OsdId;
+use rustix::net::{AddressFamily, sockopt};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
+/// Under way in each direction; apart, so that strangers don't keep this OSD from reaching others.
+const HANDSHAKES_MAX: usize = 1024;
+
+/// Who opened the connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Side {
+    Accepted,
+    Dialed { osd: OsdId, serial: u64 },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HandshakeError {
+    #[error(
+        "the cluster demands TLS and this OSD has no `credentials`; give it some, or say `ashlar data-path tls off`"
+    )]
+    NoCredentials,
+    #[error("{HANDSHAKES_MAX} handshakes are under way already")]
+    TooMany,
+    #[error(transparent)]
+    Distrust(Box<Distrust>),
+    #[error(transparent)]
+    Io(io::Error),
+}
+
+impl From<io::Error> for HandshakeError {
+    fn from(error: io::Error) -> HandshakeError {
+        match error.get_ref().and_then(|cause| cause.downcast_ref()).and_then(Distrust::of) {
+            Some(distrust) => HandshakeError::Distrust(Box::new(distrust.clone())),
+            None => HandshakeError::Io(error),
+        }
+    }
+}
+
+pub(crate) type Secured = Result<(OwnedFd, Box<Tls>), HandshakeError>;
+
+pub(crate) struct Handshaker {
+    credentials: Option<Credentials>,
+    port: DataPort,
+    runtime: Option<Runtime>,
+    accepted: Arc<Semaphore>,
+    dialed: Arc<Semaphore>,
+}
+
+impl Handshaker {
+    pub(crate) fn new(credentials: Option<Credentials>, port: DataPort) -> Handshaker {
+        let places = || Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        Handshaker { credentials, port, runtime: None, accepted: places(), dialed: places() }
+    }
+
+    /// One that has begun ends with [`ToData::Secured`].
+    pub(crate) fn begin(&mut self, side: Side, socket: OwnedFd) -> Result<(), HandshakeError> {
+        let credentials = self.credentials.clone().ok_or(HandshakeError::NoCredentials)?;
+        let places = if matches!(side, Side::Accepted) { &self.accepted } else { &self.dialed };
+        let place = places.clone().try_acquire_owned().map_err(|_| HandshakeError::TooMany)?;
+        let runtime = match &mut self.runtime {
+            Some(runtime) => runtime,
+            none => none
+                .insert(Builder::new_multi_thread().worker_threads(1).thread_name("handshakes").enable_all().build()?),
+        };
+        let port = self.port.clone();
+        runtime.spawn(async move {
+            let result = tokio::time::timeout(HANDSHAKE_TIME, secure(side, socket, &credentials)).await;
+            let result = result.unwrap_or_else(|late| Err(late.into()));
+            port.send(ToData::Secured(side, result.map_err(Into::into)));
+            drop(place);
+        });
+        Ok(())
+    }
+}
+
+impl Drop for Handshaker {
+    /// Its thread may be waiting for room in the queue of the data thread, which drops this.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+async fn secure(side: Side, socket: OwnedFd, credentials: &Credentials) -> io::Result<(OwnedFd, Box<Tls>)> {
+    rustix::io::ioctl_fionbio(&socket, true)?;
+    let lent = socket.try_clone()?;
+    let session = if sockopt::socket_domain(&socket)? == AddressFamily::UNIX {
+        shake_hands(side, UnixStream::from_std(lent.into())?, credentials).await?
+    } else {
+        sockopt::set_tcp_nodelay(&socket, true)?;
+        shake_hands(side, TcpStream::from_std(lent.into())?, credentials).await?
+    };
+    // io_uring waits by itself.
+    rustix::io::ioctl_fionbio(&socket, false)?;
+    let peer = Certificate::of_peer(&session).ok_or(io::ErrorKind::PermissionDenied)?.identity;
+    Ok((socket, Box::new(Tls::new(session, peer))))
+}
+
+async fn shake_hands(
+    side: Side,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    credentials: &Credentials,
+) -> io::Result<rustls::Connection> {
+    Ok(match side {
+        Side::Accepted => TlsAcceptor::from(credentials.server_config()).accept(stream).await?.into_inner().1.into(),
+        Side::Dialed { .. } => {
+            let connector = TlsConnector::from(credentials.client_config(Role::Osd));
+            connector.connect(ashlar_trust::server_name(), stream).await?.into_inner().1.into()
+        }
+    })
+}
