@@ -3,6 +3,7 @@
 //! - [`jobs`] and [`measure`] have the jobs, [`ceph`] puts another system beside them, [`accept`] has the acceptance measurements.
 //! - [`scaling`], [`size`] and [`store_core`] say how cost grows with a cluster; [`layers`] measures snapshots and clones; [`smoke`] is the short run for CI.
 //! - [`api`] measures requests to the volume API, [`scale`] the metadata service of a simulated cluster of 10,000 OSDs.
+//! - [`tls`] measures what TLS on the data path costs.
 //! - [`figures`] says what is wanted of each figure, and judges.
 //! - [`load`] makes the load over the library, [`contents`] knows what a volume should hold; [`load_command`] does so on others' clusters.
 //! - [`accounting`] says what it cost, [`sandbox`] takes everything away again.
@@ -37,6 +38,7 @@ mod settings;
 mod size;
 mod smoke;
 mod store_core;
+mod tls;
 
 /// The one of the gateway, since the client code that is measured runs here.
 #[global_allocator]
@@ -135,6 +137,7 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
         Command::Layers(args) => {
             take("layers", layers::run(sandbox, &settings, &layers::Shape::whole(&settings, &args))?)
         }
+        Command::Tls { rounds } => take("tls", tls::run(sandbox, &settings, rounds as usize)?),
         Command::Api => take("api", api::run(sandbox, &settings, &api::Shape::whole(&settings))?),
         Command::Scale { hosts, volumes } => report["scale"] = scale::run(hosts, volumes)?,
         Command::Store(args) => take("store", store_core::run(&args.into())?),

@@ -87,6 +87,12 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(2..=100))]
         rounds: u32,
     },
+    /// The jobs through the library without and with TLS on the data path, on one cluster
+    Tls {
+        /// Each job is measured so often, in turns
+        #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
+        rounds: u32,
+    },
     /// What a request costs with many volumes, and on full disks that were overwritten, each beside a fresh cluster
     Size {
         #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=40_000))]

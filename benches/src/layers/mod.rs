@@ -16,7 +16,7 @@ mod merge;
 mod served;
 mod shared;
 mod snapshot;
-mod turns;
+pub mod turns;
 
 use crate::accept::Verdict;
 use crate::cluster::Cluster;
