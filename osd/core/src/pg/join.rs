@@ -5,6 +5,8 @@
 //!     new writes of the chunk follow the push in the same stream.
 //! J2: once its chunk is sent a member is awaited by the chunk's writes (R1).
 //! J3: once proposed a member is awaited until the epoch ends, whatever becomes of it: the proposal may still take effect.
+//! J4: a merge that is undecided here reaches the member undecided too, behind the chunk below. One that had committed it already would
+//!     be pushed the chunk below, and keep it for good.
 
 use super::primary::{InFlight, Primary};
 use super::{Pending, Pg};
@@ -251,7 +253,9 @@ impl Pg {
             let page = env.store.chunks(self.id, after, PAGE);
             for (chunk, versions) in &page {
                 let has = theirs.remove(chunk).unwrap_or(Version::NONE);
-                if has != versions.newest {
+                // J4
+                let is_merging = || env.store.prepared_of(self.id, *chunk).any(|p| p.write.change.is_merge());
+                if has != versions.newest || is_merging() {
                     todo.insert(*chunk, has);
                 }
             }
@@ -324,11 +328,13 @@ impl Pg {
         if join.slots() >= WINDOW {
             return None;
         }
-        let is_loaded = |chunk: &ChunkId| primary.chunks.get(chunk).is_none_or(|c| c.chain.iter().all(|w| w.is_loaded));
+        // J4
+        let can_follow = |w: &InFlight| w.is_loaded && w.write.merged_chunk().is_none_or(|below| join.covers(below));
+        let is_ready = |chunk: &ChunkId| primary.chunks.get(chunk).is_none_or(|c| c.chain.iter().all(can_follow));
         let mut readable = join.todo.iter().filter(|(c, _)| !join.unreadable.contains_key(c));
         let again =
-            join.unreadable.iter().filter(|(c, (_, at))| *at <= now && join.todo.contains_key(c) && is_loaded(c));
-        let (chunk, from) = match readable.find(|(chunk, _)| is_loaded(chunk)) {
+            join.unreadable.iter().filter(|(c, (_, at))| *at <= now && join.todo.contains_key(c) && is_ready(c));
+        let (chunk, from) = match readable.find(|(chunk, _)| is_ready(chunk)) {
             Some((chunk, from)) => (*chunk, *from),
             None => {
                 let (chunk, _) = again.min_by_key(|(_, (_, at))| *at)?;

@@ -7,7 +7,7 @@ use ashlar_types::control::{ControlRequest, PgChange};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, Epoch, Generation, IdSet, LayerId, OpId, OpNumber, OsdId, SessionId, Version, VolumeId,
 };
-use ashlar_wire::{Change, IoKind, IoStatus, Message, Outcome, Prepare, WriteMeta};
+use ashlar_wire::{Change, IoKind, IoStatus, JoinChunks, Message, Outcome, Prepare, WriteMeta};
 use bytes::Bytes;
 
 /// Blocks 0 to 3 written in layer 1; over it a layer in which 1 is written anew, 2 is zeroed, and 6 is new.
@@ -189,4 +189,31 @@ fn a_member_that_refuses_a_merge_is_taken_out_of_in_sync() {
     let is_it = |c: &ControlRequest| matches!(c, ControlRequest::PgChange { change: PgChange::Remove(OsdId(8)), .. });
     assert!(node.controls.iter().any(is_it));
     holds_all(&mut node);
+}
+
+/// J4. The last member, below `min_size`, never heard of the commit.
+#[test]
+fn a_joiner_that_has_committed_a_merge_which_is_undecided_here_gets_it_anew_behind_both_chunks() {
+    let mut node = stacked(&[7, 8], &[7, 8]);
+    let before = node.versions(in_layer(2));
+    node.script = Box::new(|_, m| is_merge(m).then(Vec::new));
+    node.want_merge(1, 1, 2);
+    node.pass(200);
+    let merged = node.versions(in_layer(2));
+    node.script = Box::new(move |_, m| {
+        let Message::JoinStart(start) = m else { return None };
+        let (epoch, join, chunks) = (start.epoch, start.join, vec![(in_layer(2), merged)]);
+        let has = JoinChunks { pg: PG, epoch, join, outcome: Outcome::Ok, after: None, chunks, last: true };
+        Some(vec![Message::JoinChunks(has)])
+    });
+    node.sent.clear();
+    node.lead(2, &[7, 8], &[7], 2);
+    node.pass(2000);
+    let sent = node.sent.iter().filter_map(|(_, message)| match message {
+        Message::Push(push) => Some((push.chunk.layer.0, push.to)),
+        Message::Prepare(prepare) => Some((prepare.write.chunk.layer.0, prepare.write.version)),
+        _ => None,
+    });
+    let expected = [(1, node.versions(in_layer(1))), (2, Version::NONE), (2, before), (2, merged)];
+    assert_eq!(sent.collect::<Vec<_>>(), expected);
 }
