@@ -501,6 +501,15 @@ pub enum ControlRequest {
         /// Also where it has the last in-sync copy.
         accept_data_loss: bool,
     },
+    /// The pool grows to so many PGs and no further; with `None`, as far as its OSDs call for.
+    PoolSetPgs {
+        name: Name,
+        pgs: Option<u32>,
+    },
+    /// Read, by an OSD that splits a PG: chunks are stored by layer and placed by volume.
+    LayerVolumes {
+        layers: Vec<LayerId>,
+    },
 }
 
 /// What becomes of what is written to a volume, and whether it belongs to snapshots of several volumes.
@@ -667,6 +676,8 @@ pub enum ControlReply {
     MdsBackup(Vec<u8>),
     Gateways(Vec<GatewayInfo>),
     Recovery(RecoveryStatus),
+    /// `None`: the layer is retired.
+    LayerVolumes(Vec<(LayerId, Option<VolumeId>)>),
 }
 
 /// A node of the metadata service, as its leader sees it.

@@ -1,6 +1,7 @@
 //! Where OSDs stand and how much they take, which members PGs exchange, and what a change of that would do (design.md §6).
 
 use crate::control::OverCommit;
+use crate::split::PgTarget;
 use crate::{Epoch, Name, OsdId, PgId, PoolId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,6 +84,7 @@ pub struct Layout {
     pub classes: BTreeMap<OsdId, Name>,
     /// Of the pools that may not use every OSD.
     pub scopes: BTreeMap<PoolId, Scope>,
+    pub pg_targets: BTreeMap<PoolId, PgTarget>,
 }
 
 impl Layout {
@@ -214,4 +216,6 @@ pub struct MovePlan {
     pub unmet: Vec<PgId>,
     /// Copies on each OSD: now, and then.
     pub copies: BTreeMap<OsdId, (u32, u32)>,
+    /// Pools whose PGs split first, and how many they have then. The moves are of those.
+    pub grown: BTreeMap<PoolId, u32>,
 }

@@ -28,6 +28,7 @@ pub mod perf;
 pub mod records;
 pub mod recovery;
 pub mod scrub;
+pub mod split;
 pub mod survey;
 pub mod view;
 pub mod wipe;

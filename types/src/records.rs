@@ -287,6 +287,8 @@ fn goes_with_records(command: &ControlRequest) -> bool {
         | R::OsdsUnreachable { .. }
         | R::PeersFailing { .. }
         | R::RecoveryStatus
+        | R::PoolSetPgs { .. }
+        | R::LayerVolumes { .. }
         | R::BalancePause { .. }
         | R::MovePlan { .. }
         | R::MdsList

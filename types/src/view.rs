@@ -38,6 +38,8 @@ pub struct ClusterView {
     pub layout: Option<Layout>,
     /// PGs whose members have changed. Nothing is ever taken out. Of the same moment as `pgs`.
     pub turnovers: BTreeMap<PgId, Turnover>,
+    /// PGs that were split from another, with the epoch of the split. Nothing is ever taken out. Of the same moment as `pgs` and `pools`.
+    pub splits: BTreeMap<PgId, Epoch>,
 }
 
 impl ClusterView {
@@ -70,6 +72,7 @@ impl ClusterView {
             self.layout = newer.layout;
         }
         self.turnovers.extend(newer.turnovers);
+        self.splits.extend(newer.splits);
         true
     }
 

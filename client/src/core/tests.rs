@@ -88,6 +88,7 @@ fn view(revision: u64, pg_count: u32, epoch: u32, primary: Option<u32>) -> Clust
         wipe_freed: None,
         layout: None,
         turnovers: BTreeMap::new(),
+        splits: BTreeMap::new(),
     }
 }
 

@@ -162,6 +162,7 @@ impl FakeMds {
             wipe_freed: None,
             layout: None,
             turnovers: BTreeMap::new(),
+            splits: BTreeMap::new(),
         };
         state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
         state.view = view;

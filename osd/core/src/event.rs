@@ -53,6 +53,7 @@ pub struct DiskError {
 
 /// Everything that an OSD core hears of.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "handed over one at a time, never kept in bulk")]
 pub enum Event {
     /// First of all: mount the store.
     Start,

@@ -37,6 +37,13 @@ impl Grants {
         grants.push(Grant { holder, boot, until: now + GRANT });
     }
 
+    /// The holders may still read the child's chunks as the parent's.
+    pub(crate) fn inherit(&mut self, parent: PgId, child: PgId) {
+        if let Some(grants) = self.by_pg.get(&parent).cloned() {
+            self.by_pg.insert(child, grants);
+        }
+    }
+
     /// Until when a promise of a new epoch to `primary` must be withheld; `None` if it need not be.
     pub(crate) fn withheld_until(
         &self,

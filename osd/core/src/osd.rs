@@ -11,18 +11,19 @@ use crate::net::Peer;
 use crate::perf::{Job, Perf};
 use crate::pg::{Form, Pg};
 use crate::policy::{Honest, Policy};
+use crate::splitting::{self, Splitting};
 use crate::store::Store;
 use crate::store::api::{StoreConfig, StoreEvent};
 use crate::wiping::Wiping;
 use crate::wiping_freed::WipingFreed;
 use crate::{Action, ConnId, Event};
-use ashlar_types::control::{ControlRequest, OsdUsage};
+use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, LayerId, OsdId, PgId, Revision, Tick};
 use ashlar_wire::{
     IoKind, IoStatus, JoinChunks, JoinStart, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverRequest,
-    SignedHello, SignedStack,
+    Promise, SignedHello, SignedStack,
 };
 use std::collections::BTreeMap;
 
@@ -98,6 +99,7 @@ pub struct Osd<P: Policy = Honest> {
     wiping: Wiping,
     wiping_freed: WipingFreed,
     leaving: Leaving,
+    splitting: Splitting,
 }
 
 impl<P: Policy> Osd<P> {
@@ -114,6 +116,7 @@ impl<P: Policy> Osd<P> {
             wiping: Wiping::default(),
             wiping_freed: WipingFreed::default(),
             leaving: Leaving::default(),
+            splitting: Splitting::default(),
         }
     }
 
@@ -135,6 +138,9 @@ impl<P: Policy> Osd<P> {
             Event::LinkDown(osd) => self.on_link_down(osd),
             Event::LinkReceived(osd, message) => self.on_reply(osd, message),
             Event::View(view) => self.on_view(view),
+            Event::ControlAnswer(_, Ok(ControlReply::LayerVolumes(volumes))) => {
+                self.splitting.on_volumes(volumes, self.env.now);
+            }
             // A refused request was of an older epoch, which the view tells; a lost one is repeated by its PG.
             Event::ControlAnswer(number, result) => {
                 self.wanted_scrub.on_answer(number, result.is_ok());
@@ -171,6 +177,9 @@ impl<P: Policy> Osd<P> {
         self.ask_for_scrub();
         self.wiping.act(&mut self.env);
         self.wiping_freed.act(&mut self.env, self.wiping.is_held_up());
+        if self.splitting.next().is_some_and(|at| at <= self.env.now) {
+            self.split_pgs();
+        }
         self.leave_pgs();
         // What the store reports may make work for it: until it has nothing to say, which takes two rounds at most times.
         for _ in 0..ROUNDS_MAX {
@@ -194,7 +203,7 @@ impl<P: Policy> Osd<P> {
         let wiping = self.wiping.next(self.env.now).into_iter().chain(self.wiping_freed.next(&self.env));
         let leaving = self.leaving.next(self.env.now);
         let pace = self.env.pace.next(&self.env.perf.slack, self.env.now).map(|at| at.max(self.env.now));
-        let timers = [self.env.next_timer(), pace, self.env.next_look_at_peers()];
+        let timers = [self.env.next_timer(), pace, self.env.next_look_at_peers(), self.splitting.next()];
         if let Some(at) = timers.into_iter().flatten().chain(keeping).chain(wiping).chain(leaving).min() {
             actions.push(Action::WakeAt(at));
         }
@@ -291,6 +300,35 @@ impl<P: Policy> Osd<P> {
             pg.on_view(&mut self.env);
         }
         self.leaving.look(&self.env);
+        self.splitting.look(self.pgs.values().filter(|pg| pg.is_member(me)).map(|pg| pg.id), &self.env);
+        for (conn, promise) in self.splitting.take_deferred() {
+            self.on_promise(conn, promise);
+        }
+    }
+
+    fn split_pgs(&mut self) {
+        let done = self.splitting.act(&mut self.env);
+        for split in &done {
+            let Some(mut parent) = self.pgs.remove(&split.parent) else { continue };
+            assert!(!parent.is_active(), "X1: {} is not served while it splits", parent.id);
+            if let Some(child) = self.pgs.get_mut(&split.child) {
+                parent.hand_repairs_to(child, &mut self.env);
+            }
+            self.pgs.insert(split.parent, parent);
+        }
+        if !done.is_empty() {
+            self.refresh_pgs();
+        }
+    }
+
+    /// A PG that this OSD has not heard of yet is taken up with the configuration that the request names.
+    fn on_promise(&mut self, conn: ConnId, promise: Promise) {
+        let config = &promise.config;
+        if !splitting::may_promise(&self.env, config.pg, config.epoch) {
+            return self.splitting.defer(conn, promise);
+        }
+        let pg = self.pgs.entry(config.pg).or_insert_with(|| Pg::new(config.pg, config.clone(), self.env.damaged));
+        pg.on_promise(conn, promise, &mut self.env);
     }
 
     /// A PG that this OSD has left is forgotten with the last of its chunks; what it promised stays in the store.
@@ -344,7 +382,7 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// Requests of other OSDs. A PG that this OSD has not heard of yet is taken up when its first message names a configuration.
+    /// Requests of other OSDs.
     fn on_peer_request(&mut self, conn: ConnId, from: (OsdId, BootId), message: Message) {
         let pg = match &message {
             Message::LeaseRequest(request) => {
@@ -352,11 +390,7 @@ impl<P: Policy> Osd<P> {
                 self.on_lease_request(conn, from, request);
                 return;
             }
-            Message::Promise(m) => {
-                let in_doubt = self.env.damaged;
-                self.pgs.entry(m.config.pg).or_insert_with(|| Pg::new(m.config.pg, m.config.clone(), in_doubt));
-                m.config.pg
-            }
+            Message::Promise(m) => return self.on_promise(conn, m.clone()),
             Message::Prepare(m) => m.pg,
             Message::Commit(m) => m.pg,
             Message::CreditRequest(m) => m.pg,
@@ -381,13 +415,12 @@ impl<P: Policy> Osd<P> {
         // Unknown: the view is behind. The primary sends again when its patience ends or the link is made anew.
         let Some(pg) = self.pgs.get_mut(&pg) else { return };
         let env = &mut self.env;
-        let is_beginning = matches!(message, Message::Promise(_) | Message::JoinStart(_));
+        let is_beginning = matches!(message, Message::JoinStart(_));
         if !is_beginning && !pg.is_member(env.me()) {
             // Of a primary that has not heard yet: it would leave something here that belongs to nobody (Q1).
             return;
         }
         match message {
-            Message::Promise(m) => pg.on_promise(conn, m, env),
             Message::Prepare(m) => pg.on_prepare(conn, m, env),
             Message::Commit(m) => pg.on_commit(m, env),
             Message::CreditRequest(m) => pg.on_credit_request(conn, m, env),

@@ -19,6 +19,8 @@ pub trait Policy: std::fmt::Debug + 'static {
     const WRITE_ON_MISSING_CHUNK: bool = false;
     /// R10: only the last few retry ids are kept.
     const FORGOTTEN_RETRY_ID: bool = false;
+    /// R10: the new half of a split PG gets no retry ids.
+    const SPLIT_FORGETS_RETRY_IDS: bool = false;
     /// R12: `min_size` isn't checked when a write is answered.
     const MIN_SIZE_AT_ADMISSION_ONLY: bool = false;
     /// R7: a restarted primary goes on in the epoch it held, and by the name of the process that held it: clients and peers refuse

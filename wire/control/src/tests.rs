@@ -101,8 +101,10 @@ fn view() -> ClusterView {
             ]),
             domains: BTreeMap::from([(PoolId(3), FailureDomain::Rack)]),
             is_paused: true,
+            pg_targets: BTreeMap::from([(PoolId(3), ashlar_types::split::PgTarget { count: 64, is_fixed: true })]),
         }),
         data_path: DataPath { key: Some(KeyNumber(3)), tls: true },
+        splits: BTreeMap::from([(PG, Epoch(4))]),
         turnovers: BTreeMap::from([(
             PG,
             Turnover { leaving: BTreeSet::from([OsdId(1)]), since: BTreeMap::from([(OsdId(2), Epoch(5))]) },
@@ -431,6 +433,9 @@ fn requests_come_back_the_same() {
     requests.extend([
         R::PoolSetCopies { name: name("p"), replicas: None, min_size: Some(2), failure_domain: None },
         R::OsdRemove { osd },
+        R::PoolSetPgs { name: name("p"), pgs: Some(64) },
+        R::PoolSetPgs { name: name("p"), pgs: None },
+        R::LayerVolumes { layers: vec![LayerId(3)] },
         R::BalancePause { paused: true },
         R::MovePlan { suppose: vec![] },
         R::MovePlan {
@@ -526,6 +531,7 @@ fn answers_come_back_the_same() {
     };
     let step = |from, to, reason| PgMove { pg: PG, from, to, reason };
     let plan = MovePlan {
+        grown: BTreeMap::from([(PoolId(3), 64)]),
         moves: vec![
             step(None, Some(OsdId(1)), MoveReason::Copies),
             step(Some(OsdId(1)), Some(OsdId(2)), MoveReason::Out),
@@ -557,6 +563,7 @@ fn answers_come_back_the_same() {
         }])),
         Ok(R::CapabilityKeys(KeyRing { number: KeyNumber(3), previous, current, next })),
         Ok(R::MovePlan(Box::default())),
+        Ok(R::LayerVolumes(vec![(LayerId(3), Some(VolumeId(2))), (LayerId(4), None)])),
         Ok(R::MovePlan(Box::new(plan))),
         Ok(R::MdsNodes(vec![node])),
         Ok(R::RecordsChanged { revision: Revision(1), reply: None }),

@@ -72,8 +72,11 @@ impl MetadataNode {
                 self.osd_usage().filter(|(_, usage)| is_full(usage)).map(|(osd, _)| osd).collect();
             let (pools, next) = state.pools_of_turn(self.balance.next_pool.unwrap_or_default());
             self.balance.next_pool = next;
-            let moves = self.state.next_moves(&pools, &full, is_settled);
-            self.balance.is_unbalanced |= !is_settled || !moves.is_empty();
+            // Splits go before moves for balance, which take all PGs for equally large, and behind all other moves.
+            let growth = if is_settled { self.state.next_growth(&full) } else { None };
+            let may_balance = is_settled && growth.is_none();
+            let moves = self.state.next_moves(&pools, &full, may_balance);
+            self.balance.is_unbalanced |= !may_balance || !moves.is_empty();
             let jobs = state.finished_move_jobs(next.is_none() && !std::mem::take(&mut self.balance.is_unbalanced));
             if !jobs.is_empty() {
                 commands.push(Command::MoveJobsDone { jobs });
@@ -83,6 +86,11 @@ impl MetadataNode {
                     self.balance.eager_until = now + EAGER_FOR;
                 }
                 commands.push(Command::PgsMove { moves });
+            }
+            if let Some((pool, pgs)) = growth {
+                // The halves get a whole turn to activate before more PGs split.
+                self.balance.eager_until = now;
+                commands.push(Command::PoolGrow { pool, pgs });
             }
         }
         commands

@@ -4,7 +4,7 @@ use ashlar_types::capability::KeyRing;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{PgMove, PoolSpec};
 use ashlar_types::recovery::Fault;
-use ashlar_types::{BootId, Epoch, JobId, OsdId, PgId, Revision, SessionId, VolumeId};
+use ashlar_types::{BootId, Epoch, JobId, OsdId, PgId, PoolId, Revision, SessionId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// An entry of the Raft log. Its bytes: [`Command::encode`] in format.rs.
@@ -42,6 +42,8 @@ pub enum Command {
     FaultsOver { faults: Vec<(OsdId, Fault)> },
     /// Nothing is left to move for these jobs.
     MoveJobsDone { jobs: Vec<JobId> },
+    /// PGs split until the pool has so many, as far as each is ready for it.
+    PoolGrow { pool: PoolId, pgs: u32 },
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

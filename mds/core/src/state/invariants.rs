@@ -36,6 +36,7 @@ impl ClusterState {
         assert!(self.census == self.recount(), "volumes and layers are counted as they come and go");
         self.assert_clones();
         self.assert_merges();
+        self.assert_splits();
         self.assert_reserves();
         self.assert_groups();
         self.assert_jobs();

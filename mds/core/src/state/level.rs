@@ -17,6 +17,7 @@ pub(super) struct Level2 {
     pub(super) scopes: Scopes,
     pub(super) data_access: DataAccess,
     pub(super) recovery: super::recovery::Recovery,
+    pub(super) splits: super::split::Splits,
 }
 
 impl Level2 {
@@ -37,7 +38,8 @@ impl ClusterState {
             return self.unchanged();
         }
         self.level2.is_reached = true;
-        self.touch_view();
+        // Pools may grow from now on.
+        self.layout_changes();
         self.done()
     }
 }

@@ -3,7 +3,7 @@
 //! S2: a volume's floor is passed by all its PGs, or the volume has a pending barrier that carries it.
 //! S3: a handler checks everything before it changes anything, so a refusal leaves no trace.
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
-//! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
+//! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs.
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! The audit trail: audit.rs. Rolling upgrades: level.rs.
@@ -42,6 +42,7 @@ mod scope;
 mod scrub;
 mod shrink;
 mod snapshot;
+mod split;
 mod volume;
 mod wipe;
 mod wipe_freed;
@@ -201,6 +202,7 @@ impl ClusterState {
             Command::ReserveJudged(verdict) => self.reserve_judged(&verdict),
             Command::JobTake { job, replaces, gateway, boot } => self.job_take(job, replaces, gateway, boot),
             Command::BinExpire { volumes, now } => self.bin_expire(&volumes, now),
+            Command::PoolGrow { pool, pgs } => self.pool_grow(pool, pgs),
             Command::PgsMove { moves } => self.pgs_move(&moves),
             Command::OsdSilent { osd, boot } => self.osd_silent(osd, boot),
         }
@@ -219,6 +221,7 @@ impl ClusterState {
             R::PoolSetCopies { name, replicas, min_size, failure_domain } => {
                 self.pool_set_copies(&name, replicas, min_size, failure_domain)
             }
+            R::PoolSetPgs { name, pgs } => self.pool_set_pgs(&name, pgs),
             R::OsdSet { osd, change } => self.osd_set(osd, &change),
             R::OsdReplace { osd, with } => self.osd_replace(osd, with),
             R::OsdAbandon { osd, accept_data_loss } => self.osd_abandon(osd, accept_data_loss),
@@ -315,6 +318,7 @@ impl ClusterState {
             | R::SpaceUse { .. }
             | R::RecordsSince { .. }
             | R::RecordsOf { .. }
+            | R::LayerVolumes { .. }
             | R::MovePlan { .. }
             | R::MdsList
             | R::MdsAdd { .. }
@@ -352,6 +356,7 @@ impl ClusterState {
             // Which one is to be had the leader says, by what it has heard of workers (node/work.rs).
             R::JobTake { .. } => Ok(ControlReply::JobTaken(None)),
             R::RecordsSince { revision, whole_at } => self.records_since(*revision, *whole_at),
+            R::LayerVolumes { layers } => self.layer_volumes(layers),
             R::MovePlan { suppose } => self.move_plan(suppose),
             R::RecordsOf { prefix, after } => self.records_of(prefix, after.as_ref()),
             R::OpenAttachment { name, gateway, boot } => return self.opened_before(name, gateway, *boot),
@@ -374,6 +379,7 @@ impl ClusterState {
             reservations: self.reservations_since(revision),
             wipes: self.wipes.wished(),
             wipe_freed: self.wipe_freed_since(revision),
+            splits: self.splits_since(revision),
             layout: self.layout_since(revision),
             turnovers: self.turnovers_since(revision),
         }

@@ -1,5 +1,5 @@
 //! Configurations of PGs: the only code that changes `in_sync` or a primary (R2).
-//! Every change raises the epoch by one and names the boot of the primary's present process (R7). The last in-sync
+//! Every change raises the epoch by one (a split, in split.rs, by two) and names the boot of the primary's present process (R7). The last in-sync
 //! member is never removed; nobody else is ever made primary (R2). `min_size` is the primary's business (R12).
 
 use super::layout::lead_evenly;
@@ -10,7 +10,7 @@ use ashlar_types::{BootId, Epoch, OsdId, PgId, PoolId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Changes that are asked for end this many epochs before the last, so that failures can still be answered for years.
-const EPOCHS_RESERVED: u32 = 1 << 16;
+pub(super) const EPOCHS_RESERVED: u32 = 1 << 16;
 
 /// A new configuration as far as the event that causes it decides it. The rest follows from who is up, and who is leaving.
 struct Wanted {

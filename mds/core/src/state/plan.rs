@@ -6,9 +6,11 @@ use super::planner::{Copies, Disk, Limits, Planner, Rule, is_shared};
 use super::{ClusterState, Outcome, invalid, not_found};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::layout::{MovePlan, OsdPlace, Out, PgMove, PoolSpec, Scope, Supposition};
+use ashlar_types::split::{PgTarget, parent_of};
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, PoolId};
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 const SUPPOSITIONS_MAX: usize = 100;
@@ -24,6 +26,13 @@ struct Site<'a> {
     capacity: u64,
     class: Option<&'a Name>,
     place: Cow<'a, OsdPlace>,
+}
+
+impl Site<'_> {
+    /// What it is to hold counts by this. One of unknown capacity counts as the smallest.
+    fn size(&self) -> u64 {
+        if self.place.takes_nothing() { 0 } else { (self.capacity >> 20).max(1) * u64::from(self.place.weight) }
+    }
 }
 
 impl ClusterState {
@@ -95,9 +104,16 @@ impl ClusterState {
             }
         }
         // For what would become of everything nobody has to wait for what is under way.
-        let pgs: Vec<_> = self.pools.keys().map(|pool| (*pool, self.copies(*pool, |_| false))).collect();
+        let mut pgs: Vec<_> = self.pools.keys().map(|pool| (*pool, self.copies(*pool, |_| false))).collect();
         for osd in pgs.iter().flat_map(|(_, pgs)| pgs).flat_map(|pg| &pg.members) {
             copies.entry(*osd).or_default().0 += 1;
+        }
+        for (pool, pgs) in &mut pgs {
+            let target = self.pg_target(*pool, || self.sizes(*pool, &sites)).count;
+            for pg in (self.pg_count(*pool)..target).map(|index| PgId { pool: *pool, index }) {
+                pgs.push(Copies { pg, ..pgs[parent_of(pg).index as usize].clone() });
+                plan.grown.insert(*pool, target);
+            }
         }
         let mut disks = self.disks(&sites);
         let (moves, pgs) = self.plan(&sites, &mut disks, pgs, Limits::NONE);
@@ -108,6 +124,17 @@ impl ClusterState {
             }
         }
         Ok(ControlReply::MovePlan(Box::new(MovePlan { moves, copies, ..plan })))
+    }
+
+    pub(super) fn pg_targets(&self) -> BTreeMap<PoolId, PgTarget> {
+        let sites = LazyCell::new(|| self.sites());
+        self.pools.keys().map(|pool| (*pool, self.pg_target(*pool, || self.sizes(*pool, &sites)))).collect()
+    }
+
+    /// Of the OSDs that are to hold something of a pool.
+    fn sizes(&self, pool: PoolId, sites: &[Site<'_>]) -> Vec<u64> {
+        let usable = sites.iter().zip(in_scope(sites, &self.scope_of(pool))).filter(|(_, is_in)| *is_in);
+        usable.map(|(site, _)| site.size()).filter(|size| *size > 0).collect()
     }
 
     /// Repairs of all pools, the most endangered pool first, come before the balance of any.
@@ -196,8 +223,7 @@ impl ClusterState {
     fn disks(&self, sites: &[Site<'_>]) -> Vec<Disk> {
         let (mut hosts, mut racks, mut zones) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let mut disks = Vec::with_capacity(sites.len());
-        for Site { osd, host, capacity, place, .. } in sites {
-            let weight = if place.takes_nothing() { 0 } else { u64::from(place.weight) };
+        for site @ Site { osd, host, place, .. } in sites {
             let roles = self.pgs.roles(*osd);
             // A place has the number of its first OSD. A host has its name in the whole cluster, a rack in its zone.
             disks.push(Disk {
@@ -205,8 +231,7 @@ impl ClusterState {
                 host: *hosts.entry(*host).or_insert(osd.0),
                 rack: *racks.entry((&place.rack, &place.zone)).or_insert(osd.0),
                 zone: *zones.entry(&place.zone).or_insert(osd.0),
-                // One of unknown size counts as the smallest.
-                size: (capacity >> 20).max(1) * weight,
+                size: site.size(),
                 takes: true,
                 copies: roles.member,
                 arriving: roles.joining,

@@ -96,7 +96,7 @@ fn min_size(spec: &PoolSpec) -> u8 {
 
 /// How many PGs a pool gets: about 32 copies for each OSD, a power of two, at least 8. What `PoolCreate` entries mean depends on it, so it is
 /// frozen as placement_v9.rs is; [`ClusterState::plan_pool`] is free to choose otherwise.
-fn pg_count(osds: usize, replicas: u8) -> u32 {
+pub(super) fn pg_count(osds: usize, replicas: u8) -> u32 {
     const COPIES_PER_OSD: usize = 32;
     const PGS_MIN: usize = 8;
     const PGS_MAX: usize = 4096;

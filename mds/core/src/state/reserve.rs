@@ -161,6 +161,21 @@ impl ClusterState {
         self.reserves.volumes.insert(volume, Reserve { chunks, asked: Some((since, otherwise)) });
     }
 
+    /// V1, after PGs have split. Both halves have the same members, so no OSD keeps more or less than before.
+    pub(super) fn recount_reserves(&mut self, pool: PoolId) {
+        let mut chunks = self.reserves.chunks.clone();
+        chunks.retain(|pg, _| pg.pool != pool);
+        for (id, reserve) in self.reserves.volumes.iter().filter(|(id, _)| self.volumes[id].pool == pool) {
+            for (pg, count) in self.chunks_by_pg(&self.volumes[id], reserve.chunks) {
+                *chunks.entry(pg).or_default() += count;
+            }
+        }
+        if chunks != self.reserves.chunks {
+            self.reserves.chunks = chunks;
+            self.reserves.modified = self.touch_view();
+        }
+    }
+
     fn chunks_by_pg(&self, volume: &VolumeRecord, chunks: u32) -> BTreeMap<PgId, u64> {
         let (pool, key) = (volume.pool, volume.placement_key);
         let pg_count = self.pools.get(&pool).expect("a pool with volumes is not deleted").value.info.pg_count;

@@ -73,6 +73,14 @@ impl ClusterState {
         self.done()
     }
 
+    /// Damage that is left may be in either half, so both report it until their next scrub. The other counts stay with the parent.
+    pub(super) fn inherit_scrub(&mut self, parent: PgId, child: PgId) {
+        let Some(PgScrub { wish, last, last_deep }) = self.scrubs.pgs.get(&parent).map(|s| s.value) else { return };
+        let half =
+            |r: ScrubReport| ScrubReport { chunks: 0, bad_blocks: r.unrepaired_blocks(), repaired_blocks: 0, ..r };
+        self.set_scrub(child, PgScrub { wish, last: last.map(half), last_deep: last_deep.map(half) });
+    }
+
     fn set_scrub(&mut self, pg: PgId, value: PgScrub) {
         let modified = self.touch_view();
         self.scrubs.pgs.insert(pg, Revised { modified, value });

@@ -31,6 +31,7 @@ mod restores;
 mod scrubs;
 mod shrinks;
 mod snapshots;
+mod splits;
 mod wipe_freed;
 mod wipes;
 
@@ -75,7 +76,9 @@ impl Cluster {
         assert_eq!(view, self.state.view_since(Revision(0)), "a difference leads to the whole");
         for (pg, config) in before.pgs.iter() {
             assert!(self.state.pgs[pg].value.epoch >= config.value.epoch, "R2: epochs never fall");
-            assert!(self.state.pgs[pg].value.epoch.0 <= config.value.epoch.0 + 1, "one change, one epoch");
+            let is_split = view.splits_of(*pg).any(|split| split.parent == *pg && split.epoch > config.value.epoch);
+            let epochs = self.state.pgs[pg].value.epoch.0 - config.value.epoch.0;
+            assert!(if is_split { epochs == 2 } else { epochs <= 1 }, "one change, one epoch; H1: a split skips one");
         }
         result
     }

@@ -2,7 +2,7 @@
 
 use super::attachment::AttachmentRecord;
 use super::snapshot::SnapshotRecord;
-use super::{ClusterState, Outcome, exists, invalid, mix, not_found};
+use super::{ClusterState, Outcome, exists, invalid, not_found};
 use ashlar_types::control::{BaseLayer, ControlError, ControlReply, Provision, VolumeInfo, VolumeState};
 use ashlar_types::view::Floor;
 use ashlar_types::{AttachmentId, DiskName, LayerId, Name, PoolId, SECTOR_BYTES, StackRevision, VolumeId};
@@ -138,14 +138,12 @@ impl ClusterState {
         let id = VolumeId(self.next.volume);
         self.next.volume += 1;
         let top = self.add_layer_in(pool, id, None);
-        // Mixed with the cluster's identity only so that two clusters don't place alike.
-        let cluster = (self.cluster.0 as u64) ^ ((self.cluster.0 >> 64) as u64);
         let record = VolumeRecord {
             id,
             name: name.clone(),
             size,
             pool,
-            placement_key: mix(id.0 ^ cluster),
+            placement_key: ashlar_types::split::placement_key(self.cluster, id),
             stack_revision: StackRevision(1),
             top,
             snapshots: BTreeMap::new(),

@@ -48,6 +48,7 @@ impl Asker<'_> {
             R::PoolCreate { .. }
             | R::PoolSet { .. }
             | R::PoolSetCopies { .. }
+            | R::PoolSetPgs { .. }
             | R::PoolKeepDeleted { .. }
             | R::BalancePause { .. }
             | R::MovePlan { .. }
@@ -135,6 +136,7 @@ impl Asker<'_> {
             R::OsdSet { osd, .. } | R::OsdSetClass { osd, .. } | R::OsdRemove { osd } => self.is_creating(*osd),
             R::OsdRegister { osd, host, .. } => self.is_osd_host(host).and_then(|()| self.runs(*osd)),
             R::CapabilityKeys => self.is(&[Osd], "read the keys of capabilities"),
+            R::LayerVolumes { .. } => self.is(&[Osd], "act as an OSD"),
             R::OsdHeartbeat(heartbeat) => self.runs(heartbeat.osd),
             R::OsdStopping { osd, .. }
             | R::WipeDone { osd, .. }

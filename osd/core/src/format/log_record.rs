@@ -3,6 +3,7 @@
 use super::codec::{CHUNK_VERSION_BYTES, PUSHED_BLOCK_BYTES, Put, RETRY_ID_BYTES, Reader};
 use super::moved::{self, MovedBlock};
 use super::{BlockAddr, FormatError, Run};
+use ashlar_types::split::Split;
 use ashlar_types::view::{Fences, Floor};
 use ashlar_types::{
     AttachmentId, BlockIndex, ChunkId, Crc, Epoch, Generation, IdSet, Numbered, PgId, StackRevision, Version, VolumeId,
@@ -71,6 +72,17 @@ pub enum Record {
         pg: PgId,
     },
     ForgetDamage,
+    Split(SplitRecord),
+}
+
+/// A PG gives chunks to a new one. A long list takes several records in a row, which take effect with the last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SplitRecord {
+    pub split: Split,
+    pub is_first: bool,
+    pub is_last: bool,
+    /// In order.
+    pub chunks: Vec<ChunkId>,
 }
 
 const PREPARE: u8 = 1;
@@ -86,6 +98,11 @@ const FORGET_DAMAGE: u8 = 10;
 /// Not written any more.
 const PREPARE_MERGE_LISTED: u8 = 11;
 const PREPARE_MERGE: u8 = 12;
+const SPLIT: u8 = 13;
+
+const SPLIT_FIRST: u32 = 1;
+const SPLIT_LAST: u32 = 2;
+const CHUNK_ID_BYTES: usize = 12;
 
 /// Adds a record of some kind whose body `body` writes.
 fn put_record(out: &mut BytesMut, kind: u8, body: impl FnOnce(&mut BytesMut)) {
@@ -208,6 +225,18 @@ pub fn encode_forget_damage(out: &mut BytesMut) {
     put_record(out, FORGET_DAMAGE, |_| {});
 }
 
+pub fn encode_split(out: &mut BytesMut, record: &SplitRecord) {
+    let SplitRecord { split, is_first, is_last, chunks } = record;
+    put_record(out, SPLIT, |out| {
+        out.put_pg(split.parent);
+        out.put_u32_le(split.child.index);
+        out.put_u32_le(split.epoch.0);
+        out.put_u32_le(u32::from(*is_first) * SPLIT_FIRST + u32::from(*is_last) * SPLIT_LAST);
+        out.put_count(chunks.len());
+        chunks.iter().for_each(|chunk| out.put_chunk(*chunk));
+    });
+}
+
 impl Record {
     pub fn encode(&self, out: &mut BytesMut) {
         match self {
@@ -228,6 +257,7 @@ impl Record {
             }
             Record::ForgetRolledBack { pg } => encode_forget_rolled_back(out, *pg),
             Record::ForgetDamage => encode_forget_damage(out),
+            Record::Split(record) => encode_split(out, record),
         }
     }
 
@@ -280,6 +310,7 @@ impl Record {
                 Record::Join { pg, meta: JoinMeta { fences, rolled_back } }
             }
             PUSH => Self::decode_push(pg, r)?,
+            SPLIT => Self::decode_split(pg, r)?,
             DROP_CHUNK => Record::DropChunk { pg, chunk: r.chunk()? },
             REPAIR => {
                 let (chunk, block) = (r.chunk()?, BlockIndex(r.u16()?));
@@ -294,6 +325,16 @@ impl Record {
             FORGET_ROLLED_BACK => Record::ForgetRolledBack { pg },
             _ => return Err(FormatError::Invalid("a record of an unknown kind")),
         })
+    }
+
+    fn decode_split(parent: PgId, r: &mut Reader<'_>) -> Result<Record, FormatError> {
+        let split = Split { parent, child: PgId { index: r.u32()?, ..parent }, epoch: Epoch(r.u32()?) };
+        let flags = r.u32()?;
+        if flags & !(SPLIT_FIRST | SPLIT_LAST) != 0 {
+            return Err(FormatError::Reserved);
+        }
+        let (is_first, is_last) = (flags & SPLIT_FIRST != 0, flags & SPLIT_LAST != 0);
+        Ok(Record::Split(SplitRecord { split, is_first, is_last, chunks: r.counted(CHUNK_ID_BYTES, Reader::chunk)? }))
     }
 
     fn decode_push(pg: PgId, r: &mut Reader<'_>) -> Result<Record, FormatError> {

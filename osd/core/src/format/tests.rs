@@ -147,6 +147,27 @@ fn merge_record() -> Record {
     }
 }
 
+fn split_record() -> Record {
+    let pg = |index| PgId { pool: PoolId(3), index };
+    let split = ashlar_types::split::Split { parent: pg(5), child: pg(37), epoch: Epoch(9) };
+    let chunks = vec![ChunkId { layer: LayerId(0x1122), index: ChunkIndex(7) }];
+    Record::Split(super::log_record::SplitRecord { split, is_first: false, is_last: true, chunks })
+}
+
+fn split_bytes() -> Vec<u8> {
+    let mut bytes = BytesMut::new();
+    split_record().encode(&mut bytes);
+    bytes.to_vec()
+}
+
+#[test]
+fn a_split_record_is_read_back_but_not_with_unknown_flags() {
+    let mut bytes = split_bytes();
+    assert_eq!(Record::decode(&mut &bytes[..]), Ok(split_record()));
+    bytes[24] |= 4;
+    assert_eq!(Record::decode(&mut &bytes[..]), Err(FormatError::Reserved));
+}
+
 fn merge_bytes() -> Vec<u8> {
     let mut bytes = BytesMut::new();
     merge_record().encode(&mut bytes);
@@ -287,6 +308,7 @@ golden!(log_batch_is_as_it_ever_was, "log_batch-v1.hex", batch());
 golden!(index_page_is_as_it_ever_was, "index_page-v1.hex", index_bytes());
 golden!(directory_page_is_as_it_ever_was, "directory_page-v1.hex", directory_bytes());
 golden!(merge_record_is_as_it_is_since_version_2, "merge_record-v2.hex", merge_bytes());
+golden!(split_record_is_as_it_ever_was, "split_record-v1.hex", split_bytes());
 golden!(checkpoint_page_is_as_it_ever_was, "checkpoint_page-v1.hex", chain_bytes());
 golden!(superblock_with_changes_is_as_it_ever_was, "superblock-v2.hex", superblock_with_changes().encode());
 golden!(checkpoint_with_changes_is_as_it_ever_was, "checkpoint_page-v2.hex", chain_bytes_of(&body_with_changes()));

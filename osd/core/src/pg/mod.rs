@@ -28,6 +28,7 @@ use crate::env::{DigestRead, Env};
 use crate::pace::{Need, Receipt};
 use crate::perf::Stopwatch;
 use crate::policy::Policy;
+use crate::splitting;
 use crate::store::api::ReadOutcome;
 use activation::Activation;
 use ashlar_types::control::PgChange;
@@ -248,6 +249,8 @@ impl Pg {
         self.config.primary == Some(env.me())
             && (self.config.primary_boot == env.config.boot || P::BOOT_ID_IGNORED)
             && promised(env, self.id) <= self.config.epoch
+            && !splitting::is_behind(env, self.id)
+            && !splitting::is_ahead(env, self.id)
     }
 
     /// P2.
@@ -370,7 +373,7 @@ impl Pg {
 }
 
 /// R3: the highest epoch that this OSD has promised for a PG.
-fn promised<P: Policy>(env: &Env<P>, pg: PgId) -> Epoch {
+pub(crate) fn promised<P: Policy>(env: &Env<P>, pg: PgId) -> Epoch {
     env.store.pg(pg).map_or(Epoch(0), |state| state.promised)
 }
 

@@ -452,6 +452,9 @@ impl Pg {
         if request.epoch != self.config.epoch || !self.is_active() {
             return Err(IoStatus::WrongEpoch);
         }
+        if crate::splitting::is_misplaced(env, request) {
+            return Err(IoStatus::Invalid);
+        }
         self.judge_standing(request, env)?;
         if !stack.is_proven {
             // N5 in net/signed.rs: an honest client has a newer stack, whose barrier is on its way here.

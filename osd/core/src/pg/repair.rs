@@ -103,6 +103,18 @@ impl Pg {
         self.drive_repairs(env);
     }
 
+    /// The repairs of chunks that a split has given to the child go on there.
+    pub(crate) fn hand_repairs_to<P: Policy>(&mut self, child: &mut Pg, env: &mut Env<P>) {
+        for ((chunk, block), repair) in std::mem::take(&mut self.repairs.blocks) {
+            if repair.is_writing || env.store.versions(child.id, chunk).newest == Version::NONE {
+                self.repairs.blocks.insert((chunk, block), repair);
+            } else {
+                child.repairs.blocks.insert((chunk, block), Repair { asked: None, in_vain: BTreeMap::new(), ..repair });
+                env.wake_in(child.id, FETCH_PATIENCE);
+            }
+        }
+    }
+
     pub(super) fn drive_repairs<P: Policy>(&mut self, env: &mut Env<P>) {
         if self.repairs.blocks.is_empty() {
             return;
@@ -156,6 +168,10 @@ impl Pg {
     /// Another OSD's block is bad: does this one have the very same?
     pub(crate) fn on_fetch<P: Policy>(&mut self, conn: ConnId, request: FetchRequest, env: &mut Env<P>) {
         let (pg, chunk) = (self.id, request.chunk);
+        if request.epoch < super::promised(env, pg) && env.store.versions(pg, chunk).newest == Version::NONE {
+            // A split may have moved it. Told that it is missing, a primary that has not heard yet would report a good block as lost.
+            return;
+        }
         let Some(range) = BlockRange::new(request.block, 1) else { return };
         env.read(pg, chunk, range, ReadKind::Data, Pending::Fetch { conn, request });
     }

@@ -1,6 +1,7 @@
 //! What the replication core asks of the store and hears from it. Plain data; the store itself is beside this file.
 
 use crate::DiskError;
+use ashlar_types::split::Split;
 use ashlar_types::view::Fences;
 use ashlar_types::{
     AttachmentId, BlockIndex, BlockRange, ChunkId, ClusterId, Crc, Epoch, Generation, OpNumber, OsdId, PgId, SessionId,
@@ -71,6 +72,9 @@ pub enum StoreOp {
     Repair { pg: PgId, chunk: ChunkId, block: BlockIndex, stamp: Version, crc: Crc, payload: Bytes },
     /// R11: all members are in sync: the list of rolled-back versions has served.
     ForgetRolledBack { pg: PgId },
+    /// These chunks, in order, go to the child with their prepared writes and retry ids. The child, of which this store knows nothing yet
+    /// (asserted), gets the rest of the parent's [`PgState`] too. Both promise the split's epoch, which is higher than any before (asserted).
+    Split { split: Split, chunks: Vec<ChunkId> },
     /// Every PG of this store has been joined anew, or was told apart otherwise, since damage was found. Until then each mount
     /// reports [`MountReport::damaged`] again, so a crash in between does not turn "cannot tell" into a veto (R4).
     ForgetDamage,

@@ -326,7 +326,9 @@ impl Checkpoint {
         use std::ops::Bound::{Excluded, Included, Unbounded};
         let from_pg = self.cursor.map_or(Unbounded, |(pg, ..)| Included(pg));
         let mut keys = Vec::with_capacity(WINDOW_PAGES);
-        for (pg, mem) in cx.state.pgs.range((from_pg, Unbounded)) {
+        // A PG that was split off since has copies of its parent's (B3 in split.rs).
+        let was_there = |pg: &PgId| self.snapshot.binary_search_by_key(pg, |leaf| leaf.pg).is_ok();
+        for (pg, mem) in cx.state.pgs.range((from_pg, Unbounded)).filter(|(pg, _)| was_there(pg)) {
             let from = match self.cursor {
                 Some((at, chunk, quarter)) if at == *pg => Excluded((chunk, quarter)),
                 _ => Unbounded,
@@ -536,7 +538,8 @@ impl Checkpoint {
                 _ => {
                     let changed = leaf.original.iter().zip(leaf.updated.iter()).filter(|(b, n)| b != n);
                     for (before, now) in mem.directory.adopt(generation, changed) {
-                        adopt_pages(state, leaf.pg, generation, before, now);
+                        let pg = state.pg_after_splits(leaf.pg, now.chunk());
+                        adopt_pages(state, pg, generation, before, now);
                     }
                 }
             }
@@ -549,6 +552,7 @@ impl Checkpoint {
             assert!(mem.moved_away.is_empty(), "what was moved out of a new page was taken up with it");
         }
         state.is_merging = false;
+        state.split_off.clear();
         state.counts.reservation.checkpoint_ends();
         state.wiped_layers.checkpoint_ends();
         leaves.extend(self.changes.refs().map(|page| page.addr));

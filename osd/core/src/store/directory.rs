@@ -217,6 +217,15 @@ impl Directory {
         Some(entry)
     }
 
+    /// Both halves are built anew, so that their leaves are full and take no more pages than the whole did, but for one.
+    pub(super) fn split_off(&mut self, moves: impl Fn(&ChunkId) -> bool) -> Directory {
+        let mut moved = Directory::default();
+        for entry in std::mem::take(self).iter() {
+            if moves(&entry.chunk()) { moved.insert(*entry) } else { self.insert(*entry) }
+        }
+        moved
+    }
+
     /// At mount, leaf by leaf in order; false where it is out of order.
     pub(super) fn append(&mut self, entries: Vec<Entry>, stored: Stored) -> bool {
         let Some(first) = entries.first().map(Entry::chunk) else { return false };

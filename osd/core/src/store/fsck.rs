@@ -92,8 +92,8 @@ struct Checker<'a> {
     data: Vec<(BlockAddr, Crc, bool)>,
     /// What prepared merges move, until it was found in the chunk below (S4): PG, chunk, block; where it is.
     moved: BTreeMap<(PgId, ChunkId, u16), Option<BlockAddr>>,
-    /// The checkpoint's lone changes: PG, chunk, block.
-    carried: BTreeMap<(PgId, ChunkId, u16), Slot>,
+    /// The checkpoint's lone changes, by their data's place: a split in the log may have given them to another PG.
+    carried: BTreeMap<BlockAddr, Slot>,
     superblock: Superblock,
 }
 
@@ -153,10 +153,7 @@ impl Checker<'_> {
         }
         for (addr, page) in &offline.changes {
             self.own(*addr, Owner::Structure("a change page"));
-            self.carried.extend(page.changes.iter().map(|change| {
-                let (chunk, quarter) = change.quarter();
-                ((page.pg, chunk, u16::from(quarter) * SLOTS as u16 + u16::from(change.block())), change.slot())
-            }));
+            self.carried.extend(page.changes.iter().filter_map(|change| Some((change.slot().addr()?, change.slot()))));
         }
     }
 
@@ -234,7 +231,7 @@ impl Checker<'_> {
                     self.problem(format!("block {block} of {chunk} ({pg}) is of {stamp}, the chunk at {committed}"));
                 }
                 if is_current {
-                    let is_carried = self.carried.get(&(pg, chunk, block)) == in_delta.as_ref();
+                    let is_carried = self.carried.get(&addr) == in_delta.as_ref();
                     self.data.push((addr, crc, in_delta.is_some() && !is_carried));
                 }
             }

@@ -150,6 +150,15 @@ impl LoneChanges {
         changes.extend_from_slice(&next.changes);
     }
 
+    pub(super) fn split_off(&mut self, moves: impl Fn(&ChunkId) -> bool) -> LoneChanges {
+        let mut moved = LoneChanges::default();
+        for change in std::mem::take(self).iter() {
+            let half = if moves(&change.quarter().0) { &mut moved } else { &mut *self };
+            half.set(change.quarter(), change.block(), change.slot());
+        }
+        moved
+    }
+
     /// At mount, leaf by leaf in order; false where it is out of order.
     pub(super) fn append(&mut self, changes: Vec<PackedChange>, stored: Stored) -> bool {
         let Some(first) = changes.first().map(PackedChange::quarter) else { return false };

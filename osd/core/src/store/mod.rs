@@ -32,6 +32,7 @@ mod reserve;
 mod resolved;
 mod running;
 mod space;
+mod split;
 mod state;
 mod stats;
 mod submit;
@@ -141,7 +142,14 @@ impl<P: Policy> Store<P> {
         Store {
             config,
             phase: Phase::New,
-            state: State { retry_ids_max, resolved, wiped_layers, index_memory, ..State::default() },
+            state: State {
+                retry_ids_max,
+                split_forgets_ids: P::SPLIT_FORGETS_RETRY_IDS,
+                resolved,
+                wiped_layers,
+                index_memory,
+                ..State::default()
+            },
             cache,
             device: Device::default(),
             events: VecDeque::new(),

@@ -61,6 +61,11 @@ impl Reads {
         self.active.is_empty()
     }
 
+    /// A read that waits for a page would take a chunk that a split has moved for unwritten.
+    pub(super) fn redirect(&mut self, follow: impl Fn(&mut PgId, ChunkId)) {
+        self.active.values_mut().for_each(|op| follow(&mut op.pg, op.outcome.chunk));
+    }
+
     pub(super) fn start(
         &mut self,
         cx: &mut ReadContext<'_>,
@@ -128,7 +133,9 @@ impl Reads {
         let page = check_page(result, cx.identity, place);
         if page == CachedPage::Damaged {
             cx.device.stats.bad_pages += 1;
-            let mem = cx.state.pg_mut(pg);
+            // A split may have moved the chunk since the page was asked for.
+            let waiting = self.loading.get(&addr).and_then(|reads| self.active.get(reads.first()?));
+            let mem = cx.state.pg_mut(waiting.map_or(pg, |op| op.pg));
             if mem.directory.get(place.chunk).is_some_and(|e| e.pages[usize::from(place.quarter)].addr() == addr) {
                 mem.directory.get_mut(place.chunk).expect("it was just found").set_lost();
             }

@@ -5,10 +5,11 @@ use super::counts::Counts;
 use super::directory::Directory;
 use super::log_scan::{LogScan, Ring};
 use super::lone::LoneChanges;
+use super::split::SplitParts;
 use super::state::{PgMem, PreparedEntry, State, pages_of};
 use crate::DiskResult;
 use crate::format::checkpoint::{CheckpointBody, LeafRef, PreparedRecord};
-use crate::format::log_record::Record;
+use crate::format::log_record::{Record, SplitRecord};
 use crate::format::superblock::{LOG_AT, Superblock};
 use crate::format::{BlockAddr, FormatError, Run};
 use ashlar_types::{BLOCK_BYTES, ChunkId, Crc, PgId};
@@ -104,6 +105,7 @@ impl Replay {
         self.unproven.clear();
         let ring = Ring(&self.ring);
         let mut undone = Undone::default();
+        let mut parts = SplitParts::default();
         for batch in &self.scan.batches {
             let corrupt = |e: FormatError| StoreError::Corrupt {
                 structure: "log batch",
@@ -116,6 +118,7 @@ impl Replay {
                 if batch.header.seq > self.scan.flushed {
                     note_unproven(id, &record, &mut self.unproven);
                 }
+                let Some(record) = parts.join(record).map_err(corrupt)? else { continue };
                 if let Some(record) = passed_over(id, record, &self.skip, &mut undone) {
                     state.replay(record, true).map_err(corrupt)?;
                 }
@@ -166,7 +169,7 @@ impl Replay {
                     continue;
                 }
                 match record {
-                    Record::Prepare { pg, write, .. } => suspects.push((pg, write.chunk, write.version)),
+                    Record::Prepare { write, runs, .. } => suspects.push((write.chunk, write.version, runs)),
                     Record::Push { chunk, to, .. } => {
                         self.skip.insert((batch.header.seq, nth));
                         suspicion.undone.push(format!("the push of {chunk} to {to} was not complete: undone"));
@@ -184,9 +187,12 @@ impl Replay {
         if !self.skip.is_empty() {
             self.run(superblock, state)?;
         }
-        for (pg, chunk, version) in suspects {
+        for (chunk, version, runs) in suspects {
+            // Found by its blocks: a split may have moved it to another PG than its record names.
+            let mut prepared =
+                state.pgs.iter_mut().filter_map(|(pg, mem)| Some((pg, mem.prepared.get_mut(&(chunk, version))?)));
             // One that was committed meanwhile is found bad by whoever reads it.
-            if let Some(entry) = state.pg_mut(pg).prepared.get_mut(&(chunk, version)) {
+            if let Some((pg, entry)) = prepared.find(|(_, entry)| entry.runs == runs) {
                 entry.public.data_good = false;
                 suspicion.suspect.push(format!("the data of the prepared write {version} of {chunk} ({pg}) is bad"));
             }
@@ -220,6 +226,16 @@ fn passed_over(id: RecordId, record: Record, skip: &BTreeSet<RecordId>, undone: 
         Record::DropChunk { pg, chunk } => {
             undone.pushes.remove(&(*pg, *chunk));
             undone.repairs.remove(&(*pg, *chunk));
+            return Some(record);
+        }
+        Record::Split(SplitRecord { split, chunks, .. }) => {
+            for set in [&mut undone.pushes, &mut undone.repairs] {
+                for chunk in chunks {
+                    if set.remove(&(split.parent, *chunk)) {
+                        set.insert((split.child, *chunk));
+                    }
+                }
+            }
             return Some(record);
         }
         _ => return Some(record),

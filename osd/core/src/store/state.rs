@@ -73,6 +73,8 @@ pub(super) struct State {
     pub merged: Vec<Deltas>,
     /// Whether a checkpoint is running, so that frozen deltas count.
     pub is_merging: bool,
+    /// Chunks with frozen deltas that a split has moved since, and where to (B3 in split.rs).
+    pub split_off: BTreeMap<(PgId, ChunkId), PgId>,
     /// Blocks that the next checkpoint may free, at most.
     pub reclaimable: u64,
     /// Blocks that were zeroed since the last checkpoint began.
@@ -86,6 +88,8 @@ pub(super) struct State {
     pub prepared_pages: usize,
     /// Plant `FORGOTTEN_RETRY_ID`.
     pub retry_ids_max: Option<usize>,
+    /// Plant `SPLIT_FORGETS_RETRY_IDS`.
+    pub split_forgets_ids: bool,
     pub counts: Counts,
     /// Somebody lacks space that a checkpoint may give back.
     pub is_space_wanted: bool,
@@ -534,6 +538,7 @@ impl State {
             Record::Repair { pg, chunk, block, stamp, crc, at } => self.repair(pg, chunk, block, stamp, crc, at),
             Record::ForgetRolledBack { pg } => self.pg_mut(pg).state.rolled_back.clear(),
             Record::ForgetDamage => self.damaged = false,
+            Record::Split(record) => self.split(record.split, &record.chunks),
         }
         Ok(())
     }
@@ -552,6 +557,7 @@ impl State {
             }
             Record::Repair { pg, chunk, .. } => self.pgs.get(pg).is_some_and(|m| m.directory.get(*chunk).is_some()),
             Record::Promise { pg, epoch } => self.pgs.get(pg).is_none_or(|m| m.state.promised <= *epoch),
+            Record::Split(record) => self.split_fits(record.split, &record.chunks),
             _ => true,
         };
         if fits { Ok(()) } else { Err(FormatError::Invalid("a record that contradicts those before it")) }

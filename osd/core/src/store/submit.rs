@@ -42,6 +42,10 @@ impl WaitingRepair {
         self.token
     }
 
+    pub(super) fn redirect(&mut self, follow: impl Fn(&mut PgId, ChunkId)) {
+        follow(&mut self.pg, self.chunk);
+    }
+
     pub(super) fn on_page(&mut self, identity: Identity, result: DiskResult) {
         self.page = Some(check_page(result, identity, self.place));
     }
@@ -58,6 +62,7 @@ pub(super) fn submit(cx: &mut SubmitContext<'_>, token: Token, op: StoreOp) {
         StoreOp::Repair { pg, chunk, block, stamp, crc, payload } => {
             return repair(cx, token, pg, chunk, block, (stamp, crc), payload, None);
         }
+        StoreOp::Split { split, chunks } => return super::split::submit(cx, token, split, &chunks),
         StoreOp::Join { pg, meta } => return join(cx, token, pg, &meta),
         StoreOp::Resolve { pg, commit, rollback, rolled_back } => {
             state.resolve(pg, &commit, &rollback, &rolled_back);

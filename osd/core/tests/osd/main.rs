@@ -17,6 +17,7 @@ mod merges;
 mod perf;
 mod repairs;
 mod reserved;
+mod splits;
 mod stacks;
 mod wipe_freed;
 mod wipes;

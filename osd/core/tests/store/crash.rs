@@ -291,6 +291,15 @@ fn lone_changes_survive_a_power_failure_at_any_disk_action() {
     assert!(crashes.all > 1000 && crashes.with_lone_changes > 300, "{crashes:?}");
 }
 
+#[test]
+fn splits_survive_a_power_failure_at_any_disk_action() {
+    for seed in 200..212 {
+        let mut history: History<Honest> = History::new(seed, seed % 3 != 2, seed % 4 < 2);
+        (history.workload.pgs, history.workload.pgs_max) = (1, 8);
+        run_history(history, seed, 100).unwrap_or_else(|e| panic!("{e}"));
+    }
+}
+
 /// For .ci/long: --ignored.
 #[test]
 #[ignore = "the same for more seeds and longer histories: some minutes"]

@@ -8,5 +8,6 @@ mod damage;
 mod lone_changes;
 mod model;
 mod space;
+mod splits;
 mod wipe;
 mod wipe_freed;

@@ -90,6 +90,18 @@ fn the_store_does_what_the_model_does() {
     }
 }
 
+#[test]
+fn pgs_that_split_during_checkpoints_and_merges_are_as_the_model_says() {
+    for seed in 300..500 {
+        let mut workload = Workload::new(seed);
+        (workload.pgs, workload.pgs_max) = (1, 8);
+        if seed % 2 == 0 {
+            (workload.blocks_max, workload.chunks) = (1, 12);
+        }
+        run_workload(workload, seed, 120, 16 * MIB, seed % 3 == 0, 2 + seed % 5);
+    }
+}
+
 /// Many beginnings, each of its own kind: what a long history seldom comes back to.
 #[test]
 fn the_store_does_what_the_model_does_in_ten_thousand_short_histories() {

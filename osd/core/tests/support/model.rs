@@ -233,6 +233,16 @@ impl Model {
                 ids.iter().for_each(|id| pg.remember(id));
             }
             StoreOp::DropChunk { pg, chunk } => self.pg(*pg).drop_chunk(*chunk),
+            StoreOp::Split { split, chunks } => {
+                let parent = self.pg(split.parent);
+                parent.state.promised = split.epoch;
+                let mut child = parent.clone();
+                for (half, has_them) in [(parent, false), (&mut child, true)] {
+                    half.chunks.retain(|chunk, _| chunks.contains(chunk) == has_them);
+                    half.forget(|chunk, _| chunks.contains(&chunk) != has_them);
+                }
+                self.pgs.insert(split.child, child);
+            }
             StoreOp::Repair { .. } | StoreOp::ForgetDamage => {}
             StoreOp::ForgetRolledBack { pg } => self.pg(*pg).state.rolled_back.clear(),
         }

@@ -312,6 +312,11 @@ impl Node {
         self.show_view();
     }
 
+    pub fn change_view(&mut self, change: impl FnOnce(&mut ClusterView)) {
+        change(&mut self.view);
+        self.show_view();
+    }
+
     fn show_view(&mut self) {
         self.view.revision = Revision(self.view.revision.0 + 1);
         self.step(Event::View(self.view.clone()));

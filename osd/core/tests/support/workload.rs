@@ -3,6 +3,7 @@
 use super::model::{Block, Model, Op, Tag, contents, crc_of};
 use ashlar_osd_core::store::api::StoreOp;
 use ashlar_sim_disk::Rng;
+use ashlar_types::split::Split;
 use ashlar_types::view::{Fences, Floor};
 use ashlar_types::{
     AttachmentId, BlockIndex, BlockRange, ChunkId, ChunkIndex, Epoch, Generation, LayerId, OpId, OpNumber, PgId,
@@ -24,6 +25,8 @@ pub struct Workload {
     pub blocks_max: u16,
     /// Whether chunks are merged into those of the layer above.
     pub has_merges: bool,
+    /// PGs split until there are so many.
+    pub pgs_max: u32,
 }
 
 impl Workload {
@@ -38,6 +41,7 @@ impl Workload {
             layers: 2,
             blocks_max: 12,
             has_merges: true,
+            pgs_max: 0,
         }
     }
 
@@ -70,6 +74,9 @@ impl Workload {
     pub fn next(&mut self, model: &Model) -> Op {
         let pg = self.pg();
         let chunk = self.chunk();
+        if self.pgs < self.pgs_max && self.rng.one_in(20) {
+            return self.split(model);
+        }
         match self.rng.below(100) {
             0..48 => self.prepare(model, pg, chunk),
             48..73 => self.resolve(model, pg),
@@ -82,6 +89,18 @@ impl Workload {
             94..98 => self.repair(model, pg, chunk).unwrap_or_else(|| self.prepare(model, pg, chunk)),
             _ => Op { op: StoreOp::ForgetRolledBack { pg }, tags: Vec::new() },
         }
+    }
+
+    /// The fullest PG gives some indexes away, with all their layers.
+    fn split(&mut self, model: &Model) -> Op {
+        let fullest = model.pgs.iter().max_by_key(|(_, pg)| pg.chunks.len());
+        let parent = fullest.map_or(self.pg(), |(id, _)| *id);
+        let split = Split { parent, child: PgId { index: self.pgs, ..parent }, epoch: epoch(model, parent).next() };
+        self.pgs += 1;
+        let indexes = self.rng.next_u64();
+        let all = fullest.into_iter().flat_map(|(_, pg)| pg.chunks.keys().copied());
+        let chunks = all.filter(|chunk| indexes >> (chunk.index.0 % 64) & 1 == 1).collect();
+        Op { op: StoreOp::Split { split, chunks }, tags: Vec::new() }
     }
 
     pub fn prepare(&mut self, model: &Model, pg: PgId, chunk: ChunkId) -> Op {

@@ -312,6 +312,8 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::OsdsUnreachable { .. }
         | R::RecoveryStatus
         | R::PoolSetCopies { .. }
+        | R::PoolSetPgs { .. }
+        | R::LayerVolumes { .. }
         | R::BalancePause { .. }
         | R::MovePlan { .. }
         | R::MdsList

@@ -1,5 +1,6 @@
 //! `ashlar_types::layout`, and nodes of the metadata service.
 
+use super::split::{target_from_proto, target_to_proto};
 use super::{ProtoError, byte, each, name, optional_name, pg_from_proto, pg_required, pg_to_proto, required};
 use crate::proto;
 use ashlar_types::control::{MdsNode, OverCommit};
@@ -54,6 +55,7 @@ impl From<Layout> for proto::Layout {
         };
         proto::Layout {
             osds: layout.osds.into_iter().map(osd).collect(),
+            pg_targets: layout.pg_targets.into_iter().map(target_to_proto).collect(),
             pools: layout.domains.into_iter().map(pool).collect(),
             classes: layout.classes.into_iter().map(|(osd, class)| (osd.0, class.into())).collect(),
             scopes: layout.scopes.into_iter().map(|(pool, scope)| (pool.0, scope.into())).collect(),
@@ -84,6 +86,7 @@ impl TryFrom<proto::Layout> for Layout {
             classes: layout.classes.into_iter().map(class).collect::<Result<_, ProtoError>>()?,
             scopes: layout.scopes.into_iter().map(scope).collect::<Result<_, ProtoError>>()?,
             osds: layout.osds.into_iter().map(osd).collect::<Result<_, _>>()?,
+            pg_targets: layout.pg_targets.into_iter().map(target_from_proto).collect(),
             domains: layout.pools.into_iter().map(pool).collect::<Result<_, ProtoError>>()?,
             is_paused: layout.is_paused,
         })
@@ -249,6 +252,7 @@ impl From<MovePlan> for proto::MovePlan {
             read_only: pgs(plan.read_only),
             unmet: pgs(plan.unmet),
             copies: plan.copies.into_iter().map(copies).collect(),
+            grown: plan.grown.into_iter().map(|(pool, pgs)| proto::move_plan::Grown { pool: pool.0, pgs }).collect(),
         }
     }
 }
@@ -263,6 +267,7 @@ impl TryFrom<proto::MovePlan> for MovePlan {
             read_only: pgs(plan.read_only),
             unmet: pgs(plan.unmet),
             copies: plan.copies.into_iter().map(|c| (OsdId(c.osd), (c.now, c.then))).collect(),
+            grown: plan.grown.into_iter().map(|grown| (PoolId(grown.pool), grown.pgs)).collect(),
         })
     }
 }

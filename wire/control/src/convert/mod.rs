@@ -16,6 +16,7 @@ mod request;
 mod scrub;
 mod snapshot;
 mod space;
+mod split;
 mod view;
 mod wipe;
 

@@ -90,6 +90,7 @@ impl From<ControlReply> for proto::ControlReply {
             R::Records(delta) => Kind::Records(delta.into()),
             R::CapabilityKeys(keys) => Kind::CapabilityKeys(keys.into()),
             R::Recovery(status) => Kind::Recovery(status.into()),
+            R::LayerVolumes(layers) => Kind::LayerVolumes(super::split::volumes_to_proto(layers)),
             R::MovePlan(plan) => Kind::MovePlan((*plan).into()),
             R::MdsNodes(nodes) => {
                 Kind::MdsNodes(proto::MdsNodes { nodes: nodes.into_iter().map(Into::into).collect() })
@@ -146,6 +147,7 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::Records(delta) => R::Records(delta.try_into()?),
             Kind::CapabilityKeys(keys) => R::CapabilityKeys(keys.try_into()?),
             Kind::Recovery(status) => R::Recovery(status.try_into()?),
+            Kind::LayerVolumes(reply) => R::LayerVolumes(super::split::volumes_from_proto(reply)),
             Kind::MovePlan(plan) => R::MovePlan(Box::new(plan.try_into()?)),
             Kind::MdsNodes(nodes) => R::MdsNodes(nodes.nodes.into_iter().map(Into::into).collect()),
         })

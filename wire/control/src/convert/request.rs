@@ -114,6 +114,10 @@ impl From<ControlRequest> for proto::ControlRequest {
                     failure_domain: failure_domain.map(domain_to_proto),
                 })
             }
+            R::PoolSetPgs { name, pgs } => Kind::PoolSetPgs(proto::PoolSetPgs { name: name.to_string(), pgs }),
+            R::LayerVolumes { layers } => {
+                Kind::LayerVolumes(proto::LayerVolumesRequest { layers: layers.into_iter().map(|l| l.0).collect() })
+            }
             R::BalancePause { paused } => Kind::BalancePause(proto::BalancePause { paused }),
             R::MovePlan { suppose } => {
                 Kind::MovePlan(proto::MovePlanRequest { suppose: suppose.into_iter().map(Into::into).collect() })
@@ -365,6 +369,8 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
                     failure_domain: r.failure_domain.map(domain).transpose()?,
                 }
             }
+            Kind::PoolSetPgs(r) => R::PoolSetPgs { name: name("PoolSetPgs.name", &r.name)?, pgs: r.pgs },
+            Kind::LayerVolumes(r) => R::LayerVolumes { layers: r.layers.into_iter().map(LayerId).collect() },
             Kind::BalancePause(r) => R::BalancePause { paused: r.paused },
             Kind::MovePlan(r) => R::MovePlan { suppose: each(r.suppose)? },
             Kind::MdsList(_) => R::MdsList,

@@ -2,6 +2,7 @@
 
 use super::layout::{turnover_from_proto, turnover_to_proto};
 use super::scrub::{scrub_from_proto, scrub_to_proto};
+use super::split::{split_from_proto, split_to_proto};
 use super::{ProtoError, byte, cluster_from_bytes, cluster_to_bytes, each, name, pg_from_proto, pg_required};
 use super::{pg_to_proto, required};
 use crate::proto;
@@ -41,6 +42,7 @@ impl From<ClusterView> for proto::ClusterView {
             reservations: v.reservations.map(Into::into),
             wipes: v.wipes.into_iter().map(Into::into).collect(),
             wipe_freed: v.wipe_freed.map(Into::into),
+            splits: v.splits.into_iter().map(split_to_proto).collect(),
             layout: v.layout.map(Into::into),
             turnovers: v.turnovers.into_iter().map(turnover_to_proto).collect(),
         }
@@ -63,6 +65,7 @@ impl TryFrom<proto::ClusterView> for ClusterView {
             reservations: v.reservations.map(TryInto::try_into).transpose()?,
             wipes: v.wipes.into_iter().map(Into::into).collect(),
             wipe_freed: v.wipe_freed.map(Into::into),
+            splits: v.splits.into_iter().map(split_from_proto).collect::<Result<_, _>>()?,
             layout: v.layout.map(TryInto::try_into).transpose()?,
             turnovers: v.turnovers.into_iter().map(turnover_from_proto).collect::<Result<_, _>>()?,
         })

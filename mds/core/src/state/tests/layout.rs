@@ -46,7 +46,7 @@ impl Cluster {
         self.state.pgs.values().filter(|pg| pg.value.is_member(OsdId(osd))).count()
     }
 
-    fn plan(&self, suppose: Vec<Supposition>) -> MovePlan {
+    pub(super) fn plan(&self, suppose: Vec<Supposition>) -> MovePlan {
         match self.state.query(&ControlRequest::MovePlan { suppose }).expect("a read").expect("possible") {
             ControlReply::MovePlan(plan) => *plan,
             other => panic!("{other:?}"),
@@ -204,7 +204,9 @@ fn a_plan_says_what_a_lost_host_would_do() {
         class: None,
         capacity: 1 << 40,
     };
-    assert!(cluster.plan(vec![add]).moves.len().abs_diff(128 / 5) <= 1);
+    let plan = cluster.plan(vec![add]);
+    assert_eq!(plan.grown, BTreeMap::from([(PoolId(1), 128)]));
+    assert!(plan.moves.len().abs_diff(2 * 128 / 5) <= 1);
     let unknown = ControlRequest::MovePlan { suppose: vec![Supposition::LoseHost("none".into())] };
     assert!(cluster.ask(unknown).is_err());
     assert_eq!(cluster.settle(), 0, "nothing of it was done");

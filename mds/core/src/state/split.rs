@@ -1,0 +1,180 @@
+//! Pools grow: PGs split in the order of their indexes, a few at a time, until the pool has its target (docs/decisions/057-pg-splits.md).
+//! H1: a split skips one epoch; both halves go on with the next, with the same members and primary. OSDs rely on the gap to notice a split.
+//! H2: only a PG with all members in sync splits: so none of them still has chunks from an earlier time as a member, which the
+//!     split's promise would make look current.
+//! H3: what the parent owes, the child owes too: barriers, merges, a scrub.
+
+use super::{ClusterState, Outcome, Revised, changed, invalid};
+use ashlar_types::control::ControlReply;
+use ashlar_types::split::{LAYERS_ASKED_MAX, PgTarget, parent_of};
+use ashlar_types::view::PgConfig;
+use ashlar_types::{Epoch, LayerId, Level, Name, OsdId, PgId, PoolId, Revision};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// PGs of one OSD that split in one step: each holds its requests for an activation.
+const SPLITS_PER_OSD_MAX: u32 = 4;
+/// Bounds what one step adds to the view.
+const SPLITS_PER_STEP_MAX: u32 = 1024;
+/// What the fullest OSD may hold, in percent of its share.
+const BALANCE_PERCENT: u128 = 103;
+/// No pool grows beyond this by itself: every barrier and merge lists all PGs of its pool in the view.
+const AUTOMATIC_MAX: u32 = 4096;
+/// An operator may ask for so many times the usual number of PGs. They never merge, so a slip could not be undone.
+const FIXED_FACTOR_MAX: u32 = 8;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Splits {
+    /// By the child.
+    epochs: BTreeMap<PgId, Revised<Epoch>>,
+    /// Of the last split.
+    modified: Revision,
+    /// When a doubling last began, which may raise a target that the view shows.
+    pub(super) doubled: Revision,
+    /// Targets that an operator has set.
+    fixed: BTreeMap<PoolId, u32>,
+}
+
+/// How many PGs a pool needs on OSDs of these sizes: the usual number, or twice that where whole PGs could not be shared out within
+/// [`BALANCE_PERCENT`]. From 34 copies for each OSD on they always can.
+pub(super) fn pgs_needed(sizes: &[u64], replicas: u8) -> u32 {
+    let count = super::pool::pg_count(sizes.len(), replicas);
+    let copies = u128::from(count) * u128::from(replicas);
+    let total: u128 = sizes.iter().copied().map(u128::from).sum();
+    let room: u128 = sizes.iter().map(|size| copies * u128::from(*size) * BALANCE_PERCENT / (100 * total.max(1))).sum();
+    let is_all_everywhere = sizes.len() <= usize::from(replicas);
+    if is_all_everywhere || room >= copies { count } else { AUTOMATIC_MAX.min(count * 2) }
+}
+
+impl ClusterState {
+    /// A doubling that has begun is finished: until then some PGs are twice as large as others, and placement counts all alike.
+    pub(super) fn pg_target(&self, pool: PoolId, sizes: impl FnOnce() -> Vec<u64>) -> PgTarget {
+        let (info, fixed) = (&self.pools[&pool].value.info, self.level2.splits.fixed.get(&pool).copied());
+        let may_grow = self.level() >= Level::TWO && info.pg_count < AUTOMATIC_MAX;
+        let wanted = fixed.or_else(|| may_grow.then(|| pgs_needed(&sizes(), info.replicas))).unwrap_or(0);
+        PgTarget { count: wanted.max(info.pg_count.next_power_of_two()), is_fixed: fixed.is_some() }
+    }
+
+    pub(super) fn pg_count(&self, pool: PoolId) -> u32 {
+        self.pools[&pool].value.info.pg_count
+    }
+
+    pub(super) fn pool_set_pgs(&mut self, name: &Name, pgs: Option<u32>) -> Outcome {
+        let pool = self.pool_for_volume(Some(name))?;
+        let info = self.pools[&pool].value.info.clone();
+        let least = info.pg_count.next_power_of_two();
+        let usual = super::pool::pg_count(self.osds_for(&self.scope_of(pool)).count(), info.replicas);
+        let most = (usual * FIXED_FACTOR_MAX).max(least);
+        if let Some(pgs) = pgs.filter(|pgs| !pgs.is_power_of_two() || !(least..=most).contains(pgs)) {
+            return Err(invalid(format!(
+                "pool {name} can't have {pgs} placement groups: it has {} and they never merge; on these OSDs give a power of two from \
+                 {least} to {most}",
+                info.pg_count
+            )));
+        }
+        let before = match pgs {
+            Some(pgs) => self.level2.splits.fixed.insert(pool, pgs),
+            None => self.level2.splits.fixed.remove(&pool),
+        };
+        if before != pgs {
+            self.layout_changes();
+        }
+        Ok(ControlReply::Pool(info))
+    }
+
+    /// The leader's next step: a pool, and how many PGs it is to have. Nothing splits on `full` OSDs, which would have to write the PG's
+    /// directory anew.
+    pub(crate) fn next_growth(&self, full: &BTreeSet<OsdId>) -> Option<(PoolId, u32)> {
+        if self.places.is_paused {
+            return None;
+        }
+        self.pg_targets().into_iter().find_map(|(pool, PgTarget { count: target, .. })| {
+            let mut splitting: BTreeMap<OsdId, u32> = BTreeMap::new();
+            let mut has_room = |osd: &OsdId| {
+                let count = splitting.entry(*osd).or_default();
+                *count += 1;
+                *count <= SPLITS_PER_OSD_MAX && !full.contains(osd)
+            };
+            let first = self.pg_count(pool);
+            let children = (first..target.min(first + SPLITS_PER_STEP_MAX)).map(|index| PgId { pool, index });
+            let may_split =
+                |child: &PgId| self.ready_parent(*child).is_some_and(|p| p.members.iter().all(&mut has_room));
+            children.take_while(may_split).last().map(|last| (pool, last.index + 1))
+        })
+    }
+
+    /// H2
+    fn ready_parent(&self, child: PgId) -> Option<&PgConfig> {
+        let parent = &self.pgs.get(&parent_of(child))?.value;
+        let is_whole = parent.primary.is_some() && parent.in_sync.len() == parent.members.len();
+        let has_epochs = parent.epoch.0 < Epoch::MAX.0 - super::pg::EPOCHS_RESERVED;
+        (is_whole && has_epochs && self.leaving(parent.pg).is_empty()).then_some(parent)
+    }
+
+    /// As far as the PGs are still ready and no operator has set fewer meanwhile. The automatic target plays no part: its rule may
+    /// change, what a log means may not.
+    pub(super) fn pool_grow(&mut self, pool: PoolId, pgs: u32) -> Outcome {
+        let Some(before) = self.pools.get(&pool).map(|pool| pool.value.info.pg_count) else { return self.unchanged() };
+        let target = self.level2.splits.fixed.get(&pool).copied().unwrap_or(pgs);
+        for child in (before..pgs.min(target)).map(|index| PgId { pool, index }) {
+            let Some(parent) = self.ready_parent(child).cloned() else { break };
+            self.split(parent, child);
+        }
+        if self.pg_count(pool) == before {
+            return self.unchanged();
+        }
+        self.recount_reserves(pool);
+        self.done()
+    }
+
+    fn split(&mut self, whole: PgConfig, child: PgId) {
+        let (parent, epoch, modified) = (whole.pg, whole.epoch.next(), self.touch_view());
+        for pg in [parent, child] {
+            self.pgs.insert(pg, Revised { modified, value: PgConfig { pg, epoch: epoch.next(), ..whole.clone() } });
+        }
+        self.level2.splits.epochs.insert(child, Revised { modified, value: epoch });
+        self.level2.splits.modified = modified;
+        if child.index.is_power_of_two() {
+            self.level2.splits.doubled = modified;
+        }
+        let pool = self.pools.get_mut(&child.pool).expect("a pool with PGs is not deleted");
+        (pool.modified, pool.value.info.pg_count) = (modified, child.index + 1);
+        if let Some(value) = self.places.turnovers.get(&parent).map(|turnover| turnover.value.clone()) {
+            self.places.turnovers.insert(child, Revised { modified, value });
+        }
+        // H3. The lists stay in order: the child is the pool's last PG.
+        let barriers = self.barriers.values_mut().map(|barrier| &mut barrier.pgs);
+        for owing in barriers.chain(self.merges.pending.values_mut().map(|merge| &mut merge.pgs)) {
+            if owing.binary_search(&parent).is_ok() {
+                owing.push(child);
+            }
+        }
+        self.inherit_scrub(parent, child);
+    }
+
+    pub(super) fn layer_volumes(&self, layers: &[LayerId]) -> Outcome {
+        if layers.len() > LAYERS_ASKED_MAX {
+            return Err(invalid(format!("a request names at most {LAYERS_ASKED_MAX} layers, not {}", layers.len())));
+        }
+        let volume_of = |layer: &LayerId| (*layer, self.layers.get(layer).map(|record| record.volume));
+        Ok(ControlReply::LayerVolumes(layers.iter().map(volume_of).collect()))
+    }
+
+    pub(super) fn splits_since(&self, revision: Revision) -> BTreeMap<PgId, Epoch> {
+        let Splits { epochs, modified, .. } = &self.level2.splits;
+        if *modified > revision { changed(epochs, revision, |epoch| *epoch) } else { BTreeMap::new() }
+    }
+
+    pub(super) fn assert_splits(&self) {
+        for (child, epoch) in &self.level2.splits.epochs {
+            for half in [parent_of(*child), *child] {
+                assert!(self.pgs[&half].value.epoch > epoch.value, "H1: {half} has gone on after the split");
+            }
+        }
+        for (pool, count) in &self.level2.splits.fixed {
+            assert!(self.pg_count(*pool) <= *count, "{pool} has not grown beyond what was set");
+        }
+        assert!(self.barriers.values().all(|barrier| barrier.pgs.is_sorted()), "H3: a barrier's PGs are in order");
+        assert!(self.merges.pending.values().all(|merge| merge.pgs.is_sorted()), "H3: a merge's PGs are in order");
+    }
+}
