@@ -67,6 +67,7 @@ plants! {
         JoinerNotAwaited, "joiner-not-awaited", JOINER_NOT_AWAITED, [Joiner];
         WriteOnMissingChunk, "write-on-missing-chunk", WRITE_ON_MISSING_CHUNK, [Joiner];
         ForgottenRetryId, "forgotten-retry-id", FORGOTTEN_RETRY_ID, [BreakConnections];
+        SplitForgetsRetryIds, "split-forgets-retry-ids", SPLIT_FORGETS_RETRY_IDS, [Splits];
         MinSizeAtAdmissionOnly, "min-size-at-admission-only", MIN_SIZE_AT_ADMISSION_ONLY, [BelowMinSize];
         BootIdIgnored, "boot-id-ignored", BOOT_ID_IGNORED, [LostBoot];
         FloorSkipped, "floor-skipped", FLOOR_SKIPPED, [TakeOver];

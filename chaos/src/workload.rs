@@ -88,6 +88,13 @@ impl WorkloadProfile {
         }
     }
 
+    /// Over more chunks, so that many PGs have data and some have it in both halves.
+    pub fn spread(&mut self, rng: &mut Rng) {
+        let chunks = rng.between(self.chunks, 24);
+        self.places.extend((self.chunks..chunks).map(|chunk| chunk * BLOCKS + rng.below(BLOCKS - 8)));
+        self.chunks = chunks;
+    }
+
     pub fn volume_bytes(&self) -> u64 {
         self.chunks * u64::from(CHUNK_BYTES)
     }

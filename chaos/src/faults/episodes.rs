@@ -35,6 +35,8 @@ impl Faults {
             Aim::DiskModes => self.disk_modes(world),
             Aim::Moves => self.moves(world),
             Aim::Placement => self.placement(world),
+            Aim::Splits => self.splits(world),
+            Aim::Cluster => self.cluster(world),
             Aim::IsolatePrimary
             | Aim::PausedPrimary
             | Aim::Joiner
@@ -75,13 +77,13 @@ impl Faults {
         }
     }
 
-    fn any_osd(&mut self, world: &World) -> OsdId {
+    pub(super) fn any_osd(&mut self, world: &World) -> OsdId {
         let osds: Vec<OsdId> = world.osds.keys().copied().collect();
         *self.rng.choose(&osds).expect("a cluster has OSDs")
     }
 
     /// The primary is cut from its peers and from the metadata service, not from clients; some clients don't hear of the new one.
-    fn isolate(&mut self, world: &mut World, config: &PgConfig, primary: OsdId) -> Instant {
+    pub(super) fn isolate(&mut self, world: &mut World, config: &PgConfig, primary: OsdId) -> Instant {
         let span = self.rng.between(300, 4000) * MS;
         let one_way = self.rng.permille(250);
         for other in config.members.iter().copied().filter(|m| *m != primary) {
@@ -269,7 +271,7 @@ impl Faults {
         down + self.rng.between(500, 3000) * MS
     }
 
-    fn power_loss(&mut self, world: &mut World) -> Instant {
+    pub(super) fn power_loss(&mut self, world: &mut World) -> Instant {
         let osds: Vec<OsdId> = world.osds.keys().copied().collect();
         let all = self.rng.permille(800);
         for osd in osds {
@@ -293,7 +295,7 @@ impl Faults {
         self.rng.between(700, 4000) * MS
     }
 
-    fn crash_some_mds(&mut self, world: &mut World) {
+    pub(super) fn crash_some_mds(&mut self, world: &mut World) {
         let nodes: Vec<MdsId> = world.mds.keys().copied().collect();
         if let Some(node) = self.rng.choose(&nodes).copied() {
             world.crash_mds(node);
@@ -320,7 +322,7 @@ impl Faults {
         self.rng.between(2000, 4000) * MS
     }
 
-    fn bit_rot(&mut self, world: &mut World) -> Instant {
+    pub(super) fn bit_rot(&mut self, world: &mut World) -> Instant {
         if !world.is_all_in_sync() {
             return 20 * MS;
         }
@@ -331,7 +333,7 @@ impl Faults {
     }
 
     /// Always the same OSD, as in [`Faults::bit_rot`].
-    fn bad_disk(&mut self, world: &mut World) -> Instant {
+    pub(super) fn bad_disk(&mut self, world: &mut World) -> Instant {
         if !world.is_all_in_sync() {
             return 20 * MS;
         }

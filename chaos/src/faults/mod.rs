@@ -5,12 +5,14 @@
 //! F2: a cut, a pause or a stop ends by itself; the last of them when the load ends.
 
 mod clones;
+mod cluster;
 mod episodes;
 mod modes;
 mod moves;
 mod placement;
 mod sizes;
 mod snapshots;
+mod splits;
 
 use crate::aim::Aim;
 use crate::clock::{Instant, MS};
@@ -153,7 +155,7 @@ impl Faults {
             *weight = if rng.permille(500) { rng.between(1, 10) } else { 0 };
         }
         let background_permille = match aim {
-            Aim::Gentle | Aim::DamagedTail | Aim::BitRot | Aim::BadDisk => 0,
+            Aim::Gentle | Aim::DamagedTail | Aim::BitRot | Aim::BadDisk | Aim::Cluster => 0,
             _ if rng.permille(300) => rng.between(1, 5),
             _ => 0,
         };
@@ -162,12 +164,13 @@ impl Faults {
         // Of a copy: what else a seed draws is as it was before there were snapshots.
         let mut snapshots = rng.clone().fork(SNAPSHOT_STREAM);
         let snapshot_permille = match aim {
+            Aim::Splits if snapshots.permille(500) => snapshots.between(2, 12),
             _ if snapshots.permille(300) => snapshots.between(1, 4),
             _ => 0,
         };
         let mut deletions = rng.clone().fork(DELETION_STREAM);
         let deletion_permille = match aim {
-            Aim::Snapshots | Aim::Clones => deletions.between(2, 12),
+            Aim::Snapshots | Aim::Clones | Aim::Splits => deletions.between(2, 12),
             _ if deletions.permille(500) => deletions.between(1, 6),
             _ => 0,
         };

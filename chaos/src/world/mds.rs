@@ -185,6 +185,11 @@ impl World {
         self.trace(|| "the view changes".to_owned());
     }
 
+    pub fn mds_leader(&self) -> Option<MdsId> {
+        let leaders = self.mds.values().filter_map(|m| m.node.as_ref()).filter(|node| node.is_leader());
+        leaders.max_by_key(|node| node.term()).map(MetadataNode::id)
+    }
+
     /// Volumes that exist, by the node that has applied most.
     pub(super) fn newest_state(&self) -> Option<&ClusterState> {
         let states = self.mds.values().filter_map(|m| m.node.as_ref()).map(MetadataNode::state);

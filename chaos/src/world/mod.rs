@@ -22,9 +22,11 @@ mod phases;
 mod placement;
 mod planted;
 mod process;
+pub mod racks;
 mod scrub;
 mod shrink;
 mod sizes;
+mod splits;
 mod trace;
 mod verify;
 mod wipe_freed;
@@ -172,6 +174,8 @@ pub struct Shape {
     pub wipes_freed: bool,
     /// Whether the first volume has its space reserved, beside others that fill the disks.
     pub has_lazy: bool,
+    pub growth: Option<splits::Growth>,
+    pub racks: Option<racks::Racks>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -204,6 +208,9 @@ impl World {
         if aim == crate::aim::Aim::FullDisk {
             workload.filling_permille = 300;
             workload.chunks = 4;
+        }
+        if matches!(aim, crate::aim::Aim::Splits | crate::aim::Aim::Cluster) && !shape.has_lazy {
+            workload.spread(&mut rng);
         }
         change(&mut shape, &mut workload);
         let profile = NetProfile {
@@ -490,7 +497,7 @@ impl Shape {
         use crate::aim::Aim;
         let replicas = if rng.permille(850) { 3 } else { 2 };
         let shared = match aim {
-            Aim::IsolatePrimary | Aim::RestartGrantor | Aim::LostBoot => 800,
+            Aim::IsolatePrimary | Aim::RestartGrantor | Aim::LostBoot | Aim::Splits => 800,
             _ => 300,
         };
         let has_lazy = aim == Aim::FullDisk && rng.permille(600);
@@ -523,6 +530,8 @@ impl Shape {
             deletes: rng.permille(250),
             wipes: false,
             wipes_freed: false,
+            growth: None,
+            racks: None,
         };
         // Not drawn, so that seeds go on being what they were. These have more index than memory for it; 11 has volumes that wipe as they free.
         if matches!(shape.load_time / SECOND, 4 | 7 | 10 | 11 | 13) {
@@ -537,6 +546,15 @@ impl Shape {
         if aim == Aim::Placement {
             shape.osds = u32::from(replicas) + 1 + u32::from(shape.disk_write == 60);
         }
+        if aim == Aim::Splits {
+            shape.osds = u32::from(replicas) + u32::from(rng.permille(400));
+            shape.has_lazy = shape.volumes > 1;
+        }
+        if aim == Aim::Cluster {
+            (shape.mds_nodes, shape.osds, shape.replicas) = (racks::RACKS.into(), racks::OSDS, 3);
+            shape.racks = Some(racks::Racks::draw(rng));
+        }
+        shape.growth = splits::Growth::draw(rng, aim, &shape);
         shape
     }
 }

@@ -63,6 +63,10 @@ enum SnapshotProgress {
 const SNAPSHOTS_MAX: usize = 6;
 const SNAPSHOT_LOOK: Instant = 5 * MS;
 
+pub(super) fn pool_name() -> Name {
+    Name::new("pool").expect("a good name")
+}
+
 impl Snapshot {
     fn disk_name(&self) -> DiskName {
         DiskName { volume: volume_name(self.volume), snapshot: Some(self.name.clone()) }
@@ -107,7 +111,8 @@ impl World {
 
     /// The OSDs are registered: pool, volumes, attachments.
     pub(super) fn make_volumes(&mut self) {
-        let name = Name::new("pool").expect("a good name");
+        self.push_racks();
+        let name = pool_name();
         let min_size = if self.shape.replicas == 2 { Some(1) } else { None };
         self.operator.script.push_back(ControlRequest::PoolCreate {
             name,
@@ -115,6 +120,7 @@ impl World {
             min_size,
             over_commit: None,
         });
+        self.push_failure_domain();
         for volume in 0..self.shape.volumes {
             let size = self.workload.volume_bytes();
             let name = volume_name(volume);
@@ -473,7 +479,12 @@ impl World {
             (ControlRequest::ScrubCancel { .. }, Ok(ControlReply::Scrub { .. })) => {}
             (ControlRequest::PoolCreate { .. } | ControlRequest::VolumeCreate { .. }, Ok(_)) => {}
             (ControlRequest::VolumeSetWipeFreed { .. }, Ok(ControlReply::Volumes(_))) => {}
-            (ControlRequest::OsdSet { .. } | ControlRequest::PoolSetCopies { .. }, Ok(_)) => {}
+            (
+                ControlRequest::OsdSet { .. }
+                | ControlRequest::PoolSetPgs { .. }
+                | ControlRequest::PoolSetCopies { .. },
+                Ok(_),
+            ) => {}
             // Nobody had it; or it was asked twice.
             (ControlRequest::Detach { .. }, Ok(_) | Err(ControlError::NotFound { .. })) => {}
             (

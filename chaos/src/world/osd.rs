@@ -331,7 +331,7 @@ impl World {
             osd,
             boot: o.boot,
             address: format!("osd-{}", osd.0),
-            host: format!("host-{}", osd.0),
+            host: format!("host-{}", self.host_of(osd)),
             capacity: self.shape.disk_bytes,
         };
         self.call(ProcId::Osd(osd), Purpose::Shell, request);

@@ -136,6 +136,8 @@ impl World {
                 self.check_left()?;
                 self.check_space()?;
                 self.check_layers()?;
+                self.check_placed()?;
+                self.check_apart()?;
                 if self.shape.deletes {
                     self.trace(|| "volumes are deleted".to_owned());
                     self.phase = Phase::Delete;
@@ -165,6 +167,7 @@ impl World {
         let mut faults = self.faults.take().expect("put back after each tick");
         faults.tick(self);
         self.faults = Some(faults);
+        self.drive_growth();
         self.scrub_at_random();
         self.drive_snapshots();
         self.drive_jobs();

@@ -11,10 +11,20 @@ use ashlar_types::{Duration, OsdId};
 impl World {
     /// Minutes of a cluster pass in seconds of these seeds.
     pub(super) fn hurry_placement(&self, config: &mut NodeConfig) {
-        if self.aim() == Some(Aim::Placement) {
+        if self.loses_osds() {
             config.osd_out_after = Duration::from_millis(1500);
+        }
+        if self.changes_placement() {
             config.balance_after = Duration::from_millis(300);
         }
+    }
+
+    fn loses_osds(&self) -> bool {
+        matches!(self.aim(), Some(Aim::Placement | Aim::Splits | Aim::Cluster))
+    }
+
+    fn changes_placement(&self) -> bool {
+        self.loses_osds() || self.shape.growth.is_some()
     }
 
     /// The OSDs that are to hold nothing.
@@ -39,14 +49,14 @@ impl World {
 
     /// What still moves, or will.
     pub(super) fn unplaced(&self) -> Option<String> {
-        if self.aim() != Some(Aim::Placement) {
+        if !self.changes_placement() {
             return None;
         }
         if let Some((pg, turnover)) = self.truth.turnovers.iter().find(|(_, turnover)| !turnover.leaving.is_empty()) {
             return Some(format!("{pg}: {turnover:?}"));
         }
         match self.newest_state()?.query(&ControlRequest::MovePlan { suppose: vec![] }) {
-            Some(Ok(ControlReply::MovePlan(plan))) if plan.moves.is_empty() => None,
+            Some(Ok(ControlReply::MovePlan(plan))) if plan.moves.is_empty() && plan.grown.is_empty() => None,
             other => Some(format!("not all is where it is to be: {other:?}")),
         }
     }

@@ -1,0 +1,73 @@
+//! The pool grows: when the operator asks for it, and where chunks must be afterwards.
+
+use super::{Shape, World};
+use crate::aim::Aim;
+use crate::clock::Instant;
+use crate::rng::Rng;
+use crate::run::Reason;
+use ashlar_types::PgId;
+use ashlar_types::control::ControlRequest;
+use ashlar_types::split::parent_of;
+use ashlar_types::view::PgConfig;
+
+/// Draws of its own, so that the other seeds stay what they were.
+const GROWTH_STREAM: u64 = 0x2c;
+/// PGs that split in one step, at least.
+const STEP: u32 = 4;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Growth {
+    /// So long before the faults end.
+    before_end: Instant,
+    pgs: u32,
+}
+
+impl Growth {
+    pub(super) fn draw(rng: &Rng, aim: Aim, shape: &Shape) -> Option<Growth> {
+        let mut rng = rng.clone().fork(GROWTH_STREAM);
+        let before_end = rng.between(shape.load_time / 2, shape.load_time);
+        let doubled = if shape.osds == u32::from(shape.replicas) { 64 } else { 128 };
+        match aim {
+            Aim::Splits => Some(Growth { before_end: shape.load_time, pgs: 128 }),
+            // Nothing splits on full disks, the cluster grows by itself, and gentle seeds are left undisturbed.
+            Aim::FullDisk | Aim::Cluster | Aim::Gentle => None,
+            _ => rng.permille(80).then_some(Growth { before_end, pgs: doubled }),
+        }
+    }
+}
+
+impl World {
+    pub(super) fn drive_growth(&mut self) {
+        let Some(Growth { before_end, pgs }) = self.shape.growth else { return };
+        let is_asked = self.truth.layout.iter().flat_map(|l| l.pg_targets.values()).any(|target| target.is_fixed);
+        if !is_asked && self.now + before_end >= self.phase_until && self.is_operator_idle() {
+            self.trace(|| format!("the pool is to have {pgs} PGs"));
+            self.ask_as_operator(ControlRequest::PoolSetPgs { name: super::operator::pool_name(), pgs: Some(pgs) });
+        }
+    }
+
+    /// Whether this PG is whole and among the next to split.
+    pub fn splits_next(&self, config: &PgConfig) -> bool {
+        let pool = config.pg.pool;
+        let count = self.truth.pools[&pool].pg_count;
+        let is_next = (count..count + STEP).any(|index| parent_of(PgId { pool, index }) == config.pg);
+        is_next && config.in_sync.len() == config.members.len()
+    }
+
+    /// Each chunk on each disk is in the PG that clients would ask for it.
+    pub(super) fn check_placed(&self) -> Result<(), Reason> {
+        let volumes = self.volumes_alive();
+        for (osd, machine) in self.osds.iter().filter_map(|(osd, o)| Some((osd, o.machine.as_ref()?))) {
+            for pg in self.truth.pgs.keys() {
+                for (chunk, _) in machine.chunks(*pg) {
+                    let volume = volumes.iter().find(|volume| volume.layers.contains(&chunk.layer));
+                    let home = volume.and_then(|v| self.truth.pg_of(v.pool, v.placement_key, chunk.index));
+                    if home != Some(*pg) {
+                        return Err(Reason::Stores(format!("{osd} has {chunk} in {pg}, not in {home:?}")));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
