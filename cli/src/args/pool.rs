@@ -43,7 +43,8 @@ pub struct PoolCreateArgs {
     pub bin_retention: Option<u64>,
 }
 
-const CHANGES: [&str; 7] = ["class", "zone", "replicas", "min_size", "failure_domain", "over_commit", "bin_retention"];
+const CHANGES: [&str; 8] =
+    ["pgs", "class", "zone", "replicas", "min_size", "failure_domain", "over_commit", "bin_retention"];
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("change").required(true).multiple(true).args(CHANGES))]
@@ -61,6 +62,9 @@ pub struct PoolSetArgs {
     pub failure_domain: Option<FailureDomainArg>,
     #[command(flatten)]
     pub scope: ScopeArgs,
+    /// How many placement groups: a power of two, or auto to follow the OSDs. They split in the background and never merge
+    #[arg(long, value_name = "N|auto", value_parser = pgs, allow_hyphen_values = true)]
+    pub pgs: Option<PgsArg>,
     /// How many times what its OSDs hold its volumes may have in all, as 20 or 1.5, or none. Volumes that are there stay
     #[arg(long, value_name = "RATIO", value_parser = provision::over_commit, allow_hyphen_values = true)]
     pub over_commit: Option<OverCommitArg>,
@@ -88,5 +92,16 @@ impl ScopeArgs {
     pub fn over(self, before: Scope) -> Scope {
         let is_limit = |name: &Name| name.as_str() != "any";
         Scope { class: self.class.or(before.class).filter(is_limit), zone: self.zone.or(before.zone).filter(is_limit) }
+    }
+}
+
+/// `None`: automatic.
+#[derive(Clone, Copy, Debug)]
+pub struct PgsArg(pub Option<u32>);
+
+fn pgs(text: &str) -> Result<PgsArg, String> {
+    match text {
+        "auto" => Ok(PgsArg(None)),
+        _ => text.parse().map(|count| PgsArg(Some(count))).map_err(|_| "give a power of two, or auto".to_owned()),
     }
 }

@@ -43,6 +43,7 @@ async fn status(control: &Control) -> Result<Output, CliError> {
         Some(rate) if summary.bytes > 0 => format!("; about {} at this rate", time_text(summary.bytes, rate)),
         _ => String::new(),
     };
+    text.push_str(&summary.describe_splits());
     let _ = writeln!(text, "planned  {}{time}", summary.describe());
     if let Some(stuck) = summary.describe_stuck() {
         let _ = writeln!(text, "stays    {stuck}");

@@ -19,6 +19,7 @@ pub mod export;
 mod flatten;
 pub mod gateway;
 mod group;
+mod growth;
 pub mod host;
 pub mod identity;
 pub mod import;

@@ -89,6 +89,8 @@ pub struct Summary {
     /// How full the fullest OSD is against the mean.
     pub balance: Option<f64>,
     pub balance_then: Option<f64>,
+    /// Pools whose PGs split first: name, PGs now, PGs then.
+    grown: Vec<(String, u32, u32)>,
 }
 
 impl Summary {
@@ -100,15 +102,24 @@ impl Summary {
         let of = |osd: &OsdId, sizes: &BTreeMap<OsdId, u128>| sizes.get(osd).copied().unwrap_or(0);
         let copies = || plan.copies.iter();
         let balance =
-            |osds: &mut dyn Iterator<Item = (u32, u128)>| placement::balance(&osds.collect::<Vec<_>>(), view.pgs.len());
+            |pgs, osds: &mut dyn Iterator<Item = (u32, u128)>| placement::balance(&osds.collect::<Vec<_>>(), pgs);
+        let grown = view.pools.values().filter_map(|p| Some((p.name.to_string(), p.pg_count, *plan.grown.get(&p.id)?)));
+        let grown: Vec<(String, u32, u32)> = grown.collect();
+        let pgs_then =
+            view.pgs.len() + grown.iter().map(|(_, now, then)| then.saturating_sub(*now) as usize).sum::<usize>();
+        let bytes_of = |pg: PgId| {
+            let (whole, parts) = plan.grown.get(&pg.pool).map_or((pg, 1), |pgs| super::growth::origin(view, pg, *pgs));
+            bytes.of_pg(whole) / parts
+        };
         Summary {
             copies: made.len(),
             dropped: plan.moves.len() - made.len(),
-            bytes: made.iter().map(|next| bytes.of_pg(next.pg)).sum(),
+            bytes: made.iter().map(|next| bytes_of(next.pg)).sum(),
+            grown,
             reasons: reasons.into_iter().map(|r| (r, moves_for(r))).filter(|(_, moves)| *moves > 0).collect(),
             stuck: copies().filter(|(osd, _)| of(osd, &then) == 0).map(|(_, (_, later))| later).sum(),
-            balance: balance(&mut copies().map(|(osd, (now, _))| (*now, of(osd, &sizes)))),
-            balance_then: balance(&mut copies().map(|(osd, (_, later))| (*later, of(osd, &then)))),
+            balance: balance(view.pgs.len(), &mut copies().map(|(osd, (now, _))| (*now, of(osd, &sizes)))),
+            balance_then: balance(pgs_then, &mut copies().map(|(osd, (_, later))| (*later, of(osd, &then)))),
         }
     }
 
@@ -128,6 +139,14 @@ impl Summary {
         format!("{}: {}", parts.join("; "), reasons.join(", "))
     }
 
+    /// A line for each pool that grows.
+    pub fn describe_splits(&self) -> String {
+        let line = |(pool, now, then): &(String, u32, u32)| {
+            format!("splits   pool {pool} grows from {now} to {then} placement groups, which copies nothing\n")
+        };
+        self.grown.iter().map(line).collect()
+    }
+
     /// What is to be added, if anything is.
     pub fn describe_stuck(&self) -> Option<String> {
         let copies = count(usize::try_from(self.stuck).unwrap_or(usize::MAX), "copy", "copies");
@@ -143,6 +162,7 @@ impl Summary {
             "bytes": self.bytes,
             "reasons": reasons,
             "no_place": self.stuck,
+            "pg_targets": self.grown.iter().map(|(pool, _, then)| (pool, then)).collect::<BTreeMap<_, _>>(),
         })
     }
 

@@ -1,6 +1,6 @@
 //! `ashlar pool`.
 
-use super::space;
+use super::{growth, space};
 use crate::args::{OverCommitArg, PoolCommand, PoolCreateArgs, PoolSetArgs};
 use crate::control::Control;
 use crate::error::CliError;
@@ -86,7 +86,7 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
 }
 
 async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
-    let PoolSetArgs { name, replicas, min_size, failure_domain, scope, over_commit, bin_retention } = args;
+    let PoolSetArgs { name, pgs, replicas, min_size, failure_domain, scope, over_commit, bin_retention } = args;
     let (mut said, mut json) = (Vec::new(), json!({ "name": name }));
     if scope.is_given() {
         let view = control.view().await?;
@@ -107,6 +107,13 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
             "pool {name} keeps {apart}, and writes need {}; copies move in the background",
             pool.min_size
         ));
+        json = pool_json(&pool, &view);
+    }
+    if let Some(pgs) = pgs {
+        let reply = control.ask(ControlRequest::PoolSetPgs { name: name.clone(), pgs: pgs.0 }).await?;
+        let ControlReply::Pool(pool) = reply else { return Err(CliError::unexpected("pool set", &reply)) };
+        let view = control.view().await?;
+        said.push(format!("placement groups of pool {name}: {}", growth::describe(&view, &pool)));
         json = pool_json(&pool, &view);
     }
     if let Some(OverCommitArg(over_commit)) = over_commit {
@@ -136,7 +143,7 @@ fn describe(pool: &PoolInfo, view: &ClusterView) -> String {
     let _ = writeln!(text, "replicas    {}, writes need {}", pool.replicas, pool.min_size);
     let _ = writeln!(text, "uses        {}", placement::scope(view, pool.id));
     let _ = writeln!(text, "apart       {}", placement::apart(view, pool.id).describe());
-    let _ = writeln!(text, "pgs         {}", pool.pg_count);
+    let _ = writeln!(text, "pgs         {}", growth::describe(view, pool));
     text
 }
 
@@ -160,6 +167,8 @@ pub fn pool_json(pool: &PoolInfo, view: &ClusterView) -> Value {
         "min_size": pool.min_size,
         "pg_count": pool.pg_count,
         "scope": placement::scope(view, pool.id),
+        "pg_target": growth::target(view, pool).count,
+        "pgs_fixed": growth::target(view, pool).is_fixed,
         "failure_domain": apart.wanted.word(),
         "failure_domain_met": apart.is_met(),
     })

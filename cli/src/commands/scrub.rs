@@ -26,6 +26,7 @@ pub async fn run(control: &Control, args: &ScrubArgs) -> Result<Output, CliError
         return Ok(Output::new(text, json!({ "withdrawn": pgs.len() })));
     }
     let begin = Instant::now();
+    let before = control.view().await?;
     let (number, pgs) = control.scrub(ControlRequest::ScrubStart { target, deep: args.deep }).await?;
     if !args.wait {
         let text = format!(
@@ -34,7 +35,7 @@ pub async fn run(control: &Control, args: &ScrubArgs) -> Result<Output, CliError
         );
         return Ok(Output::new(text, json!({ "number": number, "deep": args.deep, "pgs": pgs.len() })));
     }
-    let outcome = wait(control, number, &pgs).await?;
+    let outcome = wait(control, number, &pgs, &before).await?;
     Ok(outcome.output(number, args.deep, begin.elapsed()))
 }
 
@@ -46,11 +47,12 @@ struct Outcome {
     degraded: Vec<PgId>,
 }
 
-async fn wait(control: &Control, number: u64, pgs: &[PgId]) -> Result<Outcome, CliError> {
+async fn wait(control: &Control, number: u64, pgs: &[PgId], before: &ClusterView) -> Result<Outcome, CliError> {
     let mut view = control.view().await?;
     let mut told = None;
     loop {
-        let (outcome, waiting) = look(&view, number, pgs);
+        let pgs = super::growth::with_children(before, &view, pgs);
+        let (outcome, waiting) = look(&view, number, &pgs);
         let is_due = told.is_none_or(|(at, count): (Instant, usize)| at.elapsed() >= TELL && count != waiting.len());
         if is_due || waiting.is_empty() {
             told = Some((Instant::now(), waiting.len()));

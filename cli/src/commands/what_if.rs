@@ -37,7 +37,7 @@ fn names(pgs: &[PgId]) -> Vec<Value> {
 }
 
 fn describe(plan: &MovePlan, summary: &Summary, rate: Option<u64>) -> String {
-    let mut text = String::new();
+    let mut text = summary.describe_splits();
     let _ = writeln!(text, "moves    {}", summary.describe());
     if let Some(rate) = rate {
         let _ = writeln!(

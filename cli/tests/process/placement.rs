@@ -47,7 +47,7 @@ fn wait_settled(cluster: &Cluster) {
             return Err(format!("{} {}", status["pgs"], status["moving"]));
         }
         let planned = &cluster.json(&["balance"])["planned"];
-        if planned["copies"] == 0 { Ok(()) } else { Err(planned.to_string()) }
+        if planned["copies"] == 0 && planned["pg_targets"] == json!({}) { Ok(()) } else { Err(planned.to_string()) }
     });
 }
 
@@ -62,7 +62,42 @@ impl Drop for Stop<'_> {
 
 #[test]
 fn disks_come_and_go_under_writes_and_nothing_is_lost() {
-    let cluster = of_hosts(4, "3");
+    under_writes(&of_hosts(4, "3"), |cluster| {
+        one_comes(cluster, 5);
+        one_is_emptied_and_removed(cluster);
+        one_is_lost(cluster);
+    });
+}
+
+#[test]
+fn a_pool_grows_with_its_cluster_under_writes_and_nothing_is_lost() {
+    under_writes(&of_hosts(3, "600"), |cluster| {
+        let pool = || cluster.json(&["pool", "show", "default"]);
+        cluster.ok(&["snapshot", "create", "v@before"]);
+        let foretold = cluster.ok(&["what-if", "--add-osd", "host=new,size=2GiB"]);
+        assert!(foretold.contains("grows from 32 to 64"), "{foretold}");
+        one_comes(cluster, 4);
+        assert_eq!(pool()["pg_count"], 64);
+        let balance = cluster.json(&["balance"]);
+        assert!(balance["balance"]["now"].as_f64().is_some_and(|ratio| ratio <= 1.03), "{balance}");
+        assert!(cluster.ok(&["explain", "pg", "pg.1.0"]).contains("took half of pg.1.0"));
+
+        assert!(cluster.fails(&["pool", "set", "default", "--pgs", "32"]).contains("never merge"));
+        assert!(cluster.ok(&["pool", "set", "default", "--pgs", "128"]).contains("growing to 128"));
+        wait_until("nothing splits", PATIENCE, || match pool() {
+            pool if pool["pg_count"] == 64 => Err(pool.to_string()),
+            _ => Ok(()),
+        });
+        cluster.ok(&["osd", "kill", "2"]);
+        cluster.ok(&["snapshot", "delete", "v@before"]);
+        cluster.up_again(&[]);
+        wait_settled(cluster);
+        assert_eq!((&pool()["pg_count"], &pool()["pgs_fixed"]), (&json!(128), &json!(true)));
+    });
+}
+
+/// Afterwards every acknowledged write is there, all copies agree, and every disk is clean.
+fn under_writes(cluster: &Cluster, change: impl FnOnce(&Cluster)) {
     let volume = cluster.volume("v", "64MiB");
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     let mut history = History::default();
@@ -76,9 +111,7 @@ fn disks_come_and_go_under_writes_and_nothing_is_lost() {
             0..=999 => Err("few writes".to_owned()),
             _ => Ok(()),
         });
-        one_comes(&cluster);
-        one_is_emptied_and_removed(&cluster);
-        one_is_lost(&cluster);
+        change(cluster);
         let before = written.load(Ordering::Relaxed);
         wait_until("writes go on", PATIENCE, || match written.load(Ordering::Relaxed) {
             now if now > before + 100 => Ok(()),
@@ -97,12 +130,12 @@ fn disks_come_and_go_under_writes_and_nothing_is_lost() {
     cluster.fsck_all();
 }
 
-fn one_comes(cluster: &Cluster) {
+fn one_comes(cluster: &Cluster, id: u32) {
     let predicted = cluster.json(&["what-if", "--add-osd", "host=new,size=2GiB"]);
     let copies = predicted["planned"]["copies"].as_u64().expect("a number");
     assert!(copies > 0 && predicted["unavailable"] == json!([]), "{predicted}");
-    cluster.up_again(&["--osds", "5", "--osd-size", "2GiB"]);
-    wait_until("the new OSD has too few copies", PATIENCE, || match osd(cluster, 5)["pgs"].as_u64() {
+    cluster.up_again(&["--osds", &id.to_string(), "--osd-size", "2GiB"]);
+    wait_until("the new OSD has too few copies", PATIENCE, || match osd(cluster, id)["pgs"].as_u64() {
         // Step by step it may end with one more here and one less there.
         Some(has) if has + 2 >= copies => Ok(()),
         has => Err(format!("{has:?} of {copies}")),

@@ -1,7 +1,7 @@
 //! Of a placement group: its members, how each came or why it goes, and where its copies would go.
 
 use crate::commands::osd::{or_dash, out_reason};
-use crate::commands::plan;
+use crate::commands::{growth, plan};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::health::pg_state;
@@ -57,6 +57,7 @@ fn describe(view: &ClusterView, config: &PgConfig, future: &Future) -> String {
     }
     text.push_str(&table.render());
     let _ = writeln!(text, "pool    {}", placement::apart(view, config.pg.pool).describe());
+    text.push_str(&growth::describe_splits(view, config.pg));
     for next in &future.planned {
         let _ = writeln!(text, "next    {}", describe_move(next));
     }
@@ -91,6 +92,7 @@ fn to_json(view: &ClusterView, config: &PgConfig, future: &Future) -> Value {
         "pg": config.pg.to_string(),
         "pool": pool_name(view, config),
         "epoch": config.epoch.0,
+        "splits": growth::splits_json(view, config.pg),
         "state": pg_state(config, view).word(),
         "failure_domain": wanted.word(),
         "failure_domain_met": !placement::is_shared(view, &placement::staying(view, config), wanted),
