@@ -32,6 +32,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ),
     ("ashlar-sim-disk", &["ashlar-osd-core", "ashlar-types"], &[]),
     ("ashlar-memory-disk", &["ashlar-types"], &[]),
+    ("ashlar-hosts", &["ashlar-types"], &[]),
     ("ashlar-powerloss", &[], &[]),
 ];
 

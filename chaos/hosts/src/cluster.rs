@@ -1,0 +1,197 @@
+//! The daemons on their hosts, and the operator's command line. How they come to be: setup.rs.
+
+use crate::network::{Host, Network};
+use crate::process::{Process, run};
+use crate::setup::FIRST;
+use crate::{HostsError, Result, system, wait_until};
+use rustix::process::Signal;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// With its id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Daemon {
+    Mds(u8),
+    Osd(u8),
+    Gateway(u8),
+}
+
+impl Daemon {
+    pub fn all() -> impl Iterator<Item = Daemon> {
+        (1..=3).map(Daemon::Mds).chain((1..=6).map(Daemon::Osd)).chain((1..=2).map(Daemon::Gateway))
+    }
+
+    pub fn host(self) -> Host {
+        match self {
+            Daemon::Mds(id) => Host::Storage(id),
+            Daemon::Osd(id) => Host::Storage(id.div_ceil(2)),
+            Daemon::Gateway(id) => Host::Gateway(id),
+        }
+    }
+
+    fn subcommand(self) -> &'static str {
+        match self {
+            Daemon::Mds(_) => "mds",
+            Daemon::Osd(_) => "osd",
+            Daemon::Gateway(_) => "gateway",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Cluster {
+    running: BTreeMap<Daemon, Process>,
+    pub network: Network,
+    ashlar: PathBuf,
+    folder: PathBuf,
+}
+
+impl Cluster {
+    /// A healthy cluster in this folder, with a pool that keeps a copy in each rack. `disks`: six empty files or devices.
+    pub fn new(network: Network, ashlar: &Path, folder: &Path, disks: &[PathBuf]) -> Result<Cluster> {
+        let mut cluster =
+            Cluster { running: BTreeMap::new(), network, ashlar: ashlar.to_owned(), folder: folder.to_owned() };
+        cluster.install(disks)?;
+        cluster.wait_in_sync()?;
+        cluster.ask("pool create default --replicas 3 --failure-domain rack")?;
+        cluster.wait_healthy()?;
+        Ok(cluster)
+    }
+
+    pub fn mds_addresses() -> Vec<String> {
+        (1..=3).map(|rack| format!("{}:7400", Host::Storage(rack).ip())).collect()
+    }
+
+    pub(crate) fn folder_of(&self, host: Host) -> PathBuf {
+        self.folder.join(host.to_string())
+    }
+
+    /// `ashlar LINE` on a host or at the switch, with the folder of `of`.
+    fn ashlar(&self, at: Option<Host>, of: Host, line: &str) -> Command {
+        let mut command = self.network.command(at, &self.ashlar);
+        command.args(line.split(' ')).env("ASHLAR_CLUSTER", self.folder_of(of)).env_remove("ASHLAR_CREDENTIALS");
+        command
+    }
+
+    pub(crate) fn on_host(&self, host: Host, line: &str) -> Command {
+        self.ashlar(Some(host), host, line)
+    }
+
+    /// `ashlar LINE`, as the operator.
+    pub fn ask(&self, line: &str) -> Result<Value> {
+        json(&mut self.ashlar(None, FIRST, line))
+    }
+
+    /// A new volume, served by this gateway; its NBD URI.
+    pub fn volume(&self, name: &str, bytes: u64, gateway: u8) -> Result<String> {
+        self.ask(&format!("volume create {name} --size {bytes}"))?;
+        let attach = format!("volume attach {name} --gateway {}", Host::Gateway(gateway));
+        json(&mut self.ashlar(Some(Host::Gateway(gateway)), FIRST, &attach))?;
+        Ok(format!("nbd+unix:///{name}?socket={}", self.nbd_socket(gateway).display()))
+    }
+
+    /// The rack of the metadata leader.
+    pub fn leader(&self) -> Result<u8> {
+        let status = self.ask("status")?;
+        let leader = (1..).zip(Cluster::mds_addresses()).find(|(_, address)| status["mds_leader"] == **address);
+        leader
+            .map(|(rack, _)| rack)
+            .ok_or_else(|| HostsError::Command { command: "status".into(), said: status.to_string() })
+    }
+
+    fn log(&self, daemon: Daemon) -> PathBuf {
+        let (Daemon::Mds(id) | Daemon::Osd(id) | Daemon::Gateway(id)) = daemon;
+        self.folder.join(format!("{}-{id}.log", daemon.subcommand()))
+    }
+
+    pub fn start(&mut self, daemon: Daemon) -> Result<()> {
+        let path = self.log(daemon);
+        let log = File::options().create(true).append(true).open(&path).map_err(system(path.display()))?;
+        let mut command = self.on_host(daemon.host(), daemon.subcommand());
+        command.arg("--config").arg(self.config(daemon)).stderr(log);
+        self.running.insert(daemon, Process::start(&mut command)?);
+        Ok(())
+    }
+
+    /// SIGKILL.
+    pub fn kill(&mut self, daemon: Daemon) {
+        self.running.remove(&daemon);
+    }
+
+    /// SIGSTOP: its connections stay open.
+    pub fn hang(&self, daemon: Daemon) -> Result<()> {
+        self.running[&daemon].signal(Signal::STOP)
+    }
+
+    /// Its cable first, so that nobody sees a connection close.
+    pub fn lose(&mut self, host: Host) -> Result<()> {
+        self.network.set_link(host, false)?;
+        self.running.retain(|daemon, _| daemon.host() != host);
+        Ok(())
+    }
+
+    /// Ends every fault, and waits until all copies are in sync.
+    pub fn mend(&mut self) -> Result<()> {
+        self.check_running()?;
+        self.network.heal()?;
+        Host::ALL.into_iter().try_for_each(|host| self.network.set_link(host, true))?;
+        for daemon in Daemon::all() {
+            match self.running.get(&daemon) {
+                Some(process) => process.signal(Signal::CONT)?,
+                None => self.start(daemon)?,
+            }
+        }
+        self.wait_in_sync()
+    }
+
+    /// No daemon ends by itself.
+    fn check_running(&mut self) -> Result<()> {
+        for daemon in Daemon::all() {
+            if let Some(status) = self.running.get_mut(&daemon).map(Process::status).transpose()?.flatten() {
+                return Err(HostsError::Command {
+                    command: format!("{daemon:?} ({status})"),
+                    said: self.last_words(daemon),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// The end of its log.
+    pub fn last_words(&self, daemon: Daemon) -> String {
+        let log = std::fs::read_to_string(self.log(daemon)).unwrap_or_default();
+        log.lines().skip(log.lines().count().saturating_sub(10)).collect::<Vec<_>>().join("\n")
+    }
+
+    /// Until `ashlar LINE` succeeds with an answer of which this holds.
+    pub fn wait_for(&mut self, what: &str, line: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
+        wait_until(what, || {
+            self.check_running()?;
+            Ok(self
+                .ask(line)
+                .map_or_else(|error| Some(error.to_string()), |answer| (!holds(&answer)).then(|| answer.to_string())))
+        })
+    }
+
+    /// Reports of cuts may still linger then.
+    fn wait_in_sync(&mut self) -> Result<()> {
+        self.wait_for("all daemons are up and all copies in sync", "status", |status| {
+            let are_up = status["osds"].as_array().is_some_and(|osds| osds.iter().all(|osd| osd["up"] == true));
+            are_up
+                && status["pgs"]["active"] == status["pgs"]["total"]
+                && !status["problems"].to_string().contains("metadata")
+        })
+    }
+
+    pub fn wait_healthy(&mut self) -> Result<()> {
+        self.wait_for("the cluster is healthy", "health", |health| health["healthy"] == true)
+    }
+}
+
+fn json(command: &mut Command) -> Result<Value> {
+    let said = run(command.arg("--json"))?;
+    serde_json::from_str(&said).map_err(|_| HostsError::Command { command: format!("{command:?}"), said })
+}

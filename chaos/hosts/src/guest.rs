@@ -1,0 +1,187 @@
+//! A guest with one request under way over NBD, which holds all that it reads against the oracle and notes how long it waits.
+
+use crate::oracle::{Oracle, SECTOR, Stamp};
+use crate::{Cluster, HostsError, PATIENCE, Result, system, wait_until};
+use ashlar_types::{CHUNK_BYTES, Histogram};
+use nbd::client::{NbdClient, handshake};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+/// Enough to meet nearly every PG.
+const CHUNKS: u64 = 256;
+const CHUNK_SECTORS: u64 = CHUNK_BYTES as u64 / SECTOR as u64;
+/// At the beginning of each chunk: so few that they are overwritten and read often.
+const USED_SECTORS: u64 = 32;
+
+/// Numbers that a seed decides: Knuth's MMIX generator.
+#[derive(Debug)]
+pub struct Dice(pub u64);
+
+impl Dice {
+    pub fn below(&mut self, bound: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 32) % bound
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Load {
+    /// Reads and writes of 1 to 16 sectors, with pauses that leave the processors to the daemons.
+    Mixed,
+    /// 4 KiB writes, without pause.
+    Writes,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    answered: u64,
+    /// Microseconds.
+    latencies: Histogram,
+    may_disconnect: bool,
+    is_to_stop: bool,
+}
+
+#[derive(Debug)]
+pub struct Guest {
+    shared: Arc<Mutex<Shared>>,
+    thread: Option<JoinHandle<Result<()>>>,
+}
+
+fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Guest {
+    /// On a new volume with this number.
+    pub fn start(cluster: &Cluster, volume: u64, gateway: u8, load: Load) -> Result<Guest> {
+        let (export, shared) = (format!("guest-{volume}"), Arc::<Mutex<Shared>>::default());
+        cluster.volume(&export, CHUNKS * u64::from(CHUNK_BYTES), gateway)?;
+        let (socket, oracle) = (cluster.nbd_socket(gateway), Oracle::new(volume));
+        let work =
+            Work { socket, export, load, oracle, dice: Dice(volume), stamp: Stamp::default(), shared: shared.clone() };
+        Ok(Guest { shared, thread: Some(std::thread::spawn(|| work.run())) })
+    }
+
+    /// Until so many more requests are answered; fails with what the guest has found wrong.
+    pub fn wait_for(&mut self, requests: u64) -> Result<()> {
+        let goal = lock(&self.shared).answered + requests;
+        wait_until("the guest is served", || {
+            if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
+                self.join()?;
+            }
+            let left = goal.saturating_sub(lock(&self.shared).answered);
+            Ok((left > 0).then(|| format!("{left} of {requests} requests to go")))
+        })
+    }
+
+    /// Since the last call, in microseconds.
+    pub fn take_latencies(&self) -> Histogram {
+        std::mem::take(&mut lock(&self.shared).latencies)
+    }
+
+    /// Its gateway is about to be killed. Any other failed request is an error.
+    pub fn expect_disconnect(&self) {
+        lock(&self.shared).may_disconnect = true;
+    }
+
+    /// Reads everything once more.
+    pub fn finish(mut self) -> Result<()> {
+        lock(&self.shared).is_to_stop = true;
+        self.join()
+    }
+
+    fn join(&mut self) -> Result<()> {
+        self.thread.take().map_or(Ok(()), |thread| thread.join().expect("the guest doesn't panic"))
+    }
+}
+
+impl Drop for Guest {
+    fn drop(&mut self) {
+        lock(&self.shared).is_to_stop = true;
+    }
+}
+
+type Disk = NbdClient<UnixStream>;
+
+struct Work {
+    socket: PathBuf,
+    export: String,
+    load: Load,
+    oracle: Oracle,
+    dice: Dice,
+    stamp: Stamp,
+    shared: Arc<Mutex<Shared>>,
+}
+
+impl Work {
+    fn run(mut self) -> Result<()> {
+        let mut disk = self.begin_session()?;
+        while !lock(&self.shared).is_to_stop {
+            match self.request(&mut disk) {
+                Err(HostsError::System { .. }) if std::mem::take(&mut lock(&self.shared).may_disconnect) => {
+                    disk = self.begin_session()?;
+                    self.read_all(&mut disk)?;
+                }
+                result => result?,
+            }
+        }
+        self.read_all(&mut disk)
+    }
+
+    fn begin_session(&mut self) -> Result<Disk> {
+        let connect = || -> io::Result<Disk> {
+            let mut stream = UnixStream::connect(&self.socket)?;
+            stream.set_read_timeout(Some(PATIENCE))?;
+            let export = handshake(&mut stream, self.export.as_bytes())?;
+            Ok(NbdClient::new(stream, &export))
+        };
+        let mut disk = None;
+        wait_until("the gateway serves", || {
+            Ok(connect().map(|new| disk = Some(new)).err().map(|error| error.to_string()))
+        })?;
+        self.stamp.session += 1;
+        Ok(disk.expect("waited for"))
+    }
+
+    fn request(&mut self, disk: &mut Disk) -> Result<()> {
+        let (within, count) = match self.load {
+            Load::Mixed => (self.dice.below(USED_SECTORS / 2), 1 + self.dice.below(USED_SECTORS / 2)),
+            Load::Writes => (self.dice.below(USED_SECTORS / 8) * 8, 8),
+        };
+        let first = self.dice.below(CHUNKS) * CHUNK_SECTORS + within;
+        if self.load == Load::Mixed {
+            std::thread::sleep(Duration::from_millis(4));
+            if self.dice.below(3) == 0 {
+                return self.read(disk, first, count);
+            }
+        }
+        self.stamp.sequence += 1;
+        let data = self.oracle.begin_write(first, count, self.stamp);
+        self.timed(disk, first, |disk| disk.write_all(&data))?;
+        self.oracle.on_acknowledged(first, count, self.stamp);
+        Ok(())
+    }
+
+    fn read(&mut self, disk: &mut Disk, first: u64, count: u64) -> Result<()> {
+        let mut data = vec![0; count as usize * SECTOR];
+        self.timed(disk, first, |disk| disk.read_exact(&mut data))?;
+        self.oracle.on_read(first, &data)
+    }
+
+    fn read_all(&mut self, disk: &mut Disk) -> Result<()> {
+        (0..CHUNKS).try_for_each(|chunk| self.read(disk, chunk * CHUNK_SECTORS, USED_SECTORS))
+    }
+
+    fn timed(&self, disk: &mut Disk, first: u64, request: impl FnOnce(&mut Disk) -> io::Result<()>) -> Result<()> {
+        let begin = Instant::now();
+        disk.seek(SeekFrom::Start(first * SECTOR as u64)).and_then(|_| request(disk)).map_err(system(&self.export))?;
+        let mut shared = lock(&self.shared);
+        shared.answered += 1;
+        shared.latencies.add(u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX));
+        Ok(())
+    }
+}
