@@ -23,6 +23,8 @@ pub enum BenchError {
     Control(#[from] ControlClientError),
     #[error(transparent)]
     Open(Box<OpenError>),
+    #[error(transparent)]
+    Hosts(#[from] ashlar_hosts::HostsError),
     #[error("the volume API gave no answer to {request}: {source}")]
     Http { request: String, source: hyper::Error },
     #[error("{op} of {len} bytes at {offset}: {reason}")]

@@ -4,6 +4,7 @@
 //! - [`scaling`], [`size`] and [`store_core`] say how cost grows with a cluster; [`layers`] measures snapshots and clones; [`smoke`] is the short run for CI.
 //! - [`api`] measures requests to the volume API, [`scale`] the metadata service of a simulated cluster of 10,000 OSDs.
 //! - [`tls`] measures what TLS on the data path costs.
+//! - [`failures`] measures what failures cost on several hosts.
 //! - [`figures`] says what is wanted of each figure, and judges.
 //! - [`load`] makes the load over the library, [`contents`] knows what a volume should hold; [`load_command`] does so on others' clusters.
 //! - [`accounting`] says what it cost, [`sandbox`] takes everything away again.
@@ -18,6 +19,7 @@ mod cluster;
 mod contents;
 mod disks;
 mod error;
+mod failures;
 mod figures;
 mod fio;
 mod jobs;
@@ -125,6 +127,7 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
         }
         Command::KillStall { kills } => take("kill-stall", accept::kill_stall(sandbox, &settings, kills as usize)?),
         Command::Resync { bytes } => take("resync", accept::resync(sandbox, &settings, bytes)?),
+        Command::Failures { rounds } => take("failures", failures::run(sandbox, &settings, rounds)?),
         Command::Start => take("start", accept::start(sandbox, &settings)?),
         Command::Scaling { rounds } => {
             let shape = scaling::Shape::whole(&settings, rounds as usize);

@@ -216,13 +216,19 @@ pub struct Bar {
     pub what: String,
     pub measured: f64,
     pub bar: f64,
+    /// `<=` or `>=`.
+    pub relation: &'static str,
     pub met: bool,
     pub unit: &'static str,
 }
 
 impl Bar {
     pub fn at_most(what: impl Into<String>, measured: f64, bar: f64, unit: &'static str) -> Bar {
-        Bar { what: what.into(), measured, bar, met: measured <= bar, unit }
+        Bar { what: what.into(), measured, bar, relation: "<=", met: measured <= bar, unit }
+    }
+
+    pub fn at_least(what: impl Into<String>, measured: f64, bar: f64, unit: &'static str) -> Bar {
+        Bar { what: what.into(), measured, bar, relation: ">=", met: measured >= bar, unit }
     }
 }
 
@@ -231,7 +237,7 @@ pub fn bars(bars: &[Bar]) -> String {
     let number = |value: f64| if value.abs() < 100.0 { format!("{value:.2}") } else { format!("{value:.0}") };
     for bar in bars {
         let verdict = if bar.met { "met" } else { "MISSED" };
-        let (measured, wanted) = (number(bar.measured), format!("<= {}", number(bar.bar)));
+        let (measured, wanted) = (number(bar.measured), format!("{} {}", bar.relation, number(bar.bar)));
         cells.push(vec![bar.what.clone(), verdict.to_owned(), measured, wanted, bar.unit.to_owned()]);
     }
     render(&cells)

@@ -79,6 +79,12 @@ pub enum Command {
         #[arg(long, value_name = "SIZE", value_parser = size, default_value = "1GiB")]
         bytes: u64,
     },
+    /// On five hosts that are network namespaces: stalls, rebuilds, the loss of the metadata leader, volume creates; needs root
+    Failures {
+        /// Each failure happens so often
+        #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
+        rounds: u8,
+    },
     /// From the built binary to the first attached volume
     Start,
     /// 4 KiB writes at 1 to 8 clients and at 8 to 512 volumes: what all get must not fall
