@@ -2,6 +2,7 @@
 
 use crate::support::Cluster;
 use crate::support::nbd::Nbd;
+use crate::support::tools::wait_until;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -94,4 +95,27 @@ fn the_folder_of_a_stopped_node_is_a_backup_that_lacks_nothing() {
     cluster.up_again(&[]);
     assert_holds(&address, "v", 1);
     cluster.ok(&["snapshot", "show", "v@s"]);
+}
+
+#[test]
+fn a_backup_from_before_the_cluster_grew_finds_split_pgs_on_new_osds() {
+    let cluster = Cluster::up(&[]);
+    let (address, backup) = (cluster.volume("v", "256MiB").address, path(&cluster, "backup"));
+    fill(&address, "v", 1);
+    cluster.ok(&["mds", "backup", &backup]);
+    cluster.up_again(&["--osds", "4"]);
+    cluster.ok(&["osd", "drain", "1", "--wait"]);
+    cluster.ok(&["pool", "set", "default", "--pgs", "128"]);
+    wait_until("no PG has split", PATIENCE, || match cluster.json(&["pool", "show", "default"]) {
+        pool if pool["pg_count"].as_u64() > Some(40) => Ok(()),
+        pool => Err(pool.to_string()),
+    });
+    fill(&address, "v", 2);
+    lose_metadata(&cluster);
+    cluster.ok(&["mds", "restore", &backup]);
+    cluster.up_again(&[]);
+    assert_holds(&address, "v", 2);
+    fill(&address, "v", 3);
+    cluster.wait_in_sync(PATIENCE);
+    assert_holds(&address, "v", 3);
 }

@@ -37,7 +37,7 @@ impl ClusterState {
     /// For a restore: no process of it runs, and the backup may not know it at all.
     pub(super) fn osd_found_stopped(&mut self, osd: OsdId) {
         let info =
-            OsdInfo { id: osd, boot: BootId(0), up: false, address: String::new(), host: osd.to_string(), capacity: 0 };
+            OsdInfo { id: osd, boot: BootId(0), up: false, address: String::new(), host: String::new(), capacity: 0 };
         let value = OsdRecord { info, stopped: true, replaced: BTreeSet::new() };
         self.osds.entry(osd).or_insert(Revised { modified: self.view_revision, value }).value.stopped = true;
         self.next.osd = self.next.osd.max(osd.0 + 1);

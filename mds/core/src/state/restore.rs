@@ -50,7 +50,7 @@ pub enum RestoreError {
     Foreign { osd: OsdId, found: ClusterId, expected: ClusterId },
     #[error("there are two surveys of {0}")]
     Twice(OsdId),
-    #[error("the backup cannot account for {0}, which split off after it was made; use a newer one")]
+    #[error("the backup is from before `ashlar upgrade finish`, and {0} has split off since; use a newer one")]
     Split(PgId),
 }
 

@@ -127,6 +127,13 @@ impl ClusterState {
         self.done()
     }
 
+    /// For a restore: a split that the disks show and the backup lacks. `promised`: the most that an OSD has promised which is yet to split.
+    pub(super) fn split_again(&mut self, child: PgId, promised: Epoch) {
+        let parent = self.pgs[&parent_of(child)].value.clone();
+        self.level2.splits.fixed.retain(|pool, count| *pool != child.pool || *count > child.index);
+        self.split(PgConfig { epoch: parent.epoch.max(promised), ..parent }, child);
+    }
+
     fn split(&mut self, whole: PgConfig, child: PgId) {
         let (parent, epoch, modified) = (whole.pg, whole.epoch.next(), self.touch_view());
         for pg in [parent, child] {

@@ -198,7 +198,8 @@ impl Asker<'_> {
         let last = &self.state.osd_info(osd).ok_or_else(unknown)?.host;
         let moved: Option<String> = self.document(&format!("{MOVED_OSDS}{osd}"));
         let (host, own) = (moved.as_ref().unwrap_or(last), self.name);
-        allow(host == own, || {
+        // One that a restore has found on a disk belongs to the host that starts it.
+        allow(host == own || host.is_empty(), || {
             format!(
                 "act as {osd}, which belongs to {host}; if its disk has moved, `ashlar host assign {own} {osd}` says so"
             )

@@ -4,9 +4,10 @@
 use super::{Finding, RestoreError};
 use crate::state::{ClusterState, Revised};
 use ashlar_types::layout::Turnover;
+use ashlar_types::split::parent_of;
 use ashlar_types::survey::{PgSurvey, Survey};
 use ashlar_types::view::{PgConfig, place_chunk};
-use ashlar_types::{BootId, ChunkId, Epoch, OsdId, PgId, Version};
+use ashlar_types::{BootId, ChunkId, Epoch, Level, OsdId, PgId, PoolId, Revision, Version};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,20 +19,15 @@ type Copy<'a> = (OsdId, &'a PgSurvey);
 impl ClusterState {
     /// `unread`: so many OSDs may have more than is known of them.
     pub(super) fn restore_pgs(&mut self, surveys: &[Survey], unread: usize) -> Result<Vec<Finding>, RestoreError> {
-        let mut all: BTreeMap<PgId, Vec<Copy<'_>>> = BTreeMap::new();
-        for survey in surveys.iter().filter(|survey| !self.is_removed(survey.osd)) {
-            survey.pgs.iter().for_each(|(pg, copy)| all.entry(*pg).or_default().push((survey.osd, copy)));
-        }
-        if let Some(pg) = all.keys().find(|pg| self.pools.contains_key(&pg.pool) && !self.pgs.contains_key(pg)) {
-            return Err(RestoreError::Split(*pg));
-        }
+        let split = self.restore_splits(surveys)?;
+        let mut all = self.copies_by_pg(surveys);
         let (modified, mut findings) = (self.touch_view(), Vec::new());
         for before in self.pgs.values().map(|pg| pg.value.clone()).collect::<Vec<_>>() {
             let (pg, copies) = (before.pg, all.remove(&before.pg).unwrap_or_default());
             let promised = copies.iter().map(|(_, copy)| copy.promised).fold(before.epoch, Epoch::max);
             let epoch = Epoch(promised.0.saturating_add(EPOCHS_SKIPPED)).min(Epoch::MAX);
             let mut config = PgConfig { epoch, primary: None, primary_boot: BootId(0), ..before.clone() };
-            if promised > before.epoch {
+            if promised > before.epoch || (split.contains(&pg) && !copies.is_empty()) {
                 let quorum = usize::from(before.min_size).saturating_sub(unread);
                 let (mut holders, is_complete) = self.holders(pg, copies, quorum);
                 findings.extend((!is_complete).then_some(Finding::Incomplete(pg)));
@@ -52,6 +48,43 @@ impl ClusterState {
             self.pgs.insert(pg, Revised { modified, value: config });
         }
         Ok(findings)
+    }
+
+    /// Grows pools as far as any disk has. Returns both halves of each split.
+    fn restore_splits(&mut self, surveys: &[Survey]) -> Result<BTreeSet<PgId>, RestoreError> {
+        let seen: BTreeSet<PgId> = surveys.iter().flat_map(|survey| survey.pgs.keys().copied()).collect();
+        let last: BTreeMap<PoolId, u32> =
+            seen.iter().filter(|pg| self.pools.contains_key(&pg.pool)).map(|pg| (pg.pool, pg.index)).collect();
+        let mut halves = BTreeSet::new();
+        for (pool, last) in last {
+            for child in (self.pg_count(pool)..=last).map(|index| PgId { pool, index }) {
+                if self.level() < Level::TWO {
+                    return Err(RestoreError::Split(child));
+                }
+                let behind = surveys.iter().filter(|survey| !survey.pgs.contains_key(&child));
+                let promised =
+                    behind.filter_map(|survey| survey.pgs.get(&parent_of(child))).map(|copy| copy.promised).max();
+                self.split_again(child, promised.unwrap_or_default());
+                halves.extend([parent_of(child), child]);
+            }
+            self.recount_reserves(pool);
+        }
+        Ok(halves)
+    }
+
+    /// An OSD that has yet to carry out a split holds the child within the parent.
+    fn copies_by_pg<'a>(&self, surveys: &'a [Survey]) -> BTreeMap<PgId, Vec<Copy<'a>>> {
+        let mut all: BTreeMap<PgId, Vec<Copy<'a>>> = BTreeMap::new();
+        for survey in surveys.iter().filter(|survey| !self.is_removed(survey.osd)) {
+            survey.pgs.iter().for_each(|(pg, copy)| all.entry(*pg).or_default().push((survey.osd, copy)));
+        }
+        for child in self.splits_since(Revision(0)).into_keys() {
+            let mut inherited = all.get(&parent_of(child)).cloned().unwrap_or_default();
+            let own = all.entry(child).or_default();
+            inherited.retain(|(osd, _)| own.iter().all(|(other, _)| other != osd));
+            own.extend(inherited);
+        }
+        all
     }
 
     /// The best copy and those that agree with it, and whether it has every write that may have been acknowledged: one that is committed
