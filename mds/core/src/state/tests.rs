@@ -21,6 +21,7 @@ mod clones;
 mod groups;
 mod jobs;
 mod layout;
+mod level_2;
 mod merges;
 mod modes;
 mod pgs;
