@@ -187,8 +187,11 @@ fn a_shrink_is_shown_given_up_and_refused_as_other_jobs_are_and_fails_without_it
     assert_eq!((byte(&mut nbd, 50 * MIB), write(&mut nbd, 60 * MIB, 5)), (Ok(5), Ok(())));
 
     signal(pid, Signal::STOP);
-    let line = refused(&cluster, "32MiB", &["--shrink", "--force"]);
-    assert!(line.contains("its gateway was not heard of for 10 s"), "{line}");
+    let ran = cluster.run(&["volume", "set", "v", "--size", "32MiB", "--shrink", "--force"]);
+    // The first line of progress is due after 10 s too.
+    let lines: Vec<&str> = ran.stderr.lines().filter(|line| !line.starts_with("shrinking v:")).collect();
+    assert_eq!(lines, ["ashlar: the volume keeps its size: its gateway was not heard of for 10 s"]);
+    assert!(!ran.ok && ran.stdout.is_empty(), "{}", ran.stdout);
     signal(pid, Signal::CONT);
     let job = jobs(&cluster).remove(0);
     assert_eq!(job["state"], "failed");
