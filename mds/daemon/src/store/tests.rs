@@ -16,6 +16,8 @@ fn settings(folder: &Path, id: u64, cluster: u128) -> Settings {
         bin_window: crate::bin_window_default(),
         osd_out_after: crate::osd_out_after_default(),
         join: false,
+        credentials: None,
+        allow_plaintext: false,
     };
     config.check().expect("good")
 }
