@@ -15,7 +15,7 @@ use ashlar_types::{Name, OsdId};
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use serde_json::{Value, json};
 
-/// Previous, current and next. An OSD's host knows them all, and a gateway's capabilities for bases end only with them.
+/// Previous, current and next. An OSD's host knows them all, and they are in a backup of the metadata.
 const KEYS_VALID: usize = 3;
 
 pub async fn run(control: &Control, place: &Place, command: HostCommand) -> Result<Output, CliError> {
@@ -123,13 +123,15 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name) -> Result<Out
     }
     let Kept { revision, value: host } = known(control, name).await?;
     let had_authority = host.roles.contains(&Role::Mds);
-    let has_joined = !host.roles.is_empty() || host.generation > 0;
+    // A second revocation can't tell which roles the first took, and that one may have been interrupted.
+    let is_again = host.roles.is_empty() && host.generation > 0;
+    let knew_keys = is_again || [Role::Osd, Role::Mds, Role::Admin].iter().any(|role| host.roles.contains(role));
     let host = host.revoked();
     let mut change = documents::put(&format!("{HOSTS}{name}"), Some(revision), &host)?;
     change.put.extend(documents::put(&format!("{REVOKED}{name}"), None, &host.generation)?.put);
     documents::change(control.client(), change).await?;
     let fenced = fence(control, name.as_str()).await?;
-    if has_joined && control.view().await?.data_path.key.is_some() {
+    if knew_keys && control.view().await?.data_path.key.is_some() {
         for _ in 0..KEYS_VALID {
             control.ask(ControlRequest::KeysRotate).await?;
         }
