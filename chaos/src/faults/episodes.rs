@@ -99,6 +99,10 @@ impl Faults {
         for client in clients {
             if self.rng.permille(500) {
                 world.blind(ProcId::Client(client), span);
+                // Otherwise writes that cannot end soon take all its requests, and it reads nothing once the primary is replaced.
+                if span > 2200 * MS {
+                    world.pause(ProcId::Client(client), span - 200 * MS);
+                }
             }
         }
         if self.rng.permille(200) {
