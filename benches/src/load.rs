@@ -175,6 +175,7 @@ impl Generator {
         me: Weak<Generator>,
         done: oneshot::Sender<()>,
     ) -> Generator {
+        let noise = if job.verify || job.write_percent == 0 { Bytes::new() } else { noise(job.seed) };
         let begin = Instant::now();
         let place = Place { sent: begin, is_write: false, first: 0, expected: Vec::new() };
         let depth = job.depth;
@@ -184,7 +185,7 @@ impl Generator {
             places: vec![place; depth],
             free: Vec::new(),
             contents: Some(contents),
-            noise: if job.verify || job.write_percent == 0 { Bytes::new() } else { noise(job.seed) },
+            noise,
             random: job.seed,
             next_block: job.blocks.start,
             sent: 0,
