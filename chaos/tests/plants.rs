@@ -4,21 +4,12 @@ use ashlar_chaos::{Plant, find_plant};
 
 const SEEDS_MAX: u64 = 5000;
 
-/// Where the search begins: for a bug that few seeds show, shortly before one that does, else it alone takes ten minutes of two processors.
-fn first_seed(plant: Plant) -> u64 {
-    match plant {
-        Plant::NoReadLease => 1500,
-        _ => 0,
-    }
-}
-
 #[test]
 fn planted_bugs_are_found() {
     let jobs = std::thread::available_parallelism().map_or(2, usize::from);
     let mut missed = Vec::new();
     for plant in Plant::ALL {
-        let first = first_seed(*plant);
-        match find_plant(*plant, first..first + SEEDS_MAX, jobs) {
+        match find_plant(*plant, 0..SEEDS_MAX, jobs) {
             Some((seeds, report)) => println!("{plant}: found after {seeds} seeds; {report}"),
             None => missed.push(plant.name()),
         }
