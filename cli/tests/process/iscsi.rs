@@ -126,6 +126,18 @@ fn gateways_are_paths_to_a_volume_and_one_without_iscsi_is_no_portal() {
     });
 }
 
+const RACING_PATHS: &str = "ALL.MultipathIO.CompareAndWriteAsync";
+
+/// That test knows no sense but MISCOMPARE. Where the volume rests at one gateway for a second or two, as on a busy machine, hosts get the
+/// unit attention ASYMMETRIC ACCESS STATE CHANGED, as implicit ALUA requires, and each fails its two assertions about the sense.
+fn minds_only_path_changes(stdout: &str, stderr: &str) -> bool {
+    let attentions = stderr.lines().filter(|line| line.contains("UNIT_ATTENTION") && line.contains("(0x2a06)")).count();
+    let failed = stdout
+        .lines()
+        .find_map(|line| line.trim_start().strip_prefix("asserts ")?.split_whitespace().nth(3)?.parse().ok());
+    attentions > 0 && failed == Some(2 * attentions) && stdout.matches("atask->sense.").count() == 2 * attentions
+}
+
 /// One process for each test, so that none decides another's outcome. Gives how many have passed, and which have failed.
 fn run_suite(uris: &[String; 2]) -> (usize, Vec<String>) {
     let listed = run_ok(Command::new("iscsi-test-cu").arg("--list"));
@@ -133,14 +145,16 @@ fn run_suite(uris: &[String; 2]) -> (usize, Vec<String>) {
     let (mut passed, mut complaints) = (0, Vec::new());
     for name in names {
         let test = format!("--test={name}");
-        let ran =
-            run(Command::new("timeout").args(["300", "iscsi-test-cu", "--verbose", "--dataloss", &test]).args(uris));
+        let mut command = Command::new("timeout");
+        command.args(["300", "iscsi-test-cu", "--verbose", "--dataloss", &test]).args(uris);
+        let ran = run(command.envs((name == RACING_PATHS).then_some(("LIBISCSI_DEBUG", "1"))));
         let said = ran.stdout.split_once("Test:").map_or("", |(_, said)| said);
         // "tests", then how many there are, ran, passed and failed. What was refused as it should be is told as a failure, too.
         let summary = ran.stdout.lines().find(|line| line.trim_start().starts_with("tests "));
         let numbers: Vec<&str> = summary.unwrap_or_default().split_whitespace().skip(1).take(4).collect();
         match ran.ok && numbers == ["1", "1", "1", "0"] {
             true => passed += usize::from(!said.contains("[SKIPPED]")),
+            false if name == RACING_PATHS && minds_only_path_changes(&ran.stdout, &ran.stderr) => {}
             false => complaints.push(name.to_owned()),
         }
     }
