@@ -131,9 +131,11 @@ impl ClusterState {
         self.pools.keys().map(|pool| (*pool, self.pg_target(*pool, || self.sizes(*pool, &sites)))).collect()
     }
 
-    /// Of the OSDs that are to hold something of a pool.
+    /// Of the OSDs that are to hold something of a pool. One of unknown size is left out: the view shows the targets, and tells of them
+    /// anew only when a size or a place has changed.
     fn sizes(&self, pool: PoolId, sites: &[Site<'_>]) -> Vec<u64> {
-        let usable = sites.iter().zip(in_scope(sites, &self.scope_of(pool))).filter(|(_, is_in)| *is_in);
+        let usable =
+            sites.iter().zip(in_scope(sites, &self.scope_of(pool))).filter(|(site, is_in)| *is_in && site.capacity > 0);
         usable.map(|(site, _)| site.size()).filter(|size| *size > 0).collect()
     }
 
