@@ -205,6 +205,19 @@ async fn wait_for_voters(client: &ControlClient, expected: &[u64]) {
     }
 }
 
+/// Each change of members is followed by a snapshot, and a large one may take longer than a request waits.
+async fn remove_somehow(client: &ControlClient, node: MdsId) {
+    for attempt in 0..5 {
+        match client.request_within(ControlRequest::MdsRemove { node }, PATIENCE).await {
+            Ok(_) => return,
+            Err(ControlClientError::Refused(ControlError::NotFound { .. })) if attempt > 0 => return,
+            Err(ControlClientError::Refused(ControlError::Undecided)) => {}
+            other => panic!("{other:?}"),
+        }
+    }
+    panic!("the removal of {node} stays undecided");
+}
+
 /// More than fits into one message, of gRPC's usual limit and of Raft's.
 async fn make_state_large(client: &ControlClient) {
     for number in 0..52 {
@@ -239,7 +252,7 @@ async fn a_group_of_one_with_a_large_state_grows_and_then_loses_its_first_node()
         Ok(ControlReply::Records(delta)) => assert_eq!(delta.records.len(), 4, "the state has arrived"),
         other => panic!("{other:?}"),
     }
-    client.request_within(ControlRequest::MdsRemove { node: MdsId(1) }, PATIENCE).await.expect("removed");
+    remove_somehow(&client, MdsId(1)).await;
     daemons[0].start();
     let running = daemons[0].running.take().expect("just started");
     let ended = tokio::time::timeout(PATIENCE, running.ended).await.expect("in time").expect("no panic");
