@@ -92,13 +92,15 @@ impl Faults {
                 world.cut(ProcId::Osd(other), ProcId::Osd(primary), span);
             }
         }
+        // Its peers may hear it again while it still takes itself for the primary.
+        let unaware = span + if self.rng.permille(500) { 1200 * MS } else { 0 };
         if self.rng.permille(900) {
-            self.cut_from_mds(world, ProcId::Osd(primary), span);
+            self.cut_from_mds(world, ProcId::Osd(primary), unaware);
         }
         let clients: Vec<u32> = world.clients.keys().copied().collect();
         for client in clients {
             if self.rng.permille(500) {
-                world.blind(ProcId::Client(client), span);
+                world.blind(ProcId::Client(client), unaware);
                 // Otherwise writes that cannot end soon take all its requests, and it reads nothing once the primary is replaced.
                 if span > 2200 * MS {
                     world.pause(ProcId::Client(client), span - 200 * MS);
@@ -110,7 +112,7 @@ impl Faults {
             let act = Act::Crash { osd: self.any_osd(world), power: true, down: self.down_time() };
             self.plan(at, act);
         }
-        span + self.rng.between(200, 2500) * MS
+        unaware + self.rng.between(200, 2500) * MS
     }
 
     pub(super) fn cut_from_mds(&mut self, world: &mut World, process: ProcId, span: Instant) {
