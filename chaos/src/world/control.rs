@@ -35,12 +35,12 @@ impl World {
         let permille = process.mute_permille;
         let Some(open) = process.calls.get_mut(&call) else { return };
         open.tries += 1;
-        let is_watch = open.purpose == Purpose::Watch;
+        let may_be_lost = open.purpose != Purpose::Watch && !is_for_keys(&open.request);
         let request = Box::new(open.request.clone());
         let patience = if open.purpose == Purpose::Watch { PATIENCE / 2 } else { PATIENCE };
         let this = Try { call, tries: open.tries };
         self.put(now + patience, from, Input::CallTimeout(this));
-        let lost = is_mute && !is_watch && self.rng.permille(permille);
+        let lost = is_mute && may_be_lost && self.rng.permille(permille);
         if lost {
             self.trace(|| format!("{from:?} asks {request:?}: lost"));
         }
@@ -64,6 +64,7 @@ impl World {
                 let waits = p.withheld.is_some_and(|w| now < w.until && !(w.but_first && p.revision.0 == 0));
                 now < p.blind_until || waits
             }
+            Some(p) if p.calls.get(&call).is_some_and(|c| is_for_keys(&c.request)) => false,
             Some(p) if now < p.mute_until => {
                 let permille = p.mute_permille;
                 self.rng.permille(permille)
@@ -167,4 +168,9 @@ fn is_report(request: &ControlRequest) -> bool {
 
 fn node_at(address: &str, otherwise: MdsId) -> MdsId {
     address.strip_prefix("mds.").and_then(|n| n.parse().ok()).map_or(otherwise, MdsId)
+}
+
+/// Gets through to a muted OSD as the view does: without keys it could talk to nobody, and a boot that nobody hears of would do no harm.
+fn is_for_keys(request: &ControlRequest) -> bool {
+    *request == ControlRequest::CapabilityKeys
 }
