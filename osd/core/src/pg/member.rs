@@ -190,6 +190,8 @@ impl Pg {
 
     /// As primary: waits for what this OSD itself has granted to its predecessor. Returns whether the promise must wait.
     pub(super) fn withhold_own<P: Policy>(&mut self, promise: Promise, env: &mut Env<P>) -> bool {
+        // A predecessor that is cut off from the view goes on asking for leases, and each one granted would put the promise off again.
+        self.wanted = self.wanted.max(promise.config.epoch);
         let Some(until) = self.withheld_until(&promise, env) else { return false };
         let is_higher = |w: &Withheld| w.promise.config.epoch > promise.config.epoch;
         if !self.withheld.as_ref().is_some_and(is_higher) {

@@ -158,7 +158,7 @@ pub(crate) struct Pg {
     /// Prepares that this member has under way, with the connection to answer on.
     preparing: BTreeMap<(ChunkId, Version), (ConnId, u64)>,
     attempts: u64,
-    /// The highest epoch that anybody has asked to promise: no lease of an older one is granted any more (R5).
+    /// The highest epoch that anybody, this OSD included, has asked to promise: no lease of an older one is granted any more (R5).
     wanted: Epoch,
     withheld: Option<Withheld>,
     /// The session of the join that this member is in, if its epoch is the promised one.

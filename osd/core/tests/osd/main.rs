@@ -11,6 +11,7 @@ mod discards;
 mod fills;
 mod joins;
 mod layers;
+mod leases;
 mod leaving;
 mod many_pgs;
 mod merges;
