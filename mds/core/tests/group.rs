@@ -223,6 +223,31 @@ fn a_suspected_osd_goes_down_soon_unless_it_is_heard() {
     assert!(is_up(&mut group, 1), "a connection of another process says nothing");
 }
 
+#[test]
+fn suspicions_do_not_leave_a_pg_to_a_member_that_has_been_silent_for_longer() {
+    let mut group = Group::new(1, 15, |_| {});
+    for osd in 1..=3 {
+        group.request(create_osd()).expect("decided");
+        group.request(register(osd, 10 + u64::from(osd))).expect("decided");
+    }
+    let pool = ControlRequest::PoolCreate { name: name("p"), replicas: 3, min_size: None, over_commit: None };
+    group.request(pool).expect("decided");
+    // The host of the first is lost. The others only lose their connections.
+    for osd in 2..=3 {
+        let boot = 10 + u64::from(osd);
+        group.request(heartbeat(osd, boot, vec![])).expect("heard");
+        group.step(MdsId(1), NodeEvent::OsdConnectionLost { osd: OsdId(osd), boot: BootId(boot) });
+    }
+    group.run(Duration::from_millis(500));
+    assert!(!is_up(&mut group, 2) && is_up(&mut group, 3), "F3");
+    for _ in 0..20 {
+        group.send_request(MdsId(1), heartbeat(3, 13, vec![]));
+        group.run(Duration::from_millis(100));
+    }
+    let view = group.machines[&MdsId(1)].node.as_ref().expect("started").view_since(Revision(0));
+    assert!(!view.pgs.is_empty() && view.pgs.values().all(|config| config.primary == Some(OsdId(3))));
+}
+
 /// An OSD, its boot, and how much each of its histograms counts.
 type Told = (u32, u64, Vec<(Stage, u64)>);
 

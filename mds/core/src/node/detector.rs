@@ -1,6 +1,7 @@
 //! Who is up: the leader's memory of heartbeats (N3).
 //! F1: only time in which this node ran counts. After a pause of its own, every OSD has as much time left as before it.
 //! F2: a suspicion is followed up only if nothing is heard after it; a refused connection proves nothing (R5).
+//! F3: of a PG's in-sync members, the one that was heard last goes down last. The PG waits for that one (R2), so it has to be the likeliest to live.
 
 use super::NodeConfig;
 use crate::state::{ClusterState, Command, Verdict};
@@ -118,12 +119,30 @@ impl Detector {
             let silence = now - heard.at >= config.osd_silence_max;
             let suspicion = heard.suspected.is_some_and(|at| now - at >= config.osd_suspect_grace);
             let due = heard.proposed.is_none_or(|at| now - at >= config.osd_silence_max);
-            if (silence || suspicion) && due {
-                heard.proposed = Some(now);
-                silent.push(Command::OsdDown { osd, boot });
+            if due && (silence || (suspicion && self.is_outlived(state, osd))) {
+                self.entry(osd, boot).proposed = Some(now);
+                silent.push((osd, boot));
             }
         }
-        silent
+        // F3
+        silent.sort_by_key(|(osd, _)| self.last_heard(state, *osd));
+        silent.into_iter().map(|(osd, boot)| Command::OsdDown { osd, boot }).collect()
+    }
+
+    /// F3: whether each PG that would go on without this OSD keeps a member that was heard later. Members on a lost host break no connection, so they
+    /// count as up for longer than a live one that is suspected.
+    fn is_outlived(&self, state: &ClusterState, osd: OsdId) -> bool {
+        let own = self.last_heard(state, osd);
+        state.in_sync_sets_with(osd).all(|in_sync| {
+            let others = in_sync.iter().copied().filter(|other| *other != osd && state.is_up(*other));
+            others.map(|other| self.last_heard(state, other)).max().is_none_or(|latest| latest > own)
+        })
+    }
+
+    /// `None` if this leader has never heard its present process. The id orders those of one tick.
+    fn last_heard(&self, state: &ClusterState, osd: OsdId) -> Option<(Tick, OsdId)> {
+        let heard = self.osds.get(&osd)?;
+        (heard.usage.is_some() && state.is_present(osd, heard.boot)).then_some((heard.at, osd))
     }
 
     /// Called after [`Detector::check`]. Gives a command once the cluster has been quiet for long and primaries are not where

@@ -270,6 +270,11 @@ impl ClusterState {
         osds.iter().copied().filter(|o| self.is_up(*o)).collect()
     }
 
+    /// `in_sync` of each PG in which this OSD is in sync.
+    pub(crate) fn in_sync_sets_with(&self, osd: OsdId) -> impl Iterator<Item = &[OsdId]> {
+        self.pgs.of_member(osd).filter(move |config| config.is_in_sync(osd)).map(|config| config.in_sync.as_slice())
+    }
+
     fn pgs_in_sync_at(&self, osd: OsdId) -> Vec<PgId> {
         self.pgs.of_member(osd).filter(|config| config.is_in_sync(osd)).map(|config| config.pg).collect()
     }
