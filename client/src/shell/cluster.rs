@@ -17,6 +17,8 @@ use tokio::task::AbortHandle;
 const LEADER_PATIENCE: Duration = Duration::from_millis(200);
 /// Between two rounds over all nodes, however many volumes ask.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
+/// Between two warnings of one kind.
+const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// A handle; clones are the same cluster. The watch ends with the last of them and of the volumes.
 #[derive(Clone)]
@@ -41,6 +43,25 @@ struct State {
     /// Since when the leader owes the view.
     asked_at: Option<Instant>,
     is_asking_all: bool,
+    osd_warning: Warning,
+    mds_warning: Warning,
+}
+
+/// Of a trouble that shows again with each attempt.
+#[derive(Default)]
+struct Warning {
+    given_at: Option<Instant>,
+}
+
+impl Warning {
+    /// Says whether it is to be given now.
+    fn take_turn(&mut self) -> bool {
+        let is_due = self.given_at.is_none_or(|at| at.elapsed() >= WARN_EVERY);
+        if is_due {
+            self.given_at = Some(Instant::now());
+        }
+        is_due
+    }
 }
 
 impl Cluster {
@@ -58,6 +79,8 @@ impl Cluster {
             unreachable: BTreeSet::new(),
             asked_at: None,
             is_asking_all: false,
+            osd_warning: Warning::default(),
+            mds_warning: Warning::default(),
         };
         let (id, wanted) = (state.view.cluster, Arc::new(Notify::new()));
         let inner = Arc::new(Inner { control, id, wanted: wanted.clone(), state: Mutex::new(state) });
@@ -129,13 +152,15 @@ impl Inner {
     /// Until nothing is left to report.
     async fn ask_all(self: Arc<Self>) {
         loop {
-            let osds = std::mem::take(&mut self.lock().unreachable).into_iter().collect();
+            let osds: Vec<OsdId> = std::mem::take(&mut self.lock().unreachable).into_iter().collect();
+            if !osds.is_empty() && self.lock().osd_warning.take_turn() {
+                tracing::warn!(?osds, "OSDs that are up do not answer; asking for other primaries");
+            }
             let revision = self.lock().view.revision;
-            // Otherwise volumes ask again.
-            if let Ok(ControlReply::View(view)) =
-                self.control.request_anywhere(ControlRequest::OsdsUnreachable { osds, revision }).await
-            {
-                self.on_view(*view);
+            match self.control.request_anywhere(ControlRequest::OsdsUnreachable { osds, revision }).await {
+                Ok(ControlReply::View(view)) => self.on_view(*view),
+                Ok(_) => self.on_no_view(&wrong_answer("a view")),
+                Err(error) => self.on_no_view(&error),
             }
             tokio::time::sleep(ROUND_PAUSE).await;
             let mut state = self.lock();
@@ -143,6 +168,13 @@ impl Inner {
             if !state.is_asking_all {
                 return;
             }
+        }
+    }
+
+    /// The watch goes on trying, and volumes ask again.
+    fn on_no_view(&self, error: &ControlClientError) {
+        if self.lock().mds_warning.take_turn() {
+            tracing::warn!(%error, "no newer view");
         }
     }
 
@@ -192,9 +224,8 @@ async fn follow(cluster: std::sync::Weak<Inner>, mut views: mpsc::Receiver<Clust
                 cluster.lock().asked_at = None;
                 match answer {
                     Ok(ControlReply::View(view)) => cluster.on_view(*view),
-                    Ok(_) => tracing::warn!(error = %wrong_answer("a view"), "no newer view"),
-                    // The watch goes on trying, and volumes ask again.
-                    Err(error) => tracing::debug!(%error, "no newer view"),
+                    Ok(_) => cluster.on_no_view(&wrong_answer("a view")),
+                    Err(error) => cluster.on_no_view(&error),
                 }
             }
         }
