@@ -203,7 +203,9 @@ impl Faults {
         let others: Vec<OsdId> = config.members.iter().copied().filter(|m| *m != primary).collect();
         let other = self.rng.choose(&others).copied().filter(|_| self.rng.permille(600));
         let Some(joiner) = other else {
-            boot.happen(world, primary);
+            // So that the others have writes which it has not logged.
+            world.slow_disk(primary, 1000, 20 * MS);
+            self.plan(world.now + 20 * MS, Act::LosePrimaryBoot { pg: config.pg, boot });
             return rest;
         };
         let down = self.rng.between(50, 600) * MS;

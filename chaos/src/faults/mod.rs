@@ -301,7 +301,7 @@ impl Faults {
 }
 
 impl LostBoot {
-    pub(crate) fn happen(self, world: &mut World, osd: OsdId) {
+    fn happen(self, world: &mut World, osd: OsdId) {
         world.crash_osd_silently(osd, self.power, self.down);
         let muted: Vec<OsdId> = world.osds.keys().copied().filter(|o| self.are_peers_mute || *o == osd).collect();
         for osd in muted {

@@ -19,6 +19,8 @@ pub struct Noted {
     requests: BTreeMap<(u64, OpId), (PgId, IoKind)>,
     /// Which version an operation was given last.
     versions: BTreeMap<OpId, (ChunkId, Version)>,
+    /// The other way round.
+    writes: BTreeMap<(ChunkId, Version), OpId>,
     /// Members other than the primary that said a version is durable.
     copies: BTreeMap<(ChunkId, Version), BTreeSet<OsdId>>,
     /// Up to which version of a chunk a member said to have everything.
@@ -32,10 +34,16 @@ impl World {
         }
     }
 
+    /// R7: members are compared by their versions, so no two writes may share one.
     pub(super) fn note_link_send(&mut self, message: &Message) {
         if let Message::Prepare(prepare) = message {
             let write = &prepare.write;
             self.noted.versions.insert(write.op, (write.chunk, write.version));
+            let first = *self.noted.writes.entry((write.chunk, write.version)).or_insert(write.op);
+            if first != write.op {
+                let text = format!("R7: {:?} of {} is both {first} and {}", write.version, write.chunk, write.op);
+                self.fail(Reason::Stores(text));
+            }
         }
     }
 
