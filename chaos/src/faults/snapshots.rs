@@ -32,6 +32,9 @@ impl Faults {
                 world.blind(ProcId::Osd(*osd), self.rng.between(5, 800) * MS);
             }
         }
+        if self.rng.permille(500) {
+            world.slow_reads(span);
+        }
         world.snapshot(volume);
         if self.rng.permille(400) {
             let osd = *self.rng.choose(&osds).expect("a cluster has OSDs");

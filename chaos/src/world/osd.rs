@@ -37,6 +37,7 @@ pub struct OsdProcess {
     linked: BTreeMap<OsdId, BootId>,
     slow_until: Instant,
     slow_factor: u64,
+    slow_reads_until: Instant,
     /// Until when the disk transfers what was submitted so far.
     busy_until: Instant,
     pub(super) trouble: Trouble,
@@ -76,6 +77,7 @@ impl World {
             linked: BTreeMap::new(),
             slow_until: 0,
             slow_factor: 1,
+            slow_reads_until: 0,
             busy_until: 0,
             trouble: Trouble::default(),
         };
@@ -363,6 +365,9 @@ impl World {
         if self.now < o.slow_until {
             delay *= o.slow_factor;
         }
+        if self.now < o.slow_reads_until && matches!(op, DiskOp::Read { .. }) && self.rng.permille(300) {
+            delay += self.rng.below(60 * MS);
+        }
         if let Some(rate) = self.shape.disk_bytes_per_micro {
             let bytes = match &op {
                 DiskOp::Write { data, .. } => data.iter().map(|piece| piece.len() as u64).sum(),
@@ -382,6 +387,13 @@ impl World {
             (o.slow_factor, o.slow_until) = (factor, until);
         }
         self.trace(|| format!("{osd}: its disk is {factor} times slower for {} ms", span / MS));
+    }
+
+    /// Some reads take so long that writes and merges overtake them.
+    pub fn slow_reads(&mut self, span: Instant) {
+        let until = self.now + span;
+        self.osds.values_mut().for_each(|o| o.slow_reads_until = until);
+        self.trace(|| format!("some reads of all disks are slow for {} ms", span / MS));
     }
 
     /// The view of this process stays as it is.
