@@ -4,6 +4,8 @@ use crate::aim::Aim;
 use crate::check::Violation;
 use crate::plant::Plant;
 use crate::world::{Stats, World};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Mutex, mpsc};
@@ -106,8 +108,8 @@ impl fmt::Display for Summary {
 }
 
 thread_local! {
-    static PANIC_TEXT: std::cell::RefCell<String> = const { std::cell::RefCell::new(String::new()) };
-    static ON_PANIC: std::cell::RefCell<Option<OnPanic>> = const { std::cell::RefCell::new(None) };
+    static PANIC_TEXT: RefCell<String> = const { RefCell::new(String::new()) };
+    static ON_PANIC: RefCell<Option<OnPanic>> = const { RefCell::new(None) };
 }
 
 /// What a thread does when a core asserts.
@@ -186,15 +188,21 @@ pub fn run(first: u64, count: u64, options: Options, jobs: usize, mut progress: 
 pub fn find_plant(plant: Plant, seeds: std::ops::Range<u64>, jobs: usize) -> Option<(u64, SeedReport)> {
     let planted = Options { plant: Some(plant), ..Options::default() };
     let honest = Options { aim_as_if: Some(plant), ..Options::default() };
-    let mut first = seeds.start;
-    while first < seeds.end {
-        let batch = (seeds.end - first).min(jobs.max(1) as u64 * 4);
-        for report in run(first, batch, planted, jobs, |_| {}).failures {
-            if run_seed(report.seed, honest).failure.is_none() {
-                return Some((report.seed + 1 - seeds.start, report));
+    let (first, mut seeds) = (seeds.start, seeds);
+    while !seeds.is_empty() {
+        // Seeds that have begun are seen through, so the lowest that fails is the same for any number of jobs.
+        let failures = RefCell::new(BTreeMap::new());
+        let mut until_one_fails = std::iter::from_fn(|| failures.borrow().is_empty().then(|| seeds.next())?);
+        run_seeds(&mut until_one_fails, planted, jobs, |report| {
+            if report.failure.is_some() {
+                failures.borrow_mut().insert(report.seed, report);
             }
+        });
+        if let Some((seed, report)) =
+            failures.take().into_iter().find(|(seed, _)| run_seed(*seed, honest).failure.is_none())
+        {
+            return Some((seed + 1 - first, report));
         }
-        first += batch;
     }
     None
 }
