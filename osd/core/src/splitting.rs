@@ -127,15 +127,21 @@ pub(crate) fn is_behind<P: Policy>(env: &Env<P>, pg: PgId) -> bool {
 
 /// Whether the store has a split that the view lacks, as when metadata is restored from before it. Serving the PG would give zeroes for
 /// the other half.
-pub(crate) fn is_ahead<P: Policy>(env: &Env<P>, pg: PgId) -> bool {
+fn is_ahead<P: Policy>(env: &Env<P>, pg: PgId) -> bool {
     let Some(pool) = env.view.pools.get(&pg.pool) else { return false };
     lineage(pg).find(|child| child.index >= pool.pg_count).is_some_and(|child| promised(env, child) > Epoch(0))
+}
+
+/// Whether store and view agree on which chunks the PG has. One that is ahead must not get in sync either: it would pass over the split
+/// when that is made again (X3), and have the child as it was before the restore.
+pub(crate) fn is_split_alike<P: Policy>(env: &Env<P>, pg: PgId) -> bool {
+    !is_behind(env, pg) && !is_ahead(env, pg)
 }
 
 /// X1, X2
 pub(crate) fn may_promise<P: Policy>(env: &Env<P>, pg: PgId, epoch: Epoch) -> bool {
     let known = env.view.pgs.get(&pg).map_or(Epoch(0), |config| config.epoch).max(promised(env, pg));
-    epoch.0 <= known.0.saturating_add(1) && !is_behind(env, pg)
+    epoch.0 <= known.0.saturating_add(1) && is_split_alike(env, pg)
 }
 
 /// Whether a request names a chunk outside its PG. Only a faulty client does: the view that tells it the epoch tells it the split.

@@ -349,7 +349,7 @@ impl Pg {
         // What this OSD had of the PG in an earlier time as a member must be gone, of which the view tells. One that is an epoch behind does as well: nobody leaves
         // and comes back in one, and no PG splits in one.
         let is_told = env.view.pgs.get(&pg).is_some_and(|config| config.epoch >= epoch || config.epoch.next() == epoch);
-        if !is_told || crate::splitting::is_behind(env, pg) || crate::leaving::has_useless(env, pg) {
+        if !is_told || !crate::splitting::is_split_alike(env, pg) || crate::leaving::has_useless(env, pg) {
             env.reply(conn, refuse(Outcome::NotYet));
             return;
         }

@@ -249,8 +249,7 @@ impl Pg {
         self.config.primary == Some(env.me())
             && (self.config.primary_boot == env.config.boot || P::BOOT_ID_IGNORED)
             && promised(env, self.id) <= self.config.epoch
-            && !splitting::is_behind(env, self.id)
-            && !splitting::is_ahead(env, self.id)
+            && splitting::is_split_alike(env, self.id)
     }
 
     /// P2.
