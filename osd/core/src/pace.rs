@@ -1,6 +1,6 @@
 //! When recovery may push the next chunk: as fast as it goes while no client is at work, otherwise as far as clients' latency allows (`perf/slack.rs`).
 //! C1: PGs with fewer copies go first. C2: a PG below `min_size` is not paced, since its clients wait for the recovery itself.
-//! C3: however clients fare, recovery gets [`BYTES_PER_SECOND_MIN`], so it ends.
+//! C3: however clients fare, recovery gets [`BYTES_PER_SECOND_MIN`] in each direction, so it ends.
 //! A receiver paces its senders by answering late, since each has only so many pushes under way. Why: docs/decisions/059-pacing-recovery.md.
 
 use crate::ConnId;
@@ -55,8 +55,28 @@ pub(crate) struct Pace {
     waiters: BTreeSet<(Need, PgId)>,
     /// With the time at which each goes at the latest.
     held: VecDeque<(Tick, Receipt)>,
-    /// C3: from then on a push is due, whatever it does to clients.
+    /// Apart, or what comes in only for balance would use up the turns of a PG that lacks a copy.
+    sent: LeastRate,
+    received: LeastRate,
+}
+
+/// C3.
+#[derive(Debug, Default)]
+struct LeastRate {
+    /// From then on a push is due, whatever it does to clients.
     due_at: Tick,
+}
+
+impl LeastRate {
+    fn charge(&mut self, bytes: usize, now: Tick) {
+        let span = Duration::from_micros((bytes as u64).max(PUSH_BYTES_MIN) * 1_000_000 / BYTES_PER_SECOND_MIN);
+        let from = self.due_at.max(Tick(now.0.saturating_sub(SAVED_MAX.0)));
+        self.due_at = (from + span).min(now + OWED_MAX);
+    }
+
+    fn allowed_at(&self, slack: &Slack, now: Tick) -> Tick {
+        if slack.is_used_up() { self.due_at.min(idle_at(slack, now)) } else { now }
+    }
 }
 
 impl Pace {
@@ -78,9 +98,7 @@ impl Pace {
     }
 
     pub(crate) fn charge(&mut self, bytes: usize, now: Tick) {
-        let span = Duration::from_micros((bytes as u64).max(PUSH_BYTES_MIN) * 1_000_000 / BYTES_PER_SECOND_MIN);
-        let from = self.due_at.max(Tick(now.0.saturating_sub(SAVED_MAX.0)));
-        self.due_at = (from + span).min(now + OWED_MAX);
+        self.sent.charge(bytes, now);
     }
 
     pub(crate) fn hold(&mut self, receipt: Receipt, need: Need, now: Tick) {
@@ -94,7 +112,7 @@ impl Pace {
     pub(crate) fn next_receipt(&mut self, slack: &Slack, now: Tick) -> Option<Receipt> {
         self.receipt_at(slack, now).filter(|at| *at <= now)?;
         let (_, receipt) = self.held.pop_front()?;
-        self.charge(receipt.bytes, now);
+        self.received.charge(receipt.bytes, now);
         Some(receipt)
     }
 
@@ -110,7 +128,7 @@ impl Pace {
     }
 
     fn receipt_at(&self, slack: &Slack, now: Tick) -> Option<Tick> {
-        self.held.front().map(|(latest, _)| self.allowed_at(slack, now).min(*latest))
+        self.held.front().map(|(latest, _)| self.received.allowed_at(slack, now).min(*latest))
     }
 
     fn waiter_at(&self, slack: &Slack, now: Tick) -> Option<Tick> {
@@ -123,12 +141,8 @@ impl Pace {
             pushes if !need.takes_writes => (pushes < PUSHES_MAX + PUSHES_URGENT).then_some(now),
             PUSHES_MAX.. => None,
             PUSHES_BESIDE_CLIENTS.. if !slack.is_ample() => Some(idle_at(slack, now)),
-            _ => Some(self.allowed_at(slack, now)),
+            _ => Some(self.sent.allowed_at(slack, now)),
         }
-    }
-
-    fn allowed_at(&self, slack: &Slack, now: Tick) -> Tick {
-        if slack.is_used_up() { self.due_at.min(idle_at(slack, now)) } else { now }
     }
 }
 

@@ -1,6 +1,7 @@
 use super::*;
 use crate::perf::Job;
-use ashlar_types::{Histogram, PoolId};
+use ashlar_types::{Epoch, Histogram, PoolId};
+use ashlar_wire::Commit;
 
 const CHUNK: usize = 4 << 20;
 const DEGRADED: Need = Need { takes_writes: true, copies: 2 };
@@ -15,6 +16,8 @@ struct Rig {
     pace: Pace,
     slack: Slack,
     now: Tick,
+    /// A push of another OSD always waits for its answer.
+    is_receiving: bool,
 }
 
 impl Rig {
@@ -23,6 +26,13 @@ impl Rig {
         let (mut seen, mut pushes, end) = (Histogram::default(), 0, self.now.0 + seconds * SECOND);
         while self.now.0 < end {
             let mut micros = usual;
+            if self.is_receiving && self.pace.held.is_empty() {
+                let message = Message::Commit(Commit { pg: pg(1), epoch: Epoch(1), committed: Default::default() });
+                self.pace.hold(Receipt { conn: ConnId(1), message, bytes: CHUNK }, DEGRADED, self.now);
+            }
+            if self.pace.next_receipt(&self.slack, self.now).is_some() {
+                self.slack.on_push(self.now);
+            }
             if let Some(harm) = harm.filter(|_| self.pace.take(pg(0), DEGRADED, &self.slack, self.now)) {
                 self.slack.on_push(self.now);
                 self.pace.charge(CHUNK, self.now);
@@ -65,8 +75,17 @@ fn recovery_gets_its_least_rate_however_clients_fare() {
 }
 
 #[test]
+fn what_an_osd_receives_takes_nothing_from_the_least_rate_of_its_own_pushes() {
+    let mut rig = Rig::default();
+    rig.run(2, 200, None);
+    rig.is_receiving = true;
+    let (_, pushes) = rig.run(10, 50_000, Some(0));
+    assert!(pushes >= 20, "{pushes}");
+}
+
+#[test]
 fn the_pg_with_the_fewest_copies_gets_the_next_slot() {
-    let Rig { mut pace, slack, now } = Rig::default();
+    let Rig { mut pace, slack, now, .. } = Rig::default();
     let (moving, endangered) = (Need { copies: 3, ..DEGRADED }, Need { copies: 1, ..DEGRADED });
     assert!((0..PUSHES_MAX).all(|_| pace.take(pg(0), moving, &slack, now)), "an idle OSD uses all slots");
     assert!(!pace.take(pg(1), DEGRADED, &slack, now) && !pace.take(pg(2), endangered, &slack, now));
