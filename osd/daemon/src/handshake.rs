@@ -6,6 +6,7 @@ use crate::tls::Tls;
 use ashlar_trust::{Certificate, Credentials, Distrust, Role};
 use ashlar_types::OsdId;
 use rustix::net::{AddressFamily, sockopt};
+use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -14,11 +15,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
 /// Under way in each direction; apart, so that strangers don't keep this OSD from reaching others.
 const HANDSHAKES_MAX: usize = 1024;
+/// Beyond these the oldest is dropped, so that connections that say nothing keep nobody out. Fewer than the above, since it frees its place
+/// only a moment later.
+const INBOUND_MAX: usize = 768;
 
 /// Who opened the connection.
 #[derive(Clone, Copy, Debug)]
@@ -58,15 +63,17 @@ pub(crate) struct Handshaker {
     runtime: Option<Runtime>,
     accepted: Arc<Semaphore>,
     dialed: Arc<Semaphore>,
+    /// The accepted ones, oldest first.
+    inbound: VecDeque<JoinHandle<()>>,
 }
 
 impl Handshaker {
     pub(crate) fn new(credentials: Option<Credentials>, port: DataPort) -> Handshaker {
         let places = || Arc::new(Semaphore::new(HANDSHAKES_MAX));
-        Handshaker { credentials, port, runtime: None, accepted: places(), dialed: places() }
+        Handshaker { credentials, port, runtime: None, accepted: places(), dialed: places(), inbound: VecDeque::new() }
     }
 
-    /// One that has begun ends with [`ToData::Secured`].
+    /// One that has begun ends with [`ToData::Secured`], unless it was accepted and is dropped for a newer one.
     pub(crate) fn begin(&mut self, side: Side, socket: OwnedFd) -> Result<(), HandshakeError> {
         let credentials = self.credentials.clone().ok_or(HandshakeError::NoCredentials)?;
         let places = if matches!(side, Side::Accepted) { &self.accepted } else { &self.dialed };
@@ -77,12 +84,21 @@ impl Handshaker {
                 .insert(Builder::new_multi_thread().worker_threads(1).thread_name("handshakes").enable_all().build()?),
         };
         let port = self.port.clone();
-        runtime.spawn(async move {
+        let handshake = runtime.spawn(async move {
             let result = tokio::time::timeout(HANDSHAKE_TIME, secure(side, socket, &credentials)).await;
             let result = result.unwrap_or_else(|late| Err(late.into()));
             port.send(ToData::Secured(side, result.map_err(Into::into)));
             drop(place);
         });
+        if matches!(side, Side::Accepted) {
+            self.inbound.retain(|handshake| !handshake.is_finished());
+            if self.inbound.len() >= INBOUND_MAX
+                && let Some(oldest) = self.inbound.pop_front()
+            {
+                oldest.abort();
+            }
+            self.inbound.push_back(handshake);
+        }
         Ok(())
     }
 }
