@@ -61,10 +61,10 @@ impl ClusterState {
                 if self.level() < Level::TWO {
                     return Err(RestoreError::Split(child));
                 }
-                let behind = surveys.iter().filter(|survey| !survey.pgs.contains_key(&child));
-                let promised =
-                    behind.filter_map(|survey| survey.pgs.get(&parent_of(child))).map(|copy| copy.promised).max();
-                self.split_again(child, promised.unwrap_or_default());
+                // X1: a disk that was not surveyed carries it out too, and must not have promised its epoch.
+                let copies = surveys.iter().filter_map(|survey| survey.pgs.get(&parent_of(child)));
+                let known = copies.map(|copy| copy.promised).fold(self.pgs[&parent_of(child)].value.epoch, Epoch::max);
+                self.split_again(child, Epoch(known.0.saturating_add(EPOCHS_SKIPPED).min(Epoch::MAX.0 - 2)));
                 halves.extend([parent_of(child), child]);
             }
             self.recount_reserves(pool);
@@ -112,8 +112,10 @@ impl ClusterState {
         let mut ranked = copies.clone();
         ranked.sort_by_cached_key(|(_, copy)| (lacks(copy), Reverse(copy.promised)));
         let (first, best) = ranked[0];
+        // Who has yet to carry out a split holds the other half too.
+        let is_own = |chunk: ChunkId| is_live(chunk) && self.pg_of(chunk).is_none_or(|home| home == pg);
         let covers =
-            |one: &PgSurvey, other| committed(other).all(|(chunk, version)| !is_live(chunk) || one.has(chunk, version));
+            |one: &PgSurvey, other| committed(other).all(|(chunk, version)| !is_own(chunk) || one.has(chunk, version));
         let agrees = |copy| lacks(copy) == [0, 0] && covers(copy, best) && covers(best, copy);
         (
             ranked.iter().filter(|(osd, copy)| *osd == first || agrees(copy)).map(|(osd, _)| *osd).collect(),

@@ -1,7 +1,9 @@
 //! Which copies count after a restore. Whole clusters are restored in cli/tests/process/restore.rs.
 
 use super::*;
+use ashlar_types::split::parent_of;
 use ashlar_types::survey::{PgSurvey, Survey};
+use ashlar_types::view::place_chunk;
 use ashlar_types::{ChunkId, ChunkIndex, Seq, Version};
 
 /// Of the volume's first chunk at one OSD: the epoch promised, and the epochs of the committed write and of a prepared one.
@@ -54,4 +56,40 @@ fn copies_are_found_on_osds_that_the_backup_does_not_know() {
 #[test]
 fn an_osd_without_a_survey_is_reported_and_not_in_sync() {
     assert_eq!(restore(&[(1, Some(1), None); 2]), (vec![1, 2], vec![Finding::Unread(OsdId(3))]));
+}
+
+/// osd.1 has split the pool's first PG at epoch 15, which the backup doesn't know; the other two, at `promised`, have yet to. Each half has a
+/// chunk.
+fn restore_amid_a_split(promised: &[u32]) -> (ClusterState, [PgId; 2]) {
+    let cluster = Cluster::with_volume(3, 3);
+    let volume = cluster.show("v").expect("there");
+    let child = PgId { pool: volume.pool, index: cluster.state.pg_count(volume.pool) };
+    let halves = [parent_of(child), child];
+    let write = |pg: &PgId| {
+        let is_in = |index: &ChunkIndex| place_chunk(volume.placement_key, *index, child.index + 1) == pg.index;
+        let index = (0..10_000).map(ChunkIndex).find(is_in).expect("chunks are spread");
+        (ChunkId { layer: volume.layers[0], index }, Version::new(Epoch(1), Seq(1)))
+    };
+    let copy = |promised, of: &[PgId]| PgSurvey {
+        promised: Epoch(promised),
+        committed: of.iter().map(write).collect(),
+        ..PgSurvey::default()
+    };
+    let survey = |osd, pgs| Survey { cluster: ClusterId(7), osd: OsdId(osd), is_damaged: false, pgs };
+    let mut surveys = vec![survey(1, halves.map(|pg| (pg, copy(15, &[pg]))).into())];
+    surveys.extend((2..).zip(promised).map(|(osd, epoch)| survey(osd, [(halves[0], copy(*epoch, &halves))].into())));
+    (cluster.state.restored(&surveys, 1_800_000_000).expect("restored").0, halves)
+}
+
+#[test]
+fn whole_copies_that_have_yet_to_split_stay_in_sync_in_both_halves() {
+    let (state, halves) = restore_amid_a_split(&[14, 14]);
+    assert_eq!(halves.map(|pg| state.pgs[&pg].value.in_sync.len()), [3, 3]);
+}
+
+#[test]
+fn a_split_is_made_again_beyond_what_a_disk_without_a_survey_may_have_promised() {
+    let (state, [_, child]) = restore_amid_a_split(&[]);
+    let split = state.view_since(Revision(0)).splits_of(child).next().expect("made again");
+    assert!(split.epoch > Epoch(14), "{split:?}");
 }
