@@ -115,7 +115,8 @@ impl ClusterState {
         stands(a) == stands(b)
     }
 
-    pub(super) fn is_move_job(&self, job: JobId) -> bool {
+    /// Whether it moves data between OSDs, rather than working on a volume.
+    pub fn is_move_job(&self, job: JobId) -> bool {
         self.level2.recovery.jobs.contains_key(&job)
     }
 

@@ -17,6 +17,9 @@ use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::{BootId, OsdId};
 
+/// The state machine refuses far shorter ones, but only once they are in the log of every node.
+const TEXT_BYTES_MAX: usize = 4096;
+
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// What the caller is not allowed to do.
@@ -35,6 +38,8 @@ struct Asker<'a> {
 
 /// May narrow the request to the part that is allowed.
 pub(crate) fn authorise(who: &Identity, request: &mut ControlRequest, state: &ClusterState) -> Verdict {
+    let longest = longest_text(request);
+    allow(longest <= TEXT_BYTES_MAX, || format!("send a text of {longest} bytes"))?;
     Asker { role: who.role, name: who.name.as_str(), state }.may(request)
 }
 
@@ -70,6 +75,9 @@ impl Asker<'_> {
             | R::MdsRemove { .. }
             | R::MdsLead { .. } => self.is(&[Admin], "administer the cluster"),
             R::MdsAdd { .. } => self.is(&[Admin, Mds], "add a metadata node"),
+            R::JobSet { job, .. } | R::JobCancel { job } if state.is_move_job(*job) => {
+                self.is(&[Admin], "administer the cluster")
+            }
 
             R::VolumeCreate { .. }
             | R::VolumeCreateWiping { .. }
@@ -210,6 +218,17 @@ impl Asker<'_> {
     fn is_creating(&self, osd: OsdId) -> Verdict {
         let is_new = self.state.osd_info(osd).is_some_and(|info| info.boot == BootId(0));
         if is_new && self.role == Osd { self.runs(osd) } else { self.is(&[Admin], "administer the cluster") }
+    }
+}
+
+/// Of what gateways and OSDs may put into the log, in bytes.
+fn longest_text(request: &ControlRequest) -> usize {
+    match request {
+        ControlRequest::RegisterGateway { nbd_address, nbd_socket, .. } => nbd_address.len().max(nbd_socket.len()),
+        ControlRequest::OsdRegister { address: text, .. }
+        | ControlRequest::JobProgress { trouble: Some(text), .. }
+        | ControlRequest::ShrinkEnd { refusal: Some(text), .. } => text.len(),
+        _ => 0,
     }
 }
 

@@ -199,3 +199,25 @@ fn only_osds_get_keys_and_no_gateway_looks_at_layers() {
         assert_eq!(world.allowed(&request), "admin:h1");
     }
 }
+
+#[test]
+fn a_gateway_cannot_fill_the_log_with_long_texts() {
+    let register = |bytes| R::RegisterGateway {
+        gateway: "h1".into(),
+        boot: BootId(1),
+        nbd_address: "a".repeat(bytes),
+        nbd_socket: String::new(),
+    };
+    assert_eq!([255, 1 << 20].map(|bytes| World::new().allowed(&register(bytes))), ["admin:h1 api:h1 gateway:h1", ""]);
+}
+
+#[test]
+fn only_an_administrator_stops_the_replacement_of_an_osd() {
+    let mut world = World::new();
+    world.apply(R::LevelRaise { level: ashlar_types::Level::TWO, force: true });
+    world.apply(R::OsdCreate { host: "h1".into() });
+    world.apply(register(3, "h1"));
+    world.apply(R::OsdReplace { osd: OsdId(1), with: OsdId(3) });
+    let cancel = |job| R::JobCancel { job: ashlar_types::JobId(job) };
+    assert_eq!([1, 2].map(|job| world.allowed(&cancel(job))), ["admin:h1", "admin:h1 api:h1"]);
+}
