@@ -66,15 +66,16 @@ fn lowest(value: &[u8]) -> u64 {
 
 /// Before the call's message is read: who has proved nothing gets no memory for it.
 pub(crate) fn turn_strangers_away(request: Request<()>) -> Result<Request<()>, Status> {
-    match Caller::of(&request) {
-        Caller::Newcomer | Caller::Stranger => Err(Denial::NoCertificate.into()),
-        Caller::Certified(_) | Caller::Plaintext(_) | Caller::Enrolment => Ok(request),
-    }
+    if Caller::of(&request).is_anonymous() { Err(Denial::NoCertificate.into()) } else { Ok(request) }
 }
 
 impl Caller {
     pub(crate) fn of<T>(request: &Request<T>) -> Caller {
         request.extensions().get().cloned().unwrap_or(Caller::Stranger)
+    }
+
+    pub(crate) fn is_anonymous(&self) -> bool {
+        matches!(self, Caller::Newcomer | Caller::Stranger)
     }
 
     /// `None`: somebody to whom no rule applies.

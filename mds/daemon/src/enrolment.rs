@@ -13,12 +13,28 @@ use ashlar_types::records::{Condition, RecordKey, RecordsChange};
 use ashlar_wire_control::proto::enrolment_server::Enrolment;
 use ashlar_wire_control::proto::{Enrolled, JoinRequest, RenewRequest};
 use std::path::Path;
+use std::sync::Arc;
 use tokio::sync::Semaphore;
+use tonic::service::Interceptor;
 use tonic::{Request, Response, Status};
 
 /// Anybody may send one, so they are small and few.
 pub(crate) const REQUEST_BYTES_MAX: usize = 4096;
 const JOINS_MAX: usize = 16;
+const ANONYMOUS_CALLS_MAX: usize = 256;
+
+/// Counts a call before its message is read: one connection can open any number of calls and never send theirs.
+pub(crate) fn limit_anonymous_calls() -> impl Interceptor + Clone {
+    let places = Arc::new(Semaphore::new(ANONYMOUS_CALLS_MAX));
+    move |mut request: Request<()>| {
+        if Caller::of(&request).is_anonymous() {
+            let place = places.clone().try_acquire_owned();
+            let place = place.map_err(|_| Status::unavailable("too many hosts join at once; try again"))?;
+            request.extensions_mut().insert(Arc::new(place));
+        }
+        Ok(request)
+    }
+}
 
 /// What a node of a secured cluster has on its disk.
 pub(crate) struct Keys {
@@ -124,4 +140,24 @@ fn answer(result: Result<Enrolled, ControlError>) -> Response<Enrolled> {
 
 fn invalid(reason: impl std::fmt::Display) -> ControlError {
     ControlError::Invalid(reason.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn anonymous_calls_are_few_at_a_time_and_keep_no_other_caller_out() {
+        let mut limit = limit_anonymous_calls();
+        let mut call = |caller: Caller| {
+            let mut request = Request::new(());
+            request.extensions_mut().insert(caller);
+            limit.call(request).ok()
+        };
+        let open: Vec<_> = (0..1000).filter_map(|_| call(Caller::Newcomer)).collect();
+        assert_eq!(open.len(), ANONYMOUS_CALLS_MAX);
+        assert!(call(Caller::Plaintext([127, 0, 0, 1].into())).is_some());
+        drop(open);
+        assert!(call(Caller::Newcomer).is_some());
+    }
 }

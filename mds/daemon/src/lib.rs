@@ -30,6 +30,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
@@ -92,14 +93,18 @@ pub async fn run(config: MdsConfig, shutdown: impl Future<Output = ()>) -> Resul
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let control = server::ControlService::new(handle.clone(), keys.is_some() && !config.allow_plaintext);
     let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book);
-    let enrolment = keys.map(|keys| EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys)));
+    let enrolment = keys.map(|keys| {
+        let service = EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys));
+        let service = service.max_decoding_message_size(enrolment::REQUEST_BYTES_MAX);
+        InterceptedService::new(service, enrolment::limit_anonymous_calls())
+    });
     let (accepted, connections) = tokio::sync::mpsc::channel(1);
     let server = Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(5)))
         // Requests are small, so tonic's own limit (4 MiB) holds for them; the snapshots of older nodes are not.
         .add_service(ControlServer::with_interceptor(control, caller::turn_strangers_away))
         .add_service(RaftTransportServer::new(raft).max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .add_optional_service(enrolment.map(|service| service.max_decoding_message_size(enrolment::REQUEST_BYTES_MAX)))
+        .add_optional_service(enrolment)
         .serve_with_incoming_shutdown(ReceiverStream::new(connections), async {
             // Told to stop, or nobody is left who could tell: the same.
             let _ = stopped.await;

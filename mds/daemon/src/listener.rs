@@ -2,6 +2,7 @@
 //! can change over while it runs, and who comes without TLS is told why that fails.
 
 use crate::caller::Caller;
+use crate::enrolment::REQUEST_BYTES_MAX;
 use ashlar_trust::{Certificate, Credentials};
 use std::collections::VecDeque;
 use std::io;
@@ -13,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_stream::StreamExt;
 use tonic::transport::server::{Connected, TcpIncoming};
@@ -20,8 +22,10 @@ use tonic::transport::server::{Connected, TcpIncoming};
 /// RFC 8446, 5.1.
 const TLS_HANDSHAKE: u8 = 22;
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
-/// Beyond these the oldest is dropped: connections that say nothing keep nobody else out.
-const HANDSHAKES_MAX: usize = 512;
+/// Connections in their handshake or without a certificate. Beyond these the oldest is dropped, so they keep nobody else out.
+const UNPROVEN_MAX: usize = 512;
+/// Enough to show a token.
+const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(30);
 /// After a failed `accept`, which is mostly for want of descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -34,7 +38,7 @@ pub(crate) struct Door {
 impl Door {
     /// Listens for as long as it is polled.
     pub(crate) async fn serve(self, mut incoming: TcpIncoming, server: mpsc::Sender<io::Result<Connection>>) {
-        let mut handshakes: VecDeque<JoinHandle<()>> = VecDeque::new();
+        let mut unproven: VecDeque<JoinHandle<()>> = VecDeque::new();
         while let Some(accepted) = incoming.next().await {
             let stream = match accepted {
                 Ok(stream) => stream,
@@ -44,23 +48,33 @@ impl Door {
                     continue;
                 }
             };
-            handshakes.retain(|handshake| !handshake.is_finished());
-            if handshakes.len() >= HANDSHAKES_MAX
-                && let Some(oldest) = handshakes.pop_front()
+            unproven.retain(|task| !task.is_finished());
+            if unproven.len() >= UNPROVEN_MAX
+                && let Some(oldest) = unproven.pop_front()
             {
                 oldest.abort();
             }
             let (door, server) = (self.clone(), server.clone());
-            handshakes.push_back(tokio::spawn(async move {
+            unproven.push_back(tokio::spawn(async move {
                 let from = stream.peer_addr().ok();
-                match tokio::time::timeout(HANDSHAKE_LIMIT, door.greet(stream)).await.unwrap_or_else(|e| Err(e.into()))
-                {
-                    Ok(connection) => drop(server.send(Ok(connection)).await),
+                if let Err(error) = door.let_in(stream, server).await {
                     // No louder, or anybody could fill the log.
-                    Err(error) => tracing::debug!(?from, %error, "a handshake failed"),
+                    tracing::debug!(?from, %error, "a connection that has proved nothing is dropped");
                 }
             }));
         }
+    }
+
+    /// An anonymous connection is passed on through a pipe and lasts no longer than this future.
+    async fn let_in(&self, stream: TcpStream, server: mpsc::Sender<io::Result<Connection>>) -> io::Result<()> {
+        let Connection { mut stream, caller } = timeout(HANDSHAKE_LIMIT, self.greet(stream)).await??;
+        if !caller.is_anonymous() {
+            drop(server.send(Ok(Connection { stream, caller })).await);
+            return Ok(());
+        }
+        let (mut ours, theirs) = tokio::io::duplex(REQUEST_BYTES_MAX);
+        drop(server.send(Ok(Connection { stream: Box::pin(theirs), caller })).await);
+        timeout(ANONYMOUS_LIFETIME, tokio::io::copy_bidirectional(&mut stream, &mut ours)).await?.map(drop)
     }
 
     async fn greet(&self, stream: TcpStream) -> io::Result<Connection> {
