@@ -248,6 +248,24 @@ fn suspicions_do_not_leave_a_pg_to_a_member_that_has_been_silent_for_longer() {
     assert!(!view.pgs.is_empty() && view.pgs.values().all(|config| config.primary == Some(OsdId(3))));
 }
 
+#[test]
+fn a_leader_that_has_heard_no_member_of_a_pg_leaves_it_to_the_first_that_finds_it() {
+    let mut group = Group::new(1, 15, |_| {});
+    for osd in 1..=3 {
+        group.request(create_osd()).expect("decided");
+        group.request(register(osd, 10 + u64::from(osd))).expect("decided");
+    }
+    let pool = ControlRequest::PoolCreate { name: name("p"), replicas: 3, min_size: None, over_commit: None };
+    group.request(pool).expect("decided");
+    group.run(Duration::from_millis(2500));
+    for _ in 0..5 {
+        group.send_request(MdsId(1), heartbeat(1, 11, vec![]));
+        group.run(Duration::from_millis(100));
+    }
+    let view = group.machines[&MdsId(1)].node.as_ref().expect("started").view_since(Revision(0));
+    assert!(!view.pgs.is_empty() && view.pgs.values().all(|config| config.in_sync == [OsdId(1)]), "F3");
+}
+
 /// An OSD, its boot, and how much each of its histograms counts.
 type Told = (u32, u64, Vec<(Stage, u64)>);
 

@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 
 /// Suspicions taken from one heartbeat.
 const SUSPECTS_MAX: usize = 256;
+/// F3: so long a new leader waits to hear any member of a PG. They have to find it first, and until then it can't tell the living from the dead.
+const SEARCH_MAX: Duration = Duration::from_millis(5000);
 /// A proposal may be lost with the lead.
 const VERDICT_AGAIN: Duration = Duration::from_millis(1000);
 
@@ -119,7 +121,8 @@ impl Detector {
             let silence = now - heard.at >= config.osd_silence_max;
             let suspicion = heard.suspected.is_some_and(|at| now - at >= config.osd_suspect_grace);
             let due = heard.proposed.is_none_or(|at| now - at >= config.osd_silence_max);
-            if due && (silence || (suspicion && self.is_outlived(state, osd))) {
+            let may_be_searching = heard.usage.is_none() && now - heard.at < SEARCH_MAX;
+            if due && ((silence && !may_be_searching) || ((silence || suspicion) && self.is_outlived(state, osd))) {
                 self.entry(osd, boot).proposed = Some(now);
                 silent.push((osd, boot));
             }
