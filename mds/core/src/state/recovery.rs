@@ -35,15 +35,17 @@ impl ClusterState {
         if self.level() < Level::TWO {
             return self.unchanged();
         }
-        let mut news = BTreeSet::new();
+        // Also those known already: the restart of a fitter member may have made one a primary since.
+        let mut faulty = BTreeSet::new();
         for report in faults {
             let is_plausible = self.is_plausible(*report);
             let known = &mut self.level2.recovery.faults;
             if is_plausible && (known.len() < FAULTS_MAX || known.contains_key(report)) {
-                news.extend(known.insert(*report, Revision(self.applied)).is_none().then_some(report.0));
+                known.insert(*report, Revision(self.applied));
+                faulty.insert(report.0);
             }
         }
-        self.pgs_on_faults(&news);
+        self.pgs_on_faults(&faulty);
         self.unchanged()
     }
 

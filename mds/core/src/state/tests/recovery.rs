@@ -48,6 +48,16 @@ fn faults_move_primaries_and_never_cost_a_copy() {
 }
 
 #[test]
+fn a_fault_that_lasts_takes_back_what_a_restart_has_given_its_osd_to_lead() {
+    let mut cluster = Cluster::with_pool(2, 2);
+    cluster.report(1, Fault::CutFromGateway);
+    cluster.register(2, 99).expect("a new boot");
+    assert_eq!(cluster.led_by(2), 0);
+    cluster.report(1, Fault::CutFromGateway);
+    assert_eq!(cluster.led_by(1), 0);
+}
+
+#[test]
 fn a_drain_is_counted_paused_and_finished() {
     let mut cluster = Cluster::with_pool(4, 3);
     let copies = cluster.copies_on(1) as u64;
