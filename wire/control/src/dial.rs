@@ -12,8 +12,9 @@ use tonic::transport::{Channel, Endpoint};
 
 /// A refused connection says so at once; this is for hosts that don't answer at all.
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
-/// A node that is stopped but not closed is given up after this: twice, once to ask and once to wait.
-const KEEPALIVE: Duration = Duration::from_secs(1);
+/// A node that is stopped but not closed is given up after both of these, which leaves half a second of two to find its successor.
+const PING_AFTER: Duration = Duration::from_millis(500);
+const PING_LIMIT: Duration = Duration::from_secs(1);
 
 /// As whom to connect.
 #[derive(Clone, Debug)]
@@ -109,8 +110,8 @@ pub(crate) fn endpoint(address: &str) -> Option<Endpoint> {
         endpoint
             .connect_timeout(CONNECT_LIMIT)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE)
+            .http2_keep_alive_interval(PING_AFTER)
+            .keep_alive_timeout(PING_LIMIT)
             .keep_alive_while_idle(true),
     )
 }

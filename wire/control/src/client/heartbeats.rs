@@ -37,7 +37,9 @@ impl HeartbeatStream {
     /// Sends one heartbeat and waits for its answer: the revision of the view at the leader, or its refusal. On failure the
     /// next call tries the next node; call again at once until it succeeds. Giving up the call keeps the stream.
     pub async fn send(&mut self, heartbeat: OsdHeartbeat) -> Result<Revision, ControlClientError> {
-        let result = match tokio::time::timeout(ANSWER_LIMIT, self.exchange(heartbeat)).await {
+        // Another task may find the leader meanwhile, which must not be given up for this node's failure.
+        let address = self.nodes.supposed_leader();
+        let result = match tokio::time::timeout(ANSWER_LIMIT, self.exchange(&address, heartbeat)).await {
             Ok(result) => result,
             Err(_) => Err(self.unreachable()),
         };
@@ -51,15 +53,15 @@ impl HeartbeatStream {
             Err(ControlClientError::Refused(_)) => {}
             Err(_) => match self.open.take() {
                 Some(open) => self.nodes.forget(&open.address),
-                None => self.nodes.skip(),
+                None => self.nodes.forget(&address),
             },
         }
         result
     }
 
-    async fn exchange(&mut self, heartbeat: OsdHeartbeat) -> Result<Revision, ControlClientError> {
+    async fn exchange(&mut self, address: &str, heartbeat: OsdHeartbeat) -> Result<Revision, ControlClientError> {
         if self.open.is_none() {
-            self.open = Some(self.connect().await?);
+            self.open = Some(self.connect(address).await?);
         }
         let tried = self.unreachable();
         let open = self.open.as_mut().expect("opened above");
@@ -82,8 +84,8 @@ impl HeartbeatStream {
         }
     }
 
-    async fn connect(&self) -> Result<Open, ControlClientError> {
-        let (address, connected) = self.nodes.connect().await;
+    async fn connect(&self, address: &str) -> Result<Open, ControlClientError> {
+        let (address, connected) = self.nodes.connect_to(address.to_owned()).await;
         let mut client = connected.map_err(|_| self.unreachable())?;
         let (sender, receiver) = mpsc::channel(1);
         match client.heartbeats(ReceiverStream::new(receiver)).await {

@@ -159,8 +159,14 @@ impl ControlClient {
             let message = proto::ControlRequest::from(request.clone());
             // Goes on after the first answer: that node may have lost its leader without knowing.
             tokio::spawn(tokio::time::timeout(ANYWHERE_LIMIT, async move {
-                let mut client = nodes.connect_to(address).await.1.ok()?;
-                let answer = client.request(message).await.ok()?.into_inner();
+                let mut client = nodes.connect_to(address.clone()).await.1.ok()?;
+                // Nothing else may use this connection, and the certificate that it was made with expires.
+                let answer = client.request(message).await.inspect_err(|status| {
+                    if status.code() == tonic::Code::Unauthenticated {
+                        nodes.forget(&address);
+                    }
+                });
+                let answer = answer.ok()?.into_inner();
                 let result: Result<ControlReply, ControlError> = answer.try_into().ok()?;
                 answers.try_send(result.ok()?).ok()
             }));

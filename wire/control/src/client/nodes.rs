@@ -95,15 +95,6 @@ impl Nodes {
         self.try_next(address);
     }
 
-    /// The supposed leader is of no use for now.
-    pub(super) fn skip(&self) {
-        let address = {
-            let known = self.lock();
-            known.addresses[known.supposed_leader].clone()
-        };
-        self.forget(&address);
-    }
-
     /// `from` is of no use for now. Nothing happens if somebody else has gone on already.
     pub(super) fn try_next(&self, from: &str) {
         let mut known = self.lock();
