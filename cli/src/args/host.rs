@@ -63,6 +63,9 @@ pub enum HostCommand {
     Revoke {
         #[arg(value_parser = name)]
         name: Name,
+        /// Even if the metadata service could not spare a node on that host
+        #[arg(long)]
+        force: bool,
     },
     /// Let a host run an OSD whose disk was moved to it
     Assign {

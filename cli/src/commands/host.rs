@@ -29,7 +29,7 @@ pub async fn run(control: &Control, place: &Place, command: HostCommand) -> Resu
     match command {
         HostCommand::List => list(control, own).await,
         HostCommand::Add(args) => add(control, own, args).await,
-        HostCommand::Revoke { name } => revoke(control, own, &name).await,
+        HostCommand::Revoke { name, force } => revoke(control, own, &name, force).await,
         HostCommand::Assign { name, osd } => {
             record_founder(control, own).await?;
             known(control, &name).await?;
@@ -115,7 +115,7 @@ async fn add(control: &Control, own: &Credentials, args: HostAddArgs) -> Result<
     Ok(Output::new(token.clone(), json!({ "name": name, "roles": roles, "expires_at": expires_at, "token": token })))
 }
 
-async fn revoke(control: &Control, own: &Credentials, name: &Name) -> Result<Output, CliError> {
+async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) -> Result<Output, CliError> {
     if own.identity().name == *name {
         let what =
             format!("{name} is this host, and would lock itself out; revoke it from another one with the role admin");
@@ -123,19 +123,24 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name) -> Result<Out
     }
     let Kept { revision, value: host } = known(control, name).await?;
     let had_authority = host.roles.contains(&Role::Mds);
+    if had_authority && !force {
+        check_spare_node(control, name).await?;
+    }
     // A second revocation can't tell which roles the first took, and that one may have been interrupted.
     let is_again = host.roles.is_empty() && host.generation > 0;
-    let knew_keys = is_again || [Role::Osd, Role::Mds, Role::Admin].iter().any(|role| host.roles.contains(role));
+    // Only a mere gateway has nothing but the grants of its own attachments, which the fence ends.
+    let reaches_further = is_again || host.takes_jobs || host.roles.iter().any(|role| *role != Role::Gateway);
     let host = host.revoked();
     let mut change = documents::put(&format!("{HOSTS}{name}"), Some(revision), &host)?;
     change.put.extend(documents::put(&format!("{REVOKED}{name}"), None, &host.generation)?.put);
     documents::change(control.client(), change).await?;
-    let fenced = fence(control, name.as_str()).await?;
-    if knew_keys && control.view().await?.data_path.key.is_some() {
+    // First, since a PG that is down holds the fence up.
+    if reaches_further && control.view().await?.data_path.key.is_some() {
         for _ in 0..KEYS_VALID {
             control.ask(ControlRequest::KeysRotate).await?;
         }
     }
+    let fenced = fence(control, name.as_str()).await?;
     let mut text = format!("{name} is shut out: its certificates and its token are refused.");
     if !fenced.is_empty() {
         text.push_str(&format!(
@@ -147,6 +152,23 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name) -> Result<Out
         text.push_str(" It had the CA's key: if that may be stolen, replace the CA (docs/security.md).");
     }
     Ok(Output::new(text, json!({ "name": name, "revoked": true, "fenced": fenced, "had_authority": had_authority })))
+}
+
+/// Nodes are not known by their hosts, so one that is heard is taken to be on this one.
+async fn check_spare_node(control: &Control, name: &Name) -> Result<(), CliError> {
+    let mut voters = mds::nodes(control).await?;
+    voters.retain(|node| node.votes);
+    let heard = voters.iter().filter(|node| node.heard || node.leads).count();
+    if heard.saturating_sub(1) > voters.len() / 2 {
+        return Ok(());
+    }
+    Err(CliError::Conflict {
+        what: format!(
+            "{heard} of {} metadata nodes are up; if one of them is on {name}, the service loses its majority, and only a restore brings \
+             it back. `ashlar mds remove` that node first; if none of them is there, say --force",
+            voters.len()
+        ),
+    })
 }
 
 /// I/O doesn't pass the metadata service, so the grants that the gateway holds must end at the OSDs. Volumes stay attached: a detach would

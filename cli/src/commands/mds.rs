@@ -31,7 +31,7 @@ pub async fn transfer_leader(control: &Control, id: MdsId) -> Result<Output, Cli
     Ok(Output::new(format!("{id} leads"), json!({ "mds": id.0, "leads": true })))
 }
 
-async fn nodes(control: &Control) -> Result<Vec<MdsNode>, CliError> {
+pub async fn nodes(control: &Control) -> Result<Vec<MdsNode>, CliError> {
     match control.ask(ControlRequest::MdsList).await? {
         ControlReply::MdsNodes(nodes) => Ok(nodes),
         reply => Err(CliError::unexpected("mds list", &reply)),

@@ -156,6 +156,8 @@ fn hosts_join_serve_a_volume_and_are_shut_out() {
 
     says(&h2.cli.fails(&["host", "revoke", "h2"]), "lock itself out");
     says(&h2.cli.fails(&["host", "revoke", "hypervisr"]), "there is no host");
+    h2.wait_for(2, "mds", "heard");
+    says(&h2.cli.fails(&["host", "revoke", "h3"]), "loses its majority");
     says(&h2.cli.ok(&["host", "revoke", "hypervisor"]), "Fenced: v");
     assert!(!matches!(disk.write(0, &[8; 4096]), Ok(Ok(()))), "fenced");
     assert!(Nbd::connect(&nbd, "v").is_err());
