@@ -2,7 +2,7 @@
 
 use ashlar_types::layout::{FailureDomain, OsdPlace, Out, Scope};
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig};
-use ashlar_types::{OsdId, PgId, PoolId};
+use ashlar_types::{Name, OsdId, PgId, PoolId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// OSDs that were removed stay in the metadata service, so that none comes back by itself. They are nobody else's business.
@@ -156,31 +156,54 @@ pub fn size(capacity: u64, place: &OsdPlace) -> u128 {
     if place.takes_nothing() { 0 } else { u128::from(capacity) * u128::from(place.weight) }
 }
 
-/// How many copies each of these OSDs, by copies and size, would have if all had as many as their sizes call for. At most one of each of so many PGs:
-/// what a large disk can't have for that the others share.
-pub fn shares(osds: &[(u32, u128)], pgs: usize) -> Vec<f64> {
-    let mut largest_first: Vec<usize> = (0..osds.len()).filter(|at| osds[*at].1 > 0).collect();
-    largest_first.sort_by_key(|at| std::cmp::Reverse(osds[*at].1));
-    let mut copies: f64 = largest_first.iter().map(|at| f64::from(osds[*at].0)).sum();
-    let mut size: f64 = largest_first.iter().map(|at| osds[*at].1 as f64).sum();
-    let mut shares = vec![0.0; osds.len()];
-    for at in largest_first {
-        let own = osds[at].1 as f64;
-        shares[at] = (copies * own / size).min(pgs as f64);
-        copies -= shares[at];
-        size -= own;
+/// What decides how many copies an OSD is to have.
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    pub host: String,
+    /// Bytes.
+    pub capacity: u64,
+    pub place: OsdPlace,
+    pub class: Option<Name>,
+}
+
+pub fn candidates(view: &ClusterView) -> BTreeMap<OsdId, Candidate> {
+    let candidate = |osd: &OsdInfo| Candidate {
+        host: osd.host.clone(),
+        capacity: osd.capacity,
+        place: place(view, osd.id),
+        class: view.layout.as_ref().and_then(|layout| layout.classes.get(&osd.id)).cloned(),
+    };
+    view.osds.values().map(|osd| (osd.id, candidate(osd))).collect()
+}
+
+/// How many copies each OSD would have if every pool were spread by size over the OSDs of its scope; those that would have none are left out.
+/// At most one of each PG: what a large disk can't have for that the others share. `grown`: pools with more PGs than the view tells.
+pub fn shares(
+    view: &ClusterView,
+    osds: &BTreeMap<OsdId, Candidate>,
+    grown: &BTreeMap<PoolId, u32>,
+) -> BTreeMap<OsdId, f64> {
+    let mut shares = BTreeMap::new();
+    for pool in view.pools.values() {
+        let (scope, pgs) = (scope(view, pool.id), f64::from(*grown.get(&pool.id).unwrap_or(&pool.pg_count)));
+        let admitted = osds.iter().filter(|(_, osd)| scope.admits(osd.class.as_ref(), &osd.place.zone));
+        let by_size: BTreeSet<(u128, OsdId)> =
+            admitted.map(|(id, osd)| (size(osd.capacity, &osd.place), *id)).collect();
+        let mut copies = pgs * f64::from(pool.replicas);
+        let mut rest: u128 = by_size.iter().map(|(size, _)| size).sum();
+        for (size, osd) in by_size.into_iter().rev().filter(|(size, _)| *size > 0) {
+            let share = (copies * size as f64 / rest as f64).min(pgs);
+            *shares.entry(osd).or_default() += share;
+            copies -= share;
+            rest -= size;
+        }
     }
     shares
 }
 
 /// How full the fullest OSD is, against its share: 1 where all are equally full. `None` where there is nothing to compare.
-pub fn balance(osds: &[(u32, u128)], pgs: usize) -> Option<f64> {
-    let full = osds
-        .iter()
-        .zip(shares(osds, pgs))
-        .filter(|(_, share)| *share > 0.0)
-        .map(|((on, _), share)| f64::from(*on) / share);
-    full.reduce(f64::max)
+pub fn balance(shares: &BTreeMap<OsdId, f64>, copies_on: impl Fn(OsdId) -> u32) -> Option<f64> {
+    shares.iter().map(|(osd, share)| f64::from(copies_on(*osd)) / share).reduce(f64::max)
 }
 
 #[cfg(test)]
@@ -188,7 +211,7 @@ pub mod tests {
     use super::*;
     use ashlar_types::layout::{Layout, Turnover};
     use ashlar_types::view::PoolInfo;
-    use ashlar_types::{BootId, Epoch, Name};
+    use ashlar_types::{BootId, Epoch};
 
     pub const POOL: PoolId = PoolId(1);
     pub const PG: PgId = PgId { pool: POOL, index: 0 };
@@ -262,14 +285,37 @@ pub mod tests {
         assert!(view.osds.keys().eq(&[OsdId(1), OsdId(2)]));
     }
 
+    /// A pool of 100 PGs on OSDs of these sizes.
+    fn sized(replicas: u8, sizes: &[u64]) -> ClusterView {
+        let mut view = view(&vec!["a"; sizes.len()], replicas, FailureDomain::Osd);
+        view.pools.values_mut().for_each(|pool| pool.pg_count = 100);
+        view.osds.values_mut().zip(sizes).for_each(|(osd, size)| osd.capacity = size << 30);
+        view
+    }
+
+    fn shares_in(view: &ClusterView) -> BTreeMap<OsdId, f64> {
+        shares(view, &candidates(view), &BTreeMap::new())
+    }
+
+    #[test]
+    fn an_osd_has_no_share_of_a_pool_of_another_zone() {
+        let mut view = sized(1, &[1, 1, 1]);
+        (1..=2).for_each(|osd| set_place(&mut view, osd, |place| place.zone = "east".into()));
+        let east = Scope { class: None, zone: Name::new("east").ok() };
+        view.layout.as_mut().expect("made with one").scopes.insert(POOL, east);
+        assert_eq!(shares_in(&view), [(OsdId(1), 50.0), (OsdId(2), 50.0)].into());
+    }
+
     #[test]
     fn balance_goes_by_size_and_leaves_out_who_holds_nothing() {
-        let of = |osds: &[(u32, u128)]| balance(osds, 100);
-        assert_eq!(of(&[(10, 1), (20, 2)]), Some(1.0));
-        assert_eq!(of(&[(15, 1), (5, 1)]), Some(1.5));
-        assert_eq!(of(&[(10, 1), (10, 1), (7, 0)]), Some(1.0));
-        assert_eq!(of(&[(0, 1)]), None);
-        assert_eq!(shares(&[(50, 1), (50, 1), (100, 1000)], 100), [50.0, 50.0, 100.0], "one of each PG is the most");
+        let of =
+            |sizes: &[u64], copies: &[u32]| balance(&shares_in(&sized(1, sizes)), |osd| copies[osd.0 as usize - 1]);
+        assert_eq!(of(&[1, 3], &[25, 75]), Some(1.0));
+        assert_eq!(of(&[1, 1], &[75, 25]), Some(1.5));
+        assert_eq!(of(&[1, 1, 0], &[50, 50, 7]), Some(1.0));
+        assert_eq!(of(&[0], &[0]), None);
+        let uneven: Vec<f64> = shares_in(&sized(2, &[1, 1, 1000])).into_values().collect();
+        assert_eq!(uneven, [50.0, 50.0, 100.0], "one of each PG is the most");
         let weighed = OsdPlace { weight: 50, ..OsdPlace::default() };
         assert_eq!(size(10, &weighed) * 2, size(10, &OsdPlace::default()));
     }

@@ -2,7 +2,7 @@
 
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
-use crate::placement;
+use crate::placement::{self, Candidate};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::layout::{MovePlan, MoveReason, OsdChange, OsdPlace, Out, PgMove, Supposition};
 use ashlar_types::view::ClusterView;
@@ -98,15 +98,11 @@ impl Summary {
         let made: Vec<&PgMove> = plan.moves.iter().filter(|next| next.to.is_some()).collect();
         let reasons = [MoveReason::Copies, MoveReason::Out, MoveReason::Domain, MoveReason::Balance];
         let moves_for = |reason| plan.moves.iter().filter(|next| next.reason == reason).count();
-        let (sizes, then) = (sizes(view, &[], plan), sizes(view, suppose, plan));
-        let of = |osd: &OsdId, sizes: &BTreeMap<OsdId, u128>| sizes.get(osd).copied().unwrap_or(0);
-        let copies = || plan.copies.iter();
-        let balance =
-            |pgs, osds: &mut dyn Iterator<Item = (u32, u128)>| placement::balance(&osds.collect::<Vec<_>>(), pgs);
+        let shares = placement::shares(view, &placement::candidates(view), &BTreeMap::new());
+        let shares_then = placement::shares(view, &supposed(view, suppose, plan), &plan.grown);
+        let copies_on = |osd| plan.copies.get(&osd).copied().unwrap_or_default();
         let grown = view.pools.values().filter_map(|p| Some((p.name.to_string(), p.pg_count, *plan.grown.get(&p.id)?)));
         let grown: Vec<(String, u32, u32)> = grown.collect();
-        let pgs_then =
-            view.pgs.len() + grown.iter().map(|(_, now, then)| then.saturating_sub(*now) as usize).sum::<usize>();
         let bytes_of = |pg: PgId| {
             let (whole, parts) = plan.grown.get(&pg.pool).map_or((pg, 1), |pgs| super::growth::origin(view, pg, *pgs));
             bytes.of_pg(whole) / parts
@@ -117,9 +113,14 @@ impl Summary {
             bytes: made.iter().map(|next| bytes_of(next.pg)).sum(),
             grown,
             reasons: reasons.into_iter().map(|r| (r, moves_for(r))).filter(|(_, moves)| *moves > 0).collect(),
-            stuck: copies().filter(|(osd, _)| of(osd, &then) == 0).map(|(_, (_, later))| later).sum(),
-            balance: balance(view.pgs.len(), &mut copies().map(|(osd, (now, _))| (*now, of(osd, &sizes)))),
-            balance_then: balance(pgs_then, &mut copies().map(|(osd, (_, later))| (*later, of(osd, &then)))),
+            stuck: plan
+                .copies
+                .iter()
+                .filter(|(osd, _)| !shares_then.contains_key(osd))
+                .map(|(_, (_, later))| later)
+                .sum(),
+            balance: placement::balance(&shares, |osd| copies_on(osd).0),
+            balance_then: placement::balance(&shares_then, |osd| copies_on(osd).1),
         }
     }
 
@@ -171,35 +172,33 @@ impl Summary {
     }
 }
 
-/// What each OSD is to hold counts by this, if these things were so.
-fn sizes(view: &ClusterView, suppose: &[Supposition], plan: &MovePlan) -> BTreeMap<OsdId, u128> {
-    let known =
-        view.osds.values().map(|osd| (osd.id, (osd.host.as_str(), osd.capacity, placement::place(view, osd.id))));
-    let mut osds: BTreeMap<OsdId, (&str, u64, OsdPlace)> = known.collect();
+/// The OSDs, if these things were so.
+fn supposed(view: &ClusterView, suppose: &[Supposition], plan: &MovePlan) -> BTreeMap<OsdId, Candidate> {
+    let mut osds = placement::candidates(view);
     // New ones get the next ids, in their order.
     let is_new = |osd: &&OsdId| !view.osds.contains_key(osd) && placement::place(view, **osd).out.is_none();
     let mut new = plan.copies.keys().filter(is_new);
     for supposition in suppose {
         match supposition {
             Supposition::Change(osd, change) => {
-                let Some((_, _, place)) = osds.get_mut(osd) else { continue };
+                let Some(Candidate { place, .. }) = osds.get_mut(osd) else { continue };
                 match change {
                     OsdChange::Out(out) => place.out = out.then_some(Out::Asked),
                     OsdChange::Weight(weight) => place.weight = *weight,
-                    OsdChange::Place { .. } => {}
+                    OsdChange::Place { zone, .. } => place.zone.clone_from(zone),
                 }
             }
             Supposition::LoseHost(lost) => {
-                osds.values_mut()
-                    .filter(|(host, ..)| host == lost)
-                    .for_each(|(.., place)| place.out = Some(Out::Silent));
+                osds.values_mut().filter(|osd| osd.host == *lost).for_each(|osd| osd.place.out = Some(Out::Silent));
             }
-            Supposition::Add { host, capacity, .. } => {
-                osds.extend(new.next().map(|id| (*id, (host.as_str(), *capacity, OsdPlace::default()))));
+            Supposition::Add { host, capacity, zone, class, .. } => {
+                let place = OsdPlace { zone: zone.clone(), ..OsdPlace::default() };
+                let osd = Candidate { host: host.clone(), capacity: *capacity, place, class: class.clone() };
+                osds.extend(new.next().map(|id| (*id, osd)));
             }
         }
     }
-    osds.into_iter().map(|(osd, (_, capacity, place))| (osd, placement::size(capacity, &place))).collect()
+    osds
 }
 
 /// How many bytes a second come to the OSDs that are getting copies; `None` where none is, or nothing comes. What clients write there is in it.

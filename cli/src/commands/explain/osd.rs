@@ -7,7 +7,7 @@ use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
 use crate::output::Output;
 use crate::placement;
-use ashlar_types::layout::{MovePlan, OsdPlace, PgMove};
+use ashlar_types::layout::{OsdPlace, PgMove};
 use ashlar_types::view::{ClusterView, OsdInfo};
 use ashlar_types::{OsdId, format_bytes};
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ pub async fn explain(control: &Control, id: OsdId) -> Result<Output, CliError> {
         service: &service,
         copies: placement::copies_on(&view, id),
         leads: view.pgs.values().filter(|config| config.primary == Some(id)).count(),
-        share: share(&view, id, &plan),
+        share: share(&view, id),
         copy_bytes: CopyBytes::new(&view, &service).of_osd(id),
         arriving: moving.arriving.get(&id).copied().unwrap_or(0),
         leaving: moving.leaving.get(&id).copied().unwrap_or(0),
@@ -49,12 +49,8 @@ pub async fn explain(control: &Control, id: OsdId) -> Result<Output, CliError> {
     Ok(Output::new(describe(&facts), to_json(&facts)))
 }
 
-fn share(view: &ClusterView, osd: OsdId, plan: &MovePlan) -> f64 {
-    let copies = |info: &OsdInfo| plan.copies.get(&info.id).map_or(0, |(now, _)| *now);
-    let size = |info: &OsdInfo| placement::size(info.capacity, &placement::place(view, info.id));
-    let osds: Vec<(u32, u128)> = view.osds.values().map(|info| (copies(info), size(info))).collect();
-    let shares = placement::shares(&osds, view.pgs.len());
-    view.osds.keys().zip(shares).find(|(id, _)| **id == osd).map_or(0.0, |(_, share)| share)
+fn share(view: &ClusterView, osd: OsdId) -> f64 {
+    placement::shares(view, &placement::candidates(view), &Default::default()).remove(&osd).unwrap_or(0.0)
 }
 
 fn describe(facts: &Facts<'_>) -> String {
