@@ -1,5 +1,6 @@
 //! What a seed aims its faults at (design.md §5): uniform ones find little.
 
+use crate::plant::Plant;
 use crate::rng::Rng;
 use std::fmt;
 use std::str::FromStr;
@@ -87,6 +88,30 @@ impl Aim {
             left -= aim.weight();
         }
         unreachable!("the draw is below the sum of the weights")
+    }
+}
+
+/// The faults that bring a planted bug to light soonest.
+pub fn aims_for(plant: Plant) -> &'static [Aim] {
+    match plant {
+        Plant::AckBeforeFlush | Plant::NoFlush => &[Aim::PowerLoss],
+        Plant::SkipReconcile => &[Aim::SecondFailure, Aim::IsolatePrimary],
+        Plant::StaleEpochAccepted | Plant::NoReadLease | Plant::ComparedTooEarly => &[Aim::IsolatePrimary],
+        Plant::JoinerNotAwaited | Plant::WriteOnMissingChunk => &[Aim::Joiner],
+        Plant::ForgottenRetryId => &[Aim::BreakConnections],
+        Plant::SplitForgetsRetryIds => &[Aim::Splits],
+        Plant::MinSizeAtAdmissionOnly => &[Aim::BelowMinSize],
+        Plant::BootIdIgnored => &[Aim::LostBoot],
+        Plant::FloorSkipped | Plant::ShrinkWithoutDiscard => &[Aim::TakeOver],
+        Plant::StaleStackRead | Plant::ReadAcrossMerge | Plant::LayerPurgedEarly => &[Aim::Snapshots],
+        Plant::ForgottenBase | Plant::StaleJobWorker => &[Aim::Clones],
+        Plant::ReservationGivenAway => &[Aim::FullDisk],
+        Plant::WipeToldEarly => &[Aim::PowerLoss, Aim::Joiner],
+        Plant::ReplacedNotWiped => &[Aim::PowerLoss, Aim::Snapshots],
+        Plant::LatePrepareAfterReport => &[Aim::PausedPrimary],
+        Plant::DamagedTailVetoes => &[Aim::DamagedTail],
+        Plant::ScratchKept => &[Aim::DiskModes],
+        Plant::UnfencedMove => &[Aim::Moves],
     }
 }
 

@@ -6,15 +6,14 @@ pub mod aim;
 pub mod check;
 pub mod clock;
 mod faults;
-mod machine;
 pub mod net;
-pub mod plant;
+pub use ashlar_plants as plant;
 pub mod queue;
 pub use ashlar_sim_disk::rng;
 pub mod run;
 mod workload;
 mod world;
 
-pub use aim::Aim;
-pub use plant::{Plant, aims_for};
+pub use aim::{Aim, aims_for};
+pub use plant::Plant;
 pub use run::{Options, Reason, SeedReport, Summary, find_plant, run, run_seed};

@@ -31,6 +31,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &["ashlar-mds-core"],
     ),
     ("ashlar-sim-disk", &["ashlar-osd-core", "ashlar-types"], &[]),
+    ("ashlar-plants", &["ashlar-osd-core", "ashlar-types"], &[]),
     ("ashlar-memory-disk", &["ashlar-types"], &[]),
     ("ashlar-hosts", &["ashlar-types"], &[]),
     ("ashlar-powerloss", &[], &[]),

@@ -563,7 +563,7 @@ fn draw_aim(rng: &mut Rng, plant: Option<Plant>) -> crate::aim::Aim {
     let drawn = crate::aim::Aim::draw(rng);
     match plant {
         // Where a bug is planted, three of four seeds aim at it.
-        Some(plant) if rng.permille(750) => *rng.choose(crate::plant::aims_for(plant)).expect("each has an aim"),
+        Some(plant) if rng.permille(750) => *rng.choose(crate::aim::aims_for(plant)).expect("each has an aim"),
         _ => drawn,
     }
 }

@@ -3,9 +3,8 @@
 use super::bad_disk::Trouble;
 use super::{Happening, Input, Process, Purpose, Withheld, World};
 use crate::clock::{Instant, MS};
-use crate::machine::OsdMachine;
 use crate::net::{NetEvent, ProcId};
-use crate::plant::new_machine;
+use crate::plant::{OsdMachine, new_machine};
 use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_osd_core::format::log_batch::BatchHeader;
