@@ -33,7 +33,7 @@ pub(super) fn put_u64_at(bytes: &mut [u8], at: usize, value: u64) {
 }
 
 pub(super) fn check_zero(bytes: &[u8]) -> Result<(), FormatError> {
-    if bytes.iter().all(|b| *b == 0) { Ok(()) } else { Err(FormatError::Reserved) }
+    if super::is_blank(bytes) { Ok(()) } else { Err(FormatError::Reserved) }
 }
 
 /// Takes words off the front of some bytes.

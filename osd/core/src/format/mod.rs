@@ -29,6 +29,11 @@ pub const PAGE_BYTES: usize = BLOCK_BYTES as usize;
 /// The format version that this program writes, and the only one that it reads; but for superblocks, which have a second one.
 pub const FORMAT_VERSION: u32 = 1;
 
+/// Without an early end, so that the compiler uses wide registers: meant for a page or so.
+pub(crate) fn is_blank(bytes: &[u8]) -> bool {
+    bytes.iter().fold(0, |any, byte| any | byte) == 0
+}
+
 /// The disk that a structure must belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {

@@ -20,7 +20,7 @@ use crate::format::checkpoint::{ChainPage, CheckpointBody};
 use crate::format::directory_page::{DirectoryPage, PageRef};
 use crate::format::index_page::{IndexPage, PagePlace};
 use crate::format::superblock::{LOG_AT, SLOTS as SUPERBLOCKS, Superblock, VERSION_MAX};
-use crate::format::{BlockAddr, FormatError, Identity, PAGE_BYTES};
+use crate::format::{BlockAddr, FormatError, Identity, PAGE_BYTES, is_blank};
 use crate::{DiskError, DiskOp, DiskResult};
 use ashlar_types::{ChunkId, PgId};
 use bytes::Bytes;
@@ -318,7 +318,7 @@ impl Mount {
     fn fill_ring(&mut self, at: u64, bytes: &[u8]) {
         let from = (at - LOG_AT) as usize;
         for (page, new) in self.ring[from..from + bytes.len()].chunks_mut(PAGE_BYTES).zip(bytes.chunks(PAGE_BYTES)) {
-            if new.iter().any(|b| *b != 0) {
+            if !is_blank(new) {
                 page.copy_from_slice(new);
             }
         }

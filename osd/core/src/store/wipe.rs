@@ -374,7 +374,5 @@ impl Round {
 }
 
 fn is_zero(bytes: &Bytes, run: Run) -> bool {
-    // In pieces that the compiler looks at with wide registers.
-    let has_none = |piece: &[u8]| piece.iter().fold(0, |any, byte| any | byte) == 0;
-    bytes.len() == run.count as usize * PAGE_BYTES && bytes.chunks_exact(PAGE_BYTES).all(has_none)
+    bytes.len() == run.count as usize * PAGE_BYTES && bytes.chunks_exact(PAGE_BYTES).all(crate::format::is_blank)
 }
