@@ -27,6 +27,7 @@ use ashlar_wire_control::{ControlClient, ControlClientError, MESSAGE_BYTES_MAX};
 use enrolment::{EnrolmentService, Keys};
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_stream::wrappers::ReceiverStream;
@@ -65,7 +66,19 @@ const GOODBYE: Duration = Duration::from_millis(500);
 
 /// Runs a metadata node until `shutdown` is ready, or until it cannot go on. Begins a new data folder if there is none.
 /// Returns `Ok` once everything is stopped and the folder is closed.
-pub async fn run(config: MdsConfig, shutdown: impl Future<Output = ()>) -> Result<(), MdsError> {
+pub async fn run(config: MdsConfig, shutdown: impl Future<Output = ()> + Send) -> Result<(), MdsError> {
+    serve_boxed(config, Box::pin(shutdown)).await
+}
+
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// So the gRPC server is compiled here, once, and not by each caller with that one's optimisation.
+#[inline(never)]
+fn serve_boxed(config: MdsConfig, shutdown: Boxed<'_, ()>) -> Boxed<'_, Result<(), MdsError>> {
+    Box::pin(serve(config, shutdown))
+}
+
+async fn serve(config: MdsConfig, shutdown: Boxed<'_, ()>) -> Result<(), MdsError> {
     let mut settings = config.check()?;
     let keys = config.credentials.as_deref().map(|path| Keys::load(path, settings.cluster)).transpose()?;
     let credentials = keys.as_ref().map(|keys| keys.credentials.clone());
