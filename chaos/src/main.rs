@@ -3,6 +3,10 @@
 use ashlar_chaos::{Aim, Options, Plant, Summary};
 use std::process::ExitCode;
 
+/// As in `ashlar`; a tenth of a seed's time is spent in the system's.
+#[global_allocator]
+static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const USAGE: &str =
     "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--jobs N] [--trace]
        ashlar-chaos plants [--seeds N]     finds each planted bug";
