@@ -140,6 +140,16 @@ fn a_refused_disk_uses_up_no_osd_id() {
 }
 
 #[test]
+fn data_without_a_signature_is_destroyed_only_with_wipe() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let disk = cluster.dir().join("raw").display().to_string();
+    let file = std::fs::File::create(&disk).expect("ours");
+    file.set_len(1 << 30).and_then(|()| file.write_all_at(b"rows", 8192)).expect("sparse");
+    assert!(cluster.fails(&["osd", "create", "--disk", &disk]).contains("--wipe"));
+    assert_eq!(cluster.json(&["osd", "create", "--disk", &disk, "--wipe"])["osd"], 2);
+}
+
+#[test]
 fn a_disk_that_up_refuses_keeps_nothing_else_down() {
     let cluster = Cluster::nothing();
     cluster.keep_ports();
