@@ -32,6 +32,9 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
         return iscsi::run(control, gateway, args).await;
     }
     let is_ours = ours.contains(&gateway);
+    if args.gateway.is_some() && !is_ours {
+        super::gateway::check_registered(control, &gateway).await?;
+    }
     let (mode, read_only) = (mode(&args), args.read_only);
     let request = ControlRequest::Attach { name: args.name.clone(), gateway, mode, read_only };
     let reply = match (mode, &args.name.snapshot) {

@@ -12,6 +12,7 @@ use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway};
 use ashlar_types::view::ClusterView;
+use ashlar_wire_control::ControlClientError;
 use serde_json::json;
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
@@ -21,6 +22,20 @@ pub async fn list(control: &Control) -> Result<Output, CliError> {
         table.row([name, if up { "up" } else { "down" }.into(), or_dash(&host), attachments.to_string(), nbd_address]);
     }
     Ok(Output::new(table.render(), json!(gateways)))
+}
+
+/// Refuses a mistyped name before a volume is taken from its holder for it.
+pub async fn check_registered(control: &Control, name: &str) -> Result<(), CliError> {
+    match all(control).await {
+        Ok(gateways) if gateways.iter().any(|gateway| gateway.name == name) => Ok(()),
+        Ok(_) => {
+            let what = format!("no gateway {name:?} has ever started; `ashlar gateway list` lists those that have");
+            Err(CliError::Conflict { what })
+        }
+        // An older leader doesn't list them.
+        Err(CliError::Control(ControlClientError::NotUnderstood { .. })) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Among those that are up, serve the protocol, and are on `--host` if that is given.

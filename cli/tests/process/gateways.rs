@@ -60,6 +60,8 @@ fn a_gateway_goes_when_no_volume_is_attached_to_it() {
     assert_eq!((both.as_array().map(Vec::len), &both[0]), (Some(2), &first[0]), "the first stays as it was");
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
     cluster.ok(&["volume", "attach", "v", "--gateway", "gateway.2"]);
+    let mistyped = cluster.fails(&["volume", "attach", "v", "--force", "--gateway", "gatway.1"]);
+    assert!(mistyped.contains("gateway list"), "{mistyped}");
     let refused = cluster.fails(&["up", "--gateways", "1"]);
     assert!(refused.contains("v is attached to gateway.2"), "{refused}");
     assert!(cluster.pid("gateway.2").is_some());
