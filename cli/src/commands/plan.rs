@@ -82,6 +82,8 @@ pub struct Summary {
     /// Copies that are only given up.
     pub dropped: usize,
     pub bytes: u64,
+    /// The most of them that come to one OSD.
+    pub osd_bytes_max: u64,
     /// Copies that stay on OSDs that are to hold nothing: no other one may take them.
     pub stuck: u32,
     /// How many moves for each.
@@ -107,10 +109,15 @@ impl Summary {
             let (whole, parts) = plan.grown.get(&pg.pool).map_or((pg, 1), |pgs| super::growth::origin(view, pg, *pgs));
             bytes.of_pg(whole) / parts
         };
+        let mut arriving: BTreeMap<Option<OsdId>, u64> = BTreeMap::new();
+        for next in &made {
+            *arriving.entry(next.to).or_default() += bytes_of(next.pg);
+        }
         Summary {
             copies: made.len(),
             dropped: plan.moves.len() - made.len(),
-            bytes: made.iter().map(|next| bytes_of(next.pg)).sum(),
+            bytes: arriving.values().sum(),
+            osd_bytes_max: arriving.values().copied().max().unwrap_or(0),
             grown,
             reasons: reasons.into_iter().map(|r| (r, moves_for(r))).filter(|(_, moves)| *moves > 0).collect(),
             stuck: plan

@@ -12,6 +12,9 @@ use ashlar_types::layout::MovePlan;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
+/// Bytes a second that an OSD gives recovery however busy its clients are (docs/decisions/059-pacing-recovery.md).
+const OSD_RATE_MIN: u64 = 8 << 20;
+
 pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError> {
     let suppose = args.suppositions();
     let plan = plan::ask(control, suppose.clone()).await?;
@@ -23,6 +26,7 @@ pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError
         "planned": summary.json(),
         "bytes_per_second": rate,
         "seconds": rate.map(|rate| summary.bytes / rate),
+        "seconds_at_least_pace": summary.osd_bytes_max / OSD_RATE_MIN,
         "balance": summary.balance_json(),
         "unavailable": names(&plan.unavailable),
         "read_only": names(&plan.read_only),
@@ -46,6 +50,9 @@ fn describe(plan: &MovePlan, summary: &Summary, rate: Option<u64>) -> String {
             time_text(summary.bytes, rate),
             format_bytes(rate)
         );
+    } else if summary.bytes > 0 {
+        let (time, pace) = (time_text(summary.osd_bytes_max, OSD_RATE_MIN), format_bytes(OSD_RATE_MIN));
+        let _ = writeln!(text, "takes    about {time} at the least pace, {pace}/s to each OSD; less with idle clients");
     }
     if let Some(stuck) = summary.describe_stuck() {
         let _ = writeln!(text, "stays    {stuck}");
@@ -75,6 +82,16 @@ mod tests {
     use super::*;
     use crate::placement::tests::{PG, view};
     use ashlar_types::layout::FailureDomain;
+
+    #[test]
+    fn the_time_is_told_while_nothing_moves() {
+        let view = view(&["a"], 1, FailureDomain::Osd);
+        let (service, plan) = (plan::tests::service(&[0]), MovePlan::default());
+        let mut summary = Summary::new(&view, &plan, &[], &CopyBytes::new(&view, &service));
+        (summary.bytes, summary.osd_bytes_max) = (160 << 20, 80 << 20);
+        let told = describe(&plan, &summary, None);
+        assert!(told.contains("takes    about 10 s"), "{told}");
+    }
 
     #[test]
     fn what_could_not_be_used_is_said() {
