@@ -1,6 +1,6 @@
 //! `ashlar pool`.
 
-use super::{growth, space};
+use super::{growth, move_job, space};
 use crate::args::{OverCommitArg, PoolCommand, PoolCreateArgs, PoolSetArgs};
 use crate::control::Control;
 use crate::error::CliError;
@@ -8,6 +8,7 @@ use crate::output::{Output, Table};
 use crate::placement;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::layout::{PoolSpec, Scope};
+use ashlar_types::recovery::MoveGoal;
 use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{Level, Name};
 use serde_json::{Value, json};
@@ -88,6 +89,7 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
 async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
     let PoolSetArgs { name, pgs, replicas, min_size, failure_domain, scope, over_commit, bin_retention } = args;
     let (mut said, mut json) = (Vec::new(), json!({ "name": name }));
+    let mut begun: Option<MoveGoal> = None;
     if scope.is_given() {
         let view = control.view().await?;
         let before = view.pools.values().find(|pool| pool.name == name).map(|pool| placement::scope(&view, pool.id));
@@ -102,6 +104,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         let reply = control.ask(request).await?;
         let ControlReply::Pool(pool) = reply else { return Err(CliError::unexpected("pool set", &reply)) };
         let view = control.view().await?;
+        begun = replicas.and(Some(MoveGoal::Replicas(pool.id)));
         let apart = placement::apart(&view, pool.id).describe();
         said.push(format!(
             "pool {name} keeps {apart}, and writes need {}; copies move in the background",
@@ -133,7 +136,11 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         });
         json["bin_retention"] = json!(seconds);
     }
-    Ok(Output::new(said.join("\n"), json))
+    let output = Output::new(said.join("\n"), json);
+    match begun {
+        Some(begun) => move_job::announce(control, move |goal| goal == begun, output).await,
+        None => Ok(output),
+    }
 }
 
 fn describe(pool: &PoolInfo, view: &ClusterView) -> String {
