@@ -65,7 +65,7 @@ pub fn of_metadata_nodes(nodes: &[MdsNode]) -> impl Iterator<Item = Problem> + '
             _ => format!("everything works, and would if {spare} more failed"),
         },
         what_to_do: format!(
-            "start it, or check its network; if it is lost for good, `ashlar mds remove {}` and add another",
+            "start it, or check its network; if it is lost for good, add another, then `ashlar mds remove {}`",
             node.id.0
         ),
     })
@@ -75,7 +75,9 @@ pub fn without_leader(tried: &[String]) -> Problem {
     Problem {
         what: format!("no metadata leader answers; tried {}", tried.join(", ")),
         means: "attached volumes work until an OSD fails; nothing can be created, attached or recovered".into(),
-        what_to_do: "start more than half of the metadata nodes, and check the network to them and between them".into(),
+        what_to_do: "start more than half of the metadata nodes, and check the network to them and between them; \
+                     if they are lost for good, docs/recover.md tells how to use `ashlar mds restore`"
+            .into(),
     }
 }
 
