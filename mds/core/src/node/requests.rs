@@ -188,8 +188,10 @@ impl MetadataNode {
     fn propose_pool(&mut self, id: u64, spec: PoolSpec, deadline: Tick, actions: &mut Vec<NodeAction>) {
         match self.state.plan_pool(spec) {
             Ok(command) => self.propose(id, command, deadline, actions),
-            // A new leader may not have applied yet what the caller counts on.
-            Err(_) if !self.raft.raft.commit_to_current_term() => self.reply(id, Err(ControlError::Busy), actions),
+            // The caller may count on what a former leader, or a follower with a faster disk, has applied and this node has not.
+            Err(_) if self.check_up_to_date().is_err() || self.disk.applied < self.raft.raft.raft_log.committed => {
+                self.reply(id, Err(ControlError::Busy), actions)
+            }
             Err(refusal) => self.reply(id, Err(refusal), actions),
         }
     }
