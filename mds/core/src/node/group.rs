@@ -350,7 +350,8 @@ impl MetadataNode {
         }
         if (left.len() - missed.len()) * 2 <= left.len() {
             return Err(ControlError::Invalid(format!(
-                "without {node} no majority would be left: nothing is heard of {}; start it first, or remove it instead",
+                "without {node} no majority would be left: nothing is heard of {}; start it first, or remove it instead. \
+                 The only way to force it is `ashlar mds restore` (docs/recover.md), which interrupts all volumes",
                 missed.join(", ")
             )));
         }

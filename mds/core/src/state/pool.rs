@@ -114,7 +114,7 @@ pub(super) fn check_copies(replicas: u8, min_size: u8, osds: usize) -> Result<()
     }
     if osds < usize::from(replicas) {
         return Err(invalid(format!(
-            "{replicas} copies need {replicas} OSDs, but only {osds} have started; start more OSDs or use fewer copies"
+            "{replicas} copies need {replicas} OSDs, but only {osds} have started and are in; start more OSDs or use fewer copies"
         )));
     }
     Ok(())
