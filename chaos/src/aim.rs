@@ -107,7 +107,8 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::ForgottenBase | Plant::StaleJobWorker => &[Aim::Clones],
         Plant::ReservationGivenAway => &[Aim::FullDisk],
         Plant::WipeToldEarly => &[Aim::PowerLoss, Aim::Joiner],
-        Plant::ReplacedNotWiped => &[Aim::PowerLoss, Aim::Snapshots],
+        // An OSD that starts wipes all that is free.
+        Plant::ReplacedNotWiped => &[Aim::Gentle],
         Plant::LatePrepareAfterReport => &[Aim::PausedPrimary],
         Plant::DamagedTailVetoes => &[Aim::DamagedTail],
         Plant::ScratchKept => &[Aim::DiskModes],
