@@ -8,7 +8,7 @@ use crate::env::Env;
 use crate::pg::Pending;
 use crate::policy::Policy;
 use crate::store::api::StoreOp;
-use ashlar_types::{Duration, Epoch, PgId, Tick};
+use ashlar_types::{Duration, Epoch, IdSet, PgId, Tick};
 use std::collections::BTreeSet;
 
 const STEP_EVERY: Duration = Duration::from_millis(20);
@@ -51,6 +51,8 @@ impl Leaving {
             done.push(pg);
         }
         for (chunk, _) in chunks {
+            // Its layer may have gone while this OSD was away, and the view no longer tells whether it wipes as it frees.
+            env.store.doubt_layers(&IdSet::range(chunk.layer, chunk.layer));
             env.store(pg, StoreOp::DropChunk { pg, chunk }, Pending::Nothing);
         }
         done
