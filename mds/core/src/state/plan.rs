@@ -2,7 +2,7 @@
 //! Nothing here changes the state.
 
 use super::layout::{changed_place, lead_evenly};
-use super::planner::{Copies, Disk, Limits, Planner, Rule, is_shared};
+use super::planner::{Copies, Disk, Limits, Planner, Rule, is_shared, position};
 use super::{ClusterState, Outcome, invalid, not_found};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::layout::{MovePlan, OsdPlace, Out, PgMove, PoolSpec, Scope, Supposition};
@@ -108,14 +108,19 @@ impl ClusterState {
         for osd in pgs.iter().flat_map(|(_, pgs)| pgs).flat_map(|pg| &pg.members) {
             copies.entry(*osd).or_default().0 += 1;
         }
+        let mut disks = self.disks(&sites);
         for (pool, pgs) in &mut pgs {
             let target = self.pg_target(*pool, || self.sizes(*pool, &sites)).count;
             for pg in (self.pg_count(*pool)..target).map(|index| PgId { pool: *pool, index }) {
-                pgs.push(Copies { pg, ..pgs[parent_of(pg).index as usize].clone() });
+                let child = Copies { pg, ..pgs[parent_of(pg).index as usize].clone() };
+                for osd in &child.members {
+                    let disk = position(&disks, *osd);
+                    disks[disk].copies += 1;
+                }
+                pgs.push(child);
                 plan.grown.insert(*pool, target);
             }
         }
-        let mut disks = self.disks(&sites);
         let (moves, pgs) = self.plan(&sites, &mut disks, pgs, Limits::NONE);
         for Copies { pg, members, .. } in pgs {
             members.iter().for_each(|osd| copies.entry(*osd).or_default().1 += 1);

@@ -264,7 +264,7 @@ pub(super) fn is_shared(disks: &[Disk], members: &[OsdId], domain: FailureDomain
     members.iter().any(|osd| !seen.insert(disks[position(disks, *osd)].part(domain)))
 }
 
-fn position(disks: &[Disk], osd: OsdId) -> usize {
+pub(super) fn position(disks: &[Disk], osd: OsdId) -> usize {
     disks.binary_search_by_key(&osd, |disk| disk.osd).expect("every member of a PG is among the disks")
 }
 

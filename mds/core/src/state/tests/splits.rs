@@ -51,6 +51,14 @@ fn a_pool_grows_with_its_osds_and_stays_within_three_percent() {
 }
 
 #[test]
+fn a_plan_may_move_more_copies_off_an_osd_than_it_has_before_the_splits() {
+    let mut cluster = Cluster::with_pool(3, 3);
+    (4..=12).for_each(|osd| cluster.add_osd(osd));
+    let plan = cluster.plan(vec![]);
+    assert!(plan.moves.iter().filter(|next| next.from == Some(OsdId(1))).count() > cluster.copies_on(1));
+}
+
+#[test]
 fn the_target_leaves_room_for_balance_whatever_the_sizes() {
     for (osds, replicas, kinds) in (6..120).flat_map(|osds| [(osds, 2, 1), (osds, 3, 1), (osds, 3, 2), (osds, 1, 5)]) {
         let sizes: Vec<u64> = (0..osds).map(|osd| 7 + osd % kinds).collect();
