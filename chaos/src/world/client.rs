@@ -217,7 +217,7 @@ impl World {
                 }
                 client.falls_back_to.into_iter().for_each(|base| self.history.end_snapshot(base));
                 self.trace(|| format!("client {id} opened {grant:?}"));
-                self.fence_others(id, volume, &gateway, grant.attachment);
+                self.fence_others(id, volume, &gateway, grant.attachment, grant.session);
                 let client = self.clients.get_mut(&id).expect("it was just there");
                 client.placement = Some((grant.pool, grant.placement_key));
                 client.session = grant.session;
@@ -255,7 +255,7 @@ impl World {
     }
 
     /// C2: an attachment is active: who had it before, in an earlier life or at another gateway, is fenced.
-    fn fence_others(&mut self, id: u32, volume: u32, gateway: &str, attachment: AttachmentId) {
+    fn fence_others(&mut self, id: u32, volume: u32, gateway: &str, attachment: AttachmentId, session: SessionId) {
         if self.clients[&id].snapshot.is_some() {
             return;
         }
@@ -264,11 +264,12 @@ impl World {
         let others = self.operator.sessions.iter();
         let fenced: Vec<ClientNumber> = others
             .filter(|(number, v, ..)| *v == volume && *number != own)
-            .filter(|(_, _, g, a)| !is_shared || g == gateway || *a == attachment)
-            .map(|(number, ..)| *number)
+            .filter(|(_, _, g, a, _)| !is_shared || g == gateway || *a == attachment)
+            // A gateway that was paused reads its grant after its successor has: then it is the one that is fenced.
+            .map(|(number, .., other)| if *other > session { own } else { *number })
             .collect();
         fenced.into_iter().for_each(|number| self.history.fence(number));
-        self.operator.sessions.push((own, volume, gateway.to_owned(), attachment));
+        self.operator.sessions.push((own, volume, gateway.to_owned(), attachment, session));
     }
 
     pub(super) fn submit_in(&mut self, id: u32, span: Instant) {

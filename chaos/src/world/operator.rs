@@ -12,7 +12,7 @@ use crate::net::ProcId;
 use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_types::control::{AttachMode, ControlError, ControlReply, ControlRequest, Provision, SnapshotState};
-use ashlar_types::{AttachmentId, DiskName, Name, VolumeId};
+use ashlar_types::{AttachmentId, DiskName, Name, SessionId, VolumeId};
 use std::collections::VecDeque;
 
 #[derive(Debug)]
@@ -20,8 +20,8 @@ pub struct Operator {
     pub process: Process,
     /// What it is going to ask; the first is being asked.
     pub(super) script: VecDeque<ControlRequest>,
-    /// Sessions that were opened: client, volume, gateway, attachment.
-    pub sessions: Vec<(ClientNumber, u32, String, AttachmentId)>,
+    /// Sessions that were opened: client, volume, gateway, attachment, session.
+    pub sessions: Vec<(ClientNumber, u32, String, AttachmentId, SessionId)>,
     last_gateway: u32,
     last_scratch: u32,
     last_snapshot: u32,
