@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// Each test stops its own: RocksDB crashes a process that ends while a thread uses it.
 struct Daemon {
     config: MdsConfig,
     running: Option<Running>,
@@ -95,6 +96,19 @@ async fn view(client: &ControlClient) -> ClusterView {
     }
 }
 
+/// The view once the leader has made the first key of capabilities, which it does by itself.
+async fn view_with_key(client: &ControlClient) -> ClusterView {
+    let begin = Instant::now();
+    loop {
+        let view = view(client).await;
+        if view.data_path.key.is_some() {
+            return view;
+        }
+        assert!(begin.elapsed() < PATIENCE, "no key is made");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 /// Asks for an OSD until one is made; says how long that took.
 async fn create_osd_somehow(client: &ControlClient) -> Duration {
     let begin = Instant::now();
@@ -123,7 +137,7 @@ async fn a_group_of_one_answers_and_restarts_with_its_state() {
     let volume =
         ControlRequest::VolumeCreate { name: name("v"), size: 1 << 30, pool: None, provision: Provision::Thin };
     let ControlReply::Volume(made) = client.request(volume.clone()).await.expect("made") else { panic!("a volume") };
-    let before = view(&client).await;
+    let before = view_with_key(&client).await;
     daemons[0].stop().await;
     daemons[0].start();
     assert_eq!(view(&client).await, before);
@@ -273,14 +287,23 @@ async fn watches_follow_the_leader() {
     let mut watched = ClusterView::default();
     for daemon in &mut daemons {
         create_osd_somehow(&client).await;
-        let expected = view(&client).await;
-        while watched != expected {
-            let change = tokio::time::timeout(PATIENCE, changes.recv()).await.expect("in time").expect("no end");
-            watched.apply(change);
+        let mut expected = view(&client).await;
+        // The leader makes changes of its own, as the first key of capabilities, and one difference may hold several.
+        while watched.revision != expected.revision {
+            if watched.revision < expected.revision {
+                watched.apply(tokio::time::timeout(PATIENCE, changes.recv()).await.expect("in time").expect("no end"));
+            } else {
+                expected = view(&client).await;
+                assert!(expected.revision >= watched.revision, "a read is older than what the watch told before it");
+            }
         }
+        assert_eq!(watched, expected);
         daemon.stop().await;
         create_osd_somehow(&client).await;
         daemon.start();
+    }
+    for daemon in &mut daemons {
+        daemon.stop().await;
     }
 }
 
@@ -325,6 +348,7 @@ async fn an_osd_whose_heartbeats_break_off_goes_down_soon() {
         (200..1400).contains(&took),
         "a broken stream is followed up after the grace, not after silence: {took} ms"
     );
+    daemons[0].stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
