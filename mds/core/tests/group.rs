@@ -223,8 +223,7 @@ fn a_suspected_osd_goes_down_soon_unless_it_is_heard() {
     assert!(is_up(&mut group, 1), "a connection of another process says nothing");
 }
 
-#[test]
-fn suspicions_do_not_leave_a_pg_to_a_member_that_has_been_silent_for_longer() {
+fn with_a_pool_on_three_osds() -> Group {
     let mut group = Group::new(1, 15, |_| {});
     for osd in 1..=3 {
         group.request(create_osd()).expect("decided");
@@ -232,6 +231,12 @@ fn suspicions_do_not_leave_a_pg_to_a_member_that_has_been_silent_for_longer() {
     }
     let pool = ControlRequest::PoolCreate { name: name("p"), replicas: 3, min_size: None, over_commit: None };
     group.request(pool).expect("decided");
+    group
+}
+
+#[test]
+fn suspicions_do_not_leave_a_pg_to_a_member_that_has_been_silent_for_longer() {
+    let mut group = with_a_pool_on_three_osds();
     // The host of the first is lost. The others only lose their connections.
     for osd in 2..=3 {
         let boot = 10 + u64::from(osd);
@@ -250,13 +255,7 @@ fn suspicions_do_not_leave_a_pg_to_a_member_that_has_been_silent_for_longer() {
 
 #[test]
 fn a_leader_that_has_heard_no_member_of_a_pg_leaves_it_to_the_first_that_finds_it() {
-    let mut group = Group::new(1, 15, |_| {});
-    for osd in 1..=3 {
-        group.request(create_osd()).expect("decided");
-        group.request(register(osd, 10 + u64::from(osd))).expect("decided");
-    }
-    let pool = ControlRequest::PoolCreate { name: name("p"), replicas: 3, min_size: None, over_commit: None };
-    group.request(pool).expect("decided");
+    let mut group = with_a_pool_on_three_osds();
     group.run(Duration::from_millis(2500));
     for _ in 0..5 {
         group.send_request(MdsId(1), heartbeat(1, 11, vec![]));
