@@ -229,6 +229,9 @@ pub struct UpArgs {
     /// A block device or file to use as an OSD's disk; repeat it for more OSDs
     #[arg(long, value_name = "PATH", conflicts_with_all = ["osd_size", "preallocate"])]
     pub disk: Vec<PathBuf>,
+    /// Destroy what the new disks hold; those that are OSDs of this cluster are left alone
+    #[arg(long, requires = "disk")]
+    pub wipe: bool,
     /// How many gateways; hosts reach a volume over iSCSI by two of them [default: 1, or as many as there are]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(GATEWAYS_MAX)), allow_hyphen_values = true)]
     pub gateways: Option<u8>,

@@ -90,6 +90,9 @@ pub struct PendingOsd {
     pub bytes: Option<u64>,
     #[serde(default)]
     pub preallocate: bool,
+    /// Not kept for the next `up`: by then the path may name another device.
+    #[serde(skip)]
+    pub wipe: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,12 +6,9 @@ use ashlar_osd_core::format::superblock::{SLOTS, Superblock};
 use ashlar_types::{ClusterId, OsdId};
 use rustix::fs::FallocateFlags;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-
-/// So much of a disk's beginning is zeroes if it counts as blank.
-const BLANK_BYTES: u64 = 1 << 20;
 
 /// How a disk is made ready.
 #[derive(Clone, Copy, Debug)]
@@ -32,21 +29,6 @@ pub fn bytes(path: &Path) -> io::Result<u64> {
 /// `config` don't matter.
 pub async fn check(config: OsdDaemonConfig, new: NewDisk) -> Result<(), CliError> {
     aside(move || check_now(&config, &new)).await
-}
-
-/// Refuses data that [`check`] knows no signature of, as that of plain dm-crypt or of a database on a raw device.
-pub fn check_blank(path: &Path) -> Result<(), CliError> {
-    let mut beginning: Vec<u8> = Vec::new();
-    match File::open(path).and_then(|file| file.take(BLANK_BYTES).read_to_end(&mut beginning)) {
-        Ok(_) if beginning.iter().all(|byte| *byte == 0) => Ok(()),
-        Ok(_) => {
-            let what = format!("disk {} holds data of an unknown kind; --wipe destroys it", path.display());
-            Err(CliError::Conflict { what })
-        }
-        // A file that is yet to be made.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(source) => Err(CliError::File { action: "read", path: path.to_path_buf(), source }),
-    }
 }
 
 /// Writes an empty store for an OSD that has never run.

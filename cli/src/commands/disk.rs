@@ -41,9 +41,6 @@ pub async fn create(control: &Control, place: &Place, mut args: OsdCreateArgs) -
     let config = OsdDaemonConfig { listen, credentials, host: host.clone(), ..config };
     let new = NewDisk { bytes: args.size, preallocate: args.preallocate, force: args.wipe };
     disk::check(config.clone(), new).await?;
-    if !args.wipe {
-        disk::check_blank(&path)?;
-    }
     let (id, cluster) = control.osd_create(host).await?;
     if let Err(failure) = osd_set::describe_new(control, id, args.rack, args.zone, args.class, args.weight).await {
         // It would be in every list as one that never started.

@@ -82,6 +82,7 @@ fn wish(args: &UpArgs) -> Result<Wish, CliError> {
         osd_bytes: args.osd_size,
         preallocate: args.preallocate,
         disks: args.disk.iter().map(absolute).collect::<Result<_, _>>()?,
+        wipe: args.wipe,
     })
 }
 
@@ -113,18 +114,21 @@ async fn begin_cluster(layout: &Layout, wish: &Wish) -> Result<(ClusterFile, Vec
     Ok((cluster, refusals))
 }
 
-/// U2: an OSD without an id is only a wish; one that can't be granted is forgotten, and may be made again.
+/// U2: an OSD without an id is only a wish, and so is `--wipe`; one that can't be granted is forgotten, and may be made again.
 async fn drop_refused(layout: &Layout, cluster: &mut ClusterFile) -> Result<Vec<CliError>, CliError> {
     // A mistake in the file is no disk's fault.
     cluster.id(layout)?;
     let mut refusals = Vec::new();
     for pending in std::mem::take(&mut cluster.pending) {
         let refusal = match pending.id {
-            Some(_) => None,
-            None => check_disk(layout, cluster, &pending).await.err(),
+            Some(_) if !pending.wipe => None,
+            _ => check_disk(layout, cluster, &pending).await.err(),
         };
         match refusal {
-            Some(refusal) => refusals.push(refusal),
+            Some(refusal) => {
+                cluster.osd_ids_unused.extend(pending.id);
+                refusals.push(refusal);
+            }
             None => cluster.pending.push(pending),
         }
     }
@@ -135,6 +139,15 @@ async fn check_disk(layout: &Layout, cluster: &ClusterFile, pending: &PendingOsd
     // Its folder is named after an id that it doesn't have yet; nothing is there.
     let path = pending.disk.clone().unwrap_or_else(|| layout.osd_disk(NO_OSD));
     let config = configs::osd_config(layout, cluster, NO_OSD, &path, "127.0.0.1:0")?;
+    // Devices change their names at boot, and the same `up --wipe` may be run again.
+    if let Some((owner, id)) = pending.wipe.then(|| disk::owner(&path)).flatten()
+        && owner == config.cluster
+        && cluster.osd.iter().any(|osd| osd.id == id)
+    {
+        let what =
+            format!("disk {} holds {id} of this cluster; drain and remove that before you wipe it", path.display());
+        return Err(CliError::Conflict { what });
+    }
     match disk::check(config, new_disk(pending)).await {
         Err(CliError::Osd(OsdError::Failed { reason, .. })) if pending.disk.is_none() => {
             let size = format_bytes(pending.bytes.unwrap_or_default());
@@ -148,7 +161,7 @@ async fn check_disk(layout: &Layout, cluster: &ClusterFile, pending: &PendingOsd
 const NO_OSD: OsdId = OsdId(0);
 
 fn new_disk(pending: &PendingOsd) -> NewDisk {
-    NewDisk { bytes: pending.bytes, preallocate: pending.preallocate, force: false }
+    NewDisk { bytes: pending.bytes, preallocate: pending.preallocate, force: pending.wipe }
 }
 
 fn new_cluster(layout: &Layout) -> Result<ClusterFile, CliError> {

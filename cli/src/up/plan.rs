@@ -16,6 +16,7 @@ pub struct Wish {
     pub osd_bytes: Option<u64>,
     pub preallocate: bool,
     pub disks: Vec<PathBuf>,
+    pub wipe: bool,
 }
 
 /// The OSDs to add. `bytes_of` tells how large a disk is, where it is readable.
@@ -45,7 +46,7 @@ fn plan_disks(wish: &Wish, cluster: &ClusterFile, have: u32) -> Result<Vec<Pendi
         .disks
         .iter()
         .filter(|disk| !is_known(disk))
-        .map(|disk| PendingOsd { disk: Some(disk.clone()), ..PendingOsd::default() })
+        .map(|disk| PendingOsd { disk: Some(disk.clone()), wipe: wish.wipe, ..PendingOsd::default() })
         .collect();
     let total = have.saturating_add(u32::try_from(new.len()).unwrap_or(u32::MAX));
     match wish.osds {
@@ -85,12 +86,16 @@ fn plan_files(
         disk: None,
         bytes: Some(wish.osd_bytes.unwrap_or(OSD_BYTES_DEFAULT)),
         preallocate: wish.preallocate,
+        wipe: false,
     };
     Ok((have..wanted).map(|_| one.clone()).collect())
 }
 
-/// OSDs that an earlier `up` could not finish (for want of space, say) get the size that is asked for now.
+/// OSDs that an earlier `up` could not finish (for want of space, say) get the size and the `--wipe` that are asked for now.
 pub fn correct_unfinished(wish: &Wish, cluster: &mut ClusterFile) {
+    for pending in &mut cluster.pending {
+        pending.wipe = wish.wipe && pending.disk.as_ref().is_some_and(|disk| wish.disks.contains(disk));
+    }
     let Some(bytes) = wish.osd_bytes else { return };
     for pending in cluster.pending.iter_mut().filter(|pending| pending.disk.is_none()) {
         pending.bytes = Some(bytes);
@@ -146,7 +151,8 @@ mod tests {
     fn unfinished_osds_take_on_another_size() {
         let wish = Wish { osd_bytes: Some(2 << 30), ..Wish::default() };
         let mut cluster = cluster(&["/x"]);
-        let unfinished = PendingOsd { id: Some(OsdId(2)), bytes: Some(9 << 30), preallocate: true, disk: None };
+        let unfinished =
+            PendingOsd { id: Some(OsdId(2)), bytes: Some(9 << 30), preallocate: true, ..PendingOsd::default() };
         cluster.pending.push(unfinished.clone());
         assert_eq!(plan(&wish, &cluster, |_| Some(1 << 30)).expect("no contradiction"), vec![]);
         correct_unfinished(&wish, &mut cluster);

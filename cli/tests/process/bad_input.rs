@@ -150,6 +150,21 @@ fn data_without_a_signature_is_destroyed_only_with_wipe() {
 }
 
 #[test]
+fn up_wipes_a_new_disk_if_told_to_and_never_one_of_its_own_osds() {
+    let cluster = Cluster::nothing();
+    cluster.keep_ports();
+    let [disk, renamed] = ["raw", "renamed"].map(|name| cluster.dir().join(name).display().to_string());
+    let file = std::fs::File::create(&disk).expect("ours");
+    file.set_len(1 << 30).and_then(|()| file.write_all_at(b"rows", 900 << 10)).expect("sparse");
+    assert!(cluster.fails(&["up", "--disk", &disk]).contains("--wipe"));
+    cluster.up_again(&["--disk", &disk, "--wipe"]);
+    cluster.ok(&["down"]);
+    std::fs::hard_link(&disk, &renamed).expect("ours");
+    assert!(cluster.fails(&["up", "--disk", &renamed, "--wipe"]).contains("osd.1 of this cluster"));
+    assert_eq!(cluster.up_again(&["--disk", &disk, "--wipe"])["osds"].as_array().map(Vec::len), Some(1));
+}
+
+#[test]
 fn a_disk_that_up_refuses_keeps_nothing_else_down() {
     let cluster = Cluster::nothing();
     cluster.keep_ports();

@@ -1,10 +1,10 @@
-//! What a disk holds already, told by the marks that file systems, partition tables and volume managers leave. `mkfs` destroys none of
-//! them without being forced.
+//! What a disk holds already, told by the marks that file systems, partition tables and volume managers leave. `mkfs` takes only a blank disk
+//! unless it is forced.
 
 use ashlar_osd_core::format::superblock::{SLOTS, Superblock};
 
 /// Bytes from the beginning of a disk that must be looked at.
-pub(crate) const LOOK_BYTES: usize = 256 << 10;
+pub(crate) const LOOK_BYTES: usize = 1 << 20;
 
 struct Mark {
     at: usize,
@@ -46,7 +46,7 @@ const MARKS: &[Mark] = &[
 /// The little-endian magic of ZFS's uberblocks, at every KiB of its ring.
 const ZFS: (std::ops::Range<usize>, [u8; 8]) = (128 << 10..256 << 10, 0x00ba_b10c_u64.to_le_bytes());
 
-/// What the beginning of a disk says that it is; `None` where nothing is known there.
+/// What the beginning of a disk says that it is; `None` if it is blank.
 pub(crate) fn find(beginning: &[u8]) -> Option<String> {
     let superblock = SLOTS.iter().find_map(|at| Superblock::decode(beginning.get(usize::try_from(*at).ok()?..)?).ok());
     if let Some(superblock) = superblock {
@@ -57,7 +57,11 @@ pub(crate) fn find(beginning: &[u8]) -> Option<String> {
     if let Some(mark) = MARKS.iter().find(|m| is_there(m.at, m.bytes)) {
         return Some(mark.name.into());
     }
-    ZFS.0.step_by(1024).any(|at| is_there(at, &ZFS.1)).then(|| "a ZFS pool".into())
+    if ZFS.0.step_by(1024).any(|at| is_there(at, &ZFS.1)) {
+        return Some("a ZFS pool".into());
+    }
+    // Plain dm-crypt leaves no mark, nor does a database on a raw device.
+    beginning.iter().any(|byte| *byte != 0).then(|| "data of an unknown kind".into())
 }
 
 #[cfg(test)]
