@@ -5,7 +5,7 @@ use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, missing, run, run_ok};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 const IMAGE: &str = "256M";
@@ -66,6 +66,25 @@ fn an_image_goes_in_and_comes_out_the_same() {
     cluster.fsck_all();
 }
 
+/// fio writes at random and verifies, run after run, for as long as `work` takes.
+pub fn under_fio(cluster: &Cluster, export: &Export, options: &[&str], work: impl FnOnce() + Send) {
+    std::thread::scope(|scope| {
+        let working = scope.spawn(work);
+        for seed in 7u32.. {
+            let ran = run(Command::new("fio")
+                .args(["--name=verify", "--ioengine=nbd", "--rw=randwrite", "--bs=4k"])
+                .args(["--verify=crc32c", "--do_verify=1", "--verify_fatal=1"])
+                .args([format!("--randseed={seed}"), format!("--uri={}", export.uri)])
+                .args(options)
+                .current_dir(cluster.dir()));
+            assert!(ran.ok && !ran.stderr.contains("verify"), "fio: {}\n{}\n{}", ran.status, ran.stdout, ran.stderr);
+            if working.is_finished() {
+                break;
+            }
+        }
+    });
+}
+
 #[test]
 fn fio_verifies_while_osds_are_killed_and_restarted() {
     let test = "fio_verifies_while_osds_are_killed_and_restarted";
@@ -77,35 +96,21 @@ fn fio_verifies_while_osds_are_killed_and_restarted() {
     }
     let cluster = Cluster::up(&[]);
     let volume = cluster.volume("v", "256MiB");
-    let mut fio = Command::new("fio")
-        .args(["--name=verify", "--ioengine=nbd", "--rw=randwrite", "--bs=4k", "--iodepth=16", "--size=160M"])
-        // Slow enough to still be writing at the second kill.
-        .args(["--verify=crc32c", "--do_verify=1", "--verify_fatal=1", "--rate_iops=4000", "--randseed=7"])
-        .arg(format!("--uri={}", volume.uri))
-        .current_dir(cluster.dir())
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("fio");
     let is_in_sync = |cluster: &Cluster| {
         let pgs = cluster.status()["pgs"].clone();
         pgs["active"] == pgs["total"]
     };
-    for osd in ["1", "2"] {
-        cluster.ok(&["osd", "kill", osd]);
-        wait_until("the loss is noticed", Duration::from_secs(20), || match is_in_sync(&cluster) {
-            true => Err("in sync".into()),
-            false => Ok(()),
-        });
-        assert!(fio.try_wait().expect("our child").is_none(), "fio ended before osd.{osd} was restarted");
-        cluster.ok(&["osd", "start", osd]);
-        cluster.wait_in_sync(Duration::from_secs(60));
-    }
-    let output = fio.wait_with_output().expect("our child");
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "fio: {}\n{out}\n{err}", output.status);
-    assert!(!err.contains("verify"), "{err}");
+    under_fio(&cluster, &volume, &["--iodepth=16", "--size=160M", "--rate_iops=4000"], || {
+        for osd in ["1", "2"] {
+            cluster.ok(&["osd", "kill", osd]);
+            wait_until("the loss is noticed", Duration::from_secs(20), || match is_in_sync(&cluster) {
+                true => Err("in sync".into()),
+                false => Ok(()),
+            });
+            cluster.ok(&["osd", "start", osd]);
+            cluster.wait_in_sync(Duration::from_secs(60));
+        }
+    });
     cluster.wait_in_sync(Duration::from_secs(60));
     cluster.ok(&["down"]);
     cluster.fsck_all();

@@ -1,12 +1,13 @@
 //! Volumes that shrink and grow on a real cluster while clients use them, and while their gateway dies.
 
+use crate::clients::under_fio;
 use crate::support::cluster::{Export, signal};
 use crate::support::nbd::{EINVAL, ENOSPC, Nbd};
 use crate::support::tools::{skipped, wait_until};
 use crate::support::{Cluster, missing, run};
 use rustix::process::Signal;
 use serde_json::Value;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
@@ -54,20 +55,6 @@ fn gateway(cluster: &Cluster) -> i32 {
     found.expect("it runs").1
 }
 
-/// Of the first 24 MiB.
-fn fio(cluster: &Cluster, export: &Export) -> Child {
-    Command::new("fio")
-        .args(["--name=verify", "--ioengine=nbd", "--rw=randwrite", "--bs=4k", "--iodepth=8", "--size=24M"])
-        .args(["--verify=crc32c", "--do_verify=1", "--verify_fatal=1", "--rate_iops=500", "--randseed=7"])
-        .arg(format!("--uri={}", export.uri))
-        .current_dir(cluster.dir())
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("fio")
-}
-
 #[test]
 fn a_volume_shrinks_and_grows_under_fio_and_who_connects_again_sees_it() {
     let test = "a_volume_shrinks_and_grows_under_fio_and_who_connects_again_sees_it";
@@ -79,35 +66,32 @@ fn a_volume_shrinks_and_grows_under_fio_and_who_connects_again_sees_it() {
     }
     let cluster = Cluster::up(&[]);
     let export = cluster.volume("v", "128MiB");
-    let mut fio = fio(&cluster, &export);
     let mut old = connect(&export);
-    for round in 1..=3u8 {
-        assert_eq!([40, 64, 100].map(|mib| write(&mut old, mib * MIB, round)), [Ok(()); 3], "round {round}");
-        // There is data, so it stays, and goes on being written.
-        let line = refused(&cluster, "64MiB", &["--shrink"]);
-        assert!(line.contains("volume v has data behind 67108864 bytes, the first at 67108864; --force"), "{line}");
-        assert_eq!((byte(&mut old, 100 * MIB), write(&mut old, 127 * MIB, round)), (Ok(round), Ok(())));
-        assert_eq!(sized(&cluster, "64MiB", &["--shrink", "--force"]), 64 * MIB);
-        // Who was connected all the while hears of it as of any place behind the end.
-        assert_eq!((byte(&mut old, 100 * MIB), write(&mut old, 64 * MIB, 9)), (Err(EINVAL), Err(ENOSPC)));
-        assert_eq!(write(&mut old, 64 * MIB - 4096, 9), Err(ENOSPC), "over the end");
-        assert_eq!((byte(&mut old, 40 * MIB), write(&mut old, 63 * MIB, round)), (Ok(round), Ok(())));
-        let mut new = connect(&export);
-        assert_eq!((new.size, byte(&mut new, 64 * MIB)), (64 * MIB, Err(EINVAL)));
-        assert_eq!(sized(&cluster, "128MiB", &[]), 128 * MIB);
-        let mut again = connect(&export);
-        assert_eq!((again.size, byte(&mut again, 63 * MIB)), (128 * MIB, Ok(round)));
-        for mib in [64, 100, 127] {
-            assert_eq!(byte(&mut again, mib * MIB), Ok(0), "what was cut off does not come back");
+    under_fio(&cluster, &export, &["--iodepth=8", "--size=24M", "--rate_iops=500"], || {
+        for round in 1..=3u8 {
+            assert_eq!([40, 64, 100].map(|mib| write(&mut old, mib * MIB, round)), [Ok(()); 3], "round {round}");
+            // There is data, so it stays, and goes on being written.
+            let line = refused(&cluster, "64MiB", &["--shrink"]);
+            assert!(line.contains("volume v has data behind 67108864 bytes, the first at 67108864; --force"), "{line}");
+            assert_eq!((byte(&mut old, 100 * MIB), write(&mut old, 127 * MIB, round)), (Ok(round), Ok(())));
+            assert_eq!(sized(&cluster, "64MiB", &["--shrink", "--force"]), 64 * MIB);
+            // Who was connected all the while hears of it as of any place behind the end.
+            assert_eq!((byte(&mut old, 100 * MIB), write(&mut old, 64 * MIB, 9)), (Err(EINVAL), Err(ENOSPC)));
+            assert_eq!(write(&mut old, 64 * MIB - 4096, 9), Err(ENOSPC), "over the end");
+            assert_eq!((byte(&mut old, 40 * MIB), write(&mut old, 63 * MIB, round)), (Ok(round), Ok(())));
+            let mut new = connect(&export);
+            assert_eq!((new.size, byte(&mut new, 64 * MIB)), (64 * MIB, Err(EINVAL)));
+            assert_eq!(sized(&cluster, "128MiB", &[]), 128 * MIB);
+            let mut again = connect(&export);
+            assert_eq!((again.size, byte(&mut again, 63 * MIB)), (128 * MIB, Ok(round)));
+            for mib in [64, 100, 127] {
+                assert_eq!(byte(&mut again, mib * MIB), Ok(0), "what was cut off does not come back");
+            }
+            // The protocol has no word for it, so that who keeps a connection has both sizes in turn.
+            assert_eq!((byte(&mut new, 64 * MIB), byte(&mut old, 100 * MIB)), (Ok(0), Ok(0)));
+            [new, again].into_iter().for_each(Nbd::disconnect);
         }
-        // The protocol has no word for it, so that who keeps a connection has both sizes in turn.
-        assert_eq!((byte(&mut new, 64 * MIB), byte(&mut old, 100 * MIB)), (Ok(0), Ok(0)));
-        [new, again].into_iter().for_each(Nbd::disconnect);
-    }
-    assert!(fio.try_wait().expect("our child").is_none(), "all of that was under load");
-    let output = fio.wait_with_output().expect("our child");
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && !err.contains("verify"), "fio: {}\n{out}\n{err}", output.status);
+    });
     assert!(jobs(&cluster).iter().all(|job| job["state"] == "failed"), "{:?}", jobs(&cluster));
 }
 
