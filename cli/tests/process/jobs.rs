@@ -1,10 +1,9 @@
 //! Jobs on a real cluster: clones that are flattened and volumes that are zeroed, while they are used and while daemons die.
 
 use crate::support::Cluster;
-use crate::support::cluster::{Export, signal};
+use crate::support::cluster::{Export, kill};
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
-use rustix::process::Signal;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -151,7 +150,7 @@ fn a_flatten_outlives_its_gateway_an_osd_and_the_metadata_service() {
             .into_iter()
             .find(|(name, _)| name.starts_with(daemon))
             .unwrap_or_else(|| panic!("{daemon} runs"));
-        signal(pid, Signal::KILL);
+        kill(pid);
         cluster.up_again(&[]);
         wait_until("the job doesn't go on", PATIENCE, || {
             let jobs = jobs(&cluster);
@@ -221,7 +220,7 @@ fn a_job_whose_gateway_is_gone_is_shown_as_waiting_for_one() {
     wait_for_the_middle(&cluster);
     assert!(jobs(&cluster)[0]["gateway"].is_string() && jobs(&cluster)[0]["waits_for"].is_null());
     let (_, pid) = cluster.pids().into_iter().find(|(name, _)| name.starts_with("gateway")).expect("it runs");
-    signal(pid, Signal::KILL);
+    kill(pid);
     wait_until("its worker is taken for alive", PATIENCE, || match jobs(&cluster).remove(0) {
         job if job["state"] == "waiting" && job["gateway"].is_null() && job["waits_for"] == "a gateway" => Ok(()),
         job => Err(job.to_string()),

@@ -1,6 +1,6 @@
 //! `up`, `down`, `osd kill` and `start`: again, interrupted, side by side, grown, contradicted.
 
-use crate::support::cluster::{Daemons, binary, free_port, signal};
+use crate::support::cluster::{Daemons, binary, free_port, kill, signal};
 use crate::support::nbd::{CMD_WRITE, Nbd};
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, run};
@@ -123,7 +123,7 @@ fn a_metadata_node_is_not_moved_away_from_daemons_that_look_for_it() {
     write_pattern(&volume.address, "v");
     let mut client = Nbd::connect(&volume.address, "v").expect("the export is served");
     let mds = cluster.up_again(&[])["mds"][0].as_str().expect("an address").to_owned();
-    signal(cluster.pid("mds.1").expect("runs"), Signal::KILL);
+    kill(cluster.pid("mds.1").expect("runs"));
     let squatter = squat(&mds);
     let line = cluster.run(&["up"]).stderr;
     assert!(

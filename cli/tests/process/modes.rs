@@ -1,11 +1,10 @@
 //! Disk modes through the programs that people use: what is left of what was written, and when; and who is in snapshot groups.
 
 use crate::support::Cluster;
-use crate::support::cluster::{Daemons, Export, binary, free_port, signal};
+use crate::support::cluster::{Daemons, Export, binary, free_port, kill};
 use crate::support::nbd::Nbd;
 use crate::support::run;
 use crate::support::tools::wait_until;
-use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -71,7 +70,7 @@ fn what_is_written_to_a_nonpersistent_disk_outlives_every_process_and_goes_when_
     assert_eq!(read(&mut nbd), 1);
     write(&mut nbd, 2);
     drop(nbd);
-    signal(cluster.pid("gateway").expect("runs"), Signal::KILL);
+    kill(cluster.pid("gateway").expect("runs"));
     cluster.up_again(&[]);
     let mut nbd = connect(&export, "v");
     assert_eq!(read(&mut nbd), 2, "it belongs to the attachment, not to the process");

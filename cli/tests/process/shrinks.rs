@@ -1,7 +1,7 @@
 //! Volumes that shrink and grow on a real cluster while clients use them, and while their gateway dies.
 
 use crate::clients::under_fio;
-use crate::support::cluster::{Export, signal};
+use crate::support::cluster::{Export, kill, signal};
 use crate::support::nbd::{EINVAL, ENOSPC, Nbd};
 use crate::support::tools::{skipped, wait_until};
 use crate::support::{Cluster, missing, run};
@@ -109,7 +109,7 @@ fn a_gateway_that_is_killed_while_it_shrinks_leaves_one_size_or_the_other() {
         cluster.ok(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
         // Gateways ask every other second.
         std::thread::sleep(Duration::from_millis(400 * round));
-        signal(gateway(&cluster), Signal::KILL);
+        kill(gateway(&cluster));
         cluster.up_again(&[]);
         let mut nbd = connect(&export);
         wait_until("the shrink does not end", PATIENCE, || match jobs(&cluster) {

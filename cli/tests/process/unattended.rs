@@ -1,10 +1,9 @@
 //! Whatever runs in the background at the same time ends by itself, whoever dies meanwhile: a merge, a secure delete, a purge, a flatten and zeroing.
 
 use crate::support::Cluster;
-use crate::support::cluster::{Export, signal};
+use crate::support::cluster::{Export, kill};
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
-use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -65,7 +64,7 @@ fn all_that_runs_in_the_background_ends_whoever_is_killed_in_the_middle_of_it() 
         for victim in victims {
             let pids = cluster.pids();
             let (_, pid) = pids.iter().find(|(name, _)| name.starts_with(victim)).expect("it runs");
-            signal(*pid, Signal::KILL);
+            kill(*pid);
             std::thread::sleep(Duration::from_millis(300));
             cluster.up_again(&[]);
         }
