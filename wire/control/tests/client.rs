@@ -6,7 +6,7 @@ use ashlar_types::{ClusterId, MdsId, Name, OsdId, Revision};
 use ashlar_wire_control::proto::control_server::{Control, ControlServer};
 use ashlar_wire_control::{ControlClient, ControlClientError, proto};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
@@ -148,12 +148,18 @@ async fn every_request_ends_by_its_deadline() {
     let (address, _node) = Node::start(|_, _| Act::Silence).await;
     let client = ControlClient::new([address]).expect("a good address");
     let limit = Duration::from_millis(300);
-    let begin = Instant::now();
-    let write = client.request_within(create(), limit).await;
+    // Timers of one runtime ring in order, however long the machine stalls.
+    let ask = async |request: ControlRequest| {
+        tokio::select! {
+            biased;
+            answer = client.request_within(request, limit) => answer,
+            () = tokio::time::sleep(limit * 3 / 2) => panic!("it outlasts its deadline"),
+        }
+    };
+    let write = ask(create()).await;
     assert!(matches!(write, Err(ControlClientError::Refused(ControlError::Undecided))), "{write:?}");
-    let read = client.request_within(ControlRequest::PoolList, limit).await;
+    let read = ask(ControlRequest::PoolList).await;
     assert!(matches!(read, Err(ControlClientError::Unreachable { .. })), "{read:?}");
-    assert!(begin.elapsed() < 3 * limit);
 }
 
 #[tokio::test]
