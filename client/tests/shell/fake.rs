@@ -315,6 +315,11 @@ impl FakeOsd {
         FakeOsd { id, boot, address, acceptor, alive }
     }
 
+    pub fn has_connections(&self) -> bool {
+        // One receiver is the acceptor's.
+        self.alive.receiver_count() > 1
+    }
+
     pub fn kill(self) {
         self.acceptor.abort();
         drop(self.alive);

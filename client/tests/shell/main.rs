@@ -218,7 +218,12 @@ async fn connections_share_a_session_and_one_that_is_opened_again_uses_no_number
         assert_eq!(hellos.last().map(|(_, connection)| *connection), Some(round));
         assert_eq!(hellos.len() as u64, round, "one connection for both");
         drop(second);
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        let closed = async {
+            while setup.osds[0].has_connections() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(PATIENCE, closed).await.expect("a volume that nobody uses is closed");
     }
     assert_eq!(Caller::new(gateway.open("disk").await.expect("attached")).read(0, 1).await, [1]);
 }
