@@ -71,6 +71,10 @@ pub enum CliError {
     Chain { of: String, source: ashlar_types::audit::ChainError },
     #[error("the gateway at {address} does not serve {volume:?} yet: {reason}")]
     Gateway { address: String, volume: String, reason: String },
+    #[error(
+        "the keys are rotated, but {osds} may still accept older ones; stop or restart these, and repeat the command"
+    )]
+    KeysUnconfirmed { osds: String },
     /// Whoever had it may still write to these PGs.
     #[error(
         "volume {name:?} is {done}, but after {} s who had it before is not fenced everywhere: waiting for {pgs}",

@@ -1,6 +1,6 @@
 //! `ashlar host list|add|revoke|assign|refresh`: which hosts the cluster lets in (`ashlar_trust::hosts`).
 
-use super::{barrier, mds};
+use super::{barrier, data_path, mds};
 use crate::args::{HostAddArgs, HostCommand};
 use crate::control::Control;
 use crate::documents::{self, Kept};
@@ -134,13 +134,10 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) 
     let mut change = documents::put(&format!("{HOSTS}{name}"), Some(revision), &host)?;
     change.put.extend(documents::put(&format!("{REVOKED}{name}"), None, &host.generation)?.put);
     documents::change(control.client(), change).await?;
-    // First, since a PG that is down holds the fence up.
-    if reaches_further && control.view().await?.data_path.key.is_some() {
-        for _ in 0..KEYS_VALID {
-            control.ask(ControlRequest::KeysRotate).await?;
-        }
-    }
-    let fenced = fence(control, name.as_str()).await?;
+    // Side by side, since a PG that is down holds the fence up, and a silent OSD the keys.
+    let keys = async { if reaches_further { replace_keys(control, name.as_str()).await } else { Ok(Vec::new()) } };
+    let (osds_down, fenced) = tokio::join!(keys, fence(control, name.as_str()));
+    let (osds_down, fenced) = (osds_down?, fenced?);
     let mut text = format!("{name} is shut out: its certificates and its token are refused.");
     if !fenced.is_empty() {
         text.push_str(&format!(
@@ -148,10 +145,27 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) 
             fenced.join(", ")
         ));
     }
+    if !osds_down.is_empty() {
+        let osds = osds_down.join(", ");
+        text.push_str(&format!(" Down, and so without the new keys: {osds}; stop those that still run."));
+    }
     if had_authority {
         text.push_str(" It had the CA's key: if that may be stolen, replace the CA (docs/security.md).");
     }
-    Ok(Output::new(text, json!({ "name": name, "revoked": true, "fenced": fenced, "had_authority": had_authority })))
+    let value = json!({
+        "name": name, "revoked": true, "fenced": fenced, "osds_down": osds_down, "had_authority": had_authority,
+    });
+    Ok(Output::new(text, value))
+}
+
+/// Ends all capabilities of today. Gives the OSDs of other hosts that are down: one that is merely cut off still accepts them.
+async fn replace_keys(control: &Control, host: &str) -> Result<Vec<String>, CliError> {
+    if control.view().await?.data_path.key.is_none() {
+        return Ok(Vec::new());
+    }
+    data_path::rotate(control, KEYS_VALID).await?;
+    let osds = control.view().await?.osds.into_values();
+    Ok(osds.filter(|osd| !osd.up && osd.host != host).map(|osd| osd.id.to_string()).collect())
 }
 
 /// Nodes are not known by their hosts, so one that is heard is taken to be on this one.

@@ -5,10 +5,14 @@ use crate::support::nbd::Nbd;
 use crate::support::run;
 use crate::support::tools::wait_until;
 use ashlar_trust::{Authority, Credentials, Fingerprint, JoinToken, Key, LIFETIME_DEFAULT, unix_now};
-use ashlar_types::ClusterId;
+use ashlar_types::capability::{Secret, Signature};
 use ashlar_types::control::ControlRequest;
+use ashlar_types::{BootId, ClusterId, KeyNumber, OsdId};
+use ashlar_wire::{Decoder, Hello, HelloStatus, Message, PeerHello, SignedHello, encode};
 use ashlar_wire_control::proto::raft_transport_client::RaftTransportClient;
 use ashlar_wire_control::{ControlClient, Security, dial};
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -173,6 +177,60 @@ fn hosts_join_serve_a_volume_and_are_shut_out() {
     h2.wait_for(0, "osd", "up");
     says(&h2.cli.ok(&["host", "list"]), "revoked");
     says(&h2.cli.ok(&["audit", "list"]), "admin:h2");
+}
+
+/// What osd.1 says to a wrong signature in the name of this key: `Denied` while the key is valid there, then `Expired`.
+fn answer_to_key(address: &str, cluster: ClusterId, key: u64) -> HelloStatus {
+    let from = PeerHello::Osd { id: OsdId(9), boot: BootId(9) };
+    let hello = Hello { cluster, to: OsdId(1), from, connection: 1 };
+    let signature = Signature { key: KeyNumber(key), tag: Secret([0; 32]) };
+    let frame = encode(&Message::SignedHello(SignedHello { hello, scope: None, signature }), cluster);
+    let mut stream = TcpStream::connect(address).expect("connected");
+    let (mut reply, mut decoder) = ([0; 512], Decoder::new(cluster));
+    stream.write_all(&frame.head).and_then(|()| stream.read_exact(&mut reply)).expect("answered");
+    decoder.buffer().extend_from_slice(&reply);
+    match decoder.next().expect("a frame") {
+        Some(Message::HelloReply(reply)) => reply.status,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn osds_refuse_all_old_keys_once_a_host_that_was_more_than_a_gateway_is_revoked() {
+    let (mut h1, _) = Host::first();
+    h1.create_osd();
+    h1.start("osd-1");
+    h1.wait_for(1, "osd", "up");
+    let address = h1.cli.json(&["osd", "list"])[0]["address"].as_str().expect("an address").to_owned();
+    let cluster = h1.credentials("admin").identity().cluster;
+    let key = || h1.cli.json(&["data-path", "status"])["key"].as_u64().expect("a key");
+    let wait_for_answer = |key: u64, expected: HelloStatus| {
+        wait_until("the OSD has the keys", PATIENCE, || {
+            let answer = answer_to_key(&address, cluster, key);
+            if answer == expected { Ok(()) } else { Err(format!("{answer:?}")) }
+        });
+    };
+    wait_for_answer(1, HelloStatus::Denied);
+    h1.invite("hypervisor", "gateway");
+    h1.cli.ok(&["host", "revoke", "hypervisor"]);
+    assert_eq!(key(), 1, "the fence is enough");
+
+    h1.cli.ok(&["host", "add", "worker", "--roles", "gateway", "--jobs"]);
+    for (name, roles) in [("worker", "gateway"), ("front", "api"), ("storage", "osd")] {
+        h1.invite(name, roles);
+        let newest = key() + 1;
+        wait_for_answer(newest, HelloStatus::Denied);
+        h1.cli.ok(&["host", "revoke", name]);
+        if answer_to_key(&address, cluster, newest) != HelloStatus::Expired {
+            // Only an OSD that a busy machine has made seem dead is not waited for.
+            says(&h1.cli.ok(&["audit", "list", "--match", "OsdDown"]), "OsdDown");
+            wait_for_answer(newest, HelloStatus::Expired);
+        }
+    }
+
+    h1.daemons.kill("osd-1");
+    h1.wait_for(0, "osd", "up");
+    assert_eq!(h1.cli.json(&["host", "revoke", "front"])["osds_down"], serde_json::json!(["osd.1"]));
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod config;
 mod enrolment;
 mod listener;
 mod node_thread;
+mod rotation;
 mod server;
 mod store;
 mod transport;

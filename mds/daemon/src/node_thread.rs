@@ -4,6 +4,7 @@
 use crate::MdsError;
 use crate::access::{self, Refusal};
 use crate::caller::{Caller, Denial, Revocations};
+use crate::rotation::Rotation;
 use crate::store::Store;
 use crate::transport::Outgoing;
 use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist};
@@ -13,7 +14,7 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{Duration, Level, Revision, Tick};
 use rustix::time::{ClockId, clock_gettime};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io::Read;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -123,6 +124,8 @@ pub(crate) fn start(
         publish,
         revocations,
         answers: HashMap::new(),
+        rotations_asked: BTreeSet::new(),
+        rotations: Vec::new(),
         last_request: 0,
         timer: now(),
         clock_told: None,
@@ -147,6 +150,9 @@ struct NodeThread {
     revocations: (u64, Revocations),
     /// By the id given to the node; never iterated.
     answers: HashMap<u64, oneshot::Sender<Answer>>,
+    /// Those of `answers` that are to a `KeysRotate`.
+    rotations_asked: BTreeSet<u64>,
+    rotations: Vec<(Rotation, oneshot::Sender<Answer>)>,
     last_request: u64,
     timer: Tick,
     /// When the node was told the wall clock's time last.
@@ -166,6 +172,7 @@ impl NodeThread {
                 return Err(error);
             }
             self.tell();
+            self.answer_rotations();
             let wait = std::time::Duration::from_micros((self.timer - now()).as_micros());
             match inputs.recv_timeout(wait) {
                 Ok(Input::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -191,6 +198,7 @@ impl NodeThread {
                 }
                 self.last_request += 1;
                 self.answers.insert(self.last_request, answer);
+                self.follow_rotations(self.last_request, &request);
                 self.step(NodeEvent::RequestBy { id: self.last_request, request, by: caller.to_string() });
             }
             Input::View { since, answer } => {
@@ -238,17 +246,57 @@ impl NodeThread {
             match action {
                 NodeAction::Persist(persist) => self.unsynced.push(persist),
                 NodeAction::Send { to, bytes } => self.raft_out.send(to, self.node.address(to), bytes),
-                NodeAction::Reply { id, result } => {
-                    if let Some(answer) = self.answers.remove(&id) {
-                        let _ = answer.send(Ok(result));
-                    }
-                }
+                NodeAction::Reply { id, result } => self.reply(id, result),
                 NodeAction::NextTimer(at) => self.timer = at,
                 NodeAction::LeaderChanged { leader } => {
                     tracing::info!(mds = self.node.id().0, leader = leader.map(|l| l.0), "leader changed");
                 }
                 NodeAction::ViewChanged { .. } => {}
                 NodeAction::Failed(error) => self.failed = Some(error.into()),
+            }
+        }
+    }
+
+    fn reply(&mut self, id: u64, result: Result<ControlReply, ControlError>) {
+        let Some(answer) = self.answers.remove(&id) else { return };
+        match (self.rotations_asked.remove(&id), result) {
+            (true, Ok(ControlReply::Done { revision })) => {
+                let osds = self.node.view_since(Revision(0)).osds.into_keys().collect();
+                self.rotations.push((Rotation::new(revision, osds, now()), answer));
+            }
+            (_, result) => {
+                let _ = answer.send(Ok(result));
+            }
+        }
+    }
+
+    fn follow_rotations(&mut self, id: u64, request: &ControlRequest) {
+        match request {
+            ControlRequest::KeysRotate => {
+                self.rotations_asked.insert(id);
+            }
+            ControlRequest::OsdHeartbeat(heartbeat) => {
+                for (rotation, _) in &mut self.rotations {
+                    rotation.on_heartbeat(heartbeat.osd, heartbeat.view);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn answer_rotations(&mut self) {
+        for (rotation, answer) in std::mem::take(&mut self.rotations) {
+            let result = if self.node.is_leader() {
+                rotation.answer(now(), |osd| self.node.state().osd_info(osd).is_some_and(|info| info.up))
+            } else {
+                // The heartbeats go to another node now.
+                Some(Err(ControlError::Undecided))
+            };
+            match result {
+                Some(result) => {
+                    let _ = answer.send(Ok(result));
+                }
+                None => self.rotations.push((rotation, answer)),
             }
         }
     }

@@ -5,6 +5,7 @@
 //! no longer read from, and closed when more than that piles up.
 //! One thread, no lock; the control thread talks to it by a channel and an eventfd.
 
+mod keys;
 mod network;
 mod perf;
 mod secure;
@@ -23,6 +24,7 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage
 use ashlar_types::perf::PerfReport;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, BusyPoll, ClusterId, Duration, OsdId, Revision, Tick};
+use keys::KeyedView;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -181,6 +183,7 @@ pub(crate) struct Shell<C> {
     /// Whether connections have TLS, by the newest view. All that are usable are of that kind.
     has_tls: bool,
     view_revision: Revision,
+    keyed_view: KeyedView,
     handshaker: Handshaker,
     handshake_warning_at: Tick,
     event: Descriptor,
@@ -257,6 +260,7 @@ impl<C: Core> Shell<C> {
             accept_again_at: None,
             has_tls: false,
             view_revision: Revision(0),
+            keyed_view: KeyedView::default(),
             handshaker: Handshaker::new(parts.credentials, parts.port.clone()),
             handshake_warning_at: Tick(0),
             event: parts.port.event,
@@ -438,10 +442,15 @@ impl<C: Core> Shell<C> {
         match message {
             ToData::View(view) => {
                 self.follow_tls(&view);
+                let earlier = self.actions.len();
                 self.event(Event::View(*view));
+                self.keyed_view.on_view(&self.actions[earlier..]);
             }
             ToData::Secured(side, result) => self.on_secured(side, result),
-            ToData::ControlAnswer(id, answer) => self.event(Event::ControlAnswer(id, answer)),
+            ToData::ControlAnswer(id, answer) => {
+                self.keyed_view.on_answer(id, &answer);
+                self.event(Event::ControlAnswer(id, answer));
+            }
             ToData::Connected { osd, serial, result } => self.on_connected(osd, serial, result),
             ToData::Beat(number) => {
                 self.shared.counters.set_usage(self.core.usage());
