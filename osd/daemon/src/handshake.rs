@@ -65,12 +65,23 @@ pub(crate) struct Handshaker {
     dialed: Arc<Semaphore>,
     /// The accepted ones, oldest first.
     inbound: VecDeque<JoinHandle<()>>,
+    inbound_max: usize,
+    patience: Duration,
 }
 
 impl Handshaker {
     pub(crate) fn new(credentials: Option<Credentials>, port: DataPort) -> Handshaker {
         let places = || Arc::new(Semaphore::new(HANDSHAKES_MAX));
-        Handshaker { credentials, port, runtime: None, accepted: places(), dialed: places(), inbound: VecDeque::new() }
+        Handshaker {
+            credentials,
+            port,
+            runtime: None,
+            accepted: places(),
+            dialed: places(),
+            inbound: VecDeque::new(),
+            inbound_max: INBOUND_MAX,
+            patience: HANDSHAKE_TIME,
+        }
     }
 
     /// One that has begun ends with [`ToData::Secured`], unless it was accepted and is dropped for a newer one.
@@ -83,16 +94,16 @@ impl Handshaker {
             none => none
                 .insert(Builder::new_multi_thread().worker_threads(1).thread_name("handshakes").enable_all().build()?),
         };
-        let port = self.port.clone();
+        let (port, patience) = (self.port.clone(), self.patience);
         let handshake = runtime.spawn(async move {
-            let result = tokio::time::timeout(HANDSHAKE_TIME, secure(side, socket, &credentials)).await;
+            let result = tokio::time::timeout(patience, secure(side, socket, &credentials)).await;
             let result = result.unwrap_or_else(|late| Err(late.into()));
             port.send(ToData::Secured(side, result.map_err(Into::into)));
             drop(place);
         });
         if matches!(side, Side::Accepted) {
             self.inbound.retain(|handshake| !handshake.is_finished());
-            if self.inbound.len() >= INBOUND_MAX
+            if self.inbound.len() >= self.inbound_max
                 && let Some(oldest) = self.inbound.pop_front()
             {
                 oldest.abort();
@@ -139,4 +150,44 @@ async fn shake_hands(
             connector.connect(ashlar_trust::server_name(), stream).await?.into_inner().1.into()
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DataPort, Handshaker, Side, ToData};
+    use ashlar_trust::{Authority, Identity, LIFETIME_DEFAULT, Role};
+    use ashlar_types::{ClusterId, OsdId};
+    use std::io::Read;
+    use std::os::unix::net::UnixStream;
+    use std::time::Duration;
+
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn the_oldest_silent_connections_make_room_and_the_newest_get_through() {
+        let (cluster, folder) = (ClusterId(7), tempfile::tempdir().expect("a folder"));
+        let identity = Identity::new(cluster, Role::Osd, "h1".parse().expect("a name"));
+        let authority = Authority::generate(cluster).expect("a CA");
+        let credentials = authority.issue(&identity, LIFETIME_DEFAULT, &folder.path().join("osd")).expect("issued");
+        let (port, inbox) = DataPort::new().expect("an eventfd");
+        let mut handshaker = Handshaker::new(Some(credentials), port);
+        handshaker.inbound_max = 2;
+        // So that none ends by the clock.
+        handshaker.patience = PATIENCE * 100;
+        let [first, second, third, fourth] = [(); 4].map(|()| {
+            let (accepted, peer) = UnixStream::pair().expect("sockets");
+            handshaker.begin(Side::Accepted, accepted.into()).expect("begun");
+            peer
+        });
+        for mut peer in [first, second] {
+            peer.set_read_timeout(Some(PATIENCE)).expect("a socket option");
+            assert_eq!(peer.read(&mut [0]).expect("closed"), 0);
+        }
+        // Those that this OSD dials push nobody out.
+        for peer in [third, fourth] {
+            handshaker.begin(Side::Dialed { osd: OsdId(2), serial: 1 }, peer.into()).expect("begun");
+        }
+        let ends = [(); 4].map(|()| inbox.recv_timeout(PATIENCE).expect("both sides of both end"));
+        assert!(ends.iter().all(|end| matches!(end, ToData::Secured(_, Ok(_)))), "{ends:?}");
+    }
 }
