@@ -115,10 +115,13 @@ impl Chain {
             return Output::new("the trail is empty", json!({ "first": null, "last": null, "hash": null }));
         };
         let (last, hash) = (last.number, hex(&last.hash));
-        Output::new(
-            format!("entries {first} to {last} are one chain, which ends in {hash}"),
-            json!({ "first": first, "last": last, "hash": hash }),
-        )
+        let mut text = format!("entries {first} to {last} are one chain, which ends in {hash}");
+        if first > 1 {
+            text.push_str(&format!(
+                "; those before {first} are gone and not verified: only an earlier export has them"
+            ));
+        }
+        Output::new(text, json!({ "first": first, "last": last, "hash": hash }))
     }
 }
 
@@ -179,4 +182,27 @@ fn from_json(line: &[u8]) -> Option<AuditEntry> {
 
 fn hex(hash: &AuditHash) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AuditEntry, Chain};
+
+    #[test]
+    fn entries_that_were_pushed_out_are_never_passed_over_in_silence() {
+        let mut trail: Vec<AuditEntry> = Vec::new();
+        for at in 0..4 {
+            let entry = AuditEntry::after(trail.last(), at, "admin:h1".into(), "a change".into(), false);
+            trail.push(entry);
+        }
+        // The cluster keeps entries 3 and 4.
+        let verify = |exported: usize| {
+            let mut chain = Chain::default();
+            trail[..exported].iter().for_each(|entry| chain.push(entry).expect("a chain"));
+            chain.follow(trail[2..].to_vec()).map(|_| chain.report().human).map_err(|error| error.to_string())
+        };
+        assert!(verify(0).expect("a chain").contains("those before 3 are gone"));
+        assert!(verify(1).expect_err("a gap").contains("no longer keeps what follows"));
+        assert!(!verify(2).expect("a chain").contains("gone"));
+    }
 }
