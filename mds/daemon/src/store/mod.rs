@@ -12,6 +12,7 @@ use ashlar_types::{ClusterId, MdsId};
 use format::{Damage, Identity, Key, Value};
 use rocksdb::{DB, DBRecoveryMode, Direction, IteratorMode, LogLevel, Options, WriteBatch, WriteOptions};
 use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +95,8 @@ fn node_config(settings: &Settings, cluster: ClusterId) -> NodeConfig {
 
 fn open_db(path: &Path) -> Result<DB, StoreError> {
     let folder = |source| StoreError::Folder { path: path.to_owned(), source };
-    std::fs::create_dir_all(path).map_err(folder)?;
+    // It holds the keys of capabilities, and RocksDB makes its files readable for all.
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(folder)?;
     let has_db = path.join("CURRENT").exists();
     let mut names = std::fs::read_dir(path).map_err(folder)?.flatten().map(|e| e.file_name());
     // A first start that was interrupted leaves these two behind.

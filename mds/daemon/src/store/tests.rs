@@ -5,6 +5,7 @@ use crate::MdsConfig;
 use crate::config::PeerConfig;
 use ashlar_mds_core::node::{EntryKind, HardState, Members, SnapshotRecord};
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
 
 fn settings(folder: &Path, id: u64, cluster: u128) -> Settings {
     let config = MdsConfig {
@@ -168,4 +169,12 @@ fn values_of_version_1_are_read() {
     let entry = format::open(Key::Entry(300), &values[3]).and_then(|value| format::decode_entry(300, value));
     assert_eq!(entry, Ok(LogEntry { index: 300, term: 6, kind: EntryKind::Command, data: vec![300u64 as u8; 3] }));
     assert_eq!(format::open(Key::Identity, &values[0]).and_then(Identity::decode).map(|found| found.id), Ok(MdsId(3)));
+}
+
+#[test]
+fn a_new_folder_is_closed_to_other_users() {
+    let parent = tempfile::tempdir().expect("a folder");
+    let path = parent.path().join("mds");
+    open_db(&path).expect("made");
+    assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o077, 0);
 }
