@@ -23,5 +23,10 @@ pub enum AuditCommand {
         offline: bool,
     },
     /// Append the entries that a file lacks, as lines of JSON
-    Export { file: PathBuf },
+    Export {
+        file: PathBuf,
+        /// Stay and append new entries as they come, so that the file has those that the cluster drops
+        #[arg(long)]
+        follow: bool,
+    },
 }

@@ -5,17 +5,21 @@ use super::time::utc;
 use crate::args::AuditCommand;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, note};
 use ashlar_types::audit::{AuditEntry, AuditHash, AuditPage, ChainError};
 use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_wire_control::ControlClientError;
 use serde_json::{Value, json};
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::time::Duration;
 
 /// Far more than an entry takes.
 const LINE_BYTES_MAX: u64 = 64 << 10;
+/// Far less than it takes to fill the cluster's trail.
+const FOLLOW_PERIOD: Duration = Duration::from_millis(200);
 
 pub async fn run(control: &Control, command: AuditCommand) -> Result<Output, CliError> {
     match command {
@@ -25,7 +29,7 @@ pub async fn run(control: &Control, command: AuditCommand) -> Result<Output, Cli
             chain.follow(entries(control, 0).await?)?;
             Ok(chain.report())
         }
-        AuditCommand::Export { file } => export(control, &file).await,
+        AuditCommand::Export { file, follow } => export(control, &file, follow).await,
     }
 }
 
@@ -49,25 +53,76 @@ async fn list(control: &Control, last: usize, matching: Option<String>) -> Resul
     Ok(Output::new(table.render(), shown.iter().map(to_json).collect()))
 }
 
-async fn export(control: &Control, path: &Path) -> Result<Output, CliError> {
-    let failed = |source| CliError::File { action: "write", path: path.to_owned(), source };
-    let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(path).map_err(failed)?;
-    // Two at once would both append the same.
-    rustix::fs::flock(&file, rustix::fs::FlockOperation::LockExclusive).map_err(|errno| failed(errno.into()))?;
-    let mut chain = read_export(path)?;
-    let new =
-        chain.follow(entries(control, chain.last.as_ref().map_or(0, |last| last.number.saturating_sub(1))).await?)?;
-    let lines: String = new.iter().map(|entry| format!("{}\n", to_json(entry))).collect();
-    let length = file.metadata().map_err(failed)?.len();
-    if let Err(error) = file.write_all(lines.as_bytes()).and_then(|()| file.sync_all()) {
-        // Half a line would look like tampering. Where this fails too, the first error is the one to tell.
-        let _ = file.set_len(length);
-        return Err(failed(error));
+async fn export(control: &Control, path: &Path, follow: bool) -> Result<Output, CliError> {
+    let mut export = Export::open(path)?;
+    if follow {
+        tokio::spawn(control.client().clone().keep_renewed());
+        tokio::select! {
+            failure = export.follow(control) => return Err(failure),
+            // Caught, so that no line is left half written.
+            asked = crate::daemon::asked_to_end() => asked?,
+        }
+    } else {
+        export.catch_up(control).await?;
     }
-    let mut output = chain.report();
-    output.human = format!("{} entries appended to {}; {}", new.len(), path.display(), output.human);
-    output.json["appended"] = new.len().into();
+    let mut output = export.chain.report();
+    output.human = format!("{} entries appended to {}; {}", export.appended, path.display(), output.human);
+    output.json["appended"] = export.appended.into();
     Ok(output)
+}
+
+/// A file that is verified up to its end, and locked: two exports at once would both append the same.
+struct Export<'a> {
+    path: &'a Path,
+    file: File,
+    chain: Chain,
+    appended: usize,
+}
+
+impl Export<'_> {
+    fn open(path: &Path) -> Result<Export<'_>, CliError> {
+        let failed = |source| CliError::File { action: "write", path: path.to_owned(), source };
+        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path).map_err(failed)?;
+        match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(Export { path, file, chain: read_export(path)?, appended: 0 }),
+            Err(rustix::io::Errno::WOULDBLOCK) => {
+                Err(CliError::Conflict { what: format!("another export is writing to {}", path.display()) })
+            }
+            Err(errno) => Err(failed(errno.into())),
+        }
+    }
+
+    async fn catch_up(&mut self, control: &Control) -> Result<(), CliError> {
+        let failed = |source| CliError::File { action: "write", path: self.path.to_owned(), source };
+        let after = self.chain.last.as_ref().map_or(0, |last| last.number.saturating_sub(1));
+        let new = self.chain.follow(entries(control, after).await?)?;
+        if new.is_empty() {
+            return Ok(());
+        }
+        let lines: String = new.iter().map(|entry| format!("{}\n", to_json(entry))).collect();
+        let length = self.file.metadata().map_err(failed)?.len();
+        if let Err(error) = self.file.write_all(lines.as_bytes()).and_then(|()| self.file.sync_all()) {
+            // Half a line would look like tampering. Where this fails too, the first error is the one to tell.
+            let _ = self.file.set_len(length);
+            return Err(failed(error));
+        }
+        self.appended += new.len();
+        Ok(())
+    }
+
+    /// Outlasts outages of the metadata service, and ends at any other failure.
+    async fn follow(&mut self, control: &Control) -> CliError {
+        loop {
+            match self.catch_up(control).await {
+                Ok(()) => {}
+                Err(CliError::Control(outage @ ControlClientError::Unreachable { .. })) => {
+                    note(&format!("{outage}; trying again"));
+                }
+                Err(failure) => return failure,
+            }
+            tokio::time::sleep(FOLLOW_PERIOD).await;
+        }
+    }
 }
 
 /// The ends of what has been verified.
@@ -95,7 +150,7 @@ impl Chain {
             let why = match entries.iter().find(|entry| entry.number >= number) {
                 Some(entry) if entry == last || entry.verify(Some(last)).is_ok() => None,
                 Some(entry) if entry.number - number > 1 => {
-                    Some("it no longer keeps what follows; export to a new file, and more often")
+                    Some("it no longer keeps what follows; export to a new file, with --follow")
                 }
                 _ => Some("it is another cluster's, was restored from a backup, or one of the two was rewritten"),
             };

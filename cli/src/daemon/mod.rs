@@ -75,7 +75,7 @@ fn runtime(threads: usize) -> Result<tokio::runtime::Runtime, CliError> {
 }
 
 /// Returns when the process is asked to end. A second signal ends it at once.
-async fn asked_to_end() -> Result<(), CliError> {
+pub async fn asked_to_end() -> Result<(), CliError> {
     let wrap = |source| CliError::System { what: "cannot wait for signals", source };
     let mut terminate = signal(SignalKind::terminate()).map_err(wrap)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(wrap)?;

@@ -1,6 +1,9 @@
 //! The audit trail of a running cluster, and its export.
 
 use crate::support::Cluster;
+use crate::support::cluster::Daemons;
+use crate::support::tools::wait_until;
+use std::time::Duration;
 
 #[test]
 fn an_export_grows_across_restarts_and_shows_tampering() {
@@ -28,4 +31,27 @@ fn an_export_grows_across_restarts_and_shows_tampering() {
         std::fs::write(&path, forged).expect("ours");
         assert!(cluster.fails(&["audit", "verify", "--offline", &path]).contains(said), "{said}");
     }
+}
+
+#[test]
+fn an_export_that_follows_gets_each_change_across_a_restart_of_the_cluster() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("trail.jsonl").display().to_string();
+    let mut followers = Daemons::default();
+    followers.start("export", &mut cluster.command(&["audit", "export", &path, "--follow"]));
+    let create_and_find = |name: &str| {
+        cluster.ok(&["volume", "create", name, "--size", "8MiB"]);
+        wait_until("the change is not exported", Duration::from_secs(60), || {
+            let text = std::fs::read_to_string(&path).unwrap_or_default();
+            if text.contains(name) { Ok(()) } else { Err(text) }
+        });
+    };
+    create_and_find("earlier-volume");
+    assert!(cluster.fails(&["audit", "export", &path]).contains("another export"));
+    cluster.ok(&["down"]);
+    cluster.up_again(&[]);
+    create_and_find("later-volume");
+    followers.kill("export");
+    assert_eq!(cluster.json(&["audit", "verify", &path])["first"], 1);
 }
