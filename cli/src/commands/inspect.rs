@@ -12,6 +12,11 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// The kernel lets go of the files of an io_uring, and so of the disk's lock, only some time after the OSD's process has ended.
+const IN_USE_PATIENCE: Duration = Duration::from_secs(2);
+const IN_USE_PAUSE: Duration = Duration::from_millis(5);
 
 pub fn inspect(args: &InspectArgs) -> Result<Output, CliError> {
     let file = open(&args.path)?;
@@ -55,10 +60,14 @@ fn open(path: &Path) -> Result<File, CliError> {
 /// A running OSD holds its disk: what it is changing would look like damage.
 pub fn open_stopped(path: &Path) -> Result<File, CliError> {
     let file = open(path)?;
-    match rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared) {
-        Ok(()) => Ok(file),
-        Err(Errno::WOULDBLOCK) => Err(CliError::DiskInUse { path: path.to_owned() }),
-        Err(errno) => Err(CliError::File { action: "lock", path: path.to_owned(), source: errno.into() }),
+    let until = Instant::now() + IN_USE_PATIENCE;
+    loop {
+        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared) {
+            Ok(()) => return Ok(file),
+            Err(Errno::WOULDBLOCK) if Instant::now() < until => std::thread::sleep(IN_USE_PAUSE),
+            Err(Errno::WOULDBLOCK) => return Err(CliError::DiskInUse { path: path.to_owned() }),
+            Err(errno) => return Err(CliError::File { action: "lock", path: path.to_owned(), source: errno.into() }),
+        }
     }
 }
 
