@@ -5,7 +5,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{PidfdFlags, pidfd_open, pidfd_send_signal};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::net::TcpListener;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -176,10 +176,8 @@ impl Cluster {
     pub fn kill_everything(&self) {
         let pids = self.pids();
         pids.iter().for_each(|(_, pid)| signal(*pid, rustix::process::Signal::KILL));
-        wait_until("processes live", Duration::from_secs(20), || match self.pids() {
-            left if left.is_empty() => Ok(()),
-            left => Err(format!("{left:?}")),
-        });
+        // `pids` can't tell when they have ended: a dying process loses its command line before its locks and ports.
+        pids.iter().for_each(|(_, pid)| kill(*pid));
     }
 
     /// Every disk of the stopped cluster is without a fault.
@@ -244,7 +242,8 @@ fn free_ports(count: u16) -> u16 {
     let spread = (std::process::id() % 20) as u16 * 500;
     loop {
         let first = 20_000 + (spread + NEXT.fetch_add(count, Ordering::Relaxed)) % 10_000;
-        if (first..first + count).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
+        // Not by listening: a child that another test starts just then would hold the port until its exec.
+        if (first..first + count).all(|port| TcpStream::connect(("127.0.0.1", port)).is_err()) {
             return first;
         }
     }
