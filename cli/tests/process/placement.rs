@@ -29,6 +29,8 @@ fn of_hosts(osds: usize, osd_out_after: &str) -> Cluster {
     (1..=osds).for_each(|id| configure(&cluster, &format!("osd.{id}"), "host", &format!("\"h{id}\"")));
     configure(&cluster, "mds.1", "osd_out_after", osd_out_after);
     cluster.up_again(&[]);
+    // `up` waits for primaries only. An OSD that came late has to join again, and copies may have moved while only some hosts were renamed.
+    wait_settled(&cluster);
     cluster
 }
 
@@ -47,12 +49,24 @@ fn wait_settled(cluster: &Cluster) {
             return Err(format!("{} {}", status["pgs"], status["moving"]));
         }
         let planned = &cluster.json(&["balance"])["planned"];
+        // Moves that began in between are in neither answer.
+        if cluster.status()["revision"] != status["revision"] {
+            return Err("the view changes".to_owned());
+        }
         if planned["copies"] == 0 && planned["pg_targets"] == json!({}) { Ok(()) } else { Err(planned.to_string()) }
     });
 }
 
+/// An OSD that was short of processor time is reported as cut off or slow for up to 36 s afterwards.
+fn wait_healthy(cluster: &Cluster) {
+    wait_until("there are problems", PATIENCE, || match cluster.run(&["health"]) {
+        health if health.ok && health.stdout.starts_with("healthy") => Ok(()),
+        health => Err(format!("{health:?}")),
+    });
+}
+
 /// Ends the writer also where an assertion fails.
-struct Stop<'a>(&'a AtomicBool);
+pub struct Stop<'a>(pub &'a AtomicBool);
 
 impl Drop for Stop<'_> {
     fn drop(&mut self) {
@@ -125,7 +139,7 @@ fn under_writes(cluster: &Cluster, change: impl FnOnce(&Cluster)) {
     drop(nbd);
     let scrub = cluster.json(&["scrub", "--deep", "--wait"]);
     assert_eq!((&scrub["mismatches"], &scrub["degraded_pgs"]), (&json!(0), &json!([])), "{scrub}");
-    assert_eq!(cluster.status()["problems"], json!([]));
+    wait_healthy(cluster);
     cluster.ok(&["down"]);
     cluster.fsck_all();
 }
@@ -209,7 +223,7 @@ fn what_would_move_and_why_is_told_by_the_code_that_decides() {
         cluster.ok(&["osd", "place", id, "--rack", &format!("r{id}")]);
     }
     assert_eq!(cluster.json(&["pool", "list"])[0]["failure_domain_met"], true);
-    assert_eq!(cluster.status()["problems"], json!([]));
+    wait_healthy(&cluster);
 
     cluster.ok(&["balance", "pause"]);
     assert_eq!(cluster.json(&["balance"])["paused"], true);
@@ -243,7 +257,9 @@ fn a_drain_is_a_job_and_a_dead_disk_is_replaced() {
     assert!(!health.ok && health.stdout.contains("osd.1 is down"), "{health:?}");
     assert_eq!(cluster.json(&["osd", "replace", "1", "--with", "4", "--wait"])["empty"], true);
     cluster.ok(&["osd", "remove", "1"]);
-    assert!(cluster.ok(&["health"]).starts_with("healthy"));
+    // The command has waited for the new copies, whatever else is reported.
+    assert_eq!(cluster.status()["pgs"]["degraded"], 0);
+    wait_healthy(&cluster);
     [2, 3].into_iter().for_each(|id| kill(&cluster, id));
     assert_eq!(nbd.read(0, 4096).expect("connected"), Ok(vec![7; 4096]), "from the new OSD alone");
 }

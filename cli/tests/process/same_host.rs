@@ -9,8 +9,8 @@ use std::time::Duration;
 const CHUNK: u64 = 4 << 20;
 /// So many chunks that every OSD leads some of them.
 const CHUNKS: u64 = 16;
-/// A connection to a process that the view doesn't name yet is opened and given up.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A connection to a process that the view doesn't name yet is opened and given up. An OSD that was reported as slow leads nothing for a minute.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Ends of TCP connections that stand and have this port at either end (proc(5)).
 fn tcp_ends(address: &str) -> usize {
@@ -29,9 +29,14 @@ fn unix_connections(name: &str) -> usize {
 }
 
 /// The gateway and both other OSDs.
-fn wait_for_all_without_tcp(cluster: &Cluster) {
+fn wait_for_all_without_tcp(cluster: &Cluster, gateway: &str) {
+    let mut nbd = Nbd::connect(gateway, "v").expect("the export is served");
     let id = cluster.status()["cluster"].as_str().expect("an id").to_owned();
     wait_until("somebody reaches an OSD by TCP", PATIENCE, || {
+        // The gateway needs an OSD only once that leads something, which may be later than the writes.
+        for chunk in 0..CHUNKS {
+            nbd.read(chunk * CHUNK, 4096).expect("connected").expect("read");
+        }
         let osds = cluster.json(&["osd", "list"]);
         let count = |osd: &Value| {
             let address = osd["address"].as_str().expect("an address");
@@ -58,12 +63,12 @@ fn osds_of_the_same_host_are_reached_without_tcp_also_after_a_restart() {
         }
     };
     write_all(1);
-    wait_for_all_without_tcp(&cluster);
+    wait_for_all_without_tcp(&cluster, &volume.address);
 
     cluster.ok(&["osd", "kill", "2"]);
     write_all(2);
     cluster.ok(&["osd", "start", "2"]);
     cluster.wait_in_sync(PATIENCE);
     write_all(3);
-    wait_for_all_without_tcp(&cluster);
+    wait_for_all_without_tcp(&cluster, &volume.address);
 }

@@ -77,8 +77,12 @@ fn programs_of_two_levels_work_together_until_the_upgrade_is_finished() {
             cluster.work(&mut round);
         }
     }
-    let refused = run(&mut cluster.command(&["upgrade", "finish"]));
-    assert!(refused.stderr.contains("osd.3 must be restarted"), "{refused:?}");
+    // The leader has just started, and knows each daemon's level only from its next heartbeat.
+    wait_until("the refusal does not name osd.3", PATIENCE, || {
+        let refused = run(&mut cluster.command(&["upgrade", "finish"]));
+        assert!(!refused.ok, "{refused:?}");
+        if refused.stderr.contains("osd.3 must be restarted") { Ok(()) } else { Err(refused.stderr) }
+    });
     cluster.exchange("osd-3", &new);
     cluster.until_ok(&["upgrade", "finish"]);
     cluster.work(&mut round);
