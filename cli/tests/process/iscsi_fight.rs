@@ -137,7 +137,8 @@ fn who_was_preempted_writes_nothing_more_while_gateways_are_killed_and_stopped()
                 std::thread::sleep(Duration::from_millis(500));
             });
             std::mem::swap(&mut loser, &mut winner);
-            std::mem::swap(&mut own, &mut other);
+            // A new key: a PREEMPT of the old one may still wait in a stopped gateway, and would rightly end the new registration.
+            (own, other) = (other, other % 200 + 1);
         }
     });
     drop(hosts);
