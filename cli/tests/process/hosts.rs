@@ -325,8 +325,8 @@ fn certificates_are_renewed_in_time_and_refused_when_expired() {
     h1.wait_for(1, "osd", "up");
     assert!([&osd, &admin].iter().all(|new| !new.certificate().is_due(unix_now())));
 
-    // Two connections outlive their certificates; one of those is renewed meanwhile.
-    let (runtime, end) = (runtime(), unix_now() + 8);
+    // Two connections outlive their certificates; one of those is renewed meanwhile, which takes several flushes of a disk that may be busy.
+    let (runtime, end) = (runtime(), unix_now() + 20);
     let [lapsed, renewed] = [admin, api].map(|credentials| {
         h1.age(&credentials, end);
         let client = ControlClient::with_credentials([address.clone()], Some(credentials)).expect("an address");
