@@ -1,5 +1,6 @@
 //! The metadata service changes its nodes while a volume is written.
 
+use crate::placement::Stop;
 use crate::production::ByHand;
 use crate::support::history::History;
 use crate::support::nbd::Nbd;
@@ -43,6 +44,7 @@ fn the_metadata_service_grows_and_exchanges_nodes_while_a_volume_is_written() {
             let mut nbd = Nbd::connect(&address, "v").expect("served");
             history.write_until(&mut nbd, 0, 4000, &stop, &written)
         });
+        let ending = Stop(&stop);
         let more = |what: &str| {
             let before = written.load(Ordering::Relaxed);
             wait_until(what, PATIENCE, || match written.load(Ordering::Relaxed) {
@@ -72,7 +74,7 @@ fn the_metadata_service_grows_and_exchanges_nodes_while_a_volume_is_written() {
         cluster.wait_for_osds();
         cluster.ok(&["volume", "extend", "w", "--size", "2GiB"]);
         more("writes go on under another leader");
-        stop.store(true, Ordering::Relaxed);
+        drop(ending);
         writer.join().expect("no panic").expect("no write failed");
     });
     let mut nbd = Nbd::connect(&address, "v").expect("served");

@@ -1,5 +1,6 @@
 //! The production form: every daemon by hand with its own configuration file, nothing of `up`.
 
+use crate::placement::Stop;
 use crate::support::cluster::{Daemons, binary, free_port};
 use crate::support::history::History;
 use crate::support::nbd::Nbd;
@@ -141,6 +142,7 @@ fn three_metadata_nodes_lose_their_leader_and_io_goes_on() {
             let mut nbd = Nbd::connect(&address, "v").expect("served");
             history.write_until(&mut nbd, 0, 4000, &stop, &written)
         });
+        let ending = Stop(&stop);
         let more = |what: &str| {
             let before = written.load(Ordering::Relaxed);
             wait_until(what, Duration::from_secs(30), || match written.load(Ordering::Relaxed) {
@@ -158,7 +160,7 @@ fn three_metadata_nodes_lose_their_leader_and_io_goes_on() {
         more("writes go on without an OSD");
         cluster.start_mds(leader);
         cluster.ok(&["volume", "create", "w", "--size", "1GiB"]);
-        stop.store(true, Ordering::Relaxed);
+        drop(ending);
         writer.join().expect("no panic").expect("no write failed");
     });
     let mut nbd = Nbd::connect(&address, "v").expect("served");
