@@ -61,9 +61,10 @@ fn the_metadata_service_grows_and_exchanges_nodes_while_a_volume_is_written() {
         cluster.daemons.kill("mds-1");
         let begin = Instant::now();
         cluster.ok(&["volume", "create", "w", "--size", "1GiB"]);
-        // 2 s are the goal, which the simulated group keeps. This machine may have other things to do: the bound is the command's own 10 s.
+        // 2 s are the goal, which the simulated group keeps; this machine may have other things to do.
         let outage = begin.elapsed();
         eprintln!("a volume was created {outage:?} after the leader was killed");
+        assert!(outage < Duration::from_secs(6), "{outage:?}");
         more("writes go on without the first node");
 
         cluster.add_mds();
