@@ -1,6 +1,5 @@
 //! What people and broken machines do wrong: one clear line, nothing destroyed.
 
-use crate::lifecycle::wait_healthy;
 use crate::support::nbd::{EINVAL, EPERM, Nbd};
 use crate::support::tools::{missing, skipped};
 use crate::support::{Cluster, run, run_ok};
@@ -189,7 +188,7 @@ fn a_disk_that_up_refuses_keeps_nothing_else_down() {
     assert_eq!(cluster.pids().len(), 4, "a metadata node, an OSD, a gateway, the API run all the same");
     assert_eq!(cluster.up_again(&[])["started"].as_array().map(Vec::len), Some(0));
     cluster.wait_in_sync(Duration::from_secs(20));
-    wait_healthy(&cluster);
+    cluster.wait_healthy();
     let up = cluster.up_again(&["--osds", "2", "--osd-size", "1GiB"]);
     assert_eq!(up["osds"][1]["id"], 2, "no id was used up");
 }

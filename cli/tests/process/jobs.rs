@@ -1,6 +1,5 @@
 //! Jobs on a real cluster: clones that are flattened and volumes that are zeroed, while they are used and while daemons die.
 
-use crate::lifecycle::wait_healthy;
 use crate::support::Cluster;
 use crate::support::cluster::{Export, kill};
 use crate::support::nbd::Nbd;
@@ -206,7 +205,7 @@ fn a_job_rests_while_its_volume_is_in_the_bin_and_another_rate_does_not_pause_it
     let rests = jobs(&cluster).remove(0);
     assert_eq!((&rests["state"], &rests["paused"]), (&Value::from("paused"), &Value::from(false)));
     assert!(cluster.ok(&["job", "list"]).contains("its volume to be restored from the bin"));
-    wait_healthy(&cluster);
+    cluster.wait_healthy();
     let said = cluster.ok(&["job", "rate", "job.1", "none"]);
     assert!(said.contains("once its volume is out of the bin"), "{said}");
     cluster.ok(&["bin", "restore", "clone"]);

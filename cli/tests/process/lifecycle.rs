@@ -5,7 +5,6 @@ use crate::support::nbd::{CMD_WRITE, Nbd};
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, run};
 use rustix::process::Signal;
-use serde_json::Value;
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -25,16 +24,6 @@ fn assert_pattern(address: &str, export: &str) {
     nbd.disconnect();
 }
 
-/// The status, once it names no problem. On a busy machine an OSD may be found silent or slow, which is told for up to 36 s.
-pub fn wait_healthy(cluster: &Cluster) -> Value {
-    let mut status = Value::Null;
-    wait_until("not healthy", Duration::from_secs(90), || {
-        status = cluster.status();
-        if status["healthy"] == true { Ok(()) } else { Err(status["problems"].to_string()) }
-    });
-    status
-}
-
 #[test]
 fn from_nothing_to_an_attached_volume_within_ten_seconds() {
     let begin = Instant::now();
@@ -44,7 +33,7 @@ fn from_nothing_to_an_attached_volume_within_ten_seconds() {
     write_pattern(&volume.address, "v");
     assert!(took < Duration::from_secs(10), "it took {took:?}");
     cluster.wait_in_sync(Duration::from_secs(20));
-    wait_healthy(&cluster);
+    cluster.wait_healthy();
 }
 
 #[test]

@@ -1,10 +1,9 @@
 //! The metadata service changes its nodes while a volume is written.
 
-use crate::placement::Stop;
 use crate::production::ByHand;
 use crate::support::history::History;
 use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use crate::support::tools::{Stop, wait_until};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 use crate::support::Cluster;
 use crate::support::history::History;
 use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use crate::support::tools::{Stop, wait_until};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -55,23 +55,6 @@ fn wait_settled(cluster: &Cluster) {
         }
         if planned["copies"] == 0 && planned["pg_targets"] == json!({}) { Ok(()) } else { Err(planned.to_string()) }
     });
-}
-
-/// An OSD that was short of processor time is reported as cut off or slow for up to 36 s afterwards.
-fn wait_healthy(cluster: &Cluster) {
-    wait_until("there are problems", PATIENCE, || match cluster.run(&["health"]) {
-        health if health.ok && health.stdout.starts_with("healthy") => Ok(()),
-        health => Err(format!("{health:?}")),
-    });
-}
-
-/// Ends the writer also where an assertion fails.
-pub struct Stop<'a>(pub &'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 #[test]
@@ -139,7 +122,7 @@ fn under_writes(cluster: &Cluster, change: impl FnOnce(&Cluster)) {
     drop(nbd);
     let scrub = cluster.json(&["scrub", "--deep", "--wait"]);
     assert_eq!((&scrub["mismatches"], &scrub["degraded_pgs"]), (&json!(0), &json!([])), "{scrub}");
-    wait_healthy(cluster);
+    cluster.wait_healthy();
     cluster.ok(&["down"]);
     cluster.fsck_all();
 }
@@ -223,7 +206,7 @@ fn what_would_move_and_why_is_told_by_the_code_that_decides() {
         cluster.ok(&["osd", "place", id, "--rack", &format!("r{id}")]);
     }
     assert_eq!(cluster.json(&["pool", "list"])[0]["failure_domain_met"], true);
-    wait_healthy(&cluster);
+    cluster.wait_healthy();
 
     cluster.ok(&["balance", "pause"]);
     assert_eq!(cluster.json(&["balance"])["paused"], true);
@@ -259,7 +242,8 @@ fn a_drain_is_a_job_and_a_dead_disk_is_replaced() {
     cluster.ok(&["osd", "remove", "1"]);
     // The command has waited for the new copies, whatever else is reported.
     assert_eq!(cluster.status()["pgs"]["degraded"], 0);
-    wait_healthy(&cluster);
+    cluster.wait_healthy();
+    assert!(cluster.ok(&["health"]).starts_with("healthy"));
     [2, 3].into_iter().for_each(|id| kill(&cluster, id));
     assert_eq!(nbd.read(0, 4096).expect("connected"), Ok(vec![7; 4096]), "from the new OSD alone");
 }

@@ -1,10 +1,9 @@
 //! The production form: every daemon by hand with its own configuration file, nothing of `up`.
 
-use crate::placement::Stop;
 use crate::support::cluster::{Daemons, binary, free_port};
 use crate::support::history::History;
 use crate::support::nbd::Nbd;
-use crate::support::tools::wait_until;
+use crate::support::tools::{Stop, wait_until};
 use crate::support::{run, run_ok};
 use serde_json::Value;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,5 @@
 //! When volumes get their space, what pools may promise, and where space is said to be.
 
-use crate::lifecycle::wait_healthy;
 use crate::support::Cluster;
 use crate::support::nbd::{CMD_TRIM, ENOSPC, Nbd};
 use crate::support::tools::wait_until;
@@ -114,7 +113,7 @@ fn a_pool_promises_no_more_than_it_is_allowed_to() {
     let cluster = Cluster::up(&[]);
     cluster.ok(&["pool", "create", "small", "--replicas", "3", "--over-commit", "1.5"]);
     cluster.ok(&["volume", "create", "a", "--size", "2GiB", "--pool", "small"]);
-    wait_healthy(&cluster);
+    cluster.wait_healthy();
     cluster.ok(&["volume", "create", "b", "--size", "512MiB", "--pool", "small"]);
     let problems = cluster.status()["problems"].to_string();
     assert!(problems.contains("volumes of pool small are promised 7.5GiB of the 9GiB"), "{problems}");

@@ -1,6 +1,5 @@
 //! `ashlar scrub` on real disks: it reads everything, finds what is damaged, has it repaired, and outlives every process.
 
-use crate::lifecycle::wait_healthy;
 use crate::support::Cluster;
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
@@ -60,7 +59,7 @@ fn a_deep_scrub_compares_every_chunk_and_status_remembers_it() {
     let scrub = cluster.json(&["scrub", "--deep", "--wait"]);
     assert_eq!((&scrub["chunks"], &scrub["done"]), (&Value::from(CHUNKS), &pgs(&cluster)), "{scrub}");
     assert_eq!((&scrub["mismatches"], &scrub["bad_blocks"]), (&Value::from(0), &Value::from(0)), "{scrub}");
-    let status = wait_healthy(&cluster);
+    let status = cluster.wait_healthy();
     assert_eq!(status["scrub"]["to_go"], 0, "{status}");
     let of_pgs = status["scrub"]["pgs"].as_array().expect("a list");
     assert!(of_pgs.iter().all(|pg| pg["last_deep"]["copies"] == 3 && pg["last_deep"]["ended_at"] != 0), "{status}");
@@ -88,7 +87,7 @@ fn a_damaged_block_is_found_and_repaired_from_another_copy() {
     assert_eq!((&scrub["bad_blocks"], &scrub["repaired_blocks"]), (&Value::from(1), &Value::from(1)), "{scrub}");
     let again = cluster.json(&["scrub", "--deep", "--osd", "2", "--wait"]);
     assert_eq!((&again["bad_blocks"], &again["mismatches"]), (&Value::from(0), &Value::from(0)), "{again}");
-    wait_healthy(&cluster);
+    cluster.wait_healthy();
     cluster.ok(&["down"]);
     cluster.fsck_all();
 }

@@ -1,6 +1,5 @@
 //! Volumes that wipe as they free, through the programs that people use, and then looking for what was written on the disks themselves.
 
-use crate::lifecycle::wait_healthy;
 use crate::support::Cluster;
 use crate::support::nbd::{CMD_TRIM, Nbd};
 use crate::support::tools::wait_until;
@@ -56,7 +55,7 @@ fn what_a_volume_overwrites_discards_and_deletes_is_gone_from_all_disks_soon() {
     cluster.ok(&["volume", "detach", "v"]);
     cluster.ok(&["volume", "delete", "v", "--now"]);
     wait_until_left(&cluster, 0);
-    wait_healthy(&cluster);
+    cluster.wait_healthy();
     cluster.kill_everything();
     cluster.fsck_all();
 }

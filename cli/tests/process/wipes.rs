@@ -1,6 +1,5 @@
 //! Deleting securely through the programs that people use, and then looking for what was written on the disks themselves.
 
-use crate::lifecycle::wait_healthy;
 use crate::support::Cluster;
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
@@ -81,7 +80,7 @@ fn nothing_of_a_volume_that_is_deleted_securely_is_left_on_any_disk() {
     cluster.kill_everything();
     cluster.up_again(&[]);
     assert_eq!(wipe_of(&cluster, "1")["state"], "done");
-    wait_healthy(&cluster);
+    cluster.wait_healthy();
     cluster.ok(&["wipe", "forget", "wipe.1"]);
     assert_eq!(cluster.json(&["wipe", "list"]), json!([]));
     cluster.kill_everything();

@@ -180,6 +180,16 @@ impl Cluster {
         pids.iter().for_each(|(_, pid)| kill(*pid));
     }
 
+    /// The status, once it names no problem. On a busy machine an OSD may be found silent or slow, which is told for up to 36 s.
+    pub fn wait_healthy(&self) -> Value {
+        let mut status = Value::Null;
+        wait_until("not healthy", Duration::from_secs(90), || {
+            status = self.status();
+            if status["healthy"] == true { Ok(()) } else { Err(status["problems"].to_string()) }
+        });
+        status
+    }
+
     /// Every disk of the stopped cluster is without a fault.
     pub fn fsck_all(&self) {
         let text = std::fs::read_to_string(self.dir().join("cluster.toml")).expect("written by up");
