@@ -75,6 +75,10 @@ pub struct Global {
     /// ~/.ashlar, the folder of `ashlar up`, else /etc/ashlar, that of `ashlar init` and `join`]
     #[arg(long, global = true, value_name = "DIR|HOST:PORT", value_parser = Place::parse)]
     pub cluster: Option<Place>,
+    /// Give a `volume` or `snapshot` command to the volume API, as the user and project of an openrc ($OS_AUTH_URL and the
+    /// rest) [default: if $ASHLAR_API is 1 and there is no --cluster]
+    #[arg(long, global = true)]
+    pub api: bool,
     /// Print JSON for programs
     #[arg(long, global = true)]
     pub json: bool,

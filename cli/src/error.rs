@@ -54,6 +54,8 @@ pub enum CliError {
     #[error(transparent)]
     Control(#[from] ControlClientError),
     #[error(transparent)]
+    Tenant(#[from] crate::tenant::TenantError),
+    #[error(transparent)]
     Trust(#[from] ashlar_trust::TrustError),
     #[error(transparent)]
     Token(#[from] ashlar_trust::TokenError),

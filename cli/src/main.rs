@@ -25,6 +25,7 @@ mod placement;
 mod private_file;
 mod process;
 mod random;
+mod tenant;
 mod transfer;
 mod up;
 
@@ -37,8 +38,8 @@ use args::{
     OsdAction,
 };
 use ashlar_trust::Role;
-use clap::Parser;
 use clap::error::ErrorKind;
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use commands::{mds, mds_backup, osd_set};
 use control::Control;
 use error::CliError;
@@ -47,12 +48,12 @@ use place::Place;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let command_line = match CommandLine::try_parse() {
-        Ok(command_line) => command_line,
+    let (command_line, given) = match parse() {
+        Ok(parsed) => parsed,
         Err(error) => return usage(&error),
     };
     let as_json = command_line.global.json;
-    let done = run(command_line).and_then(|output| {
+    let done = run(command_line, &given).and_then(|output| {
         output.print(as_json).map_err(|source| CliError::System { what: "cannot print", source })?;
         Ok(output.failure)
     });
@@ -67,6 +68,14 @@ fn main() -> ExitCode {
             ExitCode::from(error.exit_status())
         }
     }
+}
+
+/// The command, and what of it was typed rather than a default.
+fn parse() -> Result<(CommandLine, ArgMatches), clap::Error> {
+    let given = CommandLine::command().try_get_matches()?;
+    let command_line =
+        CommandLine::from_arg_matches(&given).map_err(|error| error.format(&mut CommandLine::command()))?;
+    Ok((command_line, given))
 }
 
 /// Help goes to stdout as it is; a mistake becomes one line.
@@ -85,8 +94,12 @@ fn usage(error: &clap::Error) -> ExitCode {
     ExitCode::from(2)
 }
 
-fn run(command_line: CommandLine) -> Result<Output, CliError> {
-    let Global { cluster: place, json } = command_line.global;
+fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliError> {
+    let switch = std::env::var_os("ASHLAR_API").unwrap_or_default();
+    if tenant::is_chosen(&command_line, &switch.to_string_lossy())? {
+        return block_on(tenant::run(command_line.command, given));
+    }
+    let Global { cluster: place, json, .. } = command_line.global;
     match command_line.command {
         Command::Mds(mds) => match (mds.command, mds.daemon) {
             (Some(action), _) => mds_action(place, action),

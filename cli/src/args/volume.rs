@@ -22,6 +22,9 @@ pub enum VolumeCommand {
         /// [default: the pool `default`]
         #[arg(long, value_parser = name)]
         pool: Option<Name>,
+        /// With --api: its volume type, which says pool and provision [default: the project's]
+        #[arg(long = "type", value_name = "TYPE")]
+        volume_type: Option<String>,
         /// When it gets its space
         #[arg(long, value_name = "MODE", default_value = "thin")]
         provision: ProvisionArg,

@@ -123,7 +123,8 @@ async fn clone(control: &Control, args: &CloneArgs, names: &[Name]) -> Result<Ve
     }
 }
 
-fn stopped(args: &CloneArgs, names: &[Name], made: usize, source: CliError) -> CliError {
+/// Says how to go on, if some are made.
+pub fn stopped(args: &CloneArgs, names: &[Name], made: usize, source: CliError) -> CliError {
     let Some(last) = made.checked_sub(1).and_then(|at| names.get(at)) else { return source };
     CliError::Cloned {
         made,

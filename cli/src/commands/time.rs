@@ -7,6 +7,17 @@ pub fn utc(unix: u64) -> String {
     format!("{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02} UTC", second / 3600, second / 60 % 60, second % 60)
 }
 
+/// Seconds since 1970 of a moment as OpenStack writes it: 2026-11-27T08:30:00.000000.
+pub fn parse_utc(text: &str) -> Option<u64> {
+    let parts = text.get(..19)?.split(['-', 'T', ':']);
+    let numbers: Vec<u64> = parts.map(|part| part.parse().ok()).collect::<Option<_>>()?;
+    let [year @ 1970..=9999, month @ 1..=12, day @ 1..=31, hour, minute, second] = numbers[..] else { return None };
+    // From March on, as in `date`.
+    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
+    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1 - 719_468;
+    Some(days * 86_400 + hour * 3600 + minute * 60 + second)
+}
+
 /// Of days since 1970-01-01. Years begin in March here, so that the day that leap years add is their last; 400 of them have 146,097 days.
 fn date(days: u64) -> (u64, u64, u64) {
     let since_march_0000 = days + 719_468;
@@ -22,7 +33,7 @@ fn date(days: u64) -> (u64, u64, u64) {
 
 #[cfg(test)]
 mod tests {
-    use super::utc;
+    use super::{parse_utc, utc};
 
     #[test]
     fn moments_are_dates() {
@@ -35,6 +46,7 @@ mod tests {
             (4_107_542_400, "2100-03-01 00:00:00 UTC"),
         ] {
             assert_eq!(utc(unix), text);
+            assert_eq!(parse_utc(&text.replace(" UTC", ".5").replace(' ', "T")), Some(unix));
         }
         assert!(utc(u64::MAX).ends_with(" UTC"));
     }

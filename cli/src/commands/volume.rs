@@ -10,6 +10,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::place::Place;
+use crate::tenant::TenantError;
 use ashlar_types::control::{
     AttachmentInfo, ControlReply, ControlRequest, OriginInfo, Provision, SnapshotInfo, SpaceUse, VolumeInfo,
     VolumeState,
@@ -21,7 +22,18 @@ use std::time::Duration;
 
 pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json: bool) -> Result<Output, CliError> {
     match command {
-        VolumeCommand::Create { name, size, pool, provision, disk_mode, wipe_freed, reserve, job: how } => {
+        VolumeCommand::Create { volume_type: Some(_), .. } => Err(TenantError::TypeNeedsApi.into()),
+        VolumeCommand::Create {
+            name,
+            size,
+            pool,
+            volume_type: None,
+            provision,
+            disk_mode,
+            wipe_freed,
+            reserve,
+            job: how,
+        } => {
             job::check(Some(provision.into()), false, how)?;
             mode::check(provision.into(), disk_mode.into())?;
             let patience = Duration::from_secs(reserve.timeout);

@@ -42,5 +42,6 @@ mod same_host;
 mod scrub;
 mod shrinks;
 mod snapshots;
+mod tenants;
 mod unattended;
 mod upgrade;

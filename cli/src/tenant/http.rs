@@ -1,0 +1,122 @@
+//! JSON to and from one service, over http or https. Redirections are not followed: they would carry secrets elsewhere.
+
+use super::TenantError;
+use http_body_util::{BodyExt, Limited};
+use hyper::{Method, Request, StatusCode, Uri};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
+use serde_json::Value;
+use std::error::Error;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longer than the API waits for the metadata service, so that its own explanation arrives.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Shorter than web servers keep a connection, so that none is closed under a request.
+const IDLE_MAX: Duration = Duration::from_secs(2);
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+pub struct Http {
+    pub url: String,
+    client: Client<HttpsConnector<HttpConnector>, String>,
+}
+
+pub struct Answer {
+    pub status: StatusCode,
+    pub token: Option<String>,
+    /// Null if it is no JSON, as the page of a load balancer.
+    pub body: Value,
+}
+
+impl Answer {
+    /// Of a refusal. It stands under one key, whose name depends on the status.
+    pub fn message(&self) -> String {
+        let told = self.body.as_object().and_then(|body| body.values().find_map(|fault| fault["message"].as_str()));
+        told.or(self.status.canonical_reason()).unwrap_or("no reason is given").to_owned()
+    }
+}
+
+impl Http {
+    /// `authorities`: a PEM file of whom to trust instead of those that the machine trusts.
+    pub fn new(url: &str, authorities: Option<&str>) -> Result<Http, TenantError> {
+        let uri = url.parse::<Uri>().ok();
+        let Some(scheme @ ("http" | "https")) = uri.as_ref().and_then(Uri::scheme_str) else {
+            return Err(TenantError::Url { url: url.to_owned() });
+        };
+        let from = authorities.unwrap_or("this machine").to_owned();
+        let connector = connector(scheme, authorities).map_err(|source| TenantError::Authorities { from, source })?;
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_MAX)
+            .build(connector);
+        Ok(Http { url: url.trim_end_matches('/').to_owned(), client })
+    }
+
+    pub async fn send(
+        &self,
+        method: &Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &Value,
+    ) -> Result<Answer, TenantError> {
+        let url = format!("{}{path}", self.url);
+        let mut request = Request::builder().method(method.clone()).uri(url.as_str());
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let request = request.header("accept", "application/json").header("content-type", "application/json");
+        let request = request.body(if body.is_null() { String::new() } else { body.to_string() });
+        let answer = match tokio::time::timeout(PATIENCE, self.exchange(request)).await {
+            Ok(answer) => answer,
+            Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
+        };
+        answer.map_err(|source| TenantError::NoAnswer { request: format!("{method} {url}"), source })
+    }
+
+    async fn exchange(
+        &self,
+        request: hyper::http::Result<Request<String>>,
+    ) -> Result<Answer, Box<dyn Error + Send + Sync>> {
+        let (head, body) = self.client.request(request?).await?.into_parts();
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
+        let token = head.headers.get("x-subject-token").and_then(|token| token.to_str().ok()).map(str::to_owned);
+        Ok(Answer { status: head.status, token, body: serde_json::from_slice(&body).unwrap_or_default() })
+    }
+}
+
+fn connector(scheme: &str, authorities: Option<&str>) -> io::Result<HttpsConnector<HttpConnector>> {
+    let tls = HttpsConnectorBuilder::new();
+    let tls = match (scheme, authorities) {
+        // A machine without certificates of authorities can still ask by http.
+        ("http", _) => tls.with_tls_config(trusting(RootCertStore::empty())?),
+        (_, Some(path)) => tls.with_tls_config(trusting(read_roots(path)?)?),
+        (_, None) => tls.with_provider_and_native_roots(provider())?,
+    };
+    Ok(tls.https_or_http().enable_http1().build())
+}
+
+fn read_roots(path: &str) -> io::Result<RootCertStore> {
+    let text = std::fs::read(path)?;
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let mut roots = RootCertStore::empty();
+    let (added, _) = roots.add_parsable_certificates(certificates.map_err(io::Error::other)?);
+    if added == 0 { Err(io::Error::other("it holds none")) } else { Ok(roots) }
+}
+
+fn trusting(roots: RootCertStore) -> io::Result<ClientConfig> {
+    let config = ClientConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions();
+    Ok(config.map_err(io::Error::other)?.with_root_certificates(roots).with_no_client_auth())
+}
+
+// It has no post-quantum key exchange. The one that does is a C library that takes minutes to compile.
+#[expect(deprecated)]
+fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

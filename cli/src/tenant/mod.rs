@@ -1,0 +1,33 @@
+//! `ashlar volume` and `ashlar snapshot` through the volume API, for who has an openrc and no certificate of the cluster.
+//! Nothing here knows a cluster's folder or its metadata service. Why there are two ways: docs/decisions/062-commands-through-the-api.md.
+
+mod attach;
+mod error;
+mod http;
+mod openrc;
+mod resource;
+mod session;
+mod snapshot;
+mod volume;
+mod way;
+
+pub use error::TenantError;
+pub use way::is_chosen;
+
+use crate::args::Command;
+use crate::error::CliError;
+use crate::output::Output;
+use clap::ArgMatches;
+use openrc::Openrc;
+use session::Session;
+
+/// `given`: what `command` was read from.
+pub async fn run(command: Command, given: &ArgMatches) -> Result<Output, CliError> {
+    way::check(given)?;
+    let session = Session::open(&Openrc::from_environment()).await?;
+    match command {
+        Command::Volume(command) => volume::run(&session, command).await,
+        Command::Snapshot(command) => snapshot::run(&session, command).await,
+        _ => unreachable!("way::check refuses other commands"),
+    }
+}
