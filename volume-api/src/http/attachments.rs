@@ -200,19 +200,16 @@ async fn delete(call: Call, Path(id): Path<String>) -> Result<Json<Remaining>, F
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Act {
+    /// Any value: python-cinderclient sends null, openstacksdk the attachment's id.
     #[serde(rename = "os-complete")]
-    #[schema(value_type = Option<Object>)]
-    complete: Option<Value>,
+    _complete: Value,
 }
 
 /// `os-complete`, from 3.44 on: the host has connected.
 #[utoipa::path(post, path = "/attachments/{id}/action", params(("id" = String, Path)), request_body = Act, responses((status = 204)))]
-async fn act(call: Call, Path(id): Path<String>, Body(body): Body<Act>) -> Result<NoContent, Fault> {
+async fn act(call: Call, Path(id): Path<String>, _: Body<Act>) -> Result<NoContent, Fault> {
     call.since(44)?;
     call.caller.must_be_member("volume:attachment_complete")?;
-    if body.complete.is_none() {
-        return Err(Fault::bad_request("Invalid input: os-complete is missing."));
-    }
     call.change(|draft| attachment::complete(draft, &call.caller, &id)).await?;
     Ok(NoContent(204))
 }

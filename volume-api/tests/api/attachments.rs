@@ -292,3 +292,16 @@ async fn a_volume_stays_at_one_gateway_while_a_host_has_it_over_nbd() {
     attach(&cloud, &volume, &connector("four")).await;
     assert_eq!(targets(&cloud)[0].gateways, [GATEWAY, "other"]);
 }
+
+#[tokio::test]
+async fn an_attachment_is_completed_whatever_value_the_action_has() {
+    let cloud = Cloud::new();
+    for value in [Value::Null, json!({}), json!("an id")] {
+        let volume = volume(&cloud).await;
+        let (path, _) = attach(&cloud, &volume, &json!({"host": "one"})).await;
+        let act = format!("POST {path}/action 3.44");
+        cloud.expect(400, MEMBER, &act, json!({})).await;
+        cloud.expect(204, MEMBER, &act, json!({"os-complete": value})).await;
+        assert_eq!(status(&cloud, &volume).await, "in-use");
+    }
+}
