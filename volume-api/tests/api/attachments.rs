@@ -305,3 +305,16 @@ async fn an_attachment_is_completed_whatever_value_the_action_has() {
         assert_eq!(status(&cloud, &volume).await, "in-use");
     }
 }
+
+#[tokio::test]
+async fn a_shelved_server_uses_a_volume_before_it_has_a_host() {
+    let cloud = Cloud::new();
+    let volume = volume(&cloud).await;
+    let (path, _) = attach(&cloud, &volume, &Value::Null).await;
+    cloud.expect(204, MEMBER, &format!("POST {path}/action"), json!({"os-complete": null})).await;
+    assert_eq!((status(&cloud, &volume).await, attached_in_cluster(&cloud)), (json!("in-use"), 0));
+    let host = json!({"attachment": {"connector": {"host": "one"}}});
+    let unshelved = cloud.expect(200, MEMBER, &format!("PUT {path}"), host).await;
+    assert_eq!(unshelved["attachment"]["connection_info"]["driver_volume_type"], "nbd");
+    assert_eq!((status(&cloud, &volume).await, attached_in_cluster(&cloud)), (json!("in-use"), 1));
+}

@@ -258,14 +258,9 @@ fn is_connected(state: &State, volume_id: &str, without: Option<&str>) -> bool {
     state.of_parent::<Attachment>(volume_id).any(|a| a.connector.is_some() && Some(a.id.as_str()) != without)
 }
 
-/// The host has connected.
+/// The host has connected. Nova also says it for a shelved server, which has no host: the volume is in use then, and no gateway has it (A1).
 pub fn complete(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<Attachment, Fault> {
     let attachment = visible(draft.state(), caller, id)?;
-    if attachment.connector.is_none() {
-        return Err(Fault::bad_request(format!(
-            "Invalid attachment: {id} can't be completed: no host has asked how to connect."
-        )));
-    }
     let volume = draft.find::<Volume>(&attachment.volume_id)?;
     let attached_at = attachment.attached_at.or(Some(draft.now()));
     Ok(store(draft, volume, Attachment { status: AttachStatus::Attached, attached_at, ..(**attachment).clone() }))
