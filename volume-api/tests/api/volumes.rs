@@ -1,3 +1,4 @@
+use crate::snapshots::volume;
 use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER};
 use serde_json::{Value, json};
 
@@ -50,5 +51,16 @@ async fn instances_know_at_once_what_others_did() {
         let made = first.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": size}})).await;
         let path = format!("GET /v3/volumes/{}", made["volume"]["id"].as_str().expect("an id"));
         assert_eq!(second.expect(200, MEMBER, &path, Value::Null).await["volume"]["size"], size);
+    }
+}
+
+#[tokio::test]
+async fn shared_targets_and_service_uuid_come_together() {
+    let cloud = Cloud::new();
+    let id = volume(&cloud).await;
+    for (version, are_there) in [(47, false), (48, true), (69, true)] {
+        let shown = cloud.expect(200, MEMBER, &format!("GET /v3/volumes/{id} 3.{version}"), Value::Null).await;
+        let found = ["shared_targets", "service_uuid"].map(|key| shown["volume"].get(key).is_some());
+        assert_eq!(found, [are_there; 2], "3.{version}");
     }
 }

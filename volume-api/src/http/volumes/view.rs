@@ -103,6 +103,9 @@ pub(in crate::http) struct VolumeView<'a> {
     host: Option<Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     shared_targets: Option<bool>,
+    /// Names the lock that hosts take for shared targets, so it is null. Nova reads it wherever it finds `shared_targets`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service_uuid: Option<Option<&'a str>>,
 }
 
 impl<'a> VolumeView<'a> {
@@ -141,6 +144,7 @@ impl<'a> VolumeView<'a> {
             tenant_id: Some(&volume.project_id),
             host: is_admin.then(|| volume.is_placed().then(|| format!("ashlar@{0}#{0}", volume.pool))),
             shared_targets: (call.version >= Microversion(48)).then_some(false),
+            service_uuid: (call.version >= Microversion(48)).then_some(None),
         }
     }
 }
