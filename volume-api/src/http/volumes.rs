@@ -57,7 +57,18 @@ async fn detail(call: Call) -> Result<Written, Fault> {
 
 fn page(state: &State, call: &Call) -> Result<listing::Page<Volume>, Fault> {
     call.caller.must_be_reader("volume:get_all")?;
-    call.page(state)
+    // Where a volume is, only those are told who see all.
+    let Some(host) = call.query.get("host").filter(|_| call.caller.sees_all()) else { return call.page(state) };
+    let project = call.listed_project();
+    let listed = state.all::<Volume>().filter(|volume| project.is_none_or(|project| volume.project_id == project));
+    let rest = listing::Query(call.query.0.iter().filter(|(key, _)| key != "host").cloned().collect());
+    listing::page(listed.filter(|volume| is_on(volume, host)).cloned(), &rest, &call.caller, call.version)
+}
+
+/// `host`: `ashlar@POOL#POOL`, or the part of it before `#` or `@`.
+fn is_on(volume: &Volume, host: &str) -> bool {
+    let Some(own) = view::host(volume) else { return false };
+    own.strip_prefix(host).is_some_and(|rest| rest.is_empty() || rest.starts_with(['@', '#']))
 }
 
 /// After a change, so by the state that has it.

@@ -64,3 +64,24 @@ async fn shared_targets_and_service_uuid_come_together() {
         assert_eq!(found, [are_there; 2], "3.{version}");
     }
 }
+
+#[tokio::test]
+async fn volumes_are_found_by_their_host_and_by_their_image() {
+    let cloud = Cloud::new();
+    let id = volume(&cloud).await;
+    volume(&cloud).await;
+    let set = json!({"os-set_image_metadata": {"metadata": {"k": "v"}}});
+    cloud.expect(200, MEMBER, &format!("POST /v3/volumes/{id}/action"), set).await;
+    for (filter, count) in [
+        ("host=ashlar@default%23default", 2),
+        ("host=ashlar@default", 2),
+        ("host=ashlar", 2),
+        ("host=ashlar@def", 0),
+        ("host=ashlar&project_id=bb02", 0),
+        ("host=ashlar&glance_metadata=%7B%27k%27:%27v%27%7D", 1),
+    ] {
+        let seen = cloud.expect(200, ADMIN, &format!("GET /v3/volumes?all_tenants=1&{filter}"), Value::Null).await;
+        assert_eq!(seen["volumes"].as_array().map(Vec::len), Some(count), "{filter}");
+    }
+    cloud.expect(400, MEMBER, "GET /v3/volumes?host=ashlar 3.31", Value::Null).await;
+}

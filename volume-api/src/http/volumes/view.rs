@@ -142,7 +142,7 @@ impl<'a> VolumeView<'a> {
             name_id: is_admin.then(|| volume.name_id()),
             volume_image_metadata: &volume.image_metadata,
             tenant_id: Some(&volume.project_id),
-            host: is_admin.then(|| volume.is_placed().then(|| format!("ashlar@{0}#{0}", volume.pool))),
+            host: is_admin.then(|| host(volume)),
             shared_targets: (call.version >= Microversion(48)).then_some(false),
             service_uuid: (call.version >= Microversion(48)).then_some(None),
         }
@@ -156,6 +156,10 @@ impl<'a> WrappedVolume<'a> {
             VolumeView { tenant_id: None, host: None, migration_status_again: None, name_id: None, ..self.volume };
         WrappedVolume { volume: extended }
     }
+}
+
+pub(super) fn host(volume: &Volume) -> Option<String> {
+    volume.is_placed().then(|| format!("ashlar@{0}#{0}", volume.pool))
 }
 
 fn used_by(attachment: &Attachment) -> Value {
