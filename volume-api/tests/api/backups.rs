@@ -568,3 +568,16 @@ async fn a_record_of_a_backup_that_no_cluster_can_have_made_is_refused() {
     let refused = kept.cloud.expect(400, ADMIN, "POST /v3/backups/import_record", record).await;
     assert!(refused["badRequest"]["message"].as_str().expect("text").contains("no volume has"), "{refused}");
 }
+
+#[tokio::test]
+async fn backups_are_sorted_by_name_as_cinderclient_asks_for_it() {
+    let kept = Kept::new();
+    for name in ["b", "a", "c"] {
+        let volume = kept.volume(&[]).await;
+        let body = json!({"backup": {"volume_id": volume, "name": name}});
+        kept.cloud.expect(202, MEMBER, "POST /v3/backups", body).await;
+    }
+    let list = kept.cloud.expect(200, MEMBER, "GET /v3/backups?sort=display_name:asc", Value::Null).await;
+    let names: Vec<&Value> = list["backups"].as_array().expect("a list").iter().map(|row| &row["name"]).collect();
+    assert_eq!(json!(names), json!(["a", "b", "c"]));
+}

@@ -116,14 +116,15 @@ impl Document for Backup {
 impl Listed for Backup {
     const FILTERS: &'static [&'static str] =
         &["id", "name", "status", "volume_id", "snapshot_id", "size", "created_at", "updated_at"];
-    const SORTS: &'static [&'static str] = &["id", "name", "status", "volume_id", "size", "created_at", "updated_at"];
+    const SORTS: &'static [&'static str] =
+        &["id", "name", "display_name", "status", "volume_id", "size", "created_at", "updated_at"];
     fn id(&self) -> &str {
         &self.id
     }
     fn value(&self, field: &str) -> Value<'_> {
         match field {
             "id" => Value::Text(&self.id),
-            "name" => self.name.as_deref().into(),
+            "name" | "display_name" => self.name.as_deref().into(),
             "status" => Value::Text(self.status.word()),
             "volume_id" => Value::Text(&self.volume_id),
             "snapshot_id" => self.snapshot_id.as_deref().into(),
