@@ -209,7 +209,8 @@ async fn manage_volume(call: Call, Body(body): Body<ManageVolumeBody>) -> Result
             metadata: body.metadata.unwrap_or_default(),
         },
         volume_type: body.volume_type,
-        availability_zone: body.availability_zone,
+        // Horizon sends an empty one where none was chosen.
+        availability_zone: body.availability_zone.filter(|zone| !zone.is_empty()),
         is_bootable: body.bootable == Some(Flag(true)),
     };
     let (id, pools) = (Uuid::new_v4(), call.api.service.pools().await?);

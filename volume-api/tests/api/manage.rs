@@ -71,3 +71,14 @@ async fn what_can_be_managed_is_listed_with_the_reasons_why_not() {
     cloud.expect(400, ADMIN, "GET /v3/os-volume-manage?host=lvm@a%23b", Value::Null).await;
     cloud.expect(404, ADMIN, "GET /v3/manageable_volumes?host=ashlar@default%23default 3.7", Value::Null).await;
 }
+
+#[tokio::test]
+async fn an_empty_zone_and_type_of_a_managed_volume_mean_the_defaults() {
+    let cloud = Cloud::new();
+    let volume = volume(&cloud).await;
+    cloud.expect(202, ADMIN, &format!("POST /v3/volumes/{volume}/action"), json!({"os-unmanage": null})).await;
+    let reference = json!({"source-name": format!("volume-{volume}")});
+    let manage = json!({"volume": {"host": HOST, "ref": reference, "availability_zone": "", "volume_type": ""}});
+    let managed = cloud.expect(202, ADMIN, "POST /v3/os-volume-manage", manage).await;
+    assert_eq!(managed["volume"]["availability_zone"], "nova");
+}
