@@ -42,6 +42,7 @@ const EXTENSIONS: &[(&str, &str, &str, &str)] = &[
     ),
     ("VolumeMigStatusAttribute", "os-vol-mig-status-attr", "2013-08-08", "Whether a volume is being moved."),
     ("VolumeTenantAttribute", "os-vol-tenant-attr", "2011-11-03", "The project of a volume."),
+    ("VolumeTypeEncryption", "encryption", "2013-07-01", "How the volumes of a type are encrypted."),
 ];
 
 #[derive(Debug, Serialize, ToSchema)]

@@ -119,3 +119,10 @@ async fn clients_find_extensions_and_filters() {
     assert_eq!(filters["resource_filters"][0]["filters"][0], "resource_uuid");
     assert_eq!(filters["resource_filters"].as_array().map(Vec::len), Some(1));
 }
+
+#[tokio::test]
+async fn encryption_is_announced_by_the_name_that_horizon_looks_for() {
+    let cloud = Cloud::new();
+    let shown = cloud.expect(200, READER, "GET /v3/extensions/encryption", Value::Null).await;
+    assert_eq!(shown["extension"]["name"], "VolumeTypeEncryption");
+}
