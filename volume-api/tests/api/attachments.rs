@@ -318,3 +318,30 @@ async fn a_shelved_server_uses_a_volume_before_it_has_a_host() {
     assert_eq!(unshelved["attachment"]["connection_info"]["driver_volume_type"], "nbd");
     assert_eq!((status(&cloud, &volume).await, attached_in_cluster(&cloud)), (json!("in-use"), 1));
 }
+
+#[tokio::test]
+async fn hosts_that_have_a_volume_at_the_same_time_have_it_in_the_same_mode() {
+    let cloud = Cloud::new();
+    for (first, other) in [("ro", "rw"), ("rw", "ro")] {
+        let volume = volume(&cloud).await;
+        let ask = async |code: u16, mode: &str, connector: Value| {
+            let body = json!({"volume_uuid": volume, "instance_uuid": SERVER, "mode": mode, "connector": connector});
+            let made = cloud.expect(code, MEMBER, "POST /v3/attachments", json!({"attachment": body})).await;
+            format!("/v3/attachments/{}", made["attachment"]["id"].as_str().unwrap_or_default())
+        };
+        let paths = [ask(200, first, connector("one")).await, ask(200, first, connector("two")).await];
+        ask(400, other, connector("three")).await;
+        let host = json!({"connector": connector("three")});
+        if first == "ro" {
+            let act = format!("POST /v3/volumes/{volume}/action");
+            cloud.expect(400, MEMBER, &act, json!({"os-initialize_connection": host})).await;
+        }
+        let connect = format!("PUT {}", ask(200, other, Value::Null).await);
+        for path in paths {
+            cloud.expect(400, MEMBER, &connect, json!({"attachment": host})).await;
+            cloud.expect_of_service(200, MEMBER, &format!("DELETE {path}"), Value::Null).await;
+        }
+        let connected = cloud.expect(200, MEMBER, &connect, json!({"attachment": host})).await;
+        assert_eq!(connected["attachment"]["connection_info"]["access_mode"], other);
+    }
+}

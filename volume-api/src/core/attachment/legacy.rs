@@ -2,8 +2,8 @@
 //! back. Each knows only its own part, so what a host has connected and what a server uses come together here.
 
 use super::{
-    AttachStatus, Attachment, check_connector, check_detachable, followed, give_to_gateway, is_connected, iscsi,
-    remove, remove_all, status_of, store, take_from_gateway,
+    AttachStatus, Attachment, check_connector, check_detachable, check_mode, followed, give_to_gateway, is_connected,
+    iscsi, remove, remove_all, status_of, store, take_from_gateway,
 };
 use crate::core::volume::{self, InCluster, Status};
 use crate::core::{Caller, Draft, Fault, Volume};
@@ -65,6 +65,7 @@ pub fn initialize(
         return Ok((**present).clone());
     }
     let is_read_only = volume.is_read_only == Some(true);
+    check_mode(draft.state(), id, is_read_only)?;
     give_to_gateway(draft, gateway, volume, is_read_only)?;
     let attachment = Attachment {
         id: attachment.to_string(),

@@ -3,6 +3,7 @@
 //! A1: the cluster gives the volume to the gateway exactly while an attachment has a connector. Taking it back fences the gateway, so after the last
 //! host is gone nothing that it still sends can land (CVE-2023-2088 was a volume that a former host still reached).
 //! A2: what a server uses is detached by its compute service only, which shows a token of its own; a user's request alone is refused.
+//! A3: the gateway serves a volume to all hosts in the mode of the first, so no host joins that wants the other.
 
 mod iscsi;
 mod legacy;
@@ -193,6 +194,9 @@ fn connect(
     connector: &serde_json::Value,
 ) -> Result<Attachment, Fault> {
     check_connector(connector)?;
+    if attachment.connector.is_none() {
+        check_mode(draft.state(), &volume.id, attachment.is_read_only)?;
+    }
     give_to_gateway(draft, gateway, volume, attachment.is_read_only)?;
     let status = match attachment.status {
         AttachStatus::Attached => AttachStatus::Attached,
@@ -220,6 +224,17 @@ fn check_connector(connector: &serde_json::Value) -> Result<(), Fault> {
         serde_json::Value::Object(_) if connector.to_string().len() <= CONNECTOR_BYTES_MAX => Ok(()),
         _ => Err(Fault::bad_request("Invalid input: the connector must be an object of at most 16 KiB.")),
     }
+}
+
+/// A3.
+fn check_mode(state: &State, id: &str, is_read_only: bool) -> Result<(), Fault> {
+    if state.of_parent::<Attachment>(id).all(|a| a.connector.is_none() || a.is_read_only == is_read_only) {
+        return Ok(());
+    }
+    let (wanted, present) = if is_read_only { ("ro", "rw") } else { ("rw", "ro") };
+    Err(Fault::bad_request(format!(
+        "Invalid attaching mode '{wanted}' for volume {id}: a host has it as '{present}', and all hosts have it in the same mode. Attach it as '{present}', or detach the others first."
+    )))
 }
 
 /// A1. It has it already if another attachment is connected.
