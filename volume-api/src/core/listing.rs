@@ -53,10 +53,12 @@ impl<'a> From<Option<&'a str>> for Value<'a> {
 pub trait Listed {
     /// By which fields it is filtered.
     const FILTERS: &'static [&'static str];
+    /// By which else, for who sees all.
+    const ADMIN_FILTERS: &'static [&'static str] = &[];
     /// By which it is sorted.
     const SORTS: &'static [&'static str];
     fn id(&self) -> &str;
-    /// Of those two lists; anything else is `Value::None`.
+    /// Of those lists; anything else is `Value::None`.
     fn value(&self, field: &str) -> Value<'_>;
 }
 
@@ -187,7 +189,8 @@ fn filters<T: Listed>(query: &Query, caller: &Caller, version: Microversion) -> 
         query.0.iter().filter(|(key, _)| !OTHERS.contains(&key.as_str()) || T::FILTERS.contains(&key.as_str()))
     {
         let (field, is_part) = key.strip_suffix('~').map_or((key.as_str(), false), |field| (field, true));
-        if !T::FILTERS.contains(&field) || (is_part && version < Microversion(31)) {
+        let is_known = T::FILTERS.contains(&field) || (caller.sees_all() && T::ADMIN_FILTERS.contains(&field));
+        if !is_known || (is_part && version < Microversion(31)) {
             unknown.push(key.as_str());
             continue;
         }

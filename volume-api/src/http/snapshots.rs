@@ -8,7 +8,7 @@ use super::fields::Flag;
 use super::{Body, Call, NoContent};
 use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::snapshot::{self, CreateSnapshot, Snapshot, Taken, UpdateSnapshot};
-use crate::core::{Fault, Microversion};
+use crate::core::{Fault, Microversion, State, Volume, listing};
 use crate::service::ChangeError;
 use axum::Json;
 use axum::extract::Path;
@@ -34,7 +34,7 @@ pub(super) fn routes() -> OpenApiRouter<()> {
 #[utoipa::path(get, path = "/snapshots", responses((status = 200, body = Summaries)))]
 async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
     call.caller.must_be_reader("volume:get_all_snapshots")?;
-    let page = call.read(|state| call.page::<Snapshot>(state)).await?;
+    let page = call.read(|state| page(state, &call)).await?;
     let snapshots = page.rows.iter().map(|snapshot| Summary::new(snapshot)).collect();
     Ok(Json(Summaries { snapshots, snapshots_links: call.next(&page), count: call.count(&page) }))
 }
@@ -43,9 +43,20 @@ async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
 #[utoipa::path(get, path = "/snapshots/detail", responses((status = 200, body = SnapshotViews)))]
 async fn detail(call: Call) -> Result<Json<SnapshotViews>, Fault> {
     call.caller.must_be_reader("volume:get_all_snapshots")?;
-    let page = call.read(|state| call.page::<Snapshot>(state)).await?;
+    let page = call.read(|state| page(state, &call)).await?;
     let snapshots = page.rows.iter().map(|snapshot| SnapshotView::new(snapshot, &call)).collect();
     Ok(Json(SnapshotViews { snapshots, snapshots_links: call.next(&page), count: call.count(&page) }))
+}
+
+fn page(state: &State, call: &Call) -> Result<listing::Page<Snapshot>, Fault> {
+    let Some(zone) = call.query.get("availability_zone") else { return call.page(state) };
+    let project = call.listed_project();
+    let listed = state.all::<Snapshot>().filter(|snapshot| {
+        project.is_none_or(|project| snapshot.project_id == project)
+            && state.get::<Volume>(&snapshot.volume_id).is_some_and(|volume| volume.availability_zone == zone)
+    });
+    let rest = listing::Query(call.query.0.iter().filter(|(key, _)| key != "availability_zone").cloned().collect());
+    listing::page(listed.cloned(), &rest, &call.caller, call.version)
 }
 
 #[derive(Debug, Deserialize, ToSchema)]

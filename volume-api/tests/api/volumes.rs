@@ -1,4 +1,4 @@
-use crate::snapshots::volume;
+use crate::snapshots::{snapshot, volume};
 use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER};
 use serde_json::{Value, json};
 
@@ -84,4 +84,41 @@ async fn volumes_are_found_by_their_host_and_by_their_image() {
         assert_eq!(seen["volumes"].as_array().map(Vec::len), Some(count), "{filter}");
     }
     cloud.expect(400, MEMBER, "GET /v3/volumes?host=ashlar 3.31", Value::Null).await;
+}
+
+#[tokio::test]
+async fn fields_are_shown_by_microversion_and_role() {
+    let cloud = Cloud::new();
+    let id = volume(&cloud).await;
+    for (key, since, value, is_for_all) in [
+        ("provider_id", 21, Value::Null, false),
+        ("cluster_name", 61, Value::Null, false),
+        ("consumes_quota", 65, json!(true), true),
+    ] {
+        for (who, version, is_there) in [(ADMIN, since - 1, false), (ADMIN, since, true), (MEMBER, since, is_for_all)] {
+            let shown = cloud.expect(200, who, &format!("GET /v3/volumes/{id} 3.{version}"), Value::Null).await;
+            assert_eq!(shown["volume"].get(key), is_there.then_some(&value), "{key} {who} 3.{version}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn administrators_have_more_filters_than_users() {
+    let cloud = Cloud::new();
+    snapshot(&cloud, &volume(&cloud).await, "one").await;
+    for kind in ["volumes", "snapshots"] {
+        for (who, filter, count) in [
+            (MEMBER, "consumes_quota=True", 1),
+            (MEMBER, "consumes_quota=false", 0),
+            (MEMBER, "availability_zone=nova", 1),
+            (MEMBER, "availability_zone=other", 0),
+            (STRANGER, "availability_zone=nova", 0),
+            (ADMIN, "user_id=user-of-aa01", 1),
+            (ADMIN, "user_id=user-of-bb02", 0),
+        ] {
+            let seen = cloud.expect(200, who, &format!("GET /v3/{kind}?all_tenants=1&{filter}"), Value::Null).await;
+            assert_eq!(seen[kind].as_array().map(Vec::len), Some(count), "{kind} {who} {filter}");
+        }
+        cloud.expect(400, MEMBER, &format!("GET /v3/{kind}?user_id=user-of-aa01"), Value::Null).await;
+    }
 }

@@ -66,8 +66,22 @@ impl Document for Snapshot {
 }
 
 impl Listed for Snapshot {
-    const FILTERS: &'static [&'static str] =
-        &["id", "name", "display_name", "status", "volume_id", "size", "metadata", "created_at", "updated_at"];
+    const FILTERS: &'static [&'static str] = &[
+        "id",
+        "name",
+        "display_name",
+        "status",
+        "volume_id",
+        "size",
+        "metadata",
+        "created_at",
+        "updated_at",
+        "consumes_quota",
+        // That of its volume, so http/snapshots.rs applies it.
+        "availability_zone",
+    ];
+    const ADMIN_FILTERS: &'static [&'static str] =
+        &["user_id", "display_description", "volume_type_id", "group_snapshot_id"];
     const SORTS: &'static [&'static str] =
         &["id", "name", "display_name", "status", "volume_id", "size", "created_at", "updated_at"];
 
@@ -83,6 +97,11 @@ impl Listed for Snapshot {
             "volume_id" => Value::Text(&self.volume_id),
             "size" => Value::Number(i64::try_from(self.size).unwrap_or(i64::MAX)),
             "metadata" => Value::Map(&self.metadata),
+            "consumes_quota" => Value::Flag(true),
+            "user_id" => Value::Text(&self.user_id),
+            "display_description" => self.description.as_deref().into(),
+            "volume_type_id" => self.volume_type_id.as_deref().into(),
+            "group_snapshot_id" => self.group_snapshot_id.as_deref().into(),
             "created_at" => Value::Time(self.created_at),
             "updated_at" => self.updated_at.map_or(Value::None, Value::Time),
             _ => Value::None,

@@ -149,6 +149,16 @@ impl Listed for Volume {
         "updated_at",
         "migration_status",
         "group_id",
+        "consumes_quota",
+    ];
+    const ADMIN_FILTERS: &'static [&'static str] = &[
+        "user_id",
+        "display_description",
+        "volume_type_id",
+        "snapshot_id",
+        "source_volid",
+        "multiattach",
+        "encryption_key_id",
     ];
     const SORTS: &'static [&'static str] =
         &["id", "name", "display_name", "status", "size", "availability_zone", "bootable", "created_at", "updated_at"];
@@ -169,6 +179,14 @@ impl Listed for Volume {
             "availability_zone" => Value::Text(&self.availability_zone),
             "migration_status" => self.migration_status.as_deref().into(),
             "group_id" => self.group_id.as_deref().into(),
+            "consumes_quota" => Value::Flag(true),
+            "user_id" => Value::Text(&self.user_id),
+            "display_description" => self.description.as_deref().into(),
+            "volume_type_id" => self.volume_type_id.as_deref().into(),
+            "snapshot_id" => self.snapshot_id.as_deref().into(),
+            "source_volid" => self.source_volume_id.as_deref().into(),
+            "multiattach" => Value::Flag(self.is_multiattach),
+            "encryption_key_id" => self.encryption_key_id.as_deref().into(),
             "created_at" => Value::Time(self.created_at),
             "updated_at" => self.updated_at.map_or(Value::None, Value::Time),
             _ => Value::None,

@@ -106,6 +106,15 @@ pub(in crate::http) struct VolumeView<'a> {
     /// Names the lock that hosts take for shared targets, so it is null. Nova reads it wherever it finds `shared_targets`.
     #[serde(skip_serializing_if = "Option::is_none")]
     service_uuid: Option<Option<&'a str>>,
+    /// For administrators, from 3.21 on. What a driver of Cinder may note, so it is null.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    provider_id: Option<Option<&'a str>>,
+    /// For administrators, from 3.61 on. Names a cluster of Cinder's volume services, and is null.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_name: Option<Option<&'a str>>,
+    /// From 3.65 on. Always true: temporary volumes are never shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consumes_quota: Option<bool>,
 }
 
 impl<'a> VolumeView<'a> {
@@ -145,6 +154,9 @@ impl<'a> VolumeView<'a> {
             host: is_admin.then(|| host(volume)),
             shared_targets: (call.version >= Microversion(48)).then_some(false),
             service_uuid: (call.version >= Microversion(48)).then_some(None),
+            provider_id: (is_admin && call.version >= Microversion(21)).then_some(None),
+            cluster_name: (is_admin && call.version >= Microversion(61)).then_some(None),
+            consumes_quota: (call.version >= Microversion(65)).then_some(true),
         }
     }
 }
