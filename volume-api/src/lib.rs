@@ -2,11 +2,12 @@
 //! Instances are stateless: all state is in the metadata service, as records (`core::state`) beside the cluster's own volumes.
 //! `core/`: what the API knows and decides, without I/O. `service/`: follows the records, changes them, works on tasks.
 //! `http/`: requests into calls of the two, answers into JSON. `keystone/`: whose a token is, where a Keystone says so.
-//! `glance/`: images that become volumes, and volumes that become images.
+//! `glance/`: images that become volumes, and volumes that become images. `nova`: what servers have to know of their volumes.
 
 pub mod core;
 pub mod glance;
 pub mod http;
 mod https;
 pub mod keystone;
+pub mod nova;
 pub mod service;

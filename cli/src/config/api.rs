@@ -46,6 +46,9 @@ pub struct ApiConfig {
     /// Where images are. Without it no volume is made from one, and none of a volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub glance: Option<GlanceConfig>,
+    /// Who is told when a server's volume has grown or has a new image. Needs `keystone`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nova: Option<NovaConfig>,
     /// Who says whose a token is. Without it the identity service that is built in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keystone: Option<KeystoneConfig>,
@@ -59,6 +62,13 @@ pub struct GlanceConfig {
     /// A folder where qcow2 images lie while they are written to volumes, four at a time. Default `/var/tmp`.
     #[serde(default = "default_folder")]
     pub folder: PathBuf,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NovaConfig {
+    /// `https://HOST:8774/v2.1`.
+    pub url: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,6 +178,12 @@ impl ApiConfig {
                 return Err("glance.folder: is not an absolute path".to_owned());
             }
         }
+        if let Some(nova) = &self.nova {
+            check_url("nova.url", &nova.url)?;
+            if self.keystone.is_none() {
+                return Err("nova: needs [keystone], whose user sends the events".to_owned());
+            }
+        }
         let Some(keystone) = &self.keystone else { return Ok(()) };
         check_url("keystone.url", &keystone.url)?;
         if !keystone.password_file.is_absolute() {
@@ -205,6 +221,8 @@ mod tests {
         password_file = "/etc/ashlar/keystone-password"
         [glance]
         url = "https://glance:9292"
+        [nova]
+        url = "https://nova:8774/v2.1"
     "#;
 
     #[test]
@@ -230,6 +248,8 @@ mod tests {
         assert!(both.refusal().expect("refused").starts_with("backup_s3:"));
         assert!(refused(|c, _| c.glance.as_mut().expect("given").url.push('/')).starts_with("glance.url:"));
         assert!(refused(|c, _| c.glance.as_mut().expect("given").folder = "x".into()).starts_with("glance.folder:"));
+        assert!(refused(|c, _| c.nova.as_mut().expect("given").url.push('/')).starts_with("nova.url:"));
+        assert!(ApiConfig { keystone: None, ..config.clone() }.refusal().expect("refused").starts_with("nova:"));
         assert!(refused(|_, k| k.url = "keystone".into()).starts_with("keystone.url:"));
         assert!(refused(|_, k| k.password_file = "x".into()).starts_with("keystone.password_file:"));
         assert!(refused(|_, k| k.remember_seconds = 0).starts_with("keystone.remember_seconds:"));

@@ -195,6 +195,7 @@ mod tests {
             openrc: Some("/o".into()),
             master_key_file: Some("/m".into()),
             glance: Some(api::GlanceConfig { url: "http://g".into(), folder: "/f".into() }),
+            nova: Some(api::NovaConfig { url: "http://n".into() }),
             keystone: Some(keystone),
         };
         let gateway_iscsi = gateway.to_json()["iscsi"].clone();
@@ -213,6 +214,7 @@ mod tests {
             ("api", api_keystone),
             ("api", api_s3),
             ("api", api_glance),
+            ("api", api.to_json()["nova"].clone()),
         ];
         for (daemon, config) in daemons {
             let section = page.split(&format!("`ashlar {daemon} --config FILE`")).nth(1).expect(daemon);

@@ -16,6 +16,7 @@ use ashlar_volume_api::core::secret::seal::MasterKey;
 use ashlar_volume_api::glance::{GlanceOptions, Images};
 use ashlar_volume_api::http::{Api, Authenticate, ServeLimits, app, identity_routes, key_manager_routes, serve, whole};
 use ashlar_volume_api::keystone::{Keystone, KeystoneOptions};
+use ashlar_volume_api::nova::{Nova, NovaOptions};
 use ashlar_volume_api::service::{Identity, Parts, Service};
 use rustix::thread::disable_transparent_huge_pages;
 use std::path::Path;
@@ -56,6 +57,7 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
         disks: Some(client.clone()),
         repository: config.repository()?,
         images: images(&config)?,
+        nova: nova(&config)?,
         master_key: master_key(config.master_key_file.as_deref())?,
         place: Some(format!("{}/{}", host_name(), config.listen)),
         ..Parts::default()
@@ -163,6 +165,13 @@ fn images(config: &ApiConfig) -> Result<Option<Images>, CliError> {
     let user = config.keystone.as_ref().map(keystone_options).transpose()?;
     let images = Images::new(GlanceOptions { url: glance.url.clone(), user, folder: glance.folder.clone() });
     images.map(Some).map_err(|source| CliError::Daemon { what: "cannot use Glance", source: source.into() })
+}
+
+fn nova(config: &ApiConfig) -> Result<Option<Nova>, CliError> {
+    let (Some(nova), Some(keystone)) = (&config.nova, &config.keystone) else { return Ok(None) };
+    let user = keystone_options(keystone)?;
+    let nova = Nova::new(NovaOptions { url: nova.url.clone(), user, pause: NovaOptions::PAUSE_DEFAULT });
+    nova.map(Some).map_err(|source| CliError::Daemon { what: "cannot use Nova", source: source.into() })
 }
 
 /// How the API's own user signs in.

@@ -128,6 +128,7 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliError> {
         openrc: Some(layout.openrc()),
         master_key_file: Some(master_key_file(layout, &path)?),
         glance: None,
+        nova: None,
         keystone: None,
     };
     config::write_decided(&path, fresh, |config, fresh| {

@@ -54,6 +54,7 @@ impl Detail {
     pub const BACKUP_NOT_DELETED: Detail = Detail("025", "The backup could not be deleted.");
     pub const RESTORE_FAILED: Detail = Detail("026", "The backup could not be restored.");
     pub const REIMAGE_FAILED: Detail = Detail("028", "The volume could not be written anew.");
+    pub const COMPUTE_NOT_TOLD: Detail = Detail("028", "The compute service could not be told of its end.");
     pub const IMAGE_FORMAT: Detail = Detail("029", "Images of this format can't be written to volumes.");
 }
 

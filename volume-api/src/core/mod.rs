@@ -5,6 +5,7 @@
 pub mod attachment;
 pub mod backup;
 pub mod caller;
+pub mod compute;
 pub mod connection;
 pub mod draft;
 pub mod fault;

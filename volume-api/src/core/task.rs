@@ -3,6 +3,7 @@
 //! K1: only the worker that the record names changes anything in a task's name; so one that was replaced while it slept does no harm.
 //! K2: each step may be done twice: a new worker begins with the first that isn't done.
 
+use super::compute::Notice;
 use super::image::Asker;
 use super::state::Document;
 use super::{Fault, State, Time, volume};
@@ -104,6 +105,10 @@ pub enum Work {
         volume: String,
         image: String,
         asker: Asker,
+    },
+    /// The compute service learns what has become of a volume.
+    ComputeTell {
+        notice: Notice,
     },
     /// The snapshot's barrier is under way.
     SnapshotSettle {

@@ -3,16 +3,12 @@
 use super::{SetUpError, Upload};
 use crate::core::image::Image;
 use crate::http::escape;
-use crate::https;
+use crate::https::{self, Http};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Either, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, Response, StatusCode, Uri};
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client as HttpClient;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::sync::atomic::Ordering;
@@ -24,14 +20,13 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const UPLOAD_SILENCE_MAX: Duration = Duration::from_secs(300);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 const REASON_CHARS_MAX: usize = 200;
-const IDLE_MAX: Duration = Duration::from_secs(4);
 
 type Body = Either<Full<Bytes>, Upload>;
 
 /// See the header of this file.
 pub struct Glance {
     url: String,
-    http: HttpClient<HttpsConnector<HttpConnector>, Body>,
+    http: Http<Body>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -98,10 +93,7 @@ impl Glance {
         if !url.parse::<Uri>().is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https"))) {
             return Err(SetUpError::Url(url.to_owned()));
         }
-        let http = HttpClient::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .build(https::connector(url).map_err(SetUpError::Roots)?);
+        let http = https::client(url).map_err(SetUpError::Roots)?;
         Ok(Glance { url: url.trim_end_matches('/').to_owned(), http })
     }
 

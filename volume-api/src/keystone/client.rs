@@ -2,14 +2,10 @@
 
 use super::token::{Token, Wrapped};
 use super::{KeystoneError, KeystoneOptions};
-use crate::https;
+use crate::https::{self, Http};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, StatusCode, Uri};
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client as HttpClient;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde_json::json;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -17,11 +13,10 @@ use tokio::sync::Mutex;
 /// One question with its answer. Keystone takes some ten milliseconds.
 const PATIENCE: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-const IDLE_MAX: Duration = Duration::from_secs(4);
 
 pub(crate) struct Client {
     options: KeystoneOptions,
-    http: HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: Http<Full<Bytes>>,
     /// Held while it is renewed: one asks, the others wait.
     own: Mutex<Option<Own>>,
 }
@@ -48,10 +43,10 @@ pub(crate) enum AskError {
     Header(#[from] hyper::http::Error),
 }
 
-struct Answer {
-    status: StatusCode,
+pub(crate) struct Answer {
+    pub status: StatusCode,
     subject: Option<String>,
-    body: Bytes,
+    pub body: Bytes,
 }
 
 impl std::fmt::Debug for Client {
@@ -71,10 +66,7 @@ impl Client {
         if !is_right {
             return Err(KeystoneError::Url(options.url));
         }
-        let http = HttpClient::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .build(https::connector(&url).map_err(KeystoneError::Roots)?);
+        let http = https::client(&url).map_err(KeystoneError::Roots)?;
         Ok(Client { options: KeystoneOptions { url, ..options }, http, own: Mutex::new(None) })
     }
 
@@ -94,7 +86,7 @@ impl Client {
                 .header("x-auth-token", &own)
                 .header("x-subject-token", token)
                 .body(Full::default())?;
-            let answer = self.send(request).await?;
+            let answer = send(&self.http, request).await?;
             match answer.status {
                 StatusCode::OK => return Ok(Some(serde_json::from_slice::<Wrapped>(&answer.body)?.token)),
                 StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST => return Ok(None),
@@ -149,7 +141,7 @@ impl Client {
             .header("content-type", "application/json")
             .body(Full::new(Bytes::from(body.to_string())))?;
         let asked_at = Instant::now();
-        let answer = self.send(request).await?;
+        let answer = send(&self.http, request).await?;
         let refused = |hint| AskError::Refused { status: answer.status, to: "the service's own sign-in", hint };
         match (answer.status, answer.subject) {
             (StatusCode::CREATED, Some(token)) => {
@@ -161,15 +153,16 @@ impl Client {
             _ => Err(refused("")),
         }
     }
+}
 
-    async fn send(&self, request: Request<Full<Bytes>>) -> Result<Answer, AskError> {
-        let answer = async {
-            let response = self.http.request(request).await?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(AskError::Body)?.to_bytes();
-            let subject = head.headers.get("x-subject-token").and_then(|value| value.to_str().ok()).map(str::to_owned);
-            Ok(Answer { status: head.status, subject, body })
-        };
-        tokio::time::timeout(PATIENCE, answer).await.unwrap_or(Err(AskError::Late))
-    }
+/// For any service whose answers are short and prompt.
+pub(crate) async fn send(http: &Http<Full<Bytes>>, request: Request<Full<Bytes>>) -> Result<Answer, AskError> {
+    let answer = async {
+        let response = http.request(request).await?;
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(AskError::Body)?.to_bytes();
+        let subject = head.headers.get("x-subject-token").and_then(|value| value.to_str().ok()).map(str::to_owned);
+        Ok(Answer { status: head.status, subject, body })
+    };
+    tokio::time::timeout(PATIENCE, answer).await.unwrap_or(Err(AskError::Late))
 }

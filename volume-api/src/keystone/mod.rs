@@ -6,7 +6,7 @@
 mod client;
 mod token;
 
-pub(crate) use client::{AskError, Client};
+pub(crate) use client::{AskError, Client, send};
 
 use crate::core::{Caller, Fault};
 use crate::http::{AuthFuture, Authenticate};

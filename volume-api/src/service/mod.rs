@@ -28,6 +28,7 @@ use crate::core::secret::seal::MasterKey;
 use crate::core::task::Pace;
 use crate::core::{Fault, State, Time};
 use crate::glance::Images;
+use crate::nova::Nova;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::{ClusterId, Revision};
 use ashlar_wire_control::ControlClientError;
@@ -51,6 +52,8 @@ pub struct Parts {
     pub repository: Option<Repository>,
     /// That volumes are made from, and the other way round.
     pub images: Option<Images>,
+    /// Which is told of the volumes of its servers.
+    pub nova: Option<Nova>,
     /// By which the keys of encrypted volumes are sealed.
     pub master_key: Option<MasterKey>,
     /// Where it serves, `HOST/ADDRESS:PORT`. Who served there before has ended: what he has left is taken over at once.
@@ -65,6 +68,7 @@ pub struct Service {
     /// Where backups are kept, if they are.
     repository: Option<Repository>,
     images: Option<Images>,
+    nova: Option<Nova>,
     master_key: Option<MasterKey>,
     /// Of this process.
     instance: Uuid,
@@ -101,12 +105,13 @@ impl Service {
     }
 
     pub fn with(cluster: Arc<dyn Cluster>, parts: Parts) -> Arc<Service> {
-        let Parts { pace, disks, repository, images, master_key, place } = parts;
+        let Parts { pace, disks, repository, images, nova, master_key, place } = parts;
         Arc::new(Service {
             cluster,
             disks,
             repository,
             images,
+            nova,
             master_key,
             instance: Uuid::new_v4(),
             place,
@@ -149,6 +154,16 @@ impl Service {
     /// `None`: this instance is set up without an image service.
     pub fn images(&self) -> Option<&Images> {
         self.images.as_ref()
+    }
+
+    /// `None`: this instance is set up without a compute service.
+    pub fn nova(&self) -> Option<&Nova> {
+        self.nova.as_ref()
+    }
+
+    /// An id for a task that tells the compute service, if there is one.
+    pub(crate) fn compute_task(&self) -> Option<Uuid> {
+        self.nova.is_some().then(Uuid::new_v4)
     }
 
     pub fn instance(&self) -> Uuid {

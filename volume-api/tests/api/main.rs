@@ -2,6 +2,7 @@
 
 mod attachments;
 mod backups;
+mod compute;
 mod deaths;
 mod encryption;
 mod groups;

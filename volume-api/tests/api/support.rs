@@ -3,6 +3,7 @@
 
 pub mod disks;
 pub mod glance;
+pub mod nova;
 pub mod s3;
 pub mod site;
 

@@ -7,7 +7,7 @@ use crate::core::image::{Asker, Image};
 use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::secret::{self, Holder};
 use crate::core::task::Work;
-use crate::core::{Caller, Draft, Fault, State};
+use crate::core::{Caller, Draft, Fault, State, compute};
 use ashlar_types::records::RecordsChange;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -60,11 +60,13 @@ pub fn end_upload(draft: &mut Draft<'_>, id: &str, why: Option<Detail>, asker: &
     }
 }
 
-/// The volume loses what it has. The caller has checked that the image fits.
+/// The volume loses what it has. The caller has checked that the image fits. `while_reserved`: also one that is kept for a server
+/// which is being rebuilt.
 pub fn reimage(
     draft: &mut Draft<'_>,
     caller: &Caller,
     id: &str,
+    while_reserved: bool,
     (image, task): (&str, Uuid),
     asker: &Asker,
 ) -> Result<(), Fault> {
@@ -75,15 +77,22 @@ pub fn reimage(
             "Invalid volume: Volume {id} is encrypted, and images can't be encrypted on their way to it."
         )));
     }
+    let is_rebuilt = while_reserved && volume.status == Status::Reserved;
+    if is_rebuilt && state.of_parent::<Attachment>(id).count() > 1 {
+        return Err(Fault::conflict("Cannot re-image a volume which is attached to more than one server."));
+    }
     // A host may have it before anybody says so; and an administrator may have said `error` while an image was on its way.
-    let is_taken = state.of_parent::<Attachment>(id).next().is_some() || is_written(state, id);
-    if is_taken || !matches!(volume.status, Status::Available | Status::Error) || !volume.is_placed() {
+    let is_taken =
+        state.of_parent::<Attachment>(id).any(|a| !is_rebuilt || a.connector.is_some()) || is_written(state, id);
+    let is_ready = is_rebuilt || matches!(volume.status, Status::Available | Status::Error);
+    if is_taken || !is_ready || !volume.is_placed() {
         return Err(Fault::bad_request(format!(
             "Invalid volume: Volume {id} status must be available or error and nobody may have it, but current status is {}.",
             volume.status.word()
         )));
     }
     draft.put(&Volume { status: Status::Downloading, updated_at: Some(draft.now()), ..(**volume).clone() });
+    compute::forget_reimage(draft, id);
     let (volume, image, asker) = (id.to_owned(), image.to_owned(), asker.clone());
     draft.begin(task, Work::ImageDownload { volume, image, asker, is_new: false });
     Ok(())

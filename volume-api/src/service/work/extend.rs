@@ -1,6 +1,7 @@
 //! Volumes that the cluster would not extend at once: for a moment it can't while a snapshot of them is under way.
 
 use crate::core::Volume;
+use crate::core::compute::{self, Event};
 use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::task::Task;
 use crate::core::volume::{self, Status};
@@ -14,12 +15,16 @@ const TRIED_FOR: Duration = Duration::from_secs(10);
 
 pub(super) async fn extend(held: &Held, id: &str, size: u64) -> Result<(), StepError> {
     let begun = Instant::now();
+    let tells = held.service.compute_task();
     loop {
         let grown = held.change(|draft| {
             draft.delete::<Task>(&held.id);
             // Deleted, or an administrator has said something else.
             match draft.state().get::<Volume>(id).filter(|volume| volume.status == Status::Extending) {
-                Some(volume) => volume::grow(draft, volume, size),
+                Some(volume) => {
+                    compute::tell(draft, tells, Event::Extended, id, "");
+                    volume::grow(draft, volume, size)
+                }
                 None => Ok(()),
             }
         });

@@ -3,6 +3,7 @@
 
 mod backup;
 mod clone;
+mod compute;
 mod extend;
 mod fill;
 mod group;
@@ -33,6 +34,7 @@ pub(super) async fn run(held: &Held, work: &Work) -> Result<(), StepError> {
             image::download(held, volume, image, asker, *is_new).await
         }
         Work::ImageUpload { volume, image, asker } => image::upload(held, volume, image, asker).await,
+        Work::ComputeTell { notice } => compute::tell(held, notice).await,
         Work::SnapshotSettle { snapshot } => snapshot::settle(held, snapshot).await,
         Work::GroupFill { group, request } => group::fill(held, group, request).await,
         Work::GroupDelete { group } => group::delete(held, group).await,

@@ -170,7 +170,7 @@ fn new_fields(owner: Option<String>) -> Map<String, Value> {
     fields.as_object().expect("an object").clone()
 }
 
-async fn sign_in(Json(body): Json<Value>) -> Response {
+pub async fn sign_in(Json(body): Json<Value>) -> Response {
     if body["auth"]["identity"]["password"]["user"]["password"] != "secret" {
         return StatusCode::UNAUTHORIZED.into_response();
     }

@@ -133,9 +133,8 @@ fn asker(call: &Call) -> Asker {
 pub(super) struct Reimage {
     #[schema(value_type = String, format = "uuid")]
     image_id: Uuid,
-    /// A reserved volume is refused all the same: the compute service would wait to be told of its end.
-    #[serde(rename = "reimage_reserved")]
-    _reimage_reserved: Option<Flag>,
+    /// Also a reserved volume, if a compute service is set up: that waits to be told of the end.
+    reimage_reserved: Option<Flag>,
 }
 
 pub(super) async fn reimage(call: &Call, id: &str, token: &str, body: Reimage) -> Result<Response, Fault> {
@@ -148,6 +147,7 @@ pub(super) async fn reimage(call: &Call, id: &str, token: &str, body: Reimage) -
     let image = shown.map_err(|error| fault(error, |_| not_found()))?.ok_or_else(not_found)?;
     image.check(size)?;
     let (task, asker) = (Uuid::new_v4(), asker(call));
-    call.change(|draft| volume::reimage(draft, &call.caller, id, (&image.id, task), &asker)).await?;
+    let while_reserved = body.reimage_reserved == Some(Flag(true)) && call.api.service.nova().is_some();
+    call.change(|draft| volume::reimage(draft, &call.caller, id, while_reserved, (&image.id, task), &asker)).await?;
     Ok(NoContent(202).into_response())
 }

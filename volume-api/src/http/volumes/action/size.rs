@@ -1,5 +1,6 @@
 //! Making volumes larger, or again what they were.
 
+use crate::core::compute::{self, Event};
 use crate::core::volume::{self, Extend, Grow, Status};
 use crate::core::{Fault, Microversion};
 use crate::http::fields::{Count, Flag};
@@ -20,7 +21,13 @@ pub(super) struct ExtendBody {
 pub(super) async fn extend(call: &Call, id: &str, body: ExtendBody) -> Result<Response, Fault> {
     call.caller.must_be_member("volume:extend")?;
     let extend = Extend { size: body.new_size.0, while_in_use: call.version >= Microversion(42) };
-    if let Err(error) = call.change(|draft| volume::extend(draft, &call.caller, id, extend, Grow::Now)).await {
+    let tells = call.api.service.compute_task();
+    let grown = call.change(|draft| {
+        volume::extend(draft, &call.caller, id, extend, Grow::Now)?;
+        compute::tell(draft, tells, Event::Extended, id, &call.request_id);
+        Ok(())
+    });
+    if let Err(error) = grown.await {
         let ChangeError::Refused(_) = error else { return Err(error.into()) };
         let later = Grow::Later(Uuid::new_v4());
         call.change(|draft| volume::extend(draft, &call.caller, id, extend, later)).await?;

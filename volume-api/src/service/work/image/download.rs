@@ -1,6 +1,7 @@
 //! An image becomes what a volume holds.
 
 use super::{CopyError, gateway, parts, token, try_often, verdict};
+use crate::core::compute::{self, Event};
 use crate::core::image::{Asker, Image};
 use crate::core::message::{Action, Detail};
 use crate::core::volume::{self, Status};
@@ -44,9 +45,12 @@ pub(in crate::service::work) async fn download(
         take_back(held, name.into(), gateway(held)).await?;
     }
     let copied = copied.as_ref().map_err(|error| event(error, is_new));
+    let tells = held.service.compute_task().filter(|_| !is_new);
+    let outcome = if copied.is_ok() { Event::Reimaged } else { Event::ReimageFailed };
     let told = Uuid::new_v4();
     held.end(|draft| {
         volume::end_download(draft, id, copied, asker, told);
+        compute::tell(draft, tells, outcome, id, &asker.request);
         Ok(())
     })
     .await

@@ -1,0 +1,127 @@
+//! The compute service: a Nova, which takes events (core/compute.rs) from the API's own user at `/os-server-external-events`.
+
+use crate::core::compute::{Event, Notice};
+use crate::https::{self, Http};
+use crate::keystone::{self, AskError, KeystoneError, KeystoneOptions};
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::{Request, StatusCode, Uri};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+#[derive(Clone, Debug)]
+pub struct NovaOptions {
+    /// With its version: `https://HOST:8774/v2.1`.
+    pub url: String,
+    /// How the API's own user signs in. It needs the role `service` or `admin`.
+    pub user: KeystoneOptions,
+    /// Before an event is sent a second time; doubled each time.
+    pub pause: Duration,
+}
+
+impl NovaOptions {
+    /// All tries then take two minutes, enough for a restart of Nova.
+    pub const PAUSE_DEFAULT: Duration = Duration::from_secs(1);
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SetUpError {
+    #[error("{0:?} is not a URL of Nova, as https://HOST:8774/v2.1")]
+    Url(String),
+    #[error("the machine's certificates of authorities can't be read")]
+    Roots(#[source] std::io::Error),
+    #[error(transparent)]
+    Keystone(#[from] KeystoneError),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TellError {
+    #[error("this instance of the API has no [nova] in its configuration: give all instances the same")]
+    NoService,
+    #[error("the API's own user gets no token: {0}")]
+    User(AskError),
+    #[error(transparent)]
+    Ask(#[from] AskError),
+    #[error("it answers {0}; is nova.url right, and has the API's own user the role service or admin?")]
+    Refused(StatusCode),
+    #[error("it refuses the event with code {0}")]
+    Event(u16),
+    #[error("the answer is not as Nova's: {0}")]
+    Form(#[from] serde_json::Error),
+}
+
+impl TellError {
+    /// Whether the same may be answered otherwise a moment later.
+    pub fn may_pass(&self) -> bool {
+        match self {
+            TellError::User(_) | TellError::Ask(_) => true,
+            TellError::Refused(status) => status.is_server_error() || [401, 408, 429].contains(&status.as_u16()),
+            TellError::NoService | TellError::Event(_) | TellError::Form(_) => false,
+        }
+    }
+}
+
+/// See the header of this file.
+#[derive(Debug)]
+pub struct Nova {
+    events: Uri,
+    http: Http<Full<Bytes>>,
+    user: keystone::Client,
+    pub(crate) pause: Duration,
+}
+
+#[derive(Deserialize)]
+struct Outcomes {
+    events: Vec<Outcome>,
+}
+
+#[derive(Deserialize)]
+struct Outcome {
+    code: u16,
+}
+
+impl Nova {
+    /// Asks nothing yet.
+    pub fn new(options: NovaOptions) -> Result<Nova, SetUpError> {
+        let NovaOptions { url, user, pause } = options;
+        let events = format!("{}/os-server-external-events", url.trim_end_matches('/')).parse::<Uri>().ok();
+        let Some(events) = events.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https"))) else {
+            return Err(SetUpError::Url(url));
+        };
+        let http = https::client(&url).map_err(SetUpError::Roots)?;
+        Ok(Nova { events, http, user: keystone::Client::new(user)?, pause })
+    }
+
+    pub(crate) async fn tell(&self, notice: &Notice) -> Result<(), TellError> {
+        let token = self.user.own_token().await.map_err(TellError::User)?;
+        let request = self.request(&token, notice).map_err(AskError::Header)?;
+        let answer = keystone::send(&self.http, request).await?;
+        if answer.status == StatusCode::UNAUTHORIZED {
+            self.user.forget_own().await;
+        }
+        if !answer.status.is_success() {
+            return Err(TellError::Refused(answer.status));
+        }
+        let outcomes: Outcomes = serde_json::from_slice(&answer.body)?;
+        // A server that is gone (404) or on no host (422) has nothing to learn.
+        let refused = outcomes.events.iter().find(|outcome| !matches!(outcome.code, 200 | 404 | 422));
+        refused.map_or(Ok(()), |outcome| Err(TellError::Event(outcome.code)))
+    }
+
+    fn request(&self, token: &str, notice: &Notice) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
+        let (name, status, version) = match notice.event {
+            Event::Extended => ("volume-extended", "completed", "compute 2.51"),
+            Event::Reimaged => ("volume-reimaged", "completed", "compute 2.93"),
+            Event::ReimageFailed => ("volume-reimaged", "failed", "compute 2.93"),
+        };
+        let event =
+            |server: &String| json!({ "name": name, "status": status, "server_uuid": server, "tag": notice.volume });
+        let events: Vec<Value> = notice.servers.iter().map(event).collect();
+        Request::post(self.events.clone())
+            .header("x-auth-token", token)
+            .header("openstack-api-version", version)
+            .header("content-type", "application/json")
+            .body(Full::new(Bytes::from(json!({ "events": events }).to_string())))
+    }
+}
