@@ -18,11 +18,15 @@ pub struct NovaOptions {
     pub user: KeystoneOptions,
     /// Before an event is sent a second time; doubled each time.
     pub pause: Duration,
+    /// Before a new size is told of.
+    pub size_delay: Duration,
 }
 
 impl NovaOptions {
     /// All tries then take two minutes, enough for a restart of Nova.
     pub const PAUSE_DEFAULT: Duration = Duration::from_secs(1);
+    /// A host rescans its disk only once, and iSCSI gateways look for new sizes every second.
+    pub const SIZE_DELAY_DEFAULT: Duration = Duration::from_secs(3);
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +73,7 @@ pub struct Nova {
     http: Http<Full<Bytes>>,
     user: keystone::Client,
     pub(crate) pause: Duration,
+    pub(crate) size_delay: Duration,
 }
 
 #[derive(Deserialize)]
@@ -84,13 +89,13 @@ struct Outcome {
 impl Nova {
     /// Asks nothing yet.
     pub fn new(options: NovaOptions) -> Result<Nova, SetUpError> {
-        let NovaOptions { url, user, pause } = options;
+        let NovaOptions { url, user, pause, size_delay } = options;
         let events = format!("{}/os-server-external-events", url.trim_end_matches('/')).parse::<Uri>().ok();
         let Some(events) = events.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https"))) else {
             return Err(SetUpError::Url(url));
         };
         let http = https::client(&url).map_err(SetUpError::Roots)?;
-        Ok(Nova { events, http, user: keystone::Client::new(user)?, pause })
+        Ok(Nova { events, http, user: keystone::Client::new(user)?, pause, size_delay })
     }
 
     pub(crate) async fn tell(&self, notice: &Notice) -> Result<(), TellError> {

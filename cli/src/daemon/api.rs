@@ -170,7 +170,12 @@ fn images(config: &ApiConfig) -> Result<Option<Images>, CliError> {
 fn nova(config: &ApiConfig) -> Result<Option<Nova>, CliError> {
     let (Some(nova), Some(keystone)) = (&config.nova, &config.keystone) else { return Ok(None) };
     let user = keystone_options(keystone)?;
-    let nova = Nova::new(NovaOptions { url: nova.url.clone(), user, pause: NovaOptions::PAUSE_DEFAULT });
+    let nova = Nova::new(NovaOptions {
+        url: nova.url.clone(),
+        user,
+        pause: NovaOptions::PAUSE_DEFAULT,
+        size_delay: NovaOptions::SIZE_DELAY_DEFAULT,
+    });
     nova.map(Some).map_err(|source| CliError::Daemon { what: "cannot use Nova", source: source.into() })
 }
 

@@ -1,7 +1,7 @@
 //! Sends events to the compute service (core/compute.rs). After the last try a message to the user takes their place.
 
 use super::backup::must_be_held;
-use crate::core::compute::{self, Notice};
+use crate::core::compute::{self, Event, Notice};
 use crate::nova::TellError;
 use crate::service::tasks::{Held, StepError};
 use uuid::Uuid;
@@ -21,6 +21,9 @@ pub(super) async fn tell(held: &Held, notice: &Notice) -> Result<(), StepError> 
 
 async fn try_often(held: &Held, notice: &Notice) -> Result<Result<(), TellError>, StepError> {
     let Some(nova) = held.service.nova() else { return Ok(Err(TellError::NoService)) };
+    if notice.event == Event::Extended {
+        tokio::time::sleep(nova.size_delay).await;
+    }
     let (mut tries, mut pause) = (1, nova.pause);
     loop {
         must_be_held(held).await?;

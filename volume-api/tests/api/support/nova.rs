@@ -44,8 +44,13 @@ impl Compute {
             project_domain: "Default".into(),
             remember: Duration::ZERO,
         };
-        Nova::new(NovaOptions { url: format!("http://{address}/v2.1"), user, pause: Duration::ZERO })
-            .expect("right options")
+        Nova::new(NovaOptions {
+            url: format!("http://{address}/v2.1"),
+            user,
+            pause: Duration::ZERO,
+            size_delay: Duration::ZERO,
+        })
+        .expect("right options")
     }
 
     pub fn site(&self) -> MutexGuard<'_, Site> {
