@@ -5,7 +5,7 @@ use super::elsewhere::Elsewhere;
 use crate::config::IscsiConfig;
 use crate::documents::{self, Kept};
 use crate::error::CliError;
-use ashlar_client::OpenError;
+use ashlar_client::{OpenError, OpenVolume};
 use ashlar_driver_iscsi::scsi::{self, Identity, KeepError, Naa, PortGroup, Reservations, TargetPort};
 use ashlar_driver_iscsi::{
     Access, Chap, Credentials, Names, Opened, Portal, Refusal, TargetEntry, Targets, TargetsFuture, Tenure,
@@ -30,12 +30,14 @@ pub(super) struct Volumes {
     is_advertised: bool,
     /// Those that other gateways have, by the target's name, while the server tells of them.
     elsewhere: Mutex<BTreeMap<String, Weak<Elsewhere>>>,
+    /// The same of those that this gateway has.
+    here: Mutex<BTreeMap<String, Weak<OpenVolume>>>,
 }
 
 impl Volumes {
     pub fn new(portal: super::Portal, config: &IscsiConfig) -> Result<Volumes, CliError> {
         let (discovery, is_advertised) = (discovery::access(config)?, config.advertise.is_some());
-        Ok(Volumes { portal, discovery, is_advertised, elsewhere: Mutex::default() })
+        Ok(Volumes { portal, discovery, is_advertised, elsewhere: Mutex::default(), here: Mutex::default() })
     }
 
     pub fn portal(&self) -> &super::Portal {
@@ -44,6 +46,10 @@ impl Volumes {
 
     fn elsewhere(&self) -> MutexGuard<'_, BTreeMap<String, Weak<Elsewhere>>> {
         self.elsewhere.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn here(&self) -> MutexGuard<'_, BTreeMap<String, Weak<OpenVolume>>> {
+        self.here.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Those that this gateway serves.
@@ -110,6 +116,11 @@ impl Volumes {
 
     async fn open_here(&self, target: &IscsiTarget) -> Result<Opened, Refusal> {
         let device = self.portal.gateway.open(target.volume_name.as_str()).await.map_err(|error| refusal(&error))?;
+        {
+            let mut known = self.here();
+            known.retain(|_, device| device.strong_count() > 0);
+            known.insert(target.name.clone(), Arc::downgrade(&device));
+        }
         self.opened(target, device).await
     }
 
@@ -156,13 +167,22 @@ impl Volumes {
         }
     }
 
-    /// How a volume is that another gateway has, if the server tells of it.
+    /// How a volume is now, if the server tells of it.
     pub async fn learn(&self, target: &IscsiTarget) {
         let device = self.elsewhere().get(&target.name).and_then(Weak::upgrade);
         if let Some(device) = device
             && let Ok(info) = self.ask(target).await
         {
             device.learn(info);
+        }
+        let open = self.here().get(&target.name).and_then(Weak::upgrade);
+        let size = open.filter(|open| !open.is_fenced()).map(|open| open.info().size);
+        if let Some(size) = size
+            && target.is_at(&self.portal.name)
+            && self.ask(target).await.is_ok_and(|info| info.size > size)
+        {
+            // An open volume learns its size when it is opened once more. If that fails, the next look tries again.
+            drop(self.portal.gateway.open(target.volume_name.as_str()).await);
         }
     }
 
