@@ -228,3 +228,21 @@ fn a_write_that_a_stopped_gateway_holds_never_lands_after_a_forced_attach_over_n
     paths.wait_for_sessions(false);
     assert_unchanged(&mut nbd);
 }
+
+#[test]
+fn a_host_that_stays_logged_in_sees_its_volume_grow() {
+    let cluster = Cluster::up(&["--osds", "1", "--gateways", "2"]);
+    cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
+    let (target, portals) = both_ways(&attach_to_both(&cluster));
+    let mut host = Host::new("a", &target, &portals);
+    assert_eq!(host.write(0, 1), 0);
+    cluster.ok(&["volume", "extend", "v", "--size", "128MiB"]);
+    let mut read_capacity = [0; 16];
+    read_capacity[0] = 0x25;
+    let last_sector: u32 = (128 << 20) / 512 - 1;
+    wait_until("the size is the old one", PATIENCE, || match host.ask(read_capacity, &[], 8).1 {
+        told if told.starts_with(&last_sector.to_be_bytes()) => Ok(()),
+        told => Err(format!("{told:?}")),
+    });
+    assert_eq!(host.write(last_sector / 8, 2), 0);
+}
