@@ -7,8 +7,9 @@ use ashlar_types::records::{RecordKey, RecordsChange};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, MdsId, Name, OsdId, Revision};
 use ashlar_wire_control::{ControlClient, ControlClientError};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -42,15 +43,16 @@ impl Daemon {
     }
 }
 
-/// Ports that were free a moment ago, each given once to this process.
-fn free_ports(count: usize) -> Vec<u16> {
-    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")).collect();
-    listeners.iter().map(|l| l.local_addr().expect("bound").port()).collect()
+/// On a loopback address of its own: while a daemon is stopped, its port could go to another test's, and their clients would mix.
+fn free_address() -> String {
+    static NEXT: AtomicU8 = AtomicU8::new(2);
+    let [low, high, ..] = std::process::id().to_le_bytes();
+    let host = Ipv4Addr::new(127, high, low, NEXT.fetch_add(1, Ordering::Relaxed));
+    TcpListener::bind((host, 0)).and_then(|listener| listener.local_addr()).expect("a port").to_string()
 }
 
-fn group(folder: &Path, size: usize) -> Vec<Daemon> {
-    let peers: Vec<_> =
-        (1..).zip(free_ports(size)).map(|(id, port)| PeerConfig { id, address: format!("127.0.0.1:{port}") }).collect();
+fn group(folder: &Path, size: u64) -> Vec<Daemon> {
+    let peers: Vec<_> = (1..=size).map(|id| PeerConfig { id, address: free_address() }).collect();
     let config = |peer: &PeerConfig| MdsConfig {
         id: peer.id,
         data_dir: folder.join(format!("mds.{}", peer.id)),
@@ -190,7 +192,7 @@ fn register_gateway(victim: usize) -> ControlRequest {
 
 /// A node that joins the group of the first one.
 fn newcomer(folder: &Path, id: u64, first: &MdsConfig) -> Daemon {
-    let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let address = free_address();
     let config = MdsConfig {
         id,
         data_dir: folder.join(format!("mds.{id}")),
