@@ -142,10 +142,12 @@ async fn check_disk(layout: &Layout, cluster: &ClusterFile, pending: &PendingOsd
     // Devices change their names at boot, and the same `up --wipe` may be run again.
     if let Some((owner, id)) = pending.wipe.then(|| disk::owner(&path)).flatten()
         && owner == config.cluster
-        && cluster.osd.iter().any(|osd| osd.id == id)
+        && pending.id != Some(id)
     {
-        let what =
-            format!("disk {} holds {id} of this cluster; drain and remove that before you wipe it", path.display());
+        let what = format!(
+            "disk {} holds {id} of this cluster; once that is removed, `ashlar osd create --wipe` takes the disk",
+            path.display()
+        );
         return Err(CliError::Conflict { what });
     }
     match disk::check(config, new_disk(pending)).await {

@@ -153,11 +153,14 @@ fn data_without_a_signature_is_destroyed_only_with_wipe() {
 fn up_wipes_a_new_disk_if_told_to_and_never_one_of_its_own_osds() {
     let cluster = Cluster::nothing();
     cluster.keep_ports();
-    let [disk, renamed] = ["raw", "renamed"].map(|name| cluster.dir().join(name).display().to_string());
+    let [disk, renamed, by_hand] =
+        ["raw", "renamed", "by-hand"].map(|name| cluster.dir().join(name).display().to_string());
     let file = std::fs::File::create(&disk).expect("ours");
     file.set_len(1 << 30).and_then(|()| file.write_all_at(b"rows", 900 << 10)).expect("sparse");
     assert!(cluster.fails(&["up", "--disk", &disk]).contains("--wipe"));
     cluster.up_again(&["--disk", &disk, "--wipe"]);
+    cluster.ok(&["osd", "create", "--disk", &by_hand, "--size", "1GiB"]);
+    assert!(cluster.fails(&["up", "--disk", &by_hand, "--wipe"]).contains("osd.2 of this cluster"));
     cluster.ok(&["down"]);
     std::fs::hard_link(&disk, &renamed).expect("ours");
     assert!(cluster.fails(&["up", "--disk", &renamed, "--wipe"]).contains("osd.1 of this cluster"));
