@@ -137,6 +137,11 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) 
     // Side by side, since a PG that is down holds the fence up, and a silent OSD the keys.
     let keys = async { if reaches_further { replace_keys(control, name.as_str()).await } else { Ok(Vec::new()) } };
     let (osds_down, fenced) = tokio::join!(keys, fence(control, name.as_str()));
+    let authority = "It had the CA's key: if that may be stolen, replace the CA (docs/security.md).";
+    if had_authority && (osds_down.is_err() || fenced.is_err()) {
+        // The command that is repeated no longer knows.
+        note(&format!("{name} is revoked. {authority}"));
+    }
     let (osds_down, fenced) = (osds_down?, fenced?);
     let mut text = format!("{name} is shut out: its certificates and its token are refused.");
     if !fenced.is_empty() {
@@ -150,7 +155,7 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) 
         text.push_str(&format!(" Down, and so without the new keys: {osds}; stop those that still run."));
     }
     if had_authority {
-        text.push_str(" It had the CA's key: if that may be stolen, replace the CA (docs/security.md).");
+        text.push_str(&format!(" {authority}"));
     }
     let value = json!({
         "name": name, "revoked": true, "fenced": fenced, "osds_down": osds_down, "had_authority": had_authority,
@@ -160,12 +165,15 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) 
 
 /// Ends all capabilities of today. Gives the OSDs of other hosts that are down: one that is merely cut off still accepts them.
 async fn replace_keys(control: &Control, host: &str) -> Result<Vec<String>, CliError> {
-    if control.view().await?.data_path.key.is_none() {
+    let before = control.view().await?;
+    if before.data_path.key.is_none() {
         return Ok(Vec::new());
     }
     data_path::rotate(control, KEYS_VALID).await?;
     let osds = control.view().await?.osds.into_values();
-    Ok(osds.filter(|osd| !osd.up && osd.host != host).map(|osd| osd.id.to_string()).collect())
+    // One that has come up since may not have been waited for.
+    let was_down = |id| before.osds.get(&id).is_some_and(|osd| !osd.up);
+    Ok(osds.filter(|osd| (!osd.up || was_down(osd.id)) && osd.host != host).map(|osd| osd.id.to_string()).collect())
 }
 
 /// Nodes are not known by their hosts, so one that is heard is taken to be on this one.
