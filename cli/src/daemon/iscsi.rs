@@ -27,6 +27,8 @@ use volumes::Volumes;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Others may change the same record at the same time; each try is of one of them that was done.
 const TRIES: u32 = 20;
+/// Volumes that the metadata service is asked about at a time.
+const LEARNING_MAX: usize = 32;
 
 /// What a gateway process is to the cluster.
 pub struct Portal {
@@ -131,12 +133,12 @@ fn for_the_cluster(portal: &Portal, mut sessions: Vec<IscsiSession>) -> IscsiSes
 }
 
 /// Ends the sessions at volumes that were detached, and those of hosts that a record no longer lets in. Tells the others which gateway has the volume, once it has stayed there: each change makes a host look at its paths anew. `tenures`: what was seen last.
-async fn look(volumes: &Volumes, server: &Server, sessions: &[IscsiSession], tenures: &mut BTreeMap<String, u64>) {
+async fn look(volumes: &Arc<Volumes>, server: &Server, sessions: &[IscsiSession], tenures: &mut BTreeMap<String, u64>) {
     // Nothing is concluded from a silence.
     let (Ok(targets), Ok(gateways)) = (volumes.targets().await, volumes.gateways().await) else { return };
     let in_use: BTreeSet<&str> = sessions.iter().map(|session| session.target.as_str()).collect();
     tenures.retain(|name, _| in_use.contains(name.as_str()));
-    for name in in_use {
+    for &name in &in_use {
         let Some(target) = targets.iter().find(|target| target.name == name) else {
             tracing::info!(target_name = name, "no longer served here; its sessions end");
             server.close_target(name).await;
@@ -151,8 +153,16 @@ async fn look(volumes: &Volumes, server: &Server, sessions: &[IscsiSession], ten
         if let Some(unit) = server.unit(name).await.filter(|_| has_stayed) {
             unit.set_groups(volumes::groups(target, &gateways));
         }
-        volumes.learn(target).await;
     }
+    let mut learning = tokio::task::JoinSet::new();
+    for target in targets.into_iter().filter(|target| in_use.contains(target.name.as_str())) {
+        if learning.len() >= LEARNING_MAX {
+            learning.join_next().await;
+        }
+        let volumes = volumes.clone();
+        learning.spawn(async move { volumes.learn(&target).await });
+    }
+    learning.join_all().await;
 }
 
 async fn tell(portal: &Portal, sessions: &IscsiSessions) -> bool {
