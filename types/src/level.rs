@@ -13,8 +13,10 @@ impl Level {
     pub const ONE: Level = Level(1);
     /// Metadata log 11 and state 9.
     pub const TWO: Level = Level(2);
+    /// Metadata log 12 and state 10.
+    pub const THREE: Level = Level(3);
     /// The highest that this program supports; new clusters begin there.
-    pub const NEWEST: Level = Level::TWO;
+    pub const NEWEST: Level = Level::THREE;
 }
 
 impl fmt::Display for Level {

@@ -202,13 +202,11 @@ impl MetadataNode {
             Command::Request(ControlRequest::LevelRaise { level, .. }) => *level,
             _ => self.state.level(),
         };
-        if level >= Level::TWO {
-            return Ok(command.audited(self.wall.unix.unwrap_or(0), by).encode());
-        }
         match command.level() {
             needed if needed > level => Err(ControlError::Invalid(format!(
                 "this needs {needed}, and the cluster is at {level}; `ashlar upgrade finish` raises it when all daemons are new"
             ))),
+            _ if level >= Level::TWO => Ok(command.audited(self.wall.unix.unwrap_or(0), by).encode()),
             _ => Ok(command.encode()),
         }
     }

@@ -14,7 +14,7 @@ mod snapshot_v5;
 mod snapshot_v6;
 mod snapshot_v7;
 
-use super::{ClusterState, Command, Level2};
+use super::{ClusterState, Command, Level2, Level3};
 use ashlar_types::Level;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::FailureDomain;
@@ -24,15 +24,18 @@ use serde::de::DeserializeOwned;
 const COMMAND_MAGIC: [u8; 2] = *b"AC";
 /// 2: scrubs. Requests were added behind those of version 1, whose bytes mean the same. 3: snapshots, and names of disks.
 /// 4: clones, and snapshots that are deleted. 5: snapshot groups, reservations, and limits of pools. 6: jobs and the bin, 7: wipes and disk modes, 8: records
-/// and volumes that wipe as they free, 9: attachments that move, 10: members of PGs that move, 11: what level 2 has,
+/// and volumes that wipe as they free, 9: attachments that move, 10: members of PGs that move, 11, 12: what levels 2 and 3 have,
 /// all behind what there was, whose bytes mean the same.
-const COMMAND_VERSION: u16 = 11;
+const COMMAND_VERSION: u16 = 12;
+const COMMAND_VERSION_OF_LEVEL_2: u16 = 11;
 const COMMAND_VERSION_OF_LEVEL_1: u16 = 10;
 const SNAPSHOT_MAGIC: [u8; 2] = *b"AS";
 /// 2: layers are a tree, and snapshots. 3: clones, deleted volumes that are kept for them, and merges. 4: snapshot groups,
 /// reservations, and limits of pools. 5: jobs, and the bin. 6: wipes and disk modes. 7: records, and
 /// volumes that wipe as they free. 8: where OSDs stand, and members of PGs that come and go. 9: version 8, and behind it what level 2 has.
-const SNAPSHOT_VERSION: u16 = 9;
+/// 10: version 9, and behind it what level 3 has.
+const SNAPSHOT_VERSION: u16 = 10;
+const SNAPSHOT_VERSION_OF_LEVEL_2: u16 = 9;
 const SNAPSHOT_VERSION_OF_LEVEL_1: u16 = 8;
 /// magic (2), version (2, LE), CRC32C of the payload (4, LE).
 const ENVELOPE_BYTES: usize = 8;
@@ -56,7 +59,11 @@ pub enum FormatError {
 impl Command {
     /// In the version of the lowest level that knows it (U1).
     pub fn encode(&self) -> Vec<u8> {
-        let version = if self.level() == Level::ONE { COMMAND_VERSION_OF_LEVEL_1 } else { COMMAND_VERSION };
+        let version = match self.level() {
+            Level::ONE => COMMAND_VERSION_OF_LEVEL_1,
+            Level::TWO => COMMAND_VERSION_OF_LEVEL_2,
+            _ => COMMAND_VERSION,
+        };
         seal(COMMAND_MAGIC, version, self)
     }
 
@@ -71,17 +78,25 @@ impl Command {
     }
 }
 
-/// Whether version 10 of the log has this kind of command, and of the requests in it.
-pub(super) fn is_of_version_10(command: &Command) -> bool {
-    const COMMANDS: u32 = 9;
-    const REQUESTS: u32 = 78;
-    match command {
-        Command::Request(ControlRequest::RecordsChange(change)) => {
-            change.command.iter().all(|inner| kind(inner) < REQUESTS)
-        }
-        Command::Request(request) => kind(request) < REQUESTS,
-        other => kind(other) < COMMANDS,
+/// How many kinds of commands and of requests each level before the newest has.
+const KINDS: [(Level, u32, u32); 2] = [(Level::ONE, 9, 78), (Level::TWO, 16, 98)];
+
+/// The lowest level that has this kind of command, and of all that is in it.
+pub(super) fn level_of(command: &Command) -> Level {
+    let (own, inner) = match command {
+        Command::Request(request) => return level_of_request(request),
+        Command::Audited { command: inner, .. } => (kind(command), level_of(inner)),
+        _ => (kind(command), Level::ONE),
+    };
+    KINDS.iter().find(|(_, commands, _)| own < *commands).map_or(Level::NEWEST, |known| known.0).max(inner)
+}
+
+fn level_of_request(request: &ControlRequest) -> Level {
+    if let ControlRequest::RecordsChange(change) = request {
+        return change.command.iter().map(level_of_request).max().unwrap_or(Level::ONE);
     }
+    let own = kind(request);
+    KINDS.iter().find(|(_, _, requests)| own < *requests).map_or(Level::NEWEST, |known| known.0)
 }
 
 /// The number by which postcard tells the variants of an enum apart.
@@ -94,10 +109,14 @@ impl ClusterState {
     /// The whole state, for a Raft snapshot.
     pub fn encode(&self) -> Vec<u8> {
         if self.level() == Level::ONE {
-            assert!(self.level2 == Level2::default(), "U1");
+            assert!(self.level2 == Level2::default() && self.level3 == Level3::default(), "U1");
             return seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION_OF_LEVEL_1, self);
         }
-        seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, &(self, &self.level2))
+        if self.level() == Level::TWO {
+            assert!(self.level3 == Level3::default(), "U1");
+            return seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION_OF_LEVEL_2, &(self, &self.level2));
+        }
+        seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, &(self, &self.level2, &self.level3))
     }
 
     pub fn decode(bytes: &[u8]) -> Result<ClusterState, FormatError> {
@@ -122,7 +141,10 @@ impl ClusterState {
             (6, payload) => Ok(contents::<snapshot_v6::StateV6>(what, payload)?.into()),
             (7, payload) => Ok(contents::<snapshot_v7::StateV7>(what, payload)?.into()),
             (8, payload) => contents(what, payload),
-            (_, payload) => contents(what, payload).map(|(state, level2)| ClusterState { level2, ..state }),
+            (9, payload) => contents(what, payload).map(|(state, level2)| ClusterState { level2, ..state }),
+            (_, payload) => {
+                contents(what, payload).map(|(state, level2, level3)| ClusterState { level2, level3, ..state })
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Rolling upgrades: the cluster's [`Level`], and the state that only level 2 has.
-//! U1: below level 2 the log and the snapshots are what older programs read. So [`Level2`] stays empty until then, and the leader
-//! proposes no command that [`Command::level`] puts above the cluster's level.
+//! Rolling upgrades: the cluster's [`Level`], and the state that only higher levels have.
+//! U1: the log and the snapshots are what programs of the cluster's level read. So [`Level2`] and [`Level3`] stay empty until they are
+//! reached, and the leader proposes no command that [`Command::level`] puts above the cluster's level.
 
 use super::audit::Trail;
 use super::capability::DataAccess;
@@ -26,9 +26,25 @@ impl Level2 {
     }
 }
 
+/// What state version 10 has beyond version 9.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Level3 {
+    is_reached: bool,
+}
+
+impl Level3 {
+    pub(super) fn reached() -> Level3 {
+        Level3 { is_reached: true }
+    }
+}
+
 impl ClusterState {
     pub fn level(&self) -> Level {
-        if self.level2.is_reached { Level::TWO } else { Level::ONE }
+        match (self.level2.is_reached, self.level3.is_reached) {
+            (_, true) => Level::THREE,
+            (true, false) => Level::TWO,
+            (false, false) => Level::ONE,
+        }
     }
 
     /// The leader has seen to it that all daemons support it.
@@ -38,6 +54,7 @@ impl ClusterState {
             return self.unchanged();
         }
         self.level2.is_reached = true;
+        self.level3.is_reached = level >= Level::THREE;
         // Pools may grow from now on.
         self.layout_changes();
         self.done()
@@ -47,6 +64,6 @@ impl ClusterState {
 impl Command {
     /// The lowest level whose programs know this command. Kinds are only ever added at the end, so their numbers in the log tell.
     pub fn level(&self) -> Level {
-        if super::format::is_of_version_10(self) { Level::ONE } else { Level::TWO }
+        super::format::level_of(self)
     }
 }

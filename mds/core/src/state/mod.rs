@@ -71,7 +71,7 @@ use group::Groups;
 use job::Jobs;
 use layer::LayerRecord;
 use layout::Places;
-use level::Level2;
+use level::{Level2, Level3};
 use merge::Merges;
 use mode::Modes;
 use osd::OsdRecord;
@@ -141,6 +141,8 @@ pub struct ClusterState {
     #[serde(skip)]
     level2: Level2,
     #[serde(skip)]
+    level3: Level3,
+    #[serde(skip)]
     census: Census,
 }
 
@@ -176,6 +178,7 @@ impl ClusterState {
             wiping: WipingVolumes::default(),
             places: Places::default(),
             level2: Level2::reached(),
+            level3: Level3::reached(),
             census: Census::default(),
         }
     }

@@ -22,6 +22,7 @@ mod groups;
 mod jobs;
 mod layout;
 mod level_2;
+mod level_3;
 mod merges;
 mod modes;
 mod pgs;
@@ -266,7 +267,7 @@ fn damaged_bytes_are_told_apart() {
         Command::decode(&bytes)
     };
     assert!(matches!(damage(0, b'x'), Err(FormatError::Magic { .. })));
-    assert!(matches!(damage(2, 12), Err(FormatError::Version { found: 12, .. })));
+    assert!(matches!(damage(2, 13), Err(FormatError::Version { found: 13, .. })));
     assert!(matches!(damage(9, 77), Err(FormatError::Checksum { .. })));
     assert!(matches!(Command::decode(&good[..7]), Err(FormatError::Short { len: 7, .. })));
     assert!(ClusterState::decode(&good).is_err());
@@ -413,7 +414,7 @@ fn golden_cluster_of_version_2() -> Cluster {
 
 fn golden_cluster_of_version_1() -> Cluster {
     let mut cluster = Cluster::with_volume(1, 1);
-    cluster.state.level2 = Level2::default();
+    (cluster.state.level2, cluster.state.level3) = (Level2::default(), Level3::default());
     cluster.ask(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: false }).expect("free");
     cluster.ask(ControlRequest::ScrubStart { target: ScrubTarget::All, deep: true }).expect("in sync");
     cluster

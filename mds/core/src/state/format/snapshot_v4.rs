@@ -7,7 +7,7 @@ use crate::state::group::Groups;
 use crate::state::job::Jobs;
 use crate::state::layer::LayerRecord;
 use crate::state::layout::Places;
-use crate::state::level::Level2;
+use crate::state::level::{Level2, Level3};
 use crate::state::merge::Merges;
 use crate::state::mode::Modes;
 use crate::state::osd::OsdRecord;
@@ -70,6 +70,7 @@ impl From<StateV4> for ClusterState {
             wiping: WipingVolumes::default(),
             places: Places::default(),
             level2: Level2::default(),
+            level3: Level3::default(),
             census: Census::default(),
         }
     }

@@ -33,7 +33,7 @@ fn commands() -> Vec<Command> {
     ]
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -52,6 +52,7 @@ fn golden_bytes_of_log_entries() {
 fn golden_bytes_of_a_snapshot() {
     let golden: String = include_str!("../../../golden/snapshot-v9.hex").lines().collect();
     let mut state = Cluster::with_osds(2).state;
+    state.level3 = Level3::default();
     commands().into_iter().for_each(|command| drop(state.apply(state.applied() + 1, command)));
     assert!(hex(&state.encode()) == golden, "the snapshot is not the golden one:\n{}", hex(&state.encode()));
     assert_eq!(ClusterState::decode(&bytes_of(&golden)), Ok(state));
