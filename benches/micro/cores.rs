@@ -170,6 +170,7 @@ fn grant(size: u64) -> AttachGrant {
         read_only: false,
         base: None,
         capability: None,
+        terms: Box::default(),
     }
 }
 

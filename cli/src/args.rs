@@ -44,7 +44,7 @@ pub use provision::{OverCommitArg, ProvisionArg, ReserveArgs, VolumeSetArgs};
 pub use snapshot::{SnapshotArg, SnapshotCommand};
 pub use transfer::{ExportArgs, ImportArgs};
 pub use upgrade::UpgradeCommand;
-pub use volume::{AttachArgs, CloneArgs, VolumeCommand};
+pub use volume::{AccessArgs, AttachArgs, CloneArgs, VolumeCommand};
 pub use wipe::WipeCommand;
 pub use wipe_freed::SwitchArg;
 

@@ -4,9 +4,11 @@
 use crate::audit::AuditPage;
 use crate::capability::{Capability, KeyRing};
 use crate::daemon::{GatewayInfo, LevelReport};
+use crate::export::{ExportPolicy, Terms};
 use crate::job::{JobInfo, JobWork};
 use crate::layout::{FailureDomain, MovePlan, OsdChange, PoolSpec, Scope, Supposition};
 use crate::perf::{OsdPerf, PerfReport};
+use crate::qos::Qos;
 use crate::records::{Condition, RecordKey, RecordsChange, RecordsDelta};
 use crate::recovery::RecoveryStatus;
 use crate::scrub::{ScrubReport, ScrubTarget};
@@ -510,6 +512,27 @@ pub enum ControlRequest {
     LayerVolumes {
         layers: Vec<LayerId>,
     },
+    /// As `Attach`, with a policy from the attachment's first moment. An attachment that is taken over gets it; one that is merely there already
+    /// has to have it.
+    AttachWithPolicy {
+        name: DiskName,
+        gateway: String,
+        mode: AttachMode,
+        read_only: bool,
+        policy: Box<ExportPolicy>,
+    },
+    /// Replaces the policy of an attachment, also while it is in use. Answered by [`ControlReply::Attachment`].
+    AttachmentSetPolicy {
+        name: DiskName,
+        /// By its id, so that a policy never comes to a later attachment than the one it was meant for.
+        attachment: AttachmentId,
+        policy: Box<ExportPolicy>,
+    },
+    /// Replaces the QoS of volumes, also while they are in use: of all of them or none.
+    VolumeSetQos {
+        names: Vec<Name>,
+        qos: Box<Qos>,
+    },
 }
 
 /// What becomes of what is written to a volume, and whether it belongs to snapshots of several volumes.
@@ -818,6 +841,7 @@ pub struct VolumeInfo {
     pub disk_mode: DiskMode,
     /// What it gives up is overwritten soon.
     pub wipe_freed: bool,
+    pub qos: Box<Qos>,
 }
 
 /// What a volume was cloned from.
@@ -905,6 +929,7 @@ pub struct AttachmentInfo {
     /// Where the gateway listens: `HOST:PORT` and a socket's path; empty while no gateway has registered.
     pub nbd_address: String,
     pub nbd_socket: String,
+    pub terms: Box<Terms>,
 }
 
 /// What a gateway needs to do I/O on a volume.
@@ -927,6 +952,7 @@ pub struct AttachGrant {
     pub base: Option<BaseLayer>,
     /// `None` while the cluster has no keys. In a box, since it would make every answer larger.
     pub capability: Option<Box<Capability>>,
+    pub terms: Box<Terms>,
 }
 
 /// What a linked clone stands on: a frozen layer of another volume.

@@ -1,6 +1,12 @@
 //! Quality of service: the most that a volume may take, which gateways enforce, and its part of a busy OSD, which OSDs do.
 
+mod settings;
+
+pub use settings::Setting;
+
+use crate::{PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// What is set for a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,5 +60,107 @@ impl Share {
 impl Default for Share {
     fn default() -> Share {
         Share { weight: Share::WEIGHT_DEFAULT, reserved_iops: 0 }
+    }
+}
+
+/// What OSDs are told: the volumes whose share is not the default one.
+pub type Shares = BTreeMap<VolumeId, (PoolId, Share)>;
+
+/// Names settings as [`Qos::settings`] does.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QosError {
+    #[error("{0:?} is no QoS setting; these are named like total_iops_sec, write_bytes_sec_max or maxReadBytes")]
+    Unknown(String),
+    #[error("{name}: {value:?} is not a whole number, or for bytes a size like 100MiB")]
+    Unreadable { name: String, value: String },
+    #[error("{name} is at most {max}")]
+    TooLarge { name: String, max: u64 },
+    #[error("{name} needs {needs}")]
+    Needs { name: String, needs: String },
+    #[error("{name} must not be less than {than}")]
+    Less { name: String, than: String },
+}
+
+impl Qos {
+    /// Whether each value is in its range and has an effect.
+    pub fn check(&self) -> Result<(), QosError> {
+        match self.share.weight {
+            0 => Err(QosError::Less { name: "weight".into(), than: "1".into() }),
+            1..=Share::WEIGHT_MAX => self.limits.check(),
+            _ => Err(QosError::TooLarge { name: "weight".into(), max: Share::WEIGHT_MAX.into() }),
+        }
+    }
+}
+
+impl Limits {
+    /// Each with the name of its sustained rate.
+    fn rates(&self) -> [(&'static str, Rate); 6] {
+        let mut copy = *self;
+        copy.rates_mut().map(|(name, rate)| (name, *rate))
+    }
+
+    fn rates_mut(&mut self) -> [(&'static str, &mut Rate); 6] {
+        [
+            ("read_iops_sec", &mut self.read_iops),
+            ("write_iops_sec", &mut self.write_iops),
+            ("total_iops_sec", &mut self.total_iops),
+            ("read_bytes_sec", &mut self.read_bytes),
+            ("write_bytes_sec", &mut self.write_bytes),
+            ("total_bytes_sec", &mut self.total_bytes),
+        ]
+    }
+
+    pub fn check(&self) -> Result<(), QosError> {
+        self.rates().iter().try_for_each(|(name, rate)| rate.check(name))?;
+        let counts_operations = [self.read_iops, self.write_iops, self.total_iops].iter().any(Rate::is_set);
+        if self.operation_bytes > 0 && !counts_operations {
+            return Err(QosError::Needs { name: "size_iops_sec".into(), needs: "a limit of operations".into() });
+        }
+        Ok(())
+    }
+}
+
+impl Rate {
+    /// As in QEMU.
+    pub const MAX: u64 = 1_000_000_000_000_000;
+    pub const BURST_SECONDS_MAX: u32 = 86_400;
+
+    fn is_set(&self) -> bool {
+        self.per_second > 0 || self.per_gib > 0
+    }
+
+    /// For a volume of `size` bytes. `None`: there is no bound.
+    pub fn sustained(&self, size: u64) -> Option<u64> {
+        let most = Some(self.per_second).filter(|rate| *rate > 0);
+        if self.per_gib == 0 {
+            return most;
+        }
+        let scaled = (u128::from(self.per_gib) * u128::from(size)).div_ceil(1 << 30);
+        let scaled = u64::try_from(scaled).unwrap_or(u64::MAX);
+        Some(scaled.max(self.at_least).clamp(1, most.unwrap_or(Rate::MAX)))
+    }
+
+    fn check(&self, name: &str) -> Result<(), QosError> {
+        let part = |suffix: &str| format!("{name}{suffix}");
+        let values =
+            [("", self.per_second), ("_per_gb", self.per_gib), ("_per_gb_min", self.at_least), ("_burst", self.burst)];
+        if let Some((suffix, _)) = values.iter().find(|(_, value)| *value > Rate::MAX) {
+            return Err(QosError::TooLarge { name: part(suffix), max: Rate::MAX });
+        }
+        Err(if self.burst_seconds > Rate::BURST_SECONDS_MAX {
+            QosError::TooLarge { name: part("_burst_length"), max: Rate::BURST_SECONDS_MAX.into() }
+        } else if self.at_least > 0 && self.per_gib == 0 {
+            QosError::Needs { name: part("_per_gb_min"), needs: part("_per_gb") }
+        } else if self.burst > 0 && !self.is_set() {
+            QosError::Needs { name: format!("{name}_burst (or {name}_max)"), needs: part("") }
+        } else if self.burst_seconds > 0 && self.burst == 0 {
+            QosError::Needs { name: part("_burst_length"), needs: part("_burst") }
+        } else if self.burst > 0 && self.burst < self.per_second {
+            QosError::Less { name: format!("{name}_burst (or {name}_max)"), than: part("") }
+        } else if self.per_second > 0 && self.per_second < self.at_least {
+            QosError::Less { name: part(""), than: part("_per_gb_min") }
+        } else {
+            return Ok(());
+        })
     }
 }

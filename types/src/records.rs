@@ -224,6 +224,9 @@ fn goes_with_records(command: &ControlRequest) -> bool {
         | R::Attach { .. }
         | R::Detach { .. }
         | R::MoveAttachment { .. }
+        | R::AttachWithPolicy { .. }
+        | R::AttachmentSetPolicy { .. }
+        | R::VolumeSetQos { .. }
         | R::JobSet { .. }
         | R::JobCancel { .. }
         | R::ShrinkStart { .. }

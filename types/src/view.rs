@@ -2,6 +2,7 @@
 
 use crate::capability::DataPath;
 use crate::layout::{Layout, Turnover};
+use crate::qos::Shares;
 use crate::scrub::PgScrub;
 use crate::wipe::{FreedWipes, Wipe};
 use crate::{
@@ -40,6 +41,10 @@ pub struct ClusterView {
     pub turnovers: BTreeMap<PgId, Turnover>,
     /// PGs that were split from another, with the epoch of the split. Nothing is ever taken out. Of the same moment as `pgs` and `pools`.
     pub splits: BTreeMap<PgId, Epoch>,
+    /// When the [`Terms`](crate::export::Terms) of any attachment last changed; gateways ask for those of their own.
+    pub terms_revision: Revision,
+    /// Complete; in a difference `None` if it is as before.
+    pub shares: Option<Shares>,
 }
 
 impl ClusterView {
@@ -73,6 +78,10 @@ impl ClusterView {
         }
         self.turnovers.extend(newer.turnovers);
         self.splits.extend(newer.splits);
+        self.terms_revision = newer.terms_revision;
+        if newer.shares.is_some() {
+            self.shares = newer.shares;
+        }
         true
     }
 

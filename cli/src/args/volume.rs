@@ -1,11 +1,12 @@
 //! What `ashlar volume` takes.
 
 use super::{
-    DeleteArgs, DiskModeArg, ExportArgs, FlattenArgs, ImportArgs, JobArgs, ProvisionArg, ReserveArgs, VolumeDiffArgs,
-    VolumeSetArgs, disk, name, size,
+    DeleteArgs, DiskModeArg, ExportArgs, FlattenArgs, ImportArgs, JobArgs, ProvisionArg, ReserveArgs, SwitchArg,
+    VolumeDiffArgs, VolumeSetArgs, disk, name, size,
 };
 use crate::error::CliError;
 use crate::name_template::NameTemplate;
+use ashlar_types::export::{ExportPolicy, Principal};
 use ashlar_types::{DiskName, Name};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -75,6 +76,8 @@ pub enum VolumeCommand {
     Export(ExportArgs),
     /// Give a volume, or VOLUME@SNAPSHOT to read, to a gateway and print how to reach it
     Attach(AttachArgs),
+    /// Change who may use an attachment over NBD, and whether they may resize the volume; also while it is in use
+    Access(AccessArgs),
     /// Take a volume, or VOLUME@SNAPSHOT, from the gateway that serves it
     Detach {
         #[arg(value_parser = disk)]
@@ -190,4 +193,39 @@ pub struct AttachArgs {
     /// Refuse writes
     #[arg(long)]
     pub read_only: bool,
+    /// Only these NBD clients: an address or network like 10.0.0.0/8, cert:NAME of a TLS certificate, or uid:N on the Unix socket; may
+    /// be repeated [default: all that reach the gateway]
+    #[arg(long, value_name = "CLIENT", conflicts_with = "iscsi")]
+    pub allow: Vec<Principal>,
+    /// NBD clients may make the volume larger
+    #[arg(long, conflicts_with_all = ["iscsi", "read_only"])]
+    pub resizable: bool,
+}
+
+impl AttachArgs {
+    pub fn policy(&self) -> Result<ExportPolicy, CliError> {
+        if self.resizable && self.name.snapshot.is_some() {
+            return Err(CliError::Conflict { what: format!("{} is a snapshot, which keeps its size", self.name) });
+        }
+        Ok(ExportPolicy { allow: self.allow.clone(), resizable: self.resizable, ..ExportPolicy::default() })
+    }
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+pub struct AccessArgs {
+    #[arg(value_parser = disk)]
+    pub name: DiskName,
+    /// The attachment at this gateway [default: the only one]
+    #[arg(long)]
+    pub gateway: Option<String>,
+    /// The new access list, as for `volume attach`
+    #[arg(long, value_name = "CLIENT", group = "change")]
+    pub allow: Vec<Principal>,
+    /// Take the access list away
+    #[arg(long, group = "change", conflicts_with = "allow")]
+    pub allow_all: bool,
+    /// Whether NBD clients may make the volume larger
+    #[arg(long, value_name = "on|off", group = "change")]
+    pub resizable: Option<SwitchArg>,
 }

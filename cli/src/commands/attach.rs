@@ -15,6 +15,7 @@ use crate::output::{Output, note};
 use crate::place::Place;
 use ashlar_types::Name;
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlReply, ControlRequest};
+use ashlar_types::export::ExportPolicy;
 use std::time::Duration;
 
 /// A gateway that lives answers at once; one that was just restarted has its own predecessor fenced first.
@@ -35,9 +36,8 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
     if args.gateway.is_some() && !is_ours {
         super::gateway::check_registered(control, &gateway).await?;
     }
-    let (mode, read_only) = (mode(&args), args.read_only);
-    let request = ControlRequest::Attach { name: args.name.clone(), gateway, mode, read_only };
-    let reply = match (mode, &args.name.snapshot) {
+    let request = request(&args, gateway)?;
+    let reply = match (mode(&args), &args.name.snapshot) {
         // Who has it alone from now on finds no target that others have left.
         (AttachMode::Force | AttachMode::Exclusive, None) => alone(control, &args.name.volume, request).await?,
         _ => control.ask(request).await?,
@@ -45,6 +45,15 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
     let ControlReply::Attachment(attachment) = reply else { return Err(CliError::unexpected("attach", &reply)) };
     wait_until_served(control, &attachment, is_ours).await?;
     Ok(describe(&attachment))
+}
+
+/// Without a policy it is a request that clusters below level 3 know too.
+fn request(args: &AttachArgs, gateway: String) -> Result<ControlRequest, CliError> {
+    let (name, mode, read_only, policy) = (args.name.clone(), mode(args), args.read_only, args.policy()?);
+    Ok(match policy == ExportPolicy::default() {
+        true => ControlRequest::Attach { name, gateway, mode, read_only },
+        false => ControlRequest::AttachWithPolicy { name, gateway, mode, read_only, policy: Box::new(policy) },
+    })
 }
 
 fn mode(args: &AttachArgs) -> AttachMode {
@@ -72,6 +81,10 @@ async fn wait_until_served(control: &Control, attachment: &AttachmentInfo, is_ou
     if address.is_empty() {
         let gateway = &attachment.gateway;
         return Err(failed(format!("gateway {gateway:?} has not started yet; it serves the volume when it does")));
+    }
+    if !attachment.terms.policy.allow.is_empty() {
+        // This command need not be among the clients that the gateway answers.
+        return Ok(());
     }
     if is_ours {
         let served = nbd_probe::wait_for_export(address, &export, PATIENCE).await;

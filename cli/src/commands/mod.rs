@@ -1,5 +1,6 @@
 //! The admin commands: each asks the metadata service and says the answer to people or to programs.
 
+pub mod access;
 pub mod attach;
 pub mod audit;
 pub mod backup;

@@ -318,6 +318,7 @@ mod tests {
             is_reserving: false,
             disk_mode: DiskMode::Dependent,
             wipe_freed: false,
+            qos: Box::default(),
             clones: 0,
         }
     }

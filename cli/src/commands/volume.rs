@@ -2,7 +2,7 @@
 
 use super::merges::{self, Merging};
 use super::{
-    attach, bin, clone, detach, diff, export, flatten, import, job, mode, reserve, set, snapshot, space, tree,
+    access, attach, bin, clone, detach, diff, export, flatten, import, job, mode, reserve, set, snapshot, space, tree,
     wipe_freed,
 };
 use crate::args::VolumeCommand;
@@ -102,6 +102,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Import(args) => import::run(control, args).await,
         VolumeCommand::Export(args) => export::run(control, args).await,
         VolumeCommand::Attach(args) => attach::run(control, place, args).await,
+        VolumeCommand::Access(args) => access::run(control, args).await,
         VolumeCommand::Detach { name, gateway, initiator } => detach::run(control, name, gateway, initiator).await,
     }
 }
@@ -187,13 +188,20 @@ pub fn describe_origin(origin: &OriginInfo) -> String {
 
 pub fn describe_attachment(attachment: &AttachmentInfo) -> String {
     let mut text = format!("{} at {}, {}", attachment.id, attachment.gateway, attachment.generation);
-    for (is_so, word) in
-        [(attachment.shared, "shared"), (attachment.read_only, "read-only"), (attachment.active, "in use")]
-    {
+    let policy = &attachment.terms.policy;
+    for (is_so, word) in [
+        (attachment.shared, "shared"),
+        (attachment.read_only, "read-only"),
+        (policy.resizable, "resizable"),
+        (attachment.active, "in use"),
+    ] {
         if is_so {
             text.push_str(", ");
             text.push_str(word);
         }
+    }
+    if !policy.allow.is_empty() {
+        let _ = write!(text, ", only for {}", access::allowed(policy).join(" "));
     }
     text
 }
@@ -239,5 +247,7 @@ pub fn attachment_json(attachment: &AttachmentInfo) -> Value {
         "active": attachment.active,
         "nbd_address": attachment.nbd_address,
         "nbd_socket": attachment.nbd_socket,
+        "allow": access::allowed(&attachment.terms.policy),
+        "resizable": attachment.terms.policy.resizable,
     })
 }

@@ -35,6 +35,7 @@ mod modes;
 mod nbd_hostile;
 mod perf;
 mod placement;
+mod policies;
 mod production;
 mod provision;
 mod restore;

@@ -37,6 +37,7 @@ fn grant(size: u64) -> AttachGrant {
         read_only: false,
         base: None,
         capability: None,
+        terms: Box::default(),
     }
 }
 
@@ -89,6 +90,8 @@ fn view(revision: u64, pg_count: u32, epoch: u32, primary: Option<u32>) -> Clust
         layout: None,
         turnovers: BTreeMap::new(),
         splits: BTreeMap::new(),
+        terms_revision: Revision(0),
+        shares: None,
     }
 }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::WeakUnboundedSender;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::AbortHandle;
 
 /// A leader that takes longer to tell the view may be out of reach: the other nodes are asked too.
@@ -30,6 +30,7 @@ struct Inner {
     control: Arc<dyn Control>,
     id: ClusterId,
     wanted: Arc<Notify>,
+    terms_revision: watch::Sender<Revision>,
     state: Mutex<State>,
 }
 
@@ -83,7 +84,8 @@ impl Cluster {
             mds_warning: Warning::default(),
         };
         let (id, wanted) = (state.view.cluster, Arc::new(Notify::new()));
-        let inner = Arc::new(Inner { control, id, wanted: wanted.clone(), state: Mutex::new(state) });
+        let terms_revision = watch::Sender::new(state.view.terms_revision);
+        let inner = Arc::new(Inner { control, id, wanted: wanted.clone(), terms_revision, state: Mutex::new(state) });
         let follower = tokio::spawn(follow(Arc::downgrade(&inner), views, wanted)).abort_handle();
         inner.lock().follower = Some(follower);
         Ok(Cluster { inner })
@@ -96,6 +98,11 @@ impl Cluster {
     /// As it is known now.
     pub fn view(&self) -> Arc<ClusterView> {
         self.inner.lock().view.clone()
+    }
+
+    /// Changes when an attachment with a policy, of whatever gateway, begins, moves or ends, and when a policy or a limit changes.
+    pub fn terms_revision(&self) -> watch::Receiver<Revision> {
+        self.inner.terms_revision.subscribe()
     }
 
     pub(super) fn control(&self) -> &Arc<dyn Control> {
@@ -186,6 +193,7 @@ impl Inner {
         let difference = Arc::new(difference);
         let mut view = ClusterView::clone(&state.view);
         view.apply(ClusterView::clone(&difference));
+        self.terms_revision.send_if_modified(|known| std::mem::replace(known, view.terms_revision) != *known);
         state.view = Arc::new(view);
         state.volumes.retain(|volume| {
             volume.upgrade().is_some_and(|volume| volume.send(Command::View(difference.clone())).is_ok())

@@ -10,12 +10,14 @@ use super::volume::{Holder, OpenError, Volume, request_grant};
 use super::worker::Worker;
 use crate::core::{ClientLimits, SessionProgress};
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
+use ashlar_types::export::{ExportPolicy, Terms};
 use ashlar_types::{BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SessionId};
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
+use tokio::sync::{Notify, watch};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayOptions {
@@ -61,6 +63,17 @@ struct Inner {
     options: GatewayOptions,
     slots: Mutex<BTreeMap<DiskName, Arc<Slot>>>,
     ending: AtomicBool,
+    /// For terms.rs.
+    opened: Arc<Notify>,
+}
+
+/// Doesn't keep the gateway alive.
+pub(super) struct WeakGateway(Weak<Inner>);
+
+impl WeakGateway {
+    pub(super) fn upgrade(&self) -> Option<Gateway> {
+        self.0.upgrade().map(|inner| Gateway { inner })
+    }
 }
 
 /// The place of one volume. Slots stay that hold how far a session got.
@@ -106,7 +119,10 @@ impl Gateway {
         let (slots, ending) = (Mutex::new(BTreeMap::new()), AtomicBool::new(false));
         let holder = Holder { gateway: id, boot };
         let bases = Bases::new(cluster.clone(), options.limits, options.base_cache_bytes);
-        Ok(Gateway { inner: Arc::new(Inner { cluster, bases, holder, options, slots, ending }) })
+        let (revisions, opened) = (cluster.terms_revision(), Arc::new(Notify::new()));
+        let inner = Arc::new(Inner { cluster, bases, holder, options, slots, ending, opened: opened.clone() });
+        tokio::spawn(super::terms::follow(WeakGateway(Arc::downgrade(&inner)), revisions, opened));
+        Ok(Gateway { inner })
     }
 
     /// Works on jobs of the cluster, until it is dropped.
@@ -117,6 +133,10 @@ impl Gateway {
 
     pub fn cluster(&self) -> &Cluster {
         &self.inner.cluster
+    }
+
+    pub(super) fn open_volumes(&self) -> Vec<Arc<Volume>> {
+        self.inner.slots().values().filter_map(|slot| slot.lock().volume.clone()).collect()
     }
 
     /// The attachments that this gateway may serve.
@@ -150,7 +170,10 @@ impl Gateway {
         let asked = volume.size_mark();
         let grant = request_grant(cluster, name, holder, options.renew_patience);
         match tokio::time::timeout(options.renew_patience, grant).await {
-            Ok(Ok(grant)) if grant.session == volume.session() => volume.resize(grant.size, asked),
+            Ok(Ok(grant)) if grant.session == volume.session() => {
+                volume.resize(grant.size, asked);
+                volume.learn_terms(*grant.terms);
+            }
             Ok(Err(OpenError::Control { .. })) | Err(_) => {}
             Ok(Ok(_) | Err(_)) => return None,
         }
@@ -178,6 +201,7 @@ impl Gateway {
                     return Err(OpenError::Fenced { name });
                 }
                 asked.into_iter().for_each(|asked| volume.resize(grant.size, asked));
+                volume.learn_terms(*grant.terms);
                 return Ok(self.share(slot, volume));
             }
             (Ok(grant), _) => grant,
@@ -196,6 +220,9 @@ impl Gateway {
         state.volume = Some(volume.clone());
         state.users = 0;
         drop(state);
+        if volume.terms().borrow().revision < cluster.view().terms_revision {
+            self.inner.opened.notify_one();
+        }
         Ok(self.share(slot, volume))
     }
 
@@ -289,6 +316,16 @@ impl OpenVolume {
 
     pub fn name(&self) -> &DiskName {
         self.volume.name()
+    }
+
+    /// As the metadata service said when this was opened, or since.
+    pub fn policy(&self) -> ExportPolicy {
+        self.terms().borrow().policy.clone()
+    }
+
+    /// The policy and the limits as they are now, and each change of them.
+    pub fn terms(&self) -> watch::Receiver<Terms> {
+        self.volume.terms()
     }
 
     /// Whether the attachment was lost; all requests fail then.

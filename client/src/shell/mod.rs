@@ -12,6 +12,7 @@ mod observer;
 mod presence;
 mod same_host;
 mod shrink;
+mod terms;
 mod volume;
 mod worker;
 

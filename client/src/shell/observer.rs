@@ -107,6 +107,7 @@ impl DiskState {
             // What the volume stands on is not asked.
             base: None,
             capability: None,
+            terms: Box::default(),
         }
     }
 }

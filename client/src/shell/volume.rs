@@ -7,16 +7,17 @@ use super::observer::{DiskId, DiskState};
 use super::worker::request_work;
 use crate::core::{ClientLimits, KnownSize, SessionProgress, SizeMark, StackState, VolumeClient};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
+use ashlar_types::export::Terms;
 use ashlar_types::{
-    BlockDevice, BlockError, BlockRequest, BootId, Completions, DeviceInfo, DiskName, JobId, NameError, SessionId,
-    format_bytes,
+    AttachmentId, BlockDevice, BlockError, BlockRequest, BootId, Completions, DeviceInfo, DiskName, JobId, NameError,
+    SessionId, format_bytes,
 };
 use ashlar_wire_control::ControlClientError;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 /// How often a volume that is being taken over is asked for: soon, and then each time twice as late, up to this. A barrier takes some milliseconds where all is well.
@@ -96,6 +97,8 @@ pub struct Volume {
     size: Mutex<KnownSize>,
     /// One shrink after the other.
     shrinking: tokio::sync::Mutex<()>,
+    attachment: AttachmentId,
+    terms: watch::Sender<Terms>,
 }
 
 impl Volume {
@@ -164,11 +167,12 @@ impl Volume {
         });
         let (commands, receiver) = mpsc::unbounded_channel();
         cluster.add_volume(&commands);
+        let (attachment, terms) = (grant.attachment, watch::Sender::new(Terms::clone(&grant.terms)));
         let core = VolumeClient::resume(grant, limits, progress);
         let engine = Engine::new(core, shared.clone(), cluster.clone(), base, (commands.downgrade(), receiver));
         tokio::spawn(engine.run());
         let (size, shrinking) = (Mutex::new(KnownSize::new(size)), tokio::sync::Mutex::new(()));
-        Arc::new(Volume { shared, commands, size, shrinking })
+        Arc::new(Volume { shared, commands, size, shrinking, attachment, terms })
     }
 
     pub fn name(&self) -> &DiskName {
@@ -177,6 +181,28 @@ impl Volume {
 
     pub fn session(&self) -> SessionId {
         self.shared.session
+    }
+
+    pub(super) fn attachment(&self) -> AttachmentId {
+        self.attachment
+    }
+
+    /// As they are now, and each change of them.
+    pub(super) fn terms(&self) -> watch::Receiver<Terms> {
+        self.terms.subscribe()
+    }
+
+    /// Answers may overtake each other: older terms than the known ones change nothing.
+    pub(super) fn learn_terms(&self, terms: Terms) {
+        self.terms.send_if_modified(|known| {
+            if terms.revision <= known.revision {
+                return false;
+            }
+            known.revision = terms.revision;
+            let is_news = *known != terms;
+            *known = terms;
+            is_news
+        });
     }
 
     /// Whether the attachment was lost; all requests fail then.

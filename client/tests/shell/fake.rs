@@ -1,7 +1,8 @@
 //! A metadata service in memory and OSDs on loopback TCP that share one store, which makes every one of them a good primary.
 
 use ashlar_client::{Control, shell::ControlFuture};
-use ashlar_types::control::{AttachGrant, ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachGrant, AttachmentInfo, ControlError, ControlReply, ControlRequest};
+use ashlar_types::export::Terms;
 use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Shrink};
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{
@@ -45,6 +46,7 @@ pub fn grant(session: u64, size: u64) -> AttachGrant {
         read_only: false,
         base: None,
         capability: None,
+        terms: Box::default(),
     }
 }
 
@@ -59,6 +61,7 @@ struct MdsState {
     /// What clones stand on.
     bases: BTreeMap<VolumeId, AttachGrant>,
     shrink: Option<FakeShrink>,
+    attachments: Vec<AttachmentInfo>,
 }
 
 /// A job, and what became of it.
@@ -163,13 +166,38 @@ impl FakeMds {
             layout: None,
             turnovers: BTreeMap::new(),
             splits: BTreeMap::new(),
+            terms_revision: state.view.terms_revision,
+            shares: None,
         };
         state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
         state.view = view;
     }
 
+    /// Changes the terms of the attachment, but not the grants that were prepared.
+    pub fn set_terms(&self, terms: Terms) {
+        let mut state = self.state.lock().expect("no panic");
+        state.view.revision.0 += 1;
+        state.view.terms_revision = state.view.revision;
+        let AttachGrant { attachment, volume, name, generation, .. } = grant(0, 0);
+        state.attachments = vec![AttachmentInfo {
+            id: attachment,
+            volume,
+            name,
+            gateway: "gw".to_owned(),
+            generation,
+            shared: false,
+            read_only: false,
+            active: true,
+            nbd_address: String::new(),
+            nbd_socket: String::new(),
+            terms: Box::new(Terms { revision: state.view.revision, ..terms }),
+        }];
+        let view = state.view.clone();
+        state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
+    }
+
     pub fn epoch(&self) -> u32 {
-        u32::try_from(self.state.lock().expect("no panic").view.revision.0).expect("few")
+        self.state.lock().expect("no panic").view.pgs.values().next().map_or(0, |config| config.epoch.0)
     }
 
     pub fn will_shrink(&self, shrink: FakeShrink) {
@@ -230,7 +258,7 @@ impl FakeMds {
             ControlRequest::SessionGrant { .. } => {
                 state.grants.front().cloned().expect("a grant was prepared").map(ControlReply::Opened)
             }
-            ControlRequest::AttachmentList { .. } => Ok(ControlReply::Attachments(Vec::new())),
+            ControlRequest::AttachmentList { .. } => Ok(ControlReply::Attachments(state.attachments.clone())),
             other => panic!("the library doesn't ask {other:?}"),
         }
     }

@@ -3,6 +3,7 @@
 mod chain;
 mod fake;
 mod shrinks;
+mod terms;
 
 use ashlar_client::{Cluster, Gateway, GatewayOptions, OpenError, Volume};
 use ashlar_types::control::ControlError;

@@ -6,9 +6,11 @@ use ashlar_types::audit::{AuditEntry, AuditPage};
 use ashlar_types::capability::{Capability, DataPath, KeyRing, Secret, Signature};
 use ashlar_types::control::*;
 use ashlar_types::daemon::{GatewayInfo, LevelReport};
+use ashlar_types::export::{ExportPolicy, Terms};
 use ashlar_types::job::*;
 use ashlar_types::layout::*;
 use ashlar_types::perf::*;
+use ashlar_types::qos::{Limits, Qos, Rate, Share};
 use ashlar_types::records::*;
 use ashlar_types::scrub::*;
 use ashlar_types::view::*;
@@ -105,6 +107,8 @@ fn view() -> ClusterView {
         }),
         data_path: DataPath { key: Some(KeyNumber(3)), tls: true },
         splits: BTreeMap::from([(PG, Epoch(4))]),
+        terms_revision: Revision(70),
+        shares: Some(BTreeMap::from([(VolumeId(1), (PoolId(3), qos().share))])),
         turnovers: BTreeMap::from([(
             PG,
             Turnover { leaving: BTreeSet::from([OsdId(1)]), since: BTreeMap::from([(OsdId(2), Epoch(5))]) },
@@ -147,7 +151,32 @@ fn attachment() -> AttachmentInfo {
         active: true,
         nbd_address: "127.0.0.1:10809".into(),
         nbd_socket: "/run/s".into(),
+        terms: terms(),
     }
+}
+
+fn qos() -> Box<Qos> {
+    let rate = |n: u64| Rate { per_second: n, per_gib: n + 1, at_least: n + 2, burst: n + 3, burst_seconds: 4 };
+    let limits = Limits {
+        read_iops: rate(10),
+        write_iops: rate(20),
+        total_iops: rate(30),
+        read_bytes: rate(40),
+        write_bytes: rate(50),
+        total_bytes: rate(60),
+        operation_bytes: 4096,
+    };
+    Box::new(Qos { limits, share: Share { weight: 3, reserved_iops: 5 } })
+}
+
+fn policy() -> Box<ExportPolicy> {
+    let allow = ["10.0.0.0/8", "::1", "cert:h", "uid:7"].map(|text| text.parse().expect("a good entry")).to_vec();
+    let limits = Limits { total_iops: Rate::default(), ..qos().limits };
+    Box::new(ExportPolicy { allow, vhost_user: true, resizable: false, limits })
+}
+
+fn terms() -> Box<Terms> {
+    Box::new(Terms { revision: Revision(70), policy: *policy(), volume_limits: qos().limits, other_attachments: 2 })
 }
 
 fn snapshot(state: SnapshotState) -> SnapshotInfo {
@@ -248,6 +277,7 @@ fn volume(state: VolumeState) -> VolumeInfo {
         is_reserving: true,
         disk_mode: DiskMode::IndependentPersistent,
         wipe_freed: true,
+        qos: qos(),
     }
 }
 
@@ -316,6 +346,17 @@ fn requests_come_back_the_same() {
         R::Detach { name: disk("v@s"), gateway: Some(gateway()) },
         R::OpenAttachment { name: disk("v"), gateway: gateway(), boot: BOOT },
         R::OpenAttachment { name: disk("v@s"), gateway: gateway(), boot: BOOT },
+        R::AttachWithPolicy {
+            name: disk("v"),
+            gateway: gateway(),
+            mode: AttachMode::Force,
+            read_only: true,
+            policy: policy(),
+        },
+        R::AttachmentSetPolicy { name: disk("v@s"), attachment: AttachmentId(4), policy: policy() },
+        R::AttachmentSetPolicy { name: disk("v"), attachment: AttachmentId(4), policy: Box::default() },
+        R::VolumeSetQos { names: vec![name("v"), name("w")], qos: qos() },
+        R::VolumeSetQos { names: vec![name("v")], qos: Box::default() },
         R::MoveAttachment { name: disk("v"), from: gateway(), to: "h".into() },
         R::SessionGrant { name: disk("v@s"), session: SessionId(5) },
         R::SnapshotDelete { volume: name("v"), name: name("s") },
@@ -502,6 +543,7 @@ fn answers_come_back_the_same() {
     let [session, stack] = [4, 5].map(|byte| Signature { key: KeyNumber(3), tag: Secret([byte; 32]) });
     let grant = AttachGrant {
         capability: Some(Box::new(Capability { layers_only: true, session, stack })),
+        terms: terms(),
         volume: VolumeId(1),
         name: disk("v@s"),
         attachment: AttachmentId(2),
@@ -708,6 +750,7 @@ fn the_grant_of_a_clone_is_told_in_a_field_of_its_own() {
     use proto::control_reply::Reply as Kind;
     let grant = |base| AttachGrant {
         capability: None,
+        terms: Box::default(),
         volume: VolumeId(1),
         name: disk("v"),
         attachment: AttachmentId(2),

@@ -1,6 +1,6 @@
 //! `ashlar volume attach --iscsi`: makes a volume a target. The volume's attachment and the target's record change together, so neither is ever there alone.
 
-use super::mode;
+use super::request;
 use crate::args::AttachArgs;
 use crate::chap_secret;
 use crate::commands::barrier;
@@ -55,9 +55,7 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
                 initiators: vec![entry.clone()],
             };
             let put = documents::put(&key, present.map(|kept| kept.revision), &target)?;
-            let (name, mode, read_only) = (args.name.clone(), mode(&args), args.read_only);
-            let command = ControlRequest::Attach { name, gateway: gateway.clone(), mode, read_only };
-            (RecordsChange { command: Some(command), ..put }, target)
+            (RecordsChange { command: Some(request(&args, gateway)?), ..put }, target)
         }
     };
     documents::change(control.client(), change).await?;

@@ -116,6 +116,10 @@ impl Volumes {
 
     async fn open_here(&self, target: &IscsiTarget) -> Result<Opened, Refusal> {
         let device = self.portal.gateway.open(target.volume_name.as_str()).await.map_err(|error| refusal(&error))?;
+        // An access list names NBD clients, and no initiator is one of them.
+        if !device.policy().allow.is_empty() {
+            return Err(Refusal::NotAuthorized);
+        }
         {
             let mut known = self.here();
             known.retain(|_, device| device.strong_count() > 0);

@@ -12,6 +12,7 @@ use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, check_text, invalid, not_found};
 use ashlar_types::control::{AttachGrant, AttachMode, AttachmentInfo, ControlError, ControlReply};
 use ashlar_types::daemon::GatewayInfo;
+use ashlar_types::export::ExportPolicy;
 use ashlar_types::{AttachmentId, BootId, DiskName, Generation, SessionId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,16 +49,27 @@ pub(super) struct GatewayRecord {
 }
 
 impl ClusterState {
-    pub(super) fn attach(&mut self, name: &DiskName, gateway: String, mode: AttachMode, read_only: bool) -> Outcome {
+    pub(super) fn attach(
+        &mut self,
+        name: &DiskName,
+        gateway: String,
+        mode: AttachMode,
+        read_only: bool,
+        policy: ExportPolicy,
+    ) -> Outcome {
         check_text("the gateway's name", &gateway, false)?;
+        policy.check().map_err(|error| invalid(error.to_string()))?;
         let volume = self.usable_volume(&name.volume)?;
         let id = volume.id;
         let snapshot = volume.snapshot_id(name)?;
         let present = volume.attachments.values().find(|a| a.is_at(&gateway, snapshot)).map(|a| a.id);
         if snapshot.is_some() {
             return match present {
-                Some(present) => self.attachment_reply(id, present),
-                None => self.add_attachment(id, snapshot, gateway, true, true),
+                Some(present) => {
+                    self.check_same_policy(name, present, &policy)?;
+                    self.attachment_reply(id, present)
+                }
+                None => self.add_attachment(id, snapshot, gateway, true, true, policy),
             };
         }
         self.check_attach_mode(volume, mode)?;
@@ -72,6 +84,7 @@ impl ClusterState {
                     return Err(attached(name, &holder.gateway));
                 }
                 if let Some(present) = present {
+                    self.check_same_policy(name, present, &policy)?;
                     return self.attach_again(id, present, read_only);
                 }
                 self.check_not_shrinking(volume)?;
@@ -79,8 +92,11 @@ impl ClusterState {
             AttachMode::Force => self.take_over(id, present, read_only),
         }
         match present {
-            Some(present) => self.attachment_reply(id, present),
-            None => self.add_attachment(id, None, gateway, mode == AttachMode::Shared, read_only),
+            Some(present) => {
+                self.set_policy(present, policy);
+                self.attachment_reply(id, present)
+            }
+            None => self.add_attachment(id, None, gateway, mode == AttachMode::Shared, read_only, policy),
         }
     }
 
@@ -119,6 +135,7 @@ impl ClusterState {
         gateway: String,
         shared: bool,
         read_only: bool,
+        policy: ExportPolicy,
     ) -> Outcome {
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         let alike = record.attachments.values().filter(|a| a.snapshot.is_some() == snapshot.is_some()).count();
@@ -143,6 +160,10 @@ impl ClusterState {
         };
         record.attachments.insert(id, attachment);
         self.census.attached.insert(volume);
+        self.set_policy(id, policy);
+        if snapshot.is_none() {
+            self.redivide_limits(volume, alike);
+        }
         self.attachment_reply(volume, id)
     }
 
@@ -187,6 +208,7 @@ impl ClusterState {
             // Whom another gateway has replaced may have it again.
             attachment.replaced.clear();
             attachment.gateway = to;
+            self.policy_moved(id);
         }
         self.attachment_reply(volume, id)
     }
@@ -321,6 +343,7 @@ impl ClusterState {
             active: attachment.active,
             nbd_address: gateway.map(|g| g.nbd_address.clone()).unwrap_or_default(),
             nbd_socket: gateway.map(|g| g.nbd_socket.clone()).unwrap_or_default(),
+            terms: self.terms_of(volume, attachment),
         }
     }
 
@@ -347,10 +370,11 @@ impl ClusterState {
             // Of a snapshot of a clone too: it is read through what the clone stands on.
             base: self.base_of(volume),
             capability: None,
+            terms: self.terms_of(volume, attachment),
         }
     }
 
-    fn attachment_reply(&self, volume: VolumeId, attachment: AttachmentId) -> Outcome {
+    pub(super) fn attachment_reply(&self, volume: VolumeId, attachment: AttachmentId) -> Outcome {
         let volume = &self.volumes[&volume];
         Ok(ControlReply::Attachment(self.attachment_info(volume, &volume.attachments[&attachment])))
     }
@@ -365,6 +389,10 @@ impl ClusterState {
         let gone: Vec<AttachmentRecord> = ended.iter().filter_map(|id| record.attachments.remove(id)).collect();
         if record.attachments.is_empty() {
             self.census.attached.remove(&volume);
+        }
+        gone.iter().for_each(|attachment| self.set_policy(attachment.id, ExportPolicy::default()));
+        if gone.iter().any(|attachment| attachment.snapshot.is_none()) {
+            self.redivide_limits(volume, self.volumes[&volume].own_attachments().count());
         }
         self.end_shrink_with_attachments(volume);
         if !gone.iter().any(|a| a.opened) {

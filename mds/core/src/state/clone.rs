@@ -125,6 +125,7 @@ impl ClusterState {
             read_only: true,
             base: self.base_of(record),
             capability: None,
+            terms: Box::default(),
         }
     }
 

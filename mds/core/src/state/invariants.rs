@@ -45,6 +45,7 @@ impl ClusterState {
         self.assert_modes();
         self.assert_records();
         self.assert_wipe_freed();
+        self.assert_terms();
         self.assert_layout();
         for barrier in self.barriers.values() {
             let volume = self.volumes.get(&barrier.volume).expect("S2: a barrier's volume exists");

@@ -369,6 +369,7 @@ impl ClusterState {
             read_only: false,
             base,
             capability: None,
+            terms: Box::default(),
         };
         Ok(ControlReply::JobWork(Box::new(JobWork { job: self.job_info(job), grant: self.signed(grant) })))
     }

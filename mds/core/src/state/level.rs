@@ -30,11 +30,12 @@ impl Level2 {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Level3 {
     is_reached: bool,
+    pub(super) terms: super::terms::AllTerms,
 }
 
 impl Level3 {
     pub(super) fn reached() -> Level3 {
-        Level3 { is_reached: true }
+        Level3 { is_reached: true, ..Level3::default() }
     }
 }
 

@@ -6,7 +6,7 @@
 //! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs.
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
-//! The audit trail: audit.rs. Rolling upgrades: level.rs.
+//! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs.
 
 mod abandon;
 mod attachment;
@@ -43,6 +43,7 @@ mod scrub;
 mod shrink;
 mod snapshot;
 mod split;
+mod terms;
 mod volume;
 mod wipe;
 mod wipe_freed;
@@ -269,7 +270,16 @@ impl ClusterState {
             R::ShrinkEnd { job, session, disk, refusal } => self.shrink_end(job, session, disk, refusal),
             R::VolumeRevert { volume, snapshot, force } => self.volume_revert(&volume, &snapshot, force),
             R::VolumeClone { source, names, pool } => self.volume_clone(&source, names, pool.as_ref()),
-            R::Attach { name, gateway, mode, read_only } => self.attach(&name, gateway, mode, read_only),
+            R::Attach { name, gateway, mode, read_only } => {
+                self.attach(&name, gateway, mode, read_only, Default::default())
+            }
+            R::AttachWithPolicy { name, gateway, mode, read_only, policy } => {
+                self.attach(&name, gateway, mode, read_only, *policy)
+            }
+            R::AttachmentSetPolicy { name, attachment, policy } => {
+                self.attachment_set_policy(&name, attachment, *policy)
+            }
+            R::VolumeSetQos { names, qos } => self.volume_set_qos(&names, &qos),
             R::Detach { name, gateway } => self.detach(&name, gateway.as_deref()),
             R::MoveAttachment { name, from, to } => self.move_attachment(&name, &from, to),
             R::OpenAttachment { name, gateway, boot } => self.open_attachment(&name, &gateway, boot),
@@ -383,6 +393,8 @@ impl ClusterState {
             wipes: self.wipes.wished(),
             wipe_freed: self.wipe_freed_since(revision),
             splits: self.splits_since(revision),
+            terms_revision: self.terms_revision(),
+            shares: self.shares_since(revision),
             layout: self.layout_since(revision),
             turnovers: self.turnovers_since(revision),
         }

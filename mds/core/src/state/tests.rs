@@ -34,6 +34,7 @@ mod scrubs;
 mod shrinks;
 mod snapshots;
 mod splits;
+mod terms;
 mod wipe_freed;
 mod wipes;
 

@@ -174,6 +174,7 @@ impl ClusterState {
         self.leave_bin(volume);
         self.begin_wipe(volume);
         self.forget_wipe_freed(volume);
+        self.set_qos(volume, &Default::default());
         if let Some(origin) = record.origin {
             self.clone_gone(volume, origin);
         }
@@ -343,6 +344,7 @@ impl ClusterState {
             is_reserving: self.is_reserving(volume.id),
             disk_mode: self.mode_of(volume.id),
             wipe_freed: self.wipes_freed(volume.id),
+            qos: Box::new(self.qos_of(volume.id)),
         }
     }
 }

@@ -114,6 +114,9 @@ impl Asker<'_> {
             | R::Attach { .. }
             | R::Detach { .. }
             | R::MoveAttachment { .. }
+            | R::AttachWithPolicy { .. }
+            | R::AttachmentSetPolicy { .. }
+            | R::VolumeSetQos { .. }
             | R::AttachmentList { gateway: None } => self.is(&[Admin, Api], "manage volumes"),
             R::VolumeShow { .. } | R::SnapshotShow { .. } | R::SpaceUse { .. } => {
                 self.is(&[Admin, Api, Gateway], "look at volumes")

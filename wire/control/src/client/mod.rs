@@ -288,6 +288,8 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::PoolKeepDeleted { .. }
         | R::OpenAttachment { .. }
         | R::MoveAttachment { .. }
+        | R::AttachmentSetPolicy { .. }
+        | R::VolumeSetQos { .. }
         | R::SessionGrant { .. }
         | R::BaseGrant { .. }
         | R::LayersGrant { .. }
@@ -344,6 +346,7 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::VolumeRevert { .. }
         | R::VolumeClone { .. }
         | R::Attach { .. }
+        | R::AttachWithPolicy { .. }
         | R::Detach { .. }
         | R::KeysRotate
         | R::JobCancel { .. }

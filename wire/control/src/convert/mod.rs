@@ -9,6 +9,7 @@ mod job;
 mod layout;
 mod mode;
 mod perf;
+mod qos;
 mod records;
 mod recovery;
 mod reply;
@@ -40,6 +41,8 @@ pub enum ProtoError {
     Range { field: &'static str, found: u64 },
     #[error("{field}: {source}")]
     Name { field: &'static str, source: ashlar_types::NameError },
+    #[error("ExportPolicy.allow: {0}")]
+    Principal(ashlar_types::export::PolicyError),
     #[error("{field}: {source}")]
     RecordKey { field: &'static str, source: ashlar_types::records::RecordKeyError },
 }

@@ -2,6 +2,7 @@
 
 use super::job::{taken_from_proto, taken_to_proto};
 use super::mode::disk_mode;
+use super::qos::{or_default, try_or_default, unless_default};
 use super::space::{osd_usage_from_proto, osd_usage_to_proto, provision};
 use super::{
     ProtoError, cluster_from_bytes, cluster_to_bytes, disk_name, each, name, pg_from_proto, pg_to_proto, required,
@@ -205,6 +206,7 @@ impl From<VolumeInfo> for proto::VolumeInfo {
             is_reserving: v.is_reserving,
             disk_mode: proto::DiskMode::from(v.disk_mode).into(),
             wipe_freed: v.wipe_freed,
+            qos: unless_default(*v.qos),
         }
     }
 }
@@ -236,6 +238,7 @@ impl TryFrom<proto::VolumeInfo> for VolumeInfo {
             is_reserving: v.is_reserving,
             disk_mode: disk_mode("VolumeInfo.disk_mode", v.disk_mode)?,
             wipe_freed: v.wipe_freed,
+            qos: Box::new(or_default(v.qos)),
         })
     }
 }
@@ -288,6 +291,7 @@ impl From<AttachmentInfo> for proto::AttachmentInfo {
             active: a.active,
             nbd_address: a.nbd_address,
             nbd_socket: a.nbd_socket,
+            terms: unless_default(*a.terms),
         }
     }
 }
@@ -306,6 +310,7 @@ impl TryFrom<proto::AttachmentInfo> for AttachmentInfo {
             active: a.active,
             nbd_address: a.nbd_address,
             nbd_socket: a.nbd_socket,
+            terms: Box::new(try_or_default(a.terms)?),
         })
     }
 }
@@ -326,6 +331,7 @@ impl From<AttachGrant> for proto::AttachGrant {
             read_only: g.read_only,
             base: g.base.map(Into::into),
             capability: g.capability.map(|c| (*c).into()),
+            terms: unless_default(*g.terms),
         }
     }
 }
@@ -347,6 +353,7 @@ impl TryFrom<proto::AttachGrant> for AttachGrant {
             read_only: g.read_only,
             base: g.base.map(Into::into),
             capability: g.capability.map(TryInto::try_into).transpose()?.map(Box::new),
+            terms: Box::new(try_or_default(g.terms)?),
         })
     }
 }

@@ -10,7 +10,8 @@ use crate::proto;
 use crate::proto::control_request::Request as Kind;
 use ashlar_types::control::{AttachMode, ControlRequest, OsdHeartbeat, OsdUsage, OverCommit, PgChange, Provision};
 use ashlar_types::{
-    BootId, Epoch, JobId, LayerId, Level, MdsId, Name, OsdId, Revision, SessionId, SnapshotId, VolumeId, WipeId,
+    AttachmentId, BootId, DiskName, Epoch, JobId, LayerId, Level, MdsId, Name, OsdId, Revision, SessionId, SnapshotId,
+    VolumeId, WipeId,
 };
 
 impl From<ControlRequest> for proto::ControlRequest {
@@ -81,11 +82,20 @@ impl From<ControlRequest> for proto::ControlRequest {
                 names: names.into_iter().map(Into::into).collect(),
                 pool: pool.map(Into::into),
             }),
-            R::Attach { name, gateway, mode, read_only } => Kind::Attach(proto::Attach {
-                name: name.to_string(),
-                gateway,
-                mode: proto::AttachMode::from(mode).into(),
-                read_only,
+            R::Attach { name, gateway, mode, read_only } => {
+                Kind::Attach(attach_to_proto(&name, gateway, mode, read_only))
+            }
+            R::AttachWithPolicy { name, gateway, mode, read_only, policy } => {
+                let attach = Some(attach_to_proto(&name, gateway, mode, read_only));
+                Kind::AttachWithPolicy(proto::AttachWithPolicy { attach, policy: Some((*policy).into()) })
+            }
+            R::AttachmentSetPolicy { name, attachment, policy } => {
+                let (name, policy) = (name.to_string(), Some((*policy).into()));
+                Kind::AttachmentSetPolicy(proto::AttachmentSetPolicy { name, attachment: attachment.0, policy })
+            }
+            R::VolumeSetQos { names, qos } => Kind::VolumeSetQos(proto::VolumeSetQos {
+                names: names.into_iter().map(Into::into).collect(),
+                qos: Some((*qos).into()),
             }),
             R::Detach { name, gateway } => Kind::Detach(proto::Detach { name: name.to_string(), gateway }),
             R::MoveAttachment { name, from, to } => {
@@ -246,6 +256,15 @@ impl From<ControlRequest> for proto::ControlRequest {
     }
 }
 
+fn attach_to_proto(name: &DiskName, gateway: String, mode: AttachMode, read_only: bool) -> proto::Attach {
+    proto::Attach { name: name.to_string(), gateway, mode: proto::AttachMode::from(mode).into(), read_only }
+}
+
+fn attach_from_proto(r: proto::Attach) -> Result<(DiskName, String, AttachMode, bool), ProtoError> {
+    let (name, mode) = (disk_name("Attach.name", &r.name)?, r.mode().try_into()?);
+    Ok((name, r.gateway, mode, r.read_only))
+}
+
 fn create_to_proto(name: Name, size: u64, pool: Option<Name>, provision: Provision) -> proto::VolumeCreate {
     let provision = proto::Provision::from(provision).into();
     proto::VolumeCreate { name: name.into(), size, pool: pool.map(Into::into), provision }
@@ -338,12 +357,10 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
                 pool: r.pool.map(|p| name("VolumeClone.pool", &p)).transpose()?,
             },
             Kind::VolumeExtend(r) => R::VolumeExtend { name: name("VolumeExtend.name", &r.name)?, size: r.size },
-            Kind::Attach(r) => R::Attach {
-                name: disk_name("Attach.name", &r.name)?,
-                mode: r.mode().try_into()?,
-                gateway: r.gateway,
-                read_only: r.read_only,
-            },
+            Kind::Attach(r) => {
+                let (name, gateway, mode, read_only) = attach_from_proto(r)?;
+                R::Attach { name, gateway, mode, read_only }
+            }
             Kind::Detach(r) => R::Detach { name: disk_name("Detach.name", &r.name)?, gateway: r.gateway },
             Kind::OsdSet(r) => {
                 R::OsdSet { osd: OsdId(r.osd), change: required("OsdSet.change", r.change)?.try_into()? }
@@ -377,6 +394,21 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
             Kind::MdsAdd(r) => R::MdsAdd { node: MdsId(r.node), address: r.address },
             Kind::MdsRemove(r) => R::MdsRemove { node: MdsId(r.node) },
             Kind::MdsLead(r) => R::MdsLead { node: MdsId(r.node) },
+            Kind::AttachWithPolicy(r) => {
+                let (name, gateway, mode, read_only) =
+                    attach_from_proto(required("AttachWithPolicy.attach", r.attach)?)?;
+                let policy = Box::new(required("AttachWithPolicy.policy", r.policy)?.try_into()?);
+                R::AttachWithPolicy { name, gateway, mode, read_only, policy }
+            }
+            Kind::AttachmentSetPolicy(r) => R::AttachmentSetPolicy {
+                name: disk_name("AttachmentSetPolicy.name", &r.name)?,
+                attachment: AttachmentId(r.attachment),
+                policy: Box::new(required("AttachmentSetPolicy.policy", r.policy)?.try_into()?),
+            },
+            Kind::VolumeSetQos(r) => R::VolumeSetQos {
+                names: names("VolumeSetQos.names", &r.names)?,
+                qos: Box::new(required("VolumeSetQos.qos", r.qos)?.into()),
+            },
             Kind::MoveAttachment(r) => {
                 R::MoveAttachment { name: disk_name("MoveAttachment.name", &r.name)?, from: r.from, to: r.to }
             }

@@ -1,6 +1,7 @@
 //! `ashlar_types::view`.
 
 use super::layout::{turnover_from_proto, turnover_to_proto};
+use super::qos::{shares_from_proto, shares_to_proto};
 use super::scrub::{scrub_from_proto, scrub_to_proto};
 use super::split::{split_from_proto, split_to_proto};
 use super::{ProtoError, byte, cluster_from_bytes, cluster_to_bytes, each, name, pg_from_proto, pg_required};
@@ -43,6 +44,8 @@ impl From<ClusterView> for proto::ClusterView {
             wipes: v.wipes.into_iter().map(Into::into).collect(),
             wipe_freed: v.wipe_freed.map(Into::into),
             splits: v.splits.into_iter().map(split_to_proto).collect(),
+            terms_revision: v.terms_revision.0,
+            shares: v.shares.map(shares_to_proto),
             layout: v.layout.map(Into::into),
             turnovers: v.turnovers.into_iter().map(turnover_to_proto).collect(),
         }
@@ -66,6 +69,8 @@ impl TryFrom<proto::ClusterView> for ClusterView {
             wipes: v.wipes.into_iter().map(Into::into).collect(),
             wipe_freed: v.wipe_freed.map(Into::into),
             splits: v.splits.into_iter().map(split_from_proto).collect::<Result<_, _>>()?,
+            terms_revision: Revision(v.terms_revision),
+            shares: v.shares.map(shares_from_proto),
             layout: v.layout.map(TryInto::try_into).transpose()?,
             turnovers: v.turnovers.into_iter().map(turnover_from_proto).collect::<Result<_, _>>()?,
         })

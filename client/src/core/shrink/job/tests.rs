@@ -32,6 +32,7 @@ fn grant(size: u64) -> ControlReply {
         read_only: false,
         base: None,
         capability: None,
+        terms: Box::default(),
     })
 }
 

@@ -132,6 +132,7 @@ fn a_frozen_layer_with_clones_is_read_without_an_attachment() {
     let grant = cluster.base_grant(VolumeId(1), 2).expect("a clone stands there");
     let expected = AttachGrant {
         capability: None,
+        terms: Box::default(),
         volume: VolumeId(1),
         name: disk("v"),
         attachment: AttachmentId::FROZEN,

@@ -3,10 +3,30 @@
 use super::level_2::hex;
 use super::*;
 use ashlar_types::Level;
+use ashlar_types::export::ExportPolicy;
+use ashlar_types::qos::{Limits, Qos, Rate, Share};
 
 /// In an order in which they leave something in each part of the state.
 fn commands() -> Vec<Command> {
-    vec![]
+    terms_commands()
+}
+
+fn terms_commands() -> Vec<Command> {
+    use ControlRequest as R;
+    let total_iops = Rate { per_second: 5000, per_gib: 30, at_least: 100, burst: 9000, burst_seconds: 60 };
+    let write_bytes = Rate { per_second: 1 << 20, ..Rate::default() };
+    let limits = Limits { total_iops, write_bytes, operation_bytes: 4096, ..Limits::default() };
+    let qos = Box::new(Qos { limits, share: Share { weight: 3000, reserved_iops: 200 } });
+    let allow = ["10.0.0.0/8", "::1", "cert:h", "uid:7"].map(|text| text.parse().expect("a good entry")).to_vec();
+    let first = Box::new(ExportPolicy { vhost_user: true, ..ExportPolicy::default() });
+    let policy = Box::new(ExportPolicy { allow, vhost_user: false, resizable: true, limits });
+    let (gateway, mode) = ("g".into(), AttachMode::Shared);
+    let requests = [
+        R::AttachWithPolicy { name: disk("v"), gateway, mode, read_only: false, policy: first },
+        R::AttachmentSetPolicy { name: disk("v"), attachment: AttachmentId(1), policy },
+        R::VolumeSetQos { names: vec![name("v")], qos },
+    ];
+    requests.map(Command::Request).to_vec()
 }
 
 #[test]

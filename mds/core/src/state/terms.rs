@@ -1,0 +1,157 @@
+//! The policies of attachments and the QoS of volumes (docs/decisions/071-terms-of-an-attachment.md). Only what differs from the default is kept.
+//! Y1: a policy belongs to an attachment that exists, and QoS to a volume that exists.
+//! Y2: whatever changes the [`Terms`] of an attachment raises `terms_revision` in the view, so that gateways ask again.
+
+use super::attachment::AttachmentRecord;
+use super::volume::VolumeRecord;
+use super::{ClusterState, Outcome, invalid, not_found};
+use ashlar_types::control::ControlError;
+use ashlar_types::export::{ExportPolicy, Terms};
+use ashlar_types::iscsi::{TARGETS, target_name};
+use ashlar_types::qos::{Limits, Qos, Share, Shares};
+use ashlar_types::{AttachmentId, DiskName, Name, Revision, VolumeId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+const VOLUMES_PER_REQUEST_MAX: usize = 1_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct AllTerms {
+    policies: BTreeMap<AttachmentId, ExportPolicy>,
+    limits: BTreeMap<VolumeId, Limits>,
+    shares: BTreeMap<VolumeId, Share>,
+    terms_modified: Revision,
+    shares_modified: Revision,
+}
+
+/// Says whether anything has changed.
+fn keep<K: Ord, T: Clone + Default + PartialEq>(all: &mut BTreeMap<K, T>, key: K, value: T) -> bool {
+    match value == T::default() {
+        true => all.remove(&key).is_some(),
+        false => all.insert(key, value.clone()) != Some(value),
+    }
+}
+
+impl ClusterState {
+    pub(super) fn volume_set_qos(&mut self, names: &[Name], qos: &Qos) -> Outcome {
+        if names.is_empty() || names.len() > VOLUMES_PER_REQUEST_MAX {
+            let most = format!("a request sets the QoS of 1 to {VOLUMES_PER_REQUEST_MAX} volumes");
+            return Err(invalid(format!("{most}, not {}", names.len())));
+        }
+        qos.check().map_err(|error| invalid(error.to_string()))?;
+        let volumes = names.iter().map(|name| Ok(self.volume(name)?.id)).collect::<Result<Vec<_>, _>>()?;
+        volumes.into_iter().for_each(|volume| self.set_qos(volume, qos));
+        self.done()
+    }
+
+    pub(super) fn set_qos(&mut self, volume: VolumeId, qos: &Qos) {
+        if keep(&mut self.level3.terms.limits, volume, qos.limits) && self.census.attached.contains(&volume) {
+            self.touch_terms();
+        }
+        if keep(&mut self.level3.terms.shares, volume, qos.share) {
+            self.level3.terms.shares_modified = self.touch_view();
+        }
+    }
+
+    pub(super) fn qos_of(&self, volume: VolumeId) -> Qos {
+        let AllTerms { limits, shares, .. } = &self.level3.terms;
+        Qos {
+            limits: limits.get(&volume).copied().unwrap_or_default(),
+            share: shares.get(&volume).copied().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn attachment_set_policy(&mut self, name: &DiskName, id: AttachmentId, policy: ExportPolicy) -> Outcome {
+        policy.check().map_err(|error| invalid(error.to_string()))?;
+        let volume = self.open_volume(&name.volume)?;
+        let found = volume.attachments.get(&id).filter(|attachment| volume.disk_name(attachment) == *name);
+        found.ok_or_else(|| not_found("attachment", format!("{id} of {name}")))?;
+        let volume = volume.id;
+        // Initiators that are logged in would go on. Gateways refuse new ones by themselves.
+        let target = format!("{TARGETS}{}", target_name(self.cluster, volume));
+        if !policy.allow.is_empty() && name.snapshot.is_none() && self.record(&target).is_some() {
+            return Err(invalid(format!(
+                "volume {name} is an iSCSI target, which no access list covers; --initiator and --chap of `volume attach` do that"
+            )));
+        }
+        self.set_policy(id, policy);
+        self.attachment_reply(volume, id)
+    }
+
+    pub(super) fn set_policy(&mut self, attachment: AttachmentId, policy: ExportPolicy) {
+        if keep(&mut self.level3.terms.policies, attachment, policy) {
+            self.touch_terms();
+        }
+    }
+
+    /// Whether an attachment that is there already is what somebody asks for. Who names no policy takes it as it is, unless it has an access
+    /// list, which he would count on not being there.
+    pub(super) fn check_same_policy(
+        &self,
+        name: &DiskName,
+        present: AttachmentId,
+        asked: &ExportPolicy,
+    ) -> Result<(), ControlError> {
+        let has = self.policy_of(present);
+        if has == *asked || (*asked == ExportPolicy::default() && has.allow.is_empty()) {
+            return Ok(());
+        }
+        Err(invalid(format!(
+            "{name} is attached to this gateway with another access list or other options; change these by `volume access`, or detach it there first"
+        )))
+    }
+
+    fn policy_of(&self, attachment: AttachmentId) -> ExportPolicy {
+        self.level3.terms.policies.get(&attachment).cloned().unwrap_or_default()
+    }
+
+    /// Y2: an attachment of the volume has begun or ended, so each of the others has another part of its limits.
+    pub(super) fn redivide_limits(&mut self, volume: VolumeId, others: usize) {
+        if others > 0 && self.level3.terms.limits.contains_key(&volume) {
+            self.touch_terms();
+        }
+    }
+
+    /// Y2: another gateway has it now, and may have to offer it by itself.
+    pub(super) fn policy_moved(&mut self, attachment: AttachmentId) {
+        if self.level3.terms.policies.contains_key(&attachment) {
+            self.touch_terms();
+        }
+    }
+
+    fn touch_terms(&mut self) {
+        self.level3.terms.terms_modified = self.touch_view();
+    }
+
+    pub(super) fn terms_of(&self, volume: &VolumeRecord, attachment: &AttachmentRecord) -> Box<Terms> {
+        let limits = self.level3.terms.limits.get(&volume.id).filter(|_| attachment.snapshot.is_none());
+        let others = limits.map_or(0, |_| volume.own_attachments().filter(|other| other.id != attachment.id).count());
+        Box::new(Terms {
+            revision: self.terms_revision(),
+            policy: self.policy_of(attachment.id),
+            volume_limits: limits.copied().unwrap_or_default(),
+            other_attachments: u32::try_from(others).expect("a volume has few attachments"),
+        })
+    }
+
+    pub(super) fn terms_revision(&self) -> Revision {
+        self.level3.terms.terms_modified
+    }
+
+    pub(super) fn shares_since(&self, revision: Revision) -> Option<Shares> {
+        let AllTerms { shares, shares_modified, .. } = &self.level3.terms;
+        let entry = |(volume, share): (&VolumeId, &Share)| (*volume, (self.volumes[volume].pool, *share));
+        (*shares_modified > revision).then(|| shares.iter().map(entry).collect())
+    }
+
+    pub(super) fn assert_terms(&self) {
+        let AllTerms { policies, limits, shares, .. } = &self.level3.terms;
+        for volume in limits.keys().chain(shares.keys()) {
+            assert!(self.volumes.contains_key(volume), "Y1: {volume}, which has QoS, exists");
+        }
+        let attachments: BTreeSet<_> = self.volumes.values().flat_map(|volume| volume.attachments.keys()).collect();
+        for attachment in policies.keys() {
+            assert!(attachments.contains(attachment), "Y1: {attachment}, which has a policy, exists");
+        }
+    }
+}
