@@ -17,6 +17,7 @@ mod osd;
 mod placement;
 mod pool;
 mod provision;
+mod qos;
 mod snapshot;
 mod transfer;
 mod upgrade;
@@ -41,6 +42,7 @@ pub use osd::{FsckArgs, InspectArgs, InspectKind, OsdAction, OsdCommand, OsdCrea
 pub use placement::{BalanceArgs, BalanceCommand, ExplainCommand, FailureDomainArg, WhatIfArgs};
 pub use pool::{PoolCommand, PoolCreateArgs, PoolSetArgs};
 pub use provision::{OverCommitArg, ProvisionArg, ReserveArgs, VolumeSetArgs};
+pub use qos::{QosCommand, QosTarget};
 pub use snapshot::{SnapshotArg, SnapshotCommand};
 pub use transfer::{ExportArgs, ImportArgs};
 pub use upgrade::UpgradeCommand;
@@ -122,6 +124,9 @@ pub enum Command {
     /// Snapshots: what volumes held at a moment, named VOLUME@SNAPSHOT
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Quality of service: limits of operations and bytes a second, and shares of busy OSDs
+    #[command(subcommand)]
+    Qos(QosCommand),
     /// iSCSI: which volumes are targets, who is logged in, and which reservations initiators hold
     #[command(subcommand)]
     Iscsi(IscsiCommand),

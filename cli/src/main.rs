@@ -147,6 +147,7 @@ fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliError
         Command::Snapshot(command) => {
             ask(place, async |control, _| commands::snapshot::run(control, command, json).await)
         }
+        Command::Qos(command) => ask(place, async |control, _| commands::qos::run(control, command).await),
         Command::Iscsi(command) => ask(place, async |control, _| commands::iscsi::run(control, command).await),
         Command::Job(command) => ask(place, async |control, _| commands::job::run(control, command).await),
         Command::Bin(command) => ask(place, async |control, _| commands::bin::run(control, command).await),

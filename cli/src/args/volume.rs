@@ -4,9 +4,11 @@ use super::{
     DeleteArgs, DiskModeArg, ExportArgs, FlattenArgs, ImportArgs, JobArgs, ProvisionArg, ReserveArgs, SwitchArg,
     VolumeDiffArgs, VolumeSetArgs, disk, name, size,
 };
+use crate::commands::qos::attachment_limits;
 use crate::error::CliError;
 use crate::name_template::NameTemplate;
 use ashlar_types::export::{ExportPolicy, Principal};
+use ashlar_types::qos::{Limits, Setting};
 use ashlar_types::{DiskName, Name};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -200,6 +202,9 @@ pub struct AttachArgs {
     /// NBD clients may make the volume larger
     #[arg(long, conflicts_with_all = ["iscsi", "read_only"])]
     pub resizable: bool,
+    /// A limit of this attachment alone, like total_iops_sec=5000 (see `qos set --help`); may be repeated
+    #[arg(long, value_name = "SETTING=VALUE", value_parser = super::qos::setting)]
+    pub limit: Vec<Setting>,
 }
 
 impl AttachArgs {
@@ -207,7 +212,8 @@ impl AttachArgs {
         if self.resizable && self.name.snapshot.is_some() {
             return Err(CliError::Conflict { what: format!("{} is a snapshot, which keeps its size", self.name) });
         }
-        Ok(ExportPolicy { allow: self.allow.clone(), resizable: self.resizable, ..ExportPolicy::default() })
+        let limits = attachment_limits(Limits::default(), &self.limit)?;
+        Ok(ExportPolicy { allow: self.allow.clone(), resizable: self.resizable, limits, ..ExportPolicy::default() })
     }
 }
 

@@ -38,6 +38,7 @@ pub mod osd_set;
 pub mod perf;
 mod plan;
 pub mod pool;
+pub mod qos;
 mod reserve;
 pub mod scrub;
 mod set;

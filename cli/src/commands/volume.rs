@@ -2,8 +2,8 @@
 
 use super::merges::{self, Merging};
 use super::{
-    access, attach, bin, clone, detach, diff, export, flatten, import, job, mode, reserve, set, snapshot, space, tree,
-    wipe_freed,
+    access, attach, bin, clone, detach, diff, export, flatten, import, job, mode, qos, reserve, set, snapshot, space,
+    tree, wipe_freed,
 };
 use crate::args::VolumeCommand;
 use crate::control::Control;
@@ -153,6 +153,10 @@ fn describe(volume: &VolumeInfo, snapshots: &[SnapshotInfo], merges: &[Merging],
     let being = if volume.is_reserving { ", being reserved" } else { "" };
     let _ = writeln!(text, "provision   {}{being}", provision_word(volume.provision));
     let _ = writeln!(text, "disk mode   {}", volume.disk_mode.word());
+    let settings = volume.qos.settings();
+    if !settings.is_empty() {
+        let _ = writeln!(text, "qos         {}", qos::describe(&settings));
+    }
     text.push_str(&space::describe(used));
     let layers: Vec<String> = volume.layers.iter().map(ToString::to_string).collect();
     let _ = writeln!(text, "layers      {}", layers.join(", "));
@@ -200,6 +204,10 @@ pub fn describe_attachment(attachment: &AttachmentInfo) -> String {
             text.push_str(word);
         }
     }
+    let limits = policy.limits.settings();
+    if !limits.is_empty() {
+        let _ = write!(text, ", limited to {}", qos::describe(&limits));
+    }
     if !policy.allow.is_empty() {
         let _ = write!(text, ", only for {}", access::allowed(policy).join(" "));
     }
@@ -217,6 +225,7 @@ pub fn volume_json(volume: &VolumeInfo) -> Value {
         "reserving": volume.is_reserving,
         "disk_mode": volume.disk_mode.word(),
         "wipe_freed": volume.wipe_freed,
+        "qos": qos::settings_json(&volume.qos.settings()),
         "layers": volume.layers.iter().map(|layer| layer.0).collect::<Vec<_>>(),
         "attachments": volume.attachments.iter().map(attachment_json).collect::<Vec<_>>(),
         "origin": volume.origin.as_deref().map(origin_json),
@@ -249,5 +258,6 @@ pub fn attachment_json(attachment: &AttachmentInfo) -> Value {
         "nbd_socket": attachment.nbd_socket,
         "allow": access::allowed(&attachment.terms.policy),
         "resizable": attachment.terms.policy.resizable,
+        "limits": qos::settings_json(&attachment.terms.policy.limits.settings()),
     })
 }

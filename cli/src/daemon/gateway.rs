@@ -124,6 +124,7 @@ async fn serve(config: GatewayConfig) -> Result<(), CliError> {
         () = heartbeats(&config, &control) => {}
         ended = &mut ended => ended?,
     }
+    gateway.lift_limits();
     let iscsi = async {
         if let Some(iscsi) = iscsi {
             iscsi.shutdown().await;

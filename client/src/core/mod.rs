@@ -12,6 +12,7 @@ mod fill;
 mod hint;
 mod lane;
 mod layers;
+mod limiter;
 mod limits;
 mod link;
 mod presence;
@@ -30,6 +31,7 @@ mod tests;
 
 pub(crate) use data::{is_zeroes, zeroes};
 pub use fill::{FillAction, FillKind, Filler};
+pub use limiter::Limiter;
 pub use limits::ClientLimits;
 pub(crate) use presence::{Ahead, Level, Place, Presence, StackState, place};
 pub use shrink::{ShrinkAction, ShrinkJob, ShrinkJobAction, ShrinkRefusal, Shrinker};

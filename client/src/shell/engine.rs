@@ -6,9 +6,11 @@ use super::base::{BaseDisk, ReplyTo};
 use super::cluster::Cluster;
 use super::connection::{Connection, LinkError, Open};
 use super::same_host::Target;
+use super::throttle::Throttle;
 use super::volume::{Shared, request_stack};
 use crate::core::{ClientAction, ClientEvent, SessionProgress, VolumeClient};
 use ashlar_types::control::ControlError;
+use ashlar_types::export::Terms;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, OsdId, Tick};
 use ashlar_wire::Message;
@@ -32,6 +34,10 @@ pub(super) enum Command {
     Submit(BlockRequest, Arc<dyn Completions>),
     View(Arc<ClusterView>),
     Resized(u64),
+    /// The limits that hold from now on.
+    Terms(Box<Terms>),
+    /// None hold any more, whatever terms come.
+    LiftLimits,
     /// Holds off what reaches behind this byte; answered when nothing of it is under way. Dropped without an answer when the session ends.
     Hold {
         end: u64,
@@ -63,6 +69,7 @@ pub(super) struct Engine {
     own: WeakUnboundedSender<Command>,
     batch: Vec<Command>,
     waiting: Waiting,
+    throttle: Throttle,
     connections: BTreeMap<OsdId, Connection>,
     /// Whether they have TLS, by the newest view.
     has_tls: bool,
@@ -72,6 +79,8 @@ pub(super) struct Engine {
     actions: Vec<ClientAction>,
     started: Instant,
     wake_at: Option<Tick>,
+    /// When the throttle lets the next request go on.
+    release_at: Option<Tick>,
     sleep: Pin<Box<Sleep>>,
     /// Whether `sleep` is to be waited for.
     armed: bool,
@@ -102,6 +111,7 @@ impl Engine {
             own,
             batch: Vec::with_capacity(COMMANDS_PER_BATCH),
             waiting: Waiting::default(),
+            throttle: Throttle::default(),
             connections: BTreeMap::new(),
             has_tls: false,
             warned_at: None,
@@ -109,6 +119,7 @@ impl Engine {
             actions: Vec::new(),
             started,
             wake_at: None,
+            release_at: None,
             sleep: Box::pin(tokio::time::sleep_until(started)),
             armed: false,
             asked: None,
@@ -133,6 +144,7 @@ impl Engine {
             let mut busy = self.poll_commands(cx);
             busy |= self.poll_connections(cx);
             busy |= self.poll_clock(cx);
+            busy |= self.poll_throttle();
             // Behind those whose steps may ask, so that a new question is polled before the task sleeps.
             busy |= self.poll_stack(cx);
             busy |= self.flush(cx);
@@ -182,8 +194,16 @@ impl Engine {
                     return completions.complete(request.tag, Err(BlockError::ShuttingDown));
                 }
                 request.tag = self.waiting.put(request.tag, completions);
-                self.step(ClientEvent::Submit(request));
+                if self.throttle.limiter.is_unused() {
+                    return self.step(ClientEvent::Submit(request));
+                }
+                let now = self.now();
+                if let Some(request) = self.throttle.limiter.admit(now, request) {
+                    self.step(ClientEvent::Submit(request));
+                }
             }
+            Command::Terms(terms) => self.throttle.set_terms(self.now(), *terms, self.core.size()),
+            Command::LiftLimits => self.throttle.lift(self.now()),
             Command::SubmitBehind(request, completions) if self.closing.is_some() => {
                 completions.complete(request.tag, Err(BlockError::ShuttingDown));
             }
@@ -208,6 +228,7 @@ impl Engine {
             Command::BaseRead { key, result } => self.step(ClientEvent::BaseRead { key, result }),
             Command::Close { deadline, closed } => {
                 self.closing = Some((deadline, closed));
+                self.throttle.lift(self.now());
                 self.arm();
             }
         }
@@ -263,12 +284,33 @@ impl Engine {
             return false;
         }
         self.armed = false;
+        // `poll_throttle` follows, and sets it anew.
+        self.release_at = None;
         if self.wake_at.is_some_and(|at| at <= self.now()) {
             self.wake_at = None;
             self.step(ClientEvent::Timer);
         }
         self.arm();
         self.armed
+    }
+
+    fn poll_throttle(&mut self) -> bool {
+        if self.throttle.limiter.is_unused() {
+            return false;
+        }
+        let (now, mut busy) = (self.now(), false);
+        self.throttle.set_size(now, self.core.size());
+        while let Some(request) = self.throttle.limiter.release(now) {
+            self.step(ClientEvent::Submit(request));
+            busy = true;
+        }
+        let release_at = self.throttle.limiter.next_release();
+        if std::mem::replace(&mut self.release_at, release_at) != release_at {
+            self.arm();
+            // So that the timer is polled before the task sleeps.
+            busy = true;
+        }
+        busy
     }
 
     fn poll_stack(&mut self, cx: &mut Context<'_>) -> bool {
@@ -393,15 +435,18 @@ impl Engine {
             ClientAction::Fenced => {
                 tracing::warn!(volume = %self.shared.name, "fenced: the attachment was taken over, or the volume deleted");
                 self.shared.fenced.store(true, Ordering::Release);
+                // What waits for a limit fails now, not at its pace.
+                self.throttle.lift(self.now());
                 self.connections.clear();
                 self.holding = None;
             }
         }
     }
 
-    /// Sets the one timer to what comes first: what the core asked for, or the end.
+    /// Sets the one timer to what comes first: what the core asked for, the throttle's next request, or the end.
     fn arm(&mut self) {
-        let wake = self.wake_at.map(|at| self.started + Duration::from_micros(at.0));
+        let wake =
+            self.wake_at.into_iter().chain(self.release_at).min().map(|at| self.started + Duration::from_micros(at.0));
         let end = self.closing.as_ref().map(|(deadline, _)| *deadline);
         if let Some(at) = wake.into_iter().chain(end).min() {
             self.sleep.as_mut().reset(at);

@@ -226,6 +226,11 @@ impl Gateway {
         Ok(self.share(slot, volume))
     }
 
+    /// For a process that is about to end: what waits for a limit goes on at once, so that front ends needn't wait for it.
+    pub fn lift_limits(&self) {
+        self.open_volumes().iter().for_each(|volume| volume.lift_limits());
+    }
+
     /// Closes all volumes; nothing is opened any more.
     pub async fn shutdown(&self) {
         self.inner.ending.store(true, Ordering::Release);

@@ -13,6 +13,7 @@ mod presence;
 mod same_host;
 mod shrink;
 mod terms;
+mod throttle;
 mod volume;
 mod worker;
 

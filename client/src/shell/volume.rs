@@ -168,6 +168,8 @@ impl Volume {
         let (commands, receiver) = mpsc::unbounded_channel();
         cluster.add_volume(&commands);
         let (attachment, terms) = (grant.attachment, watch::Sender::new(Terms::clone(&grant.terms)));
+        // Before any request. The receiver is still here.
+        let _ = commands.send(Command::Terms(grant.terms.clone()));
         let core = VolumeClient::resume(grant, limits, progress);
         let engine = Engine::new(core, shared.clone(), cluster.clone(), base, (commands.downgrade(), receiver));
         tokio::spawn(engine.run());
@@ -201,8 +203,18 @@ impl Volume {
             known.revision = terms.revision;
             let is_news = *known != terms;
             *known = terms;
+            if is_news {
+                // Under the lock, so that the engine gets them in order. One that has ended limits nothing.
+                let _ = self.commands.send(Command::Terms(Box::new(known.clone())));
+            }
             is_news
         });
+    }
+
+    /// For as long as it is open, no request waits for a limit.
+    pub(super) fn lift_limits(&self) {
+        // An engine that has ended limits nothing.
+        let _ = self.commands.send(Command::LiftLimits);
     }
 
     /// Whether the attachment was lost; all requests fail then.

@@ -41,6 +41,13 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     // One that differs in what it allows isn't the same attachment: the metadata service says why not.
     let shares = args.shared && served.is_some_and(|served| served.shared && served.read_only == args.read_only);
     let (change, target) = match present {
+        Some(_) if shares && !args.limit.is_empty() => {
+            let what = format!(
+                "hosts that share {} over iSCSI have one attachment; `qos set --attachment` limits it",
+                args.name
+            );
+            return Err(CliError::Conflict { what });
+        }
         Some(Kept { revision, value }) if shares => {
             let target = with_path(with_entry(value, entry.clone()), gateway);
             (documents::put(&key, Some(revision), &target)?, target)

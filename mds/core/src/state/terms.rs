@@ -97,7 +97,7 @@ impl ClusterState {
             return Ok(());
         }
         Err(invalid(format!(
-            "{name} is attached to this gateway with another access list or other options; change these by `volume access`, or detach it there first"
+            "{name} is attached to this gateway with another access list or other options; change these by `volume access` and `qos set`, or detach it there first"
         )))
     }
 

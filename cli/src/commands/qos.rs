@@ -1,0 +1,81 @@
+//! `ashlar qos`: the limits and the share of a volume, and the limits of an attachment.
+
+use super::access;
+use crate::args::{QosCommand, QosTarget};
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::{Output, Table};
+use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::export::ExportPolicy;
+use ashlar_types::qos::{Limits, Qos, Setting};
+use serde_json::{Value, json};
+
+pub async fn run(control: &Control, command: QosCommand) -> Result<Output, CliError> {
+    match command {
+        QosCommand::Set { of, settings } => change(control, of, Some(&settings)).await,
+        QosCommand::Clear(of) => change(control, of, None).await,
+        QosCommand::Show { name: Some(name) } => Ok(show(&[control.volume(name).await?])),
+        QosCommand::Show { name: None } => match control.ask(ControlRequest::VolumeList).await? {
+            ControlReply::Volumes(volumes) => Ok(show(&volumes)),
+            reply => Err(CliError::unexpected("volume list", &reply)),
+        },
+    }
+}
+
+/// Without settings nothing is left.
+async fn change(control: &Control, of: QosTarget, settings: Option<&[Setting]>) -> Result<Output, CliError> {
+    if of.attachment {
+        let attachment = access::find(control, &of.name, of.gateway.as_deref()).await?;
+        let policy = attachment.terms.policy.clone();
+        let limits = settings.map(|settings| attachment_limits(policy.limits, settings)).transpose()?;
+        return access::set_policy(control, &attachment, ExportPolicy { limits: limits.unwrap_or_default(), ..policy })
+            .await;
+    }
+    if of.name.snapshot.is_some() {
+        return Err(CliError::Conflict {
+            what: format!("{} is a snapshot; --attachment limits who reads it", of.name),
+        });
+    }
+    let volume = control.volume(of.name.volume).await?;
+    let qos = settings.map(|settings| with(*volume.qos, settings)).transpose()?.unwrap_or_default();
+    control.ask(ControlRequest::VolumeSetQos { names: vec![volume.name.clone()], qos: Box::new(qos) }).await?;
+    let settings = qos.settings();
+    let text = if settings.is_empty() { "no limits, and the usual share".to_owned() } else { describe(&settings) };
+    let value = json!({ "volume": volume.name, "qos": settings_json(&settings) });
+    Ok(Output::new(format!("volume {}: {text}", volume.name), value))
+}
+
+fn with(qos: Qos, settings: &[Setting]) -> Result<Qos, CliError> {
+    qos.with(settings).map_err(|error| CliError::Conflict { what: error.to_string() })
+}
+
+pub fn attachment_limits(limits: Limits, settings: &[Setting]) -> Result<Limits, CliError> {
+    if !settings.iter().all(Setting::is_limit) {
+        let what = "weight and reservation are a volume's, not an attachment's: `qos set VOLUME` sets them".to_owned();
+        return Err(CliError::Conflict { what });
+    }
+    Ok(with(Qos { limits, ..Qos::default() }, settings)?.limits)
+}
+
+fn show(volumes: &[VolumeInfo]) -> Output {
+    let (mut table, mut rows) = (Table::new(&["NAME", "GATEWAY", "SETTINGS"]), Vec::new());
+    for volume in volumes {
+        let attachments = volume.attachments.iter();
+        let attachments = attachments.map(|a| (a.name.to_string(), Some(&a.gateway), a.terms.policy.limits.settings()));
+        let all = [(volume.name.to_string(), None, volume.qos.settings())].into_iter().chain(attachments);
+        for (name, gateway, settings) in all.filter(|(.., settings)| !settings.is_empty()) {
+            rows.push(json!({ "name": name, "gateway": gateway, "settings": settings_json(&settings) }));
+            table.row([name, gateway.map_or("all", String::as_str).to_owned(), describe(&settings)]);
+        }
+    }
+    Output::new(table.render(), rows.into())
+}
+
+/// As `qos set` takes them.
+pub fn describe(settings: &[(String, u64)]) -> String {
+    settings.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+}
+
+pub fn settings_json(settings: &[(String, u64)]) -> Value {
+    settings.iter().cloned().collect()
+}

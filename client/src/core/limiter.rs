@@ -1,0 +1,210 @@
+//! Limits of operations and bytes a second, in front of a session (docs/qos.md). No I/O, no clock.
+//!
+//! M1: a request goes on when no bucket that applies to it is in debt, and is then charged in full; so one of any size gets through.
+//! M2: reads keep their order, and so do writes. One kind overtakes the other, unless their ranges overlap (V3).
+//! M3: nothing is refused or copied: what waits here is what callers have in flight, which they bound.
+
+mod bucket;
+#[cfg(test)]
+mod tests;
+
+use ashlar_types::export::Terms;
+use ashlar_types::qos::{Limits, Rate};
+use ashlar_types::{BlockOp, BlockRequest, Tick};
+use bucket::{Bucket, UNIT};
+use std::collections::VecDeque;
+use std::ops::Range;
+
+/// So many waiting requests of the other kind are compared with a new one; older ones count as overlapping.
+const COMPARED_MAX: usize = 1024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Read,
+    Write,
+}
+
+impl Kind {
+    fn other(self) -> Kind {
+        if self == Kind::Read { Kind::Write } else { Kind::Read }
+    }
+}
+
+/// What a request takes.
+#[derive(Clone, Debug)]
+struct Demand {
+    kind: Kind,
+    range: Range<u64>,
+    /// That are moved or stored.
+    bytes: u64,
+}
+
+impl Demand {
+    /// `None`: of a flush, which is free and concerns only what has completed.
+    fn of(op: &BlockOp) -> Option<Demand> {
+        let (kind, offset, len, has_data) = match op {
+            BlockOp::Flush => return None,
+            BlockOp::Read { offset, len } => (Kind::Read, offset, u64::from(*len), true),
+            BlockOp::Extents { offset, len } | BlockOp::Layers { offset, len, .. } => (Kind::Read, offset, *len, false),
+            BlockOp::Write { offset, data }
+            | BlockOp::Fill { offset, data }
+            | BlockOp::CompareAndWrite { offset, data, .. } => (Kind::Write, offset, data.len() as u64, true),
+            BlockOp::Discard { offset, len } => (Kind::Write, offset, *len, false),
+            BlockOp::WriteZeroes { offset, len, keep_allocated } => (Kind::Write, offset, *len, *keep_allocated),
+        };
+        Some(Demand { kind, range: *offset..offset.saturating_add(len), bytes: if has_data { len } else { 0 } })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Owner {
+    Volume,
+    Attachment,
+}
+
+/// Which of the twelve limits one is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Scope {
+    owner: Owner,
+    /// `None`: both.
+    kind: Option<Kind>,
+    counts_bytes: bool,
+}
+
+#[derive(Debug)]
+struct Limit {
+    scope: Scope,
+    operation_bytes: u32,
+    bucket: Bucket,
+}
+
+impl Limit {
+    /// In parts of [`UNIT`].
+    fn cost(&self, demand: &Demand) -> i128 {
+        let bytes = i128::from(demand.bytes) * UNIT;
+        match (self.scope.kind.is_none_or(|kind| kind == demand.kind), self.scope.counts_bytes) {
+            (false, _) => 0,
+            (true, true) => bytes,
+            (true, false) => bytes.checked_div(self.operation_bytes.into()).unwrap_or(0).max(UNIT),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Waiter {
+    /// Rises from 1 in the order of submission.
+    number: u64,
+    /// Requests of the other kind up to this number go first (M2).
+    behind: u64,
+    demand: Demand,
+    request: BlockRequest,
+}
+
+/// See the header of this file.
+#[derive(Debug, Default)]
+pub struct Limiter {
+    limits: Vec<Limit>,
+    /// By [`Kind`].
+    queues: [VecDeque<Waiter>; 2],
+    last_number: u64,
+    filled_at: Tick,
+}
+
+impl Limiter {
+    /// From now on these hold, for a volume of `size` bytes. A limit that was there keeps its credit or debt; a new one begins with a full burst.
+    pub fn set(&mut self, now: Tick, terms: &Terms, size: u64) {
+        self.fill(now);
+        let before = std::mem::take(&mut self.limits);
+        let parts = u64::from(terms.other_attachments) + 1;
+        for (owner, limits, parts) in
+            [(Owner::Volume, &terms.volume_limits, parts), (Owner::Attachment, &terms.policy.limits, 1)]
+        {
+            for (kind, counts_bytes, rate) in rates(limits) {
+                let scope = Scope { owner, kind, counts_bytes };
+                let Some(mut bucket) = Bucket::new(&rate, size, parts) else { continue };
+                if let Some(old) = before.iter().find(|old| old.scope == scope) {
+                    bucket.continue_from(&old.bucket);
+                }
+                self.limits.push(Limit { scope, operation_bytes: limits.operation_bytes, bucket });
+            }
+        }
+    }
+
+    /// Nothing waits, and nothing would have to.
+    pub fn is_unused(&self) -> bool {
+        self.limits.is_empty() && self.is_empty()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.queues.iter().all(VecDeque::is_empty)
+    }
+
+    /// Gives the request back if it may go on now; else [`Limiter::release`] does later.
+    pub fn admit(&mut self, now: Tick, request: BlockRequest) -> Option<BlockRequest> {
+        let Some(demand) = Demand::of(&request.op) else { return Some(request) };
+        self.fill(now);
+        if self.is_empty() && self.ready_at(&demand) <= now {
+            self.charge(&demand);
+            return Some(request);
+        }
+        let mut others = self.queues[demand.kind.other() as usize].iter().rev().enumerate();
+        let overlaps = |other: &Demand| other.range.start < demand.range.end && demand.range.start < other.range.end;
+        let behind = others.find(|(age, other)| *age == COMPARED_MAX || overlaps(&other.demand));
+        let behind = behind.map_or(0, |(_, other)| other.number);
+        self.last_number += 1;
+        self.queues[demand.kind as usize].push_back(Waiter { number: self.last_number, behind, demand, request });
+        None
+    }
+
+    /// The oldest request that may go on now.
+    pub fn release(&mut self, now: Tick) -> Option<BlockRequest> {
+        self.fill(now);
+        let ready = self.heads().filter(|head| self.ready_at(&head.demand) <= now);
+        let kind = ready.min_by_key(|head| head.number)?.demand.kind;
+        let Waiter { demand, request, .. } = self.queues[kind as usize].pop_front()?;
+        self.charge(&demand);
+        Some(request)
+    }
+
+    /// When [`Limiter::release`] has something, if anything waits.
+    pub fn next_release(&self) -> Option<Tick> {
+        self.heads().map(|head| self.ready_at(&head.demand)).min()
+    }
+
+    /// Those that wait for no other request. The older of the two first ones always is one.
+    fn heads(&self) -> impl Iterator<Item = &Waiter> {
+        let is_free = |head: &&Waiter| {
+            self.queues[head.demand.kind.other() as usize].front().is_none_or(|other| other.number > head.behind)
+        };
+        self.queues.iter().filter_map(VecDeque::front).filter(is_free)
+    }
+
+    fn ready_at(&self, demand: &Demand) -> Tick {
+        let waits = self.limits.iter().filter(|limit| limit.cost(demand) > 0).map(|limit| limit.bucket.wait());
+        self.filled_at + waits.max().unwrap_or_default()
+    }
+
+    fn charge(&mut self, demand: &Demand) {
+        for limit in &mut self.limits {
+            limit.bucket.take(limit.cost(demand));
+        }
+    }
+
+    fn fill(&mut self, now: Tick) {
+        let (passed, is_awaited) = (now - self.filled_at, !self.is_empty());
+        self.filled_at = self.filled_at.max(now);
+        self.limits.iter_mut().for_each(|limit| limit.bucket.fill(passed, is_awaited));
+    }
+}
+
+/// Each with the kind that it applies to, and whether it counts bytes.
+fn rates(limits: &Limits) -> [(Option<Kind>, bool, Rate); 6] {
+    [
+        (Some(Kind::Read), false, limits.read_iops),
+        (Some(Kind::Write), false, limits.write_iops),
+        (None, false, limits.total_iops),
+        (Some(Kind::Read), true, limits.read_bytes),
+        (Some(Kind::Write), true, limits.write_bytes),
+        (None, true, limits.total_bytes),
+    ]
+}
