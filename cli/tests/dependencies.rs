@@ -23,6 +23,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-client", &["ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &[]),
     ("ashlar-driver-nbd", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-driver-iscsi", &["ashlar-types"], &["ashlar-memory-disk"]),
+    ("ashlar-driver-vhost", &["ashlar-types"], &["ashlar-guest", "ashlar-memory-disk"]),
     ("ashlar-images", &["ashlar-client", "ashlar-types"], &[]),
     // Asks the metadata service as any client does; its tests have the service's state machine in their own process.
     (
@@ -33,6 +34,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-sim-disk", &["ashlar-osd-core", "ashlar-types"], &[]),
     ("ashlar-plants", &["ashlar-osd-core", "ashlar-types"], &[]),
     ("ashlar-memory-disk", &["ashlar-types"], &[]),
+    ("ashlar-guest", &[], &[]),
     ("ashlar-hosts", &["ashlar-types"], &[]),
     ("ashlar-powerloss", &[], &[]),
 ];
