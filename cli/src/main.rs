@@ -28,6 +28,7 @@ mod random;
 mod tenant;
 mod transfer;
 mod up;
+mod vhost_socket;
 
 /// Payload buffers come and go by the thousand each second, up to 1 MiB each: docs/decisions/005-mimalloc.md.
 #[global_allocator]

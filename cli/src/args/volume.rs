@@ -168,6 +168,9 @@ pub struct AttachArgs {
     /// Over iSCSI
     #[arg(long, conflicts_with = "nbd")]
     pub iscsi: bool,
+    /// Over vhost-user-blk, for QEMU on the gateway's machine; prints the socket
+    #[arg(long, conflicts_with_all = ["nbd", "iscsi"])]
+    pub vhost_user: bool,
     /// Only this initiator may log in [default: any]; with --shared the command can be repeated for others
     #[arg(long, value_name = "IQN", requires = "iscsi", value_parser = initiator)]
     pub initiator: Option<String>,
@@ -213,7 +216,7 @@ impl AttachArgs {
             return Err(CliError::Conflict { what: format!("{} is a snapshot, which keeps its size", self.name) });
         }
         let limits = attachment_limits(Limits::default(), &self.limit)?;
-        Ok(ExportPolicy { allow: self.allow.clone(), resizable: self.resizable, limits, ..ExportPolicy::default() })
+        Ok(ExportPolicy { allow: self.allow.clone(), resizable: self.resizable, limits, vhost_user: self.vhost_user })
     }
 }
 

@@ -1,6 +1,7 @@
 //! `ashlar volume attach`: gives a volume to a gateway, waits until it really has it, and says how to reach it.
 
 mod iscsi;
+mod vhost;
 
 pub use iscsi::{dismiss, forget, leave};
 
@@ -44,7 +45,7 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
     };
     let ControlReply::Attachment(attachment) = reply else { return Err(CliError::unexpected("attach", &reply)) };
     wait_until_served(control, &attachment, is_ours).await?;
-    Ok(describe(&attachment))
+    if args.vhost_user { vhost::describe(&attachment).await } else { Ok(describe(&attachment)) }
 }
 
 /// Without a policy it is a request that clusters below level 3 know too.
@@ -81,6 +82,10 @@ async fn wait_until_served(control: &Control, attachment: &AttachmentInfo, is_ou
     if address.is_empty() {
         let gateway = &attachment.gateway;
         return Err(failed(format!("gateway {gateway:?} has not started yet; it serves the volume when it does")));
+    }
+    if attachment.terms.policy.vhost_user {
+        // Its own socket is waited for.
+        return Ok(());
     }
     if !attachment.terms.policy.allow.is_empty() {
         // This command need not be among the clients that the gateway answers.

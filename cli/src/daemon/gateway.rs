@@ -119,8 +119,11 @@ async fn serve(config: GatewayConfig) -> Result<(), CliError> {
     // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
     server.listen_unix(&config.nbd_socket).await.map_err(daemon("cannot listen for NBD on nbd_socket"))?;
     tracing::info!(gateway = %config.name, %boot, %address, socket = %config.nbd_socket.display(), "serving");
+    let mut vhost =
+        super::vhost::Sockets::new(gateway.clone(), control.clone(), config.nbd_socket.clone(), SHUTDOWN_GRACE);
     tokio::select! {
         () = gateway.work() => {}
+        () = vhost.follow() => {}
         () = heartbeats(&config, &control) => {}
         ended = &mut ended => ended?,
     }
@@ -130,7 +133,7 @@ async fn serve(config: GatewayConfig) -> Result<(), CliError> {
             iscsi.shutdown().await;
         }
     };
-    tokio::join!(server.shutdown(), iscsi);
+    tokio::join!(server.shutdown(), iscsi, vhost.shutdown());
     gateway.shutdown().await;
     Ok(())
 }

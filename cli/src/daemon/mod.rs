@@ -6,6 +6,7 @@ pub mod gateway;
 mod iscsi;
 pub mod mds;
 pub mod osd;
+mod vhost;
 
 use crate::args::DaemonArgs;
 use crate::config::{self, ConfigFile};

@@ -11,7 +11,7 @@ use super::worker::Worker;
 use crate::core::{ClientLimits, SessionProgress};
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::export::{ExportPolicy, Terms};
-use ashlar_types::{BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SessionId};
+use ashlar_types::{BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SessionId, VolumeId};
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -317,6 +317,10 @@ pub struct OpenVolume {
 impl OpenVolume {
     pub(super) fn volume(&self) -> &Arc<Volume> {
         &self.volume
+    }
+
+    pub fn id(&self) -> VolumeId {
+        self.volume.id()
     }
 
     pub fn name(&self) -> &DiskName {

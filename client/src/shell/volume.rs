@@ -10,7 +10,7 @@ use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, 
 use ashlar_types::export::Terms;
 use ashlar_types::{
     AttachmentId, BlockDevice, BlockError, BlockRequest, BootId, Completions, DeviceInfo, DiskName, JobId, NameError,
-    SessionId, format_bytes,
+    SessionId, VolumeId, format_bytes,
 };
 use ashlar_wire_control::ControlClientError;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -97,6 +97,7 @@ pub struct Volume {
     size: Mutex<KnownSize>,
     /// One shrink after the other.
     shrinking: tokio::sync::Mutex<()>,
+    id: VolumeId,
     attachment: AttachmentId,
     terms: watch::Sender<Terms>,
 }
@@ -170,11 +171,12 @@ impl Volume {
         let (attachment, terms) = (grant.attachment, watch::Sender::new(Terms::clone(&grant.terms)));
         // Before any request. The receiver is still here.
         let _ = commands.send(Command::Terms(grant.terms.clone()));
+        let id = grant.volume;
         let core = VolumeClient::resume(grant, limits, progress);
         let engine = Engine::new(core, shared.clone(), cluster.clone(), base, (commands.downgrade(), receiver));
         tokio::spawn(engine.run());
         let (size, shrinking) = (Mutex::new(KnownSize::new(size)), tokio::sync::Mutex::new(()));
-        Arc::new(Volume { shared, commands, size, shrinking, attachment, terms })
+        Arc::new(Volume { shared, commands, size, shrinking, id, attachment, terms })
     }
 
     pub fn name(&self) -> &DiskName {
@@ -183,6 +185,10 @@ impl Volume {
 
     pub fn session(&self) -> SessionId {
         self.shared.session
+    }
+
+    pub(super) fn id(&self) -> VolumeId {
+        self.id
     }
 
     pub(super) fn attachment(&self) -> AttachmentId {

@@ -1,0 +1,44 @@
+//! `ashlar volume attach --vhost-user`: waits for the socket and prints it.
+
+use super::PATIENCE;
+use crate::commands::volume::attachment_json;
+use crate::error::CliError;
+use crate::output::{Output, note};
+use crate::vhost_socket;
+use ashlar_types::control::AttachmentInfo;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::{Duration, Instant};
+use tokio::net::UnixStream;
+
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Of an attachment whose barrier is passed.
+pub(super) async fn describe(attachment: &AttachmentInfo) -> Result<Output, CliError> {
+    let (name, nbd_socket) = (&attachment.name, Path::new(&attachment.nbd_socket));
+    let failed =
+        |reason| CliError::Gateway { address: attachment.nbd_address.clone(), volume: name.to_string(), reason };
+    let socket = vhost_socket::path(nbd_socket, attachment.volume, name).map_err(|error| failed(error.to_string()))?;
+    if nbd_socket.exists() {
+        wait_for(&socket).await.map_err(|error| failed(format!("{}: {error}", socket.display())))?;
+    } else {
+        note(&format!("the socket is on the machine of gateway {:?}, where the guest must run", attachment.gateway));
+    }
+    let mut value = attachment_json(attachment);
+    let socket = socket.display().to_string();
+    value["vhost_user_socket"] = socket.clone().into();
+    Ok(Output::new(socket, value))
+}
+
+/// Says nothing on it, so that a guest that reconnects finds it free.
+async fn wait_for(socket: &Path) -> std::io::Result<()> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match UnixStream::connect(socket).await {
+            // It is there, for others.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => return Ok(()),
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
+            connected => return connected.map(drop),
+        }
+    }
+}

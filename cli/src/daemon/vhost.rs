@@ -1,0 +1,187 @@
+//! A gateway's vhost-user side: a socket for each attachment whose policy asks for one, as long as that lasts.
+
+use crate::vhost_socket;
+use ashlar_client::{Gateway, OpenVolume};
+use ashlar_driver_vhost::{Disk, Export, OpenFuture, Peer, Serial};
+use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
+use ashlar_types::export::{ExportPolicy, Principal};
+use ashlar_types::{BlockDevice, DiskName, VolumeId};
+use ashlar_wire_control::ControlClient;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Between two questions for the attachments: every gateway of the cluster hears of every change.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Before what has failed is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// How often the size of a volume that a guest has is asked for.
+const SIZE_INTERVAL: Duration = Duration::from_secs(1);
+
+type Key = (VolumeId, DiskName);
+
+pub struct Sockets {
+    gateway: Gateway,
+    control: ControlClient,
+    nbd_socket: PathBuf,
+    /// For requests in flight, when a socket goes.
+    grace: Duration,
+    served: BTreeMap<Key, Served>,
+    /// Those of which the log has heard that they can't be served.
+    failed: BTreeSet<Key>,
+    ending: JoinSet<()>,
+}
+
+struct Served {
+    export: Export,
+    disk: Arc<Attached>,
+    _follows_size: JoinSet<()>,
+}
+
+struct Attached {
+    gateway: Gateway,
+    volume: VolumeId,
+    name: DiskName,
+    /// The last front end, and what it was given.
+    user: Mutex<Option<(Peer, Weak<OpenVolume>)>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("user {0} is not on the attachment's access list")]
+    NotAllowed(u32),
+    #[error("{0} is no longer attached over vhost-user")]
+    Withdrawn(DiskName),
+}
+
+impl Sockets {
+    pub fn new(gateway: Gateway, control: ControlClient, nbd_socket: PathBuf, grace: Duration) -> Sockets {
+        let (served, failed, ending) = Default::default();
+        Sockets { gateway, control, nbd_socket, grace, served, failed, ending }
+    }
+
+    /// Follows the attachments until it is dropped; the sockets stay. Nothing is concluded from a silence of the metadata service.
+    pub async fn follow(&mut self) {
+        let mut revisions = self.gateway.cluster().terms_revision();
+        loop {
+            revisions.mark_unchanged();
+            let is_done = match self.gateway.list().await {
+                Ok(attachments) => self.serve(attachments).await,
+                Err(error) => {
+                    tracing::debug!(%error, "no list of attachments for vhost-user");
+                    false
+                }
+            };
+            tokio::time::sleep(if is_done { PAUSE } else { RETRY_PAUSE }).await;
+            if is_done {
+                revisions.changed().await.expect("the gateway keeps its cluster");
+            }
+        }
+    }
+
+    /// Says whether all are served.
+    async fn serve(&mut self, attachments: Vec<AttachmentInfo>) -> bool {
+        let wanted = attachments.into_iter().filter(|attachment| attachment.terms.policy.vhost_user);
+        let wanted: BTreeMap<Key, ExportPolicy> = wanted.map(|a| ((a.volume, a.name), a.terms.policy)).collect();
+        while self.ending.try_join_next().is_some() {}
+        let mut is_complete = true;
+        for (key, served) in std::mem::take(&mut self.served) {
+            // A front end that may no longer use it goes with the socket, and the next round makes a new one.
+            if wanted.get(&key).is_some_and(|policy| served.disk.user().is_none_or(|(peer, _)| admits(policy, peer))) {
+                self.served.insert(key, served);
+            } else {
+                tracing::info!(volume = %key.1, "its vhost-user socket is closed");
+                self.ending.spawn(served.export.shutdown(self.grace));
+            }
+        }
+        self.failed.retain(|key| wanted.contains_key(key));
+        for key in wanted.into_keys() {
+            if self.served.contains_key(&key) {
+                continue;
+            }
+            match self.listen(&key).await {
+                Ok(served) => {
+                    self.failed.remove(&key);
+                    self.served.insert(key, served);
+                }
+                Err(error) => {
+                    is_complete = false;
+                    if self.failed.insert(key.clone()) {
+                        tracing::warn!(volume = %key.1, %error, "not served over vhost-user yet");
+                    }
+                }
+            }
+        }
+        is_complete
+    }
+
+    async fn listen(&self, (volume, name): &Key) -> Result<Served, Box<dyn std::error::Error + Send + Sync>> {
+        let path = vhost_socket::path(&self.nbd_socket, *volume, name)?;
+        let (gateway, name) = (self.gateway.clone(), name.clone());
+        let disk = Arc::new(Attached { gateway, volume: *volume, name, user: Mutex::default() });
+        let export = Export::listen(&path, disk.clone()).await?;
+        tracing::info!(volume = %disk.name, socket = %path.display(), "serving vhost-user");
+        let mut follows_size = JoinSet::new();
+        if disk.name.snapshot.is_none() {
+            follows_size.spawn(disk.clone().follow_size(self.control.clone()));
+        }
+        Ok(Served { export, disk, _follows_size: follows_size })
+    }
+
+    pub async fn shutdown(&mut self) {
+        for served in std::mem::take(&mut self.served).into_values() {
+            self.ending.spawn(served.export.shutdown(self.grace));
+        }
+        while self.ending.join_next().await.is_some() {}
+    }
+}
+
+fn admits(policy: &ExportPolicy, peer: Peer) -> bool {
+    policy.allow.is_empty() || policy.allow.contains(&Principal::User(peer.user))
+}
+
+impl Attached {
+    /// While one is connected.
+    fn user(&self) -> Option<(Peer, Arc<OpenVolume>)> {
+        let (peer, open) = self.user.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        Some((peer, open.upgrade()?))
+    }
+
+    async fn follow_size(self: Arc<Self>, control: ControlClient) {
+        loop {
+            tokio::time::sleep(SIZE_INTERVAL).await;
+            let Some(size) = self.user().filter(|(_, open)| !open.is_fenced()).map(|(_, open)| open.info().size) else {
+                continue;
+            };
+            let shown = control.request(ControlRequest::VolumeShow { name: self.name.volume.clone() }).await;
+            if matches!(shown, Ok(ControlReply::Volume(volume)) if volume.size > size) {
+                // An open volume learns its size when it is opened once more. If that fails, the next look tries again.
+                drop(self.gateway.open(&self.name.to_string()).await);
+            }
+        }
+    }
+}
+
+impl Disk for Attached {
+    fn serial(&self) -> Serial {
+        vhost_socket::serial(self.gateway.cluster().id(), self.volume, &self.name)
+    }
+
+    fn open(&self, peer: Peer) -> OpenFuture<'_> {
+        Box::pin(async move {
+            let open = self.gateway.open(&self.name.to_string()).await?;
+            let policy = open.policy();
+            // The socket may be a moment behind.
+            if !policy.vhost_user || open.id() != self.volume {
+                return Err(Refusal::Withdrawn(self.name.clone()).into());
+            }
+            if !admits(&policy, peer) {
+                return Err(Refusal::NotAllowed(peer.user).into());
+            }
+            *self.user.lock().unwrap_or_else(PoisonError::into_inner) = Some((peer, Arc::downgrade(&open)));
+            Ok(open as Arc<dyn BlockDevice>)
+        })
+    }
+}
