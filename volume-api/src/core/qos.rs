@@ -1,5 +1,7 @@
 //! QoS specs: limits that an administrator names once and gives to volume types. Whose consumer is the front end gets them with the
-//! connection of a volume and keeps them himself, as Nova does.
+//! connection of a volume and keeps them himself, as Nova does; the cluster keeps those of the back end (qos/back_end.rs).
+
+pub mod back_end;
 
 use super::listing::{Listed, Value};
 use super::volume::{Volume, check_text};
@@ -79,7 +81,12 @@ fn merge(qos: &mut QosSpecs, mut new: Specs) -> Result<(), Fault> {
         value.as_deref().map_or(Ok(()), check_text)?;
     }
     qos.specs.extend(new);
-    Ok(())
+    check(qos)
+}
+
+/// What the cluster is to enforce, it has to be able to.
+fn check(qos: &QosSpecs) -> Result<(), Fault> {
+    qos.for_cluster().map(drop).map_err(|error| Fault::bad_request(format!("Invalid qos specs: {error}.")))
 }
 
 pub fn create(draft: &mut Draft<'_>, id: Uuid, name: &str, specs: &Specs) -> Result<QosSpecs, Fault> {
@@ -121,6 +128,7 @@ pub fn unset(draft: &mut Draft<'_>, id: &str, keys: &[String]) -> Result<(), Fau
             return Err(Fault::new(404, format!("QoS spec {id} has no spec with key {key}.")));
         }
     }
+    check(&qos)?;
     qos.updated_at = Some(draft.now());
     draft.put(&qos);
     Ok(())

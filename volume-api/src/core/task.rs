@@ -139,6 +139,11 @@ pub enum Work {
     BackupDelete {
         backup: String,
     },
+    /// These volumes, and all of these types, get in the cluster what the QoS specs of their types say.
+    QosApply {
+        types: Vec<String>,
+        volumes: Vec<String>,
+    },
 }
 
 impl Task {

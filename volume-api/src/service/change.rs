@@ -2,6 +2,7 @@
 
 use super::{Service, unreachable};
 use crate::core::draft::Changes;
+use crate::core::qos::back_end;
 use crate::core::state::{Document, key};
 use crate::core::task::Task;
 use crate::core::{Draft, Fault, Time};
@@ -11,6 +12,7 @@ use ashlar_types::records::{Condition, RecordKey, RecordsChange};
 use ashlar_wire_control::ControlClientError;
 use serde::{Deserialize, Serialize};
 use std::sync::PoisonError;
+use uuid::Uuid;
 
 /// Whoever loses so often against other instances is told to come again. Each time somebody else got on.
 const TRIES_MAX: u32 = 100;
@@ -76,6 +78,7 @@ impl Service {
         // Sent, and not known whether they took effect.
         let mut uncertain: Vec<(u64, T)> = Vec::new();
         let mut number = *last_number;
+        let qos_task = Uuid::new_v4();
         for _ in 0..TRIES_MAX {
             number += 1;
             *last_number = number;
@@ -84,6 +87,7 @@ impl Service {
                 let mut draft = Draft::new(&state, Service::now(), self.instance).with_sealer(self.sealer()?);
                 let value = make(&mut draft);
                 if value.is_ok() {
+                    back_end::follow(&mut draft, qos_task);
                     draft.put(&Instance {
                         id: self.instance.to_string(),
                         change: number,
@@ -188,7 +192,6 @@ fn request(since: Revision, changes: &Changes) -> Result<ControlRequest, Fault> 
 mod tests {
     use super::*;
     use crate::core::State;
-    use uuid::Uuid;
 
     #[test]
     fn what_silent_instances_left_is_forgotten_after_a_day() {

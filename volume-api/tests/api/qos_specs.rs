@@ -1,5 +1,7 @@
 use crate::support::{ADMIN, Cloud, MEMBER};
+use ashlar_types::control::{ControlReply, ControlRequest};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 async fn make(cloud: &Cloud, body: Value) -> String {
     let made = cloud.expect(200, ADMIN, "POST /v3/qos-specs", json!({ "qos_specs": body })).await;
@@ -66,4 +68,77 @@ async fn who_attaches_a_volume_is_told_the_qos_of_its_type() {
     cloud.expect(202, ADMIN, &format!("DELETE {path}?force=true"), Value::Null).await;
     let shown = cloud.expect(200, ADMIN, &format!("GET /v3/types/{type_id}"), Value::Null).await;
     assert_eq!(shown["volume_type"]["qos_specs_id"], Value::Null);
+}
+
+async fn make_type(cloud: &Cloud, name: &str, specs: &str) -> String {
+    let made = cloud.expect(200, ADMIN, "POST /v3/types", json!({"volume_type": {"name": name}})).await;
+    let id = made["volume_type"]["id"].as_str().expect("an id");
+    cloud.expect(202, ADMIN, &format!("GET /v3/qos-specs/{specs}/associate?vol_type_id={id}"), Value::Null).await;
+    id.to_owned()
+}
+
+async fn make_volume(cloud: &Cloud, volume: Value) -> String {
+    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({ "volume": volume })).await;
+    let id = made["volume"]["id"].as_str().expect("an id");
+    cloud.until("available", "volumes", id).await;
+    id.to_owned()
+}
+
+/// Returns when the cluster has these settings for the volume.
+async fn until_it_has(cloud: &Cloud, id: &str, wanted: &[(&str, u64)]) {
+    let name = ashlar_types::Name::new(&format!("volume-{id}")).expect("a name");
+    let mut has = Vec::new();
+    for _ in 0..6000 {
+        let shown = cloud.cluster.ask(ControlRequest::VolumeShow { name: name.clone() });
+        let Ok(ControlReply::Volume(volume)) = shown else { panic!("{shown:?}") };
+        has = volume.qos.settings();
+        if has.iter().map(|(name, value)| (name.as_str(), *value)).eq(wanted.iter().copied()) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("the volume has {has:?}, not {wanted:?}");
+}
+
+#[tokio::test]
+async fn specs_for_the_back_end_reach_volumes_that_are_made_copied_and_retyped_and_follow_each_change() {
+    let cloud = Cloud::new();
+    let slow = make(&cloud, json!({"name": "slow", "maxReadBytes": "4", "of_another_driver": "x"})).await;
+    let front = make(&cloud, json!({"name": "front", "consumer": "front-end", "total_iops_sec": "7"})).await;
+    let slow_type = make_type(&cloud, "slow", &slow).await;
+    make_type(&cloud, "front", &front).await;
+    let first = make_volume(&cloud, json!({"size": 1, "volume_type": "slow"})).await;
+    let copy = make_volume(&cloud, json!({"size": 1, "source_volid": first})).await;
+    until_it_has(&cloud, &first, &[("read_bytes_sec", 4096)]).await;
+    until_it_has(&cloud, &copy, &[("read_bytes_sec", 4096)]).await;
+
+    let path = format!("/v3/qos-specs/{slow}");
+    cloud.expect(200, ADMIN, &format!("PUT {path}"), json!({"qos_specs": {"weight": "9"}})).await;
+    until_it_has(&cloud, &copy, &[("read_bytes_sec", 4096), ("weight", 9)]).await;
+    cloud.expect(202, ADMIN, &format!("PUT {path}/delete_keys"), json!({"keys": ["maxReadBytes"]})).await;
+    until_it_has(&cloud, &first, &[("weight", 9)]).await;
+
+    cloud
+        .expect(202, MEMBER, &format!("POST /v3/volumes/{copy}/action"), json!({"os-retype": {"new_type": "front"}}))
+        .await;
+    until_it_has(&cloud, &copy, &[]).await;
+    cloud.expect(200, ADMIN, &format!("PUT /v3/qos-specs/{front}"), json!({"qos_specs": {"consumer": "both"}})).await;
+    until_it_has(&cloud, &copy, &[("total_iops_sec", 7)]).await;
+
+    cloud.expect(202, ADMIN, &format!("GET {path}/disassociate?vol_type_id={slow_type}"), Value::Null).await;
+    until_it_has(&cloud, &first, &[]).await;
+    cloud.expect(202, ADMIN, &format!("GET {path}/associate?vol_type_id={slow_type}"), Value::Null).await;
+    until_it_has(&cloud, &first, &[("weight", 9)]).await;
+    cloud.expect(202, ADMIN, &format!("DELETE {path}?force=true"), Value::Null).await;
+    until_it_has(&cloud, &first, &[]).await;
+}
+
+#[tokio::test]
+async fn specs_that_the_back_end_could_not_enforce_are_refused() {
+    let cloud = Cloud::new();
+    cloud.expect(400, ADMIN, "POST /v3/qos-specs", json!({"qos_specs": {"name": "a", "total_iops_sec": "many"}})).await;
+    let id = make(&cloud, json!({"name": "a", "total_iops_sec": "5", "total_iops_sec_max": "9"})).await;
+    let path = format!("/v3/qos-specs/{id}");
+    cloud.expect(400, ADMIN, &format!("PUT {path}"), json!({"qos_specs": {"total_iops_sec": "10"}})).await;
+    cloud.expect(400, ADMIN, &format!("PUT {path}/delete_keys"), json!({"keys": ["total_iops_sec"]})).await;
 }

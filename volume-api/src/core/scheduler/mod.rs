@@ -79,7 +79,7 @@ impl Pool {
             ("online_extend_support", Capability::Flag(true)),
             ("consistent_group_snapshot_enabled", Capability::Flag(true)),
             ("replication_enabled", Capability::Flag(false)),
-            ("QoS_support", Capability::Flag(false)),
+            ("QoS_support", Capability::Flag(true)),
         ]);
         all.extend(self.class.iter().map(|class| ("device_class", text(class.as_str()))));
         if let Some(ratio) = self.over_commit {

@@ -9,6 +9,7 @@ mod fill;
 mod group;
 mod image;
 mod migrate;
+mod qos;
 mod remove;
 mod retype;
 mod snapshot;
@@ -41,6 +42,7 @@ pub(super) async fn run(held: &Held, work: &Work) -> Result<(), StepError> {
         Work::GroupSnapshotSettle { group_snapshot } => group::settle_snapshot(held, group_snapshot).await,
         Work::BackupCreate { backup, volume_was } => backup::create(held, backup, *volume_was).await,
         Work::BackupRestore { backup, volume } => backup::restore(held, backup, volume).await,
+        Work::QosApply { types, volumes } => qos::apply(held, types, volumes).await,
         Work::BackupDelete { backup } => backup::delete(held, backup).await,
     }
 }
