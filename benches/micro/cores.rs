@@ -200,7 +200,10 @@ impl Process {
         for op in Store::<Honest>::format(&store).expect("the configuration is good") {
             disk.perform(op).expect("memory does not fail");
         }
-        let osd = Osd::new(OsdConfig { store, boot: boot_of(osd), unix_at_tick_0: 0 }, now);
+        let osd = Osd::new(
+            OsdConfig { store, boot: boot_of(osd), unix_at_tick_0: 0, share_depth: OsdConfig::SHARE_DEPTH_DEFAULT },
+            now,
+        );
         Process { osd, disk, done: vec![], deferred: vec![Event::Start], wake: None, actions: vec![] }
     }
 

@@ -53,6 +53,7 @@ aims! {
     BadDisk, "bad-disk", 3, "one OSD's disk fails: reads, writes and flushes, wrong places, rotten index pages, all writes for seconds";
     DamagedFrames, "damaged-frames", 2, "bits of frames flip on the way";
     LateView, "late-view", 2, "a joining member hears of its configuration right after its primary has made it join";
+    Shares, "shares", 0, "two volumes with shares wait for each other at the OSDs, while connections break and any other fault comes";
     DiskModes, "disk-modes", 0, "volumes are attached, detached and taken over in all disk modes, by gateways that are paused, cut off or crash";
     Moves, "moves", 0, "volumes move from gateway to gateway and back, while those are paused, cut off or crash";
     Placement, "placement", 0, "OSDs are emptied and filled, or given up and return, while those who leave PGs, join or lead them fail";
@@ -61,12 +62,13 @@ aims! {
 }
 
 /// What came after the others: each is drawn from a copy, so that the rest of the seeds stay what they were, by this stream and so many of a thousand seeds.
-const LATER: [(Aim, u64, u64); 5] = [
+const LATER: [(Aim, u64, u64); 6] = [
     (Aim::DiskModes, 0x1a, 60),
     (Aim::Moves, 0x1b, 50),
     (Aim::Placement, 0x1c, 30),
     (Aim::Splits, 0x2a, 30),
     (Aim::Cluster, 0x2b, 10),
+    (Aim::Shares, 0x71, 5),
 ];
 
 impl Aim {

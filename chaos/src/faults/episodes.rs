@@ -22,6 +22,14 @@ impl Faults {
                 self.maybe_crash(world, 10);
                 self.rng.between(2, 60) * MS
             }
+            Aim::Shares => {
+                if self.rng.permille(300) {
+                    self.uniform(world)
+                } else {
+                    world.net.break_random(world.now)
+                }
+                self.rng.between(10, 400) * MS
+            }
             Aim::PowerLoss => self.power_loss(world),
             Aim::DamagedTail => self.damaged_tail(world),
             Aim::BitRot => self.bit_rot(world),

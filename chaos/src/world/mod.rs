@@ -24,6 +24,7 @@ mod planted;
 mod process;
 pub mod racks;
 mod scrub;
+mod shares;
 mod shrink;
 mod sizes;
 mod splits;
@@ -543,6 +544,9 @@ impl Shape {
             shape.disk_bytes = shape.disk_bytes.min(64 << 20);
         }
         wipe_freed::shape(&mut shape);
+        if aim == Aim::Shares {
+            shape.volumes = 2;
+        }
         if aim == Aim::Placement {
             shape.osds = u32::from(replicas) + 1 + u32::from(shape.disk_write == 60);
         }

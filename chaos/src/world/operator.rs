@@ -132,6 +132,7 @@ impl World {
                 provision,
             });
             self.wipe_what_it_frees(name.clone());
+            self.give_share(name.clone());
             if provision == Provision::Lazy {
                 self.operator.script.push_back(ControlRequest::VolumeShow { name });
             }
@@ -479,6 +480,7 @@ impl World {
             (ControlRequest::ScrubCancel { .. }, Ok(ControlReply::Scrub { .. })) => {}
             (ControlRequest::PoolCreate { .. } | ControlRequest::VolumeCreate { .. }, Ok(_)) => {}
             (ControlRequest::VolumeSetWipeFreed { .. }, Ok(ControlReply::Volumes(_))) => {}
+            (ControlRequest::VolumeSetQos { .. }, Ok(ControlReply::Done { .. })) => {}
             (
                 ControlRequest::OsdSet { .. }
                 | ControlRequest::PoolSetPgs { .. }

@@ -86,7 +86,8 @@ impl World {
 
     pub(super) fn start_osd(&mut self, osd: OsdId) {
         let boot = BootId(self.rng.next_u64() | 1);
-        let config = OsdConfig { store: self.store_config(osd), boot, unix_at_tick_0: 0 };
+        let config =
+            OsdConfig { store: self.store_config(osd), boot, unix_at_tick_0: 0, share_depth: super::shares::DEPTH };
         let now = self.tick_of(ProcId::Osd(osd));
         let Some(o) = self.osds.get_mut(&osd).filter(|o| !o.process.is_up) else { return };
         o.process.begin();

@@ -145,6 +145,7 @@ mod tests {
             credentials: Some("/c".into()),
             log_bytes: Some(1),
             index_cache_bytes: Some(1),
+            share_depth: Some(1),
             ..OsdDaemonConfig::new("/d", OsdId(1), ClusterId(1), Vec::new())
         };
         let proof = ProofConfig { user: "u".into(), secret_file: "/s".into() };

@@ -18,6 +18,7 @@ mod peers;
 mod perf;
 mod pg;
 mod policy;
+mod shares;
 mod splitting;
 mod wiping;
 mod wiping_freed;

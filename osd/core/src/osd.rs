@@ -11,6 +11,7 @@ use crate::net::Peer;
 use crate::perf::{Job, Perf};
 use crate::pg::{Form, Pg};
 use crate::policy::{Honest, Policy};
+use crate::shares::Shares;
 use crate::splitting::{self, Splitting};
 use crate::store::Store;
 use crate::store::api::{StoreConfig, StoreEvent};
@@ -20,10 +21,10 @@ use crate::{Action, ConnId, Event};
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, LayerId, OsdId, PgId, Revision, Tick};
+use ashlar_types::{BLOCK_BYTES, BootId, CHUNK_BYTES, Duration, Epoch, LayerId, OsdId, PgId, Revision, Tick};
 use ashlar_wire::{
-    IoKind, IoStatus, JoinChunks, JoinStart, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverRequest,
-    Promise, SignedHello, SignedStack,
+    IoKind, IoRequest, IoStatus, JoinChunks, JoinStart, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome,
+    OverRequest, Promise, SignedHello, SignedStack,
 };
 use std::collections::BTreeMap;
 
@@ -51,6 +52,12 @@ pub struct OsdConfig {
     pub boot: BootId,
     /// Seconds since 1970 at tick 0, for reports that people read.
     pub unix_at_tick_0: u64,
+    /// Requests of clients that are served at a time while volumes with shares compete; at least 1.
+    pub share_depth: usize,
+}
+
+impl OsdConfig {
+    pub const SHARE_DEPTH_DEFAULT: usize = 16;
 }
 
 /// A scrub that the shell wants, until the metadata service has taken it down as wishes.
@@ -100,12 +107,14 @@ pub struct Osd<P: Policy = Honest> {
     wiping_freed: WipingFreed,
     leaving: Leaving,
     splitting: Splitting,
+    shares: Shares<(ConnId, IoRequest, Form)>,
 }
 
 impl<P: Policy> Osd<P> {
     /// `now` is the start of the process, from which R5's waiting after a restart counts.
     pub fn new(config: OsdConfig, now: Tick) -> Osd<P> {
         Osd {
+            shares: Shares::new(config.share_depth),
             env: Env::new(config, now),
             pgs: BTreeMap::new(),
             keeping: Housekeeping::default(),
@@ -150,6 +159,7 @@ impl<P: Policy> Osd<P> {
             Event::Scrub { deep } => self.wanted_scrub.begin(deep, self.env.now),
         }
         self.handle_store_events();
+        self.note_answers();
         actions.append(&mut self.env.actions);
     }
 
@@ -181,6 +191,9 @@ impl<P: Policy> Osd<P> {
             self.split_pgs();
         }
         self.leave_pgs();
+        if self.shares.has_waiting() {
+            self.serve_by_shares();
+        }
         // What the store reports may make work for it: until it has nothing to say, which takes two rounds at most times.
         for _ in 0..ROUNDS_MAX {
             self.handle_store_events();
@@ -198,13 +211,15 @@ impl<P: Policy> Osd<P> {
             }
         }
         self.env.net.clear_touched();
+        self.note_answers();
         actions.append(&mut self.env.actions);
         let keeping = self.keeping.next(self.env.now, &self.env.store);
         let wiping = self.wiping.next(self.env.now).into_iter().chain(self.wiping_freed.next(&self.env));
         let leaving = self.leaving.next(self.env.now);
         let pace = self.env.pace.next(&self.env.perf.slack, self.env.now).map(|at| at.max(self.env.now));
         let timers = [self.env.next_timer(), pace, self.env.next_look_at_peers(), self.splitting.next()];
-        if let Some(at) = timers.into_iter().flatten().chain(keeping).chain(wiping).chain(leaving).min() {
+        let shares = self.shares.next(self.env.now);
+        if let Some(at) = timers.into_iter().flatten().chain(shares).chain(keeping).chain(wiping).chain(leaving).min() {
             actions.push(Action::WakeAt(at));
         }
     }
@@ -279,6 +294,7 @@ impl<P: Policy> Osd<P> {
         }
         if is_news {
             self.key_fetch.on_view(&mut self.env);
+            self.shares.on_view(&self.env.view, self.env.me());
             self.wiping.on_view(self.env.me(), &self.env.view.wipes, self.env.now);
         }
         if is_news && self.env.mounted {
@@ -342,6 +358,9 @@ impl<P: Policy> Osd<P> {
     }
 
     fn on_received(&mut self, conn: ConnId, message: Message) {
+        if self.shares.has_waiting() && matches!(message, Message::Stack(_) | Message::SignedStack(_)) {
+            self.serve_before_stack(conn);
+        }
         let (now, mounted, actions) = (self.env.now, self.env.mounted, &mut self.env.actions);
         match (self.env.net.peer(conn), message) {
             (_, Message::Hello(hello)) => self.env.net.on_hello(conn, hello, None, mounted, now, actions),
@@ -369,7 +388,56 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    fn on_io_request(&mut self, conn: ConnId, request: ashlar_wire::IoRequest, form: Form) {
+    fn on_io_request(&mut self, conn: ConnId, request: IoRequest, form: Form) {
+        if self.shares.is_unused() {
+            return self.serve(conn, request, form);
+        }
+        // By its capability: the request itself is not judged yet, and could name another's volume.
+        let Some(Peer::Client(client)) = self.env.net.peer(conn) else { return };
+        let (volume, id) = (client.hello.volume, (conn, request.op));
+        let payload = u32::try_from(request.payload.len()).unwrap_or(u32::MAX);
+        let bytes = if request.kind == IoKind::Read { request.len.min(CHUNK_BYTES).max(payload) } else { payload };
+        if let Some((conn, request, form)) = self.shares.offer(self.env.now, volume, id, bytes, (conn, request, form)) {
+            self.serve(conn, request, form);
+        }
+    }
+
+    fn serve_by_shares(&mut self) {
+        self.shares.forget_closed(|conn| self.env.net.peer(conn).is_some());
+        while let Some((conn, request, form)) = self.shares.take(self.env.now) {
+            match self.env.net.peer(conn) {
+                Some(_) => self.serve(conn, request, form),
+                // N1: it is lost with its connection, and nobody will answer it.
+                None => self.shares.on_answered((conn, request.op)),
+            }
+        }
+    }
+
+    /// A connection keeps few stacks: a new one may displace the one that a waiting request names.
+    fn serve_before_stack(&mut self, conn: ConnId) {
+        let Some(Peer::Client(client)) = self.env.net.peer(conn) else { return };
+        let volume = client.hello.volume;
+        while let Some((conn, request, form)) = self.shares.take_early(volume) {
+            self.serve(conn, request, form);
+        }
+    }
+
+    /// Tells the shares which requests have left the PGs.
+    fn note_answers(&mut self) {
+        if !self.shares.is_serving() {
+            return;
+        }
+        for action in &self.env.actions {
+            match action {
+                Action::Send(conn, Message::IoReply(reply)) => self.shares.on_answered((*conn, reply.op)),
+                Action::Send(conn, Message::OverReply(over)) => self.shares.on_answered((*conn, over.reply.op)),
+                Action::Send(conn, Message::LayersReply(reply)) => self.shares.on_answered((*conn, reply.op)),
+                _ => {}
+            }
+        }
+    }
+
+    fn serve(&mut self, conn: ConnId, request: IoRequest, form: Form) {
         let is_small = request.len < SMALL_BYTES && request.kind != IoKind::Fill && !matches!(form, Form::Layers);
         self.env.client_asks(is_small);
         self.env.perf.on_request(if request.kind.is_write() { Job::Write } else { Job::Read }, self.env.now);

@@ -46,6 +46,9 @@ pub struct OsdDaemonConfig {
     /// Bytes of index pages kept in memory, 1 MiB to 1 TiB. Default 48 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "ashlar_types::size_text")]
     pub index_cache_bytes: Option<u64>,
+    /// Requests of clients that are served at a time while volumes with shares compete, 1 to 1024. Default 16.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share_depth: Option<usize>,
 }
 
 impl OsdDaemonConfig {
@@ -63,6 +66,7 @@ impl OsdDaemonConfig {
             capacity: None,
             log_bytes: None,
             index_cache_bytes: None,
+            share_depth: None,
         }
     }
 
@@ -103,6 +107,9 @@ impl OsdDaemonConfig {
         }
         if self.host.is_empty() || self.host.len() > 255 {
             return refuse("host", "must have 1 to 255 bytes".into());
+        }
+        if let Some(depth) = self.share_depth.filter(|depth| !(1..=1024).contains(depth)) {
+            return refuse("share_depth", format!("{depth} is not within 1 to 1024"));
         }
         check_size("capacity", self.capacity, 64 * MIB, u64::MAX >> 1)?;
         check_size("log_bytes", self.log_bytes, 4 * MIB, 16 << 30)?;
@@ -221,6 +228,7 @@ mod tests {
             ("log_bytes = 4097", "log_bytes"),
             ("log_bytes = 4096", "log_bytes"),
             ("index_cache_bytes = 0", "index_cache_bytes"),
+            ("share_depth = 0", "share_depth"),
             ("listen = \"here\"", "listen"),
             ("host = \"\"", "host"),
             ("surprise = 1", "surprise"),

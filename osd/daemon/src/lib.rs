@@ -104,7 +104,9 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
         .spawn(move || control.run(control_inbox, shutdown))
         .map_err(|source| OsdError::System { what: "the control thread", source })?;
 
-    let core = Osd::<P>::new(OsdConfig { store, boot, unix_at_tick_0: clock::unix_at_tick_0() }, clock::now());
+    let share_depth = config.share_depth.unwrap_or(OsdConfig::SHARE_DEPTH_DEFAULT);
+    let core =
+        Osd::<P>::new(OsdConfig { store, boot, unix_at_tick_0: clock::unix_at_tick_0(), share_depth }, clock::now());
     let (osd, cluster) = (config.osd, config.cluster);
     let parts = Parts { core, osd, cluster, disk, listeners, credentials, port, inbox, outbox, shared };
     let served = Shell::new(parts).and_then(Shell::run);

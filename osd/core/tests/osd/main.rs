@@ -18,6 +18,7 @@ mod merges;
 mod perf;
 mod repairs;
 mod reserved;
+mod shares;
 mod splits;
 mod stacks;
 mod wipe_freed;

@@ -134,7 +134,10 @@ impl Node {
         let mut disk = SimDisk::new(capacity, true);
         disk.perform(Store::<Honest>::format(&store).expect("the configuration is good"));
         let now = Tick(1);
-        let osd = Osd::new(OsdConfig { store, boot: BootId(70), unix_at_tick_0: 0 }, now);
+        let osd = Osd::new(
+            OsdConfig { store, boot: BootId(70), unix_at_tick_0: 0, share_depth: OsdConfig::SHARE_DEPTH_DEFAULT },
+            now,
+        );
         let info = |id: u32| {
             let (address, host) = (format!("h{id}:1"), format!("h{id}"));
             let id = OsdId(id);
