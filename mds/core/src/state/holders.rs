@@ -19,6 +19,12 @@ impl ClusterState {
         volume.attachments.values().any(|a| a.gateway == gateway && a.session == session)
     }
 
+    /// Whether the gateway has the volume by an attachment whose clients may make it larger.
+    pub fn may_extend(&self, gateway: &str, volume: &Name) -> bool {
+        let Ok(volume) = self.volume(volume) else { return false };
+        volume.own_attachments().any(|a| a.gateway == gateway && !a.read_only && self.policy_of(a.id).resizable)
+    }
+
     pub fn is_worker(&self, gateway: &str, job: JobId, session: SessionId) -> bool {
         let worker = self.jobs.get(job).and_then(|job| job.worker.as_ref());
         worker.is_some_and(|worker| worker.gateway == gateway && worker.session == session)

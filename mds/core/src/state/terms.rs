@@ -101,7 +101,7 @@ impl ClusterState {
         )))
     }
 
-    fn policy_of(&self, attachment: AttachmentId) -> ExportPolicy {
+    pub(super) fn policy_of(&self, attachment: AttachmentId) -> ExportPolicy {
         self.level3.terms.policies.get(&attachment).cloned().unwrap_or_default()
     }
 

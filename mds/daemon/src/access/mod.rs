@@ -83,7 +83,6 @@ impl Asker<'_> {
             | R::VolumeCreateWiping { .. }
             | R::VolumeList
             | R::VolumeDelete { .. }
-            | R::VolumeExtend { .. }
             | R::VolumeShrink { .. }
             | R::VolumeSet { .. }
             | R::VolumeSetMode { .. }
@@ -94,7 +93,7 @@ impl Asker<'_> {
             | R::VolumeToBin { .. }
             | R::VolumeWipe { .. }
             | R::SnapshotCreate { .. }
-            | R::SnapshotList { .. }
+            | R::SnapshotList { volume: None }
             | R::SnapshotDelete { .. }
             | R::SnapshotGroupCreate { .. }
             | R::SnapshotGroupList
@@ -118,9 +117,12 @@ impl Asker<'_> {
             | R::AttachmentSetPolicy { .. }
             | R::VolumeSetQos { .. }
             | R::AttachmentList { gateway: None } => self.is(&[Admin, Api], "manage volumes"),
-            R::VolumeShow { .. } | R::SnapshotShow { .. } | R::SpaceUse { .. } => {
-                self.is(&[Admin, Api, Gateway], "look at volumes")
-            }
+            R::VolumeExtend { name, .. } if role == Gateway && state.may_extend(own, name) => Ok(()),
+            R::VolumeExtend { .. } => self.is(&[Admin, Api], "manage volumes"),
+            R::VolumeShow { .. }
+            | R::SnapshotList { volume: Some(_) }
+            | R::SnapshotShow { .. }
+            | R::SpaceUse { .. } => self.is(&[Admin, Api, Gateway], "look at volumes"),
 
             R::RegisterGateway { gateway, .. }
             | R::GatewayHeartbeat { gateway, .. }

@@ -120,6 +120,19 @@ fn a_gateway_gets_grants_only_for_what_is_attached_to_it() {
 }
 
 #[test]
+fn a_gateway_extends_only_what_is_attached_to_it_as_resizable() {
+    let mut world = World::new();
+    let extend = R::VolumeExtend { name: of("v"), size: 2 << 20 };
+    let AttachGrant { name, attachment, .. } = world.open("v", "h2");
+    assert_eq!(world.allowed(&extend), "admin:h1 api:h1");
+    let policy = Box::new(ashlar_types::export::ExportPolicy { resizable: true, ..Default::default() });
+    world.apply(R::AttachmentSetPolicy { name, attachment, policy });
+    assert_eq!(world.allowed(&extend), "admin:h1 api:h1 gateway:h2");
+    assert_eq!(world.allowed(&R::SnapshotList { volume: None }), "admin:h1 api:h1");
+    assert_eq!(world.allowed(&R::SnapshotList { volume: Some(of("v")) }), "admin:h1 api:h1 gateway:h1 gateway:h2");
+}
+
+#[test]
 fn a_gateway_works_on_other_volumes_only_if_its_host_takes_jobs() {
     let mut world = World::new();
     let base = world.clone_of("v", "child");
