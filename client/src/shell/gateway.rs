@@ -3,6 +3,8 @@
 //!
 //! G1: at most one session of a volume is open. G2: a session number is never served from its beginning twice (R10).
 
+mod questions;
+
 use super::base::Bases;
 use super::cluster::{Cluster, wrong_answer};
 use super::control::Control;
