@@ -30,7 +30,7 @@ pub use backup::{BackupCommand, VerifyArgs};
 pub use bin::{BinCommand, DeleteArgs, PurgeArgs};
 pub use data_path::{DataPathCommand, TlsState};
 pub use diff::{Compared, SnapshotDiffArgs, VolumeDiffArgs};
-pub use gateway::{GatewayAction, GatewayCommand};
+pub use gateway::{GatewayAction, GatewayCommand, RestartArgs, TakeOverArgs};
 pub use group::SnapshotGroupCommand;
 pub use host::{HostAddArgs, HostCommand, InitArgs, JoinArgs, SiteArgs};
 pub use identity::{IdentityCommand, RestoreAdminArgs};
@@ -253,6 +253,9 @@ pub struct UpArgs {
     /// Turn TLS on for a cluster that was made without, and is down
     #[arg(long)]
     pub tls: bool,
+    /// From now on serve NBD over TCP only with TLS, to clients with the certificate that is made in nbd-tls/
+    #[arg(long)]
+    pub nbd_tls: bool,
 }
 
 /// A day: whoever waits longer waits for ever.
@@ -453,6 +456,8 @@ mod tests {
             "ashlar mds remove mds.3",
             "ashlar mds transfer-leader 2",
             "ashlar gateway --config /c",
+            "ashlar gateway restart gateway.2",
+            "ashlar gateway restart --config /c",
             "ashlar api --config /c",
             "ashlar chaos sim --seeds 2000 --first-seed 7",
         ] {

@@ -71,6 +71,8 @@ pub enum CliError {
     NoGateway { wanted: String },
     #[error("the audit trail {of} is broken")]
     Chain { of: String, source: ashlar_types::audit::ChainError },
+    #[error("{gateway} was not restarted: {reason}")]
+    Restart { gateway: String, reason: String },
     #[error("the gateway at {address} does not serve {volume:?} yet: {reason}")]
     Gateway { address: String, volume: String, reason: String },
     #[error(

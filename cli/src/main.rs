@@ -110,7 +110,8 @@ fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliError
             }
         },
         Command::Gateway(gateway) => match (gateway.command, gateway.daemon) {
-            (None, Some(args)) => daemon::gateway::run(&args),
+            (None, Some(args)) => daemon::gateway::run(&args, &gateway.take_over),
+            (Some(GatewayAction::Restart(args)), _) => block_on(commands::gateway::restart(place, args)),
             (Some(GatewayAction::List) | None, _) => {
                 ask(place, async |control, _| commands::gateway::list(control).await)
             }

@@ -17,6 +17,7 @@ const NBD_REP_ACK: u32 = 1;
 const NBD_REP_FLAG_ERROR: u32 = 1 << 31;
 /// The server could not do it *now* (proto.md: `NBD_REP_ERR_POLICY`): being taken over, no leader.
 const NBD_REP_ERR_POLICY: u32 = NBD_REP_FLAG_ERROR | 2;
+const NBD_REP_ERR_TLS_REQD: u32 = NBD_REP_FLAG_ERROR | 5;
 const REPLY_BYTES_MAX: u32 = 64 << 10;
 const PAUSE: Duration = Duration::from_millis(50);
 /// A gateway that restarts listens again within this; one that is down doesn't.
@@ -36,6 +37,11 @@ pub enum ProbeError {
 }
 
 impl ProbeError {
+    /// The server runs, and says no more to who has no TLS.
+    pub fn is_tls_required(&self) -> bool {
+        matches!(self, ProbeError::Refused { reply: NBD_REP_ERR_TLS_REQD, .. })
+    }
+
     /// Whether it is worth asking again, after having asked for so long.
     fn may_pass(&self, waited: Duration) -> bool {
         match self {
@@ -66,6 +72,11 @@ pub async fn wait_for_export(address: &str, export: &str, patience: Duration) ->
         tokio::time::sleep(PAUSE).await;
     }
     Err(ProbeError::Patience { waited: patience, last })
+}
+
+/// As far as can be found out now.
+pub async fn requires_tls(address: &str, patience: Duration) -> bool {
+    ask_within(address, "", patience).await.is_err_and(|error| error.is_tls_required())
 }
 
 /// Asks once.

@@ -6,7 +6,7 @@
 use crate::error::CliError;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::FlockOperation;
-use rustix::io::Errno;
+use rustix::io::{Errno, FdFlags};
 use rustix::process::{Flock, FlockType, Pid, PidfdFlags, Signal, fcntl_getlk, pidfd_open, pidfd_send_signal};
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 /// Held by a daemon until it ends.
 #[derive(Debug)]
 pub struct HeldPidFile {
-    _file: File,
+    file: File,
 }
 
 /// Takes the lock for this process and writes its pid and start time, for people and for other programs.
@@ -40,7 +40,15 @@ pub fn hold_pid_file(path: &Path) -> Result<HeldPidFile, CliError> {
         writeln!(file, "{} {}", std::process::id(), start_time()?)
     };
     write().map_err(wrap)?;
-    Ok(HeldPidFile { _file: file })
+    Ok(HeldPidFile { file })
+}
+
+/// The same for a daemon, which stays the holder when it executes another program in its place.
+pub fn hold_pid_file_across_exec(path: &Path) -> Result<HeldPidFile, CliError> {
+    let held = hold_pid_file(path)?;
+    let failed = |errno: Errno| CliError::File { action: "hold pid file", path: path.to_owned(), source: errno.into() };
+    rustix::io::fcntl_setfd(&held.file, FdFlags::empty()).map_err(failed)?;
+    Ok(held)
 }
 
 /// When this process started, in clock ticks since the machine's start: field 22 of proc(5)'s `stat`.
@@ -123,7 +131,7 @@ pub fn start(daemon: &DaemonCommand<'_>) -> io::Result<Child> {
         std::fs::rename(daemon.log, daemon.log.with_extension("log.old"))?;
     }
     let log = OpenOptions::new().create(true).append(true).open(daemon.log)?;
-    Command::new(program(&std::env::current_exe()?))
+    Command::new(own_program()?)
         .arg(daemon.subcommand)
         .arg("--config")
         .arg(daemon.config)
@@ -137,6 +145,14 @@ pub fn start(daemon: &DaemonCommand<'_>) -> io::Result<Child> {
         .spawn()
 }
 
+/// The program that runs in this process, whatever has become of its file.
+pub const RUNNING_PROGRAM: &str = "/proc/self/exe";
+
+/// This program, or what an upgrade has put in its place.
+pub fn own_program() -> io::Result<PathBuf> {
+    Ok(program(&std::env::current_exe()?))
+}
+
 /// What to run, of the path that the kernel gives for this process's program. It says "(deleted)" once an upgrade has put another file
 /// in its place, which is then meant; where there is none, this very program is still there without a name.
 fn program(path: &Path) -> PathBuf {
@@ -145,7 +161,7 @@ fn program(path: &Path) -> PathBuf {
     }
     let text = path.as_os_str().as_bytes();
     let replaced = text.strip_suffix(b" (deleted)").map(|text| PathBuf::from(OsStr::from_bytes(text)));
-    replaced.filter(|path| path.exists()).unwrap_or_else(|| PathBuf::from("/proc/self/exe"))
+    replaced.filter(|path| path.exists()).unwrap_or_else(|| PathBuf::from(RUNNING_PROGRAM))
 }
 
 /// The last line that a log holds, for messages.

@@ -95,7 +95,7 @@ fn nbdinfo_shows_what_there_is() {
         "\"can_trim\": true",
         "\"can_zero\": true",
         "\"can_df\": true",
-        "\"can_cache\": false",
+        "\"can_cache\": true",
         "\"block_size_minimum\": 1,",
         "\"block_size_preferred\": 4096",
         "\"block_size_maximum\": 33554432",

@@ -54,15 +54,20 @@ h.flush(nbd.CMD_FLAG_FUA)
 
 # Zeroes, with and without their space; trim.
 h.pwrite(b"\xff" * 65536, 0)
-h.zero(8192, 4096, nbd.CMD_FLAG_FUA)
+h.cache(SIZE, 0)
+h.zero(8192, 4096, nbd.CMD_FLAG_FUA | nbd.CMD_FLAG_FAST_ZERO)
 h.zero(8192, 16384, nbd.CMD_FLAG_NO_HOLE)
 h.trim(8192, 32768, nbd.CMD_FLAG_FUA)
 assert h.pread(65536, 0) == (
     b"\xff" * 4096 + bytes(8192) + b"\xff" * 4096 + bytes(8192) + b"\xff" * 8192 + bytes(8192) + b"\xff" * 24576
 )
 
-# A read that must not be fragmented comes in one chunk.
+# Blocks of zeroes are holes, unless the read must not be fragmented.
 if structured:
+    chunks = []
+    h.pread_structured(30000, 100, lambda buffer, at, status, error: chunks.append((len(buffer), at, status)) or 0)
+    assert chunks == [(3996, 100, nbd.READ_DATA), (8192, 4096, nbd.READ_HOLE), (4096, 12288, nbd.READ_DATA),
+                      (8192, 16384, nbd.READ_HOLE), (5524, 24576, nbd.READ_DATA)], chunks
     chunks = []
     h.pread_structured(1 << 20, 0, lambda buffer, at, status, error: chunks.append((len(buffer), at, status)) or 0,
                        nbd.CMD_FLAG_DF)
@@ -98,8 +103,8 @@ fails(errno.ENOSPC, h.pwrite, b"ab", (1 << 63) - 1)
 fails(errno.ENOSPC, h.zero, 4096, SIZE - 4095)
 fails(errno.EINVAL, h.trim, 4096, SIZE - 4095)
 fails(errno.EINVAL, h.pread, (32 << 20) + 1, 0)
-fails(errno.ENOTSUP, h.zero, 4096, 0, nbd.CMD_FLAG_FAST_ZERO)
-fails(errno.EINVAL, h.cache, 4096, 0)
+fails(errno.ENOTSUP, h.zero, 4096, 0, nbd.CMD_FLAG_FAST_ZERO | nbd.CMD_FLAG_NO_HOLE)
+fails(errno.EINVAL, h.cache, 4096, SIZE)
 fails(errno.EINVAL, h.trim, 4096, 0, nbd.CMD_FLAG_NO_HOLE)
 fails(errno.EINVAL, h.pwrite, b"ab", 0, nbd.CMD_FLAG_REQ_ONE)
 assert h.pread(2, 0) == b"\xff\xff", "refused writes changed nothing, and the stream is still in step"

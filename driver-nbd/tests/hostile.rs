@@ -4,7 +4,7 @@
 mod support;
 use ashlar_driver_nbd::Limits;
 use ashlar_driver_nbd::protocol::spec::*;
-use ashlar_driver_nbd::protocol::{Command, Event, OpenError, ReplyStyle, Session};
+use ashlar_driver_nbd::protocol::{Command, Event, Offer, OpenError, ReplyStyle, Session, Tls};
 use ashlar_memory_disk::{Completing, Dice};
 use ashlar_types::DeviceInfo;
 use bytes::{Buf, BytesMut};
@@ -35,18 +35,33 @@ fn conversation(dice: &mut Dice) -> Vec<u8> {
             _ => option(dice.roll() as u32, &contexts),
         });
     }
+    let is_extended = dice.below(3) == 0;
+    if is_extended {
+        bytes.extend(option(NBD_OPT_EXTENDED_HEADERS, &[]));
+    }
     bytes.extend(match dice.below(8) {
         0 => option(NBD_OPT_ABORT, &[]),
-        1..3 => option(NBD_OPT_EXPORT_NAME, b"disk"),
+        1..3 if !is_extended => option(NBD_OPT_EXPORT_NAME, b"disk"),
         _ => option(NBD_OPT_GO, &[string(b"disk"), vec![0, 0]].concat()),
     });
     for cookie in 0..dice.below(12) {
         let kind = dice.below(9) as u16;
         let len = dice.below(5000) as u32;
-        bytes.extend(request(dice.below(32) as u16 & dice.roll() as u16, kind, cookie, dice.below(2 * MIB), len));
-        if kind == NBD_CMD_WRITE {
-            bytes.extend(vec![7; len as usize]);
+        let payload = match kind {
+            NBD_CMD_WRITE => vec![7; len as usize],
+            NBD_CMD_BLOCK_STATUS if is_extended => [0, len, 1, 2].map(u32::to_be_bytes).concat(),
+            _ => Vec::new(),
+        };
+        let (flags, offset) = (dice.below(32) as u16 & dice.roll() as u16, dice.below(2 * MIB));
+        let mut head = match is_extended && !payload.is_empty() {
+            true => request(flags | NBD_CMD_FLAG_PAYLOAD_LEN, kind, cookie, offset, payload.len() as u32),
+            false => request(flags, kind, cookie, offset, len),
+        };
+        if is_extended {
+            head[..4].copy_from_slice(&NBD_EXTENDED_REQUEST_MAGIC.to_be_bytes());
+            head.splice(24..24, [0; 4]);
         }
+        bytes.extend([head, payload].concat());
     }
     bytes
 }
@@ -79,8 +94,9 @@ fn mutate(dice: &mut Dice, bytes: &mut Vec<u8>) {
 /// Plays the shell for one conversation. Returns how many requests it was given.
 fn converse(dice: &mut Dice, mut sent: &[u8]) -> u64 {
     let info = DeviceInfo { size: MIB, read_only: dice.below(4) == 0, description: "a disk".to_owned() };
+    let offer = Offer { name: "disk".to_owned(), device: info.clone(), is_resizable: false, snapshots: Vec::new() };
     let (mut input, mut out) = (BytesMut::new(), BytesMut::new());
-    let mut session = Session::new(&mut out);
+    let mut session = Session::new(Tls::Absent, &mut out);
     let mut style = None;
     let mut payload_left = 0;
     let mut requests = 0;
@@ -110,8 +126,9 @@ fn converse(dice: &mut Dice, mut sent: &[u8]) -> u64 {
             }
             Event::Answered => {}
             Event::List => session.on_exports(Ok([("disk", "a disk")].into_iter()), &mut out),
-            Event::Open(name) => {
-                let opened = if name == "disk" { Ok(&info) } else { Err(OpenError::Unknown(name)) };
+            Event::StartTls => unreachable!("it has none"),
+            Event::Open { name, .. } => {
+                let opened = if name == "disk" { Ok(&offer) } else { Err(OpenError::Unknown(name)) };
                 match session.on_opened(opened, &mut out) {
                     Ok(None) => {}
                     Ok(Some(settled)) => style = Some(settled),
@@ -120,22 +137,25 @@ fn converse(dice: &mut Dice, mut sent: &[u8]) -> u64 {
             }
             Event::Size => session.on_size(MIB),
             Event::Payload(request) => {
-                assert!(request.len > 0 && request.len <= PAYLOAD_BYTES_MAX && !info.read_only, "P1");
+                assert!(request.len > 0 && request.len <= PAYLOAD_BYTES_MAX.into() && !info.read_only, "P1");
                 payload_left = request.len as usize;
                 requests += 1;
             }
             Event::Request(request) | Event::Empty(request) => {
                 assert!(style.is_some() && before >= input.len());
-                let end = request.offset.checked_add(u64::from(request.len));
+                let end = request.offset.checked_add(request.len);
                 assert!(end.is_some_and(|end| end <= MIB), "S3: {request:?}");
-                let changes = !matches!(request.command, Command::Read | Command::Flush | Command::BlockStatus { .. });
+                let changes = !matches!(
+                    request.command,
+                    Command::Read { .. } | Command::Cache | Command::Flush | Command::BlockStatus { .. }
+                );
                 assert!(!(changes && info.read_only), "a read-only device was to be changed: {request:?}");
                 requests += 1;
             }
-            Event::Refused { cookie, failure } => {
-                let style: ReplyStyle = style.expect("requests follow the handshake");
-                style.failure(cookie, &failure, &mut out);
-                assert!(out.len() <= 26 + 512);
+            Event::Refused { request, failure } => {
+                let style: &ReplyStyle = style.as_ref().expect("requests follow the handshake");
+                style.failure(&request, &failure, &mut out);
+                assert!(out.len() <= 38 + 512);
                 out.clear();
                 requests += 1;
             }

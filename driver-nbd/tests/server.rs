@@ -1,8 +1,10 @@
 //! What the server promises whatever its clients do.
 
+#[path = "server/handover.rs"]
+mod handover;
 mod support;
 use ashlar_driver_nbd::protocol::spec::*;
-use ashlar_driver_nbd::{Limits, Server};
+use ashlar_driver_nbd::{Limits, Listen, Server};
 use ashlar_memory_disk::{Completing, until};
 use std::io::{Read, Write};
 use std::sync::atomic::Ordering;
@@ -166,6 +168,31 @@ fn a_handshake_has_its_time() {
     for client in [&mut silent, &mut half] {
         client.receive(18);
         assert!(client.is_closed());
+    }
+}
+
+#[test]
+fn a_client_that_says_nothing_has_less_time() {
+    let limits = Limits {
+        handshake_silence: Duration::from_millis(50),
+        handshake_time: Duration::from_secs(3600),
+        ..Limits::default()
+    };
+    let running = Running::new(limits);
+    let mut silent = Raw::connect(&running);
+    silent.receive(18);
+    assert!(silent.is_closed());
+}
+
+#[test]
+fn a_range_to_be_cached_is_read_only_where_that_helps_and_is_never_sent() {
+    let running = Running::new(Limits::default());
+    for (name, expected) in [("cached", &["read", "flush"][..]), ("disk", &["flush"])] {
+        let device = running.add(name, MIB, false, Completing::AtOnce);
+        let mut client = Raw::open(&running, name);
+        client.send(&[request(0, NBD_CMD_CACHE, 1, 0, 8192), request(0, NBD_CMD_FLUSH, 2, 0, 0)].concat());
+        assert_eq!([client.reply(), client.reply()], [(0, 1), (0, 2)]);
+        assert_eq!(device.submitted(), expected);
     }
 }
 
@@ -415,12 +442,12 @@ fn a_socket_file_left_behind_is_replaced_and_one_in_use_is_not() {
     let running = Running::new(Limits::default());
     let other = Server::new(running.shelf.clone(), Limits::default());
     running.runtime.block_on(async {
-        let taken = other.listen_unix(&running.unix).await.expect_err("somebody listens there");
+        let taken = other.listen_unix(&running.unix, Listen::default()).await.expect_err("somebody listens there");
         assert_eq!(taken.kind(), std::io::ErrorKind::AddrInUse);
         let left = running.folder.path().join("left.sock");
         drop(std::os::unix::net::UnixListener::bind(&left).expect("free"));
         assert!(left.exists());
-        other.listen_unix(&left).await.expect("replaced");
+        other.listen_unix(&left, Listen::default()).await.expect("replaced");
         other.shutdown().await;
     });
 }

@@ -11,12 +11,15 @@ use crate::args::AttachArgs;
 use crate::control::Control;
 use crate::documents;
 use crate::error::CliError;
+use crate::layout::Layout;
 use crate::nbd_probe;
 use crate::output::{Output, note};
 use crate::place::Place;
+use crate::up::nbd_tls;
 use ashlar_types::Name;
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::export::ExportPolicy;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// A gateway that lives answers at once; one that was just restarted has its own predecessor fenced first.
@@ -44,8 +47,15 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
         _ => control.ask(request).await?,
     };
     let ControlReply::Attachment(attachment) = reply else { return Err(CliError::unexpected("attach", &reply)) };
-    wait_until_served(control, &attachment, is_ours).await?;
-    if args.vhost_user { vhost::describe(&attachment).await } else { Ok(describe(&attachment)) }
+    let is_tls = wait_until_served(control, &attachment, is_ours).await?;
+    if args.vhost_user {
+        return vhost::describe(&attachment).await;
+    }
+    let certificates = match place {
+        Place::Folder(folder) if is_tls && is_ours => nbd_tls::folder(&Layout::new(folder)?),
+        _ => None,
+    };
+    Ok(describe(&attachment, is_tls, certificates))
 }
 
 /// Without a policy it is a request that clusters below level 3 know too.
@@ -73,8 +83,8 @@ async fn alone(control: &Control, name: &Name, attach: ControlRequest) -> Result
 }
 
 /// The metadata service says who has the volume. Whether the gateway serves it, the gateway itself is asked, as a client would: one of
-/// this machine must; from elsewhere its address may mean somebody else, or nobody.
-async fn wait_until_served(control: &Control, attachment: &AttachmentInfo, is_ours: bool) -> Result<(), CliError> {
+/// this machine must; from elsewhere its address may mean somebody else, or nobody. Says whether it requires TLS, and so told no more.
+async fn wait_until_served(control: &Control, attachment: &AttachmentInfo, is_ours: bool) -> Result<bool, CliError> {
     let name = &attachment.name;
     barrier::wait_until_passed(control, name, attachment.volume, "attached").await?;
     let (address, export) = (&attachment.nbd_address, name.to_string());
@@ -85,26 +95,32 @@ async fn wait_until_served(control: &Control, attachment: &AttachmentInfo, is_ou
     }
     if attachment.terms.policy.vhost_user {
         // Its own socket is waited for.
-        return Ok(());
+        return Ok(false);
     }
     if !attachment.terms.policy.allow.is_empty() {
         // This command need not be among the clients that the gateway answers.
-        return Ok(());
+        return Ok(nbd_probe::requires_tls(address, if is_ours { PATIENCE } else { ELSEWHERE_PATIENCE }).await);
     }
-    if is_ours {
-        let served = nbd_probe::wait_for_export(address, &export, PATIENCE).await;
-        return served.map_err(|error| failed(error.to_string()));
+    let served = match is_ours {
+        true => nbd_probe::wait_for_export(address, &export, PATIENCE).await,
+        false => nbd_probe::ask_within(address, &export, ELSEWHERE_PATIENCE).await,
+    };
+    match served {
+        Ok(()) => {}
+        Err(error) if error.is_tls_required() => return Ok(true),
+        Err(error) if is_ours => return Err(failed(error.to_string())),
+        Err(error) => {
+            let what = if name.snapshot.is_some() { "snapshot" } else { "volume" };
+            note(&format!("{what} {name} is attached; from here its gateway at {address} can't be asked: {error}"));
+        }
     }
-    if let Err(error) = nbd_probe::ask_within(address, &export, ELSEWHERE_PATIENCE).await {
-        let what = if name.snapshot.is_some() { "snapshot" } else { "volume" };
-        note(&format!("{what} {name} is attached; from here its gateway at {address} can't be asked: {error}"));
-    }
-    Ok(())
+    Ok(false)
 }
 
-fn describe(attachment: &AttachmentInfo) -> Output {
-    let name = &attachment.name;
-    let tcp = format!("nbd://{}/{name}", attachment.nbd_address);
+fn describe(attachment: &AttachmentInfo, is_tls: bool, certificates: Option<PathBuf>) -> Output {
+    let (name, scheme) = (&attachment.name, if is_tls { "nbds" } else { "nbd" });
+    let query = certificates.map(|folder| format!("?tls-certificates={}", percent_encode(&folder.to_string_lossy())));
+    let tcp = format!("{scheme}://{}/{name}{}", attachment.nbd_address, query.unwrap_or_default());
     let unix = format!("nbd+unix:///{name}?socket={}", percent_encode(&attachment.nbd_socket));
     let mut value = attachment_json(attachment);
     value["uri"] = tcp.clone().into();

@@ -1,11 +1,14 @@
-//! `ashlar gateway list`, and which gateway gets a volume when none is named.
+//! `ashlar gateway list` and `restart`, and which gateway gets a volume when none is named.
 
 use super::osd::or_dash;
-use crate::args::AttachArgs;
+use crate::args::{AttachArgs, RestartArgs};
+use crate::config::{self, GatewayConfig};
 use crate::control::Control;
+use crate::daemon::gateway::restart::{self, Restarted};
 use crate::documents::{self, Kept};
 use crate::error::CliError;
 use crate::output::{Output, Table};
+use crate::place::Place;
 use crate::placement;
 use crate::up::host_name;
 use ashlar_types::control::{ControlReply, ControlRequest};
@@ -22,6 +25,28 @@ pub async fn list(control: &Control) -> Result<Output, CliError> {
         table.row([name, if up { "up" } else { "down" }.into(), or_dash(&host), attachments.to_string(), nbd_address]);
     }
     Ok(Output::new(table.render(), json!(gateways)))
+}
+
+pub async fn restart(place: Option<Place>, args: RestartArgs) -> Result<Output, CliError> {
+    let gateways = match &args.config {
+        Some(path) => config::load(path).map(|config: GatewayConfig| vec![(config.name, config.nbd_socket)])?,
+        None => {
+            let ours = Place::or_default(place)?.gateways().into_iter().flatten();
+            let meant = ours.filter(|(entry, runs)| args.name.as_ref().map_or(*runs, |name| entry.name == *name));
+            meant.map(|(entry, _)| (entry.name, entry.nbd_socket)).collect()
+        }
+    };
+    if gateways.is_empty() {
+        let what = "no such gateway runs in a cluster's folder here; name another one's file with --config".to_owned();
+        return Err(CliError::Conflict { what });
+    }
+    let (mut lines, mut values) = (Vec::new(), Vec::new());
+    for (name, socket) in gateways {
+        let Restarted { connections, milliseconds } = restart::ask(&name, &socket).await?;
+        lines.push(format!("{name} is restarted after {milliseconds} ms; NBD connections kept: {connections}"));
+        values.push(json!({ "gateway": name, "connections": connections, "milliseconds": milliseconds }));
+    }
+    Ok(Output::new(lines.join("\n"), json!(values)))
 }
 
 /// Refuses a mistyped name before a volume is taken from its holder for it.

@@ -29,6 +29,13 @@ pub struct GatewayConfig {
     /// NBD connections at a time; one more is closed at once. Default 4096.
     #[serde(default = "default_connections")]
     pub nbd_connections_max: usize,
+    /// Serve NBD on `nbd_listen` only with TLS. Default: only without.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nbd_tls: Option<NbdTlsConfig>,
+    /// When it is stopped, answer further requests with `NBD_ESHUTDOWN`, which QEMU gives its guest as an I/O error. Default: leave them
+    /// unanswered, so that a client that reconnects sends them again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub nbd_refuse_at_shutdown: bool,
     /// Serve iSCSI too. Default: only NBD.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub iscsi: Option<IscsiConfig>,
@@ -38,6 +45,35 @@ pub struct GatewayConfig {
     /// Jobs that it works on at a time, at most 64; with 0 it leaves them to others. Default 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs_max: Option<usize>,
+}
+
+/// Absolute paths of PEM files, read when the gateway starts or is restarted in place.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NbdTlsConfig {
+    /// The gateway's, for the name or address by which clients reach it; then those of intermediate CAs.
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+    /// The CAs of which one must have signed each client's certificate. Default: clients show none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_authority: Option<PathBuf>,
+    /// Require TLS on `nbd_socket` too. Default: it has none.
+    #[serde(default)]
+    pub unix: bool,
+}
+
+impl NbdTlsConfig {
+    fn check(&self) -> Result<(), String> {
+        let paths = [
+            ("certificate", Some(&self.certificate)),
+            ("key", Some(&self.key)),
+            ("client_authority", self.client_authority.as_ref()),
+        ];
+        match paths.iter().find(|(_, path)| path.is_some_and(|path| !path.is_absolute())) {
+            Some((field, _)) => Err(format!("nbd_tls.{field}: is not an absolute path")),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Targets for any iSCSI initiator.
@@ -102,6 +138,10 @@ fn default_connections() -> usize {
 
 impl GatewayConfig {
     pub const CONNECTIONS_DEFAULT: usize = 4096;
+
+    pub fn is_tls_on_socket(&self) -> bool {
+        self.nbd_tls.as_ref().is_some_and(|tls| tls.unix)
+    }
 }
 
 /// What `sun_path` of unix(7) holds, less the byte that ends it.
@@ -139,6 +179,7 @@ impl GatewayConfig {
         if self.nbd_connections_max == 0 {
             return Err("nbd_connections_max: must be at least 1".to_owned());
         }
+        self.nbd_tls.iter().try_for_each(NbdTlsConfig::check)?;
         self.iscsi.iter().try_for_each(IscsiConfig::check)?;
         if self.clone_cache_bytes.is_some_and(|bytes| bytes > 1 << 40) {
             return Err("clone_cache_bytes: at most 1 TiB".to_owned());
@@ -164,6 +205,8 @@ mod tests {
             nbd_advertise: None,
             nbd_socket: "/run/nbd.sock".into(),
             nbd_connections_max: GatewayConfig::CONNECTIONS_DEFAULT,
+            nbd_tls: None,
+            nbd_refuse_at_shutdown: false,
             iscsi: None,
             clone_cache_bytes: None,
             jobs_max: None,
@@ -193,6 +236,10 @@ mod tests {
         assert!(refused(|c| c.nbd_socket = "nbd.sock".into()).starts_with("nbd_socket:"));
         assert!(refused(|c| c.nbd_socket = format!("/{}", "x".repeat(108)).into()).starts_with("nbd_socket:"));
         assert!(refused(|c| c.nbd_connections_max = 0).starts_with("nbd_connections_max:"));
+        let tls = NbdTlsConfig { certificate: "/c".into(), key: "k".into(), client_authority: None, unix: false };
+        assert!(
+            GatewayConfig { nbd_tls: Some(tls), ..config() }.refusal().expect("refused").starts_with("nbd_tls.key:")
+        );
         let iscsi = |listen: &str, advertise: Option<&str>| {
             let listen = listen.parse().expect("an address");
             let advertise = advertise.map(str::to_owned);

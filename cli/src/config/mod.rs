@@ -7,7 +7,7 @@ mod gateway;
 pub use api::{ApiConfig, KeystoneConfig};
 pub use ashlar_mds::{MdsConfig, PeerConfig};
 pub use ashlar_osd::OsdDaemonConfig;
-pub use gateway::{GatewayConfig, IscsiConfig, ProofConfig, SOCKET_PATH_BYTES_MAX};
+pub use gateway::{GatewayConfig, IscsiConfig, NbdTlsConfig, ProofConfig, SOCKET_PATH_BYTES_MAX};
 
 use crate::cluster_file::{from_toml, replace_file, to_toml};
 use crate::error::CliError;

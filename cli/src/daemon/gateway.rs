@@ -1,24 +1,31 @@
 //! `ashlar gateway`: ties the NBD server to the volume library, and starts the iSCSI one (iscsi.rs). Exports are the volumes attached to this gateway's name; each
 //! connection asks for its volume anew, so what exists may change.
 
+mod exports;
+mod parcel;
+pub mod restart;
+
 use super::iscsi::{self, Portal};
 use super::{asked_to_end, runtime};
-use crate::args::DaemonArgs;
+use crate::args::{DaemonArgs, TakeOverArgs};
 use crate::config::GatewayConfig;
 use crate::control::Control;
 use crate::down;
 use crate::error::CliError;
 use crate::output::Output;
-use ashlar_client::{Gateway, GatewayOptions, OpenError};
-use ashlar_driver_nbd::{ExportEntry, ExportFuture, Exports, Limits, Server};
+use ashlar_client::{Gateway, GatewayOptions};
+use ashlar_driver_nbd::{Limits, Listen, Server, TlsServer};
 use ashlar_trust::Role;
-use ashlar_types::control::{AttachmentInfo, ControlRequest};
-use ashlar_types::{BlockDevice, BootId, Level};
+use ashlar_types::control::ControlRequest;
+use ashlar_types::{BootId, Level};
 use ashlar_wire_control::ControlClient;
+use exports::Volumes;
+use parcel::Parcel;
+use restart::Door;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use rustix::thread::disable_transparent_huge_pages;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// How long requests under way may take when the process is asked to end, and then the volumes to close. `down` waits for both:
 /// who is killed instead leaves its socket behind, and sessions that were not closed.
@@ -35,13 +42,36 @@ const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
 /// Between two tries to reach the metadata service at the start.
 const PAUSE: Duration = Duration::from_millis(200);
 
-pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
+pub fn run(args: &DaemonArgs, take_over: &TakeOverArgs) -> Result<Output, CliError> {
+    if let Some(version) = take_over.try_take_over {
+        return restart::try_take_over(args, version);
+    }
     // Else each corner of its memory that a request touches counts as 2 MiB. Where the kernel can't, it works as well.
     let _ = disable_transparent_huge_pages(true);
     super::run("gateway", args, |config: GatewayConfig| {
         raise_open_files_limit();
-        runtime(threads())?.block_on(serve(config))
+        let inherited = take_over.take_over.then(|| Parcel::unpack(std::io::stdin())).transpose();
+        let inherited =
+            inherited.map_err(|source| CliError::System { what: "cannot take connections over", source })?;
+        // It is not wound up before a restart: that would wait for every thread.
+        let runtime = runtime(threads())?;
+        match runtime.block_on(serve(args, config, inherited))? {
+            Some(parcel) => Err(restart::execute(args, &parcel)),
+            None => Ok(()),
+        }
     })
+}
+
+fn load_tls(config: &GatewayConfig) -> Result<Option<TlsServer>, CliError> {
+    let loaded = config.nbd_tls.as_ref().map(|tls| {
+        TlsServer::load(
+            crate::tenant::tls_provider().into(),
+            &tls.certificate,
+            &tls.key,
+            tls.client_authority.as_deref(),
+        )
+    });
+    loaded.transpose().map_err(|source| CliError::Daemon { what: "nbd_tls", source: source.into() })
 }
 
 /// Half of the processors: the others do the work of those who ask, and a request that wakes another thread on its way costs more than it gains.
@@ -58,7 +88,13 @@ fn raise_open_files_limit() {
     }
 }
 
-async fn serve(config: GatewayConfig) -> Result<(), CliError> {
+/// Until it is asked to end, or to restart: then it gives what its successor needs.
+async fn serve(
+    args: &DaemonArgs,
+    config: GatewayConfig,
+    inherited: Option<Parcel>,
+) -> Result<Option<Parcel>, CliError> {
+    let tls = load_tls(&config)?;
     let control = Control::of_daemon(&config.mds, config.credentials.as_deref(), Role::Gateway, Some(&config.name))?;
     let control = control.client().clone();
     tokio::spawn(control.clone().keep_renewed());
@@ -66,18 +102,29 @@ async fn serve(config: GatewayConfig) -> Result<(), CliError> {
     let mut ended = std::pin::pin!(asked_to_end());
     let gateway = tokio::select! {
         gateway = connect(&config, &control, boot) => gateway,
-        ended = &mut ended => return ended,
+        ended = &mut ended => return ended.map(|()| None),
     };
     let defaults = Limits::default();
     let limits = Limits {
         connections_max: config.nbd_connections_max,
         connections_per_export_max: defaults.connections_per_export_max.max(config.nbd_connections_max / 4),
         shutdown_grace: SHUTDOWN_GRACE,
+        refuses_at_shutdown: config.nbd_refuse_at_shutdown,
         ..defaults
     };
     let server = Server::new(Arc::new(Volumes { gateway: gateway.clone() }), limits);
+    let (mut listeners, mut adopting) = (Vec::new().into_iter(), None);
+    if let Some(Parcel { asker, began, nbd }) = inherited {
+        // First, since their guests wait.
+        let granted = restart::still_granted(&gateway, &config, nbd.connections).await;
+        adopting = Some((asker, tokio::spawn(restart::adopt(server.clone(), gateway.clone(), granted, began))));
+        listeners = nbd.listeners.into_iter();
+    }
+    let on_tcp = Listen { tls: tls.clone(), inherited: listeners.next() };
+    let on_unix = Listen { tls: tls.filter(|_| config.is_tls_on_socket()), inherited: listeners.next() };
     let daemon = |what| move |source: std::io::Error| CliError::Daemon { what, source: source.into() };
-    let address = server.listen_tcp(config.nbd_listen).await.map_err(daemon("cannot listen for NBD on nbd_listen"))?;
+    let address =
+        server.listen_tcp(config.nbd_listen, on_tcp).await.map_err(daemon("cannot listen for NBD on nbd_listen"))?;
     let request = ControlRequest::RegisterGateway {
         gateway: config.name.clone(),
         boot,
@@ -86,7 +133,7 @@ async fn serve(config: GatewayConfig) -> Result<(), CliError> {
     };
     tokio::select! {
         registered = control.request(request) => drop(registered?),
-        ended = &mut ended => return ended,
+        ended = &mut ended => return ended.map(|()| None),
     }
     heartbeat(&config, &control).await;
     let iscsi = match &config.iscsi {
@@ -101,7 +148,7 @@ async fn serve(config: GatewayConfig) -> Result<(), CliError> {
                     }
                     serving => Some(serving?),
                 },
-                ended = &mut ended => return ended,
+                ended = &mut ended => return ended.map(|()| None),
             }
         }
         None => {
@@ -110,32 +157,55 @@ async fn serve(config: GatewayConfig) -> Result<(), CliError> {
                 withdrawn = iscsi::withdraw(&control, &config.name) => if let Err(error) = withdrawn {
                     tracing::warn!(error = %error.one_line(), "the cluster may still know an iSCSI portal of this gateway");
                 },
-                ended = &mut ended => return ended,
+                ended = &mut ended => return ended.map(|()| None),
             }
             None
         }
     };
+    let door = Door::open(&config);
     // Last, since `up` takes it for a sign that the gateway is up: by then the cluster knows its addresses.
     // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
-    server.listen_unix(&config.nbd_socket).await.map_err(daemon("cannot listen for NBD on nbd_socket"))?;
+    server.listen_unix(&config.nbd_socket, on_unix).await.map_err(daemon("cannot listen for NBD on nbd_socket"))?;
     tracing::info!(gateway = %config.name, %boot, %address, socket = %config.nbd_socket.display(), "serving");
     let mut vhost =
         super::vhost::Sockets::new(gateway.clone(), control.clone(), config.nbd_socket.clone(), SHUTDOWN_GRACE);
-    tokio::select! {
-        () = gateway.work() => {}
-        () = vhost.follow() => {}
-        () = heartbeats(&config, &control) => {}
-        ended = &mut ended => ended?,
-    }
+    let asked_to_restart = async {
+        if let Some((asker, adopting)) = adopting
+            && let Ok(restarted) = adopting.await
+        {
+            restart::report(asker, restarted);
+        }
+        Door::granted(door.as_ref(), args, &config, &control).await
+    };
+    let asker = tokio::select! {
+        () = gateway.work() => None,
+        () = vhost.follow() => None,
+        () = heartbeats(&config, &control) => None,
+        asker = asked_to_restart => Some(asker),
+        ended = &mut ended => ended.map(|()| None)?,
+    };
+    drop(door);
+    let nbd = async {
+        let Some(asker) = asker else {
+            server.shutdown().await;
+            return None;
+        };
+        Some(Parcel { asker, began: SystemTime::now(), nbd: server.hand_over().await })
+    };
     gateway.lift_limits();
     let iscsi = async {
         if let Some(iscsi) = iscsi {
             iscsi.shutdown().await;
         }
     };
-    tokio::join!(server.shutdown(), iscsi, vhost.shutdown());
+    let (parcel, (), ()) = tokio::join!(nbd, iscsi, vhost.shutdown());
     gateway.shutdown().await;
-    Ok(())
+    // A signal that came meanwhile must not be lost with this program.
+    tokio::select! {
+        biased;
+        ended = &mut ended, if parcel.is_some() => ended.map(|()| None),
+        () = std::future::ready(()) => Ok(parcel),
+    }
 }
 
 async fn heartbeats(config: &GatewayConfig, control: &ControlClient) {
@@ -168,50 +238,5 @@ async fn connect(config: &GatewayConfig, control: &ControlClient, boot: BootId) 
             Err(error) => super::tell_of_waiting(&mut told, &error),
         }
         tokio::time::sleep(PAUSE).await;
-    }
-}
-
-/// The volumes attached to this gateway, as NBD sees them.
-struct Volumes {
-    gateway: Gateway,
-}
-
-impl Exports for Volumes {
-    fn list(&self) -> ExportFuture<'_, Vec<ExportEntry>> {
-        Box::pin(async {
-            let attachments = self.gateway.list().await;
-            let attachments =
-                attachments.map_err(|error| ashlar_driver_nbd::OpenError::Unavailable(error.to_string()))?;
-            let describe = |attachment: &AttachmentInfo| match (&attachment.name.snapshot, attachment.read_only) {
-                (Some(_), _) => "snapshot, read-only".to_owned(),
-                (None, true) => "volume, read-only".to_owned(),
-                (None, false) => "volume".to_owned(),
-            };
-            let entry = |attachment: AttachmentInfo| ExportEntry {
-                name: attachment.name.to_string(),
-                description: describe(&attachment),
-            };
-            Ok(attachments.into_iter().map(entry).collect())
-        })
-    }
-
-    fn open<'a>(&'a self, name: &'a str) -> ExportFuture<'a, Arc<dyn BlockDevice>> {
-        Box::pin(async move {
-            match self.gateway.open(name).await {
-                Ok(volume) => Ok(volume as Arc<dyn BlockDevice>),
-                Err(error) => Err(refusal(&error)),
-            }
-        })
-    }
-}
-
-fn refusal(error: &OpenError) -> ashlar_driver_nbd::OpenError {
-    use ashlar_driver_nbd::OpenError as Nbd;
-    let text = error.to_string();
-    match error {
-        OpenError::Name(_) | OpenError::NotAttached { .. } => Nbd::Unknown(text),
-        OpenError::Fencing { .. } | OpenError::Fenced { .. } | OpenError::Refused { .. } => Nbd::Busy(text),
-        OpenError::Control { .. } => Nbd::Unavailable(text),
-        OpenError::ShuttingDown => Nbd::ShuttingDown,
     }
 }

@@ -34,7 +34,7 @@ fn run<C: ConfigFile>(
         // Fails only for a process that leads its group already, which is as good.
         let _ = rustix::process::setsid();
     }
-    let _held = args.pid_file.as_deref().map(process::hold_pid_file).transpose()?;
+    let _held = args.pid_file.as_deref().map(process::hold_pid_file_across_exec).transpose()?;
     start_log(&args.log)?;
     abort_on_panic();
     tracing::info!(daemon = name, pid = std::process::id(), version = env!("CARGO_PKG_VERSION"), "starting");

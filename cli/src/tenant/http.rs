@@ -117,6 +117,6 @@ fn trusting(roots: RootCertStore) -> io::Result<ClientConfig> {
 
 // It has no post-quantum key exchange. The one that does is a C library that takes minutes to compile.
 #[expect(deprecated)]
-fn provider() -> CryptoProvider {
+pub fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }

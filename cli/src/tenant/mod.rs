@@ -12,6 +12,7 @@ mod volume;
 mod way;
 
 pub use error::TenantError;
+pub use http::provider as tls_provider;
 pub use way::is_chosen;
 
 use crate::args::Command;

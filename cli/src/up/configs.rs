@@ -1,8 +1,10 @@
 //! The daemons' configuration files as `up` decides them.
 
-use super::tls;
+use super::{nbd_tls, tls};
 use crate::cluster_file::ClusterFile;
-use crate::config::{self, ApiConfig, GatewayConfig, IscsiConfig, MdsConfig, OsdDaemonConfig, PeerConfig};
+use crate::config::{
+    self, ApiConfig, GatewayConfig, IscsiConfig, MdsConfig, NbdTlsConfig, OsdDaemonConfig, PeerConfig,
+};
 use crate::error::CliError;
 use crate::layout::{Layout, Service};
 use crate::{master_key, openrc};
@@ -91,6 +93,8 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
         nbd_advertise: None,
         nbd_socket: entry.nbd_socket.clone(),
         nbd_connections_max: GatewayConfig::CONNECTIONS_DEFAULT,
+        nbd_tls: nbd_tls::config(layout),
+        nbd_refuse_at_shutdown: false,
         iscsi: iscsi.transpose()?,
         clone_cache_bytes: None,
         jobs_max: None,
@@ -101,6 +105,9 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
         config.credentials = fresh.credentials;
         config.nbd_listen = fresh.nbd_listen;
         config.nbd_socket = fresh.nbd_socket;
+        if let Some(fresh) = fresh.nbd_tls {
+            config.nbd_tls = Some(NbdTlsConfig { unix: config.is_tls_on_socket(), ..fresh });
+        }
         config.iscsi = match (config.iscsi.take(), fresh.iscsi) {
             (Some(present), Some(fresh)) => Some(IscsiConfig { listen: fresh.listen, ..present }),
             (_, fresh) => fresh,

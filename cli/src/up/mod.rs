@@ -5,6 +5,7 @@
 
 mod configs;
 mod gateways;
+pub mod nbd_tls;
 mod plan;
 mod ports;
 mod services;
@@ -54,10 +55,16 @@ pub async fn run(args: UpArgs, place: Option<Place>, as_json: bool) -> Result<Ou
     let wish = wish(&args)?;
     let (mut cluster, mut failures) = begin_cluster(&layout, &wish).await?;
     tls::decide(&layout, &mut cluster, &args)?;
+    if args.nbd_tls {
+        nbd_tls::make(&layout)?;
+    }
     let mut services = Services::new(&layout, cluster);
     tokio::select! {
         brought_up = bring_everything_up(&mut services, wish.gateways) => failures.extend(brought_up?),
         () = EndSignals::recv_if(&mut end) => return supervise::stop(&mut services),
+    }
+    if args.nbd_tls {
+        failures.extend(nbd_tls::turn_on(&layout, &services.cluster).await.err());
     }
     let output = report(&services, begin.elapsed()).await?;
     drop(lock);
@@ -318,6 +325,7 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
         "tls": cluster.tls,
         "nbd_address": cluster.gateway.nbd,
         "nbd_socket": cluster.gateway.nbd_socket,
+        "nbd_certificates": nbd_tls::folder(layout),
         "iscsi_address": cluster.gateway.iscsi,
         "gateway": cluster.gateway.name,
         "gateways": cluster.gateways().map(|(_, gateway)| gateway_json(gateway)).collect::<Vec<_>>(),
@@ -339,6 +347,9 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
         let _ = writeln!(text, "  pool  {}, {} replicas, writes need {}", pool.name, pool.replicas, pool.min_size);
     }
     let _ = writeln!(text, "  NBD   {} and {}", cluster.gateway.nbd, cluster.gateway.nbd_socket.display());
+    if let Some(folder) = nbd_tls::folder(layout) {
+        let _ = writeln!(text, "        over TCP only with TLS; clients' certificates are in {}", folder.display());
+    }
     if let Some(iscsi) = &cluster.gateway.iscsi {
         let _ = writeln!(text, "  iSCSI {iscsi}");
     }

@@ -2,10 +2,13 @@
 //!
 //! H1: one option at a time; nothing of the next is looked at before the last one is answered.
 //! H2: which metadata contexts are selected depends on the last `NBD_OPT_SET_META_CONTEXT` alone, failed ones included.
+//! H3: nothing that was said before TLS has any effect inside it (CVE-2021-3716).
 //! "Fixed newstyle negotiation", "Option types", "Option reply types".
 
-use super::option::{self, Contexts, OptionError, Wanted};
-use super::reply::clip;
+use super::context::{Context, Queries, Snapshot};
+use super::option::{self, OptionError, Wanted};
+use super::option_reply::{answer, describe, refuse, transmission_flags};
+use super::reply::{Headers, ReplyStyle, clip};
 use super::session::Event;
 use super::spec::*;
 use ashlar_types::DeviceInfo;
@@ -25,10 +28,16 @@ pub enum Violation {
     /// The option has no way to say no.
     #[error("NBD_OPT_EXPORT_NAME: {0}")]
     ExportRefused(OpenError),
+    #[error("NBD_OPT_EXPORT_NAME after NBD_OPT_EXTENDED_HEADERS")]
+    ExportNameExtended,
+    #[error("the client does not use TLS, which is required")]
+    WithoutTls,
+    #[error("the client went on in plain text after NBD_OPT_STARTTLS")]
+    PlainTextAfterStartTls,
     #[error("a request starts with {0:#x}")]
     RequestMagic(u32),
-    #[error("a write of {0} bytes")]
-    PayloadTooLong(u32),
+    #[error("a payload of {0} bytes")]
+    PayloadTooLong(u64),
 }
 
 /// Why an export can't be had; the text reaches the client's user.
@@ -40,6 +49,9 @@ pub enum OpenError {
     /// It exists, and may not be used this way now: attached elsewhere, for example.
     #[error("{0}")]
     Busy(String),
+    /// It exists, and is not for this client.
+    #[error("{0}")]
+    Forbidden(String),
     /// Whether it exists can't be found out now.
     #[error("{0}")]
     Unavailable(String),
@@ -51,20 +63,41 @@ impl OpenError {
     fn reply_type(&self) -> u32 {
         match self {
             OpenError::Unknown(_) => NBD_REP_ERR_UNKNOWN,
-            OpenError::Busy(_) | OpenError::Unavailable(_) => NBD_REP_ERR_POLICY,
+            OpenError::Busy(_) | OpenError::Forbidden(_) | OpenError::Unavailable(_) => NBD_REP_ERR_POLICY,
             OpenError::ShuttingDown => NBD_REP_ERR_SHUTDOWN,
         }
     }
 }
 
-/// What the handshake settled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Settled {
-    pub structured: bool,
-    pub contexts: Contexts,
-    pub read_only: bool,
-    pub size: u64,
+/// What a client is told of an export.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Offer {
+    /// The canonical one, which need not be the one that was asked for.
+    pub name: String,
+    pub device: DeviceInfo,
+    pub is_resizable: bool,
+    /// Looked at only where [`Event::Open`] asked for them.
+    pub snapshots: Vec<Snapshot>,
 }
+
+/// Of the specification's modes we have "NOTLS" and "FORCEDTLS": with the third, whoever is on the path chooses plain text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tls {
+    Absent,
+    Required,
+    Started,
+}
+
+/// An error reply's type and text.
+struct Refusal(u32, String);
+
+impl From<OptionError> for Refusal {
+    fn from(error: OptionError) -> Refusal {
+        Refusal(NBD_REP_ERR_INVALID, error.to_string())
+    }
+}
+
+const TOO_LONG: &str = "the option's data is too long";
 
 #[derive(Debug)]
 enum Stage {
@@ -88,25 +121,32 @@ enum Stage {
 enum Purpose {
     ExportName,
     Info { option: u32, wanted: Wanted },
-    MetaContext { option: u32, matched: Contexts },
+    MetaContext { option: u32, queries: Queries },
 }
 
 #[derive(Debug)]
 pub(super) struct Handshake {
     stage: Stage,
     send_zeroes: bool,
-    structured: bool,
+    tls: Tls,
+    agreed: Agreed,
+}
+
+/// All that options have changed.
+#[derive(Debug, Default)]
+struct Agreed {
+    headers: Headers,
     /// The contexts that were selected last, and for which export.
-    selected: Option<(String, Contexts)>,
+    selected: Option<(String, Vec<Context>)>,
 }
 
 impl Handshake {
     /// Starts with the server's greeting.
-    pub fn new(out: &mut BytesMut) -> Handshake {
+    pub fn new(tls: Tls, out: &mut BytesMut) -> Handshake {
         out.put_u64(NBDMAGIC);
         out.put_u64(IHAVEOPT);
         out.put_u16(NBD_FLAG_FIXED_NEWSTYLE | NBD_FLAG_NO_ZEROES);
-        Handshake { stage: Stage::ClientFlags, send_zeroes: true, structured: false, selected: None }
+        Handshake { stage: Stage::ClientFlags, send_zeroes: true, tls, agreed: Agreed::default() }
     }
 
     pub fn on_bytes(
@@ -118,7 +158,7 @@ impl Handshake {
         match self.stage {
             Stage::ClientFlags => self.on_client_flags(input),
             Stage::Option => self.on_option(shutting_down, input, out),
-            Stage::Skip { option, left } => Ok(self.on_skipped(option, left, input, out)),
+            Stage::Skip { option, left } => Ok(self.on_skipped(option, left, shutting_down, input, out)),
             Stage::Listing | Stage::Opening { .. } => {
                 unreachable!("H1: the shell answers on_exports or on_opened before it brings more bytes")
             }
@@ -134,6 +174,10 @@ impl Handshake {
         // answer options as fixed newstyle does: "Servers MAY choose to honour fixed newstyle".
         if flags & !(NBD_FLAG_C_FIXED_NEWSTYLE | NBD_FLAG_C_NO_ZEROES) != 0 {
             return Err(Violation::ClientFlags(flags));
+        }
+        // "TLS requires fixed newstyle negotiation".
+        if self.tls == Tls::Required && flags & NBD_FLAG_C_FIXED_NEWSTYLE == 0 {
+            return Err(Violation::WithoutTls);
         }
         self.send_zeroes = flags & NBD_FLAG_C_NO_ZEROES == 0;
         self.stage = Stage::Option;
@@ -154,16 +198,20 @@ impl Handshake {
         let mut header = &input[8..OPTION_HEADER_BYTES];
         let (option, len) = (header.get_u32(), header.get_u32());
         match option {
-            NBD_OPT_EXPORT_NAME if len as usize > STRING_BYTES_MAX => return Err(Violation::ExportNameTooLong(len)),
+            NBD_OPT_EXPORT_NAME => self.check_export_name(len, shutting_down)?,
             NBD_OPT_ABORT => {
                 // "a server SHOULD ignore any data sent by the client"; it closes anyway, so unread.
                 answer(option, NBD_REP_ACK, &[], out);
                 return Ok(Event::Disconnect);
             }
+            // "if a server believes a client's behaviour constitutes a denial of service, it MAY initiate a hard disconnect".
+            _ if len > SKIPPED_OPTION_BYTES_MAX => {
+                refuse(option, NBD_REP_ERR_TOO_BIG, TOO_LONG, out);
+                return Ok(Event::Disconnect);
+            }
             _ if len > OPTION_BYTES_MAX => {
                 input.advance(OPTION_HEADER_BYTES);
-                self.stage = Stage::Skip { option, left: len };
-                return Ok(self.on_skipped(option, len, input, out));
+                return Ok(self.on_skipped(option, len, shutting_down, input, out));
             }
             _ => {}
         }
@@ -172,63 +220,32 @@ impl Handshake {
             return Ok(Event::Incomplete);
         }
         let data = &input.split_to(whole)[OPTION_HEADER_BYTES..];
-        if shutting_down {
-            if option == NBD_OPT_EXPORT_NAME {
-                return Err(Violation::ExportRefused(OpenError::ShuttingDown));
-            }
-            refuse(option, NBD_REP_ERR_SHUTDOWN, &OpenError::ShuttingDown.to_string(), out);
-            return Ok(Event::Answered);
+        if option == NBD_OPT_EXPORT_NAME {
+            let name = option::export_name(data).map_err(Violation::ExportName)?;
+            return Ok(self.open(name, Purpose::ExportName));
         }
-        self.on_option_data(option, data, out)
+        Ok(self.on_whole_option(option, Some(data), shutting_down, out))
     }
 
-    fn on_option_data(&mut self, option: u32, data: &[u8], out: &mut BytesMut) -> Result<Event, Violation> {
-        match option {
-            NBD_OPT_EXPORT_NAME => {
-                let name = option::export_name(data).map_err(Violation::ExportName)?;
-                Ok(self.open(name, Purpose::ExportName))
-            }
-            NBD_OPT_LIST | NBD_OPT_STRUCTURED_REPLY | NBD_OPT_STARTTLS if !data.is_empty() => {
-                refuse(option, NBD_REP_ERR_INVALID, "the option takes no data", out);
-                Ok(Event::Answered)
-            }
-            NBD_OPT_LIST => {
-                self.stage = Stage::Listing;
-                Ok(Event::List)
-            }
-            NBD_OPT_STRUCTURED_REPLY => {
-                self.structured = true;
-                answer(option, NBD_REP_ACK, &[], out);
-                Ok(Event::Answered)
-            }
-            NBD_OPT_INFO | NBD_OPT_GO => match option::info(data) {
-                Ok((name, wanted)) => Ok(self.open(name, Purpose::Info { option, wanted })),
-                Err(error) => Ok(invalid(option, &error, out)),
-            },
-            NBD_OPT_LIST_META_CONTEXT | NBD_OPT_SET_META_CONTEXT => Ok(self.on_meta_context(option, data, out)),
-            // NBD_OPT_STARTTLS among them: "`NBD_REP_ERR_UNSUP` (if it does not support the option at all)".
-            _ => {
-                refuse(option, NBD_REP_ERR_UNSUP, "the option is not supported", out);
-                Ok(Event::Answered)
-            }
+    /// `NBD_OPT_EXPORT_NAME` has no way to say no but the end of the connection.
+    fn check_export_name(&self, len: u32, shutting_down: bool) -> Result<(), Violation> {
+        match (self.tls, self.agreed.headers) {
+            (Tls::Required, _) => Err(Violation::WithoutTls),
+            (_, Headers::Extended) => Err(Violation::ExportNameExtended),
+            _ if len as usize > STRING_BYTES_MAX => Err(Violation::ExportNameTooLong(len)),
+            _ if shutting_down => Err(Violation::ExportRefused(OpenError::ShuttingDown)),
+            _ => Ok(()),
         }
     }
 
-    fn on_meta_context(&mut self, option: u32, data: &[u8], out: &mut BytesMut) -> Event {
-        if option == NBD_OPT_SET_META_CONTEXT {
-            self.selected = None; // H2
-        }
-        if !self.structured {
-            refuse(option, NBD_REP_ERR_INVALID, "structured replies must be negotiated first", out);
-            return Event::Answered;
-        }
-        match option::meta_context(option, data) {
-            Ok((name, matched)) => self.open(name, Purpose::MetaContext { option, matched }),
-            Err(error) => invalid(option, &error, out),
-        }
-    }
-
-    fn on_skipped(&mut self, option: u32, left: u32, input: &mut BytesMut, out: &mut BytesMut) -> Event {
+    fn on_skipped(
+        &mut self,
+        option: u32,
+        left: u32,
+        shutting_down: bool,
+        input: &mut BytesMut,
+        out: &mut BytesMut,
+    ) -> Event {
         let here = left.min(u32::try_from(input.len()).unwrap_or(u32::MAX));
         input.advance(here as usize);
         let left = left - here;
@@ -237,24 +254,87 @@ impl Handshake {
             return Event::Incomplete;
         }
         self.stage = Stage::Option;
-        match option {
-            NBD_OPT_LIST | NBD_OPT_STRUCTURED_REPLY | NBD_OPT_STARTTLS => {
-                refuse(option, NBD_REP_ERR_INVALID, "the option takes no data", out);
-            }
-            NBD_OPT_INFO | NBD_OPT_GO | NBD_OPT_LIST_META_CONTEXT | NBD_OPT_SET_META_CONTEXT => {
-                if option == NBD_OPT_SET_META_CONTEXT {
-                    self.selected = None; // H2
-                }
-                refuse(option, NBD_REP_ERR_TOO_BIG, "the option's data is too long", out);
-            }
-            _ => refuse(option, NBD_REP_ERR_UNSUP, "the option is not supported", out),
+        self.on_whole_option(option, None, shutting_down, out)
+    }
+
+    /// `data`: `None` where it was too long to be kept.
+    fn on_whole_option(&mut self, option: u32, data: Option<&[u8]>, shutting_down: bool, out: &mut BytesMut) -> Event {
+        if option == NBD_OPT_SET_META_CONTEXT {
+            self.agreed.selected = None; // H2
         }
-        Event::Answered
+        let accepted = if shutting_down {
+            Err(Refusal(NBD_REP_ERR_SHUTDOWN, OpenError::ShuttingDown.to_string()))
+        } else {
+            self.accept(option, data)
+        };
+        match accepted {
+            Ok(event @ (Event::Answered | Event::StartTls)) => {
+                answer(option, NBD_REP_ACK, &[], out);
+                event
+            }
+            Ok(event) => event,
+            Err(Refusal(reply_type, message)) => {
+                refuse(option, reply_type, &message, out);
+                Event::Answered
+            }
+        }
+    }
+
+    fn accept(&mut self, option: u32, data: Option<&[u8]>) -> Result<Event, Refusal> {
+        let no = |reply_type, message: &str| Err(Refusal(reply_type, message.to_owned()));
+        let kept = || data.ok_or_else(|| Refusal(NBD_REP_ERR_TOO_BIG, TOO_LONG.to_owned()));
+        match option {
+            // "FORCEDTLS mode": "any other option, including `NBD_OPT_INFO` and unsupported options".
+            _ if self.tls == Tls::Required && option != NBD_OPT_STARTTLS => {
+                no(NBD_REP_ERR_TLS_REQD, "this server requires TLS: use nbds://")
+            }
+            NBD_OPT_LIST | NBD_OPT_STRUCTURED_REPLY | NBD_OPT_EXTENDED_HEADERS | NBD_OPT_STARTTLS
+                if !data.is_some_and(<[u8]>::is_empty) =>
+            {
+                no(NBD_REP_ERR_INVALID, "the option takes no data")
+            }
+            NBD_OPT_STARTTLS => match self.tls {
+                Tls::Absent => no(NBD_REP_ERR_POLICY, "TLS is not configured for this address"),
+                Tls::Started => no(NBD_REP_ERR_INVALID, "TLS is in use already"),
+                Tls::Required => {
+                    (self.tls, self.agreed) = (Tls::Started, Agreed::default()); // H3
+                    Ok(Event::StartTls)
+                }
+            },
+            NBD_OPT_LIST => {
+                self.stage = Stage::Listing;
+                Ok(Event::List)
+            }
+            NBD_OPT_STRUCTURED_REPLY if self.agreed.headers == Headers::Extended => {
+                no(NBD_REP_ERR_EXT_HEADER_REQD, "extended headers were negotiated already")
+            }
+            NBD_OPT_STRUCTURED_REPLY => {
+                self.agreed.headers = Headers::Structured;
+                Ok(Event::Answered)
+            }
+            NBD_OPT_EXTENDED_HEADERS => {
+                self.agreed.headers = Headers::Extended;
+                Ok(Event::Answered)
+            }
+            NBD_OPT_INFO | NBD_OPT_GO => {
+                let (name, wanted) = option::info(kept()?)?;
+                Ok(self.open(name, Purpose::Info { option, wanted }))
+            }
+            NBD_OPT_SET_META_CONTEXT if self.agreed.headers == Headers::Simple => {
+                no(NBD_REP_ERR_INVALID, "structured replies or extended headers must be negotiated first")
+            }
+            NBD_OPT_LIST_META_CONTEXT | NBD_OPT_SET_META_CONTEXT => {
+                let (name, queries) = option::meta_context(option, kept()?)?;
+                Ok(self.open(name, Purpose::MetaContext { option, queries }))
+            }
+            _ => no(NBD_REP_ERR_UNSUP, "the option is not supported"),
+        }
     }
 
     fn open(&mut self, name: String, purpose: Purpose) -> Event {
+        let with_snapshots = matches!(&purpose, Purpose::MetaContext { queries, .. } if queries.may_mean_snapshots());
         self.stage = Stage::Opening { name: name.clone(), purpose };
-        Event::Open(name)
+        Event::Open { name, with_snapshots }
     }
 
     /// The answer to [`Event::List`]: names and descriptions.
@@ -280,109 +360,56 @@ impl Handshake {
     /// The answer to [`Event::Open`]. `Some` enters the transmission phase.
     pub fn on_opened(
         &mut self,
-        opened: Result<&DeviceInfo, OpenError>,
+        opened: Result<&Offer, OpenError>,
         out: &mut BytesMut,
-    ) -> Result<Option<Settled>, Violation> {
+    ) -> Result<Option<ReplyStyle>, Violation> {
         let Stage::Opening { name, purpose } = std::mem::replace(&mut self.stage, Stage::Option) else {
             unreachable!("H1: an export was opened that nobody asked for");
         };
-        let info = match (opened, &purpose) {
-            (Ok(info), _) => info,
+        let offer = match (opened, &purpose) {
+            (Ok(offer), _) => offer,
             (Err(refusal), Purpose::ExportName) => return Err(Violation::ExportRefused(refusal)),
             (Err(refusal), Purpose::Info { option, .. } | Purpose::MetaContext { option, .. }) => {
                 refuse(*option, refusal.reply_type(), &refusal.to_string(), out);
                 return Ok(None);
             }
         };
-        let flags = self.transmission_flags(info);
-        let settled = Settled {
-            structured: self.structured,
-            contexts: self
-                .selected
-                .iter()
-                .find(|(of, _)| *of == name)
-                .map(|(_, contexts)| *contexts)
-                .unwrap_or_default(),
-            read_only: info.read_only,
-            size: info.size,
-        };
+        let selected = self.agreed.selected.iter().find(|(of, _)| *of == name);
+        let contexts = selected.map(|(_, contexts)| contexts.clone()).unwrap_or_default();
+        let style = ReplyStyle { headers: self.agreed.headers, contexts };
+        let flags = transmission_flags(offer, &style);
         match purpose {
             Purpose::ExportName => {
-                out.put_u64(info.size);
+                out.put_u64(offer.device.size);
                 out.put_u16(flags);
                 out.put_bytes(0, if self.send_zeroes { 124 } else { 0 });
-                Ok(Some(settled))
+                Ok(Some(style))
             }
             Purpose::Info { option, wanted } => {
-                describe(option, &name, wanted, info, flags, out);
+                describe(option, wanted, offer, flags, out);
                 answer(option, NBD_REP_ACK, &[], out);
-                Ok((option == NBD_OPT_GO).then_some(settled))
+                Ok((option == NBD_OPT_GO).then_some(style))
             }
-            Purpose::MetaContext { option, matched } => {
-                let set = option == NBD_OPT_SET_META_CONTEXT;
-                for (context, id) in matched.iter() {
-                    let id = if set { id } else { 0 }; // in a list "reserved and SHOULD be set to zero"
-                    answer(option, NBD_REP_META_CONTEXT, &[&id.to_be_bytes(), context.as_bytes()], out);
-                }
-                if set && !matched.is_empty() {
-                    self.selected = Some((name, matched));
-                }
-                answer(option, NBD_REP_ACK, &[], out);
+            Purpose::MetaContext { option, queries } => {
+                self.on_contexts(option, name, queries.matches(&offer.snapshots), out);
                 Ok(None)
             }
         }
     }
 
-    /// `NBD_FLAG_CAN_MULTI_CONN`: a flush covers what completed on any connection, and completed writes are seen by all;
-    /// `BlockDevice` promises both.
-    fn transmission_flags(&self, info: &DeviceInfo) -> u16 {
-        let changes = if info.read_only {
-            NBD_FLAG_READ_ONLY
-        } else {
-            NBD_FLAG_SEND_TRIM | NBD_FLAG_SEND_WRITE_ZEROES | NBD_FLAG_SEND_FAST_ZERO
-        };
-        // "MUST leave this flag clear if structured replies have not been negotiated".
-        let fragments = if self.structured { NBD_FLAG_SEND_DF } else { 0 };
-        NBD_FLAG_HAS_FLAGS | NBD_FLAG_SEND_FLUSH | NBD_FLAG_SEND_FUA | NBD_FLAG_CAN_MULTI_CONN | changes | fragments
-    }
-}
-
-/// The `NBD_REP_INFO` replies of `NBD_OPT_INFO` and `NBD_OPT_GO`.
-fn describe(option: u32, name: &str, wanted: Wanted, info: &DeviceInfo, flags: u16, out: &mut BytesMut) {
-    let mut tell = |kind: u16, parts: [&[u8]; 3]| {
-        answer(option, NBD_REP_INFO, &[&kind.to_be_bytes(), parts[0], parts[1], parts[2]], out);
-    };
-    tell(NBD_INFO_EXPORT, [&info.size.to_be_bytes(), &flags.to_be_bytes(), &[]]);
-    if wanted.name && !name.is_empty() {
-        tell(NBD_INFO_NAME, [name.as_bytes(), &[], &[]]);
-    }
-    if wanted.description && !info.description.is_empty() {
-        tell(NBD_INFO_DESCRIPTION, [clip(&info.description, STRING_BYTES_MAX).as_bytes(), &[], &[]]);
-    }
-    if wanted.block_size {
-        let (min, preferred, max) = (BLOCK_SIZE_MIN, BLOCK_SIZE_PREFERRED, PAYLOAD_BYTES_MAX);
-        tell(NBD_INFO_BLOCK_SIZE, [&min.to_be_bytes(), &preferred.to_be_bytes(), &max.to_be_bytes()]);
-    }
-}
-
-fn invalid(option: u32, error: &OptionError, out: &mut BytesMut) -> Event {
-    refuse(option, NBD_REP_ERR_INVALID, &error.to_string(), out);
-    Event::Answered
-}
-
-/// "All error replies MAY have some data set, in which case that data is an error message string".
-fn refuse(option: u32, reply_type: u32, message: &str, out: &mut BytesMut) {
-    answer(option, reply_type, &[clip(message, STRING_BYTES_MAX).as_bytes()], out);
-}
-
-/// An option reply, its data in parts.
-fn answer(option: u32, reply_type: u32, parts: &[&[u8]], out: &mut BytesMut) {
-    let len: usize = parts.iter().map(|part| part.len()).sum();
-    out.put_u64(NBD_OPT_REPLY_MAGIC);
-    out.put_u32(option);
-    out.put_u32(reply_type);
-    out.put_u32(u32::try_from(len).expect("two strings of at most 4096 bytes and a few numbers"));
-    for part in parts {
-        out.extend_from_slice(part);
+    fn on_contexts(&mut self, option: u32, export: String, matches: Vec<(String, Context)>, out: &mut BytesMut) {
+        let selects = option == NBD_OPT_SET_META_CONTEXT;
+        if selects && matches.len() > CONTEXTS_MAX {
+            let message = format!("at most {CONTEXTS_MAX} contexts can be selected");
+            return refuse(option, NBD_REP_ERR_TOO_BIG, &message, out);
+        }
+        for (id, (name, _)) in (1u32..).zip(&matches) {
+            let id = if selects { id } else { 0 }; // in a list "reserved and SHOULD be set to zero"
+            answer(option, NBD_REP_META_CONTEXT, &[&id.to_be_bytes(), name.as_bytes()], out);
+        }
+        if selects {
+            self.agreed.selected = Some((export, matches.into_iter().map(|(_, context)| context).collect()));
+        }
+        answer(option, NBD_REP_ACK, &[], out);
     }
 }

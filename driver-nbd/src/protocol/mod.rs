@@ -6,18 +6,23 @@
 //!
 //! Called by `server::connection` (the handshake), `server::reader` (requests) and `server::writer` (replies).
 
+mod context;
 mod handshake;
 mod option;
+mod option_reply;
 mod reply;
 mod request;
 mod session;
+mod sparse;
 pub mod spec;
 
 #[cfg(test)]
 mod tests;
 
-pub use handshake::{OpenError, Violation};
-pub use option::{Contexts, OptionError};
-pub use reply::ReplyStyle;
+pub use context::{Context, ContextIds, Snapshot};
+pub use handshake::{Offer, OpenError, Tls, Violation};
+pub use option::OptionError;
+pub use reply::{Headers, ReplyStyle};
 pub use request::{Command, Failure, Request};
 pub use session::{Event, Session};
+pub use sparse::{Run, find_runs};

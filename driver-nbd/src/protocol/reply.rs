@@ -1,108 +1,158 @@
-//! Replies of the transmission phase. A `ReplyStyle` is what the handshake settled about them; it is copied to whoever
-//! writes replies, so that the reading and the writing side of a connection share no state of the protocol.
+//! Replies of the transmission phase. A `ReplyStyle` is what the handshake settled about them; whoever writes replies has a
+//! copy, so that the reading and the writing side of a connection share no state of the protocol.
 
+use super::context::{Context, allocation_flags};
 use super::request::{Command, Failure, Request, past_the_end};
 use super::spec::*;
 use ashlar_types::{BlockError, Extent, LayerExtent};
 use bytes::{BufMut, BytesMut};
+use serde::{Deserialize, Serialize};
 
 /// Longest error text sent; the specification would allow 4096.
 const MESSAGE_BYTES_MAX: usize = 512;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Headers {
+    #[default]
+    Simple,
+    /// `NBD_OPT_STRUCTURED_REPLY`
+    Structured,
+    /// `NBD_OPT_EXTENDED_HEADERS`
+    Extended,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyStyle {
-    pub structured: bool,
+    pub headers: Headers,
+    /// In the order of their ids.
+    pub contexts: Vec<Context>,
 }
 
 impl ReplyStyle {
     /// The answer to anything but a successful read of at least a byte or block status.
-    pub fn done(self, request: &Request, out: &mut BytesMut) {
-        if self.structured && request.command == Command::Read {
-            chunk(NBD_REPLY_TYPE_NONE, NBD_REPLY_FLAG_DONE, request.cookie, 0, out); // "MUST NOT use a simple reply for `NBD_CMD_READ`"
-        } else {
-            simple(0, request.cookie, out);
+    pub fn done(&self, request: &Request, out: &mut BytesMut) {
+        match (self.headers, request.command) {
+            // "MUST NOT use a simple reply for `NBD_CMD_READ`"; with extended headers for nothing.
+            (Headers::Extended, _) | (Headers::Structured, Command::Read { .. }) => {
+                self.chunk(NBD_REPLY_TYPE_NONE, true, request, 0, out);
+            }
+            _ => simple(0, request.cookie, out),
         }
     }
 
-    /// What stands before the `request.len` bytes of a successful read. One chunk holds them all, so a read is never
-    /// fragmented, asked (`NBD_CMD_FLAG_DF`) or not; and they are in hand, so that the chunk may be the final one.
-    pub fn data_header(self, request: &Request, out: &mut BytesMut) {
-        if self.structured {
-            chunk(NBD_REPLY_TYPE_OFFSET_DATA, NBD_REPLY_FLAG_DONE, request.cookie, 8 + request.len, out);
-            out.put_u64(request.offset);
-        } else {
-            simple(0, request.cookie, out);
+    /// Whether the answer to this read may come in several chunks, and so have holes.
+    pub fn may_fragment(&self, request: &Request) -> bool {
+        self.headers != Headers::Simple && request.command == Command::Read { whole: false }
+    }
+
+    /// What stands before the `len` bytes at `offset` of a successful read. All its bytes are in hand, so that the chunk that
+    /// ends with the request may be the final one.
+    pub fn data_header(&self, request: &Request, offset: u64, len: u32, out: &mut BytesMut) {
+        if self.headers == Headers::Simple {
+            return simple(0, request.cookie, out);
         }
+        self.chunk(NBD_REPLY_TYPE_OFFSET_DATA, request.ends_with(offset, len), request, 8 + len, out);
+        out.put_u64(offset);
     }
 
-    /// `NBD_REPLY_TYPE_BLOCK_STATUS` of `base:allocation`. `extents` start at the request's offset; what reaches past its end is cut.
-    pub fn block_status(self, request: &Request, extents: &[Extent], out: &mut BytesMut) {
-        let flags = |extent: &Extent| (extent.len, allocation(extent.allocated, extent.zero));
-        self.one_status(request, BASE_ALLOCATION_ID, NBD_REPLY_FLAG_DONE, extents.iter().map(flags), out);
+    /// In the place of `len` zeroes at `offset`.
+    pub fn hole(&self, request: &Request, offset: u64, len: u32, out: &mut BytesMut) {
+        self.chunk(NBD_REPLY_TYPE_OFFSET_HOLE, request.ends_with(offset, len), request, 12, out);
+        out.put_u64(offset);
+        out.put_u32(len);
     }
 
-    /// The same of each context that was selected: "the server MUST send one chunk [..] for each".
-    pub fn layers_status(self, request: &Request, extents: &[LayerExtent], out: &mut BytesMut) {
-        let Command::BlockStatus { contexts, .. } = request.command else {
-            unreachable!("the answer to a block status")
-        };
-        let last = contexts.iter().last().map(|(_, id)| id);
-        for (_, id) in contexts.iter() {
-            let done = if Some(id) == last { NBD_REPLY_FLAG_DONE } else { 0 };
-            let flags = |extent: &LayerExtent| match id {
-                ALLOCATION_DEPTH_ID => (extent.len, extent.layer.map_or(0, |layer| layer.depth.saturating_add(1))),
-                _ => (extent.len, allocation(extent.has_data, !extent.has_data)),
-            };
-            self.one_status(request, id, done, extents.iter().map(flags), out);
-        }
+    /// Block status of `base:allocation` alone. `extents` start at the request's offset; what reaches past its end is cut.
+    pub fn block_status(&self, request: &Request, extents: &[Extent], out: &mut BytesMut) {
+        let flags = |_, extent: &Extent| (extent.len, allocation_flags(extent.allocated, extent.zero));
+        self.statuses(request, extents, flags, out);
     }
 
-    /// Lengths and what is said of each; equal neighbours become one.
-    fn one_status(
-        self,
+    /// The same of any contexts.
+    pub fn layers_status(&self, request: &Request, extents: &[LayerExtent], out: &mut BytesMut) {
+        self.statuses(request, extents, |context, extent| (extent.len, context.flags(extent)), out);
+    }
+
+    /// "exactly one status chunk per negotiated metadata context ID", or for each of the request's filter.
+    fn statuses<E>(
+        &self,
         request: &Request,
-        context: u32,
-        done: u16,
-        extents: impl Iterator<Item = (u64, u32)>,
+        extents: &[E],
+        describe: impl Fn(Context, &E) -> (u64, u32),
         out: &mut BytesMut,
     ) {
-        assert!(self.structured, "P2: block status is refused without structured replies");
-        let one = matches!(request.command, Command::BlockStatus { one: true, .. });
-        let descriptors_max = if one { 1 } else { DESCRIPTORS_MAX };
-        let mut left = request.len;
-        let mut descriptors: Vec<(u32, u32)> = Vec::new();
-        for (len, flags) in extents {
-            let len = u32::try_from(len).unwrap_or(u32::MAX).min(left);
-            left -= len;
-            let is_full = descriptors.len() == descriptors_max;
-            match descriptors.last_mut() {
-                _ if len == 0 => {}
-                Some((last_len, last_flags)) if *last_flags == flags => *last_len += len,
-                _ if is_full => break,
-                _ => descriptors.push((len, flags)),
+        let Command::BlockStatus { one, contexts, .. } = request.command else {
+            unreachable!("the answer to a block status")
+        };
+        for (number, (id, context)) in (1..).zip(contexts.of(&self.contexts)) {
+            let extents = extents.iter().map(|extent| describe(context, extent));
+            let descriptors = descriptors(extents, request.len, if one { 1 } else { DESCRIPTORS_MAX });
+            let count = u32::try_from(descriptors.len()).expect("at most DESCRIPTORS_MAX of them");
+            let is_last = number == contexts.count();
+            if self.headers == Headers::Extended {
+                self.chunk(NBD_REPLY_TYPE_BLOCK_STATUS_EXT, is_last, request, 8 + 16 * count, out);
+                out.put_u32(id);
+                out.put_u32(count);
+                for (len, flags) in descriptors {
+                    out.put_u64(len);
+                    out.put_u64(flags.into());
+                }
+            } else {
+                self.chunk(NBD_REPLY_TYPE_BLOCK_STATUS, is_last, request, 4 + 8 * count, out);
+                out.put_u32(id);
+                for (len, flags) in descriptors {
+                    out.put_u32(u32::try_from(len).expect("no longer than its compact request"));
+                    out.put_u32(flags);
+                }
             }
-        }
-        assert!(!descriptors.is_empty(), "a device describes at least a byte of a range");
-        let len = u32::try_from(4 + 8 * descriptors.len()).expect("at most DESCRIPTORS_MAX of them");
-        chunk(NBD_REPLY_TYPE_BLOCK_STATUS, done, request.cookie, len, out);
-        out.put_u32(context);
-        for (len, flags) in descriptors {
-            out.put_u32(len);
-            out.put_u32(flags);
         }
     }
 
     /// "The server SHOULD prefer sending errors via a structured reply, as the error can then be accompanied by a string".
-    pub fn failure(self, cookie: u64, failure: &Failure, out: &mut BytesMut) {
-        if !self.structured {
-            return simple(failure.error, cookie, out);
+    pub fn failure(&self, request: &Request, failure: &Failure, out: &mut BytesMut) {
+        if self.headers == Headers::Simple {
+            return simple(failure.error, request.cookie, out);
         }
         let message = clip(&failure.message, MESSAGE_BYTES_MAX);
-        chunk(NBD_REPLY_TYPE_ERROR, NBD_REPLY_FLAG_DONE, cookie, 6 + message.len() as u32, out);
+        self.chunk(NBD_REPLY_TYPE_ERROR, true, request, 6 + message.len() as u32, out);
         out.put_u32(failure.error);
         out.put_u16(message.len() as u16);
         out.extend_from_slice(message.as_bytes());
     }
+
+    /// The head of a "Structured reply chunk message" or an "Extended reply chunk message".
+    fn chunk(&self, kind: u16, is_last: bool, request: &Request, len: u32, out: &mut BytesMut) {
+        assert!(self.headers != Headers::Simple, "P2: what needs chunks is refused without them");
+        let is_extended = self.headers == Headers::Extended;
+        out.put_u32(if is_extended { NBD_EXTENDED_REPLY_MAGIC } else { NBD_STRUCTURED_REPLY_MAGIC });
+        out.put_u16(if is_last { NBD_REPLY_FLAG_DONE } else { 0 });
+        out.put_u16(kind);
+        out.put_u64(request.cookie);
+        if is_extended {
+            out.put_u64(request.offset);
+            out.put_u64(len.into());
+        } else {
+            out.put_u32(len);
+        }
+    }
+}
+
+/// Lengths and what is said of each, of `left` bytes at most; equal neighbours become one.
+fn descriptors(extents: impl Iterator<Item = (u64, u32)>, mut left: u64, count_max: usize) -> Vec<(u64, u32)> {
+    let mut descriptors: Vec<(u64, u32)> = Vec::new();
+    for (len, flags) in extents {
+        let len = len.min(left);
+        left -= len;
+        let is_full = descriptors.len() == count_max;
+        match descriptors.last_mut() {
+            _ if len == 0 => {}
+            Some((last_len, last_flags)) if *last_flags == flags => *last_len += len,
+            _ if is_full => break,
+            _ => descriptors.push((len, flags)),
+        }
+    }
+    assert!(!descriptors.is_empty(), "a device describes at least a byte of a range");
+    descriptors
 }
 
 /// "Simple reply message".
@@ -110,21 +160,6 @@ fn simple(error: u32, cookie: u64, out: &mut BytesMut) {
     out.put_u32(NBD_SIMPLE_REPLY_MAGIC);
     out.put_u32(error);
     out.put_u64(cookie);
-}
-
-/// Flags of `base:allocation`.
-fn allocation(allocated: bool, zero: bool) -> u32 {
-    let (hole, zero) = (if allocated { 0 } else { NBD_STATE_HOLE }, if zero { NBD_STATE_ZERO } else { 0 });
-    hole | zero
-}
-
-/// The head of a "Structured reply chunk message".
-fn chunk(kind: u16, done: u16, cookie: u64, len: u32, out: &mut BytesMut) {
-    out.put_u32(NBD_STRUCTURED_REPLY_MAGIC);
-    out.put_u16(done);
-    out.put_u16(kind);
-    out.put_u64(cookie);
-    out.put_u32(len);
 }
 
 /// The longest beginning of `text` that has at most `max` bytes.

@@ -1,24 +1,33 @@
 //! Requests of the transmission phase: decoding, and which are refused before they reach the device.
 
+use super::context::{Context, ContextIds};
 use super::handshake::Violation;
-use super::option::Contexts;
+use super::reply::{Headers, ReplyStyle};
 use super::spec::*;
+use bytes::Buf;
 
 /// What a request asks of the device. FUA is not among it: a write that has completed is durable (R1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    Read,
+    /// `whole`: `NBD_CMD_FLAG_DF`.
+    Read {
+        whole: bool,
+    },
     Write,
     Flush,
     Trim,
+    Cache,
+    /// To the request's offset.
+    Resize,
     /// `keep_allocated`: `NBD_CMD_FLAG_NO_HOLE`.
     WriteZeroes {
         keep_allocated: bool,
     },
-    /// `one`: `NBD_CMD_FLAG_REQ_ONE`.
+    /// `one`: `NBD_CMD_FLAG_REQ_ONE`. `by_layers`: it is answered from which layer has what.
     BlockStatus {
         one: bool,
-        contexts: Contexts,
+        contexts: ContextIds,
+        by_layers: bool,
     },
 }
 
@@ -29,7 +38,13 @@ pub struct Request {
     pub cookie: u64,
     pub command: Command,
     pub offset: u64,
-    pub len: u32,
+    pub len: u64,
+}
+
+impl Request {
+    pub(super) fn ends_with(&self, offset: u64, len: u32) -> bool {
+        offset + u64::from(len) == self.offset + self.len
+    }
 }
 
 /// Why a request failed, in the protocol's words.
@@ -54,86 +69,144 @@ pub(super) struct Header {
     pub kind: u16,
     pub cookie: u64,
     pub offset: u64,
-    pub len: u32,
+    pub len: u64,
+    /// Bytes that follow the header, whatever becomes of the request.
+    pub payload_bytes: u64,
 }
 
+/// The longest payload of a block status that names no context twice.
+const FILTER_BYTES_MAX: u64 = 8 + 4 * CONTEXTS_MAX as u64;
+
 impl Header {
-    pub fn decode(bytes: &[u8; REQUEST_BYTES]) -> Result<Header, Violation> {
-        let number = |from: usize, to: usize| bytes[from..to].iter().fold(0u64, |n, byte| n << 8 | u64::from(*byte));
-        if number(0, 4) != u64::from(NBD_REQUEST_MAGIC) {
-            return Err(Violation::RequestMagic(number(0, 4) as u32));
+    /// The header at the front of `input` and what stands behind it; `None` while it is not whole ("Request message").
+    pub fn decode(input: &[u8], headers: Headers) -> Result<Option<(Header, &[u8])>, Violation> {
+        let is_extended = headers == Headers::Extended;
+        let (magic, len) = match is_extended {
+            true => (NBD_EXTENDED_REQUEST_MAGIC, EXTENDED_REQUEST_BYTES),
+            false => (NBD_REQUEST_MAGIC, REQUEST_BYTES),
+        };
+        // A wrong magic is seen as early as possible.
+        let seen = input.len().min(4);
+        if input[..seen] != magic.to_be_bytes()[..seen] {
+            let mut start = [0; 4];
+            start[..seen].copy_from_slice(&input[..seen]);
+            return Err(Violation::RequestMagic(u32::from_be_bytes(start)));
         }
-        Ok(Header {
-            flags: number(4, 6) as u16,
-            kind: number(6, 8) as u16,
-            cookie: number(8, 16),
-            offset: number(16, 24),
-            len: number(24, 28) as u32,
-        })
+        if input.len() < len {
+            return Ok(None);
+        }
+        let mut rest = &input[4..];
+        let (flags, kind, cookie, offset) = (rest.get_u16(), rest.get_u16(), rest.get_u64(), rest.get_u64());
+        let len = if is_extended { rest.get_u64() } else { rest.get_u32().into() };
+        // An extended write "MUST use the flag", and QEMU's (seen with 10.0) does not.
+        let has_payload = kind == NBD_CMD_WRITE || (is_extended && flags & NBD_CMD_FLAG_PAYLOAD_LEN != 0);
+        let payload_bytes = if has_payload { len } else { 0 };
+        Ok(Some((Header { flags, kind, cookie, offset, len, payload_bytes }, rest)))
     }
 
-    /// Bytes that follow the header, whatever becomes of the request.
-    pub fn payload_bytes(&self) -> u32 {
-        if self.kind == NBD_CMD_WRITE { self.len } else { 0 }
+    /// Of the payload, what belongs to the request itself: the filter of a block status, unless it is too long to be one.
+    pub fn filter_bytes(&self) -> usize {
+        let is_filter = self.kind == NBD_CMD_BLOCK_STATUS && self.payload_bytes <= FILTER_BYTES_MAX;
+        if is_filter { self.payload_bytes as usize } else { 0 }
     }
 
-    /// The request to answer, for a kind that exists and flags that are "documented for the particular command".
-    pub fn command(&self, structured: bool, contexts: Contexts) -> Result<Command, Failure> {
+    /// What a refusal needs: what was asked no longer matters, only that an answer is owed.
+    pub fn refused(&self) -> Request {
+        Request { cookie: self.cookie, command: Command::Flush, offset: self.offset, len: 0 }
+    }
+
+    fn has(&self, flag: u16) -> bool {
+        self.flags & flag != 0
+    }
+
+    /// The request, for a kind that exists and flags that are "documented for the particular command".
+    pub fn request(&self, filter: &[u8], style: &ReplyStyle) -> Result<Request, Failure> {
+        let payload_len = if style.headers == Headers::Extended { NBD_CMD_FLAG_PAYLOAD_LEN } else { 0 };
+        let mut len = self.len;
         let (command, flags) = match self.kind {
-            // "Clients MUST NOT set `NBD_CMD_FLAG_DF` unless [`NBD_FLAG_SEND_DF`] is set".
-            NBD_CMD_READ => (Command::Read, if structured { NBD_CMD_FLAG_DF } else { 0 }),
-            NBD_CMD_WRITE => (Command::Write, 0),
+            NBD_CMD_READ => {
+                // "Clients MUST NOT set `NBD_CMD_FLAG_DF` unless [`NBD_FLAG_SEND_DF`] is set".
+                let flags = if style.headers == Headers::Simple { 0 } else { NBD_CMD_FLAG_DF };
+                (Command::Read { whole: self.has(NBD_CMD_FLAG_DF) }, flags)
+            }
+            NBD_CMD_WRITE => (Command::Write, payload_len),
             NBD_CMD_FLUSH => (Command::Flush, 0),
             NBD_CMD_TRIM => (Command::Trim, 0),
+            NBD_CMD_CACHE => (Command::Cache, 0),
+            NBD_CMD_RESIZE => (Command::Resize, 0),
             NBD_CMD_WRITE_ZEROES => (
-                Command::WriteZeroes { keep_allocated: self.flags & NBD_CMD_FLAG_NO_HOLE != 0 },
+                Command::WriteZeroes { keep_allocated: self.has(NBD_CMD_FLAG_NO_HOLE) },
                 NBD_CMD_FLAG_NO_HOLE | NBD_CMD_FLAG_FAST_ZERO,
             ),
-            NBD_CMD_BLOCK_STATUS if !contexts.is_empty() => {
-                let one = self.flags & NBD_CMD_FLAG_REQ_ONE != 0;
-                (Command::BlockStatus { one, contexts }, NBD_CMD_FLAG_REQ_ONE)
-            }
             NBD_CMD_BLOCK_STATUS => {
-                return Err(Failure::new(NBD_EINVAL, "block status was asked for without a negotiated context"));
+                let mut contexts = ContextIds::all(&style.contexts);
+                if self.has(payload_len) {
+                    let wrong =
+                        Failure::new(NBD_EINVAL, "the payload is no length with negotiated contexts, each once");
+                    (len, contexts) = decode_filter(filter, &style.contexts).ok_or(wrong)?;
+                }
+                (self.block_status(len, contexts, style)?, NBD_CMD_FLAG_REQ_ONE | payload_len)
             }
             _ => return Err(Failure::new(NBD_EINVAL, "unknown command")),
         };
         // `NBD_CMD_FLAG_FUA`: "the server MUST accept all commands with this bit set (even by ignoring the bit)".
-        if self.flags & !(flags | NBD_CMD_FLAG_FUA) != 0 {
+        if self.has(!(flags | NBD_CMD_FLAG_FUA)) {
             return Err(Failure::new(NBD_EINVAL, "unknown or misplaced command flag"));
         }
-        Ok(command)
+        Ok(Request { cookie: self.cookie, command, offset: self.offset, len })
+    }
+
+    fn block_status(&self, len: u64, contexts: ContextIds, style: &ReplyStyle) -> Result<Command, Failure> {
+        if contexts.count() == 0 {
+            return Err(Failure::new(NBD_EINVAL, "block status was asked for without a negotiated context"));
+        }
+        let one = self.has(NBD_CMD_FLAG_REQ_ONE);
+        // A question for layers passes over what is empty, and so gets much further at a time.
+        let is_survey = !one && len > u32::MAX.into();
+        let by_layers = is_survey || contexts.of(&style.contexts).any(|(_, context)| context != Context::Allocation);
+        Ok(Command::BlockStatus { one, contexts, by_layers })
     }
 }
 
+/// "64 bits, effect length; n * 32 bits, list of metacontext ids to use".
+fn decode_filter(filter: &[u8], selected: &[Context]) -> Option<(u64, ContextIds)> {
+    let (len, ids) = filter.split_first_chunk()?;
+    let (ids, []) = ids.as_chunks() else { return None };
+    Some((u64::from_be_bytes(*len), ContextIds::filter(selected, ids.iter().copied().map(u32::from_be_bytes))?))
+}
+
+/// What a client may do to an export beside reading it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rights {
+    pub may_write: bool,
+    pub may_resize: bool,
+}
+
 /// What of a request does not depend on the device's size.
-pub(super) fn check(header: &Header, command: Command, read_only: bool) -> Result<(), Failure> {
-    let writes = matches!(command, Command::Write | Command::Trim | Command::WriteZeroes { .. });
-    if read_only && writes {
-        return Err(Failure::new(NBD_EPERM, "the export is read-only"));
-    }
-    match command {
-        Command::Read if header.len > PAYLOAD_BYTES_MAX => {
-            // "SHOULD NOT return `NBD_EOVERFLOW` except [..] when `NBD_CMD_FLAG_DF`".
-            let error = if header.flags & NBD_CMD_FLAG_DF != 0 { NBD_EOVERFLOW } else { NBD_EINVAL };
-            Err(Failure::new(error, "a read of more than 32 MiB"))
+pub(super) fn check(header: &Header, request: &Request, rights: Rights) -> Result<(), Failure> {
+    let is_too_long = request.len > PAYLOAD_BYTES_MAX.into();
+    let (error, message) = match request.command {
+        Command::Write | Command::Trim | Command::WriteZeroes { .. } | Command::Resize if !rights.may_write => {
+            (NBD_EPERM, "the export is read-only")
         }
-        Command::Write if header.len > PAYLOAD_BYTES_MAX => {
-            Err(Failure::new(NBD_EINVAL, "a write of more than 32 MiB"))
+        // "SHOULD NOT return `NBD_EOVERFLOW` except [..] when `NBD_CMD_FLAG_DF`".
+        Command::Read { whole: true } if is_too_long => (NBD_EOVERFLOW, "a read of more than 32 MiB"),
+        Command::Read { whole: false } if is_too_long => (NBD_EINVAL, "a read of more than 32 MiB"),
+        Command::Write if is_too_long => (NBD_EINVAL, "a write of more than 32 MiB"),
+        Command::Flush if request.len != 0 || request.offset != 0 => {
+            (NBD_EINVAL, "a flush has no offset and no length")
         }
-        Command::Flush if header.len != 0 || header.offset != 0 => {
-            Err(Failure::new(NBD_EINVAL, "a flush has no offset and no length"))
+        // As any command that was not advertised.
+        Command::Resize if !rights.may_resize => (NBD_EINVAL, "the export is not resizable"),
+        Command::Resize if request.len != 0 => (NBD_EINVAL, "a resize has the new size as its offset, and no length"),
+        Command::BlockStatus { .. } if request.len == 0 => (NBD_EINVAL, "the status of nothing was asked for"),
+        // Zeroes that keep their space are written like data; others are only noted.
+        Command::WriteZeroes { keep_allocated: true } if header.has(NBD_CMD_FLAG_FAST_ZERO) => {
+            (NBD_ENOTSUP, "zeroing without a hole is no faster than writing")
         }
-        Command::BlockStatus { .. } if header.len == 0 => {
-            Err(Failure::new(NBD_EINVAL, "the status of nothing was asked for"))
-        }
-        // The device does not say how fast it zeroes a range, so we never promise it ("`NBD_FLAG_SEND_FAST_ZERO`":
-        // "even if it will always use `NBD_ENOTSUP` failures").
-        Command::WriteZeroes { .. } if header.flags & NBD_CMD_FLAG_FAST_ZERO != 0 => {
-            Err(Failure::new(NBD_ENOTSUP, "zeroing is not known to be faster than writing"))
-        }
-        _ => Ok(()),
-    }
+        _ => return Ok(()),
+    };
+    Err(Failure::new(error, message))
 }
 
 /// What a request gets that reaches past the end ("Error values").

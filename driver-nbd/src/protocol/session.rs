@@ -5,11 +5,10 @@
 //! S3: a request is handed out once it is known to lie inside the device, or it is refused; sizes are asked for anew
 //!     before anything is refused for lying outside, so a device may grow under its clients.
 
-use super::handshake::{Handshake, OpenError, Settled, Violation};
+use super::handshake::{Handshake, Offer, OpenError, Tls, Violation};
 use super::reply::ReplyStyle;
-use super::request::{Command, Failure, Header, Request, check, past_the_end};
+use super::request::{Command, Failure, Header, Request, Rights, check, past_the_end};
 use super::spec::*;
-use ashlar_types::DeviceInfo;
 use bytes::{Buf, BytesMut};
 
 /// What the shell does next. In the handshake it also sends what was put into `out`.
@@ -22,7 +21,9 @@ pub enum Event {
     /// The exports are wanted: [`Session::on_exports`].
     List,
     /// This export is wanted: [`Session::on_opened`].
-    Open(String),
+    Open { name: String, with_snapshots: bool },
+    /// Once `out` is sent, TLS begins. Input that is left belongs to no TLS session: [`Violation::PlainTextAfterStartTls`].
+    StartTls,
     /// The device's size now is wanted: [`Session::on_size`].
     Size,
     /// For the device. A read of `len` bytes never exceeds [`PAYLOAD_BYTES_MAX`].
@@ -32,8 +33,8 @@ pub enum Event {
     Payload(Request),
     /// To be answered as done without troubling the device: it touches no byte.
     Empty(Request),
-    /// To be answered with this.
-    Refused { cookie: u64, failure: Failure },
+    /// To be answered with this. Of the request only cookie and offset mean something.
+    Refused { request: Request, failure: Failure },
     /// The client is done; it gets the replies it still waits for, then the connection ends.
     Disconnect,
 }
@@ -53,7 +54,9 @@ enum State {
 
 #[derive(Debug)]
 struct Transmission {
-    settled: Settled,
+    style: ReplyStyle,
+    rights: Rights,
+    size: u64,
     awaits: Awaits,
 }
 
@@ -61,24 +64,34 @@ struct Transmission {
 enum Awaits {
     Header,
     /// The shell looks up the device's size for this request.
-    Size(Header, Command),
+    Size(Request),
     /// The size was looked up.
-    Fresh(Header, Command),
+    Fresh(Request),
     /// The shell receives a payload.
     Payload,
     /// A refused write's payload passes by; it is answered after that. (A client need not expect an answer to what it has
     /// not finished asking: libnbd then gives the connection up.)
     Skip {
-        left: u32,
-        cookie: u64,
+        left: u64,
+        request: Request,
         failure: Failure,
     },
 }
 
 impl Session {
     /// Puts the greeting into `out`.
-    pub fn new(out: &mut BytesMut) -> Session {
-        Session { state: State::Handshake(Handshake::new(out)), shutting_down: false }
+    pub fn new(tls: Tls, out: &mut BytesMut) -> Session {
+        Session { state: State::Handshake(Handshake::new(tls, out)), shutting_down: false }
+    }
+
+    /// In the transmission phase, before a request: another session has negotiated `style`.
+    pub fn resume(style: ReplyStyle, offer: &Offer) -> Session {
+        Session { state: State::transmitting(style, offer), shutting_down: false }
+    }
+
+    /// Whether the input that is left begins with a request, so that [`Session::resume`] could go on with it.
+    pub fn is_between_requests(&self) -> bool {
+        matches!(self.state, State::Transmission(Transmission { awaits: Awaits::Header, .. }))
     }
 
     /// Takes one message, or part of one, from the front of `input`. Replies to options go to `out`. After a `Violation`
@@ -105,17 +118,18 @@ impl Session {
     /// The answer to [`Event::Open`]. When it returns how replies look, the transmission phase has begun.
     pub fn on_opened(
         &mut self,
-        opened: Result<&DeviceInfo, OpenError>,
+        opened: Result<&Offer, OpenError>,
         out: &mut BytesMut,
     ) -> Result<Option<ReplyStyle>, Violation> {
         let State::Handshake(handshake) = &mut self.state else {
             unreachable!("exports are opened in the handshake");
         };
-        let Some(settled) = handshake.on_opened(opened, out)? else {
-            return Ok(None);
-        };
-        self.state = State::Transmission(Transmission { settled, awaits: Awaits::Header });
-        Ok(Some(ReplyStyle { structured: settled.structured }))
+        let offer = opened.as_ref().ok().copied();
+        let style = handshake.on_opened(opened, out)?;
+        if let (Some(style), Some(offer)) = (&style, offer) {
+            self.state = State::transmitting(style.clone(), offer);
+        }
+        Ok(style)
     }
 
     /// The answer to [`Event::Size`].
@@ -124,9 +138,9 @@ impl Session {
             unreachable!("sizes are asked for in the transmission phase");
         };
         match transmission.awaits {
-            Awaits::Size(header, command) => {
-                transmission.settled.size = size;
-                transmission.awaits = Awaits::Fresh(header, command);
+            Awaits::Size(request) => {
+                transmission.size = size;
+                transmission.awaits = Awaits::Fresh(request);
             }
             _ => unreachable!("a size that was not asked for"),
         }
@@ -146,68 +160,63 @@ impl Session {
     }
 }
 
+impl State {
+    fn transmitting(style: ReplyStyle, offer: &Offer) -> State {
+        let rights = Rights { may_write: !offer.device.read_only, may_resize: offer.is_resizable };
+        State::Transmission(Transmission { style, rights, size: offer.device.size, awaits: Awaits::Header })
+    }
+}
+
 impl Transmission {
     fn on_bytes(&mut self, shutting_down: bool, input: &mut BytesMut) -> Result<Event, Violation> {
         match std::mem::replace(&mut self.awaits, Awaits::Header) {
-            Awaits::Header => {
-                // A wrong magic is seen as early as possible.
-                let seen = input.len().min(4);
-                if input[..seen] != NBD_REQUEST_MAGIC.to_be_bytes()[..seen] {
-                    let mut start = [0; 4];
-                    start[..seen].copy_from_slice(&input[..seen]);
-                    return Err(Violation::RequestMagic(u32::from_be_bytes(start)));
-                }
-                let Some(bytes) = input.first_chunk::<REQUEST_BYTES>() else {
-                    return Ok(Event::Incomplete);
-                };
-                let header = Header::decode(bytes)?;
-                input.advance(REQUEST_BYTES);
-                self.on_header(shutting_down, header, input)
-            }
-            Awaits::Fresh(header, command) => Ok(self.admit(header, command, true, input)),
-            Awaits::Skip { left, cookie, failure } => Ok(self.skip(left, cookie, failure, input)),
-            Awaits::Size(..) | Awaits::Payload => {
+            Awaits::Header => self.on_header(shutting_down, input),
+            Awaits::Fresh(request) => Ok(self.admit(request, true, input)),
+            Awaits::Skip { left, request, failure } => Ok(self.skip(left, request, failure, input)),
+            Awaits::Size(_) | Awaits::Payload => {
                 unreachable!("the shell answers on_size or on_payload before it brings more bytes")
             }
         }
     }
 
-    fn on_header(&mut self, shutting_down: bool, header: Header, input: &mut BytesMut) -> Result<Event, Violation> {
-        if header.kind == NBD_CMD_DISC {
-            return Ok(Event::Disconnect);
-        }
-        if header.payload_bytes() > SKIPPED_BYTES_MAX {
-            return Err(Violation::PayloadTooLong(header.len));
-        }
-        let command = if shutting_down {
+    fn on_header(&mut self, shutting_down: bool, input: &mut BytesMut) -> Result<Event, Violation> {
+        let Some((header, rest)) = Header::decode(input, self.style.headers)? else { return Ok(Event::Incomplete) };
+        let Some((filter, rest)) = rest.split_at_checked(header.filter_bytes()) else { return Ok(Event::Incomplete) };
+        let request = if shutting_down {
             Err(Failure::new(NBD_ESHUTDOWN, "the server is shutting down"))
         } else {
-            header.command(self.settled.structured, self.settled.contexts).and_then(|command| {
-                check(&header, command, self.settled.read_only)?;
-                Ok(command)
-            })
+            let request = header.request(filter, &self.style);
+            request.and_then(|request| check(&header, &request, self.rights).map(|()| request))
         };
-        match command {
-            Ok(command) => Ok(self.admit(header, command, false, input)),
-            Err(failure) => Ok(self.skip(header.payload_bytes(), header.cookie, failure, input)),
+        let unread = header.payload_bytes - filter.len() as u64;
+        input.advance(input.len() - rest.len());
+        match request {
+            _ if header.kind == NBD_CMD_DISC => Ok(Event::Disconnect),
+            _ if unread > SKIPPED_BYTES_MAX.into() => Err(Violation::PayloadTooLong(header.len)),
+            Ok(request) => Ok(self.admit(request, false, input)),
+            Err(failure) => Ok(self.skip(unread, header.refused(), failure, input)),
         }
     }
 
     /// Looks at where the request lies (S3).
-    fn admit(&mut self, header: Header, command: Command, size_is_fresh: bool, input: &mut BytesMut) -> Event {
-        let inside = header.offset.checked_add(u64::from(header.len)).is_some_and(|end| end <= self.settled.size);
+    fn admit(&mut self, request: Request, size_is_fresh: bool, input: &mut BytesMut) -> Event {
+        if request.command == Command::Resize {
+            return Event::Request(request);
+        }
+        let inside = request.offset.checked_add(request.len).is_some_and(|end| end <= self.size);
         if !inside && !size_is_fresh {
-            self.awaits = Awaits::Size(header, command);
+            self.awaits = Awaits::Size(request);
             return Event::Size;
         }
         if !inside {
-            return self.skip(header.payload_bytes(), header.cookie, past_the_end(command), input);
+            let unread = if request.command == Command::Write { request.len } else { 0 };
+            let refused = Request { command: Command::Flush, len: 0, ..request };
+            return self.skip(unread, refused, past_the_end(request.command), input);
         }
-        let request = Request { cookie: header.cookie, command, offset: header.offset, len: header.len };
-        match command {
+        match request.command {
             Command::Flush => Event::Request(request),
             // "the behavior [..] is unspecified although the server SHOULD NOT disconnect".
-            _ if header.len == 0 => Event::Empty(request),
+            _ if request.len == 0 => Event::Empty(request),
             Command::Write => {
                 self.awaits = Awaits::Payload;
                 Event::Payload(request)
@@ -216,14 +225,14 @@ impl Transmission {
         }
     }
 
-    fn skip(&mut self, left: u32, cookie: u64, failure: Failure, input: &mut BytesMut) -> Event {
-        let here = left.min(u32::try_from(input.len()).unwrap_or(u32::MAX));
-        input.advance(here as usize);
-        let left = left - here;
+    fn skip(&mut self, left: u64, request: Request, failure: Failure, input: &mut BytesMut) -> Event {
+        let here = usize::try_from(left).unwrap_or(usize::MAX).min(input.len());
+        input.advance(here);
+        let left = left - here as u64;
         if left == 0 {
-            return Event::Refused { cookie, failure };
+            return Event::Refused { request, failure };
         }
-        self.awaits = Awaits::Skip { left, cookie, failure };
+        self.awaits = Awaits::Skip { left, request, failure };
         Event::Incomplete
     }
 }

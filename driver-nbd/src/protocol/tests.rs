@@ -1,11 +1,15 @@
 //! Golden bytes: what stands on the wire, spelled out by hand from the specification.
 
+mod extended;
+mod replies;
+mod tls;
+
 use super::spec::*;
 use super::*;
-use ashlar_types::{BlockError, DeviceInfo, Extent, LayerExtent, LayerId, LayerPlace};
+use ashlar_types::{DeviceInfo, LayerId};
 use bytes::{BufMut, BytesMut};
 
-const ALLOCATION: Contexts = Contexts { allocation: true, depth: false };
+const READ: Command = Command::Read { whole: false };
 const GREETING: &str = "4e42444d41474943 49484156454f5054 0003";
 
 fn hex(text: &str) -> Vec<u8> {
@@ -14,14 +18,38 @@ fn hex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
 }
 
-fn disk(read_only: bool) -> DeviceInfo {
-    DeviceInfo { size: 0x10_0000, read_only, description: "a disk".to_owned() }
+fn disk(read_only: bool) -> Offer {
+    let device = DeviceInfo { size: 0x10_0000, read_only, description: "a disk".to_owned() };
+    Offer { name: "d".to_owned(), device, is_resizable: false, snapshots: Vec::new() }
+}
+
+fn style(headers: Headers, contexts: &[Context]) -> ReplyStyle {
+    ReplyStyle { headers, contexts: contexts.to_vec() }
+}
+
+/// Of the first `count` contexts.
+fn status(one: bool, count: usize, by_layers: bool) -> Command {
+    Command::BlockStatus { one, contexts: ContextIds::all(&vec![Context::Allocation; count]), by_layers }
+}
+
+fn go() -> Vec<u8> {
+    [string("d"), vec![0, 0]].concat()
+}
+
+fn query(queries: &[&str]) -> Vec<u8> {
+    let mut data = [string("d"), (queries.len() as u32).to_be_bytes().to_vec()].concat();
+    queries.iter().for_each(|query| data.extend(string(query)));
+    data
 }
 
 /// A session after the client's flags, and what it has said since.
 fn haggling(client_flags: u32) -> (Session, BytesMut) {
+    haggling_with(Tls::Absent, client_flags)
+}
+
+fn haggling_with(tls: Tls, client_flags: u32) -> (Session, BytesMut) {
     let mut out = BytesMut::new();
-    let mut session = Session::new(&mut out);
+    let mut session = Session::new(tls, &mut out);
     assert_eq!(out, hex(GREETING));
     out.clear();
     let mut input = BytesMut::from(&client_flags.to_be_bytes()[..]);
@@ -51,10 +79,10 @@ fn answered(session: &mut Session, kind: u32, data: &[u8]) -> BytesMut {
 }
 
 /// Sends an option that names an export, which the shell has.
-fn opened(session: &mut Session, kind: u32, data: &[u8], info: &DeviceInfo) -> (Option<ReplyStyle>, BytesMut) {
+fn opened(session: &mut Session, kind: u32, data: &[u8], info: &Offer) -> (Option<ReplyStyle>, BytesMut) {
     let mut out = BytesMut::new();
     let event = session.on_bytes(&mut option(kind, data), &mut out).expect("a good option");
-    assert!(matches!(event, Event::Open(_)), "{event:?}");
+    assert!(matches!(event, Event::Open { .. }), "{event:?}");
     let style = session.on_opened(Ok(info), &mut out).expect("the export is there");
     (style, out)
 }
@@ -71,7 +99,7 @@ fn reply_types(mut out: &[u8]) -> Vec<u32> {
     types
 }
 
-fn transmitting(structured: bool, allocation: bool, info: &DeviceInfo) -> Session {
+fn transmitting(structured: bool, allocation: bool, info: &Offer) -> Session {
     let (mut session, _) = haggling(3);
     if structured {
         answered(&mut session, NBD_OPT_STRUCTURED_REPLY, &[]);
@@ -81,7 +109,7 @@ fn transmitting(structured: bool, allocation: bool, info: &DeviceInfo) -> Sessio
         opened(&mut session, NBD_OPT_SET_META_CONTEXT, &data, info);
     }
     let (style, _) = opened(&mut session, NBD_OPT_GO, &[string("d"), vec![0, 0]].concat(), info);
-    assert_eq!(style, Some(ReplyStyle { structured }));
+    assert_eq!(style.expect("transmitting").headers, if structured { Headers::Structured } else { Headers::Simple });
     session
 }
 
@@ -110,7 +138,7 @@ fn event(session: &mut Session, mut bytes: BytesMut, size: u64) -> Event {
 
 fn error_of(event: &Event) -> u32 {
     match event {
-        Event::Refused { cookie: 0xc00c1e, failure } => failure.error,
+        Event::Refused { request: Request { cookie: 0xc00c1e, .. }, failure } => failure.error,
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -120,8 +148,8 @@ fn export_name_is_answered_with_size_flags_and_padding_unless_waived() {
     for (client_flags, padding) in [(1, 124), (3, 0)] {
         let (mut session, _) = haggling(client_flags);
         let (style, out) = opened(&mut session, NBD_OPT_EXPORT_NAME, b"d", &disk(false));
-        assert_eq!(style, Some(ReplyStyle { structured: false }));
-        let mut expected = hex("0000000000100000 096d");
+        assert_eq!(style, Some(ReplyStyle::default()));
+        let mut expected = hex("0000000000100000 0d6d");
         expected.resize(10 + padding, 0);
         assert_eq!(out, expected);
     }
@@ -133,9 +161,9 @@ fn go_tells_all_that_was_asked_for() {
     assert_eq!(answered(&mut session, 8, &[]), hex("0003e889045565a9 00000008 00000001 00000000"));
     let wanted = hex("00000001 64 0004 0001 0002 0003 00ff");
     let (style, out) = opened(&mut session, NBD_OPT_GO, &wanted, &disk(false));
-    assert_eq!(style, Some(ReplyStyle { structured: true }));
+    assert_eq!(style, Some(self::style(Headers::Structured, &[])));
     let expected = [
-        "0003e889045565a9 00000007 00000003 0000000c 0000 0000000000100000 09ed",
+        "0003e889045565a9 00000007 00000003 0000000c 0000 0000000000100000 0ded",
         "0003e889045565a9 00000007 00000003 00000003 0001 64",
         "0003e889045565a9 00000007 00000003 00000008 0002 61206469736b",
         "0003e889045565a9 00000007 00000003 0000000e 0003 00000001 00001000 02000000",
@@ -150,7 +178,7 @@ fn info_leaves_the_handshake_going_and_tells_only_what_was_asked_for() {
     let (style, out) = opened(&mut session, NBD_OPT_INFO, &[string("d"), vec![0, 0]].concat(), &disk(true));
     assert_eq!(style, None);
     let expected = [
-        "0003e889045565a9 00000006 00000003 0000000c 0000 0000000000100000 010f",
+        "0003e889045565a9 00000006 00000003 0000000c 0000 0000000000100000 050f",
         "0003e889045565a9 00000006 00000001 00000000",
     ];
     assert_eq!(out, hex(&expected.concat()));
@@ -182,9 +210,9 @@ fn options_that_cannot_be_are_refused_and_the_next_one_is_heard() {
     let too_long = vec![0; OPTION_BYTES_MAX as usize + 1];
     let garbage = [string("d"), vec![0, 9]].concat();
     let cases: [(u32, &[u8], u32); 11] = [
-        (NBD_OPT_STARTTLS, &[], NBD_REP_ERR_UNSUP),
+        (NBD_OPT_STARTTLS, &[], NBD_REP_ERR_POLICY),
         (NBD_OPT_STARTTLS, b"x", NBD_REP_ERR_INVALID),
-        (11, &[], NBD_REP_ERR_UNSUP), // NBD_OPT_EXTENDED_HEADERS
+        (NBD_OPT_EXTENDED_HEADERS, b"x", NBD_REP_ERR_INVALID),
         (4, b"peek", NBD_REP_ERR_UNSUP),
         (0xffff_ffff, &too_long, NBD_REP_ERR_UNSUP),
         (NBD_OPT_LIST, b"x", NBD_REP_ERR_INVALID),
@@ -204,16 +232,25 @@ fn options_that_cannot_be_are_refused_and_the_next_one_is_heard() {
 fn an_option_longer_than_the_limit_passes_by_without_being_kept() {
     let (mut session, mut out) = haggling(3);
     let mut input = option(NBD_OPT_GO, &[]);
-    input[12..16].copy_from_slice(&u32::MAX.to_be_bytes());
-    let mut left = u64::from(u32::MAX);
+    input[12..16].copy_from_slice(&SKIPPED_OPTION_BYTES_MAX.to_be_bytes());
+    let mut left = u64::from(SKIPPED_OPTION_BYTES_MAX);
     while left > 0 {
         assert_eq!(session.on_bytes(&mut input, &mut out), Ok(Event::Incomplete));
         assert!(input.is_empty(), "S2");
-        let now = left.min(1 << 26);
+        let now = left.min(1 << 20);
         input.resize(now as usize, 0);
         left -= now;
     }
     assert_eq!(session.on_bytes(&mut input, &mut out), Ok(Event::Answered));
+    assert_eq!(reply_types(&out), [NBD_REP_ERR_TOO_BIG]);
+}
+
+#[test]
+fn an_option_that_claims_gigabytes_is_not_waited_for() {
+    let (mut session, mut out) = haggling(3);
+    let mut input = option(NBD_OPT_GO, &[]);
+    input[12..16].copy_from_slice(&u32::MAX.to_be_bytes());
+    assert_eq!(session.on_bytes(&mut input, &mut out), Ok(Event::Disconnect));
     assert_eq!(reply_types(&out), [NBD_REP_ERR_TOO_BIG]);
 }
 
@@ -228,23 +265,24 @@ fn exports_that_cannot_be_had_are_refused_with_the_reason() {
     for (refusal, expected) in refusals {
         let (mut session, mut out) = haggling(3);
         let go = option(NBD_OPT_GO, &[string("d"), vec![0, 0]].concat());
-        assert_eq!(session.on_bytes(&mut go.clone(), &mut out), Ok(Event::Open("d".to_owned())));
+        assert_eq!(
+            session.on_bytes(&mut go.clone(), &mut out),
+            Ok(Event::Open { name: "d".to_owned(), with_snapshots: false })
+        );
         assert_eq!(session.on_opened(Err(refusal.clone()), &mut out), Ok(None));
         assert_eq!(reply_types(&out), [expected]);
         assert!(out.ends_with(refusal.to_string().as_bytes()));
         let mut name = option(NBD_OPT_EXPORT_NAME, b"d");
-        assert_eq!(session.on_bytes(&mut name, &mut out), Ok(Event::Open("d".to_owned())));
+        assert_eq!(
+            session.on_bytes(&mut name, &mut out),
+            Ok(Event::Open { name: "d".to_owned(), with_snapshots: false })
+        );
         assert_eq!(session.on_opened(Err(refusal.clone()), &mut out), Err(Violation::ExportRefused(refusal)));
     }
 }
 
 #[test]
 fn contexts_are_selected_by_exact_name_and_for_one_export() {
-    let query = |queries: &[&str]| {
-        let mut data = [string("d"), (queries.len() as u32).to_be_bytes().to_vec()].concat();
-        queries.iter().for_each(|query| data.extend(string(query)));
-        data
-    };
     let found = |contexts: usize| {
         let replies = std::iter::repeat_n(NBD_REP_META_CONTEXT, contexts);
         replies.chain([NBD_REP_ACK]).collect::<Vec<u32>>()
@@ -277,7 +315,7 @@ fn contexts_are_selected_by_exact_name_and_for_one_export() {
     assert_eq!(out, hex(&golden.concat()));
     let (_, out) = opened(&mut session, NBD_OPT_SET_META_CONTEXT, &query(&["qemu:allocation-depth"]), &disk(false));
     let golden = [
-        "0003e889045565a9 0000000a 00000004 00000019 00000002 71656d753a616c6c6f636174696f6e2d6465707468",
+        "0003e889045565a9 0000000a 00000004 00000019 00000001 71656d753a616c6c6f636174696f6e2d6465707468",
         "0003e889045565a9 0000000a 00000001 00000000",
     ];
     assert_eq!(out, hex(&golden.concat()));
@@ -300,7 +338,7 @@ fn a_failed_selection_deselects() {
 #[test]
 fn garbage_ends_the_connection_at_its_first_wrong_byte() {
     let mut out = BytesMut::new();
-    let mut session = Session::new(&mut out);
+    let mut session = Session::new(Tls::Absent, &mut out);
     let mut flags = BytesMut::from(&[0, 0, 0, 4][..]);
     assert_eq!(session.on_bytes(&mut flags, &mut out), Err(Violation::ClientFlags(4)));
     let (mut session, mut out) = haggling(3);
@@ -314,7 +352,7 @@ fn garbage_ends_the_connection_at_its_first_wrong_byte() {
     assert_eq!(session.on_bytes(&mut reply, &mut out), Err(Violation::RequestMagic(0x6700_0000)));
     let mut session = transmitting(true, false, &disk(false));
     let mut huge = request(0, NBD_CMD_WRITE, 0, SKIPPED_BYTES_MAX + 1);
-    assert_eq!(session.on_bytes(&mut huge, &mut out), Err(Violation::PayloadTooLong(SKIPPED_BYTES_MAX + 1)));
+    assert_eq!(session.on_bytes(&mut huge, &mut out), Err(Violation::PayloadTooLong(u64::from(SKIPPED_BYTES_MAX) + 1)));
 }
 
 #[test]
@@ -323,12 +361,14 @@ fn requests_are_admitted_or_refused_as_specified() {
     let ok = |command, offset, len| Event::Request(Request { cookie: 0xc00c1e, command, offset, len });
     let mut session = transmitting(true, true, &disk(false));
     let mut ask = |flags, kind, offset, len| event(&mut session, request(flags, kind, offset, len), SIZE);
-    assert_eq!(ask(NBD_CMD_FLAG_FUA | NBD_CMD_FLAG_DF, 0, 1, 3), ok(Command::Read, 1, 3));
+    assert_eq!(ask(NBD_CMD_FLAG_FUA | NBD_CMD_FLAG_DF, 0, 1, 3), ok(Command::Read { whole: true }, 1, 3));
+    assert_eq!(ask(0, NBD_CMD_CACHE, 1, 3), ok(Command::Cache, 1, 3));
+    assert_eq!(ask(16, NBD_CMD_WRITE_ZEROES, 0, 8), ok(Command::WriteZeroes { keep_allocated: false }, 0, 8));
     assert_eq!(ask(1, NBD_CMD_FLUSH, 0, 0), ok(Command::Flush, 0, 0));
     assert_eq!(ask(1, NBD_CMD_TRIM, SIZE - 1, 1), ok(Command::Trim, SIZE - 1, 1));
     assert_eq!(ask(2, NBD_CMD_WRITE_ZEROES, 0, 8), ok(Command::WriteZeroes { keep_allocated: true }, 0, 8));
     assert_eq!(ask(0, NBD_CMD_WRITE_ZEROES, 0, 8), ok(Command::WriteZeroes { keep_allocated: false }, 0, 8));
-    assert_eq!(ask(8, NBD_CMD_BLOCK_STATUS, 0, 8), ok(Command::BlockStatus { one: true, contexts: ALLOCATION }, 0, 8));
+    assert_eq!(ask(8, NBD_CMD_BLOCK_STATUS, 0, 8), ok(status(true, 1, false), 0, 8));
     assert!(matches!(ask(0, NBD_CMD_READ, SIZE, 0), Event::Empty(_)));
     assert_eq!(ask(0, NBD_CMD_DISC, 0, 0), Event::Disconnect);
     let refused = [
@@ -340,11 +380,14 @@ fn requests_are_admitted_or_refused_as_specified() {
         (NBD_CMD_FLAG_NO_HOLE, NBD_CMD_READ, 0, 1, NBD_EINVAL),
         (0, NBD_CMD_TRIM, SIZE, 1, NBD_EINVAL),
         (0, NBD_CMD_WRITE_ZEROES, SIZE, 1, NBD_ENOSPC),
-        (NBD_CMD_FLAG_FAST_ZERO, NBD_CMD_WRITE_ZEROES, 0, 1, NBD_ENOTSUP),
+        (NBD_CMD_FLAG_FAST_ZERO | NBD_CMD_FLAG_NO_HOLE, NBD_CMD_WRITE_ZEROES, 0, 1, NBD_ENOTSUP),
         (0, NBD_CMD_FLUSH, 1, 0, NBD_EINVAL),
         (0, NBD_CMD_BLOCK_STATUS, 0, 0, NBD_EINVAL),
         (0, NBD_CMD_BLOCK_STATUS, SIZE, 1, NBD_EINVAL),
-        (0, 5, 0, 512, NBD_EINVAL), // NBD_CMD_CACHE
+        (0, NBD_CMD_CACHE, SIZE, 512, NBD_EINVAL),
+        (NBD_CMD_FLAG_DF, NBD_CMD_CACHE, 0, 512, NBD_EINVAL),
+        (NBD_CMD_FLAG_PAYLOAD_LEN, NBD_CMD_BLOCK_STATUS, 0, 12, NBD_EINVAL),
+        (0, NBD_CMD_RESIZE, 2 * SIZE, 0, NBD_EINVAL),
         (0, 99, 0, 512, NBD_EINVAL),
         (1 << 15, NBD_CMD_FLUSH, 0, 0, NBD_EINVAL),
     ];
@@ -354,7 +397,7 @@ fn requests_are_admitted_or_refused_as_specified() {
     let mut simple = transmitting(false, false, &disk(false));
     assert_eq!(error_of(&event(&mut simple, request(NBD_CMD_FLAG_DF, 0, 0, 1), SIZE)), NBD_EINVAL);
     let mut frozen = transmitting(true, true, &disk(true));
-    for kind in [NBD_CMD_TRIM, NBD_CMD_WRITE_ZEROES] {
+    for kind in [NBD_CMD_TRIM, NBD_CMD_WRITE_ZEROES, NBD_CMD_RESIZE] {
         assert_eq!(error_of(&event(&mut frozen, request(0, kind, SIZE, 1), SIZE)), NBD_EPERM);
     }
 }
@@ -408,108 +451,11 @@ fn after_shutdown_everything_is_refused_and_disconnecting_still_works() {
 }
 
 #[test]
-fn replies_are_these_bytes() {
-    let read = Request { cookie: 0x0102_0304_0506_0708, command: Command::Read, offset: 0x1000, len: 0x200 };
-    let status = Request { command: Command::BlockStatus { one: false, contexts: ALLOCATION }, len: 0x3000, ..read };
-    let one = Request { command: Command::BlockStatus { one: true, contexts: ALLOCATION }, ..status };
-    let both = Contexts { allocation: true, depth: true };
-    let both = Request { command: Command::BlockStatus { one: false, contexts: both }, ..status };
-    let depth = Contexts { allocation: false, depth: true };
-    let depth = Request { command: Command::BlockStatus { one: false, contexts: depth }, ..status };
-    let layer = |depth| Some(LayerPlace { id: LayerId(1), depth });
-    let layers = [
-        LayerExtent { len: 0x1000, layer: layer(0), has_data: false },
-        LayerExtent { len: 0x1000, layer: None, has_data: false },
-        LayerExtent { len: 0x9000, layer: layer(2), has_data: true },
-    ];
-    let flush = Request { command: Command::Flush, ..read };
-    let extents = [
-        Extent { len: 0x1000, allocated: true, zero: false },
-        Extent { len: 0x1000, allocated: false, zero: true },
-        Extent { len: 0x9000, allocated: true, zero: true },
-    ];
-    let (simple, structured) = (ReplyStyle { structured: false }, ReplyStyle { structured: true });
-    let failure = Failure::new(NBD_EPERM, "no");
-    let say = |speak: &dyn Fn(&mut BytesMut)| {
-        let mut out = BytesMut::new();
-        speak(&mut out);
-        out
-    };
-    let cases = [
-        (say(&|out| simple.done(&flush, out)), "67446698 00000000 0102030405060708"),
-        (say(&|out| simple.data_header(&read, out)), "67446698 00000000 0102030405060708"),
-        (say(&|out| simple.failure(read.cookie, &failure, out)), "67446698 00000001 0102030405060708"),
-        (say(&|out| structured.done(&flush, out)), "67446698 00000000 0102030405060708"),
-        (say(&|out| structured.done(&read, out)), "668e33ef 0001 0000 0102030405060708 00000000"),
-        (
-            say(&|out| structured.data_header(&read, out)),
-            "668e33ef 0001 0001 0102030405060708 00000208 0000000000001000",
-        ),
-        (
-            say(&|out| structured.failure(read.cookie, &failure, out)),
-            "668e33ef 0001 8001 0102030405060708 00000008 00000001 0002 6e6f",
-        ),
-        (
-            say(&|out| structured.block_status(&status, &extents, out)),
-            "668e33ef 0001 0005 0102030405060708 0000001c 00000001 \
-             00001000 00000000 00001000 00000003 00001000 00000002",
-        ),
-        (
-            say(&|out| structured.block_status(&one, &extents, out)),
-            "668e33ef 0001 0005 0102030405060708 0000000c 00000001 00001000 00000000",
-        ),
-        (
-            say(&|out| structured.layers_status(&depth, &layers, out)),
-            "668e33ef 0001 0005 0102030405060708 0000001c 00000002 \
-             00001000 00000001 00001000 00000000 00001000 00000003",
-        ),
-        (
-            say(&|out| structured.layers_status(&both, &layers, out)),
-            "668e33ef 0000 0005 0102030405060708 00000014 00000001 00002000 00000003 00001000 00000000 \
-             668e33ef 0001 0005 0102030405060708 0000001c 00000002 \
-             00001000 00000001 00001000 00000000 00001000 00000003",
-        ),
-    ];
-    for (bytes, expected) in cases {
-        assert_eq!(bytes, hex(expected));
-    }
-}
-
-#[test]
-fn status_of_a_shredded_range_is_cut_short() {
-    let shreds: Vec<Extent> =
-        (0..DESCRIPTORS_MAX + 9).map(|number| Extent { len: 512, allocated: number % 2 == 0, zero: false }).collect();
-    let status = Request {
-        cookie: 1,
-        command: Command::BlockStatus { one: false, contexts: ALLOCATION },
-        offset: 0,
-        len: u32::MAX,
-    };
-    let mut out = BytesMut::new();
-    ReplyStyle { structured: true }.block_status(&status, &shreds, &mut out);
-    assert_eq!(out.len(), 20 + 4 + 8 * DESCRIPTORS_MAX);
-    out.clear();
-    let longer_than_a_descriptor = [Extent { len: 1 << 40, allocated: false, zero: true }];
-    ReplyStyle { structured: true }.block_status(&status, &longer_than_a_descriptor, &mut out);
-    assert_eq!(out[24..28], u32::MAX.to_be_bytes());
-}
-
-#[test]
-fn the_devices_errors_have_their_numbers() {
-    let medium = BlockError::Medium { detail: "x".repeat(5000) };
-    let cases = [
-        (BlockError::NoSpace, Command::Write, NBD_ENOSPC),
-        (BlockError::ReadOnly, Command::Write, NBD_EPERM),
-        (BlockError::OutOfRange, Command::Write, NBD_ENOSPC),
-        (BlockError::OutOfRange, Command::Read, NBD_EINVAL),
-        (BlockError::Fenced, Command::Write, NBD_EIO),
-        (medium.clone(), Command::Read, NBD_EIO),
-        (BlockError::ShuttingDown, Command::Read, NBD_ESHUTDOWN),
-    ];
-    for (error, command, expected) in cases {
-        assert_eq!(Failure::from_device(&error, command).error, expected, "{error:?}");
-    }
-    let mut out = BytesMut::new();
-    ReplyStyle { structured: true }.failure(1, &Failure::from_device(&medium, Command::Read), &mut out);
-    assert!(out.len() < 600, "a long text is cut");
+fn a_resizable_export_says_so_and_takes_a_size_beyond_its_end() {
+    let (mut session, _) = haggling(3);
+    let (_, out) = opened(&mut session, NBD_OPT_EXPORT_NAME, b"d", &Offer { is_resizable: true, ..disk(false) });
+    assert_eq!(out, hex("0000000000100000 0f6d"));
+    let resize = Request { cookie: 0xc00c1e, command: Command::Resize, offset: 1 << 40, len: 0 };
+    assert_eq!(event(&mut session, request(0, NBD_CMD_RESIZE, 1 << 40, 0), 0), Event::Request(resize));
+    assert_eq!(error_of(&event(&mut session, request(0, NBD_CMD_RESIZE, 1 << 40, 1), 0)), NBD_EINVAL);
 }

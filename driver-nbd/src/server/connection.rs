@@ -1,118 +1,192 @@
 //! One connection's life: the handshake within its time, then a reader and a writer until either ends.
 
 use super::accounts::Seat;
+use super::export::{Export, Peer, offer};
 use super::flight::{Flight, WriterSide};
+use super::handover::Parked;
+use super::link::{Link, Outlet};
 use super::reader::{Ended, Reader};
 use super::registry::Place;
+use super::tls::TlsServer;
 use super::writer::write_replies;
 use super::{OpenError, Shared};
-use crate::protocol::{Event, ReplyStyle, Session};
-use ashlar_types::BlockDevice;
+use crate::protocol::{Event, Offer, ReplyStyle, Session, Tls, Violation};
 use bytes::BytesMut;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 /// Room for options; grows for long ones, never beyond one option's largest.
 const HANDSHAKE_BYTES: usize = 1024;
 /// How long a client that was told of the end may go on talking.
 const CLOSING_TIME: Duration = Duration::from_secs(1);
 
-pub(super) async fn serve<R, W>(shared: Arc<Shared>, place: Place, mut read: R, mut write: W)
-where
-    R: AsyncRead + Unpin,
-    W: AsyncWrite + Unpin + Send + 'static,
-{
-    let handshake = shake_hands(&shared, &place, &mut read, &mut write);
-    let Ok(outcome) = tokio::time::timeout(shared.limits.handshake_time, handshake).await else {
-        tracing::debug!("an NBD handshake took too long");
-        return;
+/// `shaking`: of [`Shared::handshakes`].
+pub(super) async fn serve(
+    shared: Arc<Shared>,
+    place: Place,
+    link: Link,
+    tls: Option<TlsServer>,
+    shaking: watch::Receiver<()>,
+) {
+    let handshake = async {
+        let mut out = BytesMut::with_capacity(HANDSHAKE_BYTES);
+        let session = Session::new(if tls.is_some() { Tls::Required } else { Tls::Absent }, &mut out);
+        let input = BytesMut::with_capacity(HANDSHAKE_BYTES);
+        let haggling = Haggling { shared: &shared, place: &place, session, input, out, opened: None };
+        // In a box, so that an established connection does not keep the room of a TLS handshake.
+        Box::pin(haggling.run(link, tls)).await
     };
+    let outcome = tokio::select! {
+        outcome = timeout(shared.limits.handshake_time, handshake) => outcome,
+        () = shared.parking() => return,
+    };
+    drop(shaking);
     match outcome {
-        Ok(established) => {
-            let name = established.name.clone();
-            tracing::debug!(volume = %name, "NBD client connected");
-            let reason = transmit(&shared, &place, established, read, write).await;
-            match &reason {
-                Ended::Violation(violation) => tracing::info!(volume = %name, %violation, "NBD connection closed"),
-                Ended::Stalled => tracing::info!(volume = %name, %reason, "NBD connection closed"),
-                other => tracing::debug!(volume = %name, reason = %other, "NBD connection ended"),
-            }
-        }
-        Err(reason) => {
-            tracing::debug!(%reason, "NBD handshake ended");
-            place.leave();
-            close(read, write).await;
-        }
+        Ok(Some((link, established))) => transmit(shared, place, link, established).await,
+        Ok(None) => {}
+        Err(_) => tracing::debug!("an NBD handshake took too long"),
     }
 }
 
-struct Established {
-    name: String,
-    device: Arc<dyn BlockDevice>,
+pub(super) struct Established {
+    export: Arc<dyn Export>,
     seat: Seat,
     session: Session,
     input: BytesMut,
     style: ReplyStyle,
 }
 
-async fn shake_hands<R, W>(shared: &Shared, place: &Place, read: &mut R, write: &mut W) -> Result<Established, Ended>
-where
-    R: AsyncRead + Unpin,
-    W: AsyncWrite + Unpin,
-{
-    let mut shutdown = shared.shutdown.subscribe();
-    let mut input = BytesMut::with_capacity(HANDSHAKE_BYTES);
-    let mut out = BytesMut::with_capacity(HANDSHAKE_BYTES);
-    let mut session = Session::new(&mut out);
-    // The options of one client name one export, again and again: it is opened once.
-    let mut opened: Option<(String, Arc<dyn BlockDevice>)> = None;
-    loop {
-        send(write, &mut out).await?;
-        if *shutdown.borrow_and_update() {
-            session.on_shutdown();
-        }
-        match session.on_bytes(&mut input, &mut out)? {
-            Event::Incomplete => {
-                input.reserve(HANDSHAKE_BYTES);
-                if read.read_buf(&mut input).await? == 0 {
-                    return Err(if input.is_empty() { Ended::Closed } else { Ended::CutOff });
+impl Established {
+    pub fn of_parked(shared: &Shared, parked: Parked, export: Arc<dyn Export>) -> Result<Established, OpenError> {
+        let offer = offer(&*export, Vec::new());
+        let (seat, session) = (seat(shared, &offer.name)?, Session::resume(parked.style.clone(), &offer));
+        Ok(Established { export, seat, session, input: parked.input[..].into(), style: parked.style })
+    }
+}
+
+struct Haggling<'a> {
+    shared: &'a Shared,
+    place: &'a Place,
+    session: Session,
+    input: BytesMut,
+    out: BytesMut,
+    /// The options of one client name one export, again and again: it is opened once.
+    opened: Option<(String, Arc<dyn Export>)>,
+}
+
+enum Haggled {
+    StartTls,
+    Go(Arc<dyn Export>, Seat, ReplyStyle),
+}
+
+impl Haggling<'_> {
+    async fn run(mut self, mut link: Link, tls: Option<TlsServer>) -> Option<(Link, Established)> {
+        loop {
+            match self.options(&mut link).await {
+                Ok(Haggled::Go(export, seat, style)) => {
+                    return Some((link, Established { export, seat, session: self.session, input: self.input, style }));
                 }
-                place.expose();
+                Ok(Haggled::StartTls) => {
+                    let tls = tls.as_ref().expect("the session starts TLS only where it is required");
+                    let peer = link.peer.clone();
+                    let accepted = timeout(self.shared.limits.handshake_silence, tls.accept(link)).await.ok()?;
+                    link = accepted
+                        .inspect_err(|error| tracing::info!(%peer, %error, "TLS of an NBD client failed"))
+                        .ok()?;
+                }
+                Err(reason) => {
+                    tracing::debug!(%reason, "NBD handshake ended");
+                    self.opened = None;
+                    self.place.leave();
+                    close(link).await;
+                    return None;
+                }
             }
-            Event::Answered => {}
-            Event::List => {
-                let entries = shared.exports.list().await;
-                let pairs = entries
-                    .as_ref()
-                    .map(|entries| entries.iter().map(|entry| (entry.name.as_str(), entry.description.as_str())));
-                session.on_exports(pairs.map_err(OpenError::clone), &mut out);
+        }
+    }
+
+    async fn options(&mut self, link: &mut Link) -> Result<Haggled, Ended> {
+        loop {
+            self.send(link).await?;
+            if *self.shared.shutdown.borrow() {
+                self.session.on_shutdown();
             }
-            Event::Open(name) => {
-                place.keep();
-                let device = match opened.take() {
-                    Some((known, device)) if known == name => Ok(device),
-                    _ => shared.exports.open(&name).await,
-                };
-                let seated = device.and_then(|device| Ok((seat(shared, &name)?, device)));
-                let info = seated.as_ref().map(|(_, device)| device.info());
-                let style = session.on_opened(info.as_ref().map_err(|error| (*error).clone()), &mut out)?;
-                match (style, seated) {
-                    (Some(style), Ok((seat, device))) => {
-                        send(write, &mut out).await?;
-                        return Ok(Established { name, device, seat, session, input, style });
+            match self.session.on_bytes(&mut self.input, &mut self.out)? {
+                Event::Incomplete => self.receive(link).await?,
+                Event::Answered => {}
+                Event::List => {
+                    let entries = self.shared.exports.list(&link.peer).await;
+                    let pairs = entries
+                        .as_ref()
+                        .map(|entries| entries.iter().map(|entry| (entry.name.as_str(), entry.description.as_str())));
+                    self.session.on_exports(pairs.map_err(OpenError::clone), &mut self.out);
+                }
+                Event::Open { name, with_snapshots } => {
+                    self.place.keep();
+                    let found = self.open(name, with_snapshots, &link.peer).await;
+                    let offer = found.as_ref().map(|(_, _, offer)| offer).map_err(OpenError::clone);
+                    if let (Some(style), Ok((export, seat, _))) = (self.session.on_opened(offer, &mut self.out)?, found)
+                    {
+                        self.send(link).await?;
+                        return Ok(Haggled::Go(export, seat, style));
                     }
-                    (_, seated) => opened = seated.ok().map(|(_, device)| (name, device)),
+                    self.place.expose();
                 }
-                place.expose();
+                Event::StartTls => {
+                    self.send(link).await?;
+                    // Whoever is on the path may have put it there.
+                    return if self.input.is_empty() {
+                        Ok(Haggled::StartTls)
+                    } else {
+                        Err(Violation::PlainTextAfterStartTls.into())
+                    };
+                }
+                Event::Disconnect => {
+                    self.send(link).await?;
+                    return Err(Ended::Disconnected);
+                }
+                event => unreachable!("{event:?} belongs to the transmission phase"),
             }
-            Event::Disconnect => {
-                send(write, &mut out).await?;
-                return Err(Ended::Disconnected);
-            }
-            event => unreachable!("{event:?} belongs to the transmission phase"),
         }
+    }
+
+    async fn open(
+        &mut self,
+        name: String,
+        with_snapshots: bool,
+        peer: &Peer,
+    ) -> Result<(Arc<dyn Export>, Seat, Offer), OpenError> {
+        let export = match self.opened.take() {
+            Some((known, export)) if known == name => export,
+            _ => self.shared.exports.open(&name, peer).await?,
+        };
+        self.opened = Some((name, export.clone()));
+        let snapshots = if with_snapshots { export.snapshots().await? } else { Vec::new() };
+        let offer = offer(&*export, snapshots);
+        Ok((export, seat(self.shared, &offer.name)?, offer))
+    }
+
+    async fn receive(&mut self, link: &mut Link) -> Result<(), Ended> {
+        self.input.reserve(HANDSHAKE_BYTES);
+        let received = timeout(self.shared.limits.handshake_silence, link.read.read_buf(&mut self.input)).await;
+        if received.map_err(|_| Ended::Silent)?? == 0 {
+            return Err(if self.input.is_empty() { Ended::Closed } else { Ended::CutOff });
+        }
+        self.place.expose();
+        Ok(())
+    }
+
+    async fn send(&mut self, link: &mut Link) -> Result<(), Ended> {
+        if !self.out.is_empty() {
+            link.write.write_all(&self.out).await?;
+            link.write.flush().await?;
+            self.out.clear();
+        }
+        Ok(())
     }
 }
 
@@ -125,44 +199,55 @@ fn seat(shared: &Shared, name: &str) -> Result<Seat, OpenError> {
     })
 }
 
-async fn send<W: AsyncWrite + Unpin>(write: &mut W, out: &mut BytesMut) -> Result<(), Ended> {
-    if !out.is_empty() {
-        write.write_all(out).await?;
-        out.clear();
+/// The transmission phase.
+pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, established: Established) {
+    let Established { export, seat, session, input, style } = established;
+    let (name, peer, limits) = (export.name(), link.peer.clone(), &shared.limits);
+    tracing::debug!(volume = %name, %peer, "NBD client connected");
+    let flight = Arc::new(Flight::new(limits.requests_max, limits.payload_bytes_max, seat));
+    let (device, completions) = (export.device(), flight.clone());
+    let reader = Reader {
+        socket: link.read,
+        session,
+        input,
+        export,
+        device,
+        completions,
+        flight: &flight,
+        place: &place,
+        shared: &shared,
+    };
+    let reason = tokio::select! {
+        reason = read_and_write(reader, link.write, link.peer, style) => reason,
+        () = shared.held_up(&flight) => Ended::HeldUp,
+    };
+    match reason {
+        Ended::Violation(_) | Ended::Stalled | Ended::HeldUp | Ended::Revoked => {
+            tracing::info!(volume = %name, %peer, %reason, "NBD connection closed");
+        }
+        _ => tracing::debug!(volume = %name, %peer, %reason, "NBD connection ended"),
     }
-    Ok(())
 }
 
-/// The transmission phase. Whichever way it ends, a client that still listens gets the replies that are owed.
-async fn transmit<R, W>(shared: &Shared, place: &Place, established: Established, socket: R, mut write: W) -> Ended
-where
-    R: AsyncRead + Unpin,
-    W: AsyncWrite + Unpin + Send + 'static,
-{
-    let Established { device, seat, session, input, style, .. } = established;
-    let limits = &shared.limits;
-    let flight = Arc::new(Flight::new(limits.requests_max, limits.payload_bytes_max, seat));
+/// Whichever way it ends, a client that still listens gets the replies that are owed.
+async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer: Peer, style: ReplyStyle) -> Ended {
+    let Reader { shared, flight, place, .. } = reader;
     // A task of its own: with reader and writer in one, a request took more CPU (tests/throughput.rs, one run each on a busy
     // machine, compared with nbdkit's in the same run). In a set so that it ends with this task, should that be aborted.
     let mut writer = JoinSet::new();
     writer.spawn({
-        let (side, stall_time) = (WriterSide(flight.clone()), limits.stall_time);
+        let (side, style, stall_time) = (WriterSide(flight.clone()), style.clone(), shared.limits.stall_time);
         async move {
-            write_replies(&side.0, style, stall_time, &mut write).await?;
-            Ok::<W, Ended>(write)
+            write_replies(&side.0, &style, stall_time, &mut write).await?;
+            Ok::<_, Ended>(write)
         }
     });
-    let mut shutdown = shared.shutdown.subscribe();
-    let (completions, stall_time) = (flight.clone(), limits.stall_time);
-    let mut reader =
-        Reader { socket, session, input, device: &device, completions, flight: &flight, place, stall_time };
-    let shutting_down = async move {
-        // An error means that the server is gone, which is a shutdown too.
-        let _ = shutdown.wait_for(|shutdown| *shutdown).await;
-    };
-    let linger = async { tokio::time::sleep(shared.limits.shutdown_linger).await };
+    let export = reader.export.clone();
     let ended = tokio::select! {
-        ended = reader.read_requests(shutting_down, linger) => ended,
+        // Before the first request too: a handshake may have opened the export a while ago.
+        biased;
+        () = export.revoked() => Ended::Revoked,
+        ended = reader.read_requests() => ended,
         failed = writer.join_next() => match failed {
             Some(Ok(Err(ended))) => return ended,
             Some(Err(_)) | None => return Ended::Shutdown, // the runtime is going down
@@ -175,22 +260,34 @@ where
     // A client that ended the connection may still listen, or may be gone: who knows, if the device takes long to answer?
     place.leave();
     flight.reader_is_done();
-    let written = writer.join_next().await;
-    let Reader { socket, .. } = reader;
-    drop(device); // whoever waits for it need not wait for the client's manners
-    if let Some(Ok(Ok(write))) = written {
-        close(socket, write).await;
+    let Some(Ok(Ok(mut write))) = writer.join_next().await else { return ended };
+    let (name, grant) = (export.name(), export.grant());
+    let (read, input) = reader.into_input();
+    drop(export); // whoever waits for it need not wait for the client's manners
+    match ended {
+        // Its client sends again what was not answered. Nobody waits for it to close.
+        Ended::Parked if peer.tls.is_some() => drop(write.shutdown().await),
+        Ended::Parked => match write.into_socket() {
+            Ok(socket) => {
+                let parked = Parked { export: name, grant, peer, style, input: input.to_vec() };
+                shared.parked.lock().expect("nobody panics with it").push((socket, parked));
+            }
+            Err(error) => tracing::warn!(volume = %name, %peer, %error, "an NBD connection can't be handed over"),
+        },
+        _ => tokio::select! {
+            () = close(Link { read, write, peer }) => {}
+            () = shared.parking() => {}
+        },
     }
     ended
 }
 
 /// Closes so that what was said last arrives: closing with input unread would reset the connection and take replies along
 /// that the client has not read yet. Nothing can go wrong here that still matters.
-async fn close<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(mut read: R, mut write: W) {
-    let _ = write.shutdown().await;
-    let _ = tokio::time::timeout(CLOSING_TIME, async move {
-        let mut unread = [0; 4096];
-        while read.read(&mut unread).await.is_ok_and(|count| count > 0) {}
+async fn close(mut link: Link) {
+    let _ = timeout(CLOSING_TIME, async move {
+        let _ = link.write.shutdown().await;
+        let _ = tokio::io::copy(&mut link.read, &mut tokio::io::sink()).await;
     })
     .await;
 }

@@ -10,11 +10,12 @@
 //! One lock per connection, held for a push or a swap; completions come from any thread and never wait for the client.
 
 use super::accounts::Seat;
-use crate::protocol::spec::{BLOCK_SIZE_PREFERRED, DESCRIPTORS_MAX};
+use crate::protocol::spec::{BLOCK_SIZE_PREFERRED, DESCRIPTORS_MAX, PAYLOAD_BYTES_MAX};
 use crate::protocol::{Command, Failure, Request};
 use ashlar_types::{BlockError, BlockReply, Completions, Extent, LayerExtent};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
@@ -42,6 +43,8 @@ pub(super) struct Flight {
     bytes_max: usize,
     seat: Seat,
     state: Mutex<State>,
+    /// One of the taken slots waits for its payload, and so is not at the device.
+    is_receiving: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -79,18 +82,18 @@ enum Counted {
     Pooled(usize),
 }
 
-/// Bytes of an extent, as the device gives it and as the reply has it.
-const EXTENT_BYTES: usize = size_of::<Extent>() + 8;
-/// The same where it is told which layer has it, of two contexts at most.
-const LAYER_EXTENT_BYTES: usize = size_of::<LayerExtent>() + 16;
+/// Bytes of an extent in a reply, at most, for each context.
+const DESCRIPTOR_BYTES: usize = 16;
 
 /// What a request may keep in memory: its payload, in whichever direction, or the extents of its range.
 fn memory_bytes(request: &Request) -> usize {
     match request.command {
-        Command::Read | Command::Write => request.len as usize,
-        Command::BlockStatus { contexts, .. } if contexts.depth => extents_max(request) * LAYER_EXTENT_BYTES,
-        Command::BlockStatus { .. } => extents_max(request) * EXTENT_BYTES,
-        Command::Flush | Command::Trim | Command::WriteZeroes { .. } => 0,
+        Command::Read { .. } | Command::Write | Command::Cache => request.len.min(PAYLOAD_BYTES_MAX.into()) as usize,
+        Command::BlockStatus { contexts, by_layers, .. } => {
+            let of_device = if by_layers { size_of::<LayerExtent>() } else { size_of::<Extent>() };
+            extents_max(request) * (of_device + contexts.count() * DESCRIPTOR_BYTES)
+        }
+        Command::Flush | Command::Trim | Command::WriteZeroes { .. } | Command::Resize => 0,
     }
 }
 
@@ -98,13 +101,19 @@ fn memory_bytes(request: &Request) -> usize {
 fn extents_max(request: &Request) -> usize {
     match request.command {
         Command::BlockStatus { one: true, .. } => 1,
-        _ => (request.len.div_ceil(BLOCK_SIZE_PREFERRED) as usize + 1).min(DESCRIPTORS_MAX),
+        _ => (request.len.div_ceil(BLOCK_SIZE_PREFERRED.into()) + 1).min(DESCRIPTORS_MAX as u64) as usize,
     }
 }
 
 impl Flight {
     pub fn new(requests_max: usize, bytes_max: usize, seat: Seat) -> Flight {
-        Flight { requests_max: requests_max.max(1), bytes_max, seat, state: Mutex::default() }
+        Flight {
+            requests_max: requests_max.max(1),
+            bytes_max,
+            seat,
+            state: Mutex::default(),
+            is_receiving: AtomicBool::new(false),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -150,6 +159,16 @@ impl Flight {
     /// Whether it has something that others may wait for.
     pub fn holds_pooled(&self) -> bool {
         self.state().pooled > 0
+    }
+
+    pub fn set_receiving(&self, is_receiving: bool) {
+        self.is_receiving.store(is_receiving, Ordering::Relaxed);
+    }
+
+    /// If not, and the connection is not at rest, it waits for a client.
+    pub fn waits_for_device(&self) -> bool {
+        let taken = self.state().slots.iter().filter(|slot| matches!(slot, Slot::Taken(_))).count();
+        taken > usize::from(self.is_receiving.load(Ordering::Relaxed))
     }
 
     /// No more requests; the writer ends when it has answered all there are.
@@ -344,14 +363,14 @@ impl Completions for Flight {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::Contexts;
+    use crate::protocol::{Context as Meta, ContextIds};
     use crate::server::accounts::Accounts;
     use std::task::Context;
 
     const MIB: usize = 1 << 20;
 
     fn read(len: usize) -> Request {
-        Request { cookie: 0, command: Command::Read, offset: 0, len: u32::try_from(len).expect("a short read") }
+        Request { cookie: 0, command: Command::Read { whole: false }, offset: 0, len: len as u64 }
     }
 
     /// So many connections of an export that has so many bytes to share.
@@ -385,13 +404,18 @@ mod tests {
     #[test]
     fn block_status_is_kept_no_longer_than_its_reply_and_charged() {
         let flight = flights(1, MIB).remove(0);
-        let contexts = Contexts { allocation: true, depth: false };
-        let status = |one, len| Request { cookie: 0, command: Command::BlockStatus { one, contexts }, offset: 0, len };
+        let contexts = ContextIds::all(&[Meta::Allocation]);
+        let status = |one, len: u32| Request {
+            cookie: 0,
+            command: Command::BlockStatus { one, contexts, by_layers: false },
+            offset: 0,
+            len: len.into(),
+        };
         let reserve = |request| reserve_for(&flight, request).map(Reserved::keep);
-        let slots: Vec<u32> = std::iter::from_fn(|| reserve(status(false, u32::MAX))).collect();
-        assert_eq!(slots.len(), 4, "two of its own, two of the pool's");
         let small = [(status(true, u32::MAX), 1), (status(false, 8192), 3)];
         let small = small.map(|(request, kept)| (reserve(request).expect("room for a few bytes"), kept));
+        let slots: Vec<u32> = std::iter::from_fn(|| reserve(status(false, u32::MAX))).collect();
+        assert_eq!(slots.len(), 3, "of half a MiB each: one beside the small ones, two of the pool's");
         for (slot, kept) in slots.into_iter().map(|slot| (slot, DESCRIPTORS_MAX)).chain(small) {
             let extents = vec![Extent { len: 1, allocated: true, zero: false }; 65_536];
             flight.complete(u64::from(slot), Ok(BlockReply::Extents(extents)));

@@ -1,15 +1,20 @@
 //! Listening sockets.
 
-use super::Shared;
-use super::connection;
+use super::link::Link;
+use super::tls::TlsServer;
+use super::{Server, Shared, connection};
 use rustix::net::sockopt;
 use std::io;
-use std::path::Path;
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::task::AbortHandle;
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
+use tokio::task::JoinHandle;
 
+/// Connections that wait to be accepted: all guests of a host come back at once after a crash. The kernel cuts it to its own limit.
+const BACKLOG: u32 = 4096;
 /// After a failed accept (no file descriptors left, say) before the next; else the loop would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// A silent client's host is asked whether it lives, and given up after two minutes without an answer.
@@ -17,28 +22,86 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 4;
 
-pub(super) fn accept_tcp(shared: Arc<Shared>, listener: TcpListener) {
-    let mut shutdown = shared.shutdown.subscribe();
-    tokio::spawn(async move {
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                _ = shutdown.wait_for(|shutdown| *shutdown) => return,
-            };
-            match accepted {
-                Ok((stream, peer)) => {
-                    // Fails if the peer is gone already.
-                    if prepare(&stream).is_ok() {
-                        admit(&shared, &peer, |place| {
-                            let (read, write) = stream.into_split();
-                            tokio::spawn(connection::serve(shared.clone(), place, read, write)).abort_handle()
-                        });
-                    }
-                }
-                Err(error) => pause(error).await,
+/// How to listen at an address.
+#[derive(Debug, Default)]
+pub struct Listen {
+    /// With it, clients get nothing without TLS; without it, none get TLS.
+    pub tls: Option<TlsServer>,
+    /// A predecessor's socket, used if it has the address that is asked for.
+    pub inherited: Option<OwnedFd>,
+}
+
+pub(super) struct Listener {
+    pub socket: OwnedFd,
+    pub accepting: JoinHandle<()>,
+    file: Option<PathBuf>,
+}
+
+impl Listener {
+    pub async fn close(self) {
+        self.accepting.abort();
+        // It was cancelled, and its socket is closed.
+        let _ = self.accepting.await;
+        // Somebody else may have removed it already, which is as good.
+        let _ = self.file.map(std::fs::remove_file);
+    }
+}
+
+impl Server {
+    /// Serves TCP connections from now on; returns the address, with its port where 0 was asked for.
+    pub async fn listen_tcp(&self, address: SocketAddr, how: Listen) -> io::Result<SocketAddr> {
+        let fits = |has: SocketAddr| has.ip() == address.ip() && [0, has.port()].contains(&address.port());
+        let inherited = how.inherited.map(std::net::TcpListener::from).filter(|old| old.local_addr().is_ok_and(fits));
+        let listener = inherited.map_or_else(|| bind_tcp(address), TcpListener::from_std)?;
+        let (address, socket) = (listener.local_addr()?, listener.as_fd().try_clone_to_owned()?);
+        let shared = self.shared.clone();
+        let accepting = tokio::spawn(async move {
+            loop {
+                let accepted = listener.accept().await;
+                admit(&shared, accepted.map(|(stream, _)| prepare(&stream).and_then(|()| Link::tcp(stream))), &how.tls)
+                    .await;
             }
-        }
-    });
+        });
+        self.shared.add_listener(Listener { socket, accepting, file: None });
+        Ok(address)
+    }
+
+    /// Serves connections to a Unix socket from now on. A socket file that nobody listens on is replaced; it is removed
+    /// again at shutdown.
+    pub async fn listen_unix(&self, path: &Path, how: Listen) -> io::Result<()> {
+        let fits = |has: std::os::unix::net::SocketAddr| has.as_pathname() == Some(path) && path.exists();
+        let inherited = how.inherited.map(std::os::unix::net::UnixListener::from);
+        let listener = match inherited.filter(|old| old.local_addr().is_ok_and(fits)) {
+            Some(inherited) => UnixListener::from_std(inherited)?,
+            None => bind_unix(path).await?,
+        };
+        let (shared, socket) = (self.shared.clone(), listener.as_fd().try_clone_to_owned()?);
+        let accepting = tokio::spawn(async move {
+            loop {
+                let accepted = listener.accept().await;
+                admit(&shared, accepted.map(|(stream, _)| Link::unix(stream)), &how.tls).await;
+            }
+        });
+        self.shared.add_listener(Listener { socket, accepting, file: Some(path.to_owned()) });
+        Ok(())
+    }
+}
+
+impl Shared {
+    fn add_listener(&self, listener: Listener) {
+        self.listeners.lock().expect("nobody panics with it").push(listener);
+    }
+
+    pub(super) fn take_listeners(&self) -> Vec<Listener> {
+        std::mem::take(&mut self.listeners.lock().expect("nobody panics with it"))
+    }
+}
+
+fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 /// "both the client and server SHOULD disable Nagle's algorithm". Keep-alive finds hosts that vanished without a word, whose
@@ -52,38 +115,34 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn accept_unix(shared: Arc<Shared>, listener: UnixListener) {
-    let mut shutdown = shared.shutdown.subscribe();
-    tokio::spawn(async move {
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                _ = shutdown.wait_for(|shutdown| *shutdown) => return,
+/// The outer error is the listener's, the inner one that of a client that is gone already.
+async fn admit(shared: &Arc<Shared>, accepted: io::Result<io::Result<Link>>, tls: &Option<TlsServer>) {
+    match accepted {
+        Ok(Ok(link)) => {
+            let (origin, shaking) = (link.peer.origin, shared.handshakes.subscribe());
+            let spawn = |place| {
+                tokio::spawn(connection::serve(shared.clone(), place, link, tls.clone(), shaking)).abort_handle()
             };
-            match accepted {
-                Ok((stream, peer)) => admit(&shared, &peer, |place| {
-                    let (read, write) = stream.into_split();
-                    tokio::spawn(connection::serve(shared.clone(), place, read, write)).abort_handle()
-                }),
-                Err(error) => pause(error).await,
+            if !shared.registry.admit(spawn) {
+                tracing::info!(
+                    ?origin,
+                    connections_max = shared.limits.connections_max,
+                    "NBD connection refused: too many"
+                );
             }
         }
-    });
-}
-
-fn admit(shared: &Arc<Shared>, peer: &dyn std::fmt::Debug, spawn: impl FnOnce(super::registry::Place) -> AbortHandle) {
-    if !shared.registry.admit(spawn) {
-        tracing::info!(?peer, connections_max = shared.limits.connections_max, "NBD connection refused: too many");
+        Ok(Err(_)) => {}
+        Err(error) => {
+            tracing::warn!(%error, "an NBD connection could not be accepted");
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+        }
     }
-}
-
-async fn pause(error: io::Error) {
-    tracing::warn!(%error, "an NBD connection could not be accepted");
-    tokio::time::sleep(ACCEPT_PAUSE).await;
+    // In a flood of connections, requests of the established ones wait for one of them and not for a batch.
+    tokio::task::yield_now().await;
 }
 
 /// Binds, replacing a socket file that a process left behind.
-pub(super) async fn bind_unix(path: &Path) -> io::Result<UnixListener> {
+async fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     match UnixListener::bind(path) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             match UnixStream::connect(path).await {

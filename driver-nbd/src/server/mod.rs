@@ -8,45 +8,31 @@
 
 mod accounts;
 mod connection;
+mod export;
 mod flight;
+mod handover;
+mod link;
 mod listen;
 mod pace;
 mod pool;
 mod reader;
 mod registry;
+mod tls;
 mod writer;
 
 pub use crate::protocol::OpenError;
+pub use export::{Export, ExportEntry, ExportFuture, Exports, Later, Origin, Peer};
+pub use handover::{AdoptError, Handover, Parked};
+pub use listen::Listen;
+pub use tls::{TlsError, TlsServer};
 
 use accounts::Accounts;
-use ashlar_types::BlockDevice;
+use listen::Listener;
 use registry::Registry;
-use std::io;
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::pin::Pin;
+use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
-
-pub type ExportFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, OpenError>> + Send + 'a>>;
-
-/// The devices that can be had, by name. Asked anew by each connection, so that what exists may change.
-pub trait Exports: Send + Sync + 'static {
-    /// For `NBD_OPT_LIST`; an error (`Busy`, say) where listing is not allowed.
-    fn list(&self) -> ExportFuture<'_, Vec<ExportEntry>>;
-
-    /// The empty name asks for the default export, if there is one. The connection drops the device when it ends.
-    fn open<'a>(&'a self, name: &'a str) -> ExportFuture<'a, Arc<dyn BlockDevice>>;
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExportEntry {
-    pub name: String,
-    /// One line for people; may be empty.
-    pub description: String,
-}
 
 /// What clients may take. None of these changes while the server runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +46,8 @@ pub struct Limits {
     pub connections_per_export_max: usize,
     /// From the connection to the transmission phase, opening the export included. Default 30 s.
     pub handshake_time: Duration,
+    /// In the handshake: how long a client may say nothing, and how long it may take to set TLS up. Default 10 s.
+    pub handshake_silence: Duration,
     /// Requests of a connection under way; no more are read until one is answered. Default 256.
     pub requests_max: usize,
     /// Payload bytes of a connection's requests under way, read or written; a single request may exceed it.
@@ -72,10 +60,16 @@ pub struct Limits {
     /// Who has some of those and sends nothing of a payload, or takes nothing of a reply, for this long is closed, so that it
     /// can't keep them from others. Default 30 s.
     pub stall_time: Duration,
+    /// At shutdown: whether further requests are refused with `NBD_ESHUTDOWN`. If not they stay unread, and a client that reconnects
+    /// sends them to the next server. Default true.
+    pub refuses_at_shutdown: bool,
     /// At shutdown: how long clients that have nothing under way are still told `NBD_ESHUTDOWN`. Default 200 ms.
     pub shutdown_linger: Duration,
     /// At shutdown: how long requests under way may take. Default 10 s.
     pub shutdown_grace: Duration,
+    /// At a hand-over: how long handshakes may take to end, and then each client to send the rest of a request and to take
+    /// its replies. Default 1 s.
+    pub handover_time: Duration,
 }
 
 impl Default for Limits {
@@ -84,19 +78,22 @@ impl Default for Limits {
             connections_max: 4096,
             connections_per_export_max: 1024,
             handshake_time: Duration::from_secs(30),
+            handshake_silence: Duration::from_secs(10),
             requests_max: 256,
             payload_bytes_max: 64 << 20,
             payload_bytes_shared: 1 << 30,
             payload_bytes_per_export: 256 << 20,
             stall_time: Duration::from_secs(30),
+            refuses_at_shutdown: true,
             shutdown_linger: Duration::from_millis(200),
             shutdown_grace: Duration::from_secs(10),
+            handover_time: Duration::from_secs(1),
         }
     }
 }
 
-/// An NBD server; a handle, clones are the same server, which runs until [`Server::shutdown`]. It needs a tokio runtime with
-/// time and I/O.
+/// An NBD server; a handle, clones are the same server, which runs until [`Server::shutdown`] or
+/// [`Server::hand_over`]. It needs a tokio runtime with time and I/O.
 #[derive(Clone)]
 pub struct Server {
     shared: Arc<Shared>,
@@ -109,8 +106,13 @@ struct Shared {
     accounts: Arc<Accounts>,
     /// True once the server shuts down.
     shutdown: watch::Sender<bool>,
-    /// Socket files of ours, removed at shutdown.
-    socket_files: Mutex<Vec<PathBuf>>,
+    listeners: Mutex<Vec<Listener>>,
+    /// Has a receiver for each connection that is in the handshake.
+    handshakes: watch::Sender<()>,
+    /// Changes once, when connections are to be parked.
+    park: watch::Sender<()>,
+    parking: watch::Receiver<()>,
+    parked: Mutex<Vec<(OwnedFd, Parked)>>,
 }
 
 impl std::fmt::Debug for Server {
@@ -124,6 +126,7 @@ impl std::fmt::Debug for Server {
 
 impl Server {
     pub fn new(exports: Arc<dyn Exports>, limits: Limits) -> Server {
+        let (park, parking) = watch::channel(());
         let shared = Shared {
             exports,
             registry: Arc::new(Registry::new(limits.connections_max)),
@@ -134,26 +137,13 @@ impl Server {
             )),
             limits,
             shutdown: watch::Sender::new(false),
-            socket_files: Mutex::default(),
+            listeners: Mutex::default(),
+            handshakes: watch::Sender::new(()),
+            park,
+            parking,
+            parked: Mutex::default(),
         };
         Server { shared: Arc::new(shared) }
-    }
-
-    /// Serves TCP connections from now on; returns the address, with its port where 0 was asked for.
-    pub async fn listen_tcp(&self, address: SocketAddr) -> io::Result<SocketAddr> {
-        let listener = TcpListener::bind(address).await?;
-        let address = listener.local_addr()?;
-        listen::accept_tcp(self.shared.clone(), listener);
-        Ok(address)
-    }
-
-    /// Serves connections to a Unix socket from now on. A socket file that nobody listens on is replaced; it is removed
-    /// again at shutdown.
-    pub async fn listen_unix(&self, path: &Path) -> io::Result<()> {
-        let listener = listen::bind_unix(path).await?;
-        self.shared.socket_files.lock().expect("nobody panics with it").push(path.to_owned());
-        listen::accept_unix(self.shared.clone(), listener);
-        Ok(())
     }
 
     /// Connections now, handshakes included.
@@ -161,13 +151,12 @@ impl Server {
         self.shared.registry.connections()
     }
 
-    /// Stops listening; requests under way are answered, further ones refused with `NBD_ESHUTDOWN`; then every connection
-    /// is closed. Returns when all are, soon after [`Limits::shutdown_grace`] at the latest.
+    /// Stops listening; requests under way are answered, further ones not done ([`Limits::refuses_at_shutdown`]); then
+    /// every connection is closed. Returns when all are, soon after [`Limits::shutdown_grace`] at the latest.
     pub async fn shutdown(&self) {
         self.shared.shutdown.send_replace(true);
-        for path in self.shared.socket_files.lock().expect("nobody panics with it").drain(..) {
-            // Somebody else may have removed it already, which is as good.
-            let _ = std::fs::remove_file(path);
+        for listener in self.shared.take_listeners() {
+            listener.close().await;
         }
         let (registry, limits) = (&self.shared.registry, &self.shared.limits);
         if tokio::time::timeout(limits.shutdown_linger, registry.wait_until_empty()).await.is_ok() {

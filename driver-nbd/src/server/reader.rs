@@ -1,9 +1,12 @@
 //! Requests: socket to device. Stops reading while the connection has too much under way (F2).
 
+use super::Shared;
+use super::export::Export;
 use super::flight::{Flight, Outcome, Reserved};
+use super::link::Inlet;
 use super::pace::{Pace, Stalled};
 use super::registry::Place;
-use crate::protocol::spec::REQUEST_BYTES;
+use crate::protocol::spec::{EXTENDED_REQUEST_BYTES, PAYLOAD_BYTES_MAX};
 use crate::protocol::{Command, Event, Request, Session, Violation};
 use ashlar_types::{BlockDevice, BlockOp, BlockReply, BlockRequest, Completions, aligned_payload};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -12,14 +15,13 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::AsyncReadExt;
 
 /// Read ahead at most: many small requests with one call.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 /// After a payload as long as this the next request's head is read alone, so that its payload, likely as long, is received
 /// where it belongs rather than copied there.
-const LARGE_PAYLOAD_BYTES: u32 = 32 << 10;
+const LARGE_PAYLOAD_BYTES: u64 = 32 << 10;
 
 /// Why a connection stopped being read.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +40,14 @@ pub(super) enum Ended {
     Stalled,
     #[error("the server shut down")]
     Shutdown,
+    #[error("the client said nothing for too long")]
+    Silent,
+    #[error("the client may use the export no longer")]
+    Revoked,
+    #[error("the server was handed over")]
+    Parked,
+    #[error("the client held a hand-over up")]
+    HeldUp,
 }
 
 impl From<Stalled> for Ended {
@@ -46,29 +56,31 @@ impl From<Stalled> for Ended {
     }
 }
 
-pub(super) struct Reader<'a, R> {
-    pub socket: R,
+pub(super) struct Reader<'a> {
+    pub socket: Inlet,
     pub session: Session,
     /// Received and not yet understood.
     pub input: BytesMut,
-    pub device: &'a Arc<dyn BlockDevice>,
+    pub export: Arc<dyn Export>,
+    pub device: Arc<dyn BlockDevice>,
     pub flight: &'a Arc<Flight>,
     /// The same flight, as the device knows it.
     pub completions: Arc<dyn Completions>,
     pub place: &'a Place,
-    pub stall_time: Duration,
+    pub shared: &'a Shared,
 }
 
-impl<'a, R: AsyncRead + Unpin> Reader<'a, R> {
-    /// Ends when the client does, or a while after `shutdown` resolves: how long is `linger`'s to say. Until then requests
-    /// are refused with `NBD_ESHUTDOWN`.
-    pub async fn read_requests(
-        &mut self,
-        shutdown: impl Future<Output = ()>,
-        linger: impl Future<Output = ()>,
-    ) -> Ended {
-        let mut shutdown = pin!(shutdown);
-        let mut linger = pin!(linger);
+impl<'a> Reader<'a> {
+    /// Ends when the client does, between two requests at a hand-over, or when the server shuts down: at once, or after a
+    /// while during which requests are refused with `NBD_ESHUTDOWN`.
+    pub async fn read_requests(&mut self) -> Ended {
+        let shared = self.shared;
+        let mut shutdown = pin!(async {
+            // It fails only without the sender, which is in `shared`.
+            let _ = shared.shutdown.subscribe().wait_for(|shutdown| *shutdown).await;
+        });
+        let mut linger = pin!(async { tokio::time::sleep(shared.limits.shutdown_linger).await });
+        let mut parking = pin!(shared.parking());
         let mut shutting_down = false;
         let mut read_ahead = READ_AHEAD_BYTES;
         loop {
@@ -76,11 +88,15 @@ impl<'a, R: AsyncRead + Unpin> Reader<'a, R> {
                 Ok(()) => {}
                 Err(ended) => return ended,
             }
+            let may_park = self.session.is_between_requests();
             let woken = {
                 let mut read = pin!(fill(&mut self.socket, &mut self.input, read_ahead));
                 poll_fn(|context| {
                     if let Poll::Ready(result) = read.as_mut().poll(context) {
                         return Poll::Ready(Woken::Read(result));
+                    }
+                    if may_park && parking.as_mut().poll(context).is_ready() {
+                        return Poll::Ready(Woken::Parking);
                     }
                     let shutdown: Pin<&mut dyn Future<Output = ()>> =
                         if shutting_down { linger.as_mut() } else { shutdown.as_mut() };
@@ -93,7 +109,8 @@ impl<'a, R: AsyncRead + Unpin> Reader<'a, R> {
                 Woken::Read(Ok(0)) => return Ended::CutOff,
                 Woken::Read(Ok(_)) => {}
                 Woken::Read(Err(error)) => return Ended::Socket(error),
-                Woken::Shutdown if shutting_down => return Ended::Shutdown,
+                Woken::Parking => return Ended::Parked,
+                Woken::Shutdown if shutting_down || !shared.limits.refuses_at_shutdown => return Ended::Shutdown,
                 Woken::Shutdown => {
                     shutting_down = true;
                     self.session.on_shutdown();
@@ -106,16 +123,19 @@ impl<'a, R: AsyncRead + Unpin> Reader<'a, R> {
     async fn on_input(&mut self, read_ahead: &mut usize) -> Result<(), Ended> {
         let mut nothing = BytesMut::new();
         loop {
+            if self.shared.is_parking() && self.session.is_between_requests() {
+                return Err(Ended::Parked);
+            }
             match self.session.on_bytes(&mut self.input, &mut nothing)? {
                 Event::Incomplete => return Ok(()),
                 Event::Size => self.session.on_size(self.device.info().size),
                 Event::Request(request) => {
                     *read_ahead = READ_AHEAD_BYTES;
-                    let reserved = self.reserve(request).await;
-                    self.submit(reserved, operation(&request));
+                    self.on_request(request).await;
                 }
                 Event::Payload(request) => {
-                    *read_ahead = if request.len >= LARGE_PAYLOAD_BYTES { REQUEST_BYTES } else { READ_AHEAD_BYTES };
+                    *read_ahead =
+                        if request.len >= LARGE_PAYLOAD_BYTES { EXTENDED_REQUEST_BYTES } else { READ_AHEAD_BYTES };
                     let reserved = self.reserve(request).await;
                     let data = self.receive(request.len as usize).await?;
                     self.session.on_payload();
@@ -125,23 +145,39 @@ impl<'a, R: AsyncRead + Unpin> Reader<'a, R> {
                     let reserved = self.reserve(request).await;
                     self.flight.finish(reserved.keep(), Outcome::Device(Ok(BlockReply::Done)));
                 }
-                Event::Refused { cookie, failure } => {
-                    // What was asked no longer matters, only that an answer is owed.
-                    let request = Request { cookie, command: Command::Flush, offset: 0, len: 0 };
+                Event::Refused { request, failure } => {
                     let reserved = self.reserve(request).await;
                     self.flight.finish(reserved.keep(), Outcome::Refused(failure));
                 }
                 Event::Disconnect => return Err(Ended::Disconnected),
-                event @ (Event::Answered | Event::List | Event::Open(_)) => {
+                event @ (Event::Answered | Event::List | Event::Open { .. } | Event::StartTls) => {
                     unreachable!("{event:?} belongs to the handshake")
                 }
             }
         }
     }
 
-    async fn reserve(&self, request: Request) -> Reserved<'a> {
+    async fn on_request(&mut self, request: Request) {
+        let is_idle = request.command == Command::Cache && !self.export.caches_reads();
+        let reserved = self.reserve(if is_idle { Request { len: 0, ..request } } else { request }).await;
+        let outcome = match request.command {
+            _ if is_idle => Ok(()),
+            // Nothing more is read meanwhile, so that requests behind it find the new size.
+            Command::Resize => self.export.resize(request.offset).await,
+            _ => return self.submit(reserved, operation(&request)),
+        };
+        let outcome = outcome.map_or_else(Outcome::Refused, |()| Outcome::Device(Ok(BlockReply::Done)));
+        self.flight.finish(reserved.keep(), outcome);
+    }
+
+    /// Gives the export up.
+    pub fn into_input(self) -> (Inlet, BytesMut) {
+        (self.socket, self.input)
+    }
+
+    async fn reserve(&mut self, request: Request) -> Reserved<'a> {
         let mut reserving = pin!(self.flight.reserve(request));
-        match tokio::time::timeout(self.stall_time, &mut reserving).await {
+        match tokio::time::timeout(self.shared.limits.stall_time, &mut reserving).await {
             Ok(reserved) => reserved,
             Err(_) => {
                 // Nothing was read for so long that the client may have gone unseen.
@@ -159,16 +195,19 @@ impl<'a, R: AsyncRead + Unpin> Reader<'a, R> {
         let here = len.min(self.input.len());
         payload.extend_from_slice(&self.input[..here]);
         self.input.advance(here);
-        let mut pace = Pace::new(self.stall_time);
+        let mut pace = Pace::new(self.shared.limits.stall_time);
+        let flight = self.flight;
+        flight.set_receiving(true);
         while payload.len() < len {
             let missing = len - payload.len();
             let mut room = (&mut payload).limit(missing);
             let received = self.socket.read_buf(&mut room);
-            match pace.keep(received, || self.flight.holds_pooled()).await?? {
+            match pace.keep(received, || flight.holds_pooled()).await?? {
                 0 => return Err(Ended::CutOff),
                 count => pace.on_bytes(count),
             }
         }
+        flight.set_receiving(false);
         Ok(payload.freeze())
     }
 
@@ -179,24 +218,34 @@ impl<'a, R: AsyncRead + Unpin> Reader<'a, R> {
 
 enum Woken {
     Read(io::Result<usize>),
+    Parking,
     Shutdown,
 }
 
 /// Reads up to `len` bytes more.
-async fn fill<R: AsyncRead + Unpin>(socket: &mut R, input: &mut BytesMut, len: usize) -> io::Result<usize> {
+async fn fill(socket: &mut Inlet, input: &mut BytesMut, len: usize) -> io::Result<usize> {
     input.reserve(len);
-    socket.read_buf(&mut input.limit(len)).await
+    match socket.read_buf(&mut input.limit(len)).await {
+        // TLS that ends without a word. NBD's own framing tells whether something was cut off.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
+        read => read,
+    }
 }
 
 fn operation(request: &Request) -> BlockOp {
-    let (offset, len) = (request.offset, u64::from(request.len));
+    let Request { offset, len, .. } = *request;
     match request.command {
-        Command::Read => BlockOp::Read { offset, len: request.len },
+        // Of a longer range to be cached, the beginning is.
+        Command::Read { .. } | Command::Cache => {
+            BlockOp::Read { offset, len: len.min(PAYLOAD_BYTES_MAX.into()) as u32 }
+        }
         Command::Flush => BlockOp::Flush,
         Command::Trim => BlockOp::Discard { offset, len },
         Command::WriteZeroes { keep_allocated } => BlockOp::WriteZeroes { offset, len, keep_allocated },
-        Command::BlockStatus { contexts, .. } if contexts.depth => BlockOp::Layers { offset, len, with_base: true },
-        Command::BlockStatus { .. } => BlockOp::Extents { offset, len },
-        Command::Write => unreachable!("a write comes with its payload"),
+        Command::BlockStatus { by_layers: false, .. } => BlockOp::Extents { offset, len },
+        // QEMU asks for one extent of all the rest, again and again: that must not be a survey each time.
+        Command::BlockStatus { one: true, .. } => BlockOp::Layers { offset, len: len.min(1 << 32), with_base: true },
+        Command::BlockStatus { .. } => BlockOp::Layers { offset, len, with_base: true },
+        Command::Write | Command::Resize => unreachable!("{request:?} is not for the device as it is"),
     }
 }

@@ -1,6 +1,6 @@
 //! Which connections there are, and who must go.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -18,6 +18,8 @@ struct State {
     /// Counts connections and what became of them: larger is later.
     next: u64,
     connections: BTreeMap<u64, Connection>,
+    /// Stage, time and id of those that may be pushed out, the first one first.
+    dispensable: BTreeSet<(Stage, u64, u64)>,
     closed: bool,
 }
 
@@ -59,6 +61,15 @@ impl Registry {
 
     /// Starts a connection's task with its place, unless there are too many. May push out another one for it.
     pub fn admit(self: &Arc<Self>, spawn: impl FnOnce(Place) -> AbortHandle) -> bool {
+        self.admit_at(Stage::Silent, spawn)
+    }
+
+    /// The same for one whose handshake is over.
+    pub fn admit_established(self: &Arc<Self>, spawn: impl FnOnce(Place) -> AbortHandle) -> bool {
+        self.admit_at(Stage::Kept, spawn)
+    }
+
+    fn admit_at(self: &Arc<Self>, stage: Stage, spawn: impl FnOnce(Place) -> AbortHandle) -> bool {
         let mut state = self.state();
         if state.closed || (state.connections.len() >= self.connections_max && !state.push_one_out()) {
             return false;
@@ -66,7 +77,7 @@ impl Registry {
         let id = state.tick();
         // Under the lock, so that the task can't give its place back before it has it.
         let task = spawn(Place { registry: self.clone(), id });
-        state.connections.insert(id, Connection { task, stage: Stage::Silent, since: id });
+        state.insert(id, Connection { task, stage, since: id });
         true
     }
 
@@ -105,14 +116,23 @@ impl State {
         self.next
     }
 
-    /// Makes room. Looks at all of them, which happens only while every place is taken.
-    fn push_one_out(&mut self) -> bool {
-        let dispensable = self.connections.iter().filter(|(_, connection)| connection.stage < Stage::Kept);
-        let Some(id) = dispensable.min_by_key(|(_, c)| (c.stage, c.since)).map(|(id, _)| *id) else { return false };
-        if let Some(connection) = self.connections.remove(&id) {
-            connection.task.abort();
+    fn insert(&mut self, id: u64, connection: Connection) {
+        if connection.stage < Stage::Kept {
+            self.dispensable.insert((connection.stage, connection.since, id));
         }
-        true
+        self.connections.insert(id, connection);
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Connection> {
+        let connection = self.connections.remove(&id)?;
+        self.dispensable.remove(&(connection.stage, connection.since, id));
+        Some(connection)
+    }
+
+    /// Makes room.
+    fn push_one_out(&mut self) -> bool {
+        let first = self.dispensable.first().map(|(_, _, id)| *id);
+        first.and_then(|id| self.remove(id)).map(|connection| connection.task.abort()).is_some()
     }
 }
 
@@ -121,8 +141,8 @@ impl Place {
         let mut state = self.registry.state();
         let since = state.tick();
         // Gone if it was pushed out just now.
-        if let Some(connection) = state.connections.get_mut(&self.id) {
-            (connection.stage, connection.since) = (stage, since);
+        if let Some(connection) = state.remove(self.id) {
+            state.insert(self.id, Connection { stage, since, ..connection });
         }
     }
 
@@ -147,7 +167,7 @@ impl Drop for Place {
     fn drop(&mut self) {
         let empty = {
             let mut state = self.registry.state();
-            state.connections.remove(&self.id);
+            state.remove(self.id);
             state.connections.is_empty()
         };
         if empty {

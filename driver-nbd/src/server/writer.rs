@@ -3,7 +3,7 @@
 use super::flight::{Finished, Flight, Outcome};
 use super::pace::Pace;
 use super::reader::Ended;
-use crate::protocol::{Command, Failure, ReplyStyle, Request};
+use crate::protocol::{Command, Failure, ReplyStyle, Request, Run, find_runs};
 use ashlar_types::BlockReply;
 use bytes::{Bytes, BytesMut};
 use std::io::{self, IoSlice};
@@ -20,7 +20,7 @@ const HEADS_KEPT_BYTES: usize = 64 << 10;
 /// Writes replies until the reader is done and everything is answered, or the client can't be written to.
 pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
     flight: &Flight,
-    style: ReplyStyle,
+    style: &ReplyStyle,
     stall_time: Duration,
     socket: &mut W,
 ) -> Result<(), Ended> {
@@ -43,6 +43,10 @@ pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
 struct Outgoing {
     heads: BytesMut,
     pieces: Vec<Piece>,
+    /// How much of `heads` is in `pieces`.
+    heads_placed: usize,
+    /// Kept only for its room.
+    runs: Vec<Run>,
 }
 
 enum Piece {
@@ -51,48 +55,74 @@ enum Piece {
 }
 
 impl Outgoing {
-    fn push(&mut self, style: ReplyStyle, finished: &mut Finished) {
-        let start = self.heads.len();
+    fn push(&mut self, style: &ReplyStyle, finished: &mut Finished) {
         let request = finished.request;
-        let payload = match std::mem::replace(&mut finished.outcome, Outcome::Device(Ok(BlockReply::Done))) {
-            Outcome::Refused(failure) => {
-                style.failure(request.cookie, &failure, &mut self.heads);
-                Vec::new()
-            }
+        match std::mem::replace(&mut finished.outcome, Outcome::Device(Ok(BlockReply::Done))) {
+            Outcome::Refused(failure) => style.failure(&request, &failure, &mut self.heads),
             Outcome::Device(Err(error)) => {
-                style.failure(request.cookie, &Failure::from_device(&error, request.command), &mut self.heads);
-                Vec::new()
+                style.failure(&request, &Failure::from_device(&error, request.command), &mut self.heads);
             }
             Outcome::Device(Ok(reply)) => self.push_success(style, &request, reply),
-        };
-        match self.pieces.last_mut() {
-            Some(Piece::Heads(range)) if range.end == start => range.end = self.heads.len(),
-            _ => self.pieces.push(Piece::Heads(start..self.heads.len())),
         }
-        self.pieces.extend(payload.into_iter().filter(|bytes| !bytes.is_empty()).map(Piece::Payload));
+        self.place_heads();
     }
 
-    fn push_success(&mut self, style: ReplyStyle, request: &Request, reply: BlockReply) -> Vec<Bytes> {
+    fn push_success(&mut self, style: &ReplyStyle, request: &Request, reply: BlockReply) {
         match (request.command, reply) {
-            (Command::Read, BlockReply::Data(data)) => {
-                let len: usize = data.iter().map(Bytes::len).sum();
-                assert_eq!(len, request.len as usize, "a device answers a read with exactly the bytes asked for");
-                style.data_header(request, &mut self.heads);
-                data
-            }
+            (Command::Read { .. }, BlockReply::Data(data)) => self.push_data(style, request, data),
             (Command::BlockStatus { .. }, BlockReply::Extents(extents)) => {
                 style.block_status(request, &extents, &mut self.heads);
-                Vec::new()
             }
             (Command::BlockStatus { .. }, BlockReply::Layers(extents)) => {
                 style.layers_status(request, &extents, &mut self.heads);
-                Vec::new()
             }
-            (command, BlockReply::Done) if command != Command::Read || request.len == 0 => {
+            (Command::Cache, BlockReply::Data(_)) => style.done(request, &mut self.heads),
+            (command, BlockReply::Done) if !matches!(command, Command::Read { .. }) || request.len == 0 => {
                 style.done(request, &mut self.heads);
-                Vec::new()
             }
             (command, reply) => panic!("a device answered {command:?} with {reply:?}"),
+        }
+    }
+
+    fn push_data(&mut self, style: &ReplyStyle, request: &Request, data: Vec<Bytes>) {
+        let len: usize = data.iter().map(Bytes::len).sum();
+        assert_eq!(len as u64, request.len, "a device answers a read with exactly the bytes asked for");
+        let mut runs = std::mem::take(&mut self.runs);
+        if style.may_fragment(request) {
+            find_runs(request.offset, &data, &mut runs);
+        } else {
+            runs.push(Run { len: u32::try_from(len).expect("a read has at most 32 MiB"), is_hole: false });
+        }
+        let (mut offset, mut data, mut piece) = (request.offset, data.into_iter(), Bytes::new());
+        for Run { len, is_hole } in runs.drain(..) {
+            match is_hole {
+                true => style.hole(request, offset, len, &mut self.heads),
+                false => style.data_header(request, offset, len, &mut self.heads),
+            }
+            self.place_heads();
+            offset += u64::from(len);
+            let mut left = len as usize;
+            while left > 0 {
+                while piece.is_empty() {
+                    piece = data.next().expect("the runs are as long as the data");
+                }
+                let part = piece.split_to(left.min(piece.len()));
+                left -= part.len();
+                if !is_hole {
+                    self.pieces.push(Piece::Payload(part));
+                }
+            }
+        }
+        self.runs = runs;
+    }
+
+    /// What was put into `heads` goes out next.
+    fn place_heads(&mut self) {
+        let new = std::mem::replace(&mut self.heads_placed, self.heads.len())..self.heads.len();
+        match self.pieces.last_mut() {
+            _ if new.is_empty() => {}
+            Some(Piece::Heads(last)) => last.end = new.end,
+            _ => self.pieces.push(Piece::Heads(new)),
         }
     }
 
@@ -128,10 +158,13 @@ impl Outgoing {
                 first += 1;
             }
         }
+        // What TLS has taken may still wait for the socket.
+        pace.keep(socket.flush(), || flight.holds_pooled()).await??;
         self.pieces.clear();
         self.heads.clear();
+        self.heads_placed = 0;
         if self.heads.capacity() > HEADS_KEPT_BYTES {
-            self.heads = BytesMut::new();
+            *self = Outgoing::default();
         }
         Ok(())
     }
@@ -147,7 +180,7 @@ impl Outgoing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::Contexts;
+    use crate::protocol::{Context as Meta, ContextIds, Headers};
     use crate::server::accounts::Accounts;
     use ashlar_types::{BlockError, Completions};
     use std::pin::Pin;
@@ -198,12 +231,13 @@ mod tests {
     fn written(at_most: usize) -> Sink {
         let flight = Flight::new(100, 1 << 20, seat());
         let mut sink = Sink { at_most, writes: 0, bytes: Vec::new() };
-        let style = ReplyStyle { structured: true };
+        let style = ReplyStyle { headers: Headers::Structured, contexts: vec![Meta::Allocation] };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         runtime.block_on(async {
-            let contexts = Contexts { allocation: true, depth: false };
+            let contexts = ContextIds::all(&style.contexts);
+            let read = Command::Read { whole: false };
             let commands =
-                [Command::Read, Command::Write, Command::Read, Command::BlockStatus { one: false, contexts }];
+                [read, Command::Write, read, Command::BlockStatus { one: false, contexts, by_layers: false }];
             for (cookie, command) in (0..).zip(commands) {
                 flight.reserve(Request { cookie, command, offset: 0, len: 5 }).await.keep();
             }
@@ -214,7 +248,7 @@ mod tests {
             let extent = ashlar_types::Extent { len: 5, allocated: true, zero: false };
             flight.complete(3, Ok(BlockReply::Extents(vec![extent])));
             flight.reader_is_done();
-            write_replies(&flight, style, Duration::from_secs(30), &mut sink).await.expect("the sink takes all");
+            write_replies(&flight, &style, Duration::from_secs(30), &mut sink).await.expect("the sink takes all");
         });
         sink
     }

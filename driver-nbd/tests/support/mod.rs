@@ -4,7 +4,8 @@
 
 pub mod raw;
 
-use ashlar_driver_nbd::{ExportEntry, ExportFuture, Exports, Limits, OpenError, Server};
+use ashlar_driver_nbd::protocol::{Failure, Snapshot};
+use ashlar_driver_nbd::{Export, ExportEntry, ExportFuture, Exports, Later, Limits, Listen, OpenError, Peer, Server};
 use ashlar_memory_disk::{Completing, MemoryDevice, SERVER_THREAD, server_panics};
 use ashlar_types::BlockDevice;
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ pub struct Shelf {
 }
 
 impl Exports for Shelf {
-    fn list(&self) -> ExportFuture<'_, Vec<ExportEntry>> {
+    fn list<'a>(&'a self, _: &'a Peer) -> ExportFuture<'a, Vec<ExportEntry>> {
         let entries = self.devices.lock().expect("not poisoned");
         let entries = entries
             .iter()
@@ -33,7 +34,7 @@ impl Exports for Shelf {
         Box::pin(async move { Ok(entries) })
     }
 
-    fn open<'a>(&'a self, name: &'a str) -> ExportFuture<'a, Arc<dyn BlockDevice>> {
+    fn open<'a>(&'a self, name: &'a str, _: &'a Peer) -> ExportFuture<'a, Arc<dyn Export>> {
         Box::pin(async move {
             if name == "busy" {
                 return Err(OpenError::Busy("volume busy is attached elsewhere".to_owned()));
@@ -43,10 +44,52 @@ impl Exports for Shelf {
                 self.slow.acquire().await.expect("never closed").forget();
             }
             match self.devices.lock().expect("not poisoned").get(name) {
-                Some(device) => Ok(device.clone()),
+                Some(device) => {
+                    Ok(Arc::new(Plain { name: name.to_owned(), device: device.clone() }) as Arc<dyn Export>)
+                }
                 None => Err(OpenError::Unknown(format!("no volume is called {name:?}"))),
             }
         })
+    }
+}
+
+/// A device and nothing else. The one called "cached" gains by being read.
+struct Plain {
+    name: String,
+    device: Arc<dyn BlockDevice>,
+}
+
+impl Export for Plain {
+    fn name(&self) -> String {
+        self.name.clone()
+    }
+
+    fn device(&self) -> Arc<dyn BlockDevice> {
+        self.device.clone()
+    }
+
+    fn grant(&self) -> u64 {
+        1
+    }
+
+    fn caches_reads(&self) -> bool {
+        self.name == "cached"
+    }
+
+    fn snapshots(&self) -> ExportFuture<'_, Vec<Snapshot>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn is_resizable(&self) -> bool {
+        false
+    }
+
+    fn resize(&self, _: u64) -> Later<'_, Result<(), Failure>> {
+        unreachable!("it is not resizable")
+    }
+
+    fn revoked(&self) -> Later<'_, ()> {
+        Box::pin(std::future::pending())
     }
 }
 
@@ -74,8 +117,8 @@ impl Running {
         let unix = folder.path().join("nbd.sock");
         let server = Server::new(shelf.clone(), limits);
         let tcp = runtime.block_on(async {
-            server.listen_unix(&unix).await.expect("a free socket");
-            server.listen_tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a free port")
+            server.listen_unix(&unix, Listen::default()).await.expect("a free socket");
+            server.listen_tcp("127.0.0.1:0".parse().expect("an address"), Listen::default()).await.expect("a free port")
         });
         Running { server, tcp, unix, shelf, runtime, folder }
     }

@@ -1,0 +1,143 @@
+//! The volumes attached to this gateway, as NBD sees them: under which names, for whom, and what it may ask beside their blocks.
+
+use ashlar_client::{Gateway, OpenError, OpenVolume};
+use ashlar_driver_nbd::OpenError as Refusal;
+use ashlar_driver_nbd::protocol::spec::{NBD_EINVAL, NBD_EIO, NBD_EPERM};
+use ashlar_driver_nbd::protocol::{Failure, Snapshot};
+use ashlar_driver_nbd::{Export, ExportEntry, ExportFuture, Exports, Later, Peer};
+use ashlar_types::control::{AttachmentInfo, ControlError};
+use ashlar_types::{BlockDevice, VolumeId};
+use ashlar_wire_control::ControlClientError;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Before a volume's number. No name has a colon, so a name never leads to another volume than the one that has it.
+const BY_ID: &str = "id:";
+/// Tools list all contexts when they only look at an export, and should get on while the metadata service is down.
+const SNAPSHOTS_PATIENCE: Duration = Duration::from_secs(5);
+
+pub struct Volumes {
+    pub gateway: Gateway,
+}
+
+impl Exports for Volumes {
+    fn list<'a>(&'a self, peer: &'a Peer) -> ExportFuture<'a, Vec<ExportEntry>> {
+        Box::pin(async {
+            let mut attachments = self.gateway.list().await.map_err(unavailable)?;
+            attachments.retain(|attachment| peer.is_allowed(&attachment.terms.policy.allow));
+            let describe = |attachment: &AttachmentInfo| match (&attachment.name.snapshot, attachment.read_only) {
+                (Some(_), _) => "snapshot, read-only".to_owned(),
+                (None, true) => "volume, read-only".to_owned(),
+                (None, false) => "volume".to_owned(),
+            };
+            let entry = |attachment: AttachmentInfo| ExportEntry {
+                name: attachment.name.to_string(),
+                description: describe(&attachment),
+            };
+            Ok(attachments.into_iter().map(entry).collect())
+        })
+    }
+
+    fn open<'a>(&'a self, name: &'a str, peer: &'a Peer) -> ExportFuture<'a, Arc<dyn Export>> {
+        Box::pin(async move {
+            let volume = match name.strip_prefix(BY_ID) {
+                Some(rest) => self.open_by_id(rest).await?,
+                None if name.is_empty() => {
+                    return Err(Refusal::Unknown("there is no default export: name a volume".to_owned()));
+                }
+                None => self.gateway.open(name).await.map_err(|error| refusal(&error))?,
+            };
+            if !peer.is_allowed(&volume.policy().allow) {
+                tracing::info!(volume = %volume.name(), %peer, "an NBD client is not on the access list");
+                return Err(Refusal::Forbidden(format!("{peer} is not on the access list of {name}")));
+            }
+            Ok(Arc::new(Served { gateway: self.gateway.clone(), volume, peer: peer.clone() }) as Arc<dyn Export>)
+        })
+    }
+}
+
+impl Volumes {
+    /// `NUMBER` or `NUMBER@SNAPSHOT`.
+    async fn open_by_id(&self, text: &str) -> Result<Arc<OpenVolume>, Refusal> {
+        let (number, snapshot) = text.split_at(text.find('@').unwrap_or(text.len()));
+        let unknown = || Refusal::Unknown(format!("no volume with the id {number:?} is attached to this gateway"));
+        let id = VolumeId(number.parse().map_err(|_| unknown())?);
+        let name = self.gateway.name_of(id).await.map_err(unavailable)?.ok_or_else(unknown)?;
+        let volume = self.gateway.open(&format!("{name}{snapshot}")).await.map_err(|error| refusal(&error))?;
+        // The name may have gone to another volume meanwhile.
+        if volume.id() == id { Ok(volume) } else { Err(unknown()) }
+    }
+}
+
+struct Served {
+    gateway: Gateway,
+    volume: Arc<OpenVolume>,
+    peer: Peer,
+}
+
+impl Export for Served {
+    fn name(&self) -> String {
+        self.volume.name().to_string()
+    }
+
+    fn device(&self) -> Arc<dyn BlockDevice> {
+        self.volume.clone()
+    }
+
+    fn grant(&self) -> u64 {
+        self.volume.session().0
+    }
+
+    fn caches_reads(&self) -> bool {
+        self.volume.has_base()
+    }
+
+    fn snapshots(&self) -> ExportFuture<'_, Vec<Snapshot>> {
+        Box::pin(async {
+            let found = tokio::time::timeout(SNAPSHOTS_PATIENCE, self.gateway.earlier_snapshots(&self.volume)).await;
+            let late = |_| Refusal::Unavailable("the metadata service does not say which snapshots there are".into());
+            let found = found.map_err(late)?.map_err(unavailable)?;
+            Ok(found.into_iter().map(|(name, layer)| Snapshot { name: name.into(), layer }).collect())
+        })
+    }
+
+    fn is_resizable(&self) -> bool {
+        self.volume.policy().resizable
+    }
+
+    fn resize(&self, size: u64) -> Later<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            if self.volume.is_fenced() || !self.is_resizable() {
+                return Err(Failure::new(NBD_EPERM, "the export is resizable no longer"));
+            }
+            self.gateway.extend(&self.volume, size).await.map_err(|error| {
+                let code = match error {
+                    ControlClientError::Refused(ControlError::Invalid(_)) => NBD_EINVAL,
+                    _ => NBD_EIO,
+                };
+                Failure { error: code, message: error.to_string().into() }
+            })
+        })
+    }
+
+    fn revoked(&self) -> Later<'_, ()> {
+        Box::pin(async {
+            // It fails only without the volume, which is in `self`.
+            let _ = self.volume.terms().wait_for(|terms| !self.peer.is_allowed(&terms.policy.allow)).await;
+        })
+    }
+}
+
+fn unavailable(error: ControlClientError) -> Refusal {
+    Refusal::Unavailable(error.to_string())
+}
+
+fn refusal(error: &OpenError) -> Refusal {
+    let text = error.to_string();
+    match error {
+        OpenError::Name(_) | OpenError::NotAttached { .. } => Refusal::Unknown(text),
+        OpenError::Fencing { .. } | OpenError::Fenced { .. } | OpenError::Refused { .. } => Refusal::Busy(text),
+        OpenError::Control { .. } => Refusal::Unavailable(text),
+        OpenError::ShuttingDown => Refusal::ShuttingDown,
+    }
+}

@@ -1,0 +1,127 @@
+//! What a gateway leaves to the program that it executes in its own place. Descriptors travel as `SCM_RIGHTS` in a socket that is the
+//! successor's standard input; the first is a file in memory that says, in JSON, what the others are.
+
+use ashlar_driver_nbd::{Handover, Parked};
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
+    recvmsg, sendmsg,
+};
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io::{self, IoSlice, IoSliceMut, Read, Seek, Write};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::time::SystemTime;
+
+/// Rises when a successor can't do with what is packed here. A successor is asked beforehand whether it reads it.
+pub const VERSION: u32 = 1;
+/// `SCM_MAX_FD` of unix(7).
+const DESCRIPTORS_PER_MESSAGE: usize = 253;
+
+#[derive(Debug)]
+pub struct Parcel {
+    /// Whoever asked for the restart, and waits to hear of its end.
+    pub asker: UnixStream,
+    pub began: SystemTime,
+    pub nbd: Handover,
+}
+
+/// Behind the file come the asker, the listeners and the connections.
+#[derive(Serialize, Deserialize)]
+struct Contents {
+    began: SystemTime,
+    listeners: usize,
+    connections: Vec<Parked>,
+}
+
+impl Parcel {
+    /// The end of a socket from which it can be unpacked.
+    pub fn pack(&self) -> io::Result<OwnedFd> {
+        let Handover { listeners, connections } = &self.nbd;
+        let parked = connections.iter().map(|(_, parked)| parked.clone()).collect();
+        let mut file = File::from(memfd_create("ashlar-handover", MemfdFlags::CLOEXEC)?);
+        file.write_all(&serde_json::to_vec(&Contents {
+            began: self.began,
+            listeners: listeners.len(),
+            connections: parked,
+        })?)?;
+        file.rewind()?;
+        let sockets = listeners.iter().chain(connections.iter().map(|(socket, _)| socket)).map(AsFd::as_fd);
+        let all: Vec<BorrowedFd> = [file.as_fd(), self.asker.as_fd()].into_iter().chain(sockets).collect();
+        let (ours, theirs) = UnixStream::pair()?;
+        for some in all.chunks(DESCRIPTORS_PER_MESSAGE) {
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_PER_MESSAGE))];
+            let mut control = SendAncillaryBuffer::new(&mut space);
+            assert!(control.push(SendAncillaryMessage::ScmRights(some)), "the space is made for them");
+            // Nobody reads yet, so to wait would be for ever.
+            sendmsg(&ours, &[IoSlice::new(&[0])], &mut control, SendFlags::DONTWAIT)?;
+        }
+        Ok(theirs.into())
+    }
+
+    pub fn unpack(from: impl AsFd) -> io::Result<Parcel> {
+        let mut all = Vec::new();
+        loop {
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_PER_MESSAGE))];
+            let mut control = RecvAncillaryBuffer::new(&mut space);
+            if recvmsg(&from, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes == 0 {
+                break;
+            }
+            for message in control.drain() {
+                if let RecvAncillaryMessage::ScmRights(some) = message {
+                    all.extend(some);
+                }
+            }
+        }
+        let missing = || io::Error::new(io::ErrorKind::InvalidData, "descriptors are missing");
+        let (mut all, mut text) = (all.into_iter(), Vec::new());
+        File::from(all.next().ok_or_else(missing)?).read_to_end(&mut text)?;
+        let contents: Contents = serde_json::from_slice(&text)?;
+        let asker = all.next().ok_or_else(missing)?.into();
+        // Else a client would get another one's volume.
+        if all.len() != contents.listeners.saturating_add(contents.connections.len()) {
+            return Err(missing());
+        }
+        let listeners = all.by_ref().take(contents.listeners).collect();
+        let nbd = Handover { listeners, connections: all.zip(contents.connections).collect() };
+        Ok(Parcel { asker, began: contents.began, nbd })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As version 1 writes it; whatever later version reads version 1 has to read this.
+    const PARKED: &str = r#"{"export":"v@s","grant":7,"peer":{"origin":{"Tcp":"10.0.0.1:5"},"tls":null},"style":{"headers":"Extended","contexts":["Allocation","Depth",{"ChangedSince":9}]},"input":[33,228]}"#;
+
+    #[test]
+    fn each_socket_arrives_with_what_is_known_of_it_also_where_they_take_several_messages() {
+        let parked: Parked = serde_json::from_str(PARKED).expect("version 1");
+        assert_eq!(serde_json::to_string(&parked).expect("plain data"), PARKED);
+        let socket = |number: u64| {
+            let (mut far, near) = UnixStream::pair().expect("a pair");
+            far.write_all(&number.to_be_bytes()).expect("room");
+            OwnedFd::from(near)
+        };
+        let number_in = |socket: OwnedFd| {
+            let mut bytes = [0; 8];
+            UnixStream::from(socket).read_exact(&mut bytes).expect("written before");
+            u64::from_be_bytes(bytes)
+        };
+        let connections = (0..260).map(|grant| {
+            let mut parked = parked.clone();
+            parked.grant = grant;
+            (socket(grant), parked)
+        });
+        let nbd = Handover { listeners: vec![socket(1000)], connections: connections.collect() };
+        let packed = Parcel { asker: socket(2000).into(), began: SystemTime::now(), nbd }.pack().expect("packed");
+        let Parcel { asker, nbd, .. } = Parcel::unpack(packed).expect("unpacked");
+        assert_eq!(number_in(asker.into()), 2000);
+        assert_eq!(nbd.listeners.into_iter().map(number_in).collect::<Vec<_>>(), [1000]);
+        assert_eq!(nbd.connections.len(), 260);
+        nbd.connections.into_iter().for_each(|(socket, parked)| assert_eq!(number_in(socket), parked.grant));
+    }
+}

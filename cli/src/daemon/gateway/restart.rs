@@ -1,0 +1,239 @@
+//! A restart in place: the process executes its program anew, which goes on with its NBD clients (docs/decisions/066-restart-in-place.md).
+//! G1: what can be seen to go wrong is seen before any client is paused; the gateway then serves on, and says why.
+//! G2: a connection goes on only if its session was not fenced: a restart gives nobody back what a takeover has taken.
+
+use super::exports::Volumes;
+use super::parcel::{self, Parcel};
+use crate::args::DaemonArgs;
+use crate::config::{self, GatewayConfig};
+use crate::error::{CliError, reasons};
+use crate::output::Output;
+use crate::process;
+use ashlar_client::Gateway;
+use ashlar_driver_nbd::{Exports, Origin, Parked, Server};
+use ashlar_types::control::ControlRequest;
+use ashlar_types::{DiskName, SessionId};
+use ashlar_wire_control::ControlClient;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, SystemTime};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+const REQUEST: &[u8; 8] = b"restart\n";
+const REQUEST_PATIENCE: Duration = Duration::from_secs(5);
+/// Without the metadata service the successor could open nothing.
+const CONTROL_PATIENCE: Duration = Duration::from_secs(5);
+/// For the whole of it, takeovers that wait for a placement group included.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(90);
+const ANSWER_BYTES_MAX: u64 = 64 << 10;
+const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
+
+/// What the asker is told, in JSON: this or why not.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Restarted {
+    /// NBD connections that go on.
+    pub connections: usize,
+    /// From the request being granted until the last of them was served again.
+    pub milliseconds: u128,
+}
+
+type Answer = Result<Restarted, String>;
+
+fn socket_beside(nbd_socket: &Path) -> PathBuf {
+    let mut path = nbd_socket.as_os_str().to_owned();
+    path.push(".ctl");
+    path.into()
+}
+
+/// Has the gateway with this NBD socket restarted, and waits until it serves again.
+pub async fn ask(name: &str, nbd_socket: &Path) -> Result<Restarted, CliError> {
+    let path = socket_beside(nbd_socket);
+    let exchange = async {
+        let (mut stream, mut text) = (UnixStream::connect(&path).await?, Vec::new());
+        stream.write_all(REQUEST).await?;
+        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut text).await?;
+        io::Result::Ok(text)
+    };
+    let reason = match timeout(ANSWER_PATIENCE, exchange).await {
+        Ok(Ok(text)) => match serde_json::from_slice::<Answer>(&text) {
+            Ok(Ok(restarted)) => return Ok(restarted),
+            Ok(Err(reason)) => format!("{reason}; it serves on as before"),
+            Err(_) => "it ended without an answer; its log says why".to_owned(),
+        },
+        Ok(Err(error)) => format!("{}: {error}; does it run, on this machine?", path.display()),
+        Err(_) => format!("no answer within {ANSWER_PATIENCE:?}; its log says what it waits for"),
+    };
+    Err(CliError::Restart { gateway: name.to_owned(), reason })
+}
+
+/// Where a gateway is asked to restart. The file goes with it.
+pub struct Door {
+    listener: UnixListener,
+    path: PathBuf,
+}
+
+impl Door {
+    /// A gateway without it serves all the same.
+    pub fn open(config: &GatewayConfig) -> Option<Door> {
+        let path = socket_beside(&config.nbd_socket);
+        // Of a killed process, if there is one; else binding says what is wrong.
+        let _ = std::fs::remove_file(&path);
+        let warn = |error: &io::Error| tracing::warn!(%error, socket = %path.display(), "can't be restarted in place");
+        Some(Door { listener: UnixListener::bind(&path).inspect_err(warn).ok()?, path })
+    }
+
+    /// The next asker whose wish can be granted (G1).
+    pub async fn granted(
+        door: Option<&Door>,
+        args: &DaemonArgs,
+        config: &GatewayConfig,
+        control: &ControlClient,
+    ) -> std::os::unix::net::UnixStream {
+        let Some(door) = door else { return std::future::pending().await };
+        loop {
+            let Ok((asker, may)) = door.next().await else {
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let checked = match may {
+                true => check(args, config, control).await,
+                false => Err("only its own user and root may ask for that".to_owned()),
+            };
+            let Err(reason) = checked else { return asker };
+            tracing::warn!(reason, "not restarting");
+            tell(asker, &Err(reason));
+        }
+    }
+
+    async fn next(&self) -> io::Result<(std::os::unix::net::UnixStream, bool)> {
+        let ((mut stream, _), mut request) = (self.listener.accept().await?, [0; REQUEST.len()]);
+        timeout(REQUEST_PATIENCE, stream.read_exact(&mut request)).await??;
+        if request != *REQUEST {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let may = [0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid());
+        Ok((stream.into_std()?, may))
+    }
+}
+
+impl Drop for Door {
+    fn drop(&mut self) {
+        // Somebody else may have removed it already, which is as good.
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
+fn tell(mut asker: std::os::unix::net::UnixStream, answer: &Answer) {
+    // It may have given up.
+    let _ = asker.write_all(&serde_json::to_vec(answer).expect("plain data"));
+}
+
+/// The successor's command line. The pid file and the session are the process's already.
+fn successor(program: &Path, args: &DaemonArgs) -> Command {
+    let mut command = Command::new(program);
+    command.arg("gateway").arg("--config").arg(&args.config).args(["--log", &args.log]);
+    command
+}
+
+/// What a successor must have in common with its predecessor.
+fn identity(config: &GatewayConfig) -> String {
+    format!("{} {} {}", config.name, config.nbd_listen, config.nbd_socket.display())
+}
+
+async fn check(args: &DaemonArgs, config: &GatewayConfig, control: &ControlClient) -> Result<(), String> {
+    let program = process::own_program().map_err(|error| format!("its program is not found: {error}"))?;
+    let mut trial = successor(&program, args);
+    trial.args(["--try-take-over", &parcel::VERSION.to_string()]).stdin(Stdio::null());
+    let ran = tokio::task::spawn_blocking(move || trial.output()).await.map_err(io::Error::from).and_then(|ran| ran);
+    let ran = ran.map_err(|error| format!("{} can't be run: {error}", program.display()))?;
+    if !ran.status.success() {
+        let said = String::from_utf8_lossy(&ran.stderr);
+        let said = said.lines().next().unwrap_or("it says nothing");
+        return Err(format!("{} can't take over ({}): {said}", program.display(), ran.status));
+    }
+    if String::from_utf8_lossy(&ran.stdout).trim_end() != identity(config) {
+        return Err("name, nbd_listen or nbd_socket has changed, which takes a stop and a start".to_owned());
+    }
+    let request = ControlRequest::AttachmentList { gateway: Some(config.name.clone()) };
+    let answer = control.request_within(request, CONTROL_PATIENCE).await;
+    answer.map(drop).map_err(|error| format!("it needs the metadata service for that: {}", reasons(&error)))
+}
+
+/// The successor's side of [`check`].
+pub fn try_take_over(args: &DaemonArgs, version: u32) -> Result<Output, CliError> {
+    if version != parcel::VERSION {
+        let what = format!("this program takes connections over in version {}, not {version}", parcel::VERSION);
+        return Err(CliError::Conflict { what });
+    }
+    let config: GatewayConfig = config::load(&args.config)?;
+    super::load_tls(&config)?;
+    Ok(Output::new(identity(&config), Value::Null))
+}
+
+/// Returns only if no program can be executed, not even the one that runs.
+pub fn execute(args: &DaemonArgs, parcel: &Parcel) -> CliError {
+    tracing::info!(connections = parcel.nbd.connections.len(), "restarting in place");
+    let attempt = |program: &Path| match parcel.pack() {
+        Ok(packed) => successor(program, args).arg("--take-over").stdin(packed).exec(),
+        Err(error) => error,
+    };
+    let error = process::own_program().map_or_else(|error| error, |program| attempt(&program));
+    tracing::error!(%error, "the program can't be executed; going on with the old one");
+    CliError::System { what: "cannot restart in place", source: attempt(Path::new(process::RUNNING_PROGRAM)) }
+}
+
+/// The connections that may go on. Asked before this process opens anything, which ends the old sessions (G2).
+pub async fn still_granted(
+    gateway: &Gateway,
+    config: &GatewayConfig,
+    mut all: Vec<(OwnedFd, Parked)>,
+) -> Vec<(OwnedFd, Parked)> {
+    let sessions: BTreeSet<(String, u64)> =
+        all.iter().map(|(_, parked)| (parked.export.clone(), parked.grant)).collect();
+    let mut asking = JoinSet::new();
+    for (export, session) in sessions {
+        let (Ok(name), gateway) = (export.parse::<DiskName>(), gateway.clone()) else { continue };
+        asking.spawn(async move {
+            let granted = gateway.is_granted(&name, SessionId(session)).await;
+            let warn = |error| tracing::warn!(volume = %name, error = reasons(&error), "its connections are closed");
+            (session, granted.map_err(warn).unwrap_or(false))
+        });
+    }
+    let granted: BTreeMap<u64, bool> = asking.join_all().await.into_iter().collect();
+    // None of them has TLS, which may be required from now on.
+    let may_be_plain = |origin| match origin {
+        Origin::Tcp(_) => config.nbd_tls.is_none(),
+        Origin::Unix { .. } => !config.is_tls_on_socket(),
+    };
+    all.retain(|(_, parked)| granted.get(&parked.grant) == Some(&true) && may_be_plain(parked.peer.origin));
+    all
+}
+
+/// Opens their volumes, each under a new generation, and serves them again.
+pub async fn adopt(server: Server, gateway: Gateway, all: Vec<(OwnedFd, Parked)>, began: SystemTime) -> Restarted {
+    let mut adopting = JoinSet::new();
+    for (socket, parked) in all {
+        let (server, volumes) = (server.clone(), Volumes { gateway: gateway.clone() });
+        adopting.spawn(async move {
+            let (volume, peer) = (parked.export.clone(), parked.peer.clone());
+            let adopted = async { server.adopt(socket, parked, volumes.open(&volume, &peer).await?) }.await;
+            adopted.map_err(|error| tracing::warn!(%volume, %peer, %error, "an NBD connection is closed")).is_ok()
+        });
+    }
+    let connections = adopting.join_all().await.into_iter().filter(|is_adopted| *is_adopted).count();
+    Restarted { connections, milliseconds: began.elapsed().unwrap_or_default().as_millis() }
+}
+
+pub fn report(asker: std::os::unix::net::UnixStream, restarted: Restarted) {
+    tracing::info!(connections = restarted.connections, milliseconds = restarted.milliseconds, "restarted in place");
+    tell(asker, &Ok(restarted));
+}

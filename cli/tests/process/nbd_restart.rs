@@ -1,0 +1,159 @@
+//! Attachments outlive the gateway's process: a restart or an upgrade in place, a stop, a crash.
+
+use crate::support::cluster::{binary, signal};
+use crate::support::nbd::{CMD_WRITE, Nbd};
+use crate::support::tools::{Stop, wait_until};
+use crate::support::{Cluster, missing};
+use rustix::process::Signal;
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const DEPTH: u64 = 16;
+
+/// Writes `DEPTH` blocks at a time and reads one back, until `is_done`. Fails unless each request is answered once, without an error.
+fn write_rounds(mut nbd: Nbd, start: u64, rounds: &AtomicU64, is_done: &AtomicBool) {
+    for round in (0u64..).take_while(|_| !is_done.load(Ordering::SeqCst)) {
+        let block = round.to_be_bytes().repeat(512);
+        let send = |number| nbd.send(CMD_WRITE, 0, start + number * 4096, 4096, &block).expect("connected");
+        let mut waiting: BTreeSet<u64> = (0..DEPTH).map(send).collect();
+        while !waiting.is_empty() {
+            let (cookie, error) = nbd.receive().expect("connected");
+            assert_eq!((waiting.remove(&cookie), error), (true, 0));
+        }
+        assert!(nbd.read(start + round % DEPTH * 4096, 4096).expect("connected").expect("read") == block);
+        rounds.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+fn until(what: &str, holds: impl Fn() -> bool) {
+    wait_until(what, PATIENCE, || if holds() { Ok(()) } else { Err("not so".to_owned()) });
+}
+
+#[test]
+fn clients_stay_connected_while_their_gateway_is_restarted_and_upgraded() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let (volume, folder) = (cluster.volume("v", "64MiB"), cluster.dir());
+    // The gateway runs from a file that can be replaced.
+    let beside_binary = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let program = beside_binary.path().join("ashlar");
+    std::fs::hard_link(binary(), &program).expect("on one file system");
+    stop_gateway(&cluster, Signal::TERM);
+    let started = Command::new(&program).arg("up").arg("--dir").arg(folder).output().expect("it runs");
+    assert!(started.status.success(), "{started:?}");
+    let pid = cluster.pid("gateway").expect("runs");
+    cluster.volume("taken", "64MiB");
+    let mut fenced = Nbd::connect(&volume.address, "taken").expect("served");
+    cluster.attach(&["taken", "--force"]);
+    let (rounds, is_done) = ([AtomicU64::new(0), AtomicU64::new(0)], AtomicBool::new(false));
+    let go_on = || {
+        let before = rounds.each_ref().map(|rounds| rounds.load(Ordering::SeqCst));
+        let is_further = |(rounds, before): (&AtomicU64, u64)| rounds.load(Ordering::SeqCst) > before + 1;
+        until("both write on", || rounds.iter().zip(before).all(is_further));
+    };
+    std::thread::scope(|threads| {
+        let _done = Stop(&is_done);
+        for (start, rounds) in [0, 1 << 20].into_iter().zip(&rounds) {
+            let (nbd, is_done) = (Nbd::connect(&volume.address, "v").expect("served"), &is_done);
+            threads.spawn(move || write_rounds(nbd, start, rounds, is_done));
+        }
+        go_on();
+        assert_eq!(cluster.json(&["gateway", "restart"])[0]["connections"], 2);
+        assert!(fenced.flush().is_err(), "what a takeover has taken is not given back");
+        go_on();
+
+        std::fs::remove_file(&program).expect("ours");
+        std::fs::write(&program, "#!/bin/sh\necho too old >&2; exit 2\n").expect("ours");
+        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("ours");
+        let refusal = cluster.fails(&["gateway", "restart"]);
+        assert!(refusal.contains("can't") && refusal.contains("serves on"), "{refusal}");
+        go_on();
+
+        std::fs::remove_file(&program).expect("ours");
+        std::os::unix::fs::symlink(binary(), &program).expect("ours");
+        let config = folder.join("gateway/config.toml").display().to_string();
+        assert_eq!(cluster.json(&["gateway", "restart", "--config", &config])[0]["connections"], 2);
+        go_on();
+    });
+    assert_eq!(
+        std::fs::read_link(format!("/proc/{pid}/exe")).ok(),
+        binary().canonicalize().ok(),
+        "the new program runs"
+    );
+    assert_eq!(cluster.up_again(&[])["started"], serde_json::json!([]), "and holds the pid file");
+}
+
+fn stop_gateway(cluster: &Cluster, how: Signal) {
+    signal(cluster.pid("gateway").expect("runs"), how);
+    until("the gateway has ended", || cluster.pid("gateway").is_none());
+    // Its command line is gone a moment before its locks and sockets are.
+    let pid_file = std::fs::File::open(cluster.dir().join("run/gateway.pid")).expect("it stays");
+    let lock = rustix::process::Flock::from(rustix::process::FlockType::WriteLock);
+    until("its lock is free", || rustix::process::fcntl_getlk(&pid_file, &lock).expect("a file").is_none());
+    let socket = cluster.dir().join("gateway/nbd.sock");
+    until("its sockets are closed", || std::os::unix::net::UnixStream::connect(&socket).is_err());
+}
+
+#[test]
+fn qemu_sees_only_a_pause_when_its_gateway_is_killed_stopped_or_restarted_under_tls() {
+    if missing("qemu_sees_only_a_pause", &["qemu-io"]) {
+        return;
+    }
+    let cluster = Cluster::up(&["--osds", "1", "--nbd-tls"]);
+    cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
+    let attached = cluster.json(&["volume", "attach", "v"]);
+    let (host, port) = attached["nbd_address"].as_str().and_then(|text| text.split_once(':')).expect("an address");
+    let mut qemu = Command::new("qemu-io")
+        .args(["--object", &format!("tls-creds-x509,id=tls,endpoint=client,dir={}/nbd-tls", cluster.dir().display())])
+        .args([
+            "--image-opts",
+            &format!("driver=nbd,host={host},port={port},export=v,tls-creds=tls,reconnect-delay=60"),
+        ])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("it runs");
+    let (mut commands, mut said) =
+        (qemu.stdin.take().expect("piped"), BufReader::new(qemu.stdout.take().expect("piped")));
+    let (rounds, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
+    // One command at a time: qemu-io does not see a line that it has read ahead.
+    let mut tell = |command: String| {
+        commands.write_all(format!("{command}\n").as_bytes()).expect("it listens");
+        let mut answer = String::new();
+        while !answer.contains("ops/sec") {
+            assert!(
+                said.read_line(&mut answer).expect("text") > 0 && !answer.contains("failed"),
+                "{command}: {answer}"
+            );
+        }
+    };
+    let go_on = || {
+        let before = rounds.load(Ordering::SeqCst);
+        until("QEMU writes on", || rounds.load(Ordering::SeqCst) > before + 1);
+    };
+    std::thread::scope(|threads| {
+        let _done = Stop(&is_done);
+        threads.spawn(|| {
+            while !is_done.load(Ordering::SeqCst) {
+                let pattern = rounds.load(Ordering::SeqCst) % 255 + 1;
+                tell(format!("write -P {pattern} 0 64k"));
+                tell(format!("read -P {pattern} 0 64k"));
+                rounds.fetch_add(1, Ordering::SeqCst);
+            }
+        });
+        go_on();
+        for how in [Signal::KILL, Signal::TERM] {
+            stop_gateway(&cluster, how);
+            cluster.up_again(&[]);
+            go_on();
+        }
+        assert_eq!(cluster.json(&["gateway", "restart"])[0]["connections"], 0, "TLS is not handed over");
+        go_on();
+    });
+    drop(commands);
+    assert!(qemu.wait().expect("ours").success());
+}

@@ -1,0 +1,133 @@
+//! What the server is given to serve, and what it tells of who asks.
+
+use crate::protocol::{Failure, Offer, OpenError, Snapshot};
+use ashlar_types::BlockDevice;
+use ashlar_types::export::Principal;
+use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+
+pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type ExportFuture<'a, T> = Later<'a, Result<T, OpenError>>;
+
+/// The devices that can be had, by name. Asked anew by each connection, so that what exists may change.
+pub trait Exports: Send + Sync + 'static {
+    /// For `NBD_OPT_LIST`: those that `peer` may open.
+    fn list<'a>(&'a self, peer: &'a Peer) -> ExportFuture<'a, Vec<ExportEntry>>;
+
+    /// The empty name asks for the default export, if there is one. The connection drops the export when it ends.
+    fn open<'a>(&'a self, name: &'a str, peer: &'a Peer) -> ExportFuture<'a, Arc<dyn Export>>;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExportEntry {
+    pub name: String,
+    /// One line for people; may be empty.
+    pub description: String,
+}
+
+/// One connection's use of a device, with what NBD can ask beyond [`BlockDevice`].
+pub trait Export: Send + Sync {
+    /// The canonical one.
+    fn name(&self) -> String;
+
+    fn device(&self) -> Arc<dyn BlockDevice>;
+
+    /// Says to a successor under which grant a connection was served: [`Parked::grant`](super::Parked::grant).
+    fn grant(&self) -> u64;
+
+    /// Whether reading a range makes later reads of it faster. If not, `NBD_CMD_CACHE` has nothing to do.
+    fn caches_reads(&self) -> bool;
+
+    fn snapshots(&self) -> ExportFuture<'_, Vec<Snapshot>>;
+
+    fn is_resizable(&self) -> bool;
+
+    /// When it succeeds, the device has the size.
+    fn resize(&self, size: u64) -> Later<'_, Result<(), Failure>>;
+
+    /// Resolves when the client may use it no longer.
+    fn revoked(&self) -> Later<'_, ()>;
+}
+
+pub(super) fn offer(export: &dyn Export, snapshots: Vec<Snapshot>) -> Offer {
+    Offer { name: export.name(), device: export.device().info(), is_resizable: export.is_resizable(), snapshots }
+}
+
+/// What is known of a client, by the kernel's word or a verified certificate's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Peer {
+    pub origin: Origin,
+    /// `None`: plain text. Else the names in its certificate, of which it may have none.
+    pub tls: Option<Vec<String>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    Tcp(SocketAddr),
+    Unix { user: u32 },
+}
+
+impl Peer {
+    /// An empty list lets everybody in.
+    pub fn is_allowed(&self, allow: &[Principal]) -> bool {
+        allow.is_empty() || allow.iter().any(|principal| self.is(principal))
+    }
+
+    fn is(&self, principal: &Principal) -> bool {
+        match (principal, self.origin) {
+            (Principal::Network { address, prefix }, Origin::Tcp(own)) => {
+                // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
+                is_in_network(own.ip().to_canonical(), *address, *prefix) || is_in_network(own.ip(), *address, *prefix)
+            }
+            (Principal::User(allowed), Origin::Unix { user }) => *allowed == user,
+            (Principal::Certificate(name), _) => self.tls.iter().flatten().any(|own| own.eq_ignore_ascii_case(name)),
+            (Principal::Network { .. }, Origin::Unix { .. }) | (Principal::User(_), Origin::Tcp(_)) => false,
+        }
+    }
+}
+
+fn is_in_network(own: IpAddr, network: IpAddr, prefix: u8) -> bool {
+    let common = match (own, network) {
+        (IpAddr::V4(own), IpAddr::V4(network)) => (own.to_bits() ^ network.to_bits()).leading_zeros(),
+        (IpAddr::V6(own), IpAddr::V6(network)) => (own.to_bits() ^ network.to_bits()).leading_zeros(),
+        _ => return false,
+    };
+    common >= prefix.into()
+}
+
+impl std::fmt::Display for Peer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.origin {
+            Origin::Tcp(address) => write!(f, "{address}")?,
+            Origin::Unix { user } => write!(f, "user {user}")?,
+        }
+        match self.tls.as_deref() {
+            None | Some([]) => Ok(()),
+            Some(names) => write!(f, " with a certificate for {names:?}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_let_in_by_any_entry_of_its_own_kind() {
+        let network = |text: &str, prefix| Principal::Network { address: text.parse().expect("an address"), prefix };
+        let allow =
+            [network("10.1.2.0", 23), network("fd00::", 8), Principal::User(7), Principal::Certificate("kvm-1".into())];
+        let tcp = |text: &str| Peer { origin: Origin::Tcp(text.parse().expect("an address")), tls: None };
+        let unix = |user| Peer { origin: Origin::Unix { user }, tls: None };
+        let named = |name: &str| Peer { tls: Some(vec!["other".into(), name.into()]), ..tcp("1.1.1.1:1") };
+        for peer in [tcp("10.1.3.255:1"), tcp("[::ffff:10.1.2.9]:1"), tcp("[fd12::1]:1"), unix(7), named("KVM-1")] {
+            assert!(peer.is_allowed(&allow), "{peer}");
+        }
+        for peer in [tcp("10.1.4.0:1"), tcp("[fe00::1]:1"), tcp("253.0.0.1:1"), unix(0), named("kvm-10")] {
+            assert!(!peer.is_allowed(&allow) && peer.is_allowed(&[]), "{peer}");
+        }
+        assert!(tcp("8.8.8.8:1").is_allowed(&[network("0.0.0.0", 0)]) && !unix(0).is_allowed(&[network("0.0.0.0", 0)]));
+    }
+}
