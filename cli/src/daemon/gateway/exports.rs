@@ -47,16 +47,20 @@ impl Exports for Volumes {
                 }
                 None => self.gateway.open(name).await.map_err(|error| refusal(&error))?,
             };
-            if !peer.is_allowed(&volume.policy().allow) {
-                tracing::info!(volume = %volume.name(), %peer, "an NBD client is not on the access list");
-                return Err(Refusal::Forbidden(format!("{peer} is not on the access list of {name}")));
-            }
-            Ok(Arc::new(Served { gateway: self.gateway.clone(), volume, peer: peer.clone() }) as Arc<dyn Export>)
+            self.export(volume, peer)
         })
     }
 }
 
 impl Volumes {
+    pub fn export(&self, volume: Arc<OpenVolume>, peer: &Peer) -> Result<Arc<dyn Export>, Refusal> {
+        if !peer.is_allowed(&volume.policy().allow) {
+            tracing::info!(volume = %volume.name(), %peer, "an NBD client is not on the access list");
+            return Err(Refusal::Forbidden(format!("{peer} is not on the access list of {}", volume.name())));
+        }
+        Ok(Arc::new(Served { gateway: self.gateway.clone(), volume, peer: peer.clone() }))
+    }
+
     /// `NUMBER` or `NUMBER@SNAPSHOT`.
     async fn open_by_id(&self, text: &str) -> Result<Arc<OpenVolume>, Refusal> {
         let (number, snapshot) = text.split_at(text.find('@').unwrap_or(text.len()));

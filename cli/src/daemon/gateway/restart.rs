@@ -10,7 +10,7 @@ use crate::error::{CliError, reasons};
 use crate::output::Output;
 use crate::process;
 use ashlar_client::Gateway;
-use ashlar_driver_nbd::{Exports, Origin, Parked, Server};
+use ashlar_driver_nbd::{Origin, Parked, Server};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::{DiskName, SessionId};
 use ashlar_wire_control::ControlClient;
@@ -220,17 +220,32 @@ pub async fn still_granted(
 
 /// Opens their volumes, each under a new generation, and serves them again.
 pub async fn adopt(server: Server, gateway: Gateway, all: Vec<(OwnedFd, Parked)>, began: SystemTime) -> Restarted {
-    let mut adopting = JoinSet::new();
+    let mut by_export: BTreeMap<String, Vec<(OwnedFd, Parked)>> = BTreeMap::new();
     for (socket, parked) in all {
-        let (server, volumes) = (server.clone(), Volumes { gateway: gateway.clone() });
-        adopting.spawn(async move {
-            let (volume, peer) = (parked.export.clone(), parked.peer.clone());
-            let adopted = async { server.adopt(socket, parked, volumes.open(&volume, &peer).await?) }.await;
-            adopted.map_err(|error| tracing::warn!(%volume, %peer, %error, "an NBD connection is closed")).is_ok()
-        });
+        by_export.entry(parked.export.clone()).or_default().push((socket, parked));
     }
-    let connections = adopting.join_all().await.into_iter().filter(|is_adopted| *is_adopted).count();
+    let mut adopting = JoinSet::new();
+    for (name, connections) in by_export {
+        adopting.spawn(adopt_of_volume(server.clone(), Volumes { gateway: gateway.clone() }, name, connections));
+    }
+    let connections = adopting.join_all().await.into_iter().sum();
     Restarted { connections, milliseconds: began.elapsed().unwrap_or_default().as_millis() }
+}
+
+/// With one question to the metadata service for all of them. Gives how many go on.
+async fn adopt_of_volume(server: Server, volumes: Volumes, name: String, all: Vec<(OwnedFd, Parked)>) -> usize {
+    let warn = |error| tracing::warn!(volume = %name, %error, "its connections are closed");
+    let Ok(volume) = volumes.gateway.open(&name).await.map_err(warn) else { return 0 };
+    let mut count = 0;
+    for (socket, parked) in all {
+        let peer = parked.peer.clone();
+        let export = volumes.export(volume.clone(), &peer).map_err(Into::into);
+        match export.and_then(|export| server.adopt(socket, parked, export)) {
+            Ok(()) => count += 1,
+            Err(error) => tracing::warn!(volume = %name, %peer, %error, "an NBD connection is closed"),
+        }
+    }
+    count
 }
 
 pub fn report(asker: std::os::unix::net::UnixStream, restarted: Restarted) {
