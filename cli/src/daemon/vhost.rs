@@ -86,7 +86,7 @@ impl Sockets {
         let wanted = attachments.into_iter().filter(|attachment| attachment.terms.policy.vhost_user);
         let wanted: BTreeMap<Key, ExportPolicy> = wanted.map(|a| ((a.volume, a.name), a.terms.policy)).collect();
         while self.ending.try_join_next().is_some() {}
-        let mut is_complete = true;
+        let (mut is_complete, had) = (true, self.served.keys().cloned().collect::<BTreeSet<Key>>());
         for (key, served) in std::mem::take(&mut self.served) {
             // A front end that may no longer use it goes with the socket, and the next round makes a new one.
             if wanted.get(&key).is_some_and(|policy| served.disk.user().is_none_or(|(peer, _)| admits(policy, peer))) {
@@ -98,7 +98,8 @@ impl Sockets {
         }
         self.failed.retain(|key| wanted.contains_key(key));
         for key in wanted.into_keys() {
-            if self.served.contains_key(&key) {
+            if had.contains(&key) {
+                is_complete &= self.served.contains_key(&key);
                 continue;
             }
             match self.listen(&key).await {

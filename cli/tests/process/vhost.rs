@@ -1,7 +1,7 @@
 //! A guest on a gateway's vhost-user socket.
 
 use crate::support::Cluster;
-use crate::support::cluster::{kill, signal};
+use crate::support::cluster::{freeze, kill, signal};
 use crate::support::tools::wait_until;
 use ashlar_guest::{Guest, Request};
 use rustix::process::Signal;
@@ -28,7 +28,7 @@ fn a_guest_outlives_its_gateway_sees_the_volume_grow_and_goes_with_the_attachmen
 
     // The gateway dies with writes that it has taken, and a later request that it has returned.
     let osd = cluster.pid("osd.1").expect("it runs");
-    signal(osd, Signal::STOP);
+    freeze(osd);
     (0..8).for_each(|n| _ = guest.queues[0].submit(&Request::write(u64::from(n) * 4096, &[n + 1; 4096])));
     let flush = guest.queues[0].submit(&Request::flush());
     assert_eq!(guest.queues[0].answer().head, flush);

@@ -300,6 +300,15 @@ pub fn signal(pid: i32, signal: rustix::process::Signal) {
     }
 }
 
+/// SIGSTOP; returns when it has taken effect.
+pub fn freeze(pid: i32) {
+    signal(pid, rustix::process::Signal::STOP);
+    wait_until("the process still runs", Duration::from_secs(60), || {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).map_err(|error| error.to_string())?;
+        status.contains("State:\tT").then_some(()).ok_or(status)
+    });
+}
+
 /// SIGKILL; returns when the process has ended, and given back what it held.
 pub fn kill(pid: i32) {
     let pid = rustix::process::Pid::from_raw(pid).expect("a process of ours");
