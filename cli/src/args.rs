@@ -1,5 +1,6 @@
 //! The command line: its spelling, which other people's scripts rely on, and nothing else.
 
+mod attach;
 mod audit;
 mod backup;
 mod bin;
@@ -25,6 +26,7 @@ mod volume;
 mod wipe;
 mod wipe_freed;
 
+pub use attach::AttachCommand;
 pub use audit::AuditCommand;
 pub use backup::{BackupCommand, VerifyArgs};
 pub use bin::{BinCommand, DeleteArgs, PurgeArgs};
@@ -130,6 +132,9 @@ pub enum Command {
     /// iSCSI: which volumes are targets, who is logged in, and which reservations initiators hold
     #[command(subcommand)]
     Iscsi(IscsiCommand),
+    /// The clients of attached volumes, and how they fare; `ashlar volume attach` attaches one
+    #[command(subcommand)]
+    Attach(AttachCommand),
     /// Jobs: what gateways do for volumes in the background
     #[command(subcommand)]
     Job(JobCommand),

@@ -2,6 +2,7 @@
 
 mod args;
 mod chap_secret;
+mod clients;
 mod cluster_file;
 mod commands;
 mod config;
@@ -118,6 +119,9 @@ fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliError
         },
         Command::Audit(AuditCommand::Verify { file: Some(file), offline: true }) => {
             commands::audit::verify_offline(&file)
+        }
+        Command::Attach(args::AttachCommand::List { name }) => {
+            ask(place, async |control, _| commands::attach_list::run(control, name).await)
         }
         Command::Audit(command) => ask(place, async |control, _| commands::audit::run(control, command).await),
         Command::Upgrade(command) => ask(place, async |control, _| commands::upgrade::run(control, command).await),

@@ -6,4 +6,4 @@ pub mod scsi;
 pub mod server;
 
 pub use protocol::{Access, Chap, Credentials, Names, Refusal};
-pub use server::{Opened, Portal, Server, SessionInfo, Settings, TargetEntry, Targets, TargetsFuture, Tenure};
+pub use server::{Opened, Portal, Server, SessionInfo, Settings, Tap, TargetEntry, Targets, TargetsFuture, Tenure};

@@ -1,7 +1,8 @@
 //! What a front end (NBD, iSCSI, vhost-user) serves: a disk. Front ends know this trait and nothing of the cluster.
 
-use crate::LayerId;
+use crate::{LayerId, OsdId, PgId};
 use bytes::Bytes;
+use std::fmt;
 use std::sync::Arc;
 
 /// What does not change while a device is open, apart from `size`.
@@ -141,9 +142,49 @@ pub enum BlockError {
     ShuttingDown,
 }
 
+/// What keeps a request from completing, at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// A limit on rates.
+    Limit,
+    /// An earlier request for the same bytes.
+    Overlap,
+    /// As many requests are under way as may be.
+    Queue,
+    /// The cluster's view, or the volume's present layers.
+    Metadata,
+    /// It has no primary, or takes no such requests now.
+    Pg(PgId),
+    /// There is none to the primary.
+    Connection(OsdId),
+    /// The primary has it.
+    Osd(OsdId),
+    /// What a linked clone stands on is being read.
+    Base,
+}
+
+/// As `ashlar attach list` shows it.
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Wait::Limit => f.write_str("QoS limit"),
+            Wait::Overlap => f.write_str("overlapping request"),
+            Wait::Queue => f.write_str("queue"),
+            Wait::Metadata => f.write_str("metadata"),
+            Wait::Pg(pg) => pg.fmt(f),
+            Wait::Connection(osd) => write!(f, "connection to {osd}"),
+            Wait::Osd(osd) => osd.fmt(f),
+            Wait::Base => f.write_str("base"),
+        }
+    }
+}
+
 /// Where a device reports what it has done. Called from the device's threads; must not block.
 pub trait Completions: Send + Sync {
     fn complete(&self, tag: u64, result: Result<BlockReply, BlockError>);
+
+    /// Asked for by [`BlockDevice::tell_waits`], maybe by somebody else. Never after the request's completion.
+    fn waits(&self, _tag: u64, _wait: Wait) {}
 }
 
 /// A disk that takes many requests at a time and completes them in any order. A request is never dropped: each gets exactly
@@ -153,4 +194,8 @@ pub trait BlockDevice: Send + Sync {
 
     /// Never blocks. The caller bounds how much it has in flight.
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>);
+
+    /// Has [`Completions::waits`] called soon for each request under way, if the device knows. Never blocks. Requests pay nothing for
+    /// this until somebody asks.
+    fn tell_waits(&self) {}
 }

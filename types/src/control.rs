@@ -533,6 +533,16 @@ pub enum ControlRequest {
         names: Vec<Name>,
         qos: Box<Qos>,
     },
+    /// Who uses a gateway's volumes and how they fare, in a form that only gateways and commands read; at most
+    /// [`CLIENTS_REPORT_BYTES_MAX`](crate::daemon::CLIENTS_REPORT_BYTES_MAX). Kept in the leader's memory for some seconds: in no log.
+    ClientsReport {
+        gateway: String,
+        report: Vec<u8>,
+    },
+    /// Read, of the leader's memory. Answered by [`ControlReply::Clients`].
+    ClientsOf {
+        gateway: String,
+    },
 }
 
 /// What becomes of what is written to a volume, and whether it belongs to snapshots of several volumes.
@@ -701,6 +711,8 @@ pub enum ControlReply {
     Recovery(RecoveryStatus),
     /// `None`: the layer is retired.
     LayerVolumes(Vec<(LayerId, Option<VolumeId>)>),
+    /// The gateway's last report; empty if it has made none lately.
+    Clients(Vec<u8>),
 }
 
 /// A node of the metadata service, as its leader sees it.

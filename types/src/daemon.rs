@@ -20,3 +20,6 @@ pub struct GatewayInfo {
     pub nbd_address: String,
     pub attachments: u64,
 }
+
+/// What the leader keeps of a gateway's clients.
+pub const CLIENTS_REPORT_BYTES_MAX: usize = 256 << 10;

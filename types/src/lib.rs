@@ -37,7 +37,7 @@ pub mod wipe;
 
 pub use block_device::{
     BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo, Extent, LayerExtent,
-    LayerPlace,
+    LayerPlace, Wait,
 };
 pub use busy_poll::BusyPoll;
 pub use checksum::Crc;

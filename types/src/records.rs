@@ -263,6 +263,8 @@ fn goes_with_records(command: &ControlRequest) -> bool {
         | R::MdsBackup
         | R::GatewayHeartbeat { .. }
         | R::GatewayList
+        | R::ClientsReport { .. }
+        | R::ClientsOf { .. }
         | R::PoolCreateWithRule(_)
         | R::PoolSetScope { .. }
         | R::OsdSetClass { .. }

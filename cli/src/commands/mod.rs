@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod attach;
+pub mod attach_list;
 pub mod audit;
 pub mod backup;
 pub mod balance;

@@ -112,12 +112,14 @@ async fn serve(
         refuses_at_shutdown: config.nbd_refuse_at_shutdown,
         ..defaults
     };
-    let server = Server::new(Arc::new(Volumes { gateway: gateway.clone() }), limits);
+    let clients = super::clients::Clients::default();
+    let volumes = Volumes { gateway: gateway.clone(), clients: clients.clone() };
+    let server = Server::new(Arc::new(volumes.clone()), limits);
     let (mut listeners, mut adopting) = (Vec::new().into_iter(), None);
     if let Some(Parcel { asker, began, nbd }) = inherited {
         // First, since their guests wait.
         let granted = restart::still_granted(&gateway, &config, nbd.connections).await;
-        adopting = Some((asker, tokio::spawn(restart::adopt(server.clone(), gateway.clone(), granted, began))));
+        adopting = Some((asker, tokio::spawn(restart::adopt(server.clone(), volumes, granted, began))));
         listeners = nbd.listeners.into_iter();
     }
     let on_tcp = Listen { tls: tls.clone(), inherited: listeners.next() };
@@ -138,7 +140,13 @@ async fn serve(
     heartbeat(&config, &control).await;
     let iscsi = match &config.iscsi {
         Some(iscsi) => {
-            let portal = Portal { gateway: gateway.clone(), control: control.clone(), name: config.name.clone(), boot };
+            let portal = Portal {
+                gateway: gateway.clone(),
+                control: control.clone(),
+                clients: clients.clone(),
+                name: config.name.clone(),
+                boot,
+            };
             tokio::select! {
                 serving = iscsi::serve(portal, iscsi, SHUTDOWN_GRACE) => match serving {
                     // An older metadata node doesn't know what it takes. NBD goes on without.
@@ -167,8 +175,13 @@ async fn serve(
     // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
     server.listen_unix(&config.nbd_socket, on_unix).await.map_err(daemon("cannot listen for NBD on nbd_socket"))?;
     tracing::info!(gateway = %config.name, %boot, %address, socket = %config.nbd_socket.display(), "serving");
-    let mut vhost =
-        super::vhost::Sockets::new(gateway.clone(), control.clone(), config.nbd_socket.clone(), SHUTDOWN_GRACE);
+    let mut vhost = super::vhost::Sockets::new(
+        gateway.clone(),
+        control.clone(),
+        clients.clone(),
+        config.nbd_socket.clone(),
+        SHUTDOWN_GRACE,
+    );
     let asked_to_restart = async {
         if let Some((asker, adopting)) = adopting
             && let Ok(restarted) = adopting.await
@@ -180,6 +193,7 @@ async fn serve(
     let asker = tokio::select! {
         () = gateway.work() => None,
         () = vhost.follow() => None,
+        () = clients.work(&control, &config.name) => None,
         () = heartbeats(&config, &control) => None,
         asker = asked_to_restart => Some(asker),
         ended = &mut ended => ended.map(|()| None)?,

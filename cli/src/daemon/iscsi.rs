@@ -8,6 +8,7 @@ mod elsewhere;
 mod space;
 mod volumes;
 
+use super::clients::Clients;
 use crate::config::IscsiConfig;
 use crate::documents::{self, Kept};
 use crate::error::CliError;
@@ -34,6 +35,7 @@ const LEARNING_MAX: usize = 32;
 pub struct Portal {
     pub gateway: Gateway,
     pub control: ControlClient,
+    pub clients: Clients,
     pub name: String,
     pub boot: BootId,
 }

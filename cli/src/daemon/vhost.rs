@@ -1,5 +1,7 @@
 //! A gateway's vhost-user side: a socket for each attachment whose policy asks for one, as long as that lasts.
 
+use super::clients::Clients;
+use crate::clients::Who;
 use crate::vhost_socket;
 use ashlar_client::{Gateway, OpenVolume};
 use ashlar_driver_vhost::{Disk, Export, OpenFuture, Peer, Serial};
@@ -25,6 +27,7 @@ type Key = (VolumeId, DiskName);
 pub struct Sockets {
     gateway: Gateway,
     control: ControlClient,
+    clients: Clients,
     nbd_socket: PathBuf,
     /// For requests in flight, when a socket goes.
     grace: Duration,
@@ -42,6 +45,7 @@ struct Served {
 
 struct Attached {
     gateway: Gateway,
+    clients: Clients,
     volume: VolumeId,
     name: DiskName,
     /// The last front end, and what it was given.
@@ -57,9 +61,15 @@ enum Refusal {
 }
 
 impl Sockets {
-    pub fn new(gateway: Gateway, control: ControlClient, nbd_socket: PathBuf, grace: Duration) -> Sockets {
+    pub fn new(
+        gateway: Gateway,
+        control: ControlClient,
+        clients: Clients,
+        nbd_socket: PathBuf,
+        grace: Duration,
+    ) -> Sockets {
         let (served, failed, ending) = Default::default();
-        Sockets { gateway, control, nbd_socket, grace, served, failed, ending }
+        Sockets { gateway, control, clients, nbd_socket, grace, served, failed, ending }
     }
 
     /// Follows the attachments until it is dropped; the sockets stay. Nothing is concluded from a silence of the metadata service.
@@ -120,8 +130,8 @@ impl Sockets {
 
     async fn listen(&self, (volume, name): &Key) -> Result<Served, Box<dyn std::error::Error + Send + Sync>> {
         let path = vhost_socket::path(&self.nbd_socket, *volume, name)?;
-        let (gateway, name) = (self.gateway.clone(), name.clone());
-        let disk = Arc::new(Attached { gateway, volume: *volume, name, user: Mutex::default() });
+        let (gateway, clients, name) = (self.gateway.clone(), self.clients.clone(), name.clone());
+        let disk = Arc::new(Attached { gateway, clients, volume: *volume, name, user: Mutex::default() });
         let export = Export::listen(&path, disk.clone()).await?;
         tracing::info!(volume = %disk.name, socket = %path.display(), "serving vhost-user");
         let mut follows_size = JoinSet::new();
@@ -182,7 +192,10 @@ impl Disk for Attached {
                 return Err(Refusal::NotAllowed(peer.user).into());
             }
             *self.user.lock().unwrap_or_else(PoisonError::into_inner) = Some((peer, Arc::downgrade(&open)));
-            Ok(open as Arc<dyn BlockDevice>)
+            let process = peer.process.map(|process| format!(", process {process}")).unwrap_or_default();
+            let peer = format!("user {}{process}", peer.user);
+            let who = Who { export: self.name.to_string(), protocol: "vhost-user".into(), peer, tls: false };
+            Ok(self.clients.metered(who, open))
         })
     }
 }

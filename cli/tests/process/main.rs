@@ -8,6 +8,7 @@ mod wipes;
 
 mod api;
 mod api_kills;
+mod attach_list;
 mod audit;
 mod backups;
 mod bad_input;

@@ -42,12 +42,13 @@ use ashlar_types::capability::Capability;
 use ashlar_types::control::{AttachGrant, BaseLayer};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{
-    BlockError, BlockOp, BlockReply, BlockRequest, BootId, LayerId, OpNumber, OsdId, StackRevision, Tick,
+    BlockError, BlockOp, BlockReply, BlockRequest, BootId, LayerId, OpNumber, OsdId, StackRevision, Tick, Wait,
 };
 use ashlar_wire::{Message, OverReply};
 use base::{Base, Fetched};
 use request::{Finished, Part, PartOutput, Requests};
 use router::{Router, Verdict};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What a session needs to know.
@@ -182,6 +183,15 @@ impl VolumeClient {
     /// Requests without completion.
     pub fn pending(&self) -> usize {
         self.requests.len()
+    }
+
+    /// What each request without completion waits for, by tag; one of several parts for what its oldest does.
+    pub fn waits(&self) -> Vec<(u64, Wait)> {
+        let mut of_parts = BTreeMap::new();
+        for (request, wait) in self.router.waits() {
+            of_parts.entry(request).or_insert(wait);
+        }
+        self.requests.waits(&of_parts, if self.router.knows_pool() { Wait::Queue } else { Wait::Metadata })
     }
 
     /// The parts that have a number and no answer (R10), lowest first.

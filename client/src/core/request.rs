@@ -8,7 +8,7 @@ use super::layers::{EXTENTS_MAX, PARTS_MAX, Placement, Unwritten, in_no_layer, j
 use super::range_lock::RangeLock;
 use ashlar_types::{
     BLOCK_BYTES, BlockError, BlockOp, BlockReply, BlockRequest, CHUNK_BYTES, ChunkIndex, Crc, Epoch, Extent,
-    LayerExtent, OsdId, StackRevision, Tick,
+    LayerExtent, OsdId, StackRevision, Tick, Wait,
 };
 use ashlar_wire::IoKind;
 use bytes::Bytes;
@@ -399,6 +399,17 @@ impl Requests {
 
     pub(super) fn len(&self) -> usize {
         self.pending.len()
+    }
+
+    /// By tag. `of_parts`: by key, of those with a part at the router. `unbegun`: what keeps parts from being made.
+    pub(super) fn waits(&self, of_parts: &BTreeMap<u64, Wait>, unbegun: Wait) -> Vec<(u64, Wait)> {
+        let wait = |key, request: &Request| match of_parts.get(key) {
+            Some(wait) => *wait,
+            None if request.blockers > 0 => Wait::Overlap,
+            None if request.outstanding > 0 => Wait::Base,
+            None => unbegun,
+        };
+        self.pending.iter().map(|(key, request)| (request.tag, wait(key, request))).collect()
     }
 
     /// Takes a request in, or says how it ends at once.

@@ -6,6 +6,7 @@
 //! that names it.
 
 mod reach;
+mod waits;
 
 use super::ClientLimits;
 use super::base::Stretch;

@@ -12,7 +12,7 @@ use crate::core::{ClientAction, ClientEvent, SessionProgress, VolumeClient};
 use ashlar_types::control::ControlError;
 use ashlar_types::export::Terms;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, OsdId, Tick};
+use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, OsdId, Tick, Wait};
 use ashlar_wire::Message;
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
@@ -34,6 +34,7 @@ pub(super) enum Command {
     Submit(BlockRequest, Arc<dyn Completions>),
     View(Arc<ClusterView>),
     Resized(u64),
+    TellWaits,
     /// The limits that hold from now on.
     Terms(Box<Terms>),
     /// None hold any more, whatever terms come.
@@ -89,6 +90,8 @@ pub(super) struct Engine {
     closing: Option<(Instant, oneshot::Sender<SessionProgress>)>,
     /// Who waits for a hold.
     holding: Option<oneshot::Sender<()>>,
+    /// Once for a batch, however many connections have asked.
+    owes_waits: bool,
     /// Nobody can submit any more.
     abandoned: bool,
 }
@@ -125,6 +128,7 @@ impl Engine {
             asked: None,
             closing: None,
             holding: None,
+            owes_waits: false,
             abandoned: false,
         }
     }
@@ -184,6 +188,9 @@ impl Engine {
                 break;
             }
         }
+        if std::mem::take(&mut self.owes_waits) {
+            self.waiting.tell(&self.core.waits().into_iter().collect());
+        }
         busy
     }
 
@@ -221,6 +228,7 @@ impl Engine {
                 self.holding = None;
                 self.step(ClientEvent::Release(size));
             }
+            Command::TellWaits => self.owes_waits = true,
             Command::View(view) => self.on_view(view),
             // Who told of a smaller size last was late: without a hold volumes only grow.
             Command::Resized(size) if size <= self.core.size() => {}
@@ -504,6 +512,15 @@ impl Waiting {
         let (tag, completions) = self.entries[index].take().expect("V1: one completion for each request");
         self.free.push(index);
         completions.complete(tag, result);
+    }
+
+    /// What the core doesn't have yet, the throttle has.
+    fn tell(&self, of_core: &BTreeMap<u64, Wait>) {
+        for (key, entry) in (0..).zip(&self.entries) {
+            if let Some((tag, completions)) = entry {
+                completions.waits(*tag, of_core.get(&key).copied().unwrap_or(Wait::Limit));
+            }
+        }
     }
 
     fn fail_all(&mut self) {

@@ -359,6 +359,10 @@ impl BlockDevice for OpenVolume {
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
         self.volume.submit(request, completions);
     }
+
+    fn tell_waits(&self) {
+        self.volume.tell_waits();
+    }
 }
 
 impl Drop for OpenVolume {

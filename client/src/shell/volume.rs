@@ -310,6 +310,11 @@ impl BlockDevice for Volume {
             completions.complete(tag, Err(BlockError::ShuttingDown));
         }
     }
+
+    fn tell_waits(&self) {
+        // An engine that has ended has no requests.
+        let _ = self.commands.send(Command::TellWaits);
+    }
 }
 
 /// Asks what the session has now. Changes nothing: a session that has ended without hearing of it takes nothing back. `None`: it was

@@ -6,7 +6,7 @@ use super::mailbox::{Guard, Letter, Mailbox, Order};
 use super::memory::{Account, Charge, Granting};
 use super::registry::Record;
 use super::shelf::Seat;
-use super::targets::{Portal, Targets};
+use super::targets::{Portal, Tap, Targets};
 use super::tenure::Footing;
 use super::work::Work;
 use crate::protocol::{Event, Manage, Out, Session, TargetRecord, TaskId, Violation, spec};
@@ -30,6 +30,7 @@ pub(super) struct Service {
     pub mailbox: Arc<Mailbox>,
     /// The same, as devices know it.
     pub(super) completions: Arc<dyn Completions>,
+    pub(super) tap: Option<Box<dyn Tap>>,
     letters: Vec<Letter>,
     targets: Arc<dyn Targets>,
     pub(super) record: Arc<Record>,
@@ -93,6 +94,7 @@ impl Service {
             spent: Charge::default(),
             completions: mailbox.clone(),
             mailbox,
+            tap: seat.as_ref().and_then(|_| targets.tap(&record.names, record.address)),
             letters: Vec::new(),
             targets,
             record,

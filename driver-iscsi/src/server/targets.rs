@@ -2,8 +2,9 @@
 
 use crate::protocol::{Access, Names, Refusal};
 use crate::scsi::{Identity, KeepError, Reservations};
-use ashlar_types::BlockDevice;
+use ashlar_types::{BlockDevice, BlockRequest, Completions};
 use std::fmt;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -49,6 +50,16 @@ pub trait Targets: Send + Sync + 'static {
     fn reservations<'a>(&'a self, _target: &'a str) -> TargetsFuture<'a, Result<Reservations, Refusal>> {
         Box::pin(async { Err(Refusal::NotFound) })
     }
+
+    /// Called when a session with a target begins; it drops what this gives when it ends.
+    fn tap(&self, _names: &Names, _address: SocketAddr) -> Option<Box<dyn Tap>> {
+        None
+    }
+}
+
+/// Passes one session's requests on to the device that all share, and so can measure them. Those of third-party copies go past it.
+pub trait Tap: Send + Sync {
+    fn submit(&self, device: &Arc<dyn BlockDevice>, request: BlockRequest, completions: &Arc<dyn Completions>);
 }
 
 /// A time in which one of several gateways has the disk.

@@ -344,7 +344,11 @@ impl Service {
                 let work = self.work(id);
                 (work.is_at_device, work.asked) = (true, work.asked + 1);
                 if let Some(seat) = &self.seat {
-                    seat.disk.device.submit(BlockRequest { tag: u64::from(id), op }, &self.completions);
+                    let (device, request) = (&seat.disk.device, BlockRequest { tag: u64::from(id), op });
+                    match &self.tap {
+                        Some(tap) => tap.submit(device, request, &self.completions),
+                        None => device.submit(request, &self.completions),
+                    }
                 }
             }
             Progress::Keep(reservations) => {

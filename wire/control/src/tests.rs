@@ -504,6 +504,8 @@ fn requests_come_back_the_same() {
         R::MdsBackup,
         R::GatewayHeartbeat { gateway: "g".into(), host: "h".into(), level: Level::TWO },
         R::GatewayList,
+        R::ClientsReport { gateway: "g".into(), report: vec![1, 2] },
+        R::ClientsOf { gateway: "g".into() },
         R::PoolCreateWithRule(Box::new(PoolSpec {
             scope: scope(),
             ..PoolSpec::new(Name::new("p").expect("a name"), 3, Some(2), None)
@@ -596,6 +598,8 @@ fn answers_come_back_the_same() {
             newest: 9,
         })),
         Ok(R::MdsBackup(vec![1, 2])),
+        Ok(R::Clients(vec![3])),
+        Ok(R::Clients(vec![])),
         Ok(R::Gateways(vec![GatewayInfo {
             name: "g".into(),
             host: "h".into(),

@@ -1,5 +1,7 @@
 //! The volumes attached to this gateway, as NBD sees them: under which names, for whom, and what it may ask beside their blocks.
 
+use crate::clients::Who;
+use crate::daemon::clients::Clients;
 use ashlar_client::{Gateway, OpenError, OpenVolume};
 use ashlar_driver_nbd::OpenError as Refusal;
 use ashlar_driver_nbd::protocol::spec::{NBD_EINVAL, NBD_EIO, NBD_EPERM};
@@ -16,8 +18,10 @@ const BY_ID: &str = "id:";
 /// Tools list all contexts when they only look at an export, and should get on while the metadata service is down.
 const SNAPSHOTS_PATIENCE: Duration = Duration::from_secs(5);
 
+#[derive(Clone)]
 pub struct Volumes {
     pub gateway: Gateway,
+    pub clients: Clients,
 }
 
 impl Exports for Volumes {
@@ -58,7 +62,10 @@ impl Volumes {
             tracing::info!(volume = %volume.name(), %peer, "an NBD client is not on the access list");
             return Err(Refusal::Forbidden(format!("{peer} is not on the access list of {}", volume.name())));
         }
-        Ok(Arc::new(Served { gateway: self.gateway.clone(), volume, peer: peer.clone() }))
+        let (export, tls) = (volume.name().to_string(), peer.tls.is_some());
+        let device =
+            self.clients.metered(Who { export, protocol: "nbd".into(), peer: peer.to_string(), tls }, volume.clone());
+        Ok(Arc::new(Served { gateway: self.gateway.clone(), volume, device, peer: peer.clone() }))
     }
 
     /// `NUMBER` or `NUMBER@SNAPSHOT`.
@@ -76,6 +83,8 @@ impl Volumes {
 struct Served {
     gateway: Gateway,
     volume: Arc<OpenVolume>,
+    /// The same, behind this connection's meter.
+    device: Arc<dyn BlockDevice>,
     peer: Peer,
 }
 
@@ -85,7 +94,7 @@ impl Export for Served {
     }
 
     fn device(&self) -> Arc<dyn BlockDevice> {
-        self.volume.clone()
+        self.device.clone()
     }
 
     fn grant(&self) -> u64 {

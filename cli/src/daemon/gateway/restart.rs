@@ -219,14 +219,14 @@ pub async fn still_granted(
 }
 
 /// Opens their volumes, each under a new generation, and serves them again.
-pub async fn adopt(server: Server, gateway: Gateway, all: Vec<(OwnedFd, Parked)>, began: SystemTime) -> Restarted {
+pub async fn adopt(server: Server, volumes: Volumes, all: Vec<(OwnedFd, Parked)>, began: SystemTime) -> Restarted {
     let mut by_export: BTreeMap<String, Vec<(OwnedFd, Parked)>> = BTreeMap::new();
     for (socket, parked) in all {
         by_export.entry(parked.export.clone()).or_default().push((socket, parked));
     }
     let mut adopting = JoinSet::new();
     for (name, connections) in by_export {
-        adopting.spawn(adopt_of_volume(server.clone(), Volumes { gateway: gateway.clone() }, name, connections));
+        adopting.spawn(adopt_of_volume(server.clone(), volumes.clone(), name, connections));
     }
     let connections = adopting.join_all().await.into_iter().sum();
     Restarted { connections, milliseconds: began.elapsed().unwrap_or_default().as_millis() }

@@ -2,13 +2,14 @@
 
 use super::discovery;
 use super::elsewhere::Elsewhere;
+use crate::clients::Who;
 use crate::config::IscsiConfig;
 use crate::documents::{self, Kept};
 use crate::error::CliError;
 use ashlar_client::{OpenError, OpenVolume};
 use ashlar_driver_iscsi::scsi::{self, Identity, KeepError, Naa, PortGroup, Reservations, TargetPort};
 use ashlar_driver_iscsi::{
-    Access, Chap, Credentials, Names, Opened, Portal, Refusal, TargetEntry, Targets, TargetsFuture, Tenure,
+    Access, Chap, Credentials, Names, Opened, Portal, Refusal, Tap, TargetEntry, Targets, TargetsFuture, Tenure,
 };
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiLogin, IscsiTarget, RESERVATIONS, TARGETS, unit_id};
@@ -16,6 +17,7 @@ use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::{BlockDevice, ClusterId, DeviceInfo};
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
@@ -369,6 +371,11 @@ impl Targets for Volumes {
         reservations: Reservations,
     ) -> TargetsFuture<'a, Result<(), KeepError>> {
         Box::pin(self.keep_reservations(target, tenure, reservations))
+    }
+
+    fn tap(&self, names: &Names, address: SocketAddr) -> Option<Box<dyn Tap>> {
+        let (export, peer) = (names.target.clone()?, format!("{} at {address}", names.initiator));
+        Some(Box::new(self.portal.clients.meter(Who { export, protocol: "iscsi".into(), peer, tls: false })))
     }
 
     fn take<'a>(&'a self, target: &'a str) -> TargetsFuture<'a, Result<Opened, Refusal>> {

@@ -506,3 +506,22 @@ fn an_osd_that_cannot_compare_and_write_fails_that_and_nothing_else() {
     };
     assert!(detail.contains("renewed"), "{detail}");
 }
+
+#[test]
+fn each_request_says_what_it_waits_for() {
+    let mut rig = Rig::new(grant(MIB), ClientLimits { unanswered_max: 1, ..ClientLimits::default() });
+    rig.submit(1, write(0, 512, 1));
+    rig.submit(2, write(0, 512, 2));
+    assert_eq!(rig.client.waits(), [(1, Wait::Metadata), (2, Wait::Overlap)]);
+    rig.step(ClientEvent::View(Arc::new(view(1, 1, 1, None))));
+    rig.submit(3, write(8192, 512, 3));
+    let pg = Wait::Pg(PgId { pool: POOL, index: 0 });
+    assert_eq!(rig.client.waits(), [(1, pg), (2, Wait::Overlap), (3, Wait::Queue)]);
+    rig.step(ClientEvent::View(Arc::new(view(2, 1, 2, Some(1)))));
+    assert_eq!(rig.client.waits()[0], (1, Wait::Connection(OsdId(1))));
+    rig.welcome(1);
+    assert_eq!(rig.client.waits()[0], (1, Wait::Osd(OsdId(1))));
+    let sent = rig.sent();
+    rig.reply(1, refusal(&sent[0], IoStatus::Retry, 2));
+    assert_eq!(rig.client.waits()[0], (1, pg));
+}

@@ -175,6 +175,8 @@ impl MetadataNode {
             R::PerfStatus => Ok(ControlReply::Perf(self.detector.perf().collect())),
             R::SpaceUse { volume } => self.space_use(volume.as_ref()),
             R::GatewayHeartbeat { gateway, host, level } => self.on_gateway_heartbeat(now, gateway, host, *level),
+            R::ClientsReport { gateway, report } => self.on_clients_report(now, gateway, report),
+            R::ClientsOf { gateway } => Ok(ControlReply::Clients(self.clients_of(now, gateway))),
             R::GatewayList => self.gateways(now).map(ControlReply::Gateways),
             R::LevelStatus => Ok(ControlReply::Levels(self.levels(now))),
             R::LevelRaise { level, .. } if *level <= self.state.level() => {

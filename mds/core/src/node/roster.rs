@@ -4,7 +4,7 @@
 use super::MetadataNode;
 use crate::state::check_text;
 use ashlar_types::control::{ControlError, ControlReply};
-use ashlar_types::daemon::{GatewayInfo, LevelReport};
+use ashlar_types::daemon::{CLIENTS_REPORT_BYTES_MAX, GatewayInfo, LevelReport};
 use ashlar_types::{BootId, Duration, Level, MdsId, OsdId, Tick};
 use std::collections::BTreeMap;
 
@@ -18,6 +18,8 @@ pub(super) struct Roster {
     nodes: BTreeMap<MdsId, Level>,
     osds: BTreeMap<OsdId, (BootId, Level)>,
     gateways: BTreeMap<String, Gateway>,
+    /// By gateway: when it last told of its clients, and what.
+    clients: BTreeMap<String, (Tick, Vec<u8>)>,
 }
 
 #[derive(Default)]
@@ -49,6 +51,7 @@ impl MetadataNode {
     /// Another process, perhaps of another program.
     pub(super) fn on_gateway_starts(&mut self, gateway: &str) {
         self.roster.gateways.remove(gateway);
+        self.roster.clients.remove(gateway);
     }
 
     pub(super) fn on_gateway_heartbeat(
@@ -66,6 +69,27 @@ impl MetadataNode {
             .gateways
             .insert(gateway.to_owned(), Gateway { host: host.to_owned(), told: Some((now, level)), asked: None });
         Ok(ControlReply::Done { revision: self.state.view_revision() })
+    }
+
+    pub(super) fn on_clients_report(
+        &mut self,
+        now: Tick,
+        gateway: &str,
+        report: &[u8],
+    ) -> Result<ControlReply, ControlError> {
+        if report.len() > CLIENTS_REPORT_BYTES_MAX {
+            return Err(ControlError::Invalid(format!("a report has at most {CLIENTS_REPORT_BYTES_MAX} bytes")));
+        }
+        if !self.state.has_gateway(gateway) {
+            return Err(ControlError::NotFound { what: "gateway".into(), name: gateway.to_owned() });
+        }
+        self.roster.clients.insert(gateway.to_owned(), (now, report.to_vec()));
+        Ok(ControlReply::Done { revision: self.state.view_revision() })
+    }
+
+    pub(super) fn clients_of(&self, now: Tick, gateway: &str) -> Vec<u8> {
+        let told = self.roster.clients.get(gateway).filter(|(at, _)| now < *at + GATEWAY_SILENCE_MAX);
+        told.map(|(_, report)| report.clone()).unwrap_or_default()
     }
 
     pub(super) fn gateways(&self, now: Tick) -> Result<Vec<GatewayInfo>, ControlError> {

@@ -324,6 +324,8 @@ impl ClusterState {
             | R::MdsBackup
             | R::GatewayHeartbeat { .. }
             | R::GatewayList
+            | R::ClientsReport { .. }
+            | R::ClientsOf { .. }
             | R::PoolCreateWithRule(_)
             | R::RecoveryStatus
             | R::OsdsUnreachable { .. }

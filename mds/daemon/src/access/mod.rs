@@ -58,6 +58,7 @@ impl Asker<'_> {
             | R::BalancePause { .. }
             | R::MovePlan { .. }
             | R::PerfStatus
+            | R::ClientsOf { .. }
             | R::ScrubCancel { .. }
             | R::BinPurgeExpired { .. }
             | R::WipeForget { .. }
@@ -126,6 +127,7 @@ impl Asker<'_> {
 
             R::RegisterGateway { gateway, .. }
             | R::GatewayHeartbeat { gateway, .. }
+            | R::ClientsReport { gateway, .. }
             | R::OpenAttachment { gateway, .. }
             | R::AttachmentList { gateway: Some(gateway) } => self.is_gateway(gateway),
             R::OsdsUnreachable { .. } => self.is_gateway(own),

@@ -150,6 +150,13 @@ fn a_gateway_works_on_other_volumes_only_if_its_host_takes_jobs() {
 }
 
 #[test]
+fn a_gateway_tells_of_its_own_clients_and_only_an_admin_reads_that() {
+    let world = World::new();
+    assert_eq!(world.allowed(&R::ClientsReport { gateway: "h2".into(), report: vec![] }), "admin:h1 api:h1 gateway:h2");
+    assert_eq!(world.allowed(&R::ClientsOf { gateway: "h2".into() }), "admin:h1");
+}
+
+#[test]
 fn records_are_no_way_around_the_roles() {
     let world = World::new();
     let carrying = |command| change(RecordsChange { command: Some(command), ..RecordsChange::default() });

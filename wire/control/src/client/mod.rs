@@ -276,6 +276,8 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::MdsBackup
         | R::GatewayHeartbeat { .. }
         | R::GatewayList
+| R::ClientsReport { .. }
+| R::ClientsOf { .. }
         | R::PoolSetScope { .. }
         | R::OsdSetClass { .. }
         | R::SpaceUse { .. }

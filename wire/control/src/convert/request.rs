@@ -38,6 +38,8 @@ impl From<ControlRequest> for proto::ControlRequest {
             R::GatewayHeartbeat { gateway, host, level } => {
                 Kind::GatewayHeartbeat(proto::GatewayHeartbeat { gateway, host, level: level.0 })
             }
+            R::ClientsReport { gateway, report } => Kind::ClientsReport(proto::ClientsReport { gateway, report }),
+            R::ClientsOf { gateway } => Kind::ClientsOf(proto::ClientsOf { gateway }),
             R::GatewayList => Kind::GatewayList(proto::GatewayList {}),
             R::PoolSet { name, over_commit } => {
                 Kind::PoolSet(proto::PoolSet { name: name.into(), over_commit: over_commit.map(|ratio| ratio.0) })
@@ -301,6 +303,8 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
             Kind::GatewayHeartbeat(r) => {
                 R::GatewayHeartbeat { gateway: r.gateway, host: r.host, level: Level(r.level) }
             }
+            Kind::ClientsReport(r) => R::ClientsReport { gateway: r.gateway, report: r.report },
+            Kind::ClientsOf(r) => R::ClientsOf { gateway: r.gateway },
             Kind::GatewayList(_) => R::GatewayList,
             Kind::PoolSet(r) => {
                 R::PoolSet { name: name("PoolSet.name", &r.name)?, over_commit: r.over_commit.map(OverCommit) }

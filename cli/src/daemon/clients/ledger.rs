@@ -1,0 +1,267 @@
+//! The account of one client's requests: rates, latencies, and what the slow ones waited for. No clock and no I/O; its size is bounded by
+//! what the client has in flight.
+
+use crate::clients::{Client, Latency, SLOW_MS, SlowRequest, Traffic, Waited, Who};
+use ashlar_types::{BlockOp, Histogram, Wait};
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+const SLOW: Duration = Duration::from_millis(SLOW_MS);
+/// Figures are of the window that is being filled and the one before.
+const WINDOW: Duration = Duration::from_secs(5);
+/// Slow requests that are told: of those in flight, and of those that have ended.
+const SLOW_MAX: usize = 4;
+/// How long one that has ended is told.
+const SLOW_KEPT: Duration = Duration::from_secs(600);
+/// Different things that one request is seen to wait for.
+const WAITS_MAX: usize = 6;
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Read,
+    Write,
+    Other,
+}
+
+/// `T`: whom a request is answered to.
+pub struct Ledger<T> {
+    connected: Instant,
+    /// By key.
+    open: Vec<Option<(Request, T)>>,
+    free: Vec<usize>,
+    /// The earlier and the present one.
+    windows: [Window; 2],
+    requests: u64,
+    errors: u64,
+    slow_requests: u64,
+    /// With their ends, latest first.
+    slow: VecDeque<(Request, Instant)>,
+}
+
+struct Request {
+    kind: Kind,
+    name: &'static str,
+    offset: u64,
+    bytes: u64,
+    began: Instant,
+    /// Up to when its time is in `waited`.
+    seen: Instant,
+    waited: Vec<(Wait, Duration)>,
+}
+
+struct Window {
+    began: Instant,
+    /// By [`Kind`]: bytes and microseconds. Nothing is allocated for an idle client.
+    done: [Option<Box<(u64, Histogram)>>; 3],
+}
+
+impl<T> Ledger<T> {
+    pub fn new(now: Instant) -> Ledger<T> {
+        let (open, free, slow) = Default::default();
+        let windows = [Window::new(now), Window::new(now)];
+        Ledger { connected: now, open, free, windows, requests: 0, errors: 0, slow_requests: 0, slow }
+    }
+
+    /// Gives its key.
+    pub fn begin(&mut self, now: Instant, op: &BlockOp, asker: T) -> u64 {
+        let key = self.free.pop().unwrap_or_else(|| {
+            self.open.push(None);
+            self.open.len() - 1
+        });
+        self.open[key] = Some((Request::new(now, op), asker));
+        key as u64
+    }
+
+    /// A sample, which stands for the time since the last one.
+    pub fn waits(&mut self, now: Instant, key: u64, wait: Wait) {
+        let Some(Some((request, _))) = self.open.get_mut(key as usize) else { return };
+        let time = now.saturating_duration_since(std::mem::replace(&mut request.seen, now));
+        match request.waited.iter().position(|(known, _)| *known == wait) {
+            Some(index) => request.waited[index].1 += time,
+            None => {
+                // The least gives way, so that what a request waits for now is always there.
+                let least = (0..request.waited.len()).min_by_key(|index| request.waited[*index].1);
+                if let Some(least) = least.filter(|_| request.waited.len() == WAITS_MAX) {
+                    request.waited.remove(least);
+                }
+                request.waited.push((wait, time));
+            }
+        }
+    }
+
+    pub fn end(&mut self, now: Instant, key: u64, is_done: bool) -> T {
+        let (request, asker) = self.open[key as usize].take().expect("a device completes each request once");
+        self.free.push(key as usize);
+        let took = now.saturating_duration_since(request.began);
+        let (bytes, latencies) = &mut **self.windows[1].done[request.kind as usize].get_or_insert_default();
+        latencies.add(took.as_micros() as u64);
+        if is_done && !matches!(request.kind, Kind::Other) {
+            *bytes += request.bytes;
+        }
+        self.requests += 1;
+        self.errors += u64::from(!is_done);
+        if took >= SLOW {
+            self.slow_requests += 1;
+            self.slow.truncate(SLOW_MAX - 1);
+            self.slow.push_front((request, now));
+        }
+        asker
+    }
+
+    pub fn has_older_than(&self, now: Instant, age: Duration) -> bool {
+        self.free.len() < self.open.len() && self.in_flight().any(|request| now >= request.began + age)
+    }
+
+    fn in_flight(&self) -> impl Iterator<Item = &Request> {
+        self.open.iter().flatten().map(|(request, _)| request)
+    }
+
+    /// To be asked regularly: this is what moves the window on.
+    pub fn report(&mut self, now: Instant, who: Who) -> Client {
+        let mut stuck: Vec<&Request> = self.in_flight().filter(|request| now >= request.began + SLOW).collect();
+        stuck.sort_by_key(|request| request.began);
+        let stuck = stuck.into_iter().take(SLOW_MAX).map(|request| request.describe(now, None));
+        let ended = self.slow.iter().filter(|(_, end)| now < *end + SLOW_KEPT);
+        let slow = stuck.chain(ended.map(|(request, end)| request.describe(now, Some(*end)))).collect();
+        let window = now.saturating_duration_since(self.windows[0].began).max(Duration::from_millis(1));
+        let [read, write, other] = [Kind::Read, Kind::Write, Kind::Other].map(|kind| self.traffic(kind, window));
+        if now >= self.windows[1].began + WINDOW {
+            self.windows[0] = std::mem::replace(&mut self.windows[1], Window::new(now));
+        }
+        Client {
+            who,
+            connected_seconds: now.saturating_duration_since(self.connected).as_secs(),
+            in_flight: self.open.len() - self.free.len(),
+            requests: self.requests,
+            errors: self.errors,
+            slow_requests: self.slow_requests,
+            window_ms: window.as_millis() as u64,
+            read,
+            write,
+            other,
+            slow,
+        }
+    }
+
+    fn traffic(&self, kind: Kind, window: Duration) -> Traffic {
+        let mut done = self.windows.iter().filter_map(|window| window.done[kind as usize].as_deref());
+        let Some((mut bytes, mut all)) = done.next().cloned() else { return Traffic::default() };
+        for (more, latencies) in done {
+            bytes += more;
+            all.merge(latencies);
+        }
+        let rate = |count: u64| count as f64 / window.as_secs_f64();
+        let [p50, p99, p999] = [500, 990, 999].map(|thousandths| all.quantile(thousandths));
+        Traffic {
+            iops: (rate(all.count()) * 10.0).round() / 10.0,
+            bytes_per_second: rate(bytes) as u64,
+            latency_us: Some(Latency { p50, p99, p999, max: all.max() }),
+        }
+    }
+}
+
+impl Window {
+    fn new(began: Instant) -> Window {
+        Window { began, done: Default::default() }
+    }
+}
+
+impl Request {
+    fn new(now: Instant, op: &BlockOp) -> Request {
+        let (kind, name, offset, bytes) = match op {
+            BlockOp::Read { offset, len } => (Kind::Read, "read", *offset, u64::from(*len)),
+            BlockOp::Write { offset, data } | BlockOp::Fill { offset, data } => {
+                (Kind::Write, "write", *offset, data.len() as u64)
+            }
+            BlockOp::CompareAndWrite { offset, data, .. } => {
+                (Kind::Write, "compare and write", *offset, data.len() as u64)
+            }
+            BlockOp::Flush => (Kind::Other, "flush", 0, 0),
+            BlockOp::Discard { offset, len } => (Kind::Other, "discard", *offset, *len),
+            BlockOp::WriteZeroes { offset, len, .. } => (Kind::Other, "write zeroes", *offset, *len),
+            BlockOp::Extents { offset, len } | BlockOp::Layers { offset, len, .. } => {
+                (Kind::Other, "block status", *offset, *len)
+            }
+        };
+        Request { kind, name, offset, bytes, began: now, seen: now, waited: Vec::new() }
+    }
+
+    fn describe(&self, now: Instant, end: Option<Instant>) -> SlowRequest {
+        let waited =
+            self.waited.iter().map(|(wait, time)| Waited { what: wait.to_string(), ms: time.as_millis() as u64 });
+        SlowRequest {
+            op: self.name.to_owned(),
+            offset: self.offset,
+            bytes: self.bytes,
+            took_ms: end.unwrap_or(now).saturating_duration_since(self.began).as_millis() as u64,
+            ended_seconds_ago: end.map(|end| now.saturating_duration_since(end).as_secs()),
+            waited: waited.collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::OsdId;
+
+    fn read(offset: u64) -> BlockOp {
+        BlockOp::Read { offset, len: 4096 }
+    }
+
+    fn clock() -> impl Fn(u64) -> Instant {
+        let start = Instant::now();
+        move |ms| start + Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn rates_and_latencies_are_of_the_last_seconds_and_totals_of_all() {
+        let at = clock();
+        let mut ledger = Ledger::new(at(0));
+        for n in 0..100 {
+            let key = ledger.begin(at(n * 40), &read(0), n);
+            assert_eq!(ledger.end(at(n * 40 + if n < 98 { 1 } else { 30 }), key, n % 2 == 0), n);
+        }
+        let client = ledger.report(at(5000), Who::default());
+        assert_eq!((client.read.iops, client.read.bytes_per_second), (20.0, 10 * 4096), "what failed moved no bytes");
+        let latency = client.read.latency_us.expect("there were some");
+        assert!(latency.p50.abs_diff(1000) < 50 && latency.p99.abs_diff(30_000) < 1000, "{latency:?}");
+        assert_eq!((client.write, client.slow), (Traffic::default(), vec![]));
+        assert_eq!(ledger.report(at(10_000), Who::default()).read.iops, 10.0);
+        let later = ledger.report(at(12_000), Who::default());
+        assert_eq!((later.read, later.window_ms, later.requests, later.errors), (Traffic::default(), 7000, 100, 50));
+    }
+
+    #[test]
+    fn a_slow_request_is_told_with_its_waits_in_flight_and_for_a_while_after() {
+        let at = clock();
+        let mut ledger = Ledger::new(at(0));
+        let key = ledger.begin(at(0), &read(8192), ());
+        assert!(!ledger.has_older_than(at(49), SLOW / 2) && ledger.has_older_than(at(50), SLOW / 2));
+        for (ms, wait) in [(50, Wait::Limit), (100, Wait::Osd(OsdId(2))), (170, Wait::Osd(OsdId(2)))] {
+            ledger.waits(at(ms), key, wait);
+        }
+        let waited = vec![Waited { what: "QoS limit".into(), ms: 50 }, Waited { what: "osd.2".into(), ms: 120 }];
+        let told =
+            SlowRequest { op: "read".into(), offset: 8192, bytes: 4096, took_ms: 180, ended_seconds_ago: None, waited };
+        assert_eq!(ledger.report(at(180), Who::default()).slow, std::slice::from_ref(&told));
+        ledger.end(at(200), key, true);
+        let told = SlowRequest { took_ms: 200, ended_seconds_ago: Some(3), ..told };
+        assert_eq!(ledger.report(at(3200), Who::default()).slow, [told]);
+        let later = ledger.report(at(601_000), Who::default());
+        assert_eq!((later.slow, later.slow_requests), (vec![], 1));
+    }
+
+    #[test]
+    fn of_many_slow_requests_the_oldest_in_flight_and_the_last_that_ended_are_told() {
+        let at = clock();
+        let mut ledger = Ledger::new(at(0));
+        let keys: Vec<u64> = (0..20).map(|n| ledger.begin(at(n), &read(n), ())).collect();
+        (0..50).for_each(|osd| ledger.waits(at(100 + u64::from(osd)), keys[10], Wait::Osd(OsdId(osd))));
+        keys[..10].iter().for_each(|key| ledger.end(at(500), *key, true));
+        let client = ledger.report(at(500), Who::default());
+        assert_eq!(client.slow.iter().map(|slow| slow.offset).collect::<Vec<_>>(), [10, 11, 12, 13, 9, 8, 7, 6]);
+        let waited: Vec<&str> = client.slow[0].waited.iter().map(|waited| waited.what.as_str()).collect();
+        assert_eq!((waited.len(), waited[0], waited[WAITS_MAX - 1]), (WAITS_MAX, "osd.0", "osd.49"));
+    }
+}

@@ -1,0 +1,147 @@
+//! A gateway's clients, whatever their protocol: each one's requests pass a meter, and the metadata service is told what the meters say.
+//! Why so: docs/decisions/070-meters.md.
+
+mod ledger;
+
+use crate::clients::{Report, SLOW_MS, Who};
+use ashlar_types::control::ControlRequest;
+use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo, Wait};
+use ashlar_wire_control::ControlClient;
+use ledger::Ledger;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
+const REPORT_PATIENCE: Duration = Duration::from_secs(2);
+/// A request that is this old is asked about, this often: so each slow one is, at least once.
+const SAMPLE_PERIOD: Duration = Duration::from_millis(SLOW_MS * 2 / 5);
+
+/// A handle; clones are the same. A client is listed until it has gone and its last request has completed.
+#[derive(Clone, Default)]
+pub struct Clients {
+    accounts: Arc<Mutex<Vec<Weak<Account>>>>,
+}
+
+/// One client's.
+pub struct Meter {
+    account: Arc<Account>,
+    /// The same, as devices know it.
+    completions: Arc<dyn Completions>,
+}
+
+struct Account {
+    who: Who,
+    state: Mutex<State>,
+}
+
+struct State {
+    ledger: Ledger<(u64, Arc<dyn Completions>)>,
+    /// Where the last request went.
+    device: Option<Weak<dyn BlockDevice>>,
+}
+
+struct Metered {
+    device: Arc<dyn BlockDevice>,
+    meter: Meter,
+}
+
+impl Clients {
+    pub fn meter(&self, who: Who) -> Meter {
+        let state = Mutex::new(State { ledger: Ledger::new(Instant::now()), device: None });
+        let account = Arc::new(Account { who, state });
+        lock(&self.accounts).push(Arc::downgrade(&account));
+        Meter { completions: account.clone(), account }
+    }
+
+    /// For a client that has one device as long as it stays.
+    pub fn metered(&self, who: Who, device: Arc<dyn BlockDevice>) -> Arc<dyn BlockDevice> {
+        Arc::new(Metered { device, meter: self.meter(who) })
+    }
+
+    /// Samples and reports, until it is dropped.
+    pub async fn work(&self, control: &ControlClient, gateway: &str) {
+        tokio::join!(self.sample(), self.report(control, gateway));
+    }
+
+    fn all(&self) -> Vec<Arc<Account>> {
+        let mut accounts = lock(&self.accounts);
+        accounts.retain(|account| account.strong_count() > 0);
+        accounts.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    async fn sample(&self) {
+        loop {
+            tokio::time::sleep(SAMPLE_PERIOD).await;
+            let now = Instant::now();
+            for account in self.all() {
+                let state = lock(&account.state);
+                let device = state.device.clone().filter(|_| state.ledger.has_older_than(now, SAMPLE_PERIOD));
+                // The device may answer at once.
+                drop(state);
+                device.and_then(|device| device.upgrade()).inspect(|device| device.tell_waits());
+            }
+        }
+    }
+
+    async fn report(&self, control: &ControlClient, gateway: &str) {
+        loop {
+            let now = Instant::now();
+            let clients =
+                self.all().into_iter().map(|account| lock(&account.state).ledger.report(now, account.who.clone()));
+            let request = ControlRequest::ClientsReport {
+                gateway: gateway.to_owned(),
+                report: Report::encode(clients.collect()),
+            };
+            // An older metadata node takes none.
+            if let Err(error) = control.request_within(request, REPORT_PATIENCE).await {
+                tracing::debug!(%error, "a report of clients was lost");
+            }
+            tokio::time::sleep(REPORT_PERIOD).await;
+        }
+    }
+}
+
+impl Meter {
+    fn pass(&self, device: &Arc<dyn BlockDevice>, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        let mut state = lock(&self.account.state);
+        if !state.device.as_ref().is_some_and(|known| std::ptr::addr_eq(known.as_ptr(), Arc::as_ptr(device))) {
+            state.device = Some(Arc::downgrade(device));
+        }
+        let tag = state.ledger.begin(Instant::now(), &request.op, (request.tag, completions.clone()));
+        drop(state);
+        device.submit(BlockRequest { tag, op: request.op }, &self.completions);
+    }
+}
+
+impl ashlar_driver_iscsi::Tap for Meter {
+    fn submit(&self, device: &Arc<dyn BlockDevice>, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        self.pass(device, request, completions);
+    }
+}
+
+impl BlockDevice for Metered {
+    fn info(&self) -> DeviceInfo {
+        self.device.info()
+    }
+
+    fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        self.meter.pass(&self.device, request, completions);
+    }
+}
+
+impl Completions for Account {
+    fn complete(&self, key: u64, result: Result<BlockReply, BlockError>) {
+        // A comparison that finds a difference has done what it was asked.
+        let is_done = matches!(result, Ok(_) | Err(BlockError::Differs { .. }));
+        let (tag, completions) = lock(&self.state).ledger.end(Instant::now(), key, is_done);
+        completions.complete(tag, result);
+    }
+
+    fn waits(&self, key: u64, wait: Wait) {
+        lock(&self.state).ledger.waits(Instant::now(), key, wait);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
