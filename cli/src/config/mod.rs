@@ -158,6 +158,13 @@ mod tests {
             nbd_advertise: Some("h:1".into()),
             nbd_socket: "/s".into(),
             nbd_connections_max: 1,
+            nbd_refuse_at_shutdown: true,
+            nbd_tls: Some(NbdTlsConfig {
+                certificate: "/c".into(),
+                key: "/k".into(),
+                client_authority: None,
+                unix: true,
+            }),
             iscsi: Some(IscsiConfig {
                 listen: "127.0.0.1:1".parse().expect("an address"),
                 advertise: Some("h:1".into()),
