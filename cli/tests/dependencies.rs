@@ -23,7 +23,8 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-client", &["ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &[]),
     ("ashlar-driver-nbd", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-driver-iscsi", &["ashlar-types"], &["ashlar-memory-disk"]),
-    ("ashlar-driver-vhost", &["ashlar-types"], &["ashlar-guest", "ashlar-memory-disk"]),
+    // Its cost is measured beside that of NBD.
+    ("ashlar-driver-vhost", &["ashlar-types"], &["ashlar-driver-nbd", "ashlar-guest", "ashlar-memory-disk"]),
     ("ashlar-images", &["ashlar-client", "ashlar-types"], &[]),
     // Asks the metadata service as any client does; its tests have the service's state machine in their own process.
     (

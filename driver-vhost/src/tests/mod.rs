@@ -1,5 +1,6 @@
 //! The server on its socket, with a front end of the `vhost` crate and a disk in memory.
 
+mod cost;
 mod device;
 mod hostile;
 mod reconnect;
