@@ -332,7 +332,7 @@ pub enum IoStatus {
     Fenced,
     /// The stack revision is below the floor: fetch the new stack.
     StaleStack,
-    /// The layer was retired.
+    /// The layer was retired, or its volume has left the pool. What earlier copies of the request have done is not known any more.
     LayerGone,
     /// The number lies below what the session said it has answers for (R10).
     StaleOp,

@@ -347,8 +347,8 @@ impl<P: Policy> Env<P> {
         }
     }
 
-    pub(crate) fn drop_fenced_sessions(&mut self, fences: &Fences) {
-        self.net.drop_fenced_sessions(fences);
+    pub(crate) fn drop_fenced_sessions(&mut self, pg: PgId, fences: &Fences) {
+        self.net.drop_fenced_sessions(pg.pool, fences);
     }
 
     /// Takes the right to have one more push under way; without it the PG is woken when it is its turn.

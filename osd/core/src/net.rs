@@ -12,7 +12,7 @@ use crate::{Action, ConnId};
 use ashlar_types::capability::Signature;
 use ashlar_types::view::{ClusterView, Fences, OsdInfo};
 use ashlar_types::{
-    BootId, ClusterId, Duration, Epoch, KeyNumber, LayerId, OpNumber, OsdId, SessionId, StackRevision, Tick,
+    BootId, ClusterId, Duration, Epoch, KeyNumber, LayerId, OpNumber, OsdId, PoolId, SessionId, StackRevision, Tick,
 };
 use ashlar_wire::{
     ClientHello, Hello, HelloReply, HelloStatus, IoReply, Message, PeerHello, STACKS_KEPT, Scope, Stack,
@@ -113,6 +113,8 @@ struct Session {
     connection: u64,
     conn: ConnId,
     client: ClientHello,
+    /// As its capability says, if it has one.
+    pool: Option<PoolId>,
     /// Its place among those without a connection.
     ended: Option<u64>,
 }
@@ -183,6 +185,7 @@ impl Net {
         if self.conns.contains_key(&conn) {
             return self.close(conn, actions);
         }
+        let pool = signed.and_then(|(scope, _)| Some(scope?.pool));
         let judged = match self.judge(&hello, mounted) {
             HelloStatus::Welcome => self.authenticate(conn, &hello.from, signed, now, actions),
             refusal => Err(refusal),
@@ -196,7 +199,7 @@ impl Net {
                 self.osds.insert(*id, (*boot, hello.connection, conn)).map(|(_, _, older)| older)
             }
             PeerHello::Client(client) => {
-                let session = Session { connection: hello.connection, conn, client: client.clone(), ended: None };
+                let session = Session { connection: hello.connection, conn, client: client.clone(), pool, ended: None };
                 let older = self.sessions.insert(client.session, session);
                 if let Some(at) = older.as_ref().and_then(|s| s.ended) {
                     self.ended.remove(&at);
@@ -272,12 +275,13 @@ impl Net {
         }
     }
 
-    /// Forgets the sessions that are refused from now on.
-    pub(crate) fn drop_fenced_sessions(&mut self, fences: &Fences) {
+    /// Forgets the sessions that are refused from now on. The ids that a PG calls gone take in the living volumes of other pools.
+    pub(crate) fn drop_fenced_sessions(&mut self, pool: PoolId, fences: &Fences) {
         let ended = &mut self.ended;
         self.sessions.retain(|_, session| {
             let c = &session.client;
-            let is_over = fences.fences(c.volume, c.attachment, c.generation);
+            let is_over =
+                session.pool.is_none_or(|own| own == pool) && fences.fences(c.volume, c.attachment, c.generation);
             if let Some(at) = session.ended.filter(|_| is_over) {
                 ended.remove(&at);
             }

@@ -186,7 +186,7 @@ impl Pg {
                     env.send(pg, member, message.clone());
                 }
                 let fences = barrier.fences();
-                env.drop_fenced_sessions(&fences);
+                env.drop_fenced_sessions(pg, &fences);
                 env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::OwnFloor { epoch, barrier: id });
             }
             Stage::Raising { .. } => {}

@@ -313,7 +313,7 @@ impl Pg {
             Some(state) => fences.beyond(&state.fences),
             None => fences.clone(),
         };
-        env.drop_fenced_sessions(&fresh);
+        env.drop_fenced_sessions(self.id, &fresh);
         if fresh.is_empty() {
             return;
         }
@@ -332,7 +332,7 @@ impl Pg {
             return;
         }
         let answer = Message::FloorRaised(FloorRaised { pg, epoch, barrier, outcome: Outcome::Ok });
-        env.drop_fenced_sessions(&fences);
+        env.drop_fenced_sessions(pg, &fences);
         env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::Answer { conn, message: answer });
     }
 

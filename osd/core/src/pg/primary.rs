@@ -384,11 +384,15 @@ impl Pg {
             Ok(below) => below,
             Err(status) => {
                 // A write that came into the layer before it was frozen is there: written again into the next one, it would be there twice.
-                let is_write = request.kind.is_write();
-                let is_done = status == IoStatus::StaleStack && is_write && self.is_repeated(conn, &request, env);
-                if !is_done {
-                    env.reply(conn, refusal(request.op, status, epoch));
+                let is_stale_write = status == IoStatus::StaleStack && request.kind.is_write();
+                if is_stale_write && self.is_repeated(conn, &request, env) {
+                    return;
                 }
+                // `StaleStack` promises that it was not done, and retry ids are dropped with their layer.
+                let is_retired =
+                    || env.store.pg(self.id).is_some_and(|s| s.fences.retired.contains(request.chunk.layer));
+                let status = if is_stale_write && is_retired() { IoStatus::LayerGone } else { status };
+                env.reply(conn, refusal(request.op, status, epoch));
                 return;
             }
         };
@@ -477,7 +481,12 @@ impl Pg {
         let Role::Active(primary) = &self.role else { return Err(IoStatus::WrongEpoch) };
         let fences = env.store.pg(self.id).map(|s| &s.fences);
         if fences.is_some_and(|f| f.gone.contains(request.volume)) {
-            return Err(IoStatus::Fenced);
+            // An attachment may go on in another pool: the metadata service knows.
+            return Err(if request.attachment == AttachmentId::FROZEN {
+                IoStatus::Fenced
+            } else {
+                IoStatus::LayerGone
+            });
         }
         let durable = fences.and_then(|f| f.floors.get(&request.volume));
         let coming = primary.floors.values().filter(|f| f.volume() == request.volume);

@@ -175,6 +175,8 @@ impl PgMem {
             lowest_unanswered: OpNumber(0),
             writes: BTreeMap::new(),
         });
+        // A session that migrates back into this pool comes with a newer volume id, and must not be forgotten with the older one.
+        session.volume = session.volume.max(id.volume);
         if id.lowest_unanswered > session.lowest_unanswered {
             session.lowest_unanswered = id.lowest_unanswered;
             session.writes = session.writes.split_off(&id.lowest_unanswered);

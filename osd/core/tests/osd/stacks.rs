@@ -111,6 +111,19 @@ fn a_write_that_came_into_the_older_layer_is_answered_when_it_is_repeated() {
     assert_eq!(node.answers.get(&OpNumber(number.0 + 1)), Some(&IoStatus::StaleStack));
 }
 
+/// `StaleStack` would have a sharer write it a second time, in the pool that its volume has migrated to.
+#[test]
+fn of_a_write_whose_layer_is_retired_nobody_says_that_it_was_not_done() {
+    let mut node = Node::new(16 * MIB);
+    node.lead(1, &[7], &[7], 1);
+    let number = node.ask_bytes(PG, in_layer(1), IoKind::Write, 0..BLOCK_BYTES, 1);
+    node.pass(100);
+    node.raise_stack(2, IdSet::range(LayerId(1), LayerId(1)));
+    node.answers.clear();
+    node.ask_as(number, PG, in_layer(1), IoKind::Write, 0..BLOCK_BYTES, 1);
+    assert_eq!(node.answers.get(&number), Some(&IoStatus::LayerGone));
+}
+
 /// L2: whoever was told of the new stack first must not write what another, who reads by the old one, does not see.
 #[test]
 fn a_newer_stack_is_served_when_every_member_refuses_the_older_one() {
