@@ -158,6 +158,7 @@ fn view() -> ClusterView {
 fn grant(size: u64) -> AttachGrant {
     AttachGrant {
         volume: VolumeId(1),
+        first_id: VolumeId(1),
         name: Name::new("disk").expect("a good name").into(),
         attachment: AttachmentId(1),
         generation: Generation(1),
@@ -168,6 +169,7 @@ fn grant(size: u64) -> AttachGrant {
         layers: vec![LayerId(1)],
         size,
         read_only: false,
+        shared: false,
         base: None,
         capability: None,
         terms: Box::default(),
@@ -376,6 +378,7 @@ impl Cores {
             | ClientAction::Unreachable(_)
             | ClientAction::WantStack
             | ClientAction::Held
+            | ClientAction::ChangedOver(_)
             | ClientAction::Fenced) => {
                 panic!("nothing fails here, but the client says {other:?}")
             }

@@ -37,7 +37,7 @@ pub use group::SnapshotGroupCommand;
 pub use host::{HostAddArgs, HostCommand, InitArgs, JoinArgs, SiteArgs};
 pub use identity::{IdentityCommand, RestoreAdminArgs};
 pub use iscsi::IscsiCommand;
-pub use job::{FlattenArgs, JobArgs, JobCommand};
+pub use job::{FlattenArgs, JobArgs, JobCommand, MigrateArgs};
 pub use mds::{MdsAction, MdsAddArgs, MdsCommand, MdsRestoreArgs};
 pub use mode::DiskModeArg;
 pub use osd::{FsckArgs, InspectArgs, InspectKind, OsdAction, OsdCommand, OsdCreateArgs, OsdPlaceArgs};
@@ -393,6 +393,7 @@ mod tests {
             "ashlar volume create v --size 1G --provision eager --rate 50MiB",
             "ashlar volume set v --provision eager --no-wait",
             "ashlar volume flatten v --rate 1GiB --no-wait --json",
+            "ashlar volume migrate v --pool fast --provision lazy --rate 1GiB --no-wait",
             "ashlar job list --json",
             "ashlar job show job.3",
             "ashlar job pause 3",

@@ -113,6 +113,14 @@ pub enum CliError {
     #[error("{job} of volume {volume} was given up before it was done; what it had done stays")]
     JobGivenUp { job: JobId, volume: Name },
     #[error(
+        "{job} was given up before all of volume {volume} was in pool {pool}; nothing is lost, and `ashlar volume migrate {volume} --pool {pool}` goes on"
+    )]
+    MigrationGivenUp { job: JobId, volume: Name, pool: Name },
+    #[error(
+        "volume {volume} is in pool {pool}, but thin: others took the room meanwhile; `ashlar volume set {volume} --provision` tries again"
+    )]
+    MigratedThin { volume: Name, pool: Name },
+    #[error(
         "{job}, which shrank volume {volume}, was given up; what --force allowed it to discard is lost, `ashlar volume show {volume}` says its size"
     )]
     ShrinkGivenUp { job: JobId, volume: Name },

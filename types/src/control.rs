@@ -543,6 +543,16 @@ pub enum ControlRequest {
     ClientsOf {
         gateway: String,
     },
+    /// Begins the job that moves a volume to another pool, in use or not; or, while that runs, is answered with it. Asked for the pool that it is
+    /// in, it takes up the copying that was given up.
+    VolumeMigrate {
+        name: Name,
+        pool: Name,
+        /// In the new pool; `None`: as it is.
+        provision: Option<Provision>,
+        /// As in `VolumeFlatten`.
+        rate: Option<u64>,
+    },
 }
 
 /// What becomes of what is written to a volume, and whether it belongs to snapshots of several volumes.
@@ -831,7 +841,10 @@ pub enum VolumeState {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeInfo {
+    /// Another one in each pool that it migrates to.
     pub id: VolumeId,
+    /// The id that it was made with. What hosts know it by, such as its iSCSI name, comes from this.
+    pub first_id: VolumeId,
     pub name: Name,
     /// Bytes.
     pub size: u64,
@@ -931,6 +944,8 @@ pub struct BinInfo {
 pub struct AttachmentInfo {
     pub id: AttachmentId,
     pub volume: VolumeId,
+    /// [`VolumeInfo::first_id`] of the volume.
+    pub first_id: VolumeId,
     pub name: DiskName,
     pub gateway: String,
     pub generation: Generation,
@@ -948,6 +963,8 @@ pub struct AttachmentInfo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachGrant {
     pub volume: VolumeId,
+    /// [`VolumeInfo::first_id`] of the volume.
+    pub first_id: VolumeId,
     pub name: DiskName,
     pub attachment: AttachmentId,
     pub generation: Generation,
@@ -960,6 +977,8 @@ pub struct AttachGrant {
     /// Bytes.
     pub size: u64,
     pub read_only: bool,
+    /// Other attachments may write too.
+    pub shared: bool,
     /// Of a clone: what is read where none of its layers was ever written.
     pub base: Option<BaseLayer>,
     /// `None` while the cluster has no keys. In a box, since it would make every answer larger.

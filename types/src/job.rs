@@ -1,7 +1,7 @@
 //! Jobs: what takes its time and is done by a worker, some gateway's process, that may change while it is done (design.md §6).
 
-use crate::control::AttachGrant;
-use crate::{AttachmentId, JobId, Name, SessionId, VolumeId};
+use crate::control::{AttachGrant, Provision};
+use crate::{AttachmentId, JobId, Name, PoolId, SessionId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,6 +12,23 @@ pub enum JobKind {
     Zero,
     /// A volume gets smaller while a gateway has it, whose process is the worker.
     Shrink(Shrink),
+    /// A volume goes to another pool, where it stands on its former self, and is then flattened.
+    Migrate(Migration),
+}
+
+impl JobKind {
+    /// Whether its worker copies what the volume stands on.
+    pub fn flattens(self) -> bool {
+        matches!(self, JobKind::Flatten | JobKind::Migrate(_))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Migration {
+    /// Where the volume goes.
+    pub pool: PoolId,
+    /// What it is to be there; `None`: as it is.
+    pub provision: Option<Provision>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

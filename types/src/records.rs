@@ -211,6 +211,7 @@ fn goes_with_records(command: &ControlRequest) -> bool {
         | R::VolumeRevert { .. }
         | R::VolumeClone { .. }
         | R::VolumeFlatten { .. }
+        | R::VolumeMigrate { .. }
         | R::VolumeToBin { .. }
         | R::VolumeWipe { .. }
         | R::BinRestore { .. }

@@ -167,6 +167,10 @@ impl History {
         self.snapshots.end(snapshot, position);
     }
 
+    pub fn kind(&self, op: OpRef) -> OpKind {
+        self.ops[usize::try_from(op.0 - 1).expect("its place")].kind
+    }
+
     pub fn snapshot_count(&self) -> u64 {
         self.snapshots.count()
     }

@@ -41,6 +41,11 @@ impl Faults {
         if self.rng.permille(40) {
             world.give_a_job_up(&mut rng);
         }
+        self.hinder_a_worker(world);
+        span
+    }
+
+    pub(super) fn hinder_a_worker(&mut self, world: &mut World) {
         let working: Vec<u32> = world.worker_ids().into_iter().filter(|id| world.is_working(*id)).collect();
         if let Some(worker) = self.rng.choose(&working).copied() {
             match self.rng.below(6) {
@@ -53,6 +58,5 @@ impl Faults {
                 _ => {}
             }
         }
-        span
     }
 }

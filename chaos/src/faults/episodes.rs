@@ -42,6 +42,7 @@ impl Faults {
             Aim::Clones => self.clones(world),
             Aim::DiskModes => self.disk_modes(world),
             Aim::Moves => self.moves(world),
+            Aim::Migrations => self.migrations(world),
             Aim::Placement => self.placement(world),
             Aim::Splits => self.splits(world),
             Aim::Cluster => self.cluster(world),

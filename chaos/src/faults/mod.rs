@@ -7,6 +7,7 @@
 mod clones;
 mod cluster;
 mod episodes;
+mod migrations;
 mod modes;
 mod moves;
 mod placement;
@@ -66,6 +67,13 @@ pub(crate) enum Act {
     },
     Move {
         volume: u32,
+        draw: u64,
+    },
+    Migrate {
+        volume: u32,
+        draw: u64,
+    },
+    GiveUp {
         draw: u64,
     },
 }
@@ -134,6 +142,8 @@ pub struct Faults {
     moves: Rng,
     /// How often that is, in thousandths of ticks.
     move_permille: u64,
+    /// Draws when volumes migrate beside what a seed aims at.
+    migrations: Rng,
     /// Weights of uniform faults: each seed its own mix.
     mix: [u64; UNIFORM_KINDS],
 }
@@ -145,6 +155,7 @@ const GROUP_STREAM: u64 = 0x5c;
 const PROVISION_STREAM: u64 = 0x5d;
 const SIZE_STREAM: u64 = 0x5e;
 const MOVE_STREAM: u64 = 0x5f;
+const MIGRATION_STREAM: u64 = 0x3c;
 /// How often the plan looks at the world.
 pub const TICK: Instant = 2 * MS;
 
@@ -170,7 +181,7 @@ impl Faults {
         };
         let mut deletions = rng.clone().fork(DELETION_STREAM);
         let deletion_permille = match aim {
-            Aim::Snapshots | Aim::Clones | Aim::Splits => deletions.between(2, 12),
+            Aim::Snapshots | Aim::Clones | Aim::Splits | Aim::Migrations => deletions.between(2, 12),
             _ if deletions.permille(500) => deletions.between(1, 6),
             _ => 0,
         };
@@ -186,6 +197,7 @@ impl Faults {
         let mut moves = rng.clone().fork(MOVE_STREAM);
         let move_permille = moves::draw_permille(&mut moves, aim);
         Faults {
+            migrations: rng.clone().fork(MIGRATION_STREAM),
             moves,
             move_permille,
             sizes,
@@ -244,6 +256,7 @@ impl Faults {
         if self.moves.permille(self.move_permille) {
             self.move_some_volume(world);
         }
+        self.migrate_now_and_then(world);
         if now >= self.next_episode {
             let span = self.episode(world);
             self.next_episode = now + span;
@@ -294,6 +307,8 @@ impl Faults {
             Act::Clone { draw } => world.clone_a_snapshot(&mut Rng::new(draw)),
             Act::EndAttachment { volume, draw } => world.end_attachment(volume, &mut Rng::new(draw)),
             Act::Move { volume, draw } => world.move_volume(volume, &mut Rng::new(draw)),
+            Act::Migrate { volume, draw } => world.migrate(volume, &mut Rng::new(draw)),
+            Act::GiveUp { draw } => world.give_a_job_up(&mut Rng::new(draw)),
             Act::MakeEager { draw } => world.zero_a_volume(&mut Rng::new(draw)),
             Act::Flatten { draw } => world.flatten_a_clone(&mut Rng::new(draw)),
         }

@@ -5,7 +5,7 @@ use super::{Input, Process, Purpose, World, keys};
 use crate::net::{NetEvent, ProcId};
 use ashlar_client::core::{ClientAction, ClientEvent, VolumeClient};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
-use ashlar_types::{BlockOp, BlockRequest, SessionId};
+use ashlar_types::{BlockError, BlockOp, BlockRequest, SessionId};
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -108,7 +108,13 @@ impl World {
             }
             // Busy; or, of the present stack, gone meanwhile: the clone is being deleted. Asked again where it matters.
             (Purpose::Shell, Err(error)) if base.session.is_none() => {
+                let is_gone = matches!(error, ControlError::NotFound { .. });
+                let refused = if is_gone { std::mem::take(&mut base.waiting) } else { Vec::new() };
                 self.trace(|| format!("base {id} is not granted: {error}"));
+                // As a gateway's session is told that has opened it just before.
+                for (key, _) in refused {
+                    self.on_base_action(id, ClientAction::Complete(key, Err(BlockError::Fenced)));
+                }
                 let at = self.now + self.rng.between(5, 30) * crate::clock::MS;
                 self.put(at, ProcId::Base(id), Input::WatchAgain);
             }
@@ -148,6 +154,7 @@ impl World {
                 self.read_base(below, key, op);
             }
             ClientAction::Held => {}
+            ClientAction::ChangedOver(_) => unreachable!("what is frozen stays where it is"),
             ClientAction::WantView => self.want_view(me),
             ClientAction::Unreachable(osds) => self.report_unreachable(me, osds),
             ClientAction::WantStack => self.open_base(id),

@@ -8,8 +8,9 @@ use crate::clock::{Instant, MS};
 use crate::net::{NetEvent, ProcId};
 use crate::run::Reason;
 use crate::workload::{Request, Workload};
-use ashlar_client::core::{ClientAction, ClientEvent, VolumeClient};
+use ashlar_client::core::{ClientAction, ClientEvent, OUTCOME_UNKNOWN, VolumeClient};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::view::ClusterView;
 use ashlar_types::{
     AttachmentId, BlockError, BlockOp, BlockReply, BlockRequest, BootId, DiskName, Name, PoolId, SECTOR_BYTES,
     SessionId,
@@ -55,7 +56,9 @@ pub struct ClientProcess {
     /// What it still has to discard so that others have room, as blocks.
     pub discards: Vec<u64>,
     /// What its volume stands on, if that is a clone.
-    base: Option<u32>,
+    pub(super) base: Option<u32>,
+    /// All that its process has heard, where volumes migrate.
+    pub(super) view: ClusterView,
     /// Of its volume, once it is known: pool and placement key.
     pub placement: Option<(PoolId, u64)>,
     pub(super) sizing: Sizing,
@@ -106,6 +109,7 @@ impl World {
             last_reads: Vec::new(),
             discards: Vec::new(),
             base: None,
+            view: ClusterView::default(),
             placement: None,
             sizing: Sizing::new(0, 0),
         };
@@ -123,6 +127,7 @@ impl World {
         }
         client.process.begin();
         client.number = number;
+        client.view = ClusterView::default();
         client.state = ClientState::Opening;
         client.is_submit_coming = false;
         let (gateway, volume) = (client.gateway.clone(), client.volume);
@@ -200,11 +205,15 @@ impl World {
             (Purpose::Watch, Ok(ControlReply::View(view))) => {
                 if view.revision > client.process.revision {
                     client.process.revision = view.revision;
+                    if self.shape.has_other_pool {
+                        client.view.apply((*view).clone());
+                    }
                     self.step_client(id, ClientEvent::View(Arc::from(view)));
                 }
             }
             (Purpose::Shell, Ok(ControlReply::Opened(grant))) => {
                 if client.is_running() && client.session == grant.session {
+                    client.placement = Some((grant.pool, grant.placement_key));
                     return self.step_client(id, grant.into());
                 }
                 if !matches!(client.state, ClientState::Opening) {
@@ -339,9 +348,14 @@ impl World {
         let Some(client) = self.clients.get_mut(&id) else { return };
         let ClientState::Running(session) = &mut client.state else { return };
         let mut actions = Vec::new();
+        let volume = session.volume();
         session.step(now, event, &mut actions);
+        let has_changed_over = session.volume() != volume;
         for action in actions {
             self.on_client_action(id, action);
+        }
+        if has_changed_over {
+            self.tell_whole_view(id);
         }
     }
 
@@ -366,6 +380,7 @@ impl World {
                 let base = self.clients[&id].base.expect("its grant named it");
                 self.read_base(base, key, op);
             }
+            ClientAction::ChangedOver(base) => self.change_over(id, base),
             ClientAction::WakeAt(tick) => self.wake_at(me, tick),
             ClientAction::Fenced => {
                 self.trace(|| format!("client {id} is fenced"));
@@ -407,12 +422,13 @@ impl World {
             }
             Err(error) => {
                 self.trace(|| format!("client {id}: operation {tag} failed: {error}"));
-                self.on_refused(id, tag, &error);
+                self.on_refused(id, op, &error);
             }
         }
     }
 
-    fn on_refused(&mut self, id: u32, tag: u64, error: &BlockError) {
+    fn on_refused(&mut self, id: u32, op: OpRef, error: &BlockError) {
+        let tag = op.0;
         let is_expected = match error {
             BlockError::Fenced => true,
             BlockError::OutOfRange => self.on_out_of_range(id, tag),
@@ -420,6 +436,12 @@ impl World {
                 let is_lazy = self.clients.get(&id).is_some_and(|client| self.is_lazy(client.volume));
                 self.aim() == Some(Aim::FullDisk) && !is_lazy
             }
+            // What may be done twice never fails for a migration.
+            BlockError::Medium { detail } if detail == OUTCOME_UNKNOWN => match self.history.kind(op) {
+                OpKind::Read => false,
+                OpKind::Write | OpKind::Zero => self.shape.sharers > 1,
+                OpKind::CompareAndWrite => true,
+            },
             _ => false,
         };
         if !is_expected {

@@ -14,6 +14,7 @@ mod drills;
 mod jobs;
 mod keys;
 mod mds;
+mod migrations;
 mod modes;
 mod moves;
 mod operator;
@@ -175,6 +176,8 @@ pub struct Shape {
     pub wipes_freed: bool,
     /// Whether the first volume has its space reserved, beside others that fill the disks.
     pub has_lazy: bool,
+    /// Whether there is a second pool, to which volumes migrate.
+    pub has_other_pool: bool,
     pub growth: Option<splits::Growth>,
     pub racks: Option<racks::Racks>,
 }
@@ -499,11 +502,13 @@ impl Shape {
         let replicas = if rng.permille(850) { 3 } else { 2 };
         let shared = match aim {
             Aim::IsolatePrimary | Aim::RestartGrantor | Aim::LostBoot | Aim::Splits => 800,
+            Aim::Migrations => 600,
             _ => 300,
         };
         let has_lazy = aim == Aim::FullDisk && rng.permille(600);
         let mut shape = Shape {
             has_lazy,
+            has_other_pool: false,
             mds_nodes: if rng.permille(700) { 1 } else { 3 },
             osds: u32::from(replicas) + u32::from(rng.permille(150)),
             replicas,
@@ -559,6 +564,7 @@ impl Shape {
             shape.racks = Some(racks::Racks::draw(rng));
         }
         shape.growth = splits::Growth::draw(rng, aim, &shape);
+        shape.has_other_pool = migrations::draw_has_other_pool(rng, aim, &shape);
         shape
     }
 }

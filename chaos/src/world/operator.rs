@@ -3,6 +3,7 @@
 use super::client::volume_name;
 use super::clones::Clone;
 use super::jobs::Jobs;
+use super::migrations::other_pool_name;
 use super::modes::Modes;
 use super::{Happening, Input, Phase, Process, Purpose, World};
 use crate::aim::Aim;
@@ -112,14 +113,11 @@ impl World {
     /// The OSDs are registered: pool, volumes, attachments.
     pub(super) fn make_volumes(&mut self) {
         self.push_racks();
-        let name = pool_name();
         let min_size = if self.shape.replicas == 2 { Some(1) } else { None };
-        self.operator.script.push_back(ControlRequest::PoolCreate {
-            name,
-            replicas: self.shape.replicas,
-            min_size,
-            over_commit: None,
-        });
+        for name in std::iter::once(pool_name()).chain(self.shape.has_other_pool.then(other_pool_name)) {
+            let replicas = self.shape.replicas;
+            self.operator.script.push_back(ControlRequest::PoolCreate { name, replicas, min_size, over_commit: None });
+        }
         self.push_failure_domain();
         for volume in 0..self.shape.volumes {
             let size = self.workload.volume_bytes();
@@ -128,7 +126,7 @@ impl World {
             self.operator.script.push_back(ControlRequest::VolumeCreate {
                 name: name.clone(),
                 size,
-                pool: None,
+                pool: Some(pool_name()),
                 provision,
             });
             self.wipe_what_it_frees(name.clone());
@@ -308,7 +306,12 @@ impl World {
         self.operator.last_scratch += 1;
         let name = Name::new(&format!("scratch-{}", self.operator.last_scratch)).expect("a good name");
         let size = self.workload.volume_bytes();
-        let create = ControlRequest::VolumeCreate { name: name.clone(), size, pool: None, provision: Provision::Thin };
+        let create = ControlRequest::VolumeCreate {
+            name: name.clone(),
+            size,
+            pool: Some(pool_name()),
+            provision: Provision::Thin,
+        };
         let delete = match self.operator.last_scratch.is_multiple_of(3) {
             true => self.delete_request(name, false),
             false => ControlRequest::VolumeDelete { name, with_snapshots: false },
@@ -468,7 +471,9 @@ impl World {
             ) => self.on_resize_asked(request, result.is_ok()),
             // Done meanwhile, or before it was asked for again; or the one before it is still ending; or there is no room.
             (
-                ControlRequest::VolumeFlatten { .. } | ControlRequest::VolumeSet { .. },
+                ControlRequest::VolumeFlatten { .. }
+                | ControlRequest::VolumeSet { .. }
+                | ControlRequest::VolumeMigrate { .. },
                 Ok(_) | Err(ControlError::Invalid(_)),
             ) => {}
             (

@@ -101,7 +101,7 @@ impl World {
         self.phase = Phase::Load;
         self.phase_until = self.now + self.shape.load_time;
         self.trace(|| "faults begin".to_owned());
-        if self.aim() == Some(Aim::Clones) {
+        if self.aim() == Some(Aim::Clones) || self.shape.has_other_pool {
             self.add_workers();
         }
         self.queue.put(self.now, Happening::Fault);

@@ -56,12 +56,14 @@ impl World {
 
     /// Each chunk on each disk is in the PG that clients would ask for it.
     pub(super) fn check_placed(&self) -> Result<(), Reason> {
-        let volumes = self.volumes_alive();
+        let left = self.left_behind().into_iter().map(|grant| (grant.layers, grant.pool, grant.placement_key));
+        let volumes: Vec<_> =
+            self.volumes_alive().into_iter().map(|v| (v.layers, v.pool, v.placement_key)).chain(left).collect();
         for (osd, machine) in self.osds.iter().filter_map(|(osd, o)| Some((osd, o.machine.as_ref()?))) {
             for pg in self.truth.pgs.keys() {
                 for (chunk, _) in machine.chunks(*pg) {
-                    let volume = volumes.iter().find(|volume| volume.layers.contains(&chunk.layer));
-                    let home = volume.and_then(|v| self.truth.pg_of(v.pool, v.placement_key, chunk.index));
+                    let volume = volumes.iter().find(|(layers, ..)| layers.contains(&chunk.layer));
+                    let home = volume.and_then(|(_, pool, key)| self.truth.pg_of(*pool, *key, chunk.index));
                     if home != Some(*pg) {
                         return Err(Reason::Stores(format!("{osd} has {chunk} in {pg}, not in {home:?}")));
                     }

@@ -153,16 +153,17 @@ impl World {
     fn check_fences(&self, config: &PgConfig) -> Result<(), Reason> {
         let of = |osd: &OsdId| self.osds[osd].machine.as_ref().map(|m| m.fences(config.pg)).unwrap_or_default();
         let first = of(&config.in_sync[0]);
+        let has_scratch = self.truth.pools[&config.pg.pool].name == super::operator::pool_name();
         for osd in &config.in_sync {
             let fences = of(osd);
-            let lacks = self.operator.deleted.iter().find(|v| !fences.gone.contains(**v));
+            let lacks = self.operator.deleted.iter().find(|v| has_scratch && !fences.gone.contains(**v));
             if fences != first || lacks.is_some() {
                 let text = format!("{config:?}: {osd} refuses {fences:?}, without {lacks:?}; the first {first:?}");
                 return Err(Reason::Stores(text));
             }
         }
-        // A late copy of a request may have left a scratch volume.
-        let living = self.volumes_alive().len();
+        // A late copy of a request may have left a scratch volume. What a migration has left behind has an empty top too.
+        let living = self.volumes_alive().len() + 2 * self.left_behind().len();
         let ranges = first.gone.ranges().len().max(first.retired.ranges().len());
         // Each snapshot has a layer between those of other volumes, and so has what a non-persistent volume falls back to. A late copy of a request may
         // have made a snapshot again that was deleted.
@@ -200,7 +201,8 @@ impl World {
 
     /// Nothing is kept of a layer that no volume has: of a deleted snapshot, or of what was written to a non-persistent volume that fell back since.
     pub(super) fn check_layers(&self) -> Result<(), Reason> {
-        let had: BTreeSet<LayerId> = self.volumes_alive().into_iter().flat_map(|volume| volume.layers).collect();
+        let mut had: BTreeSet<LayerId> = self.volumes_alive().into_iter().flat_map(|volume| volume.layers).collect();
+        had.extend(self.left_behind().into_iter().flat_map(|grant| grant.layers));
         for config in self.truth.pgs.values() {
             for osd in &config.members {
                 let kept = self.osds[osd].machine.as_ref().map(|m| m.chunks(config.pg)).unwrap_or_default();

@@ -202,7 +202,9 @@ impl World {
         let JobWork { job, grant } = work;
         self.trace(|| format!("worker {id} works on {job:?} with {grant:?}"));
         let kind = match job.kind {
-            JobKind::Flatten => FillKind::Base { own_layers: u32::try_from(grant.layers.len()).expect("few") },
+            JobKind::Flatten | JobKind::Migrate(_) => {
+                FillKind::Base { own_layers: u32::try_from(grant.layers.len()).expect("few") }
+            }
             JobKind::Zero => FillKind::Zeroes,
             JobKind::Shrink(_) => unreachable!("it has attached nothing"),
         };
@@ -246,6 +248,7 @@ impl World {
                 self.read_base(base, key, op);
             }
             ClientAction::Held => {}
+            ClientAction::ChangedOver(_) => unreachable!("nobody works on a volume that is leaving its pool"),
             ClientAction::WantView => self.want_view(me),
             ClientAction::Unreachable(osds) => self.report_unreachable(me, osds),
             ClientAction::WantStack => {

@@ -86,7 +86,7 @@ pub struct HostAddArgs {
     /// What it may be, with commas: mds, osd, gateway, api, admin. With mds it gets the CA's key
     #[arg(long, required = true, value_delimiter = ',')]
     pub roles: Vec<Role>,
-    /// Let its gateway work on jobs (flatten, zero) of volumes that are not attached to it; it gets at their data
+    /// Let its gateway work on jobs (flatten, zero, migrate) of volumes that are not attached to it; it gets at their data
     #[arg(long)]
     pub jobs: bool,
     /// How long the token is good

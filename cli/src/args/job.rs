@@ -72,6 +72,20 @@ pub struct FlattenArgs {
     pub job: JobArgs,
 }
 
+#[derive(Debug, Args)]
+pub struct MigrateArgs {
+    #[arg(value_parser = super::name)]
+    pub name: Name,
+    /// Where it goes. The pool that it is in: go on with a migration that was given up
+    #[arg(long, value_parser = super::name)]
+    pub pool: Name,
+    /// When it gets its space there [default: as before]
+    #[arg(long, value_name = "MODE")]
+    pub provision: Option<super::ProvisionArg>,
+    #[command(flatten)]
+    pub job: JobArgs,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,8 +1,8 @@
 //! What `ashlar volume` takes.
 
 use super::{
-    DeleteArgs, DiskModeArg, ExportArgs, FlattenArgs, ImportArgs, JobArgs, ProvisionArg, ReserveArgs, SwitchArg,
-    VolumeDiffArgs, VolumeSetArgs, disk, name, size,
+    DeleteArgs, DiskModeArg, ExportArgs, FlattenArgs, ImportArgs, JobArgs, MigrateArgs, ProvisionArg, ReserveArgs,
+    SwitchArg, VolumeDiffArgs, VolumeSetArgs, disk, name, size,
 };
 use crate::commands::qos::attachment_limits;
 use crate::error::CliError;
@@ -62,6 +62,8 @@ pub enum VolumeCommand {
     Set(VolumeSetArgs),
     /// Give a clone what it reads from its origin, so that it needs that no more; also while it is in use
     Flatten(FlattenArgs),
+    /// Move a volume to another pool, also while it is in use. Refused while it has snapshots
+    Migrate(MigrateArgs),
     /// Make a volume larger
     Extend {
         #[arg(value_parser = name)]

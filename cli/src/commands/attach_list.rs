@@ -89,7 +89,7 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
 /// Where an attachment has clients. A host is logged in at all gateways of an iSCSI target, of which one has the attachment.
 fn places<'a>(attachment: &'a AttachmentInfo, targets: &'a BTreeMap<VolumeId, IscsiTarget>) -> Vec<Place<'a>> {
     let mut places = vec![(attachment.gateway.as_str(), attachment.name.to_string())];
-    if let Some(target) = targets.get(&attachment.volume)
+    if let Some(target) = targets.get(&attachment.first_id)
         && attachment.name.snapshot.is_none()
         && target.is_at(&attachment.gateway)
     {

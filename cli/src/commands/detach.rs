@@ -31,7 +31,7 @@ pub async fn run(
             documents::change(control.client(), change).await?;
         }
         (None, _) => {
-            let change = attach::forget(control.view().await?.cluster, volume.id, command(None))?;
+            let change = attach::forget(control.view().await?.cluster, volume.first_id, command(None))?;
             documents::change(control.client(), change).await?;
         }
     }

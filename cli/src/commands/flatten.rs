@@ -20,7 +20,7 @@ pub async fn run(control: &Control, args: FlattenArgs) -> Result<Output, CliErro
     let id = begun.id;
     job::attend(control, begun, how).await?;
     let volume = ask_volume(control, "volume show", show()).await?;
-    if volume.id != before.id || volume.origin.is_some() {
+    if volume.first_id != before.first_id || volume.origin.is_some() {
         return Err(CliError::JobGivenUp { job: id, volume: name });
     }
     let stood_on =

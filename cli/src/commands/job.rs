@@ -197,6 +197,7 @@ fn kind_word(kind: JobKind) -> &'static str {
         JobKind::Flatten => "flatten",
         JobKind::Zero => "zero",
         JobKind::Shrink(_) => "shrink",
+        JobKind::Migrate(_) => "migrate",
     }
 }
 
@@ -205,6 +206,7 @@ fn doing(kind: JobKind) -> &'static str {
         JobKind::Flatten => "flattening",
         JobKind::Zero => "zeroing",
         JobKind::Shrink(_) => "shrinking",
+        JobKind::Migrate(_) => "migrating",
     }
 }
 
@@ -287,7 +289,7 @@ pub fn job_json(job: &JobInfo) -> Value {
         "waits_for": job.waits_for,
         "new_size": match job.kind {
             JobKind::Shrink(shrink) => Some(shrink.size),
-            JobKind::Flatten | JobKind::Zero => None,
+            JobKind::Flatten | JobKind::Zero | JobKind::Migrate(_) => None,
         },
     })
 }

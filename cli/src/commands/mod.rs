@@ -32,6 +32,7 @@ mod kept;
 pub mod mds;
 pub mod mds_backup;
 mod merges;
+mod migrate;
 mod mode;
 mod move_job;
 pub mod osd;

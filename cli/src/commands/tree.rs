@@ -304,6 +304,7 @@ mod tests {
     fn volume(layers: &[u64]) -> VolumeInfo {
         VolumeInfo {
             id: VolumeId(1),
+            first_id: VolumeId(1),
             name: name("v"),
             size: 1 << 30,
             pool: PoolId(1),

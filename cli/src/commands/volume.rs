@@ -2,8 +2,8 @@
 
 use super::merges::{self, Merging};
 use super::{
-    access, attach, bin, clone, detach, diff, export, flatten, import, job, mode, qos, reserve, set, snapshot, space,
-    tree, wipe_freed,
+    access, attach, bin, clone, detach, diff, export, flatten, import, job, migrate, mode, qos, reserve, set, snapshot,
+    space, tree, wipe_freed,
 };
 use crate::args::VolumeCommand;
 use crate::control::Control;
@@ -51,6 +51,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             Ok(Output::new(text, volume_json(&volume)))
         }
         VolumeCommand::Flatten(args) => flatten::run(control, args).await,
+        VolumeCommand::Migrate(args) => migrate::run(control, args).await,
         VolumeCommand::Set(args) => set::run(control, args).await,
         VolumeCommand::Diff(args) => diff::run(control, args.compared()?, json).await,
         VolumeCommand::Clone(args) => clone::run(control, args).await,
@@ -147,6 +148,9 @@ fn describe(volume: &VolumeInfo, snapshots: &[SnapshotInfo], merges: &[Merging],
     let mut text = String::new();
     let _ = writeln!(text, "name        {}", volume.name);
     let _ = writeln!(text, "id          {}", volume.id);
+    if volume.first_id != volume.id {
+        let _ = writeln!(text, "first id    {}, before it migrated", volume.first_id);
+    }
     let _ = writeln!(text, "size        {} ({} bytes)", format_bytes(volume.size), volume.size);
     let _ = writeln!(text, "pool        {}", volume.pool_name);
     let _ = writeln!(text, "state       {}", state_word(volume.state));
@@ -162,7 +166,10 @@ fn describe(volume: &VolumeInfo, snapshots: &[SnapshotInfo], merges: &[Merging],
     let _ = writeln!(text, "layers      {}", layers.join(", "));
     if let Some(origin) = volume.origin.as_deref() {
         let (layer, size) = (origin.base.layer, format_bytes(origin.base.size));
-        let _ = writeln!(text, "clone of    {}, {layer}, {size}", describe_origin(origin));
+        let _ = match volume.first_id == volume.id {
+            true => writeln!(text, "clone of    {}, {layer}, {size}", describe_origin(origin)),
+            false => writeln!(text, "migrating   what is not copied yet is read in the pool that it left, {layer}"),
+        };
     }
     if volume.clones > 0 {
         let _ = writeln!(text, "clones      {}", volume.clones);
@@ -217,6 +224,7 @@ pub fn describe_attachment(attachment: &AttachmentInfo) -> String {
 pub fn volume_json(volume: &VolumeInfo) -> Value {
     json!({
         "id": volume.id.0,
+        "first_id": volume.first_id.0,
         "name": volume.name,
         "size": volume.size,
         "pool": volume.pool_name,

@@ -46,6 +46,7 @@ struct Served {
 struct Attached {
     gateway: Gateway,
     clients: Clients,
+    /// Its first id, which stays when it migrates.
     volume: VolumeId,
     name: DiskName,
     /// The last front end, and what it was given.
@@ -94,7 +95,7 @@ impl Sockets {
     /// Says whether all are served.
     async fn serve(&mut self, attachments: Vec<AttachmentInfo>) -> bool {
         let wanted = attachments.into_iter().filter(|attachment| attachment.terms.policy.vhost_user);
-        let wanted: BTreeMap<Key, ExportPolicy> = wanted.map(|a| ((a.volume, a.name), a.terms.policy)).collect();
+        let wanted: BTreeMap<Key, ExportPolicy> = wanted.map(|a| ((a.first_id, a.name), a.terms.policy)).collect();
         while self.ending.try_join_next().is_some() {}
         let (mut is_complete, had) = (true, self.served.keys().cloned().collect::<BTreeSet<Key>>());
         for (key, served) in std::mem::take(&mut self.served) {

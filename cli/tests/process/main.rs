@@ -33,6 +33,7 @@ mod iscsi_paths;
 mod jobs;
 mod lifecycle;
 mod mds_members;
+mod migrations;
 mod modes;
 mod nbd_exports;
 mod nbd_hostile;

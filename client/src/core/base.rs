@@ -118,6 +118,13 @@ impl Base {
         self.hints.clear();
     }
 
+    /// The volume stands on something else from now on. Gives the parts that were reading the old base.
+    pub(super) fn replace(&mut self, layer: Option<BaseLayer>) -> Vec<Part> {
+        let old = std::mem::replace(self, Base { next_key: self.next_key, ..Base::new(layer) });
+        let read = |waiting: Waiting| if let Asker::Read(part) = waiting.asker { Some(part) } else { None };
+        old.waiting.into_values().filter_map(read).collect()
+    }
+
     fn key(&mut self) -> u64 {
         self.next_key += 1;
         self.next_key

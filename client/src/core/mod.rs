@@ -38,18 +38,18 @@ pub use shrink::{ShrinkAction, ShrinkJob, ShrinkJobAction, ShrinkRefusal, Shrink
 pub use size::{KnownSize, SizeMark};
 pub(crate) use trouble::cut;
 
-use ashlar_types::capability::Capability;
 use ashlar_types::control::{AttachGrant, BaseLayer};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{
-    BlockError, BlockOp, BlockReply, BlockRequest, BootId, LayerId, OpNumber, OsdId, StackRevision, Tick, Wait,
-};
+use ashlar_types::{BlockError, BlockOp, BlockReply, BlockRequest, BootId, OpNumber, OsdId, Tick, VolumeId, Wait};
 use ashlar_wire::{Message, OverReply};
 use base::{Base, Fetched};
 use request::{Finished, Part, PartOutput, Requests};
 use router::{Router, Verdict};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Why a write fails that must not be done twice, when its answer was lost and its session was away until the volume had migrated.
+pub const OUTCOME_UNKNOWN: &str = "the volume has migrated, and the old pool no longer knows whether this was written";
 
 /// What a session needs to know.
 #[derive(Clone, Debug)]
@@ -73,14 +73,9 @@ pub enum ClientEvent {
     SubmitBehind(BlockRequest),
     /// The hold ends, and the volume has this many bytes.
     Release(u64),
-    /// The layers of the volume, top first, and what it stands on, as of this revision: the answer to [`ClientAction::WantStack`]. An older one does
-    /// no harm. A clone that was flattened stands on nothing from this revision on; no volume begins to stand on something.
-    Stack {
-        revision: StackRevision,
-        layers: Vec<LayerId>,
-        base: Option<BaseLayer>,
-        capability: Option<Box<Capability>>,
-    },
+    /// The session's grant as it is now: the answer to [`ClientAction::WantStack`]. An older one does no harm. A clone that was flattened stands on
+    /// nothing from this revision on; a volume begins to stand on something only when it has migrated, under a newer id.
+    Stack(Box<AttachGrant>),
     /// The metadata service knows the session no more: another answer to [`ClientAction::WantStack`]. Who waits for a stack sends nothing, so no
     /// OSD would tell it.
     Gone,
@@ -91,10 +86,8 @@ pub enum ClientEvent {
 }
 
 impl From<AttachGrant> for ClientEvent {
-    /// A session's grant as it is now.
     fn from(grant: AttachGrant) -> ClientEvent {
-        let AttachGrant { stack_revision: revision, layers, base, capability, .. } = grant;
-        ClientEvent::Stack { revision, layers, base, capability }
+        ClientEvent::Stack(Box::new(grant))
     }
 }
 
@@ -117,6 +110,8 @@ pub enum ClientAction {
     Held,
     /// The volume has another stack than this session knows, or its capability is due for renewal: ask for the grant again, and hand in what it says. Said again after a while.
     WantStack,
+    /// The session has followed its volume to another pool, where it stands on this. Drop all connections, and hand in the whole view.
+    ChangedOver(Option<BaseLayer>),
     /// One timer, replaced by each of these.
     WakeAt(Tick),
     /// The session is over for good; all requests have failed and will fail. Drop its connections.
@@ -204,6 +199,11 @@ impl VolumeClient {
         self.router.stack()
     }
 
+    /// The id that the volume has in the pool where the session is.
+    pub fn volume(&self) -> VolumeId {
+        self.router.grant().volume
+    }
+
     /// Bytes of the volume.
     pub fn size(&self) -> u64 {
         self.requests.size()
@@ -229,7 +229,9 @@ impl VolumeClient {
                 self.requests.resize(size);
                 self.awaits_hold = false;
             }
-            ClientEvent::Stack { revision, layers, base, capability } => {
+            ClientEvent::Stack(grant) if grant.volume != self.volume() => self.router.on_migrated(*grant),
+            ClientEvent::Stack(grant) => {
+                let AttachGrant { stack_revision: revision, layers, base, capability, .. } = *grant;
                 self.router.on_stack(now, revision, layers, base, capability.map(|c| *c), actions);
                 self.requests.set_has_base(self.router.has_base());
             }
@@ -239,6 +241,9 @@ impl VolumeClient {
                 self.on_fetched(now, fetched, actions);
             }
             ClientEvent::Timer => self.router.on_timer(now, actions),
+        }
+        if !self.fenced {
+            self.change_over(actions);
         }
         if self.awaits_hold && self.requests.is_held() {
             self.awaits_hold = false;
@@ -311,6 +316,18 @@ impl VolumeClient {
     fn settle(&mut self, part: &Part, result: Result<PartOutput, BlockError>, actions: &mut Vec<ClientAction>) {
         if let Some(finished) = self.requests.settle(part, result, self.router.placement()) {
             complete(finished, actions);
+        }
+    }
+
+    fn change_over(&mut self, actions: &mut Vec<ClientAction>) {
+        let Some(failed) = self.router.change_over() else { return };
+        let base = self.router.grant().base;
+        self.router.begin_anew(self.base.replace(base));
+        self.requests.set_has_base(base.is_some());
+        self.requests.forget_unwritten();
+        actions.push(ClientAction::ChangedOver(base));
+        for part in failed {
+            self.settle(&part, Err(BlockError::Medium { detail: OUTCOME_UNKNOWN.to_owned() }), actions);
         }
     }
 

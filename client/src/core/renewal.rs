@@ -39,6 +39,10 @@ impl Renewal {
         self.is_refused = true;
     }
 
+    pub(super) fn is_refused(&self) -> bool {
+        self.is_refused
+    }
+
     pub(super) fn on_asked(&mut self, now: Tick) {
         self.ask_at = now + ASK_AGAIN;
     }

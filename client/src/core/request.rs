@@ -46,6 +46,10 @@ pub(super) struct Part {
     pub(super) lost_base: bool,
     /// The base was asked at once (B4 in base.rs), by this key.
     pub(super) guess: Option<u64>,
+    /// It had to be sent again, so an earlier copy of this number may have been done.
+    pub(super) has_lost_answer: bool,
+    /// And the PG could not say any more whether it was.
+    pub(super) is_in_doubt: bool,
     pub(super) timeouts: u32,
     pub(super) damaged: u32,
 }
@@ -59,6 +63,22 @@ pub(super) enum Wanted {
 }
 
 impl Part {
+    /// Without what it has learnt in the pool that its volume has left.
+    pub(super) fn anew(self) -> Part {
+        Part {
+            sent: None,
+            stack: None,
+            base: Vec::new(),
+            needs_base: false,
+            lost_base: false,
+            guess: None,
+            has_lost_answer: false,
+            is_in_doubt: false,
+            timeouts: 0,
+            ..self
+        }
+    }
+
     pub(super) fn wanted(&self) -> Wanted {
         match self.kind {
             _ if self.is_layers => Wanted::Layers,
@@ -201,6 +221,8 @@ impl Request {
             needs_base,
             lost_base,
             guess: None,
+            has_lost_answer: false,
+            is_in_doubt: false,
             timeouts,
             damaged,
         })
@@ -373,6 +395,15 @@ impl Requests {
 
     pub(super) fn set_has_base(&mut self, has_base: bool) {
         self.has_base = has_base;
+    }
+
+    /// Chunks fall to other PGs now: what the old ones have told of theirs says nothing (E1 in layers.rs).
+    pub(super) fn forget_unwritten(&mut self) {
+        for request in self.pending.values_mut() {
+            if let Work::Layers(work) = &mut request.work {
+                work.unwritten = None;
+            }
+        }
     }
 
     /// A chunk index has 32 bits; nothing beyond can be reached.

@@ -5,6 +5,7 @@
 //! can't be sent again. T3: a link that is `Up` leads to the process that the view names. T4: a connection is told a stack before a request
 //! that names it.
 
+mod change_over;
 mod reach;
 mod waits;
 
@@ -50,6 +51,8 @@ pub(super) enum Verdict {
 #[derive(Debug)]
 pub(super) struct Router {
     grant: AttachGrant,
+    /// In the pool that the volume has migrated to, until the session has changed over.
+    next: Option<Box<AttachGrant>>,
     limits: ClientLimits,
     cluster: ClusterId,
     revision: Revision,
@@ -93,6 +96,7 @@ impl Router {
             restarts: VecDeque::new(),
             stack_not_before: Tick(0),
             grant,
+            next: None,
             limits,
             cluster: ClusterId::default(),
             revision: Revision(0),
@@ -120,7 +124,11 @@ impl Router {
 
     /// Whether another part may be given a number now.
     pub(super) fn has_room(&self) -> bool {
-        self.pg_count.is_some() && self.window.has_room()
+        self.pg_count.is_some() && self.next.is_none() && self.window.has_room()
+    }
+
+    pub(super) fn grant(&self) -> &AttachGrant {
+        &self.grant
     }
 
     pub(super) fn has_base(&self) -> bool {
@@ -364,6 +372,8 @@ impl Router {
             IoStatus::Fenced => Some(Verdict::Fenced),
             _ if !current => None,
             IoStatus::StaleStack | IoStatus::LayerGone => {
+                let part = self.window.get_mut(number)?;
+                part.is_in_doubt |= std::mem::take(&mut part.has_lost_answer) && reply.status == IoStatus::LayerGone;
                 self.restart(now, number, actions);
                 None
             }
@@ -648,7 +658,7 @@ impl Router {
     /// A part must be sent again, maybe to another PG, if its own has split.
     fn unsend(&mut self, number: OpNumber) -> LaneId {
         let part = self.window.get_mut(number).expect("an unanswered part");
-        part.sent = None;
+        (part.sent, part.has_lost_answer) = (None, true);
         if let Some(lane) = self.lanes.get_mut(&part.lane) {
             lane.probe_lost(number);
         }

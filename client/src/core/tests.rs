@@ -3,6 +3,7 @@
 mod base;
 mod fake;
 mod layers;
+mod migration;
 mod model;
 mod renewal;
 mod scripted;
@@ -25,6 +26,7 @@ const MIB: u64 = 1 << 20;
 fn grant(size: u64) -> AttachGrant {
     AttachGrant {
         volume: VolumeId(3),
+        first_id: VolumeId(3),
         name: Name::new("disk").expect("a good name").into(),
         attachment: AttachmentId(5),
         generation: Generation(2),
@@ -35,6 +37,7 @@ fn grant(size: u64) -> AttachGrant {
         layers: vec![LayerId(7)],
         size,
         read_only: false,
+        shared: false,
         base: None,
         capability: None,
         terms: Box::default(),
@@ -114,6 +117,7 @@ struct Rig {
     views_wanted: usize,
     stacks_wanted: usize,
     holds: usize,
+    changes: Vec<Option<BaseLayer>>,
     wake: Option<Tick>,
     fenced: bool,
 }
@@ -136,6 +140,7 @@ impl Rig {
             views_wanted: 0,
             stacks_wanted: 0,
             holds: 0,
+            changes: Vec::new(),
             wake: None,
             fenced: false,
         }
@@ -184,6 +189,7 @@ impl Rig {
                 ClientAction::WantView | ClientAction::Unreachable(_) => self.views_wanted += 1,
                 ClientAction::WantStack => self.stacks_wanted += 1,
                 ClientAction::Held => self.holds += 1,
+                ClientAction::ChangedOver(base) => self.changes.push(base),
                 ClientAction::WakeAt(at) => self.wake = Some(at),
                 ClientAction::Fenced => self.fenced = true,
             }

@@ -74,6 +74,12 @@ impl Window {
         Some(part)
     }
 
+    /// Takes out all parts; their numbers are never sent again.
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = Part> + use<> {
+        (self.lowest, self.unanswered) = (self.next().0, 0);
+        std::mem::take(&mut self.parts).into_iter().flatten()
+    }
+
     /// Unanswered parts, lowest number first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (OpNumber, &Part)> {
         let numbers = self.lowest..;

@@ -7,12 +7,12 @@ use super::cluster::Cluster;
 use super::connection::{Connection, LinkError, Open};
 use super::same_host::Target;
 use super::throttle::Throttle;
-use super::volume::{Shared, request_stack};
+use super::volume::{GrantedBy, Shared, request_stack};
 use crate::core::{ClientAction, ClientEvent, SessionProgress, VolumeClient};
-use ashlar_types::control::ControlError;
+use ashlar_types::control::{AttachGrant, BaseLayer, ControlError};
 use ashlar_types::export::Terms;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, OsdId, Tick, Wait};
+use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, OsdId, Tick, VolumeId, Wait};
 use ashlar_wire::Message;
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
@@ -60,11 +60,20 @@ pub(super) enum Command {
     },
 }
 
+/// What the metadata service has said of the session.
+enum Told {
+    /// With what the volume stands on in its new pool, if it has migrated.
+    Grant(Box<AttachGrant>, Option<Arc<BaseDisk>>),
+    Gone,
+}
+
 pub(super) struct Engine {
     core: VolumeClient,
     shared: Arc<Shared>,
     cluster: Cluster,
     base: Option<Arc<BaseDisk>>,
+    /// Of grants in another pool, until the core has changed over by one of them.
+    next_bases: BTreeMap<BaseLayer, Arc<BaseDisk>>,
     commands: mpsc::UnboundedReceiver<Command>,
     /// Leads to `commands`, for answers of the base; weak, so that the engine ends when nobody else can submit.
     own: WeakUnboundedSender<Command>,
@@ -86,7 +95,7 @@ pub(super) struct Engine {
     /// Whether `sleep` is to be waited for.
     armed: bool,
     /// The question for the present stack, while it is under way.
-    asked: Option<JoinHandle<Option<ClientEvent>>>,
+    asked: Option<JoinHandle<Option<Told>>>,
     closing: Option<(Instant, oneshot::Sender<SessionProgress>)>,
     /// Who waits for a hold.
     holding: Option<oneshot::Sender<()>>,
@@ -110,6 +119,7 @@ impl Engine {
             shared,
             cluster,
             base,
+            next_bases: BTreeMap::new(),
             commands,
             own,
             batch: Vec::with_capacity(COMMANDS_PER_BATCH),
@@ -326,8 +336,16 @@ impl Engine {
         let Poll::Ready(answer) = Pin::new(asked).poll(cx) else { return false };
         self.asked = None;
         // What did not come, the core asks for again.
-        if let Ok(Some(event)) = answer {
-            self.step(event);
+        match answer {
+            Ok(Some(Told::Grant(grant, base))) => {
+                // The core may have changed over while this was asked for.
+                if grant.volume > self.core.volume() {
+                    self.next_bases.extend(grant.base.zip(base));
+                }
+                self.step(ClientEvent::Stack(grant));
+            }
+            Ok(Some(Told::Gone)) => self.step(ClientEvent::Gone),
+            Ok(None) | Err(_) => {}
         }
         true
     }
@@ -337,21 +355,7 @@ impl Engine {
         if self.asked.is_some() {
             return;
         }
-        let (cluster, shared) = (self.cluster.clone(), self.shared.clone());
-        self.asked = Some(tokio::spawn(async move {
-            match request_stack(&cluster, &shared).await {
-                Ok(grant) => grant.map(|grant| {
-                    let (revision, layers) = (grant.stack_revision, grant.layers.len());
-                    tracing::debug!(volume = %shared.name, %revision, layers, "granted again");
-                    ClientEvent::from(grant)
-                }),
-                Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Some(ClientEvent::Gone),
-                Err(error) => {
-                    tracing::debug!(volume = %shared.name, %error, "no newer stack");
-                    None
-                }
-            }
-        }));
+        self.asked = Some(tokio::spawn(ask(self.cluster.clone(), self.shared.clone(), self.core.volume())));
     }
 
     /// True if a connection broke, which the core has to hear of now.
@@ -398,7 +402,7 @@ impl Engine {
     fn step(&mut self, event: ClientEvent) {
         let now = self.now();
         let mut actions = std::mem::take(&mut self.actions);
-        let is_stack = matches!(event, ClientEvent::Stack { .. });
+        let (is_stack, volume) = (matches!(event, ClientEvent::Stack(_)), self.core.volume());
         self.core.step(now, event, &mut actions);
         if is_stack {
             // Before anything is completed that was asked with it (X2 in core/presence.rs).
@@ -408,6 +412,9 @@ impl Engine {
             self.perform(action);
         }
         self.actions = actions;
+        if self.core.volume() != volume {
+            self.on_view(self.cluster.view());
+        }
     }
 
     fn perform(&mut self, action: ClientAction) {
@@ -434,6 +441,12 @@ impl Engine {
             ClientAction::WantView => self.cluster.want_view(),
             ClientAction::Unreachable(osds) => self.cluster.report_unreachable(osds),
             ClientAction::WantStack => self.ask_for_stack(),
+            ClientAction::ChangedOver(base) => {
+                tracing::info!(volume = %self.shared.name, id = %self.core.volume(), "changed over to another pool");
+                self.connections.clear();
+                let mut bases = std::mem::take(&mut self.next_bases);
+                self.base = base.and_then(|base| bases.remove(&base));
+            }
             // Who asked may have gone.
             ClientAction::Held => _ = self.holding.take().map(|held| held.send(())),
             ClientAction::WakeAt(at) => {
@@ -472,6 +485,28 @@ impl Engine {
         }
         self.waiting.fail_all();
     }
+}
+
+/// `known`: the id under which the session has the volume.
+async fn ask(cluster: Cluster, shared: Arc<Shared>, known: VolumeId) -> Option<Told> {
+    let volume = &shared.name;
+    let grant = match request_stack(&cluster, &shared).await {
+        Ok(grant) => grant?,
+        Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Some(Told::Gone),
+        Err(error) => {
+            tracing::debug!(%volume, %error, "no newer stack");
+            return None;
+        }
+    };
+    tracing::debug!(%volume, revision = %grant.stack_revision, layers = grant.layers.len(), "granted again");
+    let base = match &shared.granted_by {
+        // A base that is gone by now is named by no later grant.
+        GrantedBy::Attachment(bases) if grant.volume > known => {
+            bases.under(&grant).await.inspect_err(|error| tracing::debug!(%volume, %error, "no base yet")).ok()?
+        }
+        _ => None,
+    };
+    Some(Told::Grant(Box::new(grant), base))
 }
 
 impl Drop for Engine {

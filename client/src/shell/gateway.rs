@@ -60,7 +60,7 @@ pub struct Gateway {
 
 struct Inner {
     cluster: Cluster,
-    bases: Bases,
+    bases: Arc<Bases>,
     holder: Holder,
     options: GatewayOptions,
     slots: Mutex<BTreeMap<DiskName, Arc<Slot>>>,
@@ -120,7 +120,7 @@ impl Gateway {
         let cluster = Cluster::connect(control).await?;
         let (slots, ending) = (Mutex::new(BTreeMap::new()), AtomicBool::new(false));
         let holder = Holder { gateway: id, boot };
-        let bases = Bases::new(cluster.clone(), options.limits, options.base_cache_bytes);
+        let bases = Arc::new(Bases::new(cluster.clone(), options.limits, options.base_cache_bytes));
         let (revisions, opened) = (cluster.terms_revision(), Arc::new(Notify::new()));
         let inner = Arc::new(Inner { cluster, bases, holder, options, slots, ending, opened: opened.clone() });
         tokio::spawn(super::terms::follow(WeakGateway(Arc::downgrade(&inner)), revisions, opened));
@@ -215,8 +215,7 @@ impl Gateway {
         };
         let used = slot.lock().used.filter(|(session, _)| *session == grant.session);
         let progress = used.map_or_else(SessionProgress::default, |(_, progress)| progress);
-        let base = self.inner.bases.under(&grant).await?;
-        let volume = Volume::start(cluster, grant, options.limits, progress, base);
+        let volume = Volume::start(cluster, grant, options.limits, progress, &self.inner.bases).await?;
         let mut state = slot.lock();
         // Connections to a session that is over keep it until they go; it has nothing more to do.
         state.volume = Some(volume.clone());
@@ -321,6 +320,7 @@ impl OpenVolume {
         &self.volume
     }
 
+    /// The volume's first id, which stays when it migrates.
     pub fn id(&self) -> VolumeId {
         self.volume.id()
     }

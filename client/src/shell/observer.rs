@@ -94,6 +94,7 @@ impl DiskState {
     fn unsigned_grant(self, name: DiskName, session: SessionId) -> AttachGrant {
         AttachGrant {
             volume: self.id.volume,
+            first_id: self.id.volume,
             name,
             attachment: AttachmentId::FROZEN,
             generation: Generation(0),
@@ -104,6 +105,7 @@ impl DiskState {
             layers: self.layers,
             size: self.size,
             read_only: true,
+            shared: false,
             // What the volume stands on is not asked.
             base: None,
             capability: None,

@@ -77,9 +77,10 @@ pub(super) struct Shared {
 }
 
 /// By what right a volume is in use, and so who is asked for its present stack.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum GrantedBy {
-    Attachment,
+    /// With what opens the base that the volume gets when it migrates.
+    Attachment(Arc<Bases>),
     /// It is read as what clones stand on, without an attachment.
     Clones(BaseLayer),
     /// It is only asked for its layers, without an attachment.
@@ -116,19 +117,20 @@ impl Volume {
         let holder = Holder { gateway: gateway.to_owned(), boot };
         let grant = request_grant(cluster, name, &holder, patience).await?;
         let limits = ClientLimits::default();
-        let base = Bases::new(cluster.clone(), limits, BASE_CACHE_BYTES).under(&grant).await?;
-        Ok(Volume::start(cluster, grant, limits, SessionProgress::default(), base))
+        let bases = Arc::new(Bases::new(cluster.clone(), limits, BASE_CACHE_BYTES));
+        Volume::start(cluster, grant, limits, SessionProgress::default(), &bases).await
     }
 
     /// Serves a grant, from where an earlier session of the same number in this process has ended.
-    pub(super) fn start(
+    pub(super) async fn start(
         cluster: &Cluster,
         grant: AttachGrant,
         limits: ClientLimits,
         progress: SessionProgress,
-        base: Option<Arc<BaseDisk>>,
-    ) -> Arc<Volume> {
-        Volume::run(cluster, grant, limits, progress, base, GrantedBy::Attachment)
+        bases: &Arc<Bases>,
+    ) -> Result<Arc<Volume>, OpenError> {
+        let base = bases.under(&grant).await?;
+        Ok(Volume::run(cluster, grant, limits, progress, base, GrantedBy::Attachment(bases.clone())))
     }
 
     /// Reads a frozen layer for clones, which stands on `base` if it is a clone's itself.
@@ -171,7 +173,7 @@ impl Volume {
         let (attachment, terms) = (grant.attachment, watch::Sender::new(Terms::clone(&grant.terms)));
         // Before any request. The receiver is still here.
         let _ = commands.send(Command::Terms(grant.terms.clone()));
-        let id = grant.volume;
+        let id = grant.first_id;
         let core = VolumeClient::resume(grant, limits, progress);
         let engine = Engine::new(core, shared.clone(), cluster.clone(), base, (commands.downgrade(), receiver));
         tokio::spawn(engine.run());
@@ -325,7 +327,7 @@ pub(super) async fn request_stack(
 ) -> Result<Option<AttachGrant>, ControlClientError> {
     let (name, session) = (&shared.name, shared.session);
     match shared.granted_by {
-        GrantedBy::Attachment => {}
+        GrantedBy::Attachment(_) => {}
         GrantedBy::Clones(base) => return request_base(cluster, base).await.map(Some),
         GrantedBy::Job(job) => return Ok(Some(request_work(cluster, job, session).await?.grant)),
         GrantedBy::Looking(id) => {

@@ -136,7 +136,9 @@ impl Worker {
         let JobWork { job: info, grant } = self.granted(job, session, place).await?;
         tracing::info!(%job, kind = ?info.kind, volume = %info.volume_name, position = info.position, "working");
         let kind = match info.kind {
-            JobKind::Flatten => FillKind::Base { own_layers: u32::try_from(grant.layers.len()).unwrap_or(u32::MAX) },
+            JobKind::Flatten | JobKind::Migrate(_) => {
+                FillKind::Base { own_layers: u32::try_from(grant.layers.len()).unwrap_or(u32::MAX) }
+            }
             JobKind::Zero => FillKind::Zeroes,
             JobKind::Shrink(shrink) => {
                 // It takes no place, and seldom long.

@@ -34,6 +34,7 @@ pub fn name() -> DiskName {
 pub fn grant(session: u64, size: u64) -> AttachGrant {
     AttachGrant {
         volume: VolumeId(3),
+        first_id: VolumeId(3),
         name: name(),
         attachment: AttachmentId(5),
         generation: Generation(2),
@@ -44,6 +45,7 @@ pub fn grant(session: u64, size: u64) -> AttachGrant {
         layers: vec![LayerId(7)],
         size,
         read_only: false,
+        shared: false,
         base: None,
         capability: None,
         terms: Box::default(),
@@ -180,6 +182,7 @@ impl FakeMds {
         state.view.terms_revision = state.view.revision;
         let AttachGrant { attachment, volume, name, generation, .. } = grant(0, 0);
         state.attachments = vec![AttachmentInfo {
+            first_id: volume,
             id: attachment,
             volume,
             name,

@@ -156,7 +156,11 @@ fn placement(d: &mut Digits, view: &ClusterView) -> Command {
 fn command(number: u64, view: &ClusterView) -> Command {
     use ControlRequest as R;
     let mut d = Digits(number);
-    let request = match d.next(105) {
+    let request = match d.next(109) {
+        105.. => {
+            let pool = Name::new(["a", "default"][d.next(2) as usize]).expect("a good name");
+            R::VolumeMigrate { name: d.name(), pool, provision: (d.next(2) == 0).then(|| d.provision()), rate: None }
+        }
         97..105 => return placement(&mut d, view),
         95 => {
             let (pool, provision) = (None, Provision::Thin);
@@ -186,7 +190,7 @@ fn command(number: u64, view: &ClusterView) -> Command {
             let names = (0..1 + d.next(2)).map(|_| d.name()).collect();
             R::VolumeSetMode { names, mode: d.mode() }
         }
-        73.. => use_of_one(&mut d, view),
+        73..94 => use_of_one(&mut d, view),
         65 => R::PoolKeepDeleted { name: d.name(), retention: d.next(3) },
         51 => R::VolumeFlatten { name: d.name(), rate: (d.next(2) == 0).then_some(1 << 20) },
         52 => R::JobSet { job: JobId(1 + d.next(6)), rate: None, paused: d.next(2) == 0 },
@@ -311,7 +315,7 @@ fn command(number: u64, view: &ClusterView) -> Command {
     Command::Request(request)
 }
 
-/// A cluster with a pool and a volume, so that most random commands mean something.
+/// A cluster with two pools and a volume, so that most random commands mean something.
 fn prelude() -> Vec<Command> {
     use ControlRequest as R;
     let name = || Name::new("a").expect("a good name");
@@ -320,7 +324,9 @@ fn prelude() -> Vec<Command> {
     let created = || R::OsdCreate { host: "h".into() };
     let pool = R::PoolCreate { name: name(), replicas: 2, min_size: None, over_commit: None };
     let volume = R::VolumeCreate { name: name(), size: 512, pool: None, provision: Provision::Thin };
-    let requests = [created(), created(), created(), osd(1), osd(2), osd(3), pool, volume];
+    let other = Name::new("default").expect("a good name");
+    let other = R::PoolCreate { name: other, replicas: 2, min_size: None, over_commit: None };
+    let requests = [created(), created(), created(), osd(1), osd(2), osd(3), pool, volume, other];
     requests.into_iter().map(Command::Request).collect()
 }
 

@@ -141,6 +141,7 @@ fn perf() -> PerfReport {
 
 fn attachment() -> AttachmentInfo {
     AttachmentInfo {
+        first_id: VolumeId(7),
         id: AttachmentId(1),
         volume: VolumeId(2),
         name: disk("v@s"),
@@ -262,6 +263,7 @@ fn origin(snapshot: Option<Name>) -> OriginInfo {
 fn volume(state: VolumeState) -> VolumeInfo {
     VolumeInfo {
         id: VolumeId(1),
+        first_id: VolumeId(7),
         name: name("v"),
         size: 1 << 54,
         pool: PoolId(3),
@@ -415,6 +417,8 @@ fn requests_come_back_the_same() {
         R::VolumeCreate { name: name("v"), size: 512, pool: None, provision: Provision::Eager },
         R::VolumeFlatten { name: name("v"), rate: None },
         R::VolumeFlatten { name: name("v"), rate: Some(u64::MAX) },
+        R::VolumeMigrate { name: name("v"), pool: name("p"), provision: None, rate: None },
+        R::VolumeMigrate { name: name("v"), pool: name("p"), provision: Some(Provision::Thin), rate: Some(5) },
         R::JobList,
         R::JobSet { job: JobId(1), rate: None, paused: true },
         R::JobSet { job: JobId(u64::MAX), rate: Some(5), paused: false },
@@ -544,9 +548,11 @@ fn answers_come_back_the_same() {
     let [previous, current, next] = [1, 2, 3].map(|byte| Secret([byte; 32]));
     let [session, stack] = [4, 5].map(|byte| Signature { key: KeyNumber(3), tag: Secret([byte; 32]) });
     let grant = AttachGrant {
+        shared: true,
         capability: Some(Box::new(Capability { layers_only: true, session, stack })),
         terms: terms(),
         volume: VolumeId(1),
+        first_id: VolumeId(1),
         name: disk("v@s"),
         attachment: AttachmentId(2),
         generation: Generation(3),
@@ -624,6 +630,11 @@ fn answers_come_back_the_same() {
         Ok(R::Snapshot(snapshot(SnapshotState::Creating))),
         Ok(R::Snapshots(vec![snapshot(SnapshotState::Available)])),
         Ok(R::SnapshotGroup(group(SnapshotState::Creating))),
+        Ok(R::Jobs(
+            [None, Some(Provision::Thin), Some(Provision::Eager)]
+                .map(|provision| job(JobKind::Migrate(Migration { pool: PoolId(2), provision }), JobState::Running))
+                .into(),
+        )),
         Ok(R::Job(Box::new(job(JobKind::Zero, JobState::Waiting)))),
         Ok(R::Job(Box::new(job(JobKind::Shrink(SHRINK), JobState::Running)))),
         Ok(R::Job(Box::new(job(JobKind::Shrink(Shrink { failed: true, ..SHRINK }), JobState::Failed)))),
@@ -753,9 +764,11 @@ fn histograms_of_other_versions_are_taken_as_far_as_they_are_understood() {
 fn the_grant_of_a_clone_is_told_in_a_field_of_its_own() {
     use proto::control_reply::Reply as Kind;
     let grant = |base| AttachGrant {
+        shared: false,
         capability: None,
         terms: Box::default(),
         volume: VolumeId(1),
+        first_id: VolumeId(1),
         name: disk("v"),
         attachment: AttachmentId(2),
         generation: Generation(3),

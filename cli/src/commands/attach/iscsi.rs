@@ -32,7 +32,7 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     portal(control, &gateway).await?;
     let known: Vec<Kept<IscsiGateway>> = documents::all(control.client(), GATEWAYS).await?;
     let known: Vec<IscsiGateway> = known.into_iter().map(|kept| kept.value).collect();
-    let name = target_name(control.view().await?.cluster, volume.id);
+    let name = target_name(control.view().await?.cluster, volume.first_id);
     let key = format!("{TARGETS}{name}");
     let present: Option<Kept<IscsiTarget>> = documents::one(control.client(), &key).await?;
     let entry = entry(&args)?;
@@ -55,9 +55,9 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
         present => {
             let target = IscsiTarget {
                 name,
-                volume: volume.id,
+                volume: volume.first_id,
                 volume_name: volume.name.clone(),
-                gateways: gateways_for(volume.id, &gateway, &known),
+                gateways: gateways_for(volume.first_id, &gateway, &known),
                 tenure: 0,
                 initiators: vec![entry.clone()],
             };
@@ -168,7 +168,7 @@ pub fn forget(cluster: ClusterId, volume: VolumeId, command: ControlRequest) -> 
 /// One of the hosts that share a volume gives it up. The gateway that has it for them is fenced until it has asked again who may use it.
 pub async fn dismiss(control: &Control, volume: &VolumeInfo, initiator: &str) -> Result<RecordsChange, CliError> {
     let cluster = control.view().await?.cluster;
-    let key = format!("{TARGETS}{}", target_name(cluster, volume.id));
+    let key = format!("{TARGETS}{}", target_name(cluster, volume.first_id));
     let present: Option<Kept<IscsiTarget>> = documents::one(control.client(), &key).await?;
     let is_its = |entry: &IscsiInitiator| entry.name.as_deref() == Some(initiator);
     let Some(Kept { revision, value: mut target }) = present.filter(|kept| kept.value.initiators.iter().any(is_its))
@@ -178,7 +178,7 @@ pub async fn dismiss(control: &Control, volume: &VolumeInfo, initiator: &str) ->
     target.initiators.retain(|entry| !is_its(entry));
     if target.initiators.is_empty() {
         let name = volume.name.clone().into();
-        return forget(cluster, volume.id, ControlRequest::Detach { name, gateway: None });
+        return forget(cluster, volume.first_id, ControlRequest::Detach { name, gateway: None });
     }
     if target.entry(initiator).is_some() {
         return Err(CliError::Conflict { what: format!("any host may use {}; detach it from all", volume.name) });
@@ -194,7 +194,7 @@ pub async fn dismiss(control: &Control, volume: &VolumeInfo, initiator: &str) ->
 pub async fn leave(control: &Control, volume: &VolumeInfo, gateway: &str) -> Result<RecordsChange, CliError> {
     let detach = || ControlRequest::Detach { name: volume.name.clone().into(), gateway: Some(gateway.to_owned()) };
     let cluster = control.view().await?.cluster;
-    let key = format!("{TARGETS}{}", target_name(cluster, volume.id));
+    let key = format!("{TARGETS}{}", target_name(cluster, volume.first_id));
     let present: Option<Kept<IscsiTarget>> = documents::one(control.client(), &key).await?;
     let Some(Kept { revision, value: target }) =
         present.filter(|kept| kept.value.gateways.iter().any(|g| g == gateway))
@@ -202,7 +202,7 @@ pub async fn leave(control: &Control, volume: &VolumeInfo, gateway: &str) -> Res
         return Ok(RecordsChange { command: Some(detach()), ..RecordsChange::default() });
     };
     let Some(next) = target.gateways.iter().find(|other| *other != gateway) else {
-        return forget(cluster, volume.id, detach());
+        return forget(cluster, volume.first_id, detach());
     };
     let (mut left, command) = match target.is_at(gateway) {
         true => {

@@ -18,7 +18,8 @@ pub(super) async fn describe(attachment: &AttachmentInfo) -> Result<Output, CliE
     let (name, nbd_socket) = (&attachment.name, Path::new(&attachment.nbd_socket));
     let failed =
         |reason| CliError::Gateway { address: attachment.nbd_address.clone(), volume: name.to_string(), reason };
-    let socket = vhost_socket::path(nbd_socket, attachment.volume, name).map_err(|error| failed(error.to_string()))?;
+    let socket =
+        vhost_socket::path(nbd_socket, attachment.first_id, name).map_err(|error| failed(error.to_string()))?;
     if nbd_socket.exists() {
         wait_for(&socket).await.map_err(|error| failed(format!("{}: {error}", socket.display())))?;
     } else {

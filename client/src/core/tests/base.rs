@@ -217,7 +217,7 @@ fn beyond_the_end_of_the_base_and_for_long_reads_nothing_is_asked_at_once() {
 #[test]
 fn a_flattened_clone_asks_its_base_nothing_at_once() {
     let mut rig = unwritten_clone();
-    rig.step(ClientEvent::Stack { revision: StackRevision(2), layers: vec![LayerId(7)], base: None, capability: None });
+    rig.step(AttachGrant { stack_revision: StackRevision(2), ..grant(MIB) }.into());
     read(&mut rig, 1, 1, 1);
     assert!(base_reads(&mut rig).is_empty());
 }

@@ -332,7 +332,7 @@ impl Run {
         let revision = self.cluster.stack;
         let layers = (0..u64::from(revision.0)).map(|below| LayerId(1_000_000 - below)).collect();
         let base = self.rig_base;
-        self.step(ClientEvent::Stack { revision, layers, base, capability: None });
+        self.step(AttachGrant { stack_revision: revision, layers, base, ..grant(MIB) }.into());
     }
 
     fn pass_time(&mut self) {

@@ -1,6 +1,6 @@
 use super::*;
 use ashlar_types::KeyNumber;
-use ashlar_types::capability::{DataPath, Secret, Signature};
+use ashlar_types::capability::{Capability, DataPath, Secret, Signature};
 use ashlar_wire::Kind;
 
 const READ: BlockOp = BlockOp::Read { offset: 0, len: 1 };

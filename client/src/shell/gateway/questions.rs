@@ -13,7 +13,7 @@ impl Gateway {
         if let Some(open) = self.open_volumes().iter().find(|open| open.id() == id && !open.is_fenced()) {
             return Ok(Some(open.name().volume.clone()));
         }
-        Ok(self.list().await?.into_iter().find(|attachment| attachment.volume == id).map(|found| found.name.volume))
+        Ok(self.list().await?.into_iter().find(|attachment| attachment.first_id == id).map(|found| found.name.volume))
     }
 
     /// Whether a session, of whichever process of this gateway, has not been fenced.
@@ -32,10 +32,16 @@ impl Gateway {
             return Err(wrong_answer("snapshots"));
         };
         // Into one that is being created something may still come.
-        snapshots.retain(|snapshot| snapshot.volume == open.id() && snapshot.state == SnapshotState::Available);
+        snapshots.retain(|snapshot| snapshot.state == SnapshotState::Available);
         if snapshots.is_empty() {
             return Ok(Vec::new());
         }
+        // The name may be another volume's by now; one that has migrated has another id, too.
+        let show = ControlRequest::VolumeShow { name: open.name().volume.clone() };
+        let ControlReply::Volume(volume) = self.cluster().control().request(show).await? else {
+            return Err(wrong_answer("a volume"));
+        };
+        snapshots.retain(|snapshot| snapshot.volume == volume.id && volume.first_id == open.id());
         let stack = DiskState::look(self.cluster(), open.name()).await?.layers;
         // Top first. After a revert there are snapshots on other branches.
         let is_below = |top: &LayerId| stack.iter().find(|layer| *layer <= top) == Some(top);

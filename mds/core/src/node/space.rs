@@ -40,6 +40,10 @@ impl MetadataNode {
                 let Some((demand, _)) = state.demand_of_size(volume, size) else { return Ok(()) };
                 (format!("volume {volume} as large as {volume}@{snapshot}"), demand, None)
             }
+            R::VolumeMigrate { name, pool, provision, .. } => {
+                let Some(demand) = state.demand_of_migration(name, pool, *provision) else { return Ok(()) };
+                (format!("volume {name} in pool {pool} (with `--provision thin` it needs none)"), demand, None)
+            }
             R::SnapshotCreate { volume, thin: false, .. } => {
                 return self.check_frozen_space("a snapshot", "`snapshot create --thin-snapshots` or ", [volume]);
             }

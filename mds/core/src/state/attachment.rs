@@ -4,7 +4,7 @@
 //! volume's floor is still on its way to the PGs. Who holds one already asks again for the present stack and is answered at once: what is
 //! on its way then doesn't fence it, for whoever is fenced has lost its process here (`active`) before the barrier began. Not so where a volume is
 //! shared: its holders get a new stack when nobody can use the old one any more (docs/decisions/026-stacks-are-named-by-clients.md).
-//! Nor while it is frozen together with others (U2, group.rs).
+//! Nor while it is frozen together with others (U2, group.rs), or leaves its pool (T1, migrate.rs).
 //! A4: snapshots are attached read-only, by as many as like, beside the attachments of the volume.
 //! What is written to a non-persistent volume ends with the attachment (mode.rs).
 
@@ -266,8 +266,9 @@ impl ClusterState {
         {
             return Err(ControlError::Fencing { waiting_for });
         }
+        let is_shared = attachment.shared && attachment.snapshot.is_none();
         match volume.barrier {
-            Some(barrier) if !attachment.active || (attachment.shared && attachment.snapshot.is_none()) => {
+            Some(barrier) if !attachment.active || is_shared || self.is_leaving(volume.id) => {
                 Err(ControlError::Fencing { waiting_for: self.waiting_for(barrier) })
             }
             _ => Ok(ControlReply::Opened(self.signed(self.grant(volume, attachment)))),
@@ -335,6 +336,7 @@ impl ClusterState {
         AttachmentInfo {
             id: attachment.id,
             volume: volume.id,
+            first_id: self.first_id(volume.id),
             name: volume.disk_name(attachment),
             gateway: attachment.gateway.clone(),
             generation: attachment.generation,
@@ -357,6 +359,7 @@ impl ClusterState {
         };
         AttachGrant {
             volume: volume.id,
+            first_id: self.first_id(volume.id),
             name: volume.disk_name(attachment),
             attachment: attachment.id,
             generation: attachment.generation,
@@ -367,6 +370,7 @@ impl ClusterState {
             layers: self.stack(top),
             size,
             read_only: attachment.read_only,
+            shared: attachment.shared,
             // Of a snapshot of a clone too: it is read through what the clone stands on.
             base: self.base_of(volume),
             capability: None,

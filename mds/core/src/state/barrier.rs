@@ -93,6 +93,7 @@ impl ClusterState {
         }
         self.end_cuts();
         self.jobs_go_on(volume);
+        self.arrive(volume);
     }
 
     /// For people: what a pending barrier waits for.

@@ -88,7 +88,11 @@ impl ClusterState {
         let id = volume.id;
         self.bin.volumes.insert(id, BinRecord { deleted_at: at, expires_at: at.saturating_add(retention) });
         self.volume_names.remove(name);
-        self.end_worker(id);
+        match self.is_leaving(id) {
+            // It is brought back by the id that it has now.
+            true => self.drop_job(id),
+            false => self.end_worker(id),
+        }
         Ok(ControlReply::Bin(self.bin_info(&self.volumes[&id]).into_iter().collect()))
     }
 

@@ -113,6 +113,7 @@ impl ClusterState {
     pub(super) fn unattached_grant(&self, record: &VolumeRecord, layer: LayerId, size: u64) -> AttachGrant {
         AttachGrant {
             volume: record.id,
+            first_id: self.first_id(record.id),
             name: record.name.clone().into(),
             attachment: AttachmentId::FROZEN,
             generation: Generation(0),
@@ -123,6 +124,7 @@ impl ClusterState {
             layers: self.stack(layer),
             size,
             read_only: true,
+            shared: false,
             base: self.base_of(record),
             capability: None,
             terms: Box::default(),

@@ -40,6 +40,7 @@ impl ClusterState {
         self.assert_reserves();
         self.assert_groups();
         self.assert_jobs();
+        self.assert_migrations();
         self.assert_bin();
         self.assert_wipes();
         self.assert_modes();

@@ -10,9 +10,9 @@
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, check_text, invalid, not_found};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, Provision};
-use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Shrink};
+use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Migration, Shrink};
 use ashlar_types::{
-    AttachmentId, BLOCK_BYTES, BootId, Generation, JobId, LayerId, Name, SessionId, StackRevision, VolumeId,
+    AttachmentId, BLOCK_BYTES, BootId, Generation, JobId, LayerId, Name, PoolId, SessionId, StackRevision, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +78,18 @@ impl JobRecord {
         matches!(self.kind, JobKind::Shrink(Shrink { failed: true, .. }))
     }
 
+    /// Unless it was given up.
+    pub(super) fn migration(&self) -> Option<Migration> {
+        match self.kind {
+            JobKind::Migrate(migration) if self.ending != Some(End::GivenUp) => Some(migration),
+            _ => None,
+        }
+    }
+
+    pub(super) fn goes_to(&self, pool: PoolId) -> bool {
+        self.migration().is_some_and(|migration| migration.pool == pool)
+    }
+
     /// A process takes it that has the volume attached, by that attachment.
     fn is_shrink(&self) -> bool {
         matches!(self.kind, JobKind::Shrink(_))
@@ -88,6 +100,12 @@ impl Jobs {
     pub(super) fn next_id(&mut self) -> JobId {
         self.next += 1;
         JobId(self.next - 1)
+    }
+
+    /// The job of a volume that migrates goes on under its new id, with so many bytes to do.
+    pub(super) fn hand_over(&mut self, from: VolumeId, to: VolumeId, total: u64) {
+        let job = self.all.remove(&from).expect("the caller looked it up");
+        self.all.insert(to, JobRecord { volume: to, total, ..job });
     }
 
     pub(super) fn of(&self, volume: VolumeId) -> Option<&JobRecord> {
@@ -118,7 +136,7 @@ impl ClusterState {
     }
 
     fn is_flattened(&self, volume: VolumeId) -> bool {
-        let is_done = |job: &JobRecord| (job.kind, job.ending) == (JobKind::Flatten, Some(End::Done));
+        let is_done = |job: &JobRecord| job.kind.flattens() && job.ending == Some(End::Done);
         self.jobs.of(volume).is_some_and(is_done)
     }
 
@@ -128,7 +146,7 @@ impl ClusterState {
 
     /// Z3
     pub(super) fn is_being_filled(&self, volume: VolumeId, layer: LayerId) -> bool {
-        self.layers[&layer].parent.is_none() && self.jobs.of(volume).is_some_and(|job| job.kind == JobKind::Flatten)
+        self.layers[&layer].parent.is_none() && self.jobs.of(volume).is_some_and(|job| job.kind.flattens())
     }
 
     /// That a process works with on the volume beside those that have it attached.
@@ -142,7 +160,7 @@ impl ClusterState {
         check_rate(rate)?;
         if let Some(job) = self.jobs.of(volume.id) {
             return match (job.kind, job.ending) {
-                (JobKind::Flatten, None | Some(End::Done)) => self.job_reply(job.id),
+                (JobKind::Flatten | JobKind::Migrate(_), None | Some(End::Done)) => self.job_reply(job.id),
                 _ => Err(self.has_a_job(volume, job)),
             };
         }
@@ -181,6 +199,7 @@ impl ClusterState {
             JobKind::Flatten => "being flattened",
             JobKind::Zero => "being written with zeroes",
             JobKind::Shrink(_) => "being shrunk",
+            JobKind::Migrate(_) => "migrating",
         };
         invalid(format!("volume {} is {what} ({}); wait for that, or end it with `job cancel`", volume.name, job.id))
     }
@@ -251,8 +270,9 @@ impl ClusterState {
     }
 
     /// An eager volume has another size or another top layer: what was never written from there on is to be written. Without effect on others.
+    /// One that has migrated gets its zeroes when it is flattened: they would hide what it still reads in the old pool.
     pub(super) fn zero_from(&mut self, volume: VolumeId, position: u64) {
-        if !self.is_eager(volume) {
+        if !self.is_eager(volume) || self.volumes[&volume].origin.is_some() {
             return;
         }
         let total = whole_blocks(self.volumes[&volume].size);
@@ -280,7 +300,8 @@ impl ClusterState {
 
     /// While its volume is in the bin a job rests.
     fn is_open(&self, job: &JobRecord) -> bool {
-        job.ending.is_none() && !job.paused && !job.is_shrink() && !self.is_in_bin(job.volume)
+        let rests = job.paused || self.is_in_bin(job.volume) || self.is_leaving(job.volume);
+        job.ending.is_none() && !job.is_shrink() && !rests
     }
 
     /// `replaces`: the worker that the job had when the leader decided.
@@ -351,12 +372,13 @@ impl ClusterState {
         }
         let lowest = self.lowest_layer(volume);
         let (layers, base) = match job.kind {
-            JobKind::Flatten => (vec![lowest], volume.origin),
+            JobKind::Flatten | JobKind::Migrate(_) => (vec![lowest], volume.origin),
             JobKind::Zero => (self.stack(volume.top), None),
             JobKind::Shrink(_) => unreachable!("answered above"),
         };
         let grant = AttachGrant {
             volume: volume.id,
+            first_id: self.first_id(volume.id),
             name: volume.name.clone().into(),
             attachment: worker.attachment,
             generation: Generation(1),
@@ -367,6 +389,7 @@ impl ClusterState {
             layers,
             size: job.total,
             read_only: false,
+            shared: false,
             base,
             capability: None,
             terms: Box::default(),
@@ -383,8 +406,8 @@ impl ClusterState {
         let volume = &self.volumes[&job.volume];
         let is_active = job.worker.as_ref().is_none_or(|worker| worker.active);
         match (job.kind, volume.barrier) {
-            (_, Some(barrier)) if !is_active => Some(self.waiting_for(barrier)),
-            (JobKind::Flatten, _) if self.is_merging(self.lowest_layer(volume)) => {
+            (_, Some(barrier)) if !is_active || self.is_leaving(volume.id) => Some(self.waiting_for(barrier)),
+            (kind, _) if kind.flattens() && self.is_merging(self.lowest_layer(volume)) => {
                 Some("a merge of its lowest layer".to_owned())
             }
             (JobKind::Zero, _) if self.is_reserving(volume.id) => Some("its reservation".to_owned()),
@@ -495,6 +518,7 @@ impl ClusterState {
             let record = self.volumes.get_mut(&volume).expect("Z1");
             let origin = record.origin.take().expect("Z4");
             self.clone_gone(volume, origin);
+            self.zero_from(volume, 0);
         }
         self.revise_merges(volume);
     }
@@ -546,7 +570,7 @@ impl ClusterState {
     /// What its worker has told, and what only the state knows of it: deleting snapshots of a clone gives no space back while it is flattened.
     fn job_trouble(&self, job: &JobRecord) -> Option<String> {
         let trouble = job.trouble.as_ref()?;
-        let is_in_the_way = job.kind == JobKind::Flatten && self.has_merge_held_back(job.volume);
+        let is_in_the_way = job.kind.flattens() && self.has_merge_held_back(job.volume);
         let also = if is_in_the_way { "; what deleted snapshots held is freed when this job has ended" } else { "" };
         Some(format!("{trouble}{also}"))
     }
@@ -582,6 +606,9 @@ impl ClusterState {
             assert!(job.ending.is_none() || volume.barrier.is_some(), "{id} ends with a barrier");
             match &job.kind {
                 JobKind::Flatten => assert!(volume.origin.is_some(), "Z4: {} stands on something", volume.name),
+                JobKind::Migrate(to) => {
+                    assert!(to.pool != volume.pool || volume.origin.is_some(), "Z4: {} has left something", volume.name)
+                }
                 JobKind::Zero => assert!(
                     self.is_eager(volume.id) || job.ending == Some(End::GivenUp),
                     "zeroes are written to eager volumes"
@@ -601,13 +628,13 @@ impl ClusterState {
     }
 }
 
-fn check_rate(rate: Option<u64>) -> Result<(), ControlError> {
+pub(super) fn check_rate(rate: Option<u64>) -> Result<(), ControlError> {
     match rate {
         Some(rate) if rate < RATE_MIN => Err(invalid("a job's rate is at least 1 MiB a second".to_owned())),
         _ => Ok(()),
     }
 }
 
-fn whole_blocks(bytes: u64) -> u64 {
+pub(super) fn whole_blocks(bytes: u64) -> u64 {
     bytes.next_multiple_of(u64::from(BLOCK_BYTES))
 }

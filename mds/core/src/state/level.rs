@@ -31,6 +31,7 @@ impl Level2 {
 pub(super) struct Level3 {
     is_reached: bool,
     pub(super) terms: super::terms::AllTerms,
+    pub(super) migrated: super::migrate::Migrated,
 }
 
 impl Level3 {

@@ -4,7 +4,7 @@
 //! S3: a handler checks everything before it changes anything, so a refusal leaves no trace.
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
 //! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
-//! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs.
+//! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs, migrate.rs.
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs.
 
@@ -26,6 +26,7 @@ mod layer;
 mod layout;
 mod level;
 mod merge;
+mod migrate;
 mod mode;
 mod move_job;
 mod osd;
@@ -258,6 +259,7 @@ impl ClusterState {
             R::DataTlsSet { on } => self.data_tls_set(on),
             R::MergeDone { merge, pgs } => self.merge_done(merge, &pgs),
             R::VolumeFlatten { name, rate } => self.volume_flatten(&name, rate),
+            R::VolumeMigrate { name, pool, provision, rate } => self.volume_migrate(&name, &pool, provision, rate),
             R::JobSet { job, rate, paused } if self.is_move_job(job) => self.move_job_set(job, rate, paused),
             R::JobCancel { job } if self.is_move_job(job) => self.move_job_cancel(job),
             R::JobSet { job, rate, paused } => self.job_set(job, rate, paused),

@@ -102,7 +102,7 @@ impl ClusterState {
         }
     }
 
-    fn set_mode(&mut self, volume: VolumeId, mode: DiskMode) {
+    pub(super) fn set_mode(&mut self, volume: VolumeId, mode: DiskMode) {
         if self.mode_of(volume) == mode {
             return;
         }

@@ -98,6 +98,11 @@ impl ClusterState {
         self.set_reserve(volume, Some(OtherwiseIs::Gone));
     }
 
+    /// A volume that is in use has its space reserved, if the OSDs can keep it.
+    pub(super) fn reserve_or_stay_thin(&mut self, volume: VolumeId) {
+        self.set_reserve(volume, Some(OtherwiseIs::Thin));
+    }
+
     pub(super) fn volume_set(&mut self, name: &Name, provision: Provision) -> Outcome {
         let volume = self.open_volume(name)?;
         let id = volume.id;
@@ -111,7 +116,7 @@ impl ClusterState {
         match (was == Provision::Thin, provision == Provision::Thin) {
             (true, false) => {
                 self.check_reserve(volume.size)?;
-                self.set_reserve(id, Some(OtherwiseIs::Thin));
+                self.reserve_or_stay_thin(id);
             }
             (false, true) => self.unreserve(id),
             (true, true) | (false, false) => {}

@@ -42,7 +42,7 @@ impl ClusterState {
         match self.jobs.of(volume) {
             Some(job) => match job.kind {
                 JobKind::Shrink(shrink) => Some((job.id, shrink)),
-                JobKind::Flatten | JobKind::Zero => None,
+                JobKind::Flatten | JobKind::Zero | JobKind::Migrate(_) => None,
             },
             None => None,
         }

@@ -7,7 +7,7 @@ use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, exists, invalid, not_found};
 use ashlar_types::control::{ControlError, ControlReply, SnapshotInfo, SnapshotState};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{DiskName, LayerId, Name, STACK_LAYERS_MAX, SnapshotId, StackRevision, VolumeId};
+use ashlar_types::{DiskName, LayerId, Name, PoolId, STACK_LAYERS_MAX, SnapshotId, StackRevision, VolumeId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,8 +71,11 @@ impl ClusterState {
             let most = format!("it has {STACK_LAYERS_MAX} layers, which is the most that one is made of");
             return Err(invalid(format!("{refusal}: {most}")));
         }
+        if self.is_leaving(volume.id) {
+            return Err(invalid(format!("{refusal} now: it is changing over to another pool; try again in a moment")));
+        }
         self.check_new_top(volume)?;
-        self.check_all_serve(volume, refusal)
+        self.check_all_serve(volume.pool, refusal)
     }
 
     /// Freezes the top. The caller has checked that it can.
@@ -136,7 +139,7 @@ impl ClusterState {
     }
 
     /// A barrier waits for each PG; one without a primary would hold up the snapshot, and the writes of those who share the volume.
-    fn check_all_serve(&self, volume: &VolumeRecord, refusal: &str) -> Result<(), ControlError> {
+    pub(super) fn check_all_serve(&self, pool: PoolId, refusal: &str) -> Result<(), ControlError> {
         let trouble = |config: &PgConfig| match (config.primary, config.in_sync.len(), usize::from(config.min_size)) {
             (None, ..) => Some("has no primary".to_owned()),
             (_, have, need) if have < need => {
@@ -144,7 +147,7 @@ impl ClusterState {
             }
             _ => None,
         };
-        let of_pool = self.pgs.of_pool(volume.pool);
+        let of_pool = self.pgs.of_pool(pool);
         let in_trouble = of_pool.filter_map(|config| trouble(config).map(|trouble| (config.pg, trouble))).next();
         in_trouble
             .map_or(Ok(()), |(pg, trouble)| Err(invalid(format!("{refusal} now: {pg} {trouble}; see `ashlar status`"))))

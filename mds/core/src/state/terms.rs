@@ -68,7 +68,7 @@ impl ClusterState {
         found.ok_or_else(|| not_found("attachment", format!("{id} of {name}")))?;
         let volume = volume.id;
         // Initiators that are logged in would go on. Gateways refuse new ones by themselves.
-        let target = format!("{TARGETS}{}", target_name(self.cluster, volume));
+        let target = format!("{TARGETS}{}", target_name(self.cluster, self.first_id(volume)));
         if !policy.allow.is_empty() && name.snapshot.is_none() && self.record(&target).is_some() {
             return Err(invalid(format!(
                 "volume {name} is an iSCSI target, which no access list covers; --initiator and --chap of `volume attach` do that"

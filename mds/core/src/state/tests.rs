@@ -24,6 +24,7 @@ mod layout;
 mod level_2;
 mod level_3;
 mod merges;
+mod migrations;
 mod modes;
 mod pgs;
 mod records;

@@ -175,6 +175,7 @@ impl ClusterState {
         self.begin_wipe(volume);
         self.forget_wipe_freed(volume);
         self.set_qos(volume, &Default::default());
+        self.forget_past(volume);
         if let Some(origin) = record.origin {
             self.clone_gone(volume, origin);
         }
@@ -329,6 +330,7 @@ impl ClusterState {
         let pool = self.pools.get(&volume.pool).expect("a pool with volumes is not deleted");
         VolumeInfo {
             id: volume.id,
+            first_id: self.first_id(volume.id),
             name: volume.name.clone(),
             size: volume.size,
             pool: volume.pool,

@@ -88,33 +88,45 @@ impl ClusterState {
         self.wipe_after(id, false, at)
     }
 
-    /// The caller has checked that it can be deleted, or it is being.
+    /// The caller has checked that it can be deleted, or it is being. A volume that has migrated gets a record for each pool that it was in, too:
+    /// an OSD wipes when it knows that a volume has gone from its PGs of one pool.
     fn wipe_after(&mut self, volume: VolumeId, is_closed: bool, at: u64) -> Outcome {
-        if let Some(id) = self.wipes.waiting(volume) {
-            return self.wipe_reply(id);
-        }
-        self.make_room_for_wipe()?;
-        let id = WipeId(self.wipes.next);
-        self.wipes.next += 1;
         let record = &self.volumes[&volume];
-        let (name, pool, size) = (record.name.clone(), record.pool, record.size);
-        let clones = record.clone_count();
-        self.wipes.all.insert(id, WipeRecord { id, volume, name, pool, size, asked_at: at, clones, parts: None });
-        if !is_closed {
-            self.end(volume);
+        let (name, size) = (record.name.clone(), record.size);
+        let all: Vec<_> = std::iter::once((volume, record.pool)).chain(self.formers(volume)).collect();
+        if self.wipes.waiting(volume).is_none() {
+            self.make_room_for_wipes(all.len())?;
+            for (volume, pool) in all.iter().copied() {
+                let id = WipeId(self.wipes.next);
+                self.wipes.next += 1;
+                // Its later self is no clone that it would be kept for.
+                let clones = self.volumes.get(&volume).into_iter().flat_map(|record| record.clones.values().flatten());
+                let clones = clones.filter(|clone| all.iter().all(|(own, _)| own != *clone)).count() as u64;
+                let name = name.clone();
+                self.wipes
+                    .all
+                    .insert(id, WipeRecord { id, volume, name, pool, size, asked_at: at, clones, parts: None });
+                if !self.volumes.contains_key(&volume) {
+                    self.begin_wipe(volume);
+                }
+            }
+            if !is_closed {
+                self.end(volume);
+            }
         }
-        self.wipe_reply(id)
+        let own = self.wipes.all.values().filter(|record| all.contains(&(record.volume, record.pool)));
+        Ok(ControlReply::Wipes(own.map(|record| self.wipe_info(record)).collect()))
     }
 
-    /// The oldest that is done makes room; those that are not are never forgotten by themselves.
-    fn make_room_for_wipe(&mut self) -> Result<(), ControlError> {
-        if self.wipes.all.len() < WIPES_MAX {
-            return Ok(());
+    /// The oldest that are done make room; those that are not are never forgotten by themselves.
+    fn make_room_for_wipes(&mut self, more: usize) -> Result<(), ControlError> {
+        let needed = (self.wipes.all.len() + more).saturating_sub(WIPES_MAX);
+        let done = self.wipes.all.values().filter(|record| record.is_done());
+        let oldest: Vec<WipeId> = done.map(|record| record.id).take(needed).collect();
+        if oldest.len() < needed {
+            return Err(invalid(format!("{WIPES_MAX} volumes are being wiped, which is the most")));
         }
-        let oldest = self.wipes.all.values().find(|record| record.is_done()).map(|record| record.id);
-        let oldest =
-            oldest.ok_or_else(|| invalid(format!("{WIPES_MAX} volumes are being wiped, which is the most")))?;
-        self.wipes.all.remove(&oldest);
+        self.wipes.all.retain(|id, _| !oldest.contains(id));
         Ok(())
     }
 
@@ -186,7 +198,7 @@ impl ClusterState {
         let state = match &record.parts {
             Some(_) if record.is_done() => WipeState::Done,
             Some(_) => WipeState::Wiping,
-            None if self.volumes[&record.volume].hidden => WipeState::Kept,
+            None if self.volumes[&record.volume].hidden && record.clones > 0 => WipeState::Kept,
             None => WipeState::Deleting,
         };
         WipeInfo {

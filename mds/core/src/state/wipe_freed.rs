@@ -35,9 +35,12 @@ impl ClusterState {
             return Err(invalid(format!("{most}, not {}", names.len())));
         }
         let volumes = names.iter().map(|name| Ok(self.open_volume(name)?.id)).collect::<Result<Vec<_>, _>>()?;
-        let is_news = volumes.iter().any(|volume| self.wipes_freed(*volume) != on);
+        // What a volume still has in the pool that it left is freed later.
+        let formers = volumes.iter().flat_map(|volume| self.formers(*volume)).map(|(former, _)| former);
+        let all: Vec<VolumeId> = formers.filter(|id| self.volumes.contains_key(id)).chain(volumes.clone()).collect();
+        let is_news = all.iter().any(|volume| self.wipes_freed(*volume) != on);
         // W3
-        for volume in &volumes {
+        for volume in &all {
             match on {
                 true => self.wiping.volumes.insert(*volume),
                 false => self.wiping.volumes.remove(volume),

@@ -91,6 +91,7 @@ impl Asker<'_> {
             | R::VolumeRevert { .. }
             | R::VolumeClone { .. }
             | R::VolumeFlatten { .. }
+            | R::VolumeMigrate { .. }
             | R::VolumeToBin { .. }
             | R::VolumeWipe { .. }
             | R::SnapshotCreate { .. }

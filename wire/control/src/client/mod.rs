@@ -305,6 +305,7 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::BarrierPassed { .. }
         | R::MergeDone { .. }
         | R::VolumeFlatten { .. }
+        | R::VolumeMigrate { .. }
         | R::JobList
         | R::JobSet { .. }
         | R::JobGrant { .. }

@@ -1,16 +1,18 @@
 //! Jobs.
 
+use super::space::provision;
 use super::{ProtoError, name, required};
 use crate::proto;
-use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Shrink};
-use ashlar_types::{AttachmentId, JobId, SessionId, VolumeId};
+use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Migration, Shrink};
+use ashlar_types::{AttachmentId, JobId, PoolId, SessionId, VolumeId};
 
 impl From<JobInfo> for proto::JobInfo {
     fn from(job: JobInfo) -> Self {
-        let (kind, shrink) = match job.kind {
-            JobKind::Flatten => (proto::JobKind::Flatten, None),
-            JobKind::Zero => (proto::JobKind::Zero, None),
-            JobKind::Shrink(shrink) => (proto::JobKind::Shrink, Some(shrink.into())),
+        let (kind, shrink, migration) = match job.kind {
+            JobKind::Flatten => (proto::JobKind::Flatten, None, None),
+            JobKind::Zero => (proto::JobKind::Zero, None, None),
+            JobKind::Shrink(shrink) => (proto::JobKind::Shrink, Some(shrink.into()), None),
+            JobKind::Migrate(migration) => (proto::JobKind::Migrate, None, Some(migration.into())),
         };
         let state = match job.state {
             JobState::Waiting => proto::JobState::Waiting,
@@ -34,6 +36,7 @@ impl From<JobInfo> for proto::JobInfo {
             paused: job.paused,
             waits_for: job.waits_for,
             shrink,
+            migration,
         }
     }
 }
@@ -45,6 +48,7 @@ impl TryFrom<proto::JobInfo> for JobInfo {
             proto::JobKind::Flatten => JobKind::Flatten,
             proto::JobKind::Zero => JobKind::Zero,
             proto::JobKind::Shrink => JobKind::Shrink(required("JobInfo.shrink", job.shrink)?.into()),
+            proto::JobKind::Migrate => JobKind::Migrate(required("JobInfo.migration", job.migration)?.try_into()?),
             proto::JobKind::Unknown => return Err(ProtoError::Missing("JobInfo.kind")),
         };
         let state = match job.state() {
@@ -84,6 +88,21 @@ impl From<proto::Shrink> for Shrink {
     fn from(shrink: proto::Shrink) -> Self {
         let (attachment, session) = (AttachmentId(shrink.attachment), SessionId(shrink.session));
         Shrink { size: shrink.size, force: shrink.force, attachment, session, failed: shrink.failed }
+    }
+}
+
+impl From<Migration> for proto::Migration {
+    fn from(migration: Migration) -> Self {
+        let provision = migration.provision.map(|provision| proto::Provision::from(provision).into());
+        proto::Migration { pool: migration.pool.0, provision }
+    }
+}
+
+impl TryFrom<proto::Migration> for Migration {
+    type Error = ProtoError;
+    fn try_from(migration: proto::Migration) -> Result<Self, ProtoError> {
+        let provision = migration.provision.map(|value| provision("Migration.provision", value)).transpose()?;
+        Ok(Migration { pool: PoolId(migration.pool), provision })
     }
 }
 

@@ -193,6 +193,7 @@ impl From<VolumeInfo> for proto::VolumeInfo {
         };
         proto::VolumeInfo {
             id: v.id.0,
+            first_id: (v.first_id != v.id).then_some(v.first_id.0),
             name: v.name.into(),
             size: v.size,
             pool: v.pool.0,
@@ -225,6 +226,7 @@ impl TryFrom<proto::VolumeInfo> for VolumeInfo {
         };
         Ok(VolumeInfo {
             id: VolumeId(v.id),
+            first_id: VolumeId(v.first_id.unwrap_or(v.id)),
             name: name("VolumeInfo.name", &v.name)?,
             size: v.size,
             pool: PoolId(v.pool),
@@ -285,6 +287,7 @@ impl From<AttachmentInfo> for proto::AttachmentInfo {
         proto::AttachmentInfo {
             id: a.id.0,
             volume: a.volume.0,
+            first_id: (a.first_id != a.volume).then_some(a.first_id.0),
             volume_name: a.name.to_string(),
             gateway: a.gateway,
             generation: a.generation.0,
@@ -304,6 +307,7 @@ impl TryFrom<proto::AttachmentInfo> for AttachmentInfo {
         Ok(AttachmentInfo {
             id: AttachmentId(a.id),
             volume: VolumeId(a.volume),
+            first_id: VolumeId(a.first_id.unwrap_or(a.volume)),
             name: disk_name("AttachmentInfo.volume_name", &a.volume_name)?,
             gateway: a.gateway,
             generation: Generation(a.generation),
@@ -321,6 +325,7 @@ impl From<AttachGrant> for proto::AttachGrant {
     fn from(g: AttachGrant) -> Self {
         proto::AttachGrant {
             volume: g.volume.0,
+            first_id: (g.first_id != g.volume).then_some(g.first_id.0),
             name: g.name.to_string(),
             attachment: g.attachment.0,
             generation: g.generation.0,
@@ -331,6 +336,7 @@ impl From<AttachGrant> for proto::AttachGrant {
             layers: g.layers.into_iter().map(|l| l.0).collect(),
             size: g.size,
             read_only: g.read_only,
+            shared: g.shared,
             base: g.base.map(Into::into),
             capability: g.capability.map(|c| (*c).into()),
             terms: unless_default(*g.terms),
@@ -343,6 +349,7 @@ impl TryFrom<proto::AttachGrant> for AttachGrant {
     fn try_from(g: proto::AttachGrant) -> Result<Self, ProtoError> {
         Ok(AttachGrant {
             volume: VolumeId(g.volume),
+            first_id: VolumeId(g.first_id.unwrap_or(g.volume)),
             name: disk_name("AttachGrant.name", &g.name)?,
             attachment: AttachmentId(g.attachment),
             generation: Generation(g.generation),
@@ -353,6 +360,7 @@ impl TryFrom<proto::AttachGrant> for AttachGrant {
             layers: g.layers.into_iter().map(LayerId).collect(),
             size: g.size,
             read_only: g.read_only,
+            shared: g.shared,
             base: g.base.map(Into::into),
             capability: g.capability.map(TryInto::try_into).transpose()?.map(Box::new),
             terms: Box::new(try_or_default(g.terms)?),

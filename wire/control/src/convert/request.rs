@@ -235,6 +235,12 @@ impl From<ControlRequest> for proto::ControlRequest {
                 Kind::RecordsOf(proto::RecordsOf { prefix, after: after.map(|key| key.to_string()) })
             }
             R::VolumeFlatten { name, rate } => Kind::VolumeFlatten(proto::VolumeFlatten { name: name.into(), rate }),
+            R::VolumeMigrate { name, pool, provision, rate } => Kind::VolumeMigrate(proto::VolumeMigrate {
+                name: name.into(),
+                pool: pool.into(),
+                provision: provision.map(|provision| proto::Provision::from(provision).into()),
+                rate,
+            }),
             R::JobList => Kind::JobList(proto::JobList {}),
             R::JobSet { job, rate, paused } => Kind::JobSet(proto::JobSet { job: job.0, rate, paused }),
             R::JobCancel { job } => Kind::JobCancel(proto::JobCancel { job: job.0 }),
@@ -443,6 +449,12 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
             Kind::SnapshotGroupShow(r) => R::SnapshotGroupShow { name: name("SnapshotGroupShow.name", &r.name)? },
             Kind::SnapshotGroupDelete(r) => R::SnapshotGroupDelete { name: name("SnapshotGroupDelete.name", &r.name)? },
             Kind::VolumeFlatten(r) => R::VolumeFlatten { name: name("VolumeFlatten.name", &r.name)?, rate: r.rate },
+            Kind::VolumeMigrate(r) => R::VolumeMigrate {
+                name: name("VolumeMigrate.name", &r.name)?,
+                pool: name("VolumeMigrate.pool", &r.pool)?,
+                provision: r.provision.map(|value| provision("VolumeMigrate.provision", value)).transpose()?,
+                rate: r.rate,
+            },
             Kind::JobList(_) => R::JobList,
             Kind::JobSet(r) => R::JobSet { job: JobId(r.job), rate: r.rate, paused: r.paused },
             Kind::JobCancel(r) => R::JobCancel { job: JobId(r.job) },

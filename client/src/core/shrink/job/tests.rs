@@ -20,6 +20,7 @@ struct Rig {
 fn grant(size: u64) -> ControlReply {
     ControlReply::Opened(AttachGrant {
         volume: VolumeId(3),
+        first_id: VolumeId(3),
         name: Name::new("disk").expect("a good name").into(),
         attachment: AttachmentId(5),
         generation: Generation(1),
@@ -30,6 +31,7 @@ fn grant(size: u64) -> ControlReply {
         layers: vec![LayerId(1)],
         size,
         read_only: false,
+        shared: false,
         base: None,
         capability: None,
         terms: Box::default(),

@@ -134,6 +134,7 @@ fn a_frozen_layer_with_clones_is_read_without_an_attachment() {
         capability: None,
         terms: Box::default(),
         volume: VolumeId(1),
+        first_id: VolumeId(1),
         name: disk("v"),
         attachment: AttachmentId::FROZEN,
         generation: Generation(0),
@@ -144,6 +145,7 @@ fn a_frozen_layer_with_clones_is_read_without_an_attachment() {
         layers: layers(&[2, 1]),
         size: 1 << 30,
         read_only: true,
+        shared: false,
         base: None,
     };
     assert_eq!(grant, expected);

@@ -8,7 +8,9 @@ use ashlar_types::qos::{Limits, Qos, Rate, Share};
 
 /// In an order in which they leave something in each part of the state.
 fn commands() -> Vec<Command> {
-    terms_commands()
+    let (provision, rate) = (Some(Provision::Lazy), Some(1 << 20));
+    let migrate = ControlRequest::VolumeMigrate { name: name("m"), pool: name("q"), provision, rate };
+    [terms_commands(), vec![Command::Request(migrate)]].concat()
 }
 
 fn terms_commands() -> Vec<Command> {
@@ -43,8 +45,12 @@ fn golden_bytes_of_log_entries() {
 #[test]
 fn golden_bytes_of_a_snapshot() {
     let golden: String = include_str!("../../../golden/snapshot-v10.hex").lines().collect();
-    let mut state = Cluster::with_volume(3, 1).state;
-    commands().into_iter().for_each(|command| drop(state.apply(state.applied() + 1, command)));
+    let mut cluster = Cluster::with_volume(3, 1);
+    cluster.volume("m", 1 << 20).expect("made");
+    cluster.pool("q", 1).expect("made");
+    commands().into_iter().for_each(|command| drop(cluster.state.apply(cluster.state.applied() + 1, command)));
+    cluster.pass_barriers();
+    let state = cluster.state;
     assert!(hex(&state.encode()) == golden, "the snapshot is not the golden one:\n{}", hex(&state.encode()));
     assert_eq!(ClusterState::decode(&bytes_of(&golden)), Ok(state));
 }

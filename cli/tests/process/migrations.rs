@@ -1,0 +1,100 @@
+//! Volumes that migrate to another pool on a real cluster, while they are written and while daemons die.
+
+use crate::support::Cluster;
+use crate::support::cluster::{Export, kill};
+use crate::support::history::{BLOCK, History};
+use crate::support::nbd::Nbd;
+use crate::support::tools::{Stop, wait_until};
+use serde_json::Value;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+const MIB: u64 = 1 << 20;
+const PATIENCE: Duration = Duration::from_secs(120);
+/// The writer has the blocks before this; behind it lies what only the job copies.
+const WRITTEN_BLOCKS: u64 = 4 * MIB / BLOCK as u64;
+const KEPT_MIB: std::ops::Range<u64> = 4..28;
+
+fn connect(export: &Export) -> Nbd {
+    Nbd::connect(&export.address, "disk").expect("served")
+}
+
+/// Does something while the volume is written through this connection, which sees no error.
+fn while_written(history: &mut History, nbd: &mut Nbd, work: impl FnOnce()) {
+    let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
+    std::thread::scope(|scope| {
+        let _stop = Stop(&stop);
+        let writer = scope.spawn(|| history.write_until(nbd, 0, WRITTEN_BLOCKS, &stop, &written));
+        let goes_on = || {
+            let before = written.load(Ordering::Relaxed);
+            wait_until("nothing is written", PATIENCE, || match written.load(Ordering::Relaxed) {
+                now if now > before + 50 || writer.is_finished() => Ok(()),
+                now => Err(format!("{now} writes")),
+            });
+        };
+        goes_on();
+        work();
+        goes_on();
+        stop.store(true, Ordering::Relaxed);
+        writer.join().expect("no panic").expect("no write fails");
+    });
+    history.check(nbd).expect("all that was acknowledged is there");
+}
+
+fn shown(cluster: &Cluster) -> Value {
+    cluster.json(&["volume", "show", "disk"])
+}
+
+fn kill_and_start(cluster: &Cluster, daemons: &[&str]) {
+    for daemon in daemons {
+        kill(cluster.pids().into_iter().find(|(name, _)| name.starts_with(daemon)).expect("it runs").1);
+    }
+    cluster.up_again(&[]);
+}
+
+#[test]
+fn a_volume_migrates_there_and_back_while_it_is_written_and_daemons_are_killed() {
+    let cluster = Cluster::up(&[]);
+    cluster.ok(&["pool", "create", "other", "--replicas", "3"]);
+    let export = cluster.volume("disk", "64MiB");
+    let (mut nbd, mut history) = (connect(&export), History::default());
+    for mib in KEPT_MIB {
+        nbd.write(mib * MIB, &vec![mib as u8; MIB as usize]).expect("connected").expect("written");
+    }
+    let before = shown(&cluster);
+    cluster.ok(&["snapshot", "create", "disk@s"]);
+    assert!(cluster.fails(&["volume", "migrate", "disk", "--pool", "other"]).contains("its snapshots"));
+    cluster.ok(&["snapshot", "delete", "disk@s"]);
+
+    while_written(&mut history, &mut nbd, || {
+        cluster.ok(&["volume", "migrate", "disk", "--pool", "other", "--rate", "1MiB", "--no-wait"]);
+        // However slow this machine is, the job is not done before the daemons are killed.
+        cluster.ok(&["job", "pause", "job.1"]);
+        kill_and_start(&cluster, &["osd.2", "mds.1"]);
+        cluster.ok(&["job", "resume", "job.1"]);
+    });
+    assert_eq!(cluster.json(&["job", "show", "job.1"])["kind"], "migrate");
+    cluster.ok(&["job", "pause", "job.1"]);
+    kill_and_start(&cluster, &["gateway"]);
+    let mut nbd = connect(&export);
+    while_written(&mut history, &mut nbd, || {
+        cluster.ok(&["job", "rate", "job.1", "none"]);
+        cluster.ok(&["job", "resume", "job.1"]);
+        wait_until("the old pool keeps something", PATIENCE, || match cluster.status()["volumes_kept"].as_u64() {
+            Some(0) => Ok(()),
+            kept => Err(format!("{kept:?}")),
+        });
+        assert_eq!((&shown(&cluster)["pool"], &shown(&cluster)["provision"]), (&"other".into(), &"thin".into()));
+        cluster.wait_in_sync(PATIENCE);
+        let text = cluster.ok(&["volume", "migrate", "disk", "--pool", "default", "--provision", "lazy"]);
+        assert!(text.contains("has migrated to pool default"), "{text}");
+    });
+
+    let after = shown(&cluster);
+    assert_eq!((&after["provision"], &after["origin"]), (&"lazy".into(), &Value::Null));
+    assert_eq!((&after["first_id"], &after["attachments"][0]["id"]), (&before["id"], &before["attachments"][0]["id"]));
+    for mib in KEPT_MIB.start..KEPT_MIB.end + 1 {
+        let data = nbd.read(mib * MIB, MIB as u32).expect("connected").expect("read");
+        assert!(data == vec![if KEPT_MIB.contains(&mib) { mib as u8 } else { 0 }; MIB as usize], "MiB {mib}");
+    }
+}

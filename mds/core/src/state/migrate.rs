@@ -1,0 +1,189 @@
+//! Migration: a volume goes to another pool while it is used (docs/decisions/073-migration.md). First it is *leaving*: a barrier stops all
+//! writes in the old pool. When that has passed, a clone in the new pool takes its place, with its name and attachments, and the job flattens
+//! it. The clone has another id, since PGs refuse ids by ranges and place chunks by them. What it stands on is hidden, and goes with its last clone.
+//! T1: while a volume is leaving its barrier is pending, nobody is granted it, and it has no snapshots. So nothing is written in the new pool
+//! while something can still be written in the old one.
+//! T2: sessions and generations go on. Those that were fenced before are never granted the new id, so the new pool needs no barrier.
+
+use super::job::{check_rate, whole_blocks};
+use super::volume::VolumeRecord;
+use super::{ClusterState, Demand, Outcome, clone, invalid};
+use ashlar_types::control::{BaseLayer, ControlError, Provision};
+use ashlar_types::job::{JobKind, Migration};
+use ashlar_types::{Name, PoolId, VolumeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What a volume that has migrated was before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Past {
+    first_id: VolumeId,
+    /// All that still exist, and of each pool the last: whoever knows that this one is gone knows it of those before.
+    formers: BTreeMap<VolumeId, PoolId>,
+}
+
+/// By the id that each has now.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Migrated(BTreeMap<VolumeId, Past>);
+
+impl ClusterState {
+    pub(super) fn volume_migrate(
+        &mut self,
+        name: &Name,
+        pool: &Name,
+        provision: Option<Provision>,
+        rate: Option<u64>,
+    ) -> Outcome {
+        let volume = self.usable_volume(name)?;
+        let migration = Migration { pool: self.pool_for_volume(Some(pool))?, provision };
+        check_rate(rate)?;
+        if let Some(job) = self.jobs.of(volume.id).filter(|job| job.goes_to(migration.pool)) {
+            return self.job_reply(job.id);
+        }
+        self.check_no_job(volume)?;
+        self.check_room_for_jobs()?;
+        self.check_persistent(volume, "migrated: what it falls back to would not go along")?;
+        // One for leaving and one for being hidden, or one for being flattened.
+        if volume.stack_revision.0 > u32::MAX - 2 {
+            return Err(invalid(format!("volume {name} has had all the stacks that can be counted")));
+        }
+        let id = volume.id;
+        let total = if migration.pool == volume.pool {
+            self.left_behind(volume, pool, provision)?.size
+        } else {
+            self.check_leaving(volume, migration)?;
+            let record = self.volumes.get_mut(&id).expect("looked up above");
+            record.stack_revision.0 += 1;
+            self.raise_floor(id, |_| {});
+            self.volumes[&id].size
+        };
+        let job = self.begin_job(JobKind::Migrate(migration), id, 0, whole_blocks(total), rate);
+        self.job_reply(job)
+    }
+
+    /// What a migration that was given up has not copied.
+    fn left_behind(
+        &self,
+        volume: &VolumeRecord,
+        pool: &Name,
+        provision: Option<Provision>,
+    ) -> Result<BaseLayer, ControlError> {
+        let name = &volume.name;
+        let is_former = |origin: &BaseLayer| self.formers(volume.id).any(|(former, _)| former == origin.volume);
+        if provision.is_some_and(|provision| provision != self.provision_of(volume.id)) {
+            let way = format!("`volume set {name} --provision` changes how it gets its space");
+            return Err(invalid(format!("volume {name} is in pool {pool} already; {way}")));
+        }
+        volume.origin.filter(is_former).ok_or_else(|| invalid(format!("volume {name} is in pool {pool} already")))
+    }
+
+    fn check_leaving(&self, volume: &VolumeRecord, migration: Migration) -> Result<(), ControlError> {
+        let (name, Migration { pool, provision }) = (&volume.name, migration);
+        let refusal = format!("volume {name} can't migrate");
+        if let Some(snapshot) = volume.snapshots.keys().next() {
+            let way = format!(
+                "delete them first. `volume clone {name}@{snapshot} NAME --pool {}` keeps what one holds as a volume",
+                self.pools[&pool].value.info.name
+            );
+            return Err(invalid(format!("{refusal}: its snapshots would not go along; {way}")));
+        }
+        if self.origins(volume).count() >= clone::LEVELS_MAX {
+            let most = format!("it stands on {} volumes, which is the most", clone::LEVELS_MAX);
+            return Err(invalid(format!("{refusal}: {most}; `volume flatten {name}` first")));
+        }
+        let arriving = self.jobs.all().filter(|job| job.goes_to(pool) && self.is_leaving(job.volume)).count();
+        self.check_room_for_volumes(pool, arriving + 1)?;
+        self.check_promise(pool, volume.size)?;
+        if self.provision_of(volume.id) == Provision::Thin && provision.is_some_and(|to| to != Provision::Thin) {
+            self.check_reserve(volume.size)?;
+        }
+        // Its clients wait for every PG of the old pool, and then need those of the new one.
+        [volume.pool, pool].into_iter().try_for_each(|pool| self.check_all_serve(pool, &refusal))
+    }
+
+    /// What has to be kept free in the new pool, if anything.
+    pub(crate) fn demand_of_migration(&self, name: &Name, pool: &Name, provision: Option<Provision>) -> Option<Demand> {
+        let volume = self.volume(name).ok()?;
+        let is_reserved = provision.unwrap_or_else(|| self.provision_of(volume.id)) != Provision::Thin;
+        let moves = self.pool_for_volume(Some(pool)).is_ok_and(|pool| pool != volume.pool);
+        (is_reserved && moves).then(|| self.demand_of_new(Some(pool), volume.size))
+    }
+
+    /// T1
+    pub(super) fn is_leaving(&self, volume: VolumeId) -> bool {
+        self.leaves_by(volume).is_some()
+    }
+
+    fn leaves_by(&self, volume: VolumeId) -> Option<Migration> {
+        let migration = self.jobs.of(volume)?.migration()?;
+        (migration.pool != self.volumes[&volume].pool).then_some(migration)
+    }
+
+    /// The floor of a volume holds: if it is leaving, nothing of it changes in the old pool any more.
+    pub(super) fn arrive(&mut self, former: VolumeId) {
+        let Some(Migration { pool, provision }) = self.leaves_by(former) else { return };
+        let (mode, provision) = (self.mode_of(former), provision.unwrap_or_else(|| self.provision_of(former)));
+        let id = VolumeId(self.next.volume);
+        let record = self.volumes.get_mut(&former).expect("the caller looked it up");
+        let (name, origin) = (record.name.clone(), BaseLayer { volume: former, layer: record.top, size: record.size });
+        let (attachments, generations) = (std::mem::take(&mut record.attachments), record.floor.generations.clone());
+        record.clones.entry(origin.layer).or_default().insert(id);
+        self.jobs.hand_over(former, id, whole_blocks(origin.size));
+        self.hide(former);
+
+        let added = self.add_volume(name, origin.size, pool, Some(origin));
+        assert!(added == id, "O1: {former} names who stands on it");
+        let record = self.volumes.get_mut(&id).expect("just added");
+        // T2
+        (record.attachments, record.floor.generations) = (attachments, generations);
+        if self.census.attached.remove(&former) {
+            self.census.attached.insert(id);
+        }
+        self.set_mode(id, mode);
+        self.inherit_wipe_freed(id, former);
+        self.set_qos(id, &self.qos_of(former));
+        if provision != Provision::Thin {
+            self.reserve_or_stay_thin(id);
+            self.set_eager(id, provision == Provision::Eager);
+        }
+        self.remember_former(id, former);
+    }
+
+    fn remember_former(&mut self, volume: VolumeId, former: VolumeId) {
+        let (migrated, pool) = (&mut self.level3.migrated.0, self.volumes[&former].pool);
+        let mut past = migrated.remove(&former).unwrap_or(Past { first_id: former, formers: BTreeMap::new() });
+        past.formers.retain(|earlier, was_in| *was_in != pool || self.volumes.contains_key(earlier));
+        past.formers.insert(former, pool);
+        migrated.insert(volume, past);
+    }
+
+    /// It is gone.
+    pub(super) fn forget_past(&mut self, volume: VolumeId) {
+        self.level3.migrated.0.remove(&volume);
+    }
+
+    pub(super) fn first_id(&self, volume: VolumeId) -> VolumeId {
+        self.level3.migrated.0.get(&volume).map_or(volume, |past| past.first_id)
+    }
+
+    /// Under which ids, and in which pools, OSDs may still have what a volume held before it migrated.
+    pub(super) fn formers(&self, volume: VolumeId) -> impl Iterator<Item = (VolumeId, PoolId)> + '_ {
+        let past = self.level3.migrated.0.get(&volume);
+        past.into_iter().flat_map(|past| &past.formers).map(|(former, pool)| (*former, *pool))
+    }
+
+    pub(super) fn assert_migrations(&self) {
+        for job in self.jobs.all().filter(|job| self.is_leaving(job.volume)) {
+            let volume = &self.volumes[&job.volume];
+            let name = &volume.name;
+            assert!(volume.settled < volume.stack_revision, "T1: {name} leaves behind a barrier");
+            assert!(volume.snapshots.is_empty() && self.mode_base(volume.id).is_none(), "T1: all of {name} goes along");
+            assert!(job.worker.is_none() && !self.is_in_bin(volume.id), "T1: nobody works on {name} yet");
+        }
+        for volume in self.level3.migrated.0.keys() {
+            assert!(self.volumes.contains_key(volume), "{volume}, which has migrated, exists");
+            let is_hidden = |(former, _)| self.volumes.get(&former).is_none_or(|former| former.hidden);
+            assert!(self.formers(*volume).all(is_hidden), "nobody sees what {volume} was before");
+        }
+    }
+}
