@@ -97,18 +97,13 @@ fn a_volume_keeps_its_data_on_its_way_to_another_pool() {
         volume
     };
     until("os-vol-host-attr:host", "ashlar@other#other");
-    let old = format!("volume-{}", made["volume"]["id"].as_str().expect("an id"));
-    let mut nbd = Nbd::connect(&cluster.attach(&[&old]).address, &old).expect("served");
+    let name = format!("volume-{}", made["volume"]["id"].as_str().expect("an id"));
+    let mut nbd = Nbd::connect(&cluster.attach(&[&name]).address, &name).expect("served");
     write_marks(&mut nbd, 0);
-    nbd.disconnect();
-    cluster.ok(&["volume", "detach", &old]);
 
     let migrate = json!({"os-migrate_volume": {"host": "ashlar@default#default"}});
     project.expect(0, &format!("POST {path}/action"), &migrate);
-    let volume = until("status", "available");
-    assert_eq!(volume["os-vol-host-attr:host"], "ashlar@default#default");
-    let name = format!("volume-{}", volume["os-vol-mig-status-attr:name_id"].as_str().expect("an id"));
-    let mut nbd = Nbd::connect(&cluster.attach(&[&name]).address, &name).expect("served");
+    until("os-vol-host-attr:host", "ashlar@default#default");
     has_marks(&mut nbd, 0);
     write_marks(&mut nbd, 100);
     until("migration_status", "success");

@@ -73,12 +73,17 @@ pub enum Work {
         volume: String,
         old_type: Option<String>,
     },
-    /// A clone in another pool takes its place.
+    /// The cluster moves it to another pool.
+    VolumeMove {
+        volume: String,
+        to: volume::Destination,
+    },
+    /// Left by a program before cluster level 3: a clone in another pool was to take its place. What there is of the clone is deleted.
     VolumeMigrate {
         volume: String,
         successor: volume::Successor,
     },
-    /// That can't be done. What there is of the clone is deleted.
+    /// The same.
     VolumeStay {
         volume: String,
         successor: volume::Successor,

@@ -38,17 +38,21 @@ fn retype(new_type: &str, policy: &str) -> Value {
 }
 
 pub async fn until_migration(cloud: &Cloud, status: &str, id: &str) -> Value {
+    until_field(cloud, "migration_status", status, id).await
+}
+
+async fn until_field(cloud: &Cloud, field: &str, value: &str, id: &str) -> Value {
     let asked = async {
         loop {
             let volume = shown(cloud, id).await;
-            if volume["migration_status"] == status {
+            if volume[field] == value {
                 return volume;
             }
             tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         }
     };
     let answer = tokio::time::timeout(std::time::Duration::from_secs(20), asked).await;
-    answer.unwrap_or_else(|_| panic!("the migration of {id} is never {status}"))
+    answer.unwrap_or_else(|_| panic!("{field} of {id} is never {value}"))
 }
 
 /// What the cluster has: one volume, without snapshots.
@@ -85,7 +89,7 @@ async fn a_volume_moves_to_the_pool_of_its_new_type() {
     let told = ["volume_type", "os-vol-host-attr:host", "status", "os-vol-mig-status-attr:migstat"];
     assert_eq!(told.map(|field| volume[field].as_str().expect("text")), ["there", OTHER, "available", "success"]);
     assert_eq!([used(&cloud, "volumes_here").await, used(&cloud, "gigabytes_there").await], [json!(0), json!(2)]);
-    let name = format!("volume-{}", volume["os-vol-mig-status-attr:name_id"].as_str().expect("an id"));
+    let name = format!("volume-{id}");
     let copied = async {
         while only_volume(&cloud).provision != Provision::Eager {
             tokio::time::sleep(std::time::Duration::from_millis(2)).await;
@@ -106,8 +110,8 @@ async fn a_volume_is_used_while_its_data_follow() {
     let id = volume(&cloud).await;
     cloud.expect(403, MEMBER, &act(&id), migrate(OTHER)).await;
     cloud.expect(202, ADMIN, &act(&id), migrate(OTHER)).await;
-    let volume = cloud.until("available", "volumes", &id).await;
-    assert_eq!((&volume["migration_status"], &volume["os-vol-host-attr:host"]), (&json!("migrating"), &json!(OTHER)));
+    let volume = until_field(&cloud, "os-vol-host-attr:host", OTHER, &id).await;
+    assert_eq!((&volume["migration_status"], &volume["status"]), (&json!("migrating"), &json!("available")));
     assert_eq!(only_volume(&cloud).origin.map(|origin| origin.deleted), Some(true));
     cloud.expect(400, ADMIN, &act(&id), migrate(HOST)).await;
 
@@ -120,12 +124,44 @@ async fn a_volume_is_used_while_its_data_follow() {
 }
 
 #[tokio::test]
+async fn a_volume_in_use_moves_and_its_host_goes_on_with_what_it_has() {
+    let cloud = two_pools();
+    let id = volume(&cloud).await;
+    let (host, others) = match shown(&cloud, &id).await["os-vol-host-attr:host"] == HOST {
+        true => (HOST, OTHER),
+        false => (OTHER, HOST),
+    };
+    let backend = host.rsplit('#').next().expect("a pool");
+    make_type(&cloud, "back", json!({"volume_backend_name": backend, "ashlar:provision": "lazy"})).await;
+    let server = "7f7b0e5a-4b1c-4c39-a3ac-000000000001";
+    let attachment = json!({"attachment": {"volume_uuid": id, "instance_uuid": server, "connector": {"host": "h"}}});
+    let made = cloud.expect(200, MEMBER, "POST /v3/attachments", attachment).await["attachment"].clone();
+    let path = format!("/v3/attachments/{}", made["id"].as_str().expect("an id"));
+    cloud.expect(204, MEMBER, &format!("POST {path}/action"), json!({"os-complete": null})).await;
+    let before = only_volume(&cloud);
+
+    cloud.expect(202, ADMIN, &act(&id), migrate(others)).await;
+    let volume = until_migration(&cloud, "success", &id).await;
+    assert_eq!((&volume["status"], &volume["os-vol-host-attr:host"]), (&json!("in-use"), &json!(others)));
+    cloud.expect(202, MEMBER, &act(&id), retype("back", "on-demand")).await;
+    let volume = until_migration(&cloud, "success", &id).await;
+    let told = ["volume_type", "os-vol-host-attr:host", "status"];
+    assert_eq!(told.map(|field| volume[field].as_str().expect("text")), ["back", host, "in-use"]);
+
+    let after = only_volume(&cloud);
+    assert_eq!((after.pool, after.provision, after.first_id), (before.pool, Provision::Lazy, before.id));
+    assert_eq!(after.attachments.iter().map(|one| one.id).collect::<Vec<_>>(), [before.attachments[0].id]);
+    let now = cloud.expect(200, MEMBER, &format!("GET {path}"), Value::Null).await;
+    assert_eq!(now["attachment"]["connection_info"], made["connection_info"]);
+}
+
+#[tokio::test]
 async fn a_volume_can_be_deleted_while_its_data_follow() {
     let cloud = two_pools();
     cloud.cluster.works(false);
     let id = volume(&cloud).await;
     cloud.expect(202, ADMIN, &act(&id), migrate(OTHER)).await;
-    cloud.until("available", "volumes", &id).await;
+    until_field(&cloud, "os-vol-host-attr:host", OTHER, &id).await;
     cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}"), Value::Null).await;
     assert!(cloud.cluster.sizes().is_empty());
 }
@@ -147,15 +183,6 @@ async fn what_can_not_move_is_refused() {
         cloud.expect(400, ADMIN, &act(&id), request.clone()).await;
     }
     cloud.expect(202, MEMBER, &format!("DELETE /v3/snapshots/{taken}"), Value::Null).await;
-    // A host may have it before anybody says so.
-    let connector = json!({"os-initialize_connection": {"connector": {"host": "h"}}});
-    cloud.expect(200, MEMBER, &act(&id), connector).await;
-    assert_eq!(shown(&cloud, &id).await["status"], "available");
-    for request in &both {
-        let refusal = cloud.expect(400, ADMIN, &act(&id), request.clone()).await;
-        assert!(refusal["badRequest"]["message"].as_str().expect("text").contains("attached"), "{refusal}");
-    }
-    cloud.expect(202, ADMIN, &act(&id), json!({"os-force_detach": {}})).await;
     let disable = json!({"host": "ashlar@other", "binary": "cinder-volume"});
     cloud.expect(200, ADMIN, "PUT /v3/os-services/disable", disable).await;
     cloud.expect(400, ADMIN, &act(&id), migrate(OTHER)).await;

@@ -41,17 +41,23 @@ impl Node {
 
     /// The OSDs pass every barrier at once, and keep all space free that they are asked for.
     fn obey(&mut self) {
+        self.keep_reserves();
+        // One may follow from another.
+        while let Some(barrier) = self.state.view_since(Revision(0)).barriers.into_iter().next() {
+            let pgs = barrier.pgs.into_iter().collect();
+            self.apply(ControlRequest::BarrierPassed { barrier: barrier.id, pgs }).expect("its PGs have passed it");
+            self.keep_reserves();
+        }
+    }
+
+    /// Those that the last command has asked for.
+    fn keep_reserves(&mut self) {
         let since = Revision(self.index);
         let reserved = self.state.view_since(Revision(0)).reservations.unwrap_or_default().volumes;
         for volume in reserved.into_keys() {
             self.index += 1;
             let verdict = Verdict { volume, since, is_kept: true };
             self.state.apply(self.index, Command::ReserveJudged(verdict)).expect("never refused");
-        }
-        // One may follow from another.
-        while let Some(barrier) = self.state.view_since(Revision(0)).barriers.into_iter().next() {
-            let pgs = barrier.pgs.into_iter().collect();
-            self.apply(ControlRequest::BarrierPassed { barrier: barrier.id, pgs }).expect("its PGs have passed it");
         }
     }
 

@@ -51,11 +51,11 @@ pub(super) fn let_in(
     secret: Option<&str>,
 ) -> String {
     let state = draft.state();
-    let name = target_name(cluster, served.volume);
+    let name = target_name(cluster, served.first_id);
     let present = state.get::<IscsiTarget>(&name).map(|target| (**target).clone());
     let mut target = present.unwrap_or_else(|| IscsiTarget {
         name: name.clone(),
-        volume: served.volume,
+        volume: served.first_id,
         volume_name: served.name.volume.clone(),
         gateways: vec![served.gateway.clone()],
         tenure: 0,
@@ -68,7 +68,7 @@ pub(super) fn let_in(
     // Those that it has stay: hosts are logged in there.
     if target.gateways.len() < PATHS && !is_bound {
         let known: Vec<IscsiGateway> = state.all::<IscsiGateway>().map(|gateway| (**gateway).clone()).collect();
-        target.gateways = gateways_for(served.volume, target.gateways.first().unwrap_or(&served.gateway), &known);
+        target.gateways = gateways_for(served.first_id, target.gateways.first().unwrap_or(&served.gateway), &known);
     }
     if target.entry(&initiator).is_none() {
         let login = secret.map(|secret| IscsiLogin { user: initiator.clone(), secret: secret.to_owned() });
@@ -80,7 +80,7 @@ pub(super) fn let_in(
 
 /// For a host that attaches over NBD: the volume stays where it is.
 pub(super) fn bind(draft: &mut Draft<'_>, cluster: ClusterId, served: &AttachmentInfo) {
-    let target = draft.after::<IscsiTarget>(&target_name(cluster, served.volume));
+    let target = draft.after::<IscsiTarget>(&target_name(cluster, served.first_id));
     if let Some(target) = target.filter(|target| target.gateways.len() > 1) {
         draft.put(&IscsiTarget { gateways: vec![target.gateways[0].clone()], ..(*target).clone() });
     }

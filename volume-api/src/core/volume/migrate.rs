@@ -1,11 +1,11 @@
-//! Moving volumes to another pool. A clone there takes the place of the volume, in one change with the end of the old one. What the clone still reads
-//! from the old pool a job of the cluster copies, whoever uses the volume meanwhile.
-//! M1: from the request until that change nobody gets the volume, so nothing is written to it that the clone lacks.
-//! M2: as long as there is a task `VolumeMigrate` or `VolumeStay` of it, the volume is the old one.
+//! Moving volumes to another pool, in use or not. The cluster does it (docs/decisions/073-migration.md); the volume's pool and type change in the very
+//! change that asks for it.
+//! M1: programs before cluster level 3 moved a volume by a clone that took its place. As long as there is a task `VolumeMigrate` or `VolumeStay` of
+//! theirs, nobody gets the volume.
 
 use super::retype::Placing;
-use super::{InCluster, Status, Volume, bytes, fill, fill_if_eager, visible};
-use crate::core::attachment::Attachment;
+use super::{Status, Volume, bytes, fill, fill_if_eager, visible};
+use crate::core::attachment::{self, Attachment};
 use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::scheduler::{self, Hints, Pool, Wish};
 use crate::core::task::{Task, Work};
@@ -14,17 +14,16 @@ use crate::core::{Caller, Document, Draft, Fault, Snapshot, State, quota, servic
 use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use uuid::Uuid;
 
 const MIGRATING: &str = "migrating";
 const SUCCESS: &str = "success";
 const ERROR: &str = "error";
 
-/// What takes the place of a volume.
+/// Where a volume goes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Successor {
-    /// In the cluster. The snapshot from which it is made has the same name.
-    pub name: Name,
+pub struct Destination {
     pub pool: Name,
     /// By id: what the volume becomes with it. `None`: it keeps its type.
     pub volume_type: Option<String>,
@@ -33,11 +32,13 @@ pub struct Successor {
     pub zone: Option<String>,
 }
 
-impl Successor {
-    /// Of the volume, until it has taken its place.
-    fn status(&self) -> Status {
-        if self.volume_type.is_some() { Status::Retyping } else { Status::Maintenance }
-    }
+/// M1: the clone that was to take the place of a volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Successor {
+    /// In the cluster. The snapshot from which it is made has the same name.
+    pub name: Name,
+    #[serde(flatten)]
+    pub to: Destination,
 }
 
 /// To a pool that an administrator names. It keeps its type, which that pool must be good for.
@@ -59,7 +60,6 @@ pub fn migrate(draft: &mut Draft<'_>, caller: &Caller, id: &str, pool: &Pool, ta
             "Invalid volume: Volume {id} status must be available or in-use, must not be migrating, have snapshots, be replicated, be part of a group and destination host/cluster must be different than the current one"
         )));
     }
-    must_be_unused(state, volume)?;
     let volume_type = volume_type::of_volume(state, volume).map_or_else(|| state.find(volume_type::DEFAULT_ID), Ok)?;
     let wish = Wish { volume_type, size: bytes(volume.size)?, hints: &Hints::default(), zone: None };
     if scheduler::choose(state, std::slice::from_ref(pool), &wish).is_none() {
@@ -89,44 +89,25 @@ pub(super) fn migrate_for(
             volume.id
         )));
     }
-    must_be_unused(state, volume)?;
     let retyped = Volume { volume_type_id: Some(new_type.id.clone()), ..volume.clone() };
     quota::admit_type(draft, &volume.project_id, &retyped.uses())?;
     begin(draft, volume, pool, pool.zone_after(new_type, &volume.availability_zone), Some(new_type), task);
     Ok(Placing::Done)
 }
 
-/// M1. A host that has it would go on with the old one.
-fn must_be_unused(state: &State, volume: &Volume) -> Result<(), Fault> {
-    if is_changing_over(state, &volume.id) {
-        return Err(Fault::bad_request(format!("Invalid volume: Volume {} is moving already.", volume.id)));
-    }
-    if volume.status == Status::Available && state.of_parent::<Attachment>(&volume.id).next().is_none() {
-        return Ok(());
-    }
-    Err(Fault::bad_request(format!(
-        "Invalid volume: Volume {} is attached. It can move to another pool while nobody uses it.",
-        volume.id
-    )))
-}
-
 fn begin(draft: &mut Draft<'_>, volume: &Volume, pool: &Pool, zone: String, new_type: Option<&VolumeType>, task: Uuid) {
-    let successor = Successor {
-        name: Name::new(&format!("volume-{task}")).expect("a UUID is letters, digits and '-'"),
-        pool: pool.name.clone(),
-        zone: Some(zone),
-        volume_type: new_type.map(|new_type| new_type.id.clone()),
-    };
+    let volume_type = new_type.map(|new_type| new_type.id.clone());
+    let to = Destination { pool: pool.name.clone(), zone: Some(zone), volume_type };
     draft.put(&Volume {
-        status: successor.status(),
+        status: if new_type.is_some() { Status::Retyping } else { volume.status },
         migration_status: Some(MIGRATING.to_owned()),
         updated_at: Some(draft.now()),
         ..volume.clone()
     });
-    draft.begin(task, Work::VolumeMigrate { volume: volume.id.clone(), successor });
+    draft.begin(task, Work::VolumeMove { volume: volume.id.clone(), to });
 }
 
-/// M2: whether the cluster's volume is about to be replaced.
+/// M1
 pub(in crate::core) fn is_changing_over(state: &State, id: &str) -> bool {
     state.all::<Task>().any(|task| match &task.work {
         Work::VolumeMigrate { volume, .. } | Work::VolumeStay { volume, .. } => volume == id,
@@ -134,58 +115,66 @@ pub(in crate::core) fn is_changing_over(state: &State, id: &str) -> bool {
     })
 }
 
-/// The successor is there, and takes the place of the volume. The caller ends his task with it. `filling`: the id of the task that follows.
-pub fn change_over(
-    draft: &mut Draft<'_>,
-    id: &str,
-    successor: &Successor,
-    there: InCluster,
-    filling: Uuid,
-) -> Result<(), Fault> {
+/// Asks the cluster to move the volume. Asked again, the cluster answers with the job that it has.
+pub fn leave(draft: &mut Draft<'_>, id: &str, to: &Destination) -> Result<(), Fault> {
     let volume = draft.find::<Volume>(id)?;
-    if volume.status != successor.status() {
-        // Since then it may have been written to.
-        return Err(Fault::conflict(format!("an administrator has said that it is {}", volume.status.word())));
+    let new_type = to.volume_type.as_ref().map(|new_type| draft.find::<VolumeType>(new_type)).transpose()?;
+    if volume.pool != to.pool.as_str() {
+        let mut next = Volume {
+            pool: to.pool.to_string(),
+            availability_zone: to.zone.as_ref().unwrap_or(&volume.availability_zone).clone(),
+            updated_at: Some(draft.now()),
+            ..volume.clone()
+        };
+        if let Some(new_type) = new_type {
+            next.volume_type_id = Some(new_type.id.clone());
+            next.is_multiattach = new_type.is_multiattach();
+            quota::admit_type(draft, &volume.project_id, &next.uses())?;
+        }
+        draft.put(&next);
     }
-    let mut next = Volume {
-        status: Status::Available,
-        cluster_name: successor.name.clone(),
-        pool: successor.pool.to_string(),
-        availability_zone: successor.zone.as_ref().unwrap_or(&volume.availability_zone).clone(),
-        updated_at: Some(draft.now()),
-        ..volume.clone()
-    };
-    if let Some(new_type) = &successor.volume_type {
-        let new_type = draft.find::<VolumeType>(new_type)?;
-        next.volume_type_id = Some(new_type.id.clone());
-        next.is_multiattach = new_type.is_multiattach();
+    let provision = new_type.map(volume_type::provision_at_first);
+    let (name, pool) = (volume.cluster_name.clone(), to.pool.clone());
+    draft.command(ControlRequest::VolumeMigrate { name, pool, provision, rate: None });
+    Ok(())
+}
+
+/// The cluster has the volume in its new pool, and its data follow. `filling`: the id of the task that waits for them.
+pub fn change_over(draft: &mut Draft<'_>, id: &str, to: &Destination, filling: Uuid) {
+    let Some(volume) = draft.state().get::<Volume>(id) else { return };
+    let mut next = released(draft, volume);
+    if to.volume_type.is_some() {
         // Clients take the new type for the end of it.
         next.migration_status = Some(SUCCESS.to_owned());
-        quota::admit_type(draft, &volume.project_id, &next.uses())?;
-    }
-    if there == InCluster::Yes {
-        // Refused if the cluster has snapshots of it that the API doesn't know.
-        draft.command(ControlRequest::VolumeDelete { name: volume.cluster_name.clone(), with_snapshots: false });
     }
     draft.put(&next);
     fill(draft, &next, filling);
-    Ok(())
+}
+
+/// With the status that its attachments give it, unless somebody has said something else meanwhile.
+fn released(draft: &Draft<'_>, volume: &Volume) -> Volume {
+    let attachments = draft.state().of_parent::<Attachment>(&volume.id);
+    let is_held = volume.status == Status::Retyping
+        || (volume.status == Status::Maintenance && is_changing_over(draft.state(), &volume.id));
+    let status = if is_held { attachment::status_of(attachments.map(|one| one.status)) } else { volume.status };
+    Volume { status, updated_at: Some(draft.now()), ..volume.clone() }
 }
 
 /// Nothing of it is in the old pool any more.
 pub fn arrive(draft: &mut Draft<'_>, volume: &Volume) {
-    if volume.migration_status.as_deref() == Some(MIGRATING) {
+    let moves = |task: &Arc<Task>| matches!(&task.work, Work::VolumeMove { volume: id, .. } if *id == volume.id);
+    // A task that has filled it for another reason may end before it has left.
+    if volume.migration_status.as_deref() == Some(MIGRATING) && !draft.state().all::<Task>().any(moves) {
         let migration_status = Some(SUCCESS.to_owned());
         draft.put(&Volume { migration_status, updated_at: Some(draft.now()), ..volume.clone() });
     }
 }
 
-/// It is what it was, and nothing is left of its successor. `next`: the id of the message that says so, and of a task.
-pub fn stay(draft: &mut Draft<'_>, id: &str, successor: &Successor, next: Uuid) {
+/// It has not become what was asked for. `pool`: where the cluster has it. `next`: the id of the message that says so, and of a task.
+pub fn fail(draft: &mut Draft<'_>, id: &str, pool: Option<&Name>, next: Uuid) {
     let Some(volume) = draft.state().get::<Volume>(id) else { return };
-    let status = if volume.status == successor.status() { Status::Available } else { volume.status };
-    let migration_status = Some(ERROR.to_owned());
-    draft.put(&Volume { status, migration_status, updated_at: Some(draft.now()), ..(**volume).clone() });
+    let pool = pool.map_or_else(|| volume.pool.clone(), Name::to_string);
+    draft.put(&Volume { pool, migration_status: Some(ERROR.to_owned()), ..released(draft, volume) });
     let to = To { project: &volume.project_id, request: "" };
     message::add(draft, next, to, (Action::PLACE_VOLUME, Detail::CREATE_FAILED), (Subject::Volume, id));
     fill_if_eager(draft, volume, next);

@@ -23,7 +23,7 @@ pub use fill::{fill, fill_if_eager};
 pub use flags::{Reset, add_image_metadata, remove_image_metadata, reset, set_bootable, set_read_only};
 pub use image::{check_upload, end_download, end_upload, reimage, upload};
 pub(super) use migrate::is_changing_over;
-pub use migrate::{Successor, arrive, change_over, migrate, stay};
+pub use migrate::{Destination, Successor, arrive, change_over, fail, leave, migrate};
 pub use retype::{Placing, put as put_retyped, retype};
 pub use revert::revert;
 pub use source::{Source, is_copied, name_of_copy};

@@ -48,18 +48,13 @@ pub(super) async fn settle(held: &Held, id: &str) -> Result<(), StepError> {
     .await
 }
 
-/// Takes one that no user sees, if it isn't there yet. `thin`: no space is kept for what the volume may overwrite.
-pub(super) async fn take(
-    held: &Held,
-    volume: &Name,
-    name: &Name,
-    thin: bool,
-) -> Result<Result<(), ChangeError>, StepError> {
+/// Takes one that no user sees, if it isn't there yet.
+pub(super) async fn take(held: &Held, volume: &Name, name: &Name) -> Result<Result<(), ChangeError>, StepError> {
     let begun = Instant::now();
     loop {
         let taken = held.change(|draft| {
             let (volume, name, taken_at) = (volume.clone(), name.clone(), draft.now().unix());
-            draft.command(ControlRequest::SnapshotCreate { volume, name, taken_at, thin });
+            draft.command(ControlRequest::SnapshotCreate { volume, name, taken_at, thin: false });
             Ok(())
         });
         match taken.await? {

@@ -58,7 +58,7 @@ async fn place(
     Ok(NoContent(202).into_response())
 }
 
-/// The cluster copies by itself, and the volume is locked only while it changes over, so neither flag makes a difference.
+/// The cluster copies by itself, and the volume need not be locked, so neither flag makes a difference.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Migrate {

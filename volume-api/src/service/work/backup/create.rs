@@ -81,7 +81,7 @@ async fn copy_out(held: &Held, backup: &Backup) -> Result<Whole, CopyError> {
     let (disks, repository) = held.service.backups().ok_or(CopyError::NoRepository)?;
     let (volume, snapshot) = source(held, backup).await?.ok_or(CopyError::Gone)?;
     if backup.snapshot_id.is_none() {
-        take(held, &volume, &snapshot, false).await?.map_err(CopyError::Snapshot)?;
+        take(held, &volume, &snapshot).await?.map_err(CopyError::Snapshot)?;
     }
     if !is_available(held, &volume, &snapshot).await? {
         return Err(CopyError::Gone);

@@ -76,7 +76,7 @@ async fn copy_out(
     asker: &Asker,
 ) -> Result<(), CopyError> {
     let (images, disks) = parts(held)?;
-    take(held, volume, snapshot, false).await?.map_err(CopyError::Snapshot)?;
+    take(held, volume, snapshot).await?.map_err(CopyError::Snapshot)?;
     if !is_available(held, volume, snapshot).await? {
         return Err(CopyError::NoVolume);
     }
