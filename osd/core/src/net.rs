@@ -162,7 +162,7 @@ impl Net {
         }
     }
 
-    /// Plant `BOOT_ID_IGNORED`: says the name of another process of this OSD from now on.
+    /// Plant `BootIdIgnored`: says the name of another process of this OSD from now on.
     pub(crate) fn pose_as(&mut self, boot: BootId) {
         self.boot = boot;
     }
@@ -552,7 +552,10 @@ mod tests {
             rig.net.on_closed(conn);
             assert_eq!(rig.net.ended.len(), 1);
         }
-        rig.net.drop_fenced_sessions(&Fences { gone: IdSet::range(VolumeId(3), VolumeId(3)), ..Fences::default() });
+        rig.net.drop_fenced_sessions(
+            PoolId(1),
+            &Fences { gone: IdSet::range(VolumeId(3), VolumeId(3)), ..Fences::default() },
+        );
         assert!(rig.net.ended.is_empty() && rig.net.sessions.is_empty());
     }
 }
