@@ -65,7 +65,7 @@ impl Config {
 
     /// `None` if that is not inside the space.
     pub fn read(&self, offset: usize, len: usize) -> Option<Vec<u8>> {
-        let block_sectors = BLOCK_BYTES as u32 / SECTOR_BYTES as u32;
+        let block_sectors = BLOCK_BYTES / SECTOR_BYTES as u32;
         let mut space = [0; SPACE_BYTES];
         let mut put = |at: usize, bytes: &[u8]| space[at..at + bytes.len()].copy_from_slice(bytes);
         put(0, &(self.size / SECTOR_BYTES).to_le_bytes()); // capacity
