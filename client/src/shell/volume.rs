@@ -9,8 +9,8 @@ use crate::core::{ClientLimits, KnownSize, SessionProgress, SizeMark, StackState
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
 use ashlar_types::export::Terms;
 use ashlar_types::{
-    AttachmentId, BlockDevice, BlockError, BlockRequest, BootId, Completions, DeviceInfo, DiskName, JobId, NameError,
-    SessionId, VolumeId, format_bytes,
+    AttachmentId, BlockDevice, BlockError, BlockRequest, BootId, Completions, DeviceInfo, DiskName, Generation, JobId,
+    NameError, SessionId, VolumeId, format_bytes,
 };
 use ashlar_wire_control::ControlClientError;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -100,6 +100,7 @@ pub struct Volume {
     shrinking: tokio::sync::Mutex<()>,
     id: VolumeId,
     attachment: AttachmentId,
+    generation: Generation,
     terms: watch::Sender<Terms>,
 }
 
@@ -173,12 +174,12 @@ impl Volume {
         let (attachment, terms) = (grant.attachment, watch::Sender::new(Terms::clone(&grant.terms)));
         // Before any request. The receiver is still here.
         let _ = commands.send(Command::Terms(grant.terms.clone()));
-        let id = grant.first_id;
+        let (id, generation) = (grant.first_id, grant.generation);
         let core = VolumeClient::resume(grant, limits, progress);
         let engine = Engine::new(core, shared.clone(), cluster.clone(), base, (commands.downgrade(), receiver));
         tokio::spawn(engine.run());
         let (size, shrinking) = (Mutex::new(KnownSize::new(size)), tokio::sync::Mutex::new(()));
-        Arc::new(Volume { shared, commands, size, shrinking, id, attachment, terms })
+        Arc::new(Volume { shared, commands, size, shrinking, id, attachment, generation, terms })
     }
 
     pub fn name(&self) -> &DiskName {
@@ -195,6 +196,10 @@ impl Volume {
 
     pub(super) fn attachment(&self) -> AttachmentId {
         self.attachment
+    }
+
+    pub(super) fn generation(&self) -> Generation {
+        self.generation
     }
 
     /// As they are now, and each change of them.

@@ -11,7 +11,7 @@ use crate::output::Output;
 use crate::process;
 use ashlar_client::Gateway;
 use ashlar_driver_nbd::{Origin, Parked, Server};
-use ashlar_types::control::ControlRequest;
+use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::{DiskName, SessionId};
 use ashlar_wire_control::ControlClient;
 use serde::{Deserialize, Serialize};
@@ -191,12 +191,17 @@ pub fn execute(args: &DaemonArgs, parcel: &Parcel) -> CliError {
     CliError::System { what: "cannot restart in place", source: attempt(Path::new(process::RUNNING_PROGRAM)) }
 }
 
+/// Connections whose sessions still hold, and the attachments that those are of.
+pub struct Granted {
+    connections: Vec<(OwnedFd, Parked)>,
+    attachments: Vec<AttachmentInfo>,
+}
+
 /// The connections that may go on. Asked before this process opens anything, which ends the old sessions (G2).
-pub async fn still_granted(
-    gateway: &Gateway,
-    config: &GatewayConfig,
-    mut all: Vec<(OwnedFd, Parked)>,
-) -> Vec<(OwnedFd, Parked)> {
+pub async fn still_granted(gateway: &Gateway, config: &GatewayConfig, mut all: Vec<(OwnedFd, Parked)>) -> Granted {
+    // First: a session that holds afterwards is of the generation that is listed.
+    let warn = |error| tracing::warn!(error = reasons(&error), "all NBD connections are closed");
+    let attachments = gateway.list().await.map_err(warn).unwrap_or_default();
     let sessions: BTreeSet<(String, u64)> =
         all.iter().map(|(_, parked)| (parked.export.clone(), parked.grant)).collect();
     let mut asking = JoinSet::new();
@@ -215,27 +220,39 @@ pub async fn still_granted(
         Origin::Unix { .. } => !config.is_tls_on_socket(),
     };
     all.retain(|(_, parked)| granted.get(&parked.grant) == Some(&true) && may_be_plain(parked.peer.origin));
-    all
+    Granted { connections: all, attachments }
 }
 
 /// Opens their volumes, each under a new generation, and serves them again.
-pub async fn adopt(server: Server, volumes: Volumes, all: Vec<(OwnedFd, Parked)>, began: SystemTime) -> Restarted {
+pub async fn adopt(server: Server, volumes: Volumes, granted: Granted, began: SystemTime) -> Restarted {
     let mut by_export: BTreeMap<String, Vec<(OwnedFd, Parked)>> = BTreeMap::new();
-    for (socket, parked) in all {
+    for (socket, parked) in granted.connections {
         by_export.entry(parked.export.clone()).or_default().push((socket, parked));
     }
     let mut adopting = JoinSet::new();
-    for (name, connections) in by_export {
-        adopting.spawn(adopt_of_volume(server.clone(), volumes.clone(), name, connections));
+    for before in granted.attachments {
+        let Some(connections) = by_export.remove(&before.name.to_string()) else { continue };
+        adopting.spawn(adopt_of_volume(server.clone(), volumes.clone(), before, connections));
     }
     let connections = adopting.join_all().await.into_iter().sum();
     Restarted { connections, milliseconds: began.elapsed().unwrap_or_default().as_millis() }
 }
 
 /// With one question to the metadata service for all of them. Gives how many go on.
-async fn adopt_of_volume(server: Server, volumes: Volumes, name: String, all: Vec<(OwnedFd, Parked)>) -> usize {
+async fn adopt_of_volume(
+    server: Server,
+    volumes: Volumes,
+    before: AttachmentInfo,
+    all: Vec<(OwnedFd, Parked)>,
+) -> usize {
+    let name = before.name.to_string();
     let warn = |error| tracing::warn!(volume = %name, %error, "its connections are closed");
     let Ok(volume) = volumes.gateway.open(&name).await.map_err(warn) else { return 0 };
+    // G2: opening waits for a barrier, and claims whatever is attached under that name when it has passed.
+    if !volume.succeeds(&before) {
+        tracing::warn!(volume = %name, "it was attached anew during the restart; its connections are closed");
+        return 0;
+    }
     let mut count = 0;
     for (socket, parked) in all {
         let peer = parked.peer.clone();

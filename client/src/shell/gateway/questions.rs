@@ -3,7 +3,7 @@
 use super::{Gateway, OpenVolume};
 use crate::shell::cluster::wrong_answer;
 use crate::shell::observer::DiskState;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, SnapshotState};
+use ashlar_types::control::{AttachmentInfo, ControlError, ControlReply, ControlRequest, SnapshotState};
 use ashlar_types::{DiskName, LayerId, Name, SessionId, VolumeId};
 use ashlar_wire_control::ControlClientError;
 
@@ -64,6 +64,11 @@ impl Gateway {
 impl OpenVolume {
     pub fn session(&self) -> SessionId {
         self.volume.session()
+    }
+
+    /// Whether it is of this attachment, whose generation nothing but its own opening has raised since.
+    pub fn succeeds(&self, before: &AttachmentInfo) -> bool {
+        self.volume.attachment() == before.id && self.volume.generation().0 <= before.generation.0.saturating_add(1)
     }
 
     /// Whether it is a linked clone: what it reads of its base stays in the gateway's cache.
