@@ -76,10 +76,18 @@ fn mode(args: &AttachArgs) -> AttachMode {
 }
 
 async fn alone(control: &Control, name: &Name, attach: ControlRequest) -> Result<ControlReply, CliError> {
-    let volume = control.volume(name.clone()).await?.id;
-    let change = forget(control.view().await?.cluster, volume, attach)?;
+    let volume = control.volume(name.clone()).await?;
+    let change = forget(control.view().await?.cluster, volume.first_id, attach)?;
     let (_, reply) = documents::change(control.client(), change).await?;
-    Ok(reply.expect("a change that carries a request has its answer"))
+    let reply = reply.expect("a change that carries a request has its answer");
+    let is_open = |attachment: &AttachmentInfo| attachment.terms.policy.allow.is_empty();
+    let had_list = volume.attachments.iter().any(|old| old.name.snapshot.is_none() && !is_open(old));
+    if had_list && matches!(&reply, ControlReply::Attachment(new) if is_open(new)) {
+        note(&format!(
+            "{name} had an access list and has none now; `ashlar volume access {name} --allow ...` sets one"
+        ));
+    }
+    Ok(reply)
 }
 
 /// The metadata service says who has the volume. Whether the gateway serves it, the gateway itself is asked, as a client would: one of
