@@ -553,6 +553,11 @@ pub enum ControlRequest {
         /// As in `VolumeFlatten`.
         rate: Option<u64>,
     },
+    /// As `PoolCreateWithRule`, of an erasure-coded pool; `replicas` and `min_size` of the spec are `k + m` and `k`. In no log either.
+    PoolCreateCoded {
+        spec: Box<PoolSpec>,
+        code: crate::erasure::Code,
+    },
 }
 
 /// What becomes of what is written to a volume, and whether it belongs to snapshots of several volumes.
@@ -643,6 +648,10 @@ pub struct OsdUsage {
     pub unwiped: u64,
     /// Of the same: what was overwritten and could not be read back.
     pub wipe_unverified: u64,
+    /// Of the erasure-coded PGs that this OSD leads: what was written and is not in stripes yet,
+    pub overlay: u64,
+    /// and how much that may be before writes wait.
+    pub overlay_max: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

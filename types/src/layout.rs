@@ -1,6 +1,7 @@
 //! Where OSDs stand and how much they take, which members PGs exchange, and what a change of that would do (design.md §6).
 
 use crate::control::OverCommit;
+use crate::erasure::Code;
 use crate::split::PgTarget;
 use crate::{Epoch, Name, OsdId, PgId, PoolId};
 use serde::{Deserialize, Serialize};
@@ -143,6 +144,11 @@ impl PoolSpec {
     /// On any OSDs, and on different hosts as soon as there are enough.
     pub fn new(name: Name, replicas: u8, min_size: Option<u8>, over_commit: Option<OverCommit>) -> PoolSpec {
         PoolSpec { name, replicas, min_size, over_commit, failure_domain: FailureDomain::Host, scope: Scope::default() }
+    }
+
+    /// The same of an erasure-coded pool.
+    pub fn coded(name: Name, code: Code, over_commit: Option<OverCommit>) -> PoolSpec {
+        PoolSpec::new(name, code.shards(), Some(code.data()), over_commit)
     }
 }
 

@@ -21,6 +21,7 @@ pub mod audit;
 pub mod capability;
 pub mod control;
 pub mod daemon;
+pub mod erasure;
 pub mod export;
 pub mod iscsi;
 pub mod job;

@@ -267,6 +267,7 @@ fn goes_with_records(command: &ControlRequest) -> bool {
         | R::ClientsReport { .. }
         | R::ClientsOf { .. }
         | R::PoolCreateWithRule(_)
+        | R::PoolCreateCoded { .. }
         | R::PoolSetScope { .. }
         | R::OsdSetClass { .. }
         | R::SpaceUse { .. }

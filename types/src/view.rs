@@ -1,6 +1,7 @@
 //! The cluster view: what the metadata service publishes to OSDs and gateways, by revision.
 
 use crate::capability::DataPath;
+use crate::erasure::{Code, Coding};
 use crate::layout::{Layout, Turnover};
 use crate::qos::Shares;
 use crate::scrub::PgScrub;
@@ -45,6 +46,8 @@ pub struct ClusterView {
     pub terms_revision: Revision,
     /// Complete; in a difference `None` if it is as before.
     pub shares: Option<Shares>,
+    /// Of the PGs of erasure-coded pools. Nothing is ever taken out. Of the same moment as `pgs`.
+    pub codings: BTreeMap<PgId, Coding>,
 }
 
 impl ClusterView {
@@ -82,7 +85,18 @@ impl ClusterView {
         if newer.shares.is_some() {
             self.shares = newer.shares;
         }
+        self.codings.extend(newer.codings);
         true
+    }
+
+    /// `None`: the pool is replicated.
+    pub fn code_of(&self, pool: PoolId) -> Option<Code> {
+        self.codings.get(&PgId { pool, index: 0 }).map(|coding| coding.code)
+    }
+
+    /// How many of a pool's `replicas` members it takes to keep the data once: `k`, or 1 where each has all.
+    pub fn data_shards(&self, pool: PoolId) -> u8 {
+        self.code_of(pool).map_or(1, Code::data)
     }
 
     /// The PG that serves a chunk of a volume (design.md §6): by the volume's placement key, so that all layers of one
@@ -116,6 +130,13 @@ pub struct Reservations {
 
 /// Blocks that are kept free for a chunk: its own, and its index pages twice, since a checkpoint writes new ones before it frees the old.
 pub const RESERVED_BLOCKS_PER_CHUNK: u64 = BLOCKS_PER_CHUNK as u64 + 8;
+
+/// What each member of a PG keeps free for so many chunks. In an erasure-coded PG that is a shard of each row and the
+/// index pages of chunk and shards; `overlay_blocks` is the most that its overlay may take beside.
+pub fn reserved_blocks(chunks: u64, code: Option<Code>, overlay_blocks: u64) -> u64 {
+    let Some(code) = code else { return chunks * RESERVED_BLOCKS_PER_CHUNK };
+    chunks * (u64::from(code.rows_per_chunk()) + 12) + overlay_blocks.min(chunks * u64::from(BLOCKS_PER_CHUNK))
+}
 
 /// Blocks that an OSD keeps free beside, if anything is reserved on it: what is overwritten is freed only after the new blocks are written, so a write
 /// of a whole chunk, and one that waits for it, need room even where all that is reserved is full.
@@ -152,6 +173,7 @@ pub struct OsdInfo {
 pub struct PoolInfo {
     pub id: PoolId,
     pub name: Name,
+    /// Members of each PG: copies, or `k + m` shards.
     pub replicas: u8,
     /// Writes need this many in-sync members (R12).
     pub min_size: u8,

@@ -2,6 +2,7 @@
 //! Tags of choices are numbered by hand and never used twice (W3). Payloads are not part of a body; what a body says about its
 //! payload is checked here, except for a client's request: the core answers that with `Invalid`.
 
+use crate::coded::{Coded, CodedPush, Content, Entry, PushedStripes, ShardReply, ShardRequest};
 use crate::error::FrameError;
 use crate::field::{Field, Reader};
 use crate::frame::Kind;
@@ -83,6 +84,17 @@ pub(crate) fn put(message: &Message, out: &mut BytesMut) -> Bytes {
         }
         Message::DigestRequest(m) => m.put(out),
         Message::DigestReply(m) => m.put(out),
+        Message::CodedPush(m) => {
+            m.put(out);
+            return m.push.payload.clone();
+        }
+        Message::ShardRequest(m) => m.put(out),
+        Message::ShardReply(m) => {
+            m.put(out);
+            return m.payload.clone();
+        }
+        Message::DestageRequest(m) => m.put(out),
+        Message::DestageGrant(m) => m.put(out),
     }
     no_payload
 }
@@ -132,6 +144,14 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
         Kind::FetchReply => Message::FetchReply(FetchReply { payload, ..FetchReply::get(from)? }),
         Kind::DigestRequest => Message::DigestRequest(Field::get(from)?),
         Kind::DigestReply => Message::DigestReply(Field::get(from)?),
+        Kind::CodedPush => {
+            let CodedPush { push, stripes } = Field::get(from)?;
+            Message::CodedPush(CodedPush { push: Push { payload, ..push }, stripes })
+        }
+        Kind::ShardRequest => Message::ShardRequest(Field::get(from)?),
+        Kind::ShardReply => Message::ShardReply(ShardReply { payload, ..ShardReply::get(from)? }),
+        Kind::DestageRequest => Message::DestageRequest(Field::get(from)?),
+        Kind::DestageGrant => Message::DestageGrant(Field::get(from)?),
     };
     match contradiction(&message) {
         Some(what) => Err(from.contradiction(what)),
@@ -186,6 +206,15 @@ fn runs_contradiction(runs: &[LayerRun]) -> Option<&'static str> {
     runs.iter().any(is_deep).then_some("a layer below all that a stack has")
 }
 
+fn push_contradiction(push: &Push, stripes: &PushedStripes) -> Option<&'static str> {
+    let present = push.blocks.iter().filter(|b| b.state.crc.is_some()).count() + stripes.local_crcs().count();
+    if push.payload.len() != present * BLOCK_BYTES as usize {
+        return Some("the payload isn't the present blocks");
+    }
+    let is_in_order = push.blocks.is_sorted_by(|a, b| a.block < b.block) && stripes.is_well_formed();
+    (!is_in_order).then_some("the blocks do not rise")
+}
+
 /// What a message says about its payload and lists that isn't so.
 fn contradiction(message: &Message) -> Option<&'static str> {
     let block = BLOCK_BYTES as usize;
@@ -223,13 +252,16 @@ fn contradiction(message: &Message) -> Option<&'static str> {
             Change::Merge { from, .. } => {
                 (*from >= m.write.chunk.layer).then_some("a merge of a layer that isn't below")
             }
+            Change::Coded(coded) if !coded.is_well_formed() => Some("entries out of order or out of place"),
+            Change::Coded(coded) => (m.payload.len() != coded.local_crcs().count() * block)
+                .then_some("the payload isn't the present blocks"),
         },
-        Message::Push(m) => {
-            let present = m.blocks.iter().filter(|b| b.state.crc.is_some()).count();
-            if m.payload.len() != present * block {
-                return Some("the payload isn't the present blocks");
-            }
-            (!m.blocks.is_sorted_by(|a, b| a.block < b.block)).then_some("the blocks do not rise")
+        Message::Push(m) => push_contradiction(m, &PushedStripes::default()),
+        Message::CodedPush(m) => push_contradiction(&m.push, &m.stripes),
+        Message::ShardReply(m) => {
+            let present = m.states.iter().filter(|state| state.crc.is_some()).count();
+            let is_right = m.states.len() == usize::from(m.request.range.count()) && m.payload.len() == present * block;
+            (!is_right).then_some("the payload or its states aren't those of the range")
         }
         Message::FetchReply(m) => {
             let expected = if m.outcome == Outcome::Ok { block } else { 0 };
@@ -409,6 +441,36 @@ layout! {
     DigestRequest { pg: PgId, epoch: Epoch, round: u64, chunks: Vec<ChunkId>, deep: bool }
     DigestReply { pg: PgId, epoch: Epoch, round: u64, outcome: Outcome, entries: Vec<DigestEntry> }
     DigestEntry { chunk: ChunkId, committed: Version, digest: Crc, bad: u16, next: Option<ChunkId> }
+
+    Entry { at: BlockIndex, content: Content }
+    Coded { range: BlockRange, blocks: Vec<Entry>, shards: Vec<Entry>, is_destage: bool, leaves_clean: bool }
+    PushedStripes { blocks: Vec<(Version, Entry)>, shards: Vec<(Version, Entry)> }
+    CodedPush { push: Push, stripes: PushedStripes }
+    ShardRequest { pg: PgId, epoch: Epoch, question: u64, chunk: ChunkId, range: BlockRange, is_for_repair: bool }
+    ShardReply { request: ShardRequest, outcome: Outcome, states: Vec<BlockState>, bad: Vec<BlockIndex> } + payload
+}
+
+impl Field for Content {
+    const MIN_BYTES: usize = 1;
+    fn put(&self, out: &mut BytesMut) {
+        let tag: u8 = match self {
+            Content::Zero => 1,
+            Content::Here(_) => 2,
+            Content::Elsewhere(_) => 3,
+            Content::Striped(_) => 4,
+        };
+        tag.put(out);
+        self.crc().iter().for_each(|crc| crc.put(out));
+    }
+    fn get(from: &mut Reader<'_>) -> Result<Content, FrameError> {
+        match u8::get(from)? {
+            1 => Ok(Content::Zero),
+            2 => Field::get(from).map(Content::Here),
+            3 => Field::get(from).map(Content::Elsewhere),
+            4 => Field::get(from).map(Content::Striped),
+            other => Err(from.bad_tag("content", other)),
+        }
+    }
 }
 
 impl Field for Version {
@@ -488,6 +550,10 @@ impl Field for Change {
                 from.put(out);
                 at.put(out);
             }
+            Change::Coded(coded) => {
+                4u8.put(out);
+                coded.put(out);
+            }
         }
     }
     fn get(from: &mut Reader<'_>) -> Result<Change, FrameError> {
@@ -495,6 +561,7 @@ impl Field for Change {
             1 => Ok(Change::Write { range: Field::get(from)?, crcs: Field::get(from)? }),
             2 => Ok(Change::Zero { range: Field::get(from)? }),
             3 => Ok(Change::Merge { from: Field::get(from)?, at: Field::get(from)? }),
+            4 => Ok(Change::Coded(Box::new(Field::get(from)?))),
             other => Err(from.bad_tag("change", other)),
         }
     }

@@ -27,10 +27,12 @@ pub enum DataVersion {
     V4 = 4,
     /// `SignedHello`, `SignedStack`, `Renew`: capabilities.
     V5 = 5,
+    /// `CodedPush`, `ShardRequest`, `ShardReply`, `DestageRequest`, `DestageGrant`: erasure-coded pools.
+    V6 = 6,
 }
 
 impl DataVersion {
-    pub const NEWEST: DataVersion = DataVersion::V5;
+    pub const NEWEST: DataVersion = DataVersion::V6;
 }
 
 /// Every part of a frame is filled up to this, in bytes.
@@ -91,10 +93,15 @@ pub enum Kind {
     SignedHello = 33,
     SignedStack = 34,
     Renew = 35,
+    CodedPush = 36,
+    ShardRequest = 37,
+    ShardReply = 38,
+    DestageRequest = 39,
+    DestageGrant = 40,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 35] = [
+    pub const ALL: [Kind; 40] = [
         Kind::Hello,
         Kind::HelloReply,
         Kind::IoRequest,
@@ -130,6 +137,11 @@ impl Kind {
         Kind::SignedHello,
         Kind::SignedStack,
         Kind::Renew,
+        Kind::CodedPush,
+        Kind::ShardRequest,
+        Kind::ShardReply,
+        Kind::DestageRequest,
+        Kind::DestageGrant,
     ];
 
     fn from_number(number: u16) -> Result<Kind, FrameError> {
@@ -176,6 +188,11 @@ impl Kind {
             Message::LayersReply(_) => Kind::LayersReply,
             Message::ReservedRequest(_) => Kind::ReservedRequest,
             Message::ReservedGrant(_) => Kind::ReservedGrant,
+            Message::CodedPush(_) => Kind::CodedPush,
+            Message::ShardRequest(_) => Kind::ShardRequest,
+            Message::ShardReply(_) => Kind::ShardReply,
+            Message::DestageRequest(_) => Kind::DestageRequest,
+            Message::DestageGrant(_) => Kind::DestageGrant,
         }
     }
 
@@ -185,6 +202,9 @@ impl Kind {
             Kind::OverRequest | Kind::OverReply => DataVersion::V3,
             Kind::LayersRequest | Kind::LayersReply | Kind::ReservedRequest | Kind::ReservedGrant => DataVersion::V4,
             Kind::SignedHello | Kind::SignedStack | Kind::Renew => DataVersion::V5,
+            Kind::CodedPush | Kind::ShardRequest | Kind::ShardReply | Kind::DestageRequest | Kind::DestageGrant => {
+                DataVersion::V6
+            }
             _ => DataVersion::V1,
         }
     }
@@ -193,6 +213,7 @@ impl Kind {
     fn payload_bytes_max(self) -> usize {
         match self {
             Kind::IoRequest | Kind::IoReply | Kind::OverReply | Kind::Prepare | Kind::Push => MAX_PAYLOAD_BYTES,
+            Kind::CodedPush | Kind::ShardReply => MAX_PAYLOAD_BYTES,
             Kind::OverRequest => MAX_PAYLOAD_BYTES + MAX_BASE_BYTES,
             Kind::FetchReply => BLOCK_BYTES as usize,
             _ => 0,

@@ -7,6 +7,7 @@
 
 mod body;
 mod claim;
+mod coded;
 mod decoder;
 mod error;
 mod field;
@@ -16,6 +17,7 @@ mod message;
 mod tests;
 
 pub use claim::{Claim, Rejection, capability_of, derive_key};
+pub use coded::{Coded, CodedPush, Content, Entry, PushedStripes, ShardReply, ShardRequest};
 pub use decoder::Decoder;
 pub use error::FrameError;
 pub use field::MAX_LIST_ITEMS;

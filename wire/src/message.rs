@@ -1,6 +1,7 @@
 //! The messages of the data protocol, grouped by who speaks: clients, then OSDs among themselves. The R-numbers are
 //! the invariants of design.md §5.
 
+use crate::coded::{Coded, CodedPush, ShardReply, ShardRequest};
 use ashlar_types::capability::Signature;
 use ashlar_types::control::AttachGrant;
 use ashlar_types::view::{Fences, PgConfig};
@@ -52,6 +53,13 @@ pub enum Message {
     FetchReply(FetchReply),
     DigestRequest(DigestRequest),
     DigestReply(DigestReply),
+
+    CodedPush(CodedPush),
+    ShardRequest(ShardRequest),
+    ShardReply(ShardReply),
+    /// Credit for a destage. That frees more than it takes, so it may come out of the part of the reserve that recovery has.
+    DestageRequest(ReservedRequest),
+    DestageGrant(ReservedGrant),
 }
 
 impl Message {
@@ -73,6 +81,9 @@ impl Message {
             | Message::JoinStart(_)
             | Message::Push(_)
             | Message::FetchRequest(_)
+            | Message::CodedPush(_)
+            | Message::ShardRequest(_)
+            | Message::DestageRequest(_)
             | Message::DigestRequest(_) => true,
             Message::Commit(_)
             | Message::Stack(_)
@@ -92,6 +103,8 @@ impl Message {
             | Message::JoinChunks(_)
             | Message::Pushed(_)
             | Message::FetchReply(_)
+            | Message::ShardReply(_)
+            | Message::DestageGrant(_)
             | Message::DigestReply(_) => false,
         }
     }
@@ -370,6 +383,8 @@ pub enum Change {
         /// The version of the chunk below, of which nothing is undecided: who has another is not in the same history (R9).
         at: Version,
     },
+    /// In an erasure-coded PG, whatever isn't one of the others at this member.
+    Coded(Box<Coded>),
 }
 
 impl Change {
@@ -377,7 +392,36 @@ impl Change {
         match self {
             Change::Write { range, .. } | Change::Zero { range } => *range,
             Change::Merge { .. } => BlockRange::WHOLE,
+            Change::Coded(coded) => coded.range,
         }
+    }
+
+    /// The checksums of the blocks of its payload.
+    pub fn local_crcs(&self) -> impl Iterator<Item = Crc> {
+        let (plain, coded) = match self {
+            Change::Write { crcs, .. } => (&crcs[..], None),
+            Change::Coded(coded) => (&[][..], Some(coded)),
+            Change::Zero { .. } | Change::Merge { .. } => (&[][..], None),
+        };
+        plain.iter().copied().chain(coded.into_iter().flat_map(|coded| coded.local_crcs()))
+    }
+
+    /// How many blocks its payload has.
+    pub fn local_blocks(&self) -> usize {
+        match self {
+            Change::Write { range, .. } => range.count().into(),
+            Change::Coded(coded) => coded.local_crcs().count(),
+            Change::Zero { .. } | Change::Merge { .. } => 0,
+        }
+    }
+
+    pub fn is_destage(&self) -> bool {
+        matches!(self, Change::Coded(coded) if coded.is_destage)
+    }
+
+    /// Whether it only moves data: no client asked for it, and none reads anything else afterwards.
+    pub fn is_transparent(&self) -> bool {
+        self.is_merge() || self.is_destage()
     }
 
     pub fn is_merge(&self) -> bool {
@@ -390,7 +434,7 @@ impl WriteMeta {
     pub fn merged_chunk(&self) -> Option<ChunkId> {
         match &self.change {
             Change::Merge { from, .. } => Some(ChunkId { layer: *from, ..self.chunk }),
-            Change::Write { .. } | Change::Zero { .. } => None,
+            Change::Write { .. } | Change::Zero { .. } | Change::Coded(_) => None,
         }
     }
 }

@@ -170,6 +170,7 @@ impl FakeMds {
             splits: BTreeMap::new(),
             terms_revision: state.view.terms_revision,
             shares: None,
+            codings: BTreeMap::new(),
         };
         state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
         state.view = view;

@@ -6,6 +6,7 @@ use ashlar_types::audit::{AuditEntry, AuditPage};
 use ashlar_types::capability::{Capability, DataPath, KeyRing, Secret, Signature};
 use ashlar_types::control::*;
 use ashlar_types::daemon::{GatewayInfo, LevelReport};
+use ashlar_types::erasure::{Code, Coding};
 use ashlar_types::export::{ExportPolicy, Terms};
 use ashlar_types::job::*;
 use ashlar_types::layout::*;
@@ -19,6 +20,10 @@ use ashlar_types::*;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+
+fn code() -> Code {
+    Code::new(4, 2).expect("a code")
+}
 
 fn name(text: &str) -> Name {
     Name::new(text).expect("a good name")
@@ -109,6 +114,7 @@ fn view() -> ClusterView {
         splits: BTreeMap::from([(PG, Epoch(4))]),
         terms_revision: Revision(70),
         shares: Some(BTreeMap::from([(VolumeId(1), (PoolId(3), qos().share))])),
+        codings: BTreeMap::from([(PG, Coding { code: code(), positions: [(OsdId(1), 5), (OsdId(9), 0)].into() })]),
         turnovers: BTreeMap::from([(
             PG,
             Turnover { leaving: BTreeSet::from([OsdId(1)]), since: BTreeMap::from([(OsdId(2), Epoch(5))]) },
@@ -322,6 +328,8 @@ fn requests_come_back_the_same() {
         wipe_left: 10,
         unwiped: 11,
         wipe_unverified: 12,
+        overlay: 13,
+        overlay_max: 14,
     });
     let suspects = vec![(OsdId(1), BOOT), (OsdId(2), BootId(1))];
     let mut requests = vec![
@@ -510,6 +518,7 @@ fn requests_come_back_the_same() {
         R::GatewayList,
         R::ClientsReport { gateway: "g".into(), report: vec![1, 2] },
         R::ClientsOf { gateway: "g".into() },
+        R::PoolCreateCoded { spec: Box::new(PoolSpec::coded(name("p"), code(), None)), code: code() },
         R::PoolCreateWithRule(Box::new(PoolSpec {
             scope: scope(),
             ..PoolSpec::new(Name::new("p").expect("a name"), 3, Some(2), None)

@@ -1,5 +1,6 @@
 //! Random messages that contradict nothing, from a seed.
 
+use crate::coded::{Coded, CodedPush, Content, Entry, PushedStripes, ShardReply};
 use crate::message::{Change, Message, Outcome, PeerHello, SignedStack};
 use crate::{FetchReply, IoKind, IoReply, IoRequest, Kind, LayersReply, OverReply, OverRequest, Prepare, Push, Stack};
 use ashlar_types::{
@@ -161,9 +162,32 @@ impl Sample for Change {
             _ if range.count() % 4 == 3 => {
                 Change::Merge { from: LayerId(0), at: Version::from_bits(range.first().0.into()) }
             }
+            _ if range.count() % 4 == 2 => {
+                let blocks = range.iter().map(|at| Entry { at, content: Sample::sample(rng) }).collect();
+                let room = usize::from(BlockRange::WHOLE.count() - range.count());
+                let shards = shards(rng).into_iter().take(room).map(|(_, entry)| entry).collect();
+                Change::Coded(Box::new(Coded { range, blocks, shards, ..Sample::sample(rng) }))
+            }
             _ => Change::Zero { range },
         }
     }
+}
+
+impl Sample for Content {
+    fn sample(rng: &mut Rng) -> Content {
+        let crc = Crc::sample(rng);
+        *rng.pick(&[Content::Zero, Content::Here(crc), Content::Elsewhere(crc), Content::Striped(crc)])
+    }
+}
+
+/// Rising entries whose contents `content` makes of a checksum or none.
+fn entries(rng: &mut Rng, content: fn(Option<Crc>) -> Content) -> Vec<(Version, Entry)> {
+    let drawn: BTreeMap<BlockIndex, (Version, Option<Crc>)> = Sample::sample(rng);
+    drawn.into_iter().map(|(at, (stamp, crc))| (stamp, Entry { at, content: content(crc) })).collect()
+}
+
+fn shards(rng: &mut Rng) -> Vec<(Version, Entry)> {
+    entries(rng, |crc| crc.map_or(Content::Zero, Content::Here))
 }
 
 impl Sample for Outcome {
@@ -217,10 +241,7 @@ pub(crate) fn message(kind: Kind, rng: &mut Rng) -> Message {
                 // Something lies below it.
                 prepare.write.chunk.layer.0 = prepare.write.chunk.layer.0.max(1);
             }
-            let count = match &prepare.write.change {
-                Change::Write { range, .. } => usize::from(range.count()),
-                Change::Zero { .. } | Change::Merge { .. } => 0,
-            };
+            let count = prepare.write.change.local_blocks();
             Message::Prepare(Prepare { payload: blocks(rng, count), ..prepare })
         }
         Kind::Prepared => Message::Prepared(Sample::sample(rng)),
@@ -246,6 +267,25 @@ pub(crate) fn message(kind: Kind, rng: &mut Rng) -> Message {
             let present = push.blocks.iter().filter(|b| b.state.crc.is_some()).count();
             Message::Push(Push { payload: blocks(rng, present), ..push })
         }
+        Kind::CodedPush => {
+            let Message::Push(mut push) = message(Kind::Push, rng) else { unreachable!("it was asked for") };
+            let striped = entries(rng, |crc| Content::Striped(crc.unwrap_or_default()));
+            let mut stripes = PushedStripes { blocks: striped, shards: shards(rng) };
+            // Both together fit a frame.
+            push.blocks.truncate(BLOCKS_PER_CHUNK as usize / 2);
+            stripes.shards.truncate(BLOCKS_PER_CHUNK as usize / 2);
+            let present = push.blocks.iter().filter(|b| b.state.crc.is_some()).count() + stripes.local_crcs().count();
+            Message::CodedPush(CodedPush { push: Push { payload: blocks(rng, present), ..push }, stripes })
+        }
+        Kind::ShardRequest => Message::ShardRequest(Sample::sample(rng)),
+        Kind::ShardReply => {
+            let mut reply = ShardReply::sample(rng);
+            reply.states = reply.request.range.iter().map(|_| Sample::sample(rng)).collect();
+            let present = reply.states.iter().filter(|state| state.crc.is_some()).count();
+            Message::ShardReply(ShardReply { payload: blocks(rng, present), ..reply })
+        }
+        Kind::DestageRequest => Message::DestageRequest(Sample::sample(rng)),
+        Kind::DestageGrant => Message::DestageGrant(Sample::sample(rng)),
         Kind::Pushed => Message::Pushed(Sample::sample(rng)),
         Kind::FetchRequest => Message::FetchRequest(Sample::sample(rng)),
         Kind::FetchReply => {

@@ -332,6 +332,7 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::MdsLead { .. } => true,
         R::PoolCreate { .. }
         | R::PoolCreateWithRule(_)
+| R::PoolCreateCoded { .. }
         | R::VolumeCreate { .. }
         | R::VolumeCreateWiping { .. }
         | R::VolumeDelete { .. }

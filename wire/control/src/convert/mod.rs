@@ -4,6 +4,7 @@ mod audit;
 mod bin;
 mod capability;
 mod daemon;
+mod erasure;
 mod error;
 mod job;
 mod layout;

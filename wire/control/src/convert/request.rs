@@ -24,6 +24,10 @@ impl From<ControlRequest> for proto::ControlRequest {
                 min_size: min_size.map(Into::into),
                 over_commit: over_commit.map(|ratio| ratio.0),
             }),
+            R::PoolCreateCoded { spec, code } => Kind::PoolCreateCoded(proto::CodedPoolSpec {
+                spec: Some((*spec).into()),
+                code: super::erasure::code_to_proto(code),
+            }),
             R::PoolCreateWithRule(spec) => Kind::PoolCreateWithRule((*spec).into()),
             R::PoolSetScope { name, scope } => {
                 Kind::PoolSetScope(proto::PoolSetScope { name: name.into(), scope: Some(scope.into()) })
@@ -293,6 +297,10 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
                 replicas: byte("PoolCreate.replicas", r.replicas)?,
                 min_size: r.min_size.map(|m| byte("PoolCreate.min_size", m)).transpose()?,
                 over_commit: r.over_commit.map(OverCommit),
+            },
+            Kind::PoolCreateCoded(r) => R::PoolCreateCoded {
+                spec: Box::new(required("CodedPoolSpec.spec", r.spec)?.try_into()?),
+                code: super::erasure::code_from_proto("CodedPoolSpec.code", r.code)?,
             },
             Kind::PoolCreateWithRule(spec) => R::PoolCreateWithRule(Box::new(spec.try_into()?)),
             Kind::PoolSetScope(r) => R::PoolSetScope {
@@ -646,6 +654,8 @@ impl From<OsdUsage> for proto::OsdUsage {
             wipe_left: usage.wipe_left,
             unwiped: usage.unwiped,
             wipe_unverified: usage.wipe_unverified,
+            overlay: usage.overlay,
+            overlay_max: usage.overlay_max,
         }
     }
 }
@@ -665,6 +675,8 @@ impl From<proto::OsdUsage> for OsdUsage {
             wipe_left: usage.wipe_left,
             unwiped: usage.unwiped,
             wipe_unverified: usage.wipe_unverified,
+            overlay: usage.overlay,
+            overlay_max: usage.overlay_max,
         }
     }
 }

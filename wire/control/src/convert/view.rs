@@ -1,5 +1,6 @@
 //! `ashlar_types::view`.
 
+use super::erasure::{coding_from_proto, coding_to_proto};
 use super::layout::{turnover_from_proto, turnover_to_proto};
 use super::qos::{shares_from_proto, shares_to_proto};
 use super::scrub::{scrub_from_proto, scrub_to_proto};
@@ -46,6 +47,7 @@ impl From<ClusterView> for proto::ClusterView {
             splits: v.splits.into_iter().map(split_to_proto).collect(),
             terms_revision: v.terms_revision.0,
             shares: v.shares.map(shares_to_proto),
+            codings: v.codings.into_iter().map(coding_to_proto).collect(),
             layout: v.layout.map(Into::into),
             turnovers: v.turnovers.into_iter().map(turnover_to_proto).collect(),
         }
@@ -71,6 +73,7 @@ impl TryFrom<proto::ClusterView> for ClusterView {
             splits: v.splits.into_iter().map(split_from_proto).collect::<Result<_, _>>()?,
             terms_revision: Revision(v.terms_revision),
             shares: v.shares.map(shares_from_proto),
+            codings: v.codings.into_iter().map(coding_from_proto).collect::<Result<_, _>>()?,
             layout: v.layout.map(TryInto::try_into).transpose()?,
             turnovers: v.turnovers.into_iter().map(turnover_from_proto).collect::<Result<_, _>>()?,
         })
