@@ -203,7 +203,13 @@ impl Process {
             disk.perform(op).expect("memory does not fail");
         }
         let osd = Osd::new(
-            OsdConfig { store, boot: boot_of(osd), unix_at_tick_0: 0, share_depth: OsdConfig::SHARE_DEPTH_DEFAULT },
+            OsdConfig {
+                store,
+                boot: boot_of(osd),
+                unix_at_tick_0: 0,
+                share_depth: OsdConfig::SHARE_DEPTH_DEFAULT,
+                destage_after: ashlar_osd_core::DESTAGE_AFTER,
+            },
             now,
         );
         Process { osd, disk, done: vec![], deferred: vec![Event::Start], wake: None, actions: vec![] }

@@ -4,7 +4,7 @@
 //! `osd_no_flush CONFIG` takes the configuration of `ashlar osd`.
 
 use ashlar_osd::{OsdDaemonConfig, Shutdown};
-use ashlar_osd_core::Policy;
+use ashlar_osd_core::{Bug, Policy};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -12,7 +12,9 @@ use std::process::ExitCode;
 struct NoFlush;
 
 impl Policy for NoFlush {
-    const NO_FLUSH: bool = true;
+    fn has(bug: Bug) -> bool {
+        bug == Bug::NoFlush
+    }
 }
 
 fn main() -> ExitCode {

@@ -1,6 +1,7 @@
 //! What every placement group of an OSD shares: the store, the network, the view, leases, credit, time.
 
 use crate::credit::CreditLedger;
+use crate::erasure::Codec;
 use crate::lease::Grants;
 use crate::net::Net;
 use crate::osd::OsdConfig;
@@ -8,15 +9,18 @@ use crate::pace::{Need, Pace};
 use crate::peers::Peers;
 use crate::perf::Perf;
 use crate::pg::Pending;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use crate::store::Store;
 use crate::store::api::{ReadKind, StoreOp, Token};
+use crate::turns::Turns;
 use crate::{Action, ConnId};
 use ashlar_types::control::{ControlRequest, PgChange};
-use ashlar_types::view::{ClusterView, Fences, PgConfig, RESERVED_BLOCKS_PER_CHUNK, RESERVED_HEADROOM_BLOCKS};
+use ashlar_types::erasure::{Code, OVERLAY_PART};
+use ashlar_types::view::{ClusterView, Fences, PgConfig, RESERVED_HEADROOM_BLOCKS, reserved_blocks};
 use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, OsdId, PgId, Tick};
 use ashlar_wire::{IoKind, IoRequest, LeaseRequest, Message};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 /// Clients with small requests are at work for so long after each of them.
 const SMALL_LATELY: Duration = Duration::from_millis(200);
@@ -26,6 +30,11 @@ const CONTROL_RETRY: Duration = Duration::from_millis(300);
 
 /// Chunks that one OSD merges as the primary of their PGs at a time.
 const MERGES_MAX: usize = 4;
+
+/// Rounds of destage that one OSD leads at a time; each holds up to 3 MiB.
+const DESTAGES_MAX: usize = 8;
+/// The overlay of a PG may hold so many blocks however small the disk is.
+const OVERLAY_BLOCKS_MIN: u64 = 16;
 
 /// PGs that one OSD scrubs as their primary at a time.
 const SCRUBS_MAX: usize = 1;
@@ -71,6 +80,10 @@ pub(crate) struct Env<P: Policy> {
     pub peers: Peers,
     scrubs: usize,
     scrub_waiters: BTreeSet<PgId>,
+    pub codecs: BTreeMap<Code, Arc<Codec>>,
+    pub destage_turns: Turns,
+    /// Of each erasure-coded PG that this OSD leads.
+    pub overlay_blocks_max: u64,
 }
 
 /// The digest of a chunk for a scrub: for this OSD as primary, or for whoever asked on a connection.
@@ -133,6 +146,9 @@ impl<P: Policy> Env<P> {
             peers: Peers::default(),
             scrubs: 0,
             scrub_waiters: BTreeSet::new(),
+            codecs: BTreeMap::new(),
+            destage_turns: Turns::new(DESTAGES_MAX),
+            overlay_blocks_max: OVERLAY_BLOCKS_MIN,
             config,
         }
     }
@@ -146,7 +162,14 @@ impl<P: Policy> Env<P> {
     /// Blocks for volumes that have nothing reserved.
     pub(crate) fn open_space(&self) -> u64 {
         let space = self.store.space();
-        if P::RESERVATION_GIVEN_AWAY { space.free } else { space.open() }
+        if P::has(Bug::ReservationGivenAway) { space.free } else { space.open() }
+    }
+
+    /// The PGs of an OSD share its part for overlays evenly. Placement gives each OSD PGs by its size, so a PG's share is about the same at all its members.
+    pub(crate) fn refresh_overlay_bound(&mut self) {
+        let me = self.me();
+        let pgs = self.view.codings.values().filter(|coding| coding.positions.contains_key(&me)).count() as u64;
+        self.overlay_blocks_max = (self.store.space().total / OVERLAY_PART / pgs.max(1)).max(OVERLAY_BLOCKS_MIN);
     }
 
     /// What the view says is reserved on this OSD, as a member of its PGs.
@@ -154,10 +177,13 @@ impl<P: Policy> Env<P> {
         let Some(reserved) = &self.view.reservations else { return };
         let me = self.me();
         let is_here = |pg: &PgId| self.view.pgs.get(pg).is_some_and(|config| config.is_member(me));
-        let chunks: u64 = reserved.chunks.iter().filter(|(pg, _)| is_here(pg)).map(|(_, chunks)| *chunks).sum();
+        // Twice: for their own overlay, and for what the destage of other volumes may take of a disk that is full.
+        let overlay = 2 * self.overlay_blocks_max;
+        let of = |(pg, chunks): (&PgId, &u64)| reserved_blocks(*chunks, self.view.code_of(pg.pool), overlay);
+        let blocks: u64 = reserved.chunks.iter().filter(|(pg, _)| is_here(pg)).map(of).sum();
         let layers = reserved.volumes.values().copied().collect();
-        let headroom = if chunks > 0 { RESERVED_HEADROOM_BLOCKS } else { 0 };
-        self.store.set_reserved(chunks * RESERVED_BLOCKS_PER_CHUNK + headroom, layers);
+        let headroom = if blocks > 0 { RESERVED_HEADROOM_BLOCKS } else { 0 };
+        self.store.set_reserved(blocks + headroom, layers);
     }
 
     /// Layers of which what they give up is wiped.
@@ -171,9 +197,14 @@ impl<P: Policy> Env<P> {
         self.config.store.osd
     }
 
-    fn token(&mut self, pg: PgId, pending: Pending) -> Token {
+    /// A number that no operation of this process has had.
+    pub(crate) fn new_token(&mut self) -> Token {
         self.last_token += 1;
-        let token = Token(self.last_token);
+        Token(self.last_token)
+    }
+
+    fn token(&mut self, pg: PgId, pending: Pending) -> Token {
+        let token = self.new_token();
         self.tokens.insert(token, (pg, pending));
         token
     }
@@ -353,7 +384,7 @@ impl<P: Policy> Env<P> {
 
     /// Takes the right to have one more push under way; without it the PG is woken when it is its turn.
     pub(crate) fn take_push_slot(&mut self, config: &PgConfig) -> bool {
-        self.pace.take(config.pg, Need::of(config), &self.perf.slack, self.now)
+        self.pace.take(config.pg, Need::of(config, &self.view), &self.perf.slack, self.now)
     }
 
     pub(crate) fn release_push_slots(&mut self, count: usize) {

@@ -20,13 +20,15 @@ mod pg;
 mod policy;
 mod shares;
 mod splitting;
+mod turns;
 mod wiping;
 mod wiping_freed;
 
+pub mod erasure;
 pub mod format;
 pub mod store;
 
 pub use event::{Action, ConnId, DiskError, DiskOp, DiskResult, Event, IoId};
-pub use osd::{Osd, OsdConfig, SpaceNews};
+pub use osd::{DESTAGE_AFTER, Osd, OsdConfig, SpaceNews};
 pub use perf::{Moment, Perf};
-pub use policy::{Honest, Policy};
+pub use policy::{Bug, Honest, Policy};

@@ -10,7 +10,7 @@ use crate::leaving::Leaving;
 use crate::net::Peer;
 use crate::perf::{Job, Perf};
 use crate::pg::{Form, Pg};
-use crate::policy::{Honest, Policy};
+use crate::policy::{Bug, Honest, Policy};
 use crate::shares::Shares;
 use crate::splitting::{self, Splitting};
 use crate::store::Store;
@@ -24,7 +24,7 @@ use ashlar_types::view::ClusterView;
 use ashlar_types::{BLOCK_BYTES, BootId, CHUNK_BYTES, Duration, Epoch, LayerId, OsdId, PgId, Revision, Tick};
 use ashlar_wire::{
     IoKind, IoRequest, IoStatus, JoinChunks, JoinStart, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome,
-    OverRequest, Promise, SignedHello, SignedStack,
+    OverRequest, Promise, PushedStripes, SignedHello, SignedStack,
 };
 use std::collections::BTreeMap;
 
@@ -45,6 +45,9 @@ pub struct SpaceNews {
     pub layers: Vec<(LayerId, u64)>,
 }
 
+/// The usual [`OsdConfig::destage_after`].
+pub const DESTAGE_AFTER: Duration = Duration::from_millis(3000);
+
 #[derive(Clone, Debug)]
 pub struct OsdConfig {
     pub store: StoreConfig,
@@ -52,6 +55,8 @@ pub struct OsdConfig {
     pub boot: BootId,
     /// Seconds since 1970 at tick 0, for reports that people read.
     pub unix_at_tick_0: u64,
+    /// An erasure-coded chunk that nobody has written for so long is destaged.
+    pub destage_after: Duration,
     /// Requests of clients that are served at a time while volumes with shares compete; at least 1.
     pub share_depth: usize,
 }
@@ -287,7 +292,7 @@ impl<P: Policy> Osd<P> {
 
     fn on_view(&mut self, view: ClusterView) {
         let is_news = self.env.view.apply(view);
-        if P::BOOT_ID_IGNORED
+        if P::has(Bug::BootIdIgnored)
             && let Some(info) = self.env.view.osds.get(&self.env.me())
         {
             self.env.net.pose_as(info.boot);
@@ -304,6 +309,7 @@ impl<P: Policy> Osd<P> {
 
     /// Takes up the PGs that the view gives this OSD, and tells each of them that the view has changed.
     fn refresh_pgs(&mut self) {
+        self.env.refresh_overlay_bound();
         self.env.refresh_reservations();
         self.env.refresh_wiped_layers();
         let me = self.env.me();
@@ -474,6 +480,9 @@ impl<P: Policy> Osd<P> {
             Message::JoinStart(m) => m.pg,
             Message::Push(m) => m.pg,
             Message::FetchRequest(m) => m.pg,
+            Message::CodedPush(m) => m.push.pg,
+            Message::ShardRequest(m) => m.pg,
+            Message::DestageRequest(m) => m.pg,
             Message::DigestRequest(m) => m.pg,
             _ => {
                 self.env.actions.push(Action::Close(conn));
@@ -496,7 +505,10 @@ impl<P: Policy> Osd<P> {
             Message::Decide(m) => pg.on_decide(conn, m, env),
             Message::RaiseFloor(m) => pg.on_raise_floor(conn, m, env),
             Message::JoinStart(m) => pg.on_join_start(conn, m, env),
-            Message::Push(m) => pg.on_push(conn, m, env),
+            Message::Push(m) => pg.on_push(conn, m, PushedStripes::default(), env),
+            Message::CodedPush(m) => pg.on_push(conn, m.push, m.stripes, env),
+            Message::ShardRequest(m) => pg.on_shard_request(conn, m, env),
+            Message::DestageRequest(m) => pg.on_destage_request(conn, m, env),
             Message::FetchRequest(m) => pg.on_fetch(conn, m, env),
             Message::DigestRequest(m) => pg.on_digest_request(conn, m, env),
             _ => unreachable!("sorted out above"),
@@ -550,6 +562,8 @@ impl<P: Policy> Osd<P> {
             Message::JoinChunks(m) => m.pg,
             Message::Pushed(m) => m.pg,
             Message::FetchReply(m) => m.pg,
+            Message::ShardReply(m) => m.request.pg,
+            Message::DestageGrant(m) => m.pg,
             Message::DigestReply(m) => m.pg,
             _ => return,
         };
@@ -565,6 +579,8 @@ impl<P: Policy> Osd<P> {
             Message::JoinChunks(m) => pg.on_join_chunks(from, m, env),
             Message::Pushed(m) => pg.on_pushed(from, &m, env),
             Message::FetchReply(m) => pg.on_fetch_reply(from, m, env),
+            Message::ShardReply(m) => pg.on_shard_reply(from, m, env),
+            Message::DestageGrant(m) => pg.on_destage_grant(from, &m, env),
             Message::DigestReply(m) => pg.on_digest_reply(from, m, env),
             _ => unreachable!("sorted out above"),
         }
@@ -605,7 +621,10 @@ impl<P: Policy> Osd<P> {
     pub fn usage(&self) -> OsdUsage {
         let (space, accounting) = (self.env.store.space(), self.env.store.accounting());
         let bytes = |blocks: u64| blocks * u64::from(BLOCK_BYTES);
+        let overlays = self.pgs.values().filter_map(Pg::overlay_blocks);
         OsdUsage {
+            overlay: bytes(overlays.clone().sum()),
+            overlay_max: bytes(overlays.count() as u64 * self.env.overlay_blocks_max),
             total: bytes(space.total),
             used: bytes(space.used),
             free: bytes(self.env.credit.available(space.free)),
@@ -645,6 +664,11 @@ impl<P: Policy> Osd<P> {
     /// For the simulator's checkers and for `ashlar` commands: what is on disk.
     pub fn store(&self) -> &Store<P> {
         &self.env.store
+    }
+
+    /// Whether the PGs that it leads have nothing left to destage.
+    pub fn is_destaged(&self) -> bool {
+        self.pgs.values().all(Pg::is_destaged)
     }
 
     pub fn is_mounted(&self) -> bool {

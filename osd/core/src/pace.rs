@@ -5,7 +5,7 @@
 
 use crate::ConnId;
 use crate::perf::Slack;
-use ashlar_types::view::PgConfig;
+use ashlar_types::view::{ClusterView, PgConfig};
 use ashlar_types::{Duration, PgId, Tick};
 use ashlar_wire::Message;
 use std::collections::{BTreeSet, VecDeque};
@@ -35,9 +35,10 @@ pub(crate) struct Need {
 }
 
 impl Need {
-    pub(crate) fn of(config: &PgConfig) -> Need {
-        let copies = config.in_sync.len();
-        Need { takes_writes: copies >= usize::from(config.min_size), copies }
+    /// `k` shards of an erasure-coded PG count as one copy, and each further one as another.
+    pub(crate) fn of(config: &PgConfig, view: &ClusterView) -> Need {
+        let (members, k) = (config.in_sync.len(), view.code_of(config.pg.pool).map_or(1, |code| code.data().into()));
+        Need { takes_writes: members >= usize::from(config.min_size), copies: (members + 1).saturating_sub(k) }
     }
 }
 

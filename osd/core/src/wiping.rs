@@ -4,7 +4,7 @@
 //! Whoever crashes in the middle is still asked by the view, and begins anew. Called by `Osd`.
 
 use crate::env::Env;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use crate::store::WipeReport as Blocks;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::wipe::{Wipe, WipeReport};
@@ -64,7 +64,7 @@ impl Wiping {
             self.look_at = env.now + GONE_EVERY;
             let is_ready = |wipe: &&Wipe| !self.done.contains_key(&wipe.id) && is_gone(wipe, env);
             let ready: BTreeSet<WipeId> = self.wished.iter().filter(is_ready).map(|wipe| wipe.id).collect();
-            if !ready.is_empty() && P::WIPE_TOLD_EARLY {
+            if !ready.is_empty() && P::has(Bug::WipeToldEarly) {
                 self.under_way = ready;
                 self.on_wiped(Blocks::default(), env);
             } else if !ready.is_empty() && env.store.begin_wipe() {

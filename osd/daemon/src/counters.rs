@@ -63,6 +63,9 @@ counters! {
     usage_unwiped_bytes
     /// Of the same: what was overwritten and could not be read back.
     usage_wipe_unverified_bytes
+    /// Of the erasure-coded PGs that it leads: what is not in stripes yet, and how much that may be.
+    usage_overlay_bytes
+    usage_overlay_max_bytes
     repaired_blocks_total
     lost_blocks_total
 }
@@ -87,6 +90,8 @@ impl Counters {
             wipe_left: self.usage_wipe_left_bytes.load(Relaxed),
             unwiped: self.usage_unwiped_bytes.load(Relaxed),
             wipe_unverified: self.usage_wipe_unverified_bytes.load(Relaxed),
+            overlay: self.usage_overlay_bytes.load(Relaxed),
+            overlay_max: self.usage_overlay_max_bytes.load(Relaxed),
         }
     }
 
@@ -103,5 +108,7 @@ impl Counters {
         self.usage_wipe_left_bytes.store(usage.wipe_left, Relaxed);
         self.usage_unwiped_bytes.store(usage.unwiped, Relaxed);
         self.usage_wipe_unverified_bytes.store(usage.wipe_unverified, Relaxed);
+        self.usage_overlay_bytes.store(usage.overlay, Relaxed);
+        self.usage_overlay_max_bytes.store(usage.overlay_max, Relaxed);
     }
 }

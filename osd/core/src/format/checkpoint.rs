@@ -1,7 +1,7 @@
 //! Checkpoint: a chain of pages whose payloads together list the PGs' state, the prepared writes, the directory's pages and the change pages.
 
 use super::codec::{CHUNK_VERSION_BYTES, Put, Reader, check_zero, put_u32_at, put_u64_at, u32_at, u64_at};
-use super::log_record::{blocks_written, check_blocks, check_merge, fences, put_fences};
+use super::log_record::{check_blocks, check_merge, fences, put_fences};
 use super::moved::{self, MovedBlock};
 use super::{BlockAddr, FormatError, Identity, PAGE_BYTES, Run, prefix};
 use crate::store::api::{PgState, SessionState};
@@ -227,7 +227,7 @@ fn prepared(r: &mut Reader<'_>) -> Result<PreparedRecord, FormatError> {
         return Ok(PreparedRecord { pg, data_good, write, runs: Vec::new(), moved: moved::list(r)? });
     }
     let runs = r.runs()?;
-    check_blocks(&runs, blocks_written(&write))?;
+    check_blocks(&runs, write.change.local_blocks())?;
     Ok(PreparedRecord { pg, data_good, write, runs, moved: Vec::new() })
 }
 

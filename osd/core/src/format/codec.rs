@@ -163,6 +163,7 @@ impl<'a> Reader<'a> {
             ZERO => Change::Zero { range },
             MERGE if range == BlockRange::WHOLE => Change::Merge { from: LayerId(self.u64()?), at: self.version()? },
             MERGE => return Err(FormatError::Invalid("a merge of a part of a chunk")),
+            CODED => Change::Coded(Box::new(super::coded::coded(self, range)?)),
             _ => return Err(FormatError::Invalid("a change of an unknown kind")),
         };
         Ok(WriteMeta { chunk, version, prev, op, lowest_unanswered, volume, attachment, generation, change })
@@ -198,6 +199,7 @@ impl<'a> Reader<'a> {
 const WRITE: u32 = 1;
 const ZERO: u32 = 2;
 const MERGE: u32 = 3;
+const CODED: u32 = 4;
 
 pub(super) const CHUNK_VERSION_BYTES: usize = 20;
 pub(super) const PUSHED_BLOCK_BYTES: usize = 16;
@@ -270,6 +272,11 @@ pub(super) trait Put: BufMut {
                 self.put_range(BlockRange::WHOLE);
                 self.put_u64_le(from.0);
                 self.put_u64_le(at.to_bits());
+            }
+            Change::Coded(coded) => {
+                self.put_u32_le(CODED);
+                self.put_range(coded.range);
+                super::coded::put_coded(self, coded);
             }
         }
     }

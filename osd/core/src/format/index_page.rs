@@ -3,6 +3,7 @@
 use super::codec::{check_zero, pack_version, put_u32_at, put_u64_at, u32_at, u64_at, unpack_version};
 use super::{BlockAddr, FormatError, Identity, PAGE_BYTES, prefix};
 use ashlar_types::{BLOCKS_PER_CHUNK, ChunkId, ChunkIndex, Crc, LayerId, Version};
+use ashlar_wire::Content;
 
 pub const MAGIC: u64 = u64::from_le_bytes(*b"ASHLindx");
 /// Blocks of a chunk that one page describes.
@@ -34,6 +35,16 @@ pub enum Slot {
         crc: Crc,
         stamp: Version,
     },
+    /// Erasure-coded: other members hold its data, in the overlay.
+    Elsewhere {
+        crc: Crc,
+        stamp: Version,
+    },
+    /// Erasure-coded: its data is in generation `stamp` of its row's stripe.
+    Striped {
+        crc: Crc,
+        stamp: Version,
+    },
     /// The page that said so was damaged: neither its state nor its data is known. Never answered from.
     Lost,
 }
@@ -42,7 +53,28 @@ impl Slot {
     pub fn addr(self) -> Option<BlockAddr> {
         match self {
             Slot::Present { addr, .. } => Some(addr),
-            Slot::Never | Slot::Absent { .. } | Slot::Lost => None,
+            Slot::Never | Slot::Absent { .. } | Slot::Elsewhere { .. } | Slot::Striped { .. } | Slot::Lost => None,
+        }
+    }
+
+    /// `place` gives the address of data that is here.
+    pub fn new(stamp: Version, content: Content, place: impl FnOnce() -> BlockAddr) -> Slot {
+        match content {
+            Content::Zero => Slot::Absent { stamp },
+            Content::Here(crc) => Slot::Present { addr: place(), crc, stamp },
+            Content::Elsewhere(crc) => Slot::Elsewhere { crc, stamp },
+            Content::Striped(crc) => Slot::Striped { crc, stamp },
+        }
+    }
+
+    /// `None`: it was never written, or that is not known.
+    pub fn written(self) -> Option<(Version, Content)> {
+        match self {
+            Slot::Never | Slot::Lost => None,
+            Slot::Absent { stamp } => Some((stamp, Content::Zero)),
+            Slot::Present { crc, stamp, .. } => Some((stamp, Content::Here(crc))),
+            Slot::Elsewhere { crc, stamp } => Some((stamp, Content::Elsewhere(crc))),
+            Slot::Striped { crc, stamp } => Some((stamp, Content::Striped(crc))),
         }
     }
 
@@ -54,6 +86,8 @@ impl Slot {
                 assert!(addr <= BlockAddr::MAX && !addr.is_none(), "an address fits its entry");
                 (addr.0, PRESENT, crc.0, stamp)
             }
+            Slot::Elsewhere { crc, stamp } => (0, ELSEWHERE, crc.0, stamp),
+            Slot::Striped { crc, stamp } => (0, STRIPED, crc.0, stamp),
             Slot::Lost => (0, LOST, 0, Version::NONE),
         };
         let mut entry = [0; ENTRY_BYTES];
@@ -74,6 +108,8 @@ impl Slot {
             (NEVER, 0, 0) if stamp == Version::NONE => Ok(Slot::Never),
             (LOST, 0, 0) if stamp == Version::NONE => Ok(Slot::Lost),
             (ABSENT, 0, 0) => Ok(Slot::Absent { stamp }),
+            (ELSEWHERE, 0, _) => Ok(Slot::Elsewhere { crc: Crc(crc), stamp }),
+            (STRIPED, 0, _) => Ok(Slot::Striped { crc: Crc(crc), stamp }),
             (PRESENT, 1.., _) => Ok(Slot::Present { addr: BlockAddr(addr), crc: Crc(crc), stamp }),
             _ => Err(FormatError::Invalid("an index entry that contradicts itself")),
         }
@@ -84,6 +120,8 @@ const NEVER: u64 = 0;
 const ABSENT: u64 = 1;
 const PRESENT: u64 = 2;
 const LOST: u64 = 3;
+const ELSEWHERE: u64 = 4;
+const STRIPED: u64 = 5;
 
 /// Which page it is. `checkpoint` tells a page from its own predecessor at the same place, whose rewriting was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

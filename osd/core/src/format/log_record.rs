@@ -8,7 +8,7 @@ use ashlar_types::view::{Fences, Floor};
 use ashlar_types::{
     AttachmentId, BlockIndex, ChunkId, Crc, Epoch, Generation, IdSet, Numbered, PgId, StackRevision, Version, VolumeId,
 };
-use ashlar_wire::{Change, JoinMeta, PushedBlock, RetryId, WriteMeta};
+use ashlar_wire::{JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
 use bytes::{BufMut, BytesMut};
 
 /// Kind u8, three zero bytes, length u32.
@@ -53,6 +53,7 @@ pub enum Record {
         from: Version,
         to: Version,
         blocks: Vec<PushedBlock>,
+        stripes: PushedStripes,
         ids: Vec<RetryId>,
         runs: Vec<Run>,
     },
@@ -99,6 +100,8 @@ const FORGET_DAMAGE: u8 = 10;
 const PREPARE_MERGE_LISTED: u8 = 11;
 const PREPARE_MERGE: u8 = 12;
 const SPLIT: u8 = 13;
+/// A push with stripes.
+const PUSH_CODED: u8 = 14;
 
 const SPLIT_FIRST: u32 = 1;
 const SPLIT_LAST: u32 = 2;
@@ -174,10 +177,11 @@ pub fn encode_push(
     from: Version,
     to: Version,
     blocks: &[PushedBlock],
+    stripes: &PushedStripes,
     ids: &[RetryId],
     runs: &[Run],
 ) {
-    put_record(out, PUSH, |out| {
+    put_record(out, if stripes.is_empty() { PUSH } else { PUSH_CODED }, |out| {
         out.put_pg(pg);
         out.put_chunk(chunk);
         out.put_u64_le(from.to_bits());
@@ -187,6 +191,9 @@ pub fn encode_push(
         out.put_count(ids.len());
         ids.iter().for_each(|id| out.put_retry_id(id));
         out.put_runs(runs);
+        if !stripes.is_empty() {
+            super::coded::put_stripes(out, stripes);
+        }
     });
 }
 
@@ -248,8 +255,8 @@ impl Record {
             Record::Promise { pg, epoch } => encode_promise(out, *pg, *epoch),
             Record::RaiseFloor { pg, fences } => encode_raise_floor(out, *pg, fences),
             Record::Join { pg, meta } => encode_join(out, *pg, meta),
-            Record::Push { pg, chunk, from, to, blocks, ids, runs } => {
-                encode_push(out, *pg, *chunk, *from, *to, blocks, ids, runs);
+            Record::Push { pg, chunk, from, to, blocks, stripes, ids, runs } => {
+                encode_push(out, *pg, *chunk, *from, *to, blocks, stripes, ids, runs);
             }
             Record::DropChunk { pg, chunk } => encode_drop_chunk(out, *pg, *chunk),
             Record::Repair { pg, chunk, block, stamp, crc, at } => {
@@ -287,7 +294,7 @@ impl Record {
                 if write.change.is_merge() {
                     return Err(FormatError::Invalid("a merge that does not say what it moves"));
                 }
-                check_blocks(&runs, blocks_written(&write))?;
+                check_blocks(&runs, write.change.local_blocks())?;
                 Record::Prepare { pg, write, runs }
             }
             PREPARE_MERGE | PREPARE_MERGE_LISTED => {
@@ -309,7 +316,7 @@ impl Record {
                 let rolled_back = r.counted(CHUNK_VERSION_BYTES, Reader::chunk_version)?;
                 Record::Join { pg, meta: JoinMeta { fences, rolled_back } }
             }
-            PUSH => Self::decode_push(pg, r)?,
+            PUSH | PUSH_CODED => Self::decode_push(pg, kind == PUSH_CODED, r)?,
             SPLIT => Self::decode_split(pg, r)?,
             DROP_CHUNK => Record::DropChunk { pg, chunk: r.chunk()? },
             REPAIR => {
@@ -337,25 +344,26 @@ impl Record {
         Ok(Record::Split(SplitRecord { split, is_first, is_last, chunks: r.counted(CHUNK_ID_BYTES, Reader::chunk)? }))
     }
 
-    fn decode_push(pg: PgId, r: &mut Reader<'_>) -> Result<Record, FormatError> {
+    fn decode_push(pg: PgId, is_coded: bool, r: &mut Reader<'_>) -> Result<Record, FormatError> {
         let (chunk, from, to) = (r.chunk()?, r.version()?, r.version()?);
         let blocks = r.counted(PUSHED_BLOCK_BYTES, Reader::pushed_block)?;
         let ids = r.counted(RETRY_ID_BYTES, Reader::retry_id)?;
         let runs = r.runs()?;
+        let stripes = if is_coded { super::coded::stripes(r)? } else { PushedStripes::default() };
+        if is_coded && stripes.is_empty() {
+            return Err(FormatError::Invalid("a push of stripes without any"));
+        }
         if !blocks.is_sorted_by(|a, b| a.block < b.block) {
             return Err(FormatError::Invalid("pushed blocks out of order"));
         }
-        check_blocks(&runs, blocks.iter().filter(|b| b.state.crc.is_some()).count())?;
-        Ok(Record::Push { pg, chunk, from, to, blocks, ids, runs })
+        check_blocks(&runs, pushed_crcs(&blocks, &stripes).count())?;
+        Ok(Record::Push { pg, chunk, from, to, blocks, stripes, ids, runs })
     }
 }
 
-/// How many blocks of data a write has.
-pub fn blocks_written(write: &WriteMeta) -> usize {
-    match &write.change {
-        Change::Write { range, .. } => range.count().into(),
-        Change::Zero { .. } | Change::Merge { .. } => 0,
-    }
+/// The checksums of the blocks that a push brings, in the order of its payload.
+pub fn pushed_crcs(blocks: &[PushedBlock], stripes: &PushedStripes) -> impl Iterator<Item = Crc> {
+    blocks.iter().filter_map(|block| block.state.crc).chain(stripes.local_crcs())
 }
 
 pub(super) fn check_merge(write: &WriteMeta) -> Result<(), FormatError> {

@@ -15,6 +15,7 @@ pub mod prefix;
 pub mod superblock;
 
 mod codec;
+mod coded;
 mod layout;
 #[cfg(test)]
 mod tests;

@@ -2,27 +2,63 @@
 //! runs, which the log has since record kind 12, little more than the CRCs where the data was written in order.
 
 use super::codec::Reader;
-use super::{BlockAddr, FormatError};
-use ashlar_types::{BLOCKS_PER_CHUNK, BlockIndex, Crc};
+use super::index_page::Slot;
+use super::{BlockAddr, FormatError, coded};
+use ashlar_types::{BLOCKS_PER_CHUNK, BlockIndex, ChunkId, Crc, Version};
+use ashlar_wire::Content;
 use bytes::BufMut;
 
 /// A block that a merge moves. Its data stays where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MovedBlock {
-    pub block: BlockIndex,
-    /// `None`: it was zeroed.
-    pub data: Option<(BlockAddr, Crc)>,
+    /// See [`MovedBlock::place`].
+    pub place: u16,
+    pub content: Content,
+    /// `BlockAddr::NONE` unless its data is here.
+    pub addr: BlockAddr,
 }
 
+/// The places of a chunk's shards follow those of its blocks.
+const SHARDS_FROM: u16 = BLOCKS_PER_CHUNK as u16;
+/// What a run has in the place of an address where its data is not here.
+const RUN_ELSEWHERE: u64 = u64::MAX;
+const RUN_STRIPED: u64 = u64::MAX - 1;
+
 impl MovedBlock {
-    /// Whether `next` belongs to the run that this one, its `nth` block, is part of.
+    /// The place of a block of `part`, which is a chunk or its shards.
+    pub fn place(part: ChunkId, block: BlockIndex) -> u16 {
+        block.0 + if part.is_shards() { SHARDS_FROM } else { 0 }
+    }
+
+    /// The other way round.
+    pub fn locate(&self, chunk: ChunkId) -> (ChunkId, BlockIndex) {
+        match self.place.checked_sub(SHARDS_FROM) {
+            Some(row) => (chunk.shards(), BlockIndex(row)),
+            None => (chunk, BlockIndex(self.place)),
+        }
+    }
+
+    pub fn addr(&self) -> Option<BlockAddr> {
+        self.content.local().map(|_| self.addr)
+    }
+
+    /// What it is after the merge `stamp`.
+    pub fn slot(&self, stamp: Version) -> Slot {
+        Slot::new(stamp, self.content, || self.addr)
+    }
+
+    fn run_address(&self) -> u64 {
+        match self.content {
+            Content::Zero | Content::Here(_) => self.addr.0,
+            Content::Elsewhere(_) => RUN_ELSEWHERE,
+            Content::Striped(_) => RUN_STRIPED,
+        }
+    }
+
+    /// Whether `next` belongs to the run that this one is part of.
     fn is_followed_by(&self, next: &MovedBlock) -> bool {
-        let is_beside = match (self.data, next.data) {
-            (Some((here, _)), Some((there, _))) => here.0 + 1 == there.0,
-            (None, None) => true,
-            _ => false,
-        };
-        is_beside && self.block.0 + 1 == next.block.0
+        let is_beside = self.run_address() + u64::from(self.addr().is_some()) == next.run_address();
+        is_beside && self.addr().is_some() == next.addr().is_some() && self.place + 1 == next.place
     }
 }
 
@@ -31,39 +67,35 @@ const OUT_OF_ORDER: FormatError = FormatError::Invalid("moved blocks out of orde
 
 pub(super) fn put_list(out: &mut impl BufMut, moved: &[MovedBlock]) {
     put_count(out, moved.len());
-    for MovedBlock { block, data } in moved {
-        let (addr, crc) = data.unwrap_or((BlockAddr::NONE, Crc::default()));
-        out.put_u16_le(block.0);
-        out.put_u16_le(u16::from(data.is_some()));
-        out.put_u32_le(crc.0);
+    for MovedBlock { place, content, addr } in moved {
+        out.put_u16_le(*place);
+        coded::put_content(out, *content);
         out.put_u64_le(addr.0);
     }
 }
 
 pub(super) fn list(r: &mut Reader<'_>) -> Result<Vec<MovedBlock>, FormatError> {
     let moved = r.counted(LISTED_BYTES, listed)?;
-    if moved.is_sorted_by(|a, b| a.block < b.block) { Ok(moved) } else { Err(OUT_OF_ORDER) }
+    if moved.is_sorted_by(|a, b| a.place < b.place) { Ok(moved) } else { Err(OUT_OF_ORDER) }
 }
 
 fn listed(r: &mut Reader<'_>) -> Result<MovedBlock, FormatError> {
-    let (block, present, crc, addr) = (r.u16()?, r.u16()?, r.u32()?, BlockAddr(r.u64()?));
-    check_end(block.into())?;
-    let data = match (present, crc, addr.0) {
-        (0, 0, 0) => None,
-        (1, crc, 1..) if addr <= BlockAddr::MAX => Some((addr, Crc(crc))),
-        _ => return Err(FormatError::Invalid("a moved block neither present nor absent")),
-    };
-    Ok(MovedBlock { block: BlockIndex(block), data })
+    let (place, content, addr) = (r.u16()?, coded::content(r)?, BlockAddr(r.u64()?));
+    check_end(place.into())?;
+    if content.local().is_some() == addr.is_none() || addr > BlockAddr::MAX {
+        return Err(FormatError::Invalid("a moved block neither present nor absent"));
+    }
+    Ok(MovedBlock { place, content, addr })
 }
 
 pub(super) fn put_runs(out: &mut impl BufMut, moved: &[MovedBlock]) {
     let runs = || moved.chunk_by(MovedBlock::is_followed_by);
     put_count(out, runs().count());
     for run in runs() {
-        out.put_u16_le(run[0].block.0);
+        out.put_u16_le(run[0].place);
         out.put_u16_le(u16::try_from(run.len()).expect("a chunk's blocks"));
-        out.put_u64_le(run[0].data.map_or(BlockAddr::NONE, |(addr, _)| addr).0);
-        run.iter().filter_map(|moved| moved.data).for_each(|(_, crc)| out.put_u32_le(crc.0));
+        out.put_u64_le(run[0].run_address());
+        run.iter().filter_map(|moved| moved.content.crc()).for_each(|crc| out.put_u32_le(crc.0));
     }
 }
 
@@ -74,25 +106,28 @@ pub(super) fn runs(r: &mut Reader<'_>) -> Result<Vec<MovedBlock>, FormatError> {
         let (first, count, addr) = (r.u16()?, r.u16()?, r.u64()?);
         let last = u32::from(first) + u32::from(count.checked_sub(1).ok_or(FormatError::Invalid("an empty run"))?);
         check_end(last)?;
-        if moved.last().is_some_and(|before| before.block.0 >= first) {
+        if moved.last().is_some_and(|before| before.place >= first) {
             return Err(OUT_OF_ORDER);
         }
-        if addr > BlockAddr::MAX.0 - u64::from(count - 1) {
+        if addr < RUN_STRIPED && addr > BlockAddr::MAX.0 - u64::from(count - 1) {
             return Err(FormatError::Invalid("a moved block past the end of every disk"));
         }
         for nth in 0..count {
-            let data = match addr {
-                0 => None,
-                addr => Some((BlockAddr(addr + u64::from(nth)), Crc(r.u32()?))),
+            let (content, addr) = match addr {
+                0 => (Content::Zero, BlockAddr::NONE),
+                RUN_ELSEWHERE => (Content::Elsewhere(Crc(r.u32()?)), BlockAddr::NONE),
+                RUN_STRIPED => (Content::Striped(Crc(r.u32()?)), BlockAddr::NONE),
+                addr => (Content::Here(Crc(r.u32()?)), BlockAddr(addr + u64::from(nth))),
             };
-            moved.push(MovedBlock { block: BlockIndex(first + nth), data });
+            moved.push(MovedBlock { place: first + nth, content, addr });
         }
     }
     Ok(moved)
 }
 
+/// A chunk has at most half as many rows as blocks.
 fn check_end(block: u32) -> Result<(), FormatError> {
-    match block < BLOCKS_PER_CHUNK {
+    match block < BLOCKS_PER_CHUNK + BLOCKS_PER_CHUNK / 2 {
         true => Ok(()),
         false => Err(FormatError::Invalid("a block past the end of its chunk")),
     }

@@ -15,7 +15,9 @@ use ashlar_types::{
     AttachmentId, BlockIndex, BlockRange, ChunkId, ChunkIndex, ClusterId, Crc, Epoch, Generation, IdSet, LayerId, OpId,
     OpNumber, OsdId, PgId, PoolId, Seq, SessionId, StackRevision, Version, VolumeId,
 };
-use ashlar_wire::{BlockState, Change, JoinMeta, PushedBlock, RetryId, WriteMeta};
+use ashlar_wire::{
+    BlockState, Change, Coded, Content, Entry, JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta,
+};
 use bytes::BytesMut;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -107,6 +109,7 @@ fn records() -> Vec<Record> {
         Record::RaiseFloor { pg: PG, fences: fences() },
         Record::Join { pg: PG, meta: JoinMeta { fences: fences(), rolled_back: vec![(CHUNK, version(4, 14))] } },
         Record::Push {
+            stripes: PushedStripes::default(),
             pg: PG,
             chunk: CHUNK,
             from: version(3, 1),
@@ -133,9 +136,13 @@ fn records() -> Vec<Record> {
     ]
 }
 
+fn moved(place: u16, data: Option<(BlockAddr, Crc)>) -> MovedBlock {
+    let (addr, content) = data.map_or((BlockAddr::NONE, Content::Zero), |(addr, crc)| (addr, Content::Here(crc)));
+    MovedBlock { place, content, addr }
+}
+
 /// By itself: the golden batch is older.
 fn merge_record() -> Record {
-    let moved = |block, data| MovedBlock { block: BlockIndex(block), data };
     Record::PrepareMerge {
         pg: PG,
         write: write_meta(Change::Merge { from: LayerId(0x1121), at: version(4, 10) }),
@@ -282,6 +289,55 @@ fn chain_bytes_of(body: &CheckpointBody) -> Vec<u8> {
     bytes
 }
 
+/// A write, a push and a merge of an erasure-coded chunk, with every kind of content.
+fn coded_records() -> Vec<Record> {
+    let entry = |at, content| Entry { at: BlockIndex(at), content };
+    let contents = [Content::Zero, Content::Here(Crc(1)), Content::Elsewhere(Crc(2)), Content::Striped(Crc(3))];
+    let shards = vec![entry(4, Content::Zero), entry(511, Content::Here(Crc(4)))];
+    let stamped = |entry: &Entry| (version(4, 9), *entry);
+    let stripes =
+        PushedStripes { blocks: vec![stamped(&entry(9, contents[3]))], shards: shards.iter().map(stamped).collect() };
+    let blocks = (8..).zip(contents).map(|(at, content)| entry(at, content)).collect();
+    let range = BlockRange::new(BlockIndex(8), 4).expect("inside");
+    let write =
+        write_meta(Change::Coded(Box::new(Coded { range, blocks, shards, is_destage: true, leaves_clean: false })));
+    let (chunk, from, to, runs) = (write.chunk, write.prev, write.version, vec![Run::one(BlockAddr(700))]);
+    let remote = |place, content| MovedBlock { place, content, addr: BlockAddr::NONE };
+    let moved = vec![
+        remote(7, contents[2]),
+        remote(8, contents[3]),
+        remote(9, contents[3]),
+        moved(1535, Some((BlockAddr(9), Crc(5)))),
+    ];
+    let merge = write_meta(Change::Merge { from: LayerId(0x1121), at: version(4, 10) });
+    vec![
+        Record::Prepare { pg: PG, write, runs: vec![Run { first: BlockAddr(600), count: 2 }] },
+        Record::Push { pg: PG, chunk, from, to, blocks: vec![], stripes, ids: vec![], runs },
+        Record::PrepareMerge { pg: PG, write: merge, moved },
+    ]
+}
+
+fn coded_slots() -> [Slot; 2] {
+    [Slot::Elsewhere { crc: Crc(6), stamp: version(4, 9) }, Slot::Striped { crc: Crc(7), stamp: version(4, 9) }]
+}
+
+fn coded_bytes() -> Vec<u8> {
+    let mut bytes = bytes::BytesMut::new();
+    coded_records().iter().for_each(|record| record.encode(&mut bytes));
+    coded_slots().iter().for_each(|slot| bytes.extend_from_slice(&slot.encode()));
+    bytes.to_vec()
+}
+
+#[test]
+fn what_is_written_of_erasure_coded_chunks_is_read_back() {
+    let bytes = coded_bytes();
+    let mut rest = &bytes[..];
+    for record in coded_records() {
+        assert_eq!(Record::decode(&mut rest), Ok(record));
+    }
+    coded_slots().into_iter().for_each(|slot| assert_eq!(Slot::decode(&slot.encode()), Ok(slot)));
+}
+
 /// Bytes as hex, 32 to a line, without the zeroes at the end.
 fn hex(bytes: &[u8]) -> String {
     let end = bytes.iter().rposition(|b| *b != 0).map_or(0, |at| at + 1);
@@ -312,6 +368,7 @@ golden!(split_record_is_as_it_ever_was, "split_record-v1.hex", split_bytes());
 golden!(checkpoint_page_is_as_it_ever_was, "checkpoint_page-v1.hex", chain_bytes());
 golden!(superblock_with_changes_is_as_it_ever_was, "superblock-v2.hex", superblock_with_changes().encode());
 golden!(checkpoint_with_changes_is_as_it_ever_was, "checkpoint_page-v2.hex", chain_bytes_of(&body_with_changes()));
+golden!(coded_records_are_as_they_ever_were, "coded_records-v1.hex", coded_bytes());
 golden!(change_page_is_as_it_ever_was, "change_page-v1.hex", change_bytes());
 
 #[test]
@@ -517,9 +574,8 @@ fn a_merge_record_that_lists_its_blocks_is_read() {
 
 #[test]
 fn blocks_that_were_written_in_order_take_little_more_than_their_checksums() {
-    let moved: Vec<MovedBlock> = (0..1024u16)
-        .map(|block| MovedBlock { block: BlockIndex(block), data: Some((BlockAddr(700 + u64::from(block)), Crc(9))) })
-        .collect();
+    let moved: Vec<MovedBlock> =
+        (0..1024u16).map(|block| moved(block, Some((BlockAddr(700 + u64::from(block)), Crc(9))))).collect();
     let mut bytes = Vec::new();
     super::moved::put_runs(&mut bytes, &moved);
     assert_eq!(bytes.len(), 4 + 12 + 4 * 1024);

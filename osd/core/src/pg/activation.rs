@@ -6,13 +6,15 @@
 //! A3: below `min_size` what is kept stays undecided (R12).
 //! A4: a member that lost something durable never vetoes: it is taken out of `in_sync` first, unless it is the last.
 //!
+//! A5: in an erasure-coded PG "one" in A2 is `k`, and "the last" in A4 are the last `k` (EC4). Only a member that can tell leads them.
+//!
 //! The floor plays no part in A2: a write that every in-sync member holds may have been acknowledged, to whomever
 //! (docs/decisions/020-floor-does-not-veto.md).
 
 use super::primary::Primary;
 use super::{Pending, Pg, Role, promised};
 use crate::env::Env;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use crate::store::api::StoreOp;
 use ashlar_types::control::PgChange;
 use ashlar_types::view::Fences;
@@ -71,6 +73,7 @@ impl Pg {
 
     /// Goes on where an activation waits for time or for others.
     pub(super) fn drive_activation<P: Policy>(&mut self, env: &mut Env<P>) {
+        let is_among_last = self.scheme.is_some() && self.config.in_sync.len() <= self.in_sync_min();
         let Role::Activating(activation) = &mut self.role else { return };
         let epoch = activation.epoch;
         match &mut activation.stage {
@@ -95,6 +98,10 @@ impl Pg {
             Stage::Decisions { missing, .. } => {
                 let missing = missing.iter().copied().collect();
                 self.lose_patience(missing, env);
+            }
+            // A5: all of them may be damaged, and would use up the epochs by handing over at once.
+            Stage::Stuck { change: PgChange::Resign } if is_among_last && env.now < activation.since + PATIENCE => {
+                env.wake(self.id, activation.since + PATIENCE);
             }
             Stage::Stuck { change } => {
                 let change = *change;
@@ -184,15 +191,19 @@ impl Pg {
     }
 
     fn decide_if_all_reported<P: Policy>(&mut self, env: &mut Env<P>) {
-        let me = env.me();
+        let (me, in_sync_min) = (env.me(), self.in_sync_min());
+        let can_spare_one = self.config.in_sync.len() > in_sync_min;
         let Role::Activating(activation) = &mut self.role else { return };
         let Stage::Promises { reports, .. } = &mut activation.stage else { return };
-        if P::SKIP_RECONCILE {
+        if P::has(Bug::SkipReconcile) {
             reports.retain(|member, _| *member == me);
         } else if reports.len() < self.config.in_sync.len() {
             return;
         }
-        if !P::DAMAGED_TAIL_VETOES
+        if !can_spare_one {
+            reports.retain(|member, report| *member == me || !report.damaged);
+        }
+        if !P::has(Bug::DamagedTailVetoes)
             && let Some((member, _)) = reports.iter().find(|(m, r)| **m != me && r.damaged)
         {
             activation.stage = Stage::Stuck { change: PgChange::Remove(*member) };
@@ -200,9 +211,10 @@ impl Pg {
             return;
         }
         let reports = std::mem::take(reports);
-        let is_enough = self.config.in_sync.len() >= usize::from(self.config.min_size) || P::MIN_SIZE_AT_ADMISSION_ONLY;
+        let is_enough =
+            self.config.in_sync.len() >= usize::from(self.config.min_size) || P::has(Bug::MinSizeAtAdmissionOnly);
         let own_committed = |chunk| env.store.versions(self.id, chunk).committed;
-        let verdict = reconcile(me, &reports, is_enough, own_committed);
+        let verdict = reconcile(me, &reports, is_enough, in_sync_min.min(reports.len()), own_committed);
         let decisions = match verdict {
             Ok(decisions) => decisions,
             Err(lost) => {
@@ -214,9 +226,16 @@ impl Pg {
                 return;
             }
         };
+        if let Some(member) = torn(&reports, &decisions).filter(|_| in_sync_min > 1 && can_spare_one) {
+            activation.stage = Stage::Stuck { change: PgChange::Remove(member) };
+            return self.drive_activation(env);
+        }
         let decide = Decide { pg: self.id, epoch: self.config.epoch, decisions, fences: highest_fences(&reports) };
-        let missing: BTreeSet<OsdId> =
-            if P::SKIP_RECONCILE { BTreeSet::from([me]) } else { self.config.in_sync.iter().copied().collect() };
+        let missing: BTreeSet<OsdId> = if P::has(Bug::SkipReconcile) {
+            BTreeSet::from([me])
+        } else {
+            self.config.in_sync.iter().copied().collect()
+        };
         activation.stage = Stage::Decisions { decide: decide.clone(), missing };
         activation.since = env.now;
         let epoch = activation.epoch;
@@ -250,6 +269,7 @@ fn reconcile(
     me: OsdId,
     reports: &BTreeMap<OsdId, Report>,
     is_enough: bool,
+    good_min: usize,
     own_committed: impl Fn(ChunkId) -> Version,
 ) -> Result<Vec<Decision>, OsdId> {
     // Who has heard that a layer is retired has dropped its chunks; who has not will, with the decisions.
@@ -272,7 +292,7 @@ fn reconcile(
         let everyone_listed = views.len() == reports.len();
         let mut keep = committed;
         if everyone_listed {
-            while let Some(next) = next_kept(&views, keep) {
+            while let Some(next) = next_kept(&views, keep, good_min) {
                 keep = next;
             }
         } else if !views.iter().any(|(m, _)| *m == me) && own_committed(chunk) < committed {
@@ -290,16 +310,25 @@ fn reconcile(
     Ok(decisions)
 }
 
-/// A2: the write after `keep` that every member has, with good data at one of them.
-fn next_kept(views: &[(OsdId, &ReportedChunk)], keep: Version) -> Option<Version> {
+/// A2: the write after `keep` that every member has, with good data at `good_min` of them.
+fn next_kept(views: &[(OsdId, &ReportedChunk)], keep: Version, good_min: usize) -> Option<Version> {
     let candidates: BTreeSet<Version> = views
         .iter()
         .flat_map(|(_, c)| c.undecided.iter().filter(|w| w.prev == keep && w.version > keep).map(|w| w.version))
         .collect();
     candidates.into_iter().find(|version| {
         let copies: Vec<_> = views.iter().map(|(_, c)| c.undecided.iter().find(|w| w.version == *version)).collect();
-        copies.iter().all(Option::is_some) && copies.iter().flatten().any(|w| w.data_good)
+        copies.iter().all(Option::is_some) && copies.iter().flatten().filter(|w| w.data_good).count() >= good_min
     })
+}
+
+/// EC4: a member that has a write which is kept, and not its data. While it is in sync the stripe would have a shard less than it seems, and the next
+/// member that is absent for a moment would take the row along.
+fn torn(reports: &BTreeMap<OsdId, Report>, decisions: &[Decision]) -> Option<OsdId> {
+    let is_kept = |chunk, version| decisions.iter().any(|decision| decision.chunk == chunk && version <= decision.keep);
+    let is_torn =
+        |c: &ReportedChunk| c.undecided.iter().any(|write| !write.data_good && is_kept(c.chunk, write.version));
+    reports.iter().find(|(_, report)| report.chunks.iter().any(is_torn)).map(|(member, _)| *member)
 }
 
 fn highest_fences(reports: &BTreeMap<OsdId, Report>) -> Fences {
@@ -337,7 +366,7 @@ mod tests {
     fn decide(reports: Vec<Report>, is_enough: bool) -> Result<Vec<Decision>, OsdId> {
         let own = reports[0].chunks.first().map_or(Version::NONE, |c| c.committed);
         let reports = reports.into_iter().enumerate().map(|(i, r)| (OsdId(i as u32 + 1), r)).collect();
-        reconcile(OsdId(1), &reports, is_enough, |_| own)
+        reconcile(OsdId(1), &reports, is_enough, 1, |_| own)
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::write::{Merging, merge};
 use crate::ConnId;
 use crate::env::Env;
 use crate::net::Peer;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use ashlar_types::{BLOCK_BYTES, Crc};
 use ashlar_wire::{IoKind, IoReply, IoRequest, IoStatus, Message};
 use bytes::Bytes;
@@ -51,7 +51,7 @@ impl Pg {
         let old = merging.old.first().map(|(_, old)| old.clone()).unwrap_or_default();
         if !is_as_expected(&merging.queued.request, &old) {
             self.tell_difference(merging.queued, old, env);
-        } else if P::COMPARED_TOO_EARLY {
+        } else if P::has(Bug::ComparedTooEarly) {
             self.write_later(merging.queued, env);
         } else {
             self.propose(merge(merging), env);
@@ -90,7 +90,7 @@ impl Pg {
         self.end_begun(chunk, op, env);
     }
 
-    /// Plant `COMPARED_TOO_EARLY`: others come between.
+    /// Plant `ComparedTooEarly`: others come between.
     fn write_later<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
         let (chunk, request) = (queued.request.chunk, &mut queued.request);
         request.kind = IoKind::Write;

@@ -6,9 +6,9 @@ use super::Pg;
 use super::join::Join;
 use super::primary::{CreditLine, Proposal};
 use crate::env::Env;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use crate::store::Store;
-use ashlar_types::{Duration, Epoch, OsdId};
+use ashlar_types::{ChunkId, Duration, Epoch, OsdId};
 use ashlar_wire::{Change, CreditGrant, CreditRequest, IoStatus, Message, ReservedGrant, ReservedRequest};
 
 /// How many blocks of credit are asked for beyond what is needed: a few large writes' worth; where little is free only a small part of that, so
@@ -29,11 +29,71 @@ enum Refused {
     ForNow,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DestageCredit {
+    Taken,
+    /// Members are to answer first.
+    Asked,
+    /// This OSD has no room.
+    Refused,
+}
+
 impl Pg {
+    /// As [`Pg::take_credit`], for a destage of so many blocks. It may take what recovery may: a full pool must be able to free what was overwritten.
+    /// Who has to ask again has been overtaken by clients' writes; it asks for some ahead, or they would overtake it each time.
+    pub(super) fn take_destage_credit<P: Policy>(
+        &mut self,
+        chunk: ChunkId,
+        (blocks, pages): (u64, u64),
+        is_again: bool,
+        env: &mut Env<P>,
+    ) -> DestageCredit {
+        let (pg, me, epoch, space) = (self.id, env.me(), self.config.epoch, env.store.space());
+        if blocks == 0 {
+            // As for a zero.
+            let has_room = env.credit.available(space.free) >= pages || env.store.has_reserve_for(pages);
+            return if has_room { DestageCredit::Taken } else { DestageCredit::Refused };
+        }
+        let (in_sync, joiners) = self.participants(chunk, !P::has(Bug::WriteOnMissingChunk));
+        let everyone: Vec<OsdId> = in_sync.into_iter().chain(joiners).collect();
+        let ahead = if is_again { credit_ahead(env.open_space()) } else { 0 };
+        let Some(primary) = self.primary() else { return DestageCredit::Refused };
+        primary.credit_used_at = env.now;
+        let mut suffices = true;
+        for member in everyone.iter().filter(|member| **member != me) {
+            let line = primary.credit.entry(*member).or_default();
+            let (needed, wanted_total) = (line.used + blocks, line.used + blocks + ahead);
+            suffices &= line.granted >= needed;
+            if line.granted < needed && line.wanted < needed {
+                line.wanted = wanted_total;
+                env.send(pg, *member, Message::DestageRequest(ReservedRequest { pg, epoch, wanted_total }));
+            }
+        }
+        if !suffices {
+            return DestageCredit::Asked;
+        }
+        let own = primary.credit.entry(me).or_default();
+        if own.granted - own.used + env.credit.available(space.recovery) < blocks {
+            env.store.reclaim();
+            return DestageCredit::Refused;
+        }
+        own.granted = env.credit.request(pg, epoch, own.used + blocks, space.recovery);
+        everyone.iter().for_each(|member| primary.credit.entry(*member).or_default().used += blocks);
+        assert!(env.credit.spend(pg, epoch, blocks), "C1: own credit was just checked");
+        DestageCredit::Taken
+    }
+
+    pub(crate) fn on_destage_grant<P: Policy>(&mut self, from: OsdId, grant: &ReservedGrant, env: &mut Env<P>) {
+        if grant.granted_total < grant.wanted_total && grant.epoch == self.config.epoch {
+            self.on_destage_refused(env);
+        }
+        self.on_granted(from, grant.epoch, grant.granted_total, None, env);
+    }
+
     /// Takes blocks out of the credit of every participant, or asks those for more whose credit doesn't suffice.
     pub(super) fn take_credit<P: Policy>(&mut self, proposal: &Proposal, blocks: u64, env: &mut Env<P>) -> bool {
         let (pg, me, epoch, now) = (self.id, env.me(), self.config.epoch, env.now);
-        let (in_sync, joiners) = self.participants(proposal.request.chunk, !P::WRITE_ON_MISSING_CHUNK);
+        let (in_sync, joiners) = self.participants(proposal.request.chunk, !P::has(Bug::WriteOnMissingChunk));
         let everyone: Vec<OsdId> = in_sync.into_iter().chain(joiners).collect();
         let space = env.store.space();
         let (free, is_reserved) = (env.open_space(), env.is_reserved(&proposal.request));
@@ -109,6 +169,7 @@ impl Pg {
             return;
         }
         self.retry_uncredited(refused.map(|refused| (from, refused)), env);
+        self.go_on_destaging(env);
         self.drive_joins(env);
     }
 
@@ -138,6 +199,7 @@ impl Pg {
             Change::Write { range, .. } if env.is_reserved(&p.request) => {
                 Some(u64::from(range.count()) + Store::<P>::pages_of(*range))
             }
+            Change::Coded(coded) if env.is_reserved(&p.request) => Some(super::coded::cost_of::<P>(coded)),
             _ => None,
         };
         let mut need = first;
@@ -223,7 +285,7 @@ impl Pg {
             let is_reserved = env.is_reserved(&proposal.request);
             let blocks = self.cost_of(chunk, &proposal.change, env);
             let is_short = |line: Option<&CreditLine>| line.is_none_or(|l| l.granted - l.used < blocks);
-            let (in_sync, joiners) = self.participants(chunk, !P::WRITE_ON_MISSING_CHUNK);
+            let (in_sync, joiners) = self.participants(chunk, !P::has(Bug::WriteOnMissingChunk));
             let takes_part = |m: &OsdId| in_sync.contains(m) || joiners.contains(m);
             if self.is_fenced_off(&proposal, env) {
                 continue;

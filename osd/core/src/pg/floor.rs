@@ -13,7 +13,7 @@
 use super::primary::{MEMBER_PATIENCE, Queued, judge_floor, refusal};
 use super::{Pending, Pg};
 use crate::env::Env;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use crate::store::api::StoreOp;
 use ashlar_types::view::{Barrier, Floor};
 use ashlar_types::{Duration, Epoch, LayerId, OsdId, StackRevision, Tick, VolumeId};
@@ -74,11 +74,15 @@ impl FloorOp {
     }
 
     /// Whether a write is older than the floor: of a fenced attachment, or of an older stack; what was admitted before the barrier was
-    /// known is all of that. A merge must be decided in any case: the layer below may be dropped with the floor.
+    /// known is all of that. A merge must be decided in any case: the layer below may be dropped with the floor. A destage names no
+    /// volume, and matters only where its layer goes.
     fn outdates(&self, write: &WriteMeta) -> bool {
         let floor = &self.barrier.floor;
         let is_outdated =
             || self.raises_stack || write.change.is_merge() || floor.fences(write.attachment, write.generation);
+        if write.change.is_destage() {
+            return self.retires_layer(write.chunk.layer);
+        }
         write.volume == self.barrier.volume && is_outdated()
     }
 
@@ -114,7 +118,7 @@ impl Pg {
             let known = env.store.pg(pg).and_then(|s| s.fences.floors.get(&barrier.volume)).map(|f| f.stack_revision);
             let is_new = barrier.floor.stack_revision > known.unwrap_or_default().max(StackRevision::FIRST);
             let raises_stack = is_new || raising.contains(&barrier.volume);
-            if P::FLOOR_SKIPPED {
+            if P::has(Bug::FloorSkipped) {
                 env.barrier_passed(barrier.id, pg);
                 continue;
             }

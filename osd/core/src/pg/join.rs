@@ -8,15 +8,17 @@
 //! J4: a merge that is undecided here reaches the member undecided too, behind the chunk below. One that had committed it already would
 //!     be pushed the chunk below, and keep it for good.
 
+use super::coded::runs_of;
 use super::primary::{InFlight, Primary};
 use super::{Pending, Pg};
 use crate::env::Env;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::{BlockIndex, BlockRange, BootId, ChunkId, Duration, Epoch, OsdId, Tick, Version};
 use ashlar_wire::{
-    BlockState, Change, JoinChunks, JoinMeta, JoinStart, Message, Outcome, Prepare, Push, Pushed, PushedBlock,
+    CodedPush, Content, Entry, JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed, PushedBlock,
+    PushedStripes,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,12 +65,15 @@ struct Sent {
     to: Version,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Reading {
     from: Version,
     to: Version,
     blocks: Vec<PushedBlock>,
     data: BTreeMap<BlockIndex, Bytes>,
+    /// Erasure-coded: the blocks that are in stripes, and the member's shards of all rows that are newer than what it has.
+    striped: Vec<(Version, Entry)>,
+    shards: BTreeMap<BlockIndex, (Version, Content, Bytes)>,
     /// Reads of this attempt that have not ended; those of an earlier one are passed over.
     awaited: BTreeSet<Token>,
 }
@@ -291,7 +296,7 @@ impl Pg {
             let is_done = matches!(join.stage, Stage::Pushing)
                 && join.todo.is_empty()
                 && join.slots() == 0
-                && (!lacks_adopted || P::JOINER_NOT_AWAITED);
+                && (!lacks_adopted || P::has(Bug::JoinerNotAwaited));
             if is_done {
                 if primary.pending_add.insert(member) {
                     self.await_floors_of(member, env);
@@ -360,9 +365,7 @@ impl Pg {
             self.send_drop(member, chunk, from, env);
             return true;
         }
-        let blocks = vec![];
-        join.reading
-            .insert(chunk, Reading { from, to: committed, blocks, data: BTreeMap::new(), awaited: BTreeSet::new() });
+        join.reading.insert(chunk, Reading { from, to: committed, ..Reading::default() });
         primary.chunks.entry(chunk).or_default().pinned += 1;
         if from == committed {
             return self.finish_push(member, chunk, env);
@@ -385,14 +388,21 @@ impl Pg {
         outcome: ReadOutcome,
         env: &mut Env<P>,
     ) {
-        let (pg, chunk) = (self.id, outcome.chunk);
+        let (pg, chunk, is_coded) = (self.id, outcome.chunk.owner(), self.scheme.is_some());
         let Some(join) = self.join_of(member, epoch, number) else { return };
         let Some(reading) = join.reading.get_mut(&chunk).filter(|r| r.awaited.contains(&token)) else { return };
-        reading.awaited.clear();
+        reading.awaited.remove(&token);
         if !outcome.bad.is_empty() {
             // What this primary's index said of the chunk is lost: it cannot bring anybody back.
             self.on_unreadable(member, &outcome, env);
             return;
+        }
+        if outcome.chunk.is_shards() {
+            // A row none of whose blocks is in its stripe any more needs no shard; the others get theirs when they are made.
+            for (row, stamp, _) in outcome.contents().filter(|(_, stamp, _)| *stamp > reading.from) {
+                reading.shards.entry(row).or_insert((stamp, Content::Zero, Bytes::new()));
+            }
+            return self.finish_push_when_read(member, chunk, env);
         }
         if outcome.committed != reading.to {
             // Nothing commits while the chunk is pinned (J1), but its layer may have been retired: the member is told so too.
@@ -401,23 +411,67 @@ impl Pg {
             env.wake(pg, env.now);
             return;
         }
-        reading.blocks = outcome
-            .range
-            .iter()
-            .zip(&outcome.states)
-            .filter(|(_, state)| state.stamp > reading.from)
-            .map(|(block, state)| PushedBlock { block, state: *state })
-            .collect();
-        let runs = present_runs(&reading.blocks);
-        if runs.is_empty() {
-            self.finish_push(member, chunk, env);
-            return;
-        }
-        for run in runs {
-            let token = env.read(pg, chunk, run, ReadKind::Data, Pending::PushData { epoch, member, join: number });
-            if let Some(reading) = join_reading(self.primary(), member, chunk) {
-                reading.awaited.insert(token);
+        for (block, stamp, content) in outcome.contents().filter(|(_, stamp, _)| *stamp > reading.from) {
+            match content {
+                Content::Striped(_) => reading.striped.push((stamp, Entry { at: block, content })),
+                _ => reading.blocks.push(PushedBlock { block, state: outcome.state(block) }),
             }
+        }
+        for run in runs_of(reading.blocks.iter().filter(|b| b.state.crc.is_some()).map(|b| b.block)) {
+            let pending = Pending::PushData { epoch, member, join: number };
+            reading.awaited.insert(env.read(pg, chunk, run, ReadKind::Data, pending));
+        }
+        if !is_coded {
+            return self.finish_push_when_read(member, chunk, env);
+        }
+        let pending = Pending::PushStates { epoch, member, join: number };
+        let (striped, rebuilt) = (reading.striped.clone(), env.new_token());
+        reading.awaited.extend([rebuilt, env.read(pg, chunk.shards(), BlockRange::WHOLE, ReadKind::States, pending)]);
+        self.rebuild_for_join(rebuilt, (member, number), chunk, &striped, env);
+    }
+
+    /// The member's shards are made; `None`: too few of the others are good.
+    pub(super) fn on_push_shards<P: Policy>(
+        &mut self,
+        token: Token,
+        member: OsdId,
+        number: u32,
+        chunk: ChunkId,
+        shards: Option<Vec<(Version, Entry, Bytes)>>,
+        env: &mut Env<P>,
+    ) {
+        let pg = self.id;
+        let Some(join) = self.join_of(member, self.config.epoch, number) else { return };
+        let Some(reading) = join.reading.get_mut(&chunk).filter(|r| r.awaited.contains(&token)) else { return };
+        reading.awaited.remove(&token);
+        match shards {
+            _ if env.store.versions(pg, chunk).committed != reading.to => {
+                self.finish_push_when_read(member, chunk, env)
+            }
+            Some(shards) => {
+                reading.shards.extend(shards.into_iter().map(|(stamp, e, data)| (e.at, (stamp, e.content, data))));
+                self.finish_push_when_read(member, chunk, env);
+            }
+            None => {
+                if self.put_off_push(member, chunk, env) {
+                    env.warn(format!(
+                        "{pg}: rows of {chunk} cannot be read: {member} cannot join before they are good"
+                    ));
+                }
+                self.drive_joins(env);
+            }
+        }
+    }
+
+    fn finish_push_when_read<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) {
+        let (pg, is_coded) = (self.id, self.scheme.is_some());
+        let Some(reading) = join_reading(self.primary(), member, chunk) else { return };
+        if is_coded && env.store.versions(pg, chunk).committed != reading.to {
+            // Its layer was retired meanwhile.
+            self.cancel_push(member, chunk, false, env);
+            env.wake(pg, env.now);
+        } else if reading.awaited.is_empty() {
+            self.finish_push(member, chunk, env);
         }
     }
 
@@ -445,21 +499,13 @@ impl Pg {
         }
         reading.data.extend(outcome.range.iter().zip(outcome.data));
         reading.awaited.remove(&token);
-        if reading.awaited.is_empty() {
-            self.finish_push(member, chunk, env);
-        }
+        self.finish_push_when_read(member, chunk, env);
     }
 
     /// A chunk cannot be read here. The member gets every other chunk first, and this one when it is repaired, or written anew.
     fn on_unreadable<P: Policy>(&mut self, member: OsdId, outcome: &ReadOutcome, env: &mut Env<P>) {
-        let (pg, now, chunk) = (self.id, env.now, outcome.chunk);
-        self.cancel_push(member, chunk, true, env);
-        let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return };
-        let (tries, at) = join.unreadable.entry(chunk).or_default();
-        let again = now + Duration::from_micros(UNREADABLE_AGAIN.as_micros() << (*tries).min(UNREADABLE_DOUBLINGS_MAX));
-        *tries += 1;
-        *at = again;
-        let is_first = *tries == 1;
+        let (pg, chunk) = (self.id, outcome.chunk.owner());
+        let is_first = self.put_off_push(member, chunk, env);
         if is_first {
             let blocks = outcome.bad.len();
             env.warn(format!(
@@ -468,8 +514,19 @@ impl Pg {
         }
         let waiting = if is_first { super::repair::Waiting::Joiner } else { super::repair::Waiting::Nobody };
         self.repair_for(waiting, outcome, env);
-        env.wake(pg, again);
         self.drive_joins(env);
+    }
+
+    /// Returns whether that is for the first time.
+    fn put_off_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) -> bool {
+        let pg = self.id;
+        self.cancel_push(member, chunk, true, env);
+        let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return false };
+        let (tries, at) = join.unreadable.entry(chunk).or_default();
+        *at = env.now + Duration::from_micros(UNREADABLE_AGAIN.as_micros() << (*tries).min(UNREADABLE_DOUBLINGS_MAX));
+        *tries += 1;
+        env.wake(pg, *at);
+        *tries == 1
     }
 
     /// Gives up what was read of a chunk for a member, before it was sent; `again`: the chunk is pushed later.
@@ -500,29 +557,32 @@ impl Pg {
         let Some(primary) = self.primary() else { return false };
         let Some(join) = primary.joins.get_mut(&member) else { return false };
         let Some(reading) = join.reading.remove(&chunk) else { return false };
-        let Reading { from, to, blocks, data, .. } = reading;
+        let Reading { from, to, blocks, data, striped, shards, .. } = reading;
         join.unreadable.remove(&chunk);
         if from == to {
             env.release_push_slots(1);
         } else {
             join.sent.insert(chunk, Sent { from, to });
-            let payload = super::read::join_pieces(data.into_values().collect());
+            let entries = shards.iter().map(|(at, (stamp, content, _))| (*stamp, Entry { at: *at, content: *content }));
+            let stripes = PushedStripes { blocks: striped, shards: entries.collect() };
+            let pieces = data.into_values().chain(shards.into_values().map(|(.., data)| data));
+            let payload = super::read::join_pieces(pieces.collect());
             env.perf.on_push(env.now);
             env.pace.charge(payload.len(), env.now);
             let ids = env.store.ids_of(pg, chunk);
             let ids = ids.into_iter().filter(|id| id.version <= to).collect();
             let push = Push { pg, epoch, join: join.number, chunk, from, to, blocks, ids, payload };
-            env.net.send(member, Message::Push(push), env.now, &mut env.actions);
+            let message =
+                if stripes.is_empty() { Message::Push(push) } else { Message::CodedPush(CodedPush { push, stripes }) };
+            env.net.send(member, message, env.now, &mut env.actions);
         }
         if let Some(ops) = primary.chunks.get_mut(&chunk) {
             for in_flight in &mut ops.chain {
-                if !P::JOINER_NOT_AWAITED {
+                if !P::has(Bug::JoinerNotAwaited) {
                     in_flight.waiting.insert(member);
                     in_flight.since = env.now;
                 }
-                let InFlight { write, payload, .. } = in_flight;
-                let prepare = Prepare { pg, epoch, write: write.clone(), payload: payload.clone() };
-                env.net.send(member, Message::Prepare(prepare), env.now, &mut env.actions);
+                env.net.send(member, in_flight.prepare_for(member, pg, epoch), env.now, &mut env.actions);
             }
         }
         self.unpin(chunk, env);
@@ -534,15 +594,7 @@ impl Pg {
     fn credit_for_chain<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) -> bool {
         let Some(primary) = self.primary() else { return false };
         let chain = primary.chunks.get(&chunk).into_iter().flat_map(|c| &c.chain);
-        let blocks: u64 = chain
-            .map(|w| {
-                if matches!(w.write.change, Change::Write { .. }) {
-                    u64::from(w.write.change.range().count())
-                } else {
-                    0
-                }
-            })
-            .sum();
+        let blocks = chain.map(|w| w.share_of(member).0.change.local_blocks() as u64).sum();
         let line = primary.credit.entry(member).or_default();
         let suffices = line.granted - line.used >= blocks;
         if suffices {
@@ -566,7 +618,8 @@ impl Pg {
         let Some(join) = self.join_of(member, epoch, number) else { return };
         join.heard = now;
         let Some(sent) = join.sent.get(&chunk).copied().filter(|sent| sent.to == to) else { return };
-        let is_planted = P::WRITE_ON_MISSING_CHUNK && matches!(outcome, Outcome::Mismatch { newest } if newest >= to);
+        let is_planted =
+            P::has(Bug::WriteOnMissingChunk) && matches!(outcome, Outcome::Mismatch { newest } if newest >= to);
         match outcome {
             Outcome::Ok => {}
             _ if is_planted => {}
@@ -601,21 +654,4 @@ impl Pg {
 
 fn join_reading(primary: Option<&mut Primary>, member: OsdId, chunk: ChunkId) -> Option<&mut Reading> {
     primary?.joins.get_mut(&member)?.reading.get_mut(&chunk)
-}
-
-/// Runs of neighbouring blocks that carry data.
-fn present_runs(blocks: &[PushedBlock]) -> Vec<BlockRange> {
-    let mut runs: Vec<BlockRange> = Vec::new();
-    for PushedBlock { block, state: BlockState { crc, .. } } in blocks {
-        if crc.is_none() {
-            continue;
-        }
-        match runs.last_mut() {
-            Some(run) if run.end() == block.0 => {
-                *run = BlockRange::new(run.first(), run.count() + 1).expect("blocks of one chunk");
-            }
-            _ => runs.push(BlockRange::new(*block, 1).expect("a block of the chunk")),
-        }
-    }
-    runs
 }

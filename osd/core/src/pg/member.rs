@@ -4,17 +4,18 @@
 use super::{Pending, Pg, Withheld, payload_matches, promised};
 use crate::ConnId;
 use crate::env::Env;
+use crate::format::log_record::pushed_crcs;
 use crate::pace::Receipt;
 use crate::perf::{Job, Lap, Stopwatch};
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use crate::store::Store;
 use crate::store::api::{ReadKind, StoreOp};
 use ashlar_types::view::Fences;
 use ashlar_types::{BLOCK_BYTES, BlockRange, ChunkId, Epoch, OsdId, Version};
 use ashlar_wire::{
     Change, Commit, CreditGrant, CreditRequest, Decide, Decided, FloorRaised, JoinChunks, JoinMeta, JoinStart, Message,
-    Outcome, Prepare, Prepared, Promise, PromiseReply, Push, Pushed, RaiseFloor, Report, ReportedChunk, ReportedWrite,
-    ReservedGrant, ReservedRequest,
+    Outcome, Prepare, Prepared, Promise, PromiseReply, Push, Pushed, PushedStripes, RaiseFloor, Report, ReportedChunk,
+    ReportedWrite, ReservedGrant, ReservedRequest,
 };
 use std::collections::BTreeMap;
 
@@ -22,6 +23,8 @@ use std::collections::BTreeMap;
 const JOIN_PAGE: usize = 4096;
 /// How much of what a PG refuses goes into one record of the log: a few tens of KiB.
 const FENCES_PER_RECORD: usize = 1024;
+/// Index pages of an erasure-coded chunk and its shards.
+const CODED_PAGES_MAX: u64 = 6;
 
 impl Pg {
     /// R1, R3, R8, R9: logs a write as prepared, or says why not.
@@ -68,7 +71,7 @@ impl Pg {
         env: &mut Env<P>,
     ) -> Result<(), Outcome> {
         let promised = promised(env, self.id);
-        if epoch != promised && !(P::STALE_EPOCH_ACCEPTED && epoch < promised) {
+        if epoch != promised && !(P::has(Bug::StaleEpochAccepted) && epoch < promised) {
             return Err(Outcome::WrongEpoch { promised });
         }
         let newest = env.store.versions(self.id, write.chunk).newest;
@@ -80,7 +83,7 @@ impl Pg {
             });
         }
         if write.prev != newest {
-            if !P::WRITE_ON_MISSING_CHUNK && !P::STALE_EPOCH_ACCEPTED {
+            if !P::has(Bug::WriteOnMissingChunk) && !P::has(Bug::StaleEpochAccepted) {
                 return Err(Outcome::Mismatch { newest });
             }
             write.prev = newest;
@@ -88,6 +91,11 @@ impl Pg {
         match &write.change {
             Change::Write { range, crcs } => {
                 if crcs.len() != usize::from(range.count()) || !payload_matches(payload, crcs) {
+                    return Err(Outcome::BadChecksum);
+                }
+            }
+            Change::Coded(coded) => {
+                if !payload_matches(payload, &coded.local_crcs().collect::<Vec<_>>()) {
                     return Err(Outcome::BadChecksum);
                 }
             }
@@ -206,7 +214,7 @@ impl Pg {
         self.yield_to(&promise.config, env);
         self.joining = None;
         env.credit.begin_epoch(self.id, epoch);
-        if P::LATE_PREPARE_AFTER_REPORT {
+        if P::has(Bug::LatePrepareAfterReport) {
             self.answer_promise(conn, promise.clone(), env);
             env.store(self.id, StoreOp::Promise { pg: self.id, epoch }, Pending::Nothing);
             return;
@@ -236,7 +244,7 @@ impl Pg {
         }
         for prepared in env.store.prepared(self.id) {
             let write = &prepared.write;
-            if P::LATE_PREPARE_AFTER_REPORT && self.preparing.contains_key(&(write.chunk, write.version)) {
+            if P::has(Bug::LatePrepareAfterReport) && self.preparing.contains_key(&(write.chunk, write.version)) {
                 continue;
             }
             let reported = chunks.entry(write.chunk).or_insert_with(|| ReportedChunk {
@@ -293,7 +301,10 @@ impl Pg {
             .filter(|p| {
                 !p.data_good && commit.iter().any(|(chunk, to)| *chunk == p.write.chunk && p.write.version <= *to)
             })
-            .map(|p| (p.write.chunk, p.write.change.range()))
+            .flat_map(|p| {
+                let shards = matches!(p.write.change, Change::Coded(_)).then(|| p.write.chunk.shards());
+                [(p.write.chunk, p.write.change.range())].into_iter().chain(shards.map(|s| (s, BlockRange::WHOLE)))
+            })
             .collect();
         if !commit.is_empty() || !rollback.is_empty() || !rolled_back.is_empty() {
             env.store(self.id, StoreOp::Resolve { pg: self.id, commit, rollback, rolled_back }, Pending::Nothing);
@@ -408,17 +419,17 @@ impl Pg {
     }
 
     /// R8: one chunk, once, only upward, from exactly what this member has.
-    pub(crate) fn on_push<P: Policy>(&mut self, conn: ConnId, push: Push, env: &mut Env<P>) {
+    pub(crate) fn on_push<P: Policy>(&mut self, conn: ConnId, push: Push, stripes: PushedStripes, env: &mut Env<P>) {
         let Push { pg, epoch, join, chunk, from, to, blocks, ids, payload } = push;
         let answer = |outcome| Message::Pushed(Pushed { pg, epoch, join, chunk, to, outcome });
         let versions = env.store.versions(pg, chunk);
         let promised = promised(env, pg);
-        let crcs: Vec<_> = blocks.iter().filter_map(|b| b.state.crc).collect();
+        let crcs: Vec<_> = pushed_crcs(&blocks, &stripes).collect();
         let range = blocks
             .first()
             .zip(blocks.last())
             .and_then(|(first, last)| BlockRange::new(first.block, (last.block.0 + 1).checked_sub(first.block.0)?));
-        let pages = range.map_or(0, Store::<P>::pages_of);
+        let pages = if stripes.is_empty() { range.map_or(0, Store::<P>::pages_of) } else { CODED_PAGES_MAX };
         let is_retired = env.store.pg(pg).is_some_and(|s| s.fences.retired.contains(chunk.layer));
         let refused = if is_retired {
             Some(Outcome::Missing)
@@ -442,7 +453,7 @@ impl Pg {
         let op = if to == Version::NONE {
             StoreOp::DropChunk { pg, chunk }
         } else {
-            StoreOp::Push { pg, chunk, from, to, blocks, ids, payload }
+            StoreOp::Push { pg, chunk, from, to, blocks, stripes, ids, payload }
         };
         env.store(pg, op, Pending::Pushed(Box::new(receipt)));
     }
@@ -474,6 +485,21 @@ impl Pg {
         let is_reclaiming = granted_total < wanted_total && env.store.reclaim();
         let grant = ReservedGrant { pg, epoch, wanted_total, granted_total, is_reclaiming };
         env.reply(conn, Message::ReservedGrant(grant));
+    }
+
+    pub(crate) fn on_destage_request<P: Policy>(&mut self, conn: ConnId, request: ReservedRequest, env: &mut Env<P>) {
+        let ReservedRequest { pg, epoch, wanted_total } = request;
+        if epoch != promised(env, pg) {
+            // As above.
+            return;
+        }
+        let mut granted_total = env.credit.request(pg, epoch, 0, 0);
+        // All or nothing: what a destage can't use, clients would take out of the reserve.
+        if granted_total + env.credit.available(env.store.space().recovery) >= wanted_total {
+            granted_total = env.credit.request(pg, epoch, wanted_total, env.store.space().recovery);
+        }
+        let is_reclaiming = granted_total < wanted_total && env.store.reclaim();
+        env.reply(conn, Message::DestageGrant(ReservedGrant { pg, epoch, wanted_total, granted_total, is_reclaiming }));
     }
 
     /// Who joins is recovered: what else its chunks take comes from the same part of the reserve.

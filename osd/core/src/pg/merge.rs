@@ -16,7 +16,7 @@ use super::primary::{InFlight, ReadOp};
 use super::repair::Waiting;
 use super::{Pending, Pg, Role};
 use crate::env::Env;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use crate::store::api::{MergeRefusal, StoreOp, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::view::Merge;
@@ -41,8 +41,8 @@ const CLIENTS_LATELY: Duration = Duration::from_millis(1000);
 const TELL_AGAIN: Duration = Duration::from_millis(300);
 /// How long a member may leave a merge unanswered: it may have to read eight index pages, or wait for a checkpoint.
 pub(super) const MERGE_PATIENCE: Duration = Duration::from_millis(6000);
-/// Merges are nobody's requests.
-const NO_OP: OpId = OpId { session: SessionId(0), number: OpNumber(0) };
+/// Merges and destages are nobody's requests.
+pub(super) const NO_OP: OpId = OpId { session: SessionId(0), number: OpNumber(0) };
 
 /// What a primary merges.
 #[derive(Debug, Default)]
@@ -67,6 +67,16 @@ impl Merges {
     pub(super) fn has_slot(&self) -> bool {
         self.now.is_some()
     }
+
+    /// Whether the chunk is about to be taken over by the one above it.
+    pub(super) fn is_taking(&self, chunk: ChunkId) -> bool {
+        self.now.as_ref().is_some_and(|op| op.lower == chunk)
+    }
+
+    /// Writes are held for a merge that has not begun.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.now.as_ref().is_some_and(|op| !op.has_begun)
+    }
 }
 
 impl Pg {
@@ -83,7 +93,8 @@ impl Pg {
         primary.merges.told.retain(|id, _| wanted.iter().any(|m| m.id == *id));
         if let Some(op) = &primary.merges.now {
             let is_wanted = wanted.iter().any(|m| m.from == op.lower.layer && m.into == op.upper.layer);
-            if !op.has_begun && (!is_wanted || op.since + HOLD_MAX <= now) {
+            let is_overdue = op.since + HOLD_MAX <= now && !primary.destage.is_running();
+            if !op.has_begun && (!is_wanted || is_overdue) {
                 self.put_off_merge(env);
             } else {
                 self.begin_held_merge(env);
@@ -94,7 +105,7 @@ impl Pg {
             if !self.is_barred(merge.volume) {
                 match next_chunk(pg, merge.from, env) {
                     None => self.tell_merged(merge.id, env),
-                    Some(_) if P::LAYER_PURGED_EARLY => self.tell_merged(merge.id, env),
+                    Some(_) if P::has(Bug::LayerPurgedEarly) => self.tell_merged(merge.id, env),
                     Some(lower) if self.start_merge(&merge, lower, env) => break,
                     Some(_) => {}
                 }
@@ -125,6 +136,9 @@ impl Pg {
         let (pg, now) = (self.id, env.now);
         if !self.may_merge::<P>() {
             return false;
+        }
+        if self.destages_before_merge(lower, env) {
+            return true;
         }
         let Some(primary) = self.primary() else { return false };
         if primary.merges.rest_until > now {
@@ -159,6 +173,9 @@ impl Pg {
         let versions = env.store.versions(pg, lower);
         if versions.committed != versions.newest || versions.newest == Version::NONE {
             return self.put_off_merge(env);
+        }
+        if !self.share_no_row(upper, lower, env) {
+            return;
         }
         let prev = env.store.versions(pg, upper).newest;
         let Some(version) = prev.successor(epoch) else {
@@ -199,6 +216,7 @@ impl Pg {
             telling,
             watch: None,
             sent,
+            spread: None,
         };
         primary.chunks.entry(upper).or_default().chain.push_back(in_flight);
         if let Some(op) = &mut primary.merges.now {
@@ -208,7 +226,7 @@ impl Pg {
     }
 
     /// What was under way on the chunk did not end, or is not wanted any more: its writes go on.
-    fn put_off_merge<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(super) fn put_off_merge<P: Policy>(&mut self, env: &mut Env<P>) {
         let until = env.now + PUT_OFF;
         let Some(primary) = self.primary() else { return };
         primary.merges.rest_until = until;
@@ -230,9 +248,10 @@ impl Pg {
     /// A merge is committed, in this primary's memory at least, before anything else is done.
     pub(super) fn on_merged<P: Policy>(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env<P>) {
         let now = env.now;
-        if !P::READ_ACROSS_MERGE {
+        if !P::has(Bug::ReadAcrossMerge) {
             self.begin_reads_anew(lower);
         }
+        self.note_merged(upper, lower, env);
         for waiting in self.repairs.take_chunk(lower) {
             self.go_on_with(waiting, env);
         }
@@ -336,10 +355,14 @@ impl Pg {
 
     /// M4
     fn is_given_up<P: Policy>(&self, layer: LayerId, env: &Env<P>) -> bool {
+        self.is_retiring(layer, env) || env.view.merges.iter().any(|merge| merge.from == layer)
+    }
+
+    /// Whether its chunks are dropped, or about to be.
+    pub(super) fn is_retiring<P: Policy>(&self, layer: LayerId, env: &Env<P>) -> bool {
         let Role::Active(primary) = &self.role else { return true };
         env.store.pg(self.id).is_some_and(|s| s.fences.retired.contains(layer))
             || primary.floors.values().any(|floor| floor.retires_layer(layer))
-            || env.view.merges.iter().any(|merge| merge.from == layer)
     }
 
     /// Whether a member must hear of commits before anything else: of a merge's predecessors, or before what it has merged is dropped.

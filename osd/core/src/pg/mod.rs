@@ -1,11 +1,12 @@
 //! One placement group on one OSD (design.md §5). Every member answers the primary (`member`); one of them, by the configuration,
 //! is the primary: it first settles what is undecided (`activation`, R4), then serves (`primary`, `write`, `read`), brings
-//! back members (`join`, R8) and passes barriers (`floor`).
+//! back members (`join`, R8) and passes barriers (`floor`). What is different in an erasure-coded one is in `coded`.
 //!
 //! P1: a PG acts as primary only in the newest configuration it knows, in which it is named with this boot (R7).
 //! P2: what a primary does ends with its epoch: a newer configuration drops the whole role; clients ask again.
 
 mod activation;
+mod coded;
 mod compare;
 mod credit;
 mod floor;
@@ -27,19 +28,21 @@ use crate::ConnId;
 use crate::env::{DigestRead, Env};
 use crate::pace::{Need, Receipt};
 use crate::perf::Stopwatch;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use crate::splitting;
-use crate::store::api::ReadOutcome;
+use crate::store::api::{ReadOutcome, Token};
 use activation::Activation;
 use ashlar_types::control::PgChange;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BlockIndex, ChunkId, Crc, Epoch, OpId, OsdId, PgId, Version};
-use ashlar_wire::{FetchRequest, IoStatus, Message, Outcome, Promise};
+use ashlar_wire::{FetchRequest, IoStatus, Message, Outcome, Promise, ShardRequest};
+use coded::{Gathers, Scheme};
 pub(crate) use layers::Form;
 use primary::Primary;
 pub(crate) use primary::refusal;
 use repair::Repairs;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// What a completion of the store means to its PG.
 #[derive(Clone, Debug)]
@@ -131,6 +134,28 @@ pub(crate) enum Pending {
     },
     /// Scrub reads.
     Digest(DigestRead),
+    /// What another member gathers, or this one.
+    Shards {
+        conn: Option<ConnId>,
+        request: ShardRequest,
+    },
+    /// The index or the data of what is destaged.
+    Destage {
+        epoch: Epoch,
+    },
+}
+
+impl Pending {
+    /// Of a read by a primary that needs the blocks wherever they are.
+    fn epoch_of_data_read(&self) -> Option<Epoch> {
+        match self {
+            Pending::ClientRead { epoch }
+            | Pending::Merge { epoch, .. }
+            | Pending::PushData { epoch, .. }
+            | Pending::Destage { epoch } => Some(*epoch),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -166,6 +191,9 @@ pub(crate) struct Pg {
     /// Something of this PG that was durable is lost on this disk: it cannot tell what it had (R4), until a join has brought it back.
     in_doubt: bool,
     repairs: Repairs,
+    /// `None`: it is replicated, or the view has not told of it yet.
+    scheme: Option<Arc<Scheme>>,
+    gathers: Gathers,
 }
 
 impl Pg {
@@ -181,6 +209,8 @@ impl Pg {
             joining: None,
             in_doubt,
             repairs: Repairs::default(),
+            scheme: None,
+            gathers: Gathers::default(),
         }
     }
 
@@ -208,9 +238,9 @@ impl Pg {
         self.leave_in_doubt(env);
     }
 
-    /// R4: who cannot tell leaves `in_sync`, unless it is the last.
+    /// R4: who cannot tell leaves `in_sync`, unless it is among the last.
     fn leave_in_doubt<P: Policy>(&mut self, env: &mut Env<P>) {
-        if self.in_doubt && self.config.in_sync.len() > 1 && self.config.is_in_sync(env.me()) {
+        if self.in_doubt && self.config.in_sync.len() > self.in_sync_min() && self.config.is_in_sync(env.me()) {
             let is_primary = !matches!(self.role, Role::Follower);
             let change = if is_primary { PgChange::Resign } else { PgChange::Remove(env.me()) };
             env.ask(self.id, self.config.epoch, change);
@@ -219,6 +249,16 @@ impl Pg {
 
     pub(crate) fn is_active(&self) -> bool {
         matches!(self.role, Role::Active(_))
+    }
+
+    /// Of an erasure-coded PG that this OSD leads.
+    pub(crate) fn overlay_blocks(&self) -> Option<u64> {
+        let Role::Active(primary) = &self.role else { return None };
+        self.scheme.as_ref().map(|_| primary.destage.overlay_blocks())
+    }
+
+    pub(crate) fn is_destaged(&self) -> bool {
+        !matches!(&self.role, Role::Active(primary) if !primary.destage.is_done())
     }
 
     /// The configuration in the view may be newer, or other OSDs may have come or gone.
@@ -234,6 +274,7 @@ impl Pg {
         } else if newer.epoch < self.config.epoch {
             return;
         }
+        self.take_coding(env);
         if begins && self.is_mine(env) {
             self.begin_activation(env);
         }
@@ -247,7 +288,7 @@ impl Pg {
     /// P1. A configuration that names an older boot of this OSD is not for this process (R7).
     fn is_mine<P: Policy>(&self, env: &Env<P>) -> bool {
         self.config.primary == Some(env.me())
-            && (self.config.primary_boot == env.config.boot || P::BOOT_ID_IGNORED)
+            && (self.config.primary_boot == env.config.boot || P::has(Bug::BootIdIgnored))
             && promised(env, self.id) <= self.config.epoch
             && splitting::is_split_alike(env, self.id)
     }
@@ -257,6 +298,7 @@ impl Pg {
         if let Role::Active(primary) = std::mem::replace(&mut self.role, Role::Follower) {
             primary.refuse_all(self.id, env);
         }
+        self.gathers = Gathers::default();
         let epoch = self.config.epoch;
         for read in self.repairs.take_waiting() {
             env.reply(read.conn, refusal(read.request.op, IoStatus::Retry, epoch));
@@ -278,6 +320,7 @@ impl Pg {
             Role::Activating(_) => self.resend_activation(osd, env),
             Role::Active(_) => self.resend_to(osd, env),
         }
+        self.gather_again_from(osd, env);
         self.repairs.on_link_lost(osd);
         self.drive_repairs(env);
     }
@@ -299,6 +342,7 @@ impl Pg {
             Role::Activating(_) => self.drive_activation(env),
             Role::Active(_) => self.on_primary_timer(env),
         }
+        self.drive_gathers(env);
         self.drive_repairs(env);
         self.leave_in_doubt(env);
     }
@@ -316,7 +360,7 @@ impl Pg {
             Pending::Answer { conn, message } => env.reply(conn, message),
             Pending::Pushed(receipt) => {
                 env.perf.on_push(env.now);
-                env.pace.hold(*receipt, Need::of(&self.config), env.now);
+                env.pace.hold(*receipt, Need::of(&self.config, &env.view), env.now);
             }
             Pending::MemberPromise { conn, promise } => self.answer_promise(conn, promise, env),
             Pending::OwnPromise { epoch } => self.on_own_promise(epoch, env),
@@ -341,6 +385,8 @@ impl Pg {
             | Pending::PushData { .. }
             | Pending::Check
             | Pending::Fetch { .. }
+            | Pending::Shards { .. }
+            | Pending::Destage { .. }
             | Pending::Digest(_) => {}
         }
     }
@@ -348,11 +394,18 @@ impl Pg {
     /// A read is done.
     pub(crate) fn on_read<P: Policy>(
         &mut self,
-        token: crate::store::api::Token,
+        token: Token,
         pending: Pending,
         outcome: ReadOutcome,
         env: &mut Env<P>,
     ) {
+        if let Some((pending, outcome)) = self.complete_read(token, pending, outcome, env) {
+            self.on_whole_read(token, pending, outcome, env);
+        }
+    }
+
+    /// It has the data of other members too, where that is needed.
+    fn on_whole_read<P: Policy>(&mut self, token: Token, pending: Pending, outcome: ReadOutcome, env: &mut Env<P>) {
         let Some(outcome) = self.look_below(token, &pending, outcome, env) else { return };
         match pending {
             Pending::ClientRead { epoch } => self.on_client_read(token, epoch, outcome, env),
@@ -366,6 +419,8 @@ impl Pg {
             Pending::Check => {}
             Pending::Fetch { conn, request } => self.answer_fetch(conn, request, outcome, env),
             Pending::Digest(digest) => self.on_digest_read(&digest, outcome, env),
+            Pending::Shards { conn, request } => self.on_shards_read(conn, request, outcome, env),
+            Pending::Destage { epoch } => self.on_destage_read(token, epoch, outcome, env),
             _ => unreachable!("only reads end here"),
         }
     }

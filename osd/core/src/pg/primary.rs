@@ -4,6 +4,7 @@
 //! W2: requests to one chunk whose blocks overlap take effect in the order in which they were admitted.
 //! W3: at most one entry of `ops` for a retry id, from admission to the answer; a repeated request only moves the answer (R10).
 
+use super::coded::{Destage, Shards, Spread};
 use super::compare;
 use super::floor::FloorOp;
 use super::join::Join;
@@ -17,8 +18,8 @@ use crate::ConnId;
 use crate::env::Env;
 use crate::net::{Below, Peer};
 use crate::perf::{Moment, Stopwatch};
-use crate::policy::Policy;
-use crate::store::api::{ReadKind, Token};
+use crate::policy::{Bug, Policy};
+use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BlockRange, CHUNK_BYTES, ChunkId, Duration, Epoch, OpId, OsdId, PgId, StackRevision,
@@ -60,6 +61,8 @@ pub(super) struct Primary {
     pub idle_zeroes: Vec<Proposal>,
     /// The same for writes that found something else than they expected.
     pub unleased_differing: Vec<Queued>,
+    /// And for what `reads` of an erasure-coded PG have gathered.
+    pub unleased_gathered: Vec<(Token, ReadOutcome)>,
     /// Until when each member's lease runs, by this OSD's clock.
     pub leases: BTreeMap<OsdId, Tick>,
     pub lease_asked: BTreeMap<OsdId, Tick>,
@@ -82,6 +85,7 @@ pub(super) struct Primary {
     pub joins_begun: u32,
     pub scrub: Scrub,
     pub merges: Merges,
+    pub destage: Destage,
     pub timer_at: Option<Tick>,
     /// Chunks whose queues are to be looked at; a list, so that a long row of refused requests takes no stack.
     to_start: Vec<ChunkId>,
@@ -121,6 +125,8 @@ pub(super) struct ChunkOps {
     pub is_held: bool,
     /// New writes wait until the chunk below is merged into this one.
     pub is_held_for_merge: bool,
+    /// Or until its destage is in the chain.
+    pub is_held_for_destage: bool,
 }
 
 impl ChunkOps {
@@ -132,16 +138,27 @@ impl ChunkOps {
             && self.pinned == 0
             && !self.is_held
             && !self.is_held_for_merge
+            && !self.is_held_for_destage
     }
 
     /// Nothing that could change the chunk is under way.
     pub(super) fn is_quiet(&self) -> bool {
-        self.chain.is_empty() && self.begun.is_empty() && self.merging.is_empty() && self.pinned == 0 && !self.is_held
+        self.has_no_writes() && self.pinned == 0 && !self.is_held
     }
 
-    /// A merge is in nobody's way who only reads (M2 in merge.rs).
+    pub(super) fn has_no_writes(&self) -> bool {
+        self.chain.is_empty() && self.begun.is_empty() && self.merging.is_empty()
+    }
+
+    pub(super) fn holds_writes(&self) -> bool {
+        self.pinned > 0 || self.is_held || self.is_held_for_merge || self.is_held_for_destage
+    }
+
+    /// A merge or a destage is in nobody's way who only reads (M2 in merge.rs, D1 in coded/destage.rs).
     fn is_busy(&self, range: BlockRange, is_write: bool) -> bool {
-        self.chain.iter().any(|w| w.write.change.range().overlaps(range) && (is_write || !w.write.change.is_merge()))
+        self.chain
+            .iter()
+            .any(|w| w.write.change.range().overlaps(range) && (is_write || !w.write.change.is_transparent()))
             || self.begun.iter().any(|(_, r)| r.overlaps(range))
     }
 }
@@ -164,6 +181,23 @@ pub(super) struct InFlight {
     /// `None` for a write kept from an earlier epoch.
     pub watch: Option<Stopwatch>,
     pub sent: Moment,
+    /// In an erasure-coded PG.
+    pub spread: Option<Box<Spread>>,
+}
+
+impl InFlight {
+    /// What a member takes of it.
+    pub(super) fn share_of(&self, member: OsdId) -> (WriteMeta, Bytes) {
+        match &self.spread {
+            Some(spread) => spread.share_of(member, &self.write, &self.payload),
+            None => (self.write.clone(), self.payload.clone()),
+        }
+    }
+
+    pub(super) fn prepare_for(&self, member: OsdId, pg: PgId, epoch: Epoch) -> Message {
+        let (write, payload) = self.share_of(member);
+        Message::Prepare(Prepare { pg, epoch, write, payload })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -194,6 +228,15 @@ pub(super) struct Proposal {
     /// Whether what it leaves unwritten is read from a base.
     pub is_over: bool,
     pub watch: Stopwatch,
+    /// Of the rows that it covers whole, in an erasure-coded PG; `payload` is the rest then.
+    pub shards: Shards,
+}
+
+impl Proposal {
+    pub(super) fn new(queued: Queued, change: Change, payload: Bytes) -> Proposal {
+        let Queued { request, below, over, watch, .. } = queued;
+        Proposal { request, change, payload, below, is_over: over.is_some(), watch, shards: Shards::default() }
+    }
 }
 
 /// Who asked for a write.
@@ -228,6 +271,7 @@ impl Primary {
             unleased_since: Tick(0),
             idle_zeroes: Vec::new(),
             unleased_differing: Vec::new(),
+            unleased_gathered: Vec::new(),
             leases: BTreeMap::new(),
             lease_asked: BTreeMap::new(),
             joins: BTreeMap::new(),
@@ -246,18 +290,22 @@ impl Primary {
             is_starting: false,
             scrub: Scrub::Idle,
             merges: Merges::default(),
+            destage: Destage::default(),
             timer_at: None,
         }
     }
 
-    /// Whether a write to some of these blocks is prepared and not decided. A merge changes nothing for a reader.
+    /// Whether a write to some of these blocks is prepared and not decided. A merge or a destage changes nothing for a reader.
     pub(super) fn is_undecided(&self, chunk: ChunkId, range: BlockRange) -> bool {
-        let changes = |w: &InFlight| !w.write.change.is_merge() && w.write.change.range().overlaps(range);
+        let changes = |w: &InFlight| !w.write.change.is_transparent() && w.write.change.range().overlaps(range);
         self.chunks.get(&chunk).is_some_and(|ops| ops.chain.iter().any(changes))
     }
 
     pub(super) fn awaits_leases(&self) -> bool {
-        !self.unleased.is_empty() || !self.idle_zeroes.is_empty() || !self.unleased_differing.is_empty()
+        !self.unleased.is_empty()
+            || !self.idle_zeroes.is_empty()
+            || !self.unleased_differing.is_empty()
+            || !self.unleased_gathered.is_empty()
     }
 
     /// A read that is repeated while it waits is answered once, on the newer connection.
@@ -277,6 +325,8 @@ impl Primary {
         if self.merges.has_slot() {
             env.release_merge_slot();
         }
+        let turn = if self.destage.has_turn() { env.destage_turns.release() } else { env.destage_turns.leave(pg) };
+        turn.into_iter().for_each(|next| env.wake(next, env.now));
         let epoch = env.view.pgs.get(&pg).map_or(self.epoch, |c| c.epoch);
         for (op, to) in self.ops {
             env.reply(to.conn, refusal(op, IoStatus::Retry, epoch));
@@ -308,6 +358,7 @@ impl Pg {
     /// Activation is done: goes on with what it kept, brings back members, passes barriers.
     pub(super) fn begin_primary<P: Policy>(&mut self, env: &mut Env<P>) {
         self.adopt_undecided(env);
+        self.begin_destage(env);
         self.begin_joins(env);
         self.drive_floors(env);
         self.drive_scrub(env);
@@ -324,6 +375,7 @@ impl Pg {
     fn adopt_undecided<P: Policy>(&mut self, env: &mut Env<P>) {
         let now = env.now;
         let undecided: Vec<WriteMeta> = env.store.prepared(self.id).map(|p| p.write.clone()).collect();
+        assert!(undecided.is_empty() || self.scheme.is_none(), "EC1: min_size is k, so {} has decided all", self.id);
         let Some(primary) = self.primary() else { return };
         let epoch = primary.epoch;
         for write in &undecided {
@@ -338,6 +390,7 @@ impl Pg {
                 telling: 0,
                 watch: None,
                 sent: env.perf.when_sent(now),
+                spread: None,
             };
             primary.chunks.entry(write.chunk).or_default().chain.push_back(in_flight);
         }
@@ -447,7 +500,7 @@ impl Pg {
             && (request.kind != IoKind::CompareAndWrite || compare::is_in_one_block(request));
         let carries = request.kind.payload_bytes(request.len);
         let base = base.filter(|base| base.fits()).ok_or(IoStatus::Invalid)?;
-        if !is_capable || !is_whole || request.payload.len() != carries {
+        if !is_capable || !is_whole || request.chunk.is_shards() || request.payload.len() != carries {
             return Err(IoStatus::Invalid);
         }
         // Without the layers below it a block would read as zeroes.
@@ -505,7 +558,7 @@ impl Pg {
         let (pg, op) = (self.id, request.op);
         let done = env.store.pg(pg).and_then(|s| s.sessions.get(&op.session)).and_then(|s| {
             let (chunk, version) = s.writes.get(&op.number)?;
-            if P::FORGOTTEN_RETRY_ID && s.writes.keys().rev().take(2).all(|n| *n != op.number) {
+            if P::has(Bug::ForgottenRetryId) && s.writes.keys().rev().take(2).all(|n| *n != op.number) {
                 return None;
             }
             Some(*version <= env.store.versions(pg, *chunk).committed)
@@ -548,13 +601,15 @@ impl Pg {
     }
 
     fn start_chunk<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
+        let code = self.scheme.as_ref().map(|scheme| scheme.code());
         let Some(primary) = self.primary() else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
         let mut kept: VecDeque<Queued> = VecDeque::new();
         let mut ready = Vec::new();
         for queued in std::mem::take(&mut ops.queue) {
             let is_behind = kept.iter().any(|k| k.range.overlaps(queued.range) && (k.is_write() || queued.is_write()));
-            let is_held = queued.is_write() && (ops.pinned > 0 || ops.is_held || ops.is_held_for_merge);
+            let mut is_throttled = |code| primary.destage.throttles(&queued, code, env.overlay_blocks_max);
+            let is_held = queued.is_write() && (ops.holds_writes() || code.is_some_and(&mut is_throttled));
             if is_behind || is_held || ops.is_busy(queued.range, queued.is_write()) {
                 kept.push_back(queued);
                 continue;
@@ -574,6 +629,9 @@ impl Pg {
         }
         if self.primary().and_then(|p| p.chunks.get(&chunk)).is_some_and(|ops| ops.is_held_for_merge) {
             self.begin_held_merge(env);
+        }
+        if self.primary().and_then(|p| p.chunks.get(&chunk)).is_some_and(|ops| ops.is_held_for_destage) {
+            self.go_on_destaging(env);
         }
         self.forget_idle_chunk(chunk);
     }
@@ -647,8 +705,7 @@ impl Pg {
         let epoch = primary.epoch;
         for ops in primary.chunks.values() {
             for in_flight in ops.chain.iter().filter(|w| w.waiting.contains(&member)) {
-                let prepare = Prepare { pg, epoch, write: in_flight.write.clone(), payload: in_flight.payload.clone() };
-                env.net.send(member, Message::Prepare(prepare), env.now, &mut env.actions);
+                env.net.send(member, in_flight.prepare_for(member, pg, epoch), env.now, &mut env.actions);
             }
         }
         if !has_heard_first {
@@ -699,6 +756,7 @@ impl Pg {
         self.ask_leases(env);
         self.drive_scrub(env);
         self.drive_merges(env);
+        self.drive_destage(env);
         self.keep_timer(env);
     }
 
@@ -810,7 +868,7 @@ pub(super) fn judge_floor<P: Policy>(floor: &ashlar_types::view::Floor, request:
     if floor.fences(request.attachment, request.generation) {
         return Err(IoStatus::Fenced);
     }
-    let is_let_pass = P::STALE_STACK_READ && request.kind == IoKind::Read;
+    let is_let_pass = P::has(Bug::StaleStackRead) && request.kind == IoKind::Read;
     if request.stack_revision < floor.stack_revision && !is_let_pass {
         return Err(IoStatus::StaleStack);
     }

@@ -9,9 +9,9 @@ use super::{Pending, Pg};
 use crate::env::Env;
 use crate::lease::LEASE;
 use crate::perf::{Job, Lap};
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
-use ashlar_types::{BLOCK_BYTES, Duration, Epoch, OsdId, Tick, aligned_payload};
+use ashlar_types::{Duration, Epoch, OsdId, Tick, aligned_payload};
 use ashlar_wire::{IoKind, IoReply, IoStatus, Message, OverReply};
 use bytes::Bytes;
 
@@ -53,7 +53,7 @@ impl Pg {
 
     pub(super) fn has_leases<P: Policy>(&self, me: OsdId, now: Tick) -> bool {
         let super::Role::Active(primary) = &self.role else { return false };
-        P::NO_READ_LEASE || self.lessors(me).all(|m| primary.leases.get(&m).is_some_and(|until| now < *until))
+        P::has(Bug::NoReadLease) || self.lessors(me).all(|m| primary.leases.get(&m).is_some_and(|until| now < *until))
     }
 
     /// Asks for leases that are missing.
@@ -112,6 +112,10 @@ impl Pg {
         for queued in differing {
             self.begin_write(queued, env);
         }
+        let gathered = self.primary().map(|p| std::mem::take(&mut p.unleased_gathered)).unwrap_or_default();
+        for (token, outcome) in gathered {
+            self.on_client_read(token, self.config.epoch, outcome, env);
+        }
     }
 
     /// Answers a zero in whose range nothing was ever written: it changes nothing, so nobody need have it. But as with a read it takes leases to
@@ -141,7 +145,17 @@ impl Pg {
         outcome: ReadOutcome,
         env: &mut Env<P>,
     ) {
+        // Gathering may take longer than a lease lasts, each time. A lease that comes later shows as well that nobody else led when it was read.
+        let keeps_data = self.scheme.is_some() && outcome.bad.is_empty() && !self.has_leases::<P>(env.me(), env.now);
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
+        if keeps_data {
+            if !primary.awaits_leases() {
+                primary.unleased_since = env.now;
+            }
+            primary.unleased_gathered.push((token, outcome));
+            self.ask_leases(env);
+            return self.keep_timer(env);
+        }
         let Some(read) = primary.reads.remove(&token) else { return };
         if !outcome.bad.is_empty() {
             self.repair_for(Waiting::Read(read.queued), &outcome, env);
@@ -187,13 +201,13 @@ impl Pg {
     }
 }
 
-/// The present blocks one behind the other; a single one isn't copied.
+/// One behind the other; a single one that isn't empty isn't copied.
 pub(super) fn join_pieces(pieces: Vec<Bytes>) -> Bytes {
     let mut present: Vec<Bytes> = pieces.into_iter().filter(|p| !p.is_empty()).collect();
     if present.len() <= 1 {
         return present.pop().unwrap_or_default();
     }
-    let mut joined = aligned_payload(present.len() * BLOCK_BYTES as usize);
+    let mut joined = aligned_payload(present.iter().map(Bytes::len).sum());
     present.iter().for_each(|piece| joined.extend_from_slice(piece));
     joined.freeze()
 }

@@ -81,10 +81,15 @@ impl Pg {
             self.doubt(env);
             self.fail_waiting(
                 waiting,
-                if self.config.in_sync.len() > 1 { IoStatus::Retry } else { IoStatus::Medium },
+                if self.config.in_sync.len() > self.in_sync_min() { IoStatus::Retry } else { IoStatus::Medium },
                 env,
             );
             return;
+        }
+        if self.scheme.is_some() && !matches!(waiting, Some(Waiting::Nobody)) {
+            // All members were asked already (coded/read.rs).
+            outcome.bad.iter().for_each(|block| self.count_lost(outcome.chunk, *block, env));
+            return self.fail_waiting(waiting, IoStatus::Medium, env);
         }
         for block in &outcome.bad {
             let Some((state, crc)) = state_of(block).and_then(|state| Some((state, state.crc?))) else { continue };
@@ -121,13 +126,15 @@ impl Pg {
         }
         let others = self.others_in_sync(env);
         let (pg, epoch, now) = (self.id, self.config.epoch, env.now);
-        let mut lost = Vec::new();
+        let (mut lost, mut to_rebuild, myself) = (Vec::new(), Vec::new(), [env.me()]);
         for ((chunk, block), repair) in &mut self.repairs.blocks {
             if repair.is_writing || repair.asked.is_some_and(|(_, at)| now < at + FETCH_PATIENCE) {
                 continue;
             }
             let has_hope = |m: &OsdId| repair.in_vain.get(m).is_none_or(|times| *times < ROUNDS);
-            let may_have_it: Vec<OsdId> = others.iter().copied().filter(has_hope).collect();
+            // Nobody has a copy of a shard.
+            let sources = if chunk.is_shards() { &myself[..] } else { &others };
+            let may_have_it: Vec<OsdId> = sources.iter().copied().filter(has_hope).collect();
             if may_have_it.is_empty() {
                 lost.push((*chunk, *block));
                 continue;
@@ -135,6 +142,10 @@ impl Pg {
             let member = may_have_it[repair.tries as usize % may_have_it.len()];
             repair.tries = repair.tries.wrapping_add(1);
             repair.asked = Some((member, now));
+            if chunk.is_shards() {
+                to_rebuild.push((*chunk, *block, repair.stamp));
+                continue;
+            }
             let request =
                 FetchRequest { pg, epoch, chunk: *chunk, block: *block, stamp: repair.stamp, crc: repair.crc };
             env.send(pg, member, Message::FetchRequest(request));
@@ -149,12 +160,19 @@ impl Pg {
                 // Written anew meanwhile, or not to be had now; whoever reads or scrubs it next finds out.
                 continue;
             }
-            env.lost_blocks += 1;
-            env.warn(format!("{pg}: no good copy of block {} of {chunk} is left", block.0));
+            self.count_lost(chunk, block, env);
             for waiting in repair.waiting {
                 self.fail_waiting(Some(waiting), IoStatus::Medium, env);
             }
         }
+        for (shards, at, generation) in to_rebuild {
+            self.rebuild_own(shards, at, generation, env);
+        }
+    }
+
+    fn count_lost<P: Policy>(&self, chunk: ChunkId, block: BlockIndex, env: &mut Env<P>) {
+        env.lost_blocks += 1;
+        env.warn(format!("{}: no good copy of block {} of {chunk} is left", self.id, block.0));
     }
 
     fn fail_waiting<P: Policy>(&mut self, waiting: Option<Waiting>, status: IoStatus, env: &mut Env<P>) {
@@ -187,7 +205,7 @@ impl Pg {
         let state = outcome.states.first().copied().unwrap_or_default();
         let is_same = state.stamp == stamp && state.crc == Some(crc);
         // A bad copy here is left to this OSD's own reads and scrubs: two bad copies would send each other fetches without end.
-        let good = outcome.data.into_iter().next().filter(|_| is_same && outcome.bad.is_empty());
+        let good = outcome.data.into_iter().next().filter(|data| is_same && !data.is_empty());
         let (outcome, payload) = match good {
             Some(payload) => (Outcome::Ok, payload),
             None => (Outcome::Missing, Bytes::new()),
@@ -218,10 +236,13 @@ impl Pg {
     pub(super) fn on_repaired<P: Policy>(&mut self, chunk: ChunkId, block: BlockIndex, env: &mut Env<P>) {
         let Some(repair) = self.repairs.blocks.remove(&(chunk, block)) else { return };
         env.repaired_blocks += 1;
-        env.warn(format!(
-            "{}: block {} of {chunk} was damaged on this disk; repaired from another copy",
-            self.id, block.0
-        ));
+        let (pg, at, owner) = (self.id, block.0, chunk.owner());
+        env.warn(match chunk.is_shards() {
+            true => {
+                format!("{pg}: the shard of row {at} of {owner} was damaged on this disk; repaired from the others")
+            }
+            false => format!("{pg}: block {at} of {chunk} was damaged on this disk; repaired from another copy"),
+        });
         for waiting in repair.waiting {
             match waiting {
                 Waiting::Read(queued) => self.begin_read(queued, env),

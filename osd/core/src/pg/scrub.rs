@@ -90,6 +90,8 @@ struct Check {
     bad: BTreeMap<OsdId, u64>,
     /// How its copies differ.
     mismatch: Option<String>,
+    /// How its shards do.
+    wrong_stripe: Option<String>,
 }
 
 /// What a look at a chunk has shown.
@@ -348,6 +350,18 @@ impl Pg {
         if !outcome.bad.is_empty() {
             self.repair_for(super::repair::Waiting::Nobody, &outcome, env);
         }
+        if !self.begin_audit(read, entry, &outcome, env) {
+            self.answer_digest(read, entry, env);
+        }
+    }
+
+    pub(super) fn note_wrong_stripe(&mut self, chunk: ChunkId, text: String) {
+        if let Some(check) = self.round().and_then(|round| round.checks.get_mut(&chunk)) {
+            check.wrong_stripe = Some(text);
+        }
+    }
+
+    pub(super) fn answer_digest<P: Policy>(&mut self, read: &DigestRead, entry: DigestEntry, env: &mut Env<P>) {
         let (pg, epoch, round) = (self.id, read.epoch, read.round);
         let reply = DigestReply { pg, epoch, round, outcome: Outcome::Ok, entries: vec![entry] };
         match read.conn {
@@ -389,7 +403,7 @@ impl Pg {
             }
             let Verdict::Done(left_bad) = verdict else { continue };
             let found: u64 = check.bad.values().sum();
-            let mismatch = check.mismatch.take();
+            let mismatch = check.mismatch.take().or(check.wrong_stripe.take());
             round.report.chunks += u64::from(is_there);
             round.report.bad_blocks += found;
             round.report.repaired_blocks += found.saturating_sub(left_bad);

@@ -53,7 +53,7 @@ impl StackRead {
     }
 
     /// Whether a block is one that no layer above has.
-    fn needs(&self, outcome: &ReadOutcome, block: BlockIndex) -> bool {
+    pub(super) fn needs(&self, outcome: &ReadOutcome, block: BlockIndex) -> bool {
         let state = |found: &ReadOutcome| found.states.get(usize::from(block.0 - found.range.first().0)).copied();
         match &self.found {
             None => true,

@@ -1,20 +1,21 @@
 //! The path of a write through its primary: merge what covers blocks only partly, get credit (credit.rs), number it, prepare it everywhere,
 //! commit it, answer (R1, R9, R12).
 
+use super::coded::{self, Shards};
 use super::compare;
 use super::primary::{InFlight, Proposal, Queued, refusal};
 use super::stack::StackRead;
 use super::{Pending, Pg};
 use crate::env::Env;
-use crate::perf::{Job, Lap};
-use crate::policy::Policy;
+use crate::perf::{Job, Lap, Stopwatch};
+use crate::policy::{Bug, Policy};
 use crate::store::Store;
 use crate::store::api::{ReadKind, ReadOutcome, StoreOp, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Duration, Epoch, OpId, OsdId, Version, aligned_payload,
 };
-use ashlar_wire::{Change, IoKind, IoRequest, IoStatus, Message, Outcome, Prepare, Prepared, WriteMeta};
+use ashlar_wire::{Change, IoKind, IoRequest, IoStatus, Outcome, Prepared, WriteMeta};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -88,8 +89,7 @@ impl Pg {
                 _ => Change::Write { range: queued.range, crcs: request.crcs.clone() },
             };
             let payload = request.payload.clone();
-            let Queued { request, below, over, watch, .. } = queued;
-            self.propose(Proposal { request, change, payload, below, is_over: over.is_some(), watch }, env);
+            self.propose(Proposal::new(queued, change, payload), env);
             return;
         }
         self.read_first(queued, ReadKind::Data, env);
@@ -97,7 +97,8 @@ impl Pg {
 
     /// R12.
     pub(super) fn has_min_size<P: Policy>(&self, at_answer: bool) -> bool {
-        self.config.in_sync.len() >= usize::from(self.config.min_size) || (at_answer && P::MIN_SIZE_AT_ADMISSION_ONLY)
+        self.config.in_sync.len() >= usize::from(self.config.min_size)
+            || (at_answer && P::has(Bug::MinSizeAtAdmissionOnly))
     }
 
     /// What has to be known before the write: the data of the blocks that it covers only partly, or whether what it fills is unwritten.
@@ -153,7 +154,7 @@ impl Pg {
         let block = outcome.range.first();
         let is_unwritten = outcome.states.first().is_none_or(|state| state.stamp == Version::NONE);
         let old = match &merging.queued.over {
-            Some(base) if is_unwritten && !P::FORGOTTEN_BASE => match base.get(&block) {
+            Some(base) if is_unwritten && !P::has(Bug::ForgottenBase) => match base.get(&block) {
                 Some(old) => old.clone(),
                 None => {
                     ops.merging.remove(&op);
@@ -180,14 +181,13 @@ impl Pg {
     fn on_fill_read<P: Policy>(&mut self, chunk: ChunkId, op: OpId, outcome: &ReadOutcome, env: &mut Env<P>) {
         let Some(ops) = self.primary().and_then(|primary| primary.chunks.get_mut(&chunk)) else { return };
         let Some(Merging { queued, .. }) = ops.merging.remove(&op) else { return };
-        if outcome.states.iter().any(|state| state.stamp != Version::NONE) && !P::STALE_JOB_WORKER {
+        if outcome.states.iter().any(|state| state.stamp != Version::NONE) && !P::has(Bug::StaleJobWorker) {
             self.fail_write(chunk, op, IoStatus::Written, env);
             return;
         }
-        let Queued { request, range, below, over, watch, .. } = queued;
-        let change = Change::Write { range, crcs: request.crcs.clone() };
-        let payload = request.payload.clone();
-        self.propose(Proposal { request, change, payload, below, is_over: over.is_some(), watch }, env);
+        let change = Change::Write { range: queued.range, crcs: queued.request.crcs.clone() };
+        let payload = queued.request.payload.clone();
+        self.propose(Proposal::new(queued, change, payload), env);
     }
 
     /// Old contents or space could not be had: nothing was done.
@@ -246,6 +246,7 @@ impl Pg {
                 None => return self.answer_idle_zero(proposal, env),
             }
         }
+        self.stripe_whole_rows(&mut proposal);
         let blocks = self.cost_of(proposal.request.chunk, &proposal.change, env);
         let now = env.now;
         if let Change::Zero { range } = proposal.change {
@@ -276,6 +277,7 @@ impl Pg {
             Change::Zero { range } => env.store.untouched_quarters(self.id, chunk, *range),
             // The store itself sees to it that its pages have room.
             Change::Merge { .. } => 0,
+            Change::Coded(coded) => coded::cost_of::<P>(coded),
         }
     }
 
@@ -289,8 +291,8 @@ impl Pg {
 
     /// Numbers the write and has it prepared, here and at everybody else at once.
     pub(super) fn replicate<P: Policy>(&mut self, proposal: Proposal, env: &mut Env<P>) {
-        let (pg, me, now) = (self.id, env.me(), env.now);
-        let Proposal { request, change, payload, mut watch, .. } = proposal;
+        let (pg, now) = (self.id, env.now);
+        let Proposal { request, mut change, payload, mut watch, shards, .. } = proposal;
         watch.go(Lap::Store, &env.perf, now);
         let (chunk, op) = (request.chunk, request.op);
         let prev = env.store.versions(pg, chunk).newest;
@@ -300,6 +302,7 @@ impl Pg {
             self.fail_write(chunk, op, IoStatus::Retry, env);
             return;
         };
+        self.note_write(chunk, &mut change, env);
         let write = WriteMeta {
             chunk,
             version,
@@ -311,35 +314,50 @@ impl Pg {
             generation: request.generation,
             change,
         };
-        let (in_sync, joiners) = self.participants(chunk, !P::WRITE_ON_MISSING_CHUNK);
+        self.prepare_everywhere(write, payload, shards, Some(watch), env);
+    }
+
+    /// The write is the next of its chunk, and its credit is taken.
+    pub(super) fn prepare_everywhere<P: Policy>(
+        &mut self,
+        write: WriteMeta,
+        payload: Bytes,
+        shards: Shards,
+        watch: Option<Stopwatch>,
+        env: &mut Env<P>,
+    ) {
+        let (pg, epoch, me, now) = (self.id, self.config.epoch, env.me(), env.now);
+        let (chunk, version, spread) = (write.chunk, write.version, self.spread(me, write.chunk, shards));
+        let (in_sync, joiners) = self.participants(chunk, !P::has(Bug::WriteOnMissingChunk));
         let mut waiting: BTreeSet<OsdId> = in_sync.iter().copied().collect();
-        if !P::JOINER_NOT_AWAITED {
+        if !P::has(Bug::JoinerNotAwaited) {
             waiting.extend(&joiners);
         }
-        for member in in_sync.into_iter().chain(joiners).filter(|m| *m != me) {
-            let prepare = Prepare { pg, epoch, write: write.clone(), payload: payload.clone() };
-            env.send(pg, member, Message::Prepare(prepare));
+        if P::has(Bug::SwitchBeforeDurable) && matches!(write.change, Change::Coded(_)) {
+            waiting = BTreeSet::from([me]);
         }
-        let op = StoreOp::Prepare { pg, write: write.clone(), payload: payload.clone() };
-        env.store(pg, op, Pending::OwnPrepare { epoch, chunk, version });
         let Some(primary) = self.primary() else { return };
-        let ops = primary.chunks.entry(chunk).or_default();
-        ops.begun.retain(|(o, _)| *o != write.op);
-        let telling = primary.tellings;
-        let (watch, sent) = (Some(watch), env.perf.when_sent(now));
-        let (since, unread) = (now, None);
-        ops.chain.push_back(InFlight {
+        let in_flight = InFlight {
             write,
             payload,
             is_loaded: true,
             waiting,
-            since,
+            since: now,
             answered: now,
-            unread,
-            telling,
+            unread: None,
+            telling: primary.tellings,
             watch,
-            sent,
-        });
+            sent: env.perf.when_sent(now),
+            spread,
+        };
+        for member in in_sync.into_iter().chain(joiners).filter(|m| *m != me) {
+            env.send(pg, member, in_flight.prepare_for(member, pg, epoch));
+        }
+        let (write, payload) = in_flight.share_of(me);
+        env.store(pg, StoreOp::Prepare { pg, write, payload }, Pending::OwnPrepare { epoch, chunk, version });
+        let ops = primary.chunks.entry(chunk).or_default();
+        ops.begun.retain(|(op, _)| *op != in_flight.write.op);
+        ops.chain.push_back(in_flight);
         self.keep_timer(env);
     }
 
@@ -415,10 +433,11 @@ impl Pg {
         if ops.pinned > 0 {
             return;
         }
-        let mut newest = None;
+        let (mut newest, mut is_destaged) = (None, false);
         while ops.chain.front().is_some_and(|w| w.waiting.is_empty()) {
             let Some(done) = ops.chain.pop_front() else { break };
             newest = Some(done.write.version);
+            is_destaged |= done.write.change.is_destage();
             merged.extend(done.write.merged_chunk());
             answered.push((done.write.op, done.watch));
         }
@@ -435,6 +454,9 @@ impl Pg {
         for (op, watch) in answered {
             self.answer(op, IoStatus::Ok, env);
             watch.into_iter().for_each(|watch| env.perf.finish(Job::Write, watch));
+        }
+        if is_destaged {
+            self.on_destaged(env);
         }
         self.start_queued(chunk, env);
         self.drive_floors(env);
@@ -476,7 +498,7 @@ impl Pg {
 
 /// Lays a request's fragments over the old contents of the blocks that it covers only partly.
 pub(super) fn merge(merging: Merging) -> Proposal {
-    let request = merging.queued.request;
+    let request = &merging.queued.request;
     let range = merging.queued.range;
     let block = BLOCK_BYTES as usize;
     let mut payload = aligned_payload(range.bytes() as usize);
@@ -493,7 +515,5 @@ pub(super) fn merge(merging: Merging) -> Proposal {
         _ => payload[from..to].fill(0),
     }
     let crcs = payload.chunks_exact(block).map(Crc::of).collect();
-    let Queued { below, over, watch, .. } = merging.queued;
-    let (change, payload) = (Change::Write { range, crcs }, payload.freeze());
-    Proposal { change, payload, request, below, is_over: over.is_some(), watch }
+    Proposal::new(merging.queued, Change::Write { range, crcs }, payload.freeze())
 }

@@ -7,7 +7,7 @@ use ashlar_types::{
     AttachmentId, BlockIndex, BlockRange, ChunkId, ClusterId, Crc, Epoch, Generation, OpNumber, OsdId, PgId, SessionId,
     Version, VolumeId,
 };
-use ashlar_wire::{BlockState, JoinMeta, PushedBlock, RetryId, WriteMeta};
+use ashlar_wire::{BlockState, Content, JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,6 +62,7 @@ pub enum StoreOp {
         from: Version,
         to: Version,
         blocks: Vec<PushedBlock>,
+        stripes: PushedStripes,
         ids: Vec<RetryId>,
         payload: Bytes,
     },
@@ -148,6 +149,24 @@ pub struct ReadOutcome {
     /// index page: their entry in `states` is `BlockState::default()` and says nothing. A `Repair` or a write makes such a block good
     /// again; a `Join` drops its chunk, so that it is pushed whole.
     pub bad: Vec<BlockIndex>,
+    /// Erasure-coded: the blocks that have a checksum in `states` and whose data is not here, in order.
+    pub remote: Vec<ashlar_wire::Entry>,
+}
+
+impl ReadOutcome {
+    /// What the index says of a block of the range.
+    pub fn state(&self, block: BlockIndex) -> BlockState {
+        self.states[usize::from(block.0 - self.range.first().0)]
+    }
+
+    /// Each block of the range with its stamp and what it is here; `Content::Zero` also where it was never written.
+    pub fn contents(&self) -> impl Iterator<Item = (BlockIndex, Version, Content)> {
+        let mut remote = self.remote.iter().peekable();
+        self.range.iter().zip(&self.states).map(move |(block, state)| {
+            let local = state.crc.map_or(Content::Zero, Content::Here);
+            (block, state.stamp, remote.next_if(|entry| entry.at == block).map_or(local, |entry| entry.content))
+        })
+    }
 }
 
 /// A prepared, undecided write.

@@ -391,7 +391,7 @@ impl Checkpoint {
         let mem = cx.state.pgs.get(pg).expect("its delta is there");
         let delta: &Delta = mem.frozen.get(&(*chunk, *quarter)).expect("it stays until the checkpoint ends");
         let mut slots = base(page.as_ref());
-        let wipe = cx.state.wiped_layers.wipe_replaced(chunk.layer);
+        let wipe = cx.state.wiped_layers.wipe_replaced(chunk.data_layer());
         let mut replaced = 0;
         for (block, slot) in delta.iter() {
             if let Some(freed) = slots[usize::from(block)].addr() {
@@ -407,7 +407,7 @@ impl Checkpoint {
         } else {
             self.freed_pages.push(old.addr());
         }
-        cx.state.counts.add(chunk.layer, -replaced);
+        cx.state.counts.add(chunk.data_layer(), -replaced);
         let (leaf, at) = self.place_of(*pg, *chunk);
         let entry = &mut Arc::make_mut(&mut self.snapshot[leaf].updated)[at];
         entry.pages[usize::from(*quarter)] = PageRef::new(addr, self.number);
@@ -427,7 +427,7 @@ impl Checkpoint {
                 release(&mut self.freed, addr, wanted.wipe);
                 dropped += 1;
             }
-            state.counts.add(wanted.chunk.layer, -dropped);
+            state.counts.add(wanted.chunk.data_layer(), -dropped);
             state.counts.remove_page();
             self.freed_pages.push(wanted.old.addr());
         }
@@ -599,7 +599,7 @@ fn adopt_pages(state: &mut State, pg: PgId, generation: u32, before: &Entry, now
         } else {
             let quarter = quarter as u8;
             let kept = mem.moved_away.remove(&(chunk, quarter)).unwrap_or_default();
-            let wipe = state.wiped_layers.wipe_held(chunk.layer, SLOTS);
+            let wipe = state.wiped_layers.wipe_held(chunk.data_layer(), SLOTS);
             state.purge.push(Purge { chunk, quarter, page: now.pages[usize::from(quarter)], kept, wipe });
         }
     }

@@ -93,10 +93,10 @@ impl State {
         self.counts = pages;
         for mem in self.pgs.values() {
             for ((chunk, _), delta) in &mem.active {
-                self.counts.add(chunk.layer, delta.present().into());
+                self.counts.add(chunk.data_layer(), delta.present().into());
             }
             for change in mem.lone.iter() {
-                self.counts.add(change.quarter().0.layer, 1);
+                self.counts.add(change.quarter().0.data_layer(), 1);
             }
         }
     }

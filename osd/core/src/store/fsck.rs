@@ -7,7 +7,6 @@ use crate::format::index_page::{IndexPage, PagePlace, QUARTERS, SLOTS, Slot};
 use crate::format::superblock::{LOG_AT, Superblock};
 use crate::format::{BlockAddr, PAGE_BYTES};
 use ashlar_types::{BLOCK_BYTES, ChunkId, Crc, PgId, Version};
-use ashlar_wire::Change;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -171,26 +170,29 @@ impl Checker<'_> {
                         entry.public.write.prev
                     ));
                 }
-                let crcs = match &entry.public.write.change {
-                    Change::Write { crcs, .. } => &crcs[..],
-                    Change::Zero { .. } | Change::Merge { .. } => &[],
-                };
+                let crcs = entry.public.write.change.local_crcs();
                 if let Some(below) = entry.public.write.merged_chunk() {
-                    self.moved
-                        .extend(entry.moved.iter().map(|m| ((*pg, below, m.block.0), m.data.map(|(addr, _)| addr))));
+                    for moved in &entry.moved {
+                        let (part, block) = moved.locate(below);
+                        self.moved.insert((*pg, part, block.0), moved.addr());
+                    }
                 }
                 for (addr, crc) in entry.runs.iter().flat_map(|run| run.blocks()).zip(crcs) {
                     self.own(addr, Owner::Prepared(*pg, *chunk, *version));
-                    self.data.push((addr, *crc, true));
+                    self.data.push((addr, crc, true));
                 }
             }
             for entry in mem.directory.iter() {
-                self.report.chunks += 1;
+                self.report.chunks += u64::from(!entry.chunk().is_shards());
+                let Some(owner) = mem.directory.get(entry.chunk().owner()) else {
+                    self.problem(format!("there are shards of {} ({pg}), and no such chunk", entry.chunk().owner()));
+                    continue;
+                };
                 if entry.is_lost() {
                     self.report.notes.push(format!("{} ({pg}) has blocks whose state was lost", entry.chunk()));
                 }
                 for quarter in 0..QUARTERS as u8 {
-                    self.quarter(state, *pg, entry.chunk(), entry.committed, quarter);
+                    self.quarter(state, *pg, entry.chunk(), owner.committed, quarter);
                 }
             }
         }

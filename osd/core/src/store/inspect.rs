@@ -254,6 +254,8 @@ fn slot_text(slot: Slot) -> String {
         Slot::Never => "never written".to_owned(),
         Slot::Absent { stamp } => format!("zeroed by {stamp}"),
         Slot::Present { addr, crc, stamp } => format!("at {addr}, CRC {crc}, written by {stamp}"),
+        Slot::Elsewhere { crc, stamp } => format!("in the overlay of other members, CRC {crc}, written by {stamp}"),
+        Slot::Striped { crc, stamp } => format!("in generation {stamp} of its stripe, CRC {crc}"),
         Slot::Lost => "lost with its index page".to_owned(),
     }
 }

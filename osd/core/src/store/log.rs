@@ -328,7 +328,7 @@ impl Log {
         open.chain(self.sent.iter().map(|batch| &batch.released)).map(blocks_to_wipe).sum()
     }
 
-    /// Plant `ACK_BEFORE_FLUSH`: the tokens of what is written, durable or not.
+    /// Plant `AckBeforeFlush`: the tokens of what is written, durable or not.
     pub(super) fn take_written_tokens(&mut self) -> Vec<Token> {
         let written = self.written;
         self.sent.iter_mut().take_while(|s| s.seq <= written).flat_map(|s| std::mem::take(&mut s.tokens)).collect()

@@ -297,7 +297,7 @@ impl State {
         self.lone = LoneTally { max: self.lone.max, ..LoneTally::default() };
         for change in self.pgs.values().flat_map(|mem| mem.lone.iter()) {
             self.lone.len += 1;
-            *self.lone.layers.entry(change.quarter().0.layer).or_default() += 1;
+            *self.lone.layers.entry(change.quarter().0.data_layer()).or_default() += 1;
         }
     }
 
@@ -329,7 +329,7 @@ impl State {
             Some((other, _)) => other == block,
             None => self.lone.len < self.lone.max && !mem.active.contains_key(&quarter),
         };
-        let is_taken = |slot: &Slot| slot.addr().is_some() && is_lone && !self.wiped_layers.has(quarter.0.layer);
+        let is_taken = |slot: &Slot| slot.addr().is_some() && is_lone && !self.wiped_layers.has(quarter.0.data_layer());
         let Some(slot) = single.filter(is_taken) else {
             if before.is_some() {
                 self.end_lone(pg, quarter);
@@ -340,8 +340,8 @@ impl State {
         match before.and_then(|(_, old)| old.addr()) {
             Some(old) => release(&mut self.freed.released, old, false),
             None => {
-                self.add_lone(quarter.0.layer);
-                self.counts.add(quarter.0.layer, 1);
+                self.add_lone(quarter.0.data_layer());
+                self.counts.add(quarter.0.data_layer(), 1);
             }
         }
         true
@@ -351,9 +351,9 @@ impl State {
     fn end_lone(&mut self, pg: PgId, quarter: Quarter) {
         let mem = self.pgs.entry(pg).or_default();
         let Some((block, slot)) = mem.lone.remove(quarter) else { return };
-        let wipe = self.wiped_layers.has(quarter.0.layer);
+        let wipe = self.wiped_layers.has(quarter.0.data_layer());
         if wipe && mem.has_older(quarter.0, quarter.1) {
-            self.wiped_layers.wipe_held(quarter.0.layer, 1);
+            self.wiped_layers.wipe_held(quarter.0.data_layer(), 1);
         }
         let mut delta = Delta::default();
         delta.set(block, std::iter::once(slot), &mut self.freed, wipe);
@@ -361,8 +361,8 @@ impl State {
         assert!(other.is_none(), "E1: {pg} {}", quarter.0);
         self.active_pages += 1;
         self.reclaimable += 1;
-        self.remove_lone(quarter.0.layer);
-        if self.counts.reservation.has(quarter.0.layer) {
+        self.remove_lone(quarter.0.data_layer());
+        if self.counts.reservation.has(quarter.0.data_layer()) {
             self.counts.reservation.add_doubles(1);
         }
     }

@@ -22,7 +22,7 @@ use crate::format::moved::MovedBlock;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
 use crate::{DiskOp, DiskResult};
 use ashlar_types::{BlockIndex, ChunkId, Crc, PgId, Version};
-use ashlar_wire::{Change, WriteMeta};
+use ashlar_wire::{Change, Content, WriteMeta};
 
 /// A prepare of a merge that waits for index pages, or for room.
 #[derive(Debug)]
@@ -86,11 +86,11 @@ impl WaitingMerge {
 
     /// Compares both chunks at this moment.
     fn gather(&mut self, state: &mut State, cache: &mut PageCache, device: &mut Device) -> Gathered {
-        let (pg, upper) = (self.pg, self.write.chunk);
-        let below = self.write.merged_chunk().expect("only merges wait here");
+        let pg = self.pg;
+        let parts = parts_of(&self.write).into_iter().flat_map(|part| (0..QUARTERS as u8).map(move |q| (part, q)));
         let mut moved = Vec::new();
         let mut lost = Vec::new();
-        for quarter in 0..QUARTERS as u8 {
+        for ((below, upper), quarter) in parts {
             let Some(lower_view) = state.view(pg, below, quarter).filter(|view| !view.is_empty()) else { continue };
             let upper_view = state.view(pg, upper, quarter);
             let mut page_of = |chunk, view: &QuarterView<'_>| match view.page.is_none() {
@@ -110,14 +110,13 @@ impl WaitingMerge {
                 let above = upper_view.map_or(Slot::Never, |view| known(&view, upper_page.as_ref(), slot));
                 // What is prepared above stands before the merge in the chain: it hides the block as if it were committed.
                 let is_hidden = || state.pgs[&pg].writes_to(upper, block);
-                let data = match (known(&lower_view, lower_page.as_ref(), slot), above) {
-                    (Slot::Never, _) | (_, Slot::Present { .. } | Slot::Absent { .. }) => continue,
-                    (_, Slot::Never) if is_hidden() => continue,
-                    (Slot::Present { addr, crc, .. }, Slot::Never) => Some((addr, crc)),
-                    (Slot::Absent { .. }, Slot::Never) => None,
-                    (Slot::Lost, _) | (_, Slot::Lost) => return Gathered::Lost,
-                };
-                moved.push(MovedBlock { block, data });
+                let lower = known(&lower_view, lower_page.as_ref(), slot);
+                if lower == Slot::Never || above.written().is_some() || (above == Slot::Never && is_hidden()) {
+                    continue;
+                }
+                let Some((_, content)) = lower.written().filter(|_| above != Slot::Lost) else { return Gathered::Lost };
+                let addr = lower.addr().unwrap_or(BlockAddr::NONE);
+                moved.push(MovedBlock { place: MovedBlock::place(below, block), content, addr });
             }
         }
         for chunk in lost {
@@ -126,6 +125,13 @@ impl WaitingMerge {
         }
         if self.outstanding > 0 { Gathered::Missing } else { Gathered::Moved(moved) }
     }
+}
+
+/// From where to where a merge moves: the chunk's blocks, then its shards by the same rule. That a row's shards and the blocks that are in them move
+/// together the primary sees to (`pg::coded::plan`).
+fn parts_of(write: &WriteMeta) -> [(ChunkId, ChunkId); 2] {
+    let below = write.merged_chunk().expect("only merges come here");
+    [(below, write.chunk), (below.shards(), write.chunk.shards())]
 }
 
 /// What is known of one block of a quarter.
@@ -199,19 +205,25 @@ impl PgMem {
     }
 
     /// Whether a prepared write of the chunk changes this block.
-    fn writes_to(&self, chunk: ChunkId, block: BlockIndex) -> bool {
+    fn writes_to(&self, part: ChunkId, block: BlockIndex) -> bool {
+        let (chunk, place) = (part.owner(), MovedBlock::place(part, block));
         let range = (chunk, Version::NONE)..=(chunk, Version::from_bits(u64::MAX));
         self.prepared.range(range).any(|(_, entry)| match &entry.public.write.change {
-            Change::Merge { .. } => entry.moved.binary_search_by_key(&block, |m| m.block).is_ok(),
-            change => change.range().contains(block),
+            Change::Merge { .. } => entry.moved.binary_search_by_key(&place, |m| m.place).is_ok(),
+            Change::Coded(coded) => {
+                let entries = if part.is_shards() { &coded.shards } else { &coded.blocks };
+                entries.binary_search_by_key(&block, |entry| entry.at).is_ok()
+            }
+            change => !part.is_shards() && change.range().contains(block),
         })
     }
 
     /// S4: a block of the chunk below has a new place.
     pub(super) fn repair_moved(&mut self, below: ChunkId, block: BlockIndex, at: BlockAddr, crc: Crc) {
-        let Some(entry) = self.merges.get(&below).and_then(|key| self.prepared.get_mut(key)) else { return };
-        if let Ok(nth) = entry.moved.binary_search_by_key(&block, |m| m.block) {
-            entry.moved[nth].data = Some((at, crc));
+        let Some(entry) = self.merges.get(&below.owner()).and_then(|key| self.prepared.get_mut(key)) else { return };
+        let place = MovedBlock::place(below, block);
+        if let Ok(nth) = entry.moved.binary_search_by_key(&place, |m| m.place) {
+            entry.moved[nth] = MovedBlock { place, content: Content::Here(crc), addr: at };
         }
     }
 }
@@ -243,11 +255,8 @@ impl State {
     pub(super) fn merge(&mut self, pg: PgId, write: &WriteMeta, moved: &[MovedBlock]) {
         let (upper, stamp) = (write.chunk, write.version);
         let below = write.merged_chunk().expect("the caller looked");
-        let (is_merging, generation) = (self.is_merging, self.generation);
         self.resolved.forget(pg, upper);
         self.resolved.forget(pg, below);
-        self.end_lone_of(pg, below);
-        self.end_lone_of(pg, upper);
         let mem = self.pgs.entry(pg).or_default();
         // R10: who repeats a write that came into the chunk below is to hear that it is done.
         for at in mem.state.sessions.values_mut().flat_map(|session| session.writes.values_mut()) {
@@ -255,30 +264,41 @@ impl State {
                 *at = (upper, stamp);
             }
         }
+        if mem.directory.get(below.shards()).is_some() {
+            self.open_shards(pg, upper, None);
+        }
+        for part in parts_of(write) {
+            self.merge_part(pg, part, stamp, moved);
+        }
+    }
+
+    fn merge_part(&mut self, pg: PgId, (below, upper): (ChunkId, ChunkId), stamp: Version, moved: &[MovedBlock]) {
+        let (is_merging, generation) = (self.is_merging, self.generation);
+        self.end_lone_of(pg, below);
+        self.end_lone_of(pg, upper);
+        let mem = self.pgs.entry(pg).or_default();
         let Some(entry) = mem.directory.remove(below) else { return };
         let has_frozen = is_merging && !entry.is_born_in(generation);
-        let wipe = self.wiped_layers.has(below.layer) || self.wiped_layers.has(upper.layer);
+        let wipe = self.wiped_layers.has(below.data_layer()) || self.wiped_layers.has(upper.data_layer());
         for (quarter, page) in (0..).zip(entry.pages) {
-            let is_here = |m: &&MovedBlock| usize::from(m.block.0) / SLOTS == usize::from(quarter);
+            let first = MovedBlock::place(below, BlockIndex(u16::from(quarter) * SLOTS as u16));
+            let is_here = |m: &&MovedBlock| (first..first + SLOTS as u16).contains(&m.place);
             let lower = mem.active.remove(&(below, quarter));
             self.active_pages -= usize::from(lower.is_some());
-            self.counts.add(below.layer, -i64::from(lower.as_ref().map_or(0, Delta::present)));
+            self.counts.add(below.data_layer(), -i64::from(lower.as_ref().map_or(0, Delta::present)));
             let (mut taken, mut kept) = (BlockSet::default(), BlockSet::default());
             for moved in moved.iter().filter(is_here) {
-                let block = (usize::from(moved.block.0) % SLOTS) as u8;
+                let block = (moved.place - first) as u8;
                 taken.insert(block);
                 let is_borrowed = match lower.as_ref().filter(|delta| delta.has(block)) {
                     Some(delta) => delta.is_borrowed(block),
                     None => {
                         kept.insert(block);
-                        self.counts.add(below.layer, -i64::from(moved.data.is_some()));
+                        self.counts.add(below.data_layer(), -i64::from(moved.addr().is_some()));
                         true
                     }
                 };
-                let slot = match moved.data {
-                    Some((addr, crc)) => Slot::Present { addr, crc, stamp },
-                    None => Slot::Absent { stamp },
-                };
+                let slot = moved.slot(stamp);
                 let delta = mem.active.entry((upper, quarter)).or_insert_with(|| {
                     self.active_pages += 1;
                     self.unpaid_pages += 1;
@@ -286,7 +306,7 @@ impl State {
                 });
                 let before = delta.present();
                 delta.take_over(block, slot, is_borrowed, &mut self.freed, wipe);
-                self.counts.add(upper.layer, i64::from(delta.present()) - i64::from(before));
+                self.counts.add(upper.data_layer(), i64::from(delta.present()) - i64::from(before));
             }
             if let Some(delta) = lower {
                 delta.iter().filter(|(b, _)| !taken.has(*b)).for_each(|(b, s)| delta.free(b, s, &mut self.freed, wipe));
@@ -294,9 +314,9 @@ impl State {
             // As in `drop_chunk`: what is being merged into a page now is purged with that.
             if has_frozen && mem.frozen.contains_key(&(below, quarter)) {
                 mem.moved_away.insert((below, quarter), kept);
-                self.wiped_layers.hold_in_running(below.layer, SLOTS);
+                self.wiped_layers.hold_in_running(below.data_layer(), SLOTS);
             } else if !page.is_none() {
-                self.wiped_layers.wipe_held(below.layer, SLOTS);
+                self.wiped_layers.wipe_held(below.data_layer(), SLOTS);
                 self.purge.push(Purge { chunk: below, quarter, page, kept, wipe });
             }
         }
@@ -308,9 +328,12 @@ impl State {
         merges.for_each(|(below, key)| assert!(mem.merges.get(&below) == Some(&key), "S4: {below} of {pg}"));
         for (below, key) in &mem.merges {
             for moved in &mem.prepared[key].moved {
-                let (quarter, block) = (usize::from(moved.block.0) / SLOTS, usize::from(moved.block.0) % SLOTS);
-                let slot = |chunk| self.view(pg, chunk, quarter as u8).and_then(|view| view.get(block as u8));
-                let addr = moved.data.map(|(addr, _)| addr);
+                let slot = |chunk| {
+                    let (part, BlockIndex(block)) = moved.locate(chunk);
+                    let (quarter, block) = (usize::from(block) / SLOTS, usize::from(block) % SLOTS);
+                    self.view(pg, part, quarter as u8).and_then(|view| view.get(block as u8))
+                };
+                let addr = moved.addr();
                 assert!(slot(*below).is_none_or(|s| s.addr() == addr), "S4: {below} of {pg}");
                 assert!(slot(key.0).is_none_or(|s| s == Slot::Never), "S4: {} of {pg}", key.0);
             }

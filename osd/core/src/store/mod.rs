@@ -15,6 +15,7 @@ mod allocator;
 mod cache;
 mod change_pages;
 mod checkpoint;
+mod coded;
 mod counts;
 mod delta;
 mod device;
@@ -50,7 +51,7 @@ pub use wipe::WipeReport;
 
 use crate::format::superblock::{LOG_AT, Superblock};
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
-use crate::policy::{Honest, Policy};
+use crate::policy::{Bug, Honest, Policy};
 use crate::{Action, DiskOp, DiskResult, IoId};
 use api::{
     Accounting, ChunkVersions, PgState, PreparedWrite, ReadKind, Space, StoreConfig, StoreError, StoreEvent, StoreOp,
@@ -136,15 +137,15 @@ impl<P: Policy> Store<P> {
     pub fn new(config: StoreConfig) -> Store<P> {
         let cache = PageCache::new(config.index_cache_bytes);
         let resolved = Resolved::new(config.index_cache_bytes / 8);
-        let wiped_layers = WipedLayers::new(P::REPLACED_NOT_WIPED);
+        let wiped_layers = WipedLayers::new(P::has(Bug::ReplacedNotWiped));
         let index_memory = IndexMemory { bytes: config.index_cache_bytes };
-        let retry_ids_max = if P::FORGOTTEN_RETRY_ID { Some(4) } else { None };
+        let retry_ids_max = if P::has(Bug::ForgottenRetryId) { Some(4) } else { None };
         Store {
             config,
             phase: Phase::New,
             state: State {
                 retry_ids_max,
-                split_forgets_ids: P::SPLIT_FORGETS_RETRY_IDS,
+                split_forgets_ids: P::has(Bug::SplitForgetsRetryIds),
                 resolved,
                 wiped_layers,
                 index_memory,
@@ -162,7 +163,7 @@ impl<P: Policy> Store<P> {
     }
 
     fn uses_flush(&self) -> bool {
-        self.config.volatile_cache && !P::NO_FLUSH
+        self.config.volatile_cache && !P::has(Bug::NoFlush)
     }
 
     fn writes_through(&self) -> bool {
@@ -356,7 +357,7 @@ impl<P: Policy> Store<P> {
         let needs_flush = self.uses_flush();
         let Phase::Running(running) = &mut self.phase else { return };
         running.log.on_written(seq);
-        if P::ACK_BEFORE_FLUSH {
+        if P::has(Bug::AckBeforeFlush) {
             let tokens = running.log.take_written_tokens();
             self.events.extend(tokens.into_iter().map(StoreEvent::Stored));
         }
@@ -410,7 +411,7 @@ impl<P: Policy> Store<P> {
         merge::retry_merges(&mut cx);
         let refused = running.refused_merges.drain(..);
         self.events.extend(refused.map(|(token, why)| StoreEvent::MergeRefused(token, why)));
-        running.finish_mount(&mut self.events, uses_flush, P::DAMAGED_TAIL_VETOES);
+        running.finish_mount(&mut self.events, uses_flush, P::has(Bug::DamagedTailVetoes));
         running.advance_wipe(&mut self.state, &self.device, &mut self.events);
         running.share_memory(&self.state, &mut self.cache);
         running.send_batches(&self.state, &mut self.device, writes_through);
@@ -421,7 +422,7 @@ impl<P: Policy> Store<P> {
         }
         // A finished checkpoint makes room in the ring, or lets mount end.
         running.send_batches(&self.state, &mut self.device, writes_through);
-        running.finish_mount(&mut self.events, uses_flush, P::DAMAGED_TAIL_VETOES);
+        running.finish_mount(&mut self.events, uses_flush, P::has(Bug::DamagedTailVetoes));
         running.maybe_flush(&mut self.device, uses_flush);
         running.settle_space();
         self.state.merged.pop();
@@ -487,7 +488,20 @@ impl<P: Policy> Store<P> {
     /// In order of id, those behind `after`; at most `limit`.
     pub fn chunks(&self, pg: PgId, after: Option<ChunkId>, limit: usize) -> Vec<(ChunkId, ChunkVersions)> {
         let Some(mem) = self.state.pgs.get(&pg) else { return Vec::new() };
-        mem.directory.iter_after(after).take(limit).map(|e| (e.chunk(), mem.versions(e.chunk()))).collect()
+        let chunks = mem.directory.iter_after(after).map(|e| e.chunk()).take_while(|chunk| !chunk.is_shards());
+        chunks.take(limit).map(|chunk| (chunk, mem.versions(chunk))).collect()
+    }
+
+    /// The chunks of an erasure-coded PG that may have something to destage (E1 in coded.rs).
+    pub fn unclean_chunks(&self, pg: PgId) -> impl Iterator<Item = ChunkId> {
+        let entries = self.state.pgs.get(&pg).into_iter().flat_map(|mem| mem.directory.iter());
+        let chunks = entries.take_while(|entry| !entry.chunk().is_shards());
+        chunks.filter(move |e| self.versions(pg, e.chunk().shards()).committed != e.committed).map(|e| e.chunk())
+    }
+
+    /// As [`Store::pages_of`], of a write to an erasure-coded chunk.
+    pub fn pages_of_coded(coded: &ashlar_wire::Coded) -> u64 {
+        coded::pages_of(coded) as u64
     }
 
     /// R10: the retry ids of a chunk's writes.

@@ -439,7 +439,7 @@ impl Mount {
                 Ok(page) => {
                     for addr in page.slots.iter().filter_map(|slot| slot.addr()) {
                         take(allocator, addr)?;
-                        self.counts.add(wanted.chunk.layer, 1);
+                        self.counts.add(wanted.chunk.data_layer(), 1);
                     }
                     CachedPage::Good(bytes)
                 }

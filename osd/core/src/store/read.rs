@@ -10,7 +10,7 @@ use crate::format::index_page::{IndexPage, PagePlace, Slot, slot_of};
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
 use crate::{DiskOp, DiskResult};
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, PgId, Version};
-use ashlar_wire::{BlockState, Change};
+use ashlar_wire::{BlockState, Change, Content, Entry};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -82,6 +82,7 @@ impl Reads {
             states: Vec::new(),
             data: Vec::new(),
             bad: Vec::new(),
+            remote: Vec::new(),
         };
         let number = self.next;
         self.next += 1;
@@ -242,15 +243,16 @@ fn committed_states(
                     Some((_, CachedPage::Damaged)) => Slot::Lost,
                 }),
             };
+            let at = BlockIndex(outcome.range.first().0 + addrs.len() as u16);
             if slot == Slot::Lost {
-                outcome.bad.push(BlockIndex(outcome.range.first().0 + addrs.len() as u16));
+                outcome.bad.push(at);
             }
             addrs.push(slot.addr());
-            outcome.states.push(match slot {
-                Slot::Never | Slot::Lost => BlockState::default(),
-                Slot::Absent { stamp } => BlockState { stamp, crc: None },
-                Slot::Present { crc, stamp, .. } => BlockState { stamp, crc: Some(crc) },
-            });
+            let (stamp, content) = slot.written().unwrap_or((Version::NONE, Content::Zero));
+            if matches!(content, Content::Elsewhere(_) | Content::Striped(_)) {
+                outcome.remote.push(Entry { at, content });
+            }
+            outcome.states.push(BlockState { stamp, crc: content.crc() });
         }
     }
     addrs

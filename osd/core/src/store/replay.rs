@@ -13,7 +13,6 @@ use crate::format::log_record::{Record, SplitRecord};
 use crate::format::superblock::{LOG_AT, Superblock};
 use crate::format::{BlockAddr, FormatError, Run};
 use ashlar_types::{BLOCK_BYTES, ChunkId, Crc, PgId};
-use ashlar_wire::Change;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A record: the sequence of its batch and its number there.
@@ -222,7 +221,7 @@ fn passed_over(id: RecordId, record: Record, skip: &BTreeSet<RecordId>, undone: 
             }
             about
         }
-        Record::Push { pg, chunk, .. } | Record::Repair { pg, chunk, .. } => (*pg, *chunk),
+        Record::Push { pg, chunk, .. } | Record::Repair { pg, chunk, .. } => (*pg, chunk.owner()),
         Record::DropChunk { pg, chunk } => {
             undone.pushes.remove(&(*pg, *chunk));
             undone.repairs.remove(&(*pg, *chunk));
@@ -256,12 +255,10 @@ fn note_unproven(record: RecordId, what: &Record, unproven: &mut Vec<Unproven>) 
         unproven.extend(addrs.zip(crcs).map(|(addr, crc)| Unproven { record, addr, crc }));
     };
     match what {
-        Record::Prepare { write, runs, .. } => {
-            if let Change::Write { crcs, .. } = &write.change {
-                note(runs, &mut crcs.iter().copied());
-            }
+        Record::Prepare { write, runs, .. } => note(runs, &mut write.change.local_crcs()),
+        Record::Push { blocks, stripes, runs, .. } => {
+            note(runs, &mut crate::format::log_record::pushed_crcs(blocks, stripes));
         }
-        Record::Push { blocks, runs, .. } => note(runs, &mut blocks.iter().filter_map(|b| b.state.crc)),
         Record::Repair { crc, at, .. } => note(&[Run::one(*at)], &mut std::iter::once(*crc)),
         _ => {}
     }

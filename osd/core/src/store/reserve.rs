@@ -75,9 +75,10 @@ impl State {
     /// Changed blocks of a layer that may stand over others.
     fn possible_doubles(&self, layer: LayerId) -> u64 {
         let chunk = |index| ChunkId { layer, index: ChunkIndex(index) };
-        let range = (chunk(0), 0)..=(chunk(u32::MAX), u8::MAX);
-        let deltas =
-            self.pgs.values().flat_map(|mem| mem.active.range(range.clone()).chain(mem.frozen.range(range.clone())));
+        let (first, last) = (chunk(0), chunk(u32::MAX));
+        let ranges = [(first, 0)..=(last, u8::MAX), (first.shards(), 0)..=(last.shards(), u8::MAX)];
+        let maps = self.pgs.values().flat_map(|mem| [&mem.active, &mem.frozen]);
+        let deltas = maps.flat_map(|map| ranges.iter().flat_map(|range| map.range(range.clone())));
         deltas.map(|(_, delta)| u64::from(delta.present())).sum()
     }
 }

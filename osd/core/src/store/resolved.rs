@@ -192,7 +192,7 @@ impl Map {
             let in_page = || page.as_ref().map_or(Slot::Never, |bytes| slot_of(bytes, slot));
             *has = match view.get(slot as u8).unwrap_or_else(in_page) {
                 Slot::Never => false,
-                Slot::Absent { .. } | Slot::Present { .. } => true,
+                Slot::Absent { .. } | Slot::Present { .. } | Slot::Elsewhere { .. } | Slot::Striped { .. } => true,
                 Slot::Lost => return false,
             };
         }

@@ -19,7 +19,7 @@ const CHUNKS_PER_RECORD: usize = 1024;
 pub(super) fn submit(cx: &mut SubmitContext<'_>, token: Token, split: Split, chunks: &[ChunkId]) {
     cancel_merges(cx.running, split.parent);
     let follow = |pg: &mut PgId, chunk: ChunkId| {
-        if *pg == split.parent && chunks.binary_search(&chunk).is_ok() {
+        if *pg == split.parent && chunks.binary_search(&chunk.owner()).is_ok() {
             *pg = split.child;
         }
     };
@@ -76,7 +76,7 @@ impl State {
     pub(super) fn split(&mut self, split: Split, chunks: &[ChunkId]) {
         assert!(self.split_fits(split, chunks), "B2, R3: {split:?}");
         let Split { parent, child, epoch } = split;
-        let moves = |chunk: &ChunkId| chunks.binary_search(chunk).is_ok();
+        let moves = |chunk: &ChunkId| chunks.binary_search(&chunk.owner()).is_ok();
         // S4. Only on a member that was absent while one of the two layers was retired: its join would take the merge back as well.
         let parted = self.pg_mut(parent).merges.iter().filter(|(below, (upper, _))| moves(below) != moves(upper));
         for below in parted.map(|(below, _)| *below).collect::<Vec<_>>() {

@@ -20,7 +20,7 @@ use crate::format::moved::MovedBlock;
 use crate::format::{BlockAddr, FormatError, Run};
 use ashlar_types::view::Fences;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, Crc, IdSet, LayerId, OpNumber, PgId, SessionId, Version};
-use ashlar_wire::{Change, JoinMeta, PushedBlock, RetryId, WriteMeta};
+use ashlar_wire::{Change, JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
 use std::collections::BTreeMap;
 
 /// An index page whose chunk is gone: the next checkpoint reads it to learn which blocks it frees.
@@ -86,9 +86,9 @@ pub(super) struct State {
     pub index_memory: IndexMemory,
     /// Quarters that prepared writes may add to those, each write by itself.
     pub prepared_pages: usize,
-    /// Plant `FORGOTTEN_RETRY_ID`.
+    /// Plant `ForgottenRetryId`.
     pub retry_ids_max: Option<usize>,
-    /// Plant `SPLIT_FORGETS_RETRY_IDS`.
+    /// Plant `SplitForgetsRetryIds`.
     pub split_forgets_ids: bool,
     pub counts: Counts,
     /// Somebody lacks space that a checkpoint may give back.
@@ -275,8 +275,8 @@ impl State {
             attachment: write.attachment,
             generation: write.generation,
         };
-        // Nobody asks for a merge, so nobody asks again.
-        if !write.change.is_merge() {
+        // Nobody asks for a merge or a destage, so nobody asks again.
+        if !write.change.is_transparent() {
             mem.remember_id(&id, ids_max);
         }
         let pages = pages_of(&write);
@@ -310,7 +310,7 @@ impl State {
             committed = Some(key.1);
             self.prepared_pages -= pages_of(&entry.public.write);
             if !entry.public.data_good {
-                self.wiped_layers.doubt(&IdSet::range(chunk.layer, chunk.layer));
+                self.wiped_layers.doubt(&IdSet::range(chunk.data_layer(), chunk.data_layer()));
             }
             let stamp = key.1;
             match &entry.public.write.change {
@@ -327,6 +327,7 @@ impl State {
                     self.set_slots(pg, chunk, *range, slots);
                     self.zeroed += u64::from(range.count());
                 }
+                Change::Coded(coded) => self.commit_coded(pg, chunk, stamp, coded, &entry.runs),
                 Change::Merge { .. } => self.merge(pg, &entry.public.write, &entry.moved),
             }
         }
@@ -337,11 +338,17 @@ impl State {
     }
 
     /// Puts new states over the blocks of a range.
-    fn set_slots(&mut self, pg: PgId, chunk: ChunkId, range: BlockRange, mut slots: impl Iterator<Item = Slot>) {
+    pub(super) fn set_slots(
+        &mut self,
+        pg: PgId,
+        chunk: ChunkId,
+        range: BlockRange,
+        mut slots: impl Iterator<Item = Slot>,
+    ) {
         self.resolved.forget(pg, chunk);
         let mut more = 0;
-        let is_reserved = self.counts.reservation.has(chunk.layer);
-        let wipe = self.wiped_layers.has(chunk.layer);
+        let is_reserved = self.counts.reservation.has(chunk.data_layer());
+        let wipe = self.wiped_layers.has(chunk.data_layer());
         for (quarter, first, count) in quarters(range) {
             let single = if count == 1 { slots.next() } else { None };
             if self.set_lone(pg, (chunk, quarter), first, single) {
@@ -352,7 +359,7 @@ impl State {
                 if is_reserved {
                     self.counts.reservation.add_doubles(count.into());
                 }
-                self.wiped_layers.wipe_held(chunk.layer, count.into());
+                self.wiped_layers.wipe_held(chunk.data_layer(), count.into());
             }
             let delta = mem.active.entry((chunk, quarter)).or_insert_with(|| {
                 self.active_pages += 1;
@@ -368,11 +375,11 @@ impl State {
             assert_eq!(set, usize::from(count), "a state for each block");
             more += i64::from(delta.present()) - i64::from(before);
         }
-        self.counts.add(chunk.layer, more);
+        self.counts.add(chunk.data_layer(), more);
     }
 
     pub(super) fn roll_back(&mut self, pg: PgId, chunk: ChunkId, beyond: Version, record: bool) {
-        let wipe = self.wiped_layers.has(chunk.layer);
+        let wipe = self.wiped_layers.has(chunk.data_layer());
         let mem = self.pgs.entry(pg).or_default();
         loop {
             let range = (chunk, Version::NONE)..=(chunk, Version::from_bits(u64::MAX));
@@ -444,6 +451,7 @@ impl State {
         from: Version,
         to: Version,
         blocks: &[PushedBlock],
+        stripes: &PushedStripes,
         ids: &[RetryId],
         runs: &[Run],
     ) {
@@ -466,6 +474,7 @@ impl State {
             let range = BlockRange::new(pushed.block, 1).expect("checked when it was decoded");
             self.set_slots(pg, chunk, range, std::iter::once(slot));
         }
+        self.push_stripes(pg, chunk, stripes, addrs);
         let mem = self.pg_mut(pg);
         for id in ids {
             mem.remember_id(id, ids_max);
@@ -481,27 +490,32 @@ impl State {
         self.take_back_merge_of(pg, chunk);
         self.resolved.forget(pg, chunk);
         self.roll_back(pg, chunk, Version::NONE, false);
+        self.pg_mut(pg).drop_ids_of(chunk);
+        self.drop_entry(pg, chunk);
+        self.drop_entry(pg, chunk.shards());
+    }
+
+    fn drop_entry(&mut self, pg: PgId, chunk: ChunkId) {
         self.end_lone_of(pg, chunk);
         let (is_merging, generation) = (self.is_merging, self.generation);
         let mem = self.pgs.entry(pg).or_default();
-        mem.drop_ids_of(chunk);
         let Some(entry) = mem.directory.remove(chunk) else { return };
-        self.wiped_layers.chunk_dropped(chunk.layer);
+        self.wiped_layers.chunk_dropped(chunk.data_layer());
         let has_frozen = is_merging && !entry.is_born_in(generation);
         for quarter in 0..QUARTERS as u8 {
             let page = entry.pages[usize::from(quarter)];
             // What is being merged now gets a new page; the end of the checkpoint finds its chunk gone and purges that.
             let is_merged_now = has_frozen && mem.frozen.contains_key(&(chunk, quarter));
             if is_merged_now {
-                self.wiped_layers.hold_in_running(chunk.layer, SLOTS);
+                self.wiped_layers.hold_in_running(chunk.data_layer(), SLOTS);
             } else if !page.is_none() {
-                let wipe = self.wiped_layers.wipe_held(chunk.layer, SLOTS);
+                let wipe = self.wiped_layers.wipe_held(chunk.data_layer(), SLOTS);
                 self.purge.push(Purge { chunk, quarter, page, kept: BlockSet::default(), wipe });
             }
             if let Some(delta) = mem.active.remove(&(chunk, quarter)) {
                 self.active_pages -= 1;
-                self.counts.add(chunk.layer, -i64::from(delta.present()));
-                let wipe = self.wiped_layers.has(chunk.layer);
+                self.counts.add(chunk.data_layer(), -i64::from(delta.present()));
+                let wipe = self.wiped_layers.has(chunk.data_layer());
                 delta.iter().for_each(|(block, slot)| delta.free(block, slot, &mut self.freed, wipe));
             }
         }
@@ -518,7 +532,7 @@ impl State {
     ) {
         assert!(self.pg_mut(pg).directory.get(chunk).is_some(), "S2: a repair of {chunk}");
         let range = BlockRange::new(block, 1).expect("checked when it was decoded");
-        self.wiped_layers.doubt(&IdSet::range(chunk.layer, chunk.layer));
+        self.wiped_layers.doubt(&IdSet::range(chunk.data_layer(), chunk.data_layer()));
         self.set_slots(pg, chunk, range, std::iter::once(Slot::Present { addr: at, crc, stamp }));
         self.pg_mut(pg).repair_moved(chunk, block, at, crc);
     }
@@ -533,8 +547,8 @@ impl State {
             Record::Promise { pg, epoch } => self.pg_mut(pg).state.promised = epoch,
             Record::RaiseFloor { pg, fences } => self.raise_floor(pg, &fences),
             Record::Join { pg, meta } => self.join(pg, &meta),
-            Record::Push { pg, chunk, from, to, blocks, ids, runs } => {
-                self.push(pg, chunk, from, to, &blocks, &ids, &runs);
+            Record::Push { pg, chunk, from, to, blocks, stripes, ids, runs } => {
+                self.push(pg, chunk, from, to, &blocks, &stripes, &ids, &runs);
             }
             Record::DropChunk { pg, chunk } => self.drop_chunk(pg, chunk),
             Record::Repair { pg, chunk, block, stamp, crc, at } => self.repair(pg, chunk, block, stamp, crc, at),
@@ -598,5 +612,8 @@ impl State {
 }
 
 pub(super) fn pages_of(write: &WriteMeta) -> usize {
-    quarters(write.change.range()).count()
+    match &write.change {
+        Change::Coded(coded) => super::coded::pages_of(coded),
+        change => quarters(change.range()).count(),
+    }
 }

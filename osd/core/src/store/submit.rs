@@ -113,7 +113,7 @@ pub(super) fn added(cx: &mut SubmitContext<'_>, token: Option<Token>) {
 }
 
 fn prepare(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, write: WriteMeta, payload: Bytes) {
-    let blocks = log_record::blocks_written(&write);
+    let blocks = write.change.local_blocks();
     assert_eq!(payload.len(), blocks * PAGE_BYTES, "a payload fills its blocks");
     let runs = cx.running.space.allocate_data(blocks as u32, cx.running.log.near());
     let batch = cx.running.log.open_batch();
@@ -125,16 +125,18 @@ fn prepare(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, write: WriteMeta,
 }
 
 fn push(cx: &mut SubmitContext<'_>, token: Token, op: StoreOp) {
-    let StoreOp::Push { pg, chunk, from, to, blocks, ids, payload } = op else { unreachable!("the caller looked") };
+    let StoreOp::Push { pg, chunk, from, to, blocks, stripes, ids, payload } = op else {
+        unreachable!("the caller looked")
+    };
     assert!(blocks.is_sorted_by(|a, b| a.block < b.block), "pushed blocks are in order");
-    let present = blocks.iter().filter(|b| b.state.crc.is_some()).count();
+    let present = log_record::pushed_crcs(&blocks, &stripes).count();
     assert_eq!(payload.len(), present * PAGE_BYTES, "a payload fills its blocks");
     let runs = cx.running.space.allocate_data(present as u32, Near::Last);
     let batch = cx.running.log.open_batch();
-    log_record::encode_push(&mut batch.bytes, pg, chunk, from, to, &blocks, &ids, &runs);
+    log_record::encode_push(&mut batch.bytes, pg, chunk, from, to, &blocks, &stripes, &ids, &runs);
     cx.running.log.add_data(&runs, &payload);
     cx.device.stats.client_bytes += payload.len() as u64;
-    cx.state.push(pg, chunk, from, to, &blocks, &ids, &runs);
+    cx.state.push(pg, chunk, from, to, &blocks, &stripes, &ids, &runs);
     added(cx, Some(token));
 }
 
@@ -146,7 +148,7 @@ fn join(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, meta: &JoinMeta) {
     log_record::encode_join(&mut cx.running.log.open_batch().bytes, pg, meta);
     added(cx, None);
     let lost: Vec<ChunkId> =
-        cx.state.pg_mut(pg).directory.iter().filter(|e| e.is_lost()).map(super::directory::Entry::chunk).collect();
+        cx.state.pg_mut(pg).directory.iter().filter(|e| e.is_lost()).map(|e| e.chunk().owner()).collect();
     for chunk in lost {
         cx.state.drop_chunk(pg, chunk);
         log_record::encode_drop_chunk(&mut cx.running.log.open_batch().bytes, pg, chunk);

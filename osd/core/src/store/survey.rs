@@ -15,6 +15,7 @@ pub fn survey(read: ReadAt<'_>) -> Option<Survey> {
             committed: mem
                 .directory
                 .iter()
+                .filter(|entry| !entry.chunk().is_shards())
                 .map(|entry| (entry.chunk(), mem.versions(entry.chunk()).committed))
                 .collect(),
             prepared: mem.prepared.keys().copied().collect(),

@@ -29,7 +29,7 @@ pub(super) struct WipedLayers {
     held: u64,
     /// Likewise, of the one that runs.
     held_by_running: u64,
-    /// Plant `REPLACED_NOT_WIPED`.
+    /// Plant `ReplacedNotWiped`.
     forgets_replaced: bool,
 }
 

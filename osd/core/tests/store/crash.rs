@@ -7,7 +7,7 @@ use crate::support::{MIB, Rig, config, formatted};
 use ashlar_osd_core::store::api::StoreOp;
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect};
-use ashlar_osd_core::{Honest, Policy};
+use ashlar_osd_core::{Bug, Honest, Policy};
 use ashlar_sim_disk::{Rng, SimDisk};
 use ashlar_types::{ChunkId, PgId};
 
@@ -314,13 +314,17 @@ fn what_was_stored_survives_a_power_failure_over_many_seeds() {
 #[derive(Debug)]
 struct AckBeforeFlush;
 impl Policy for AckBeforeFlush {
-    const ACK_BEFORE_FLUSH: bool = true;
+    fn has(bug: Bug) -> bool {
+        bug == Bug::AckBeforeFlush
+    }
 }
 
 #[derive(Debug)]
 struct NoFlush;
 impl Policy for NoFlush {
-    const NO_FLUSH: bool = true;
+    fn has(bug: Bug) -> bool {
+        bug == Bug::NoFlush
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{ReadKind, StoreConfig, StoreError, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect};
-use ashlar_osd_core::{DiskOp, Honest, Policy};
+use ashlar_osd_core::{Bug, DiskOp, Honest, Policy};
 use ashlar_sim_disk::{Fault, Rng, SimDisk};
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, ClusterId, LayerId, OsdId, PgId, PoolId};
 use ashlar_wire::JoinMeta;
@@ -99,7 +99,9 @@ fn damage_is_reported_whatever_older_damage_the_log_forgets() {
 #[derive(Debug)]
 struct Vetoes;
 impl Policy for Vetoes {
-    const DAMAGED_TAIL_VETOES: bool = true;
+    fn has(bug: Bug) -> bool {
+        bug == Bug::DamagedTailVetoes
+    }
 }
 
 #[test]

@@ -170,7 +170,7 @@ fn whole_chunk(payload: &Bytes, index: u32) -> StoreOp {
     let state = BlockState { stamp: to, crc: Some(crc_of(1)) };
     let blocks = BlockRange::WHOLE.iter().map(|block| PushedBlock { block, state }).collect();
     let (chunk, from, ids, payload) = (chunk(index), Version::NONE, Vec::new(), payload.clone());
-    StoreOp::Push { pg: PG, chunk, from, to, blocks, ids, payload }
+    StoreOp::Push { pg: PG, chunk, from, to, blocks, stripes: Default::default(), ids, payload }
 }
 
 fn filled(chunks: u32) -> Rig<Honest> {

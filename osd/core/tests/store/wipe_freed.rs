@@ -7,7 +7,7 @@ use crate::support::workload::Workload;
 use crate::support::{MIB, Rig, config, formatted};
 use ashlar_osd_core::format::superblock::LOG_AT;
 use ashlar_osd_core::store::api::StoreOp;
-use ashlar_osd_core::{DiskOp, Honest, Policy};
+use ashlar_osd_core::{Bug, DiskOp, Honest, Policy};
 use ashlar_types::wipe::FreedWipes;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, IdSet, LayerId, PgId, PoolId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,9 @@ const PG: PgId = PgId { pool: PoolId(1), index: 0 };
 struct Forgets;
 
 impl Policy for Forgets {
-    const REPLACED_NOT_WIPED: bool = true;
+    fn has(bug: Bug) -> bool {
+        bug == Bug::ReplacedNotWiped
+    }
 }
 
 /// All layers, or each second one.

@@ -337,6 +337,7 @@ pub fn check_chunk<P: Policy>(
             Change::Write { .. } => outcome.data.concat() == contents(&wanted.tags)[..],
             Change::Zero { .. } => outcome.data.iter().all(Bytes::is_empty),
             Change::Merge { .. } => true,
+            Change::Coded(_) => unreachable!("the model makes none; the simulator does"),
         };
         if is_good && !is_right {
             return Err(format!("{pg} {chunk} {}: wrong data", write.version));

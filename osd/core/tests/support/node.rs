@@ -135,7 +135,13 @@ impl Node {
         disk.perform(Store::<Honest>::format(&store).expect("the configuration is good"));
         let now = Tick(1);
         let osd = Osd::new(
-            OsdConfig { store, boot: BootId(70), unix_at_tick_0: 0, share_depth: OsdConfig::SHARE_DEPTH_DEFAULT },
+            OsdConfig {
+                store,
+                boot: BootId(70),
+                unix_at_tick_0: 0,
+                share_depth: OsdConfig::SHARE_DEPTH_DEFAULT,
+                destage_after: ashlar_osd_core::DESTAGE_AFTER,
+            },
             now,
         );
         let info = |id: u32| {

@@ -256,7 +256,7 @@ impl Workload {
         }
         let ids = (0..self.rng.below(3)).map(|_| self.id(chunk, to)).collect();
         let payload = contents(&tags);
-        Op { op: StoreOp::Push { pg, chunk, from, to, blocks, ids, payload }, tags }
+        Op { op: StoreOp::Push { pg, chunk, from, to, blocks, stripes: Default::default(), ids, payload }, tags }
     }
 
     fn repair(&mut self, model: &Model, pg: PgId, chunk: ChunkId) -> Option<Op> {

@@ -1,0 +1,500 @@
+//! The primary turns dirty rows into new generations of their stripes, one round at a time in each PG: chunks that have gone cold, with rests while
+//! clients work; the fullest, without rests, when the overlay is half full. Writes that would add to a full overlay wait.
+//!
+//! D1: from before the chunk's index is read until the round's record is in its chain, nothing else is under way on it. So the record holds exactly what
+//!     the chunk holds, and changes nothing that anybody reads: reads don't wait for it, and it may be of a frozen layer.
+//! D2: the record is an ordinary write (EC2). The overlay and the old shards are freed when it commits, by each member's store.
+//! D3: a round that fails gives the chunk free, and is tried again later.
+
+use super::overlay::Overlay;
+use super::plan::{self, Index, Plan, Source};
+use super::runs_of;
+use super::spread::{Encoder, Shards, cost_of};
+use crate::env::Env;
+use crate::pg::credit::DestageCredit;
+use crate::pg::merge::NO_OP;
+use crate::pg::primary::{ChunkOps, Queued};
+use crate::pg::{Pending, Pg};
+use crate::policy::{Bug, Policy};
+use crate::store::Store;
+use crate::store::api::{ReadKind, ReadOutcome, Token};
+use ashlar_types::control::PgChange;
+use ashlar_types::erasure::Code;
+use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Duration, Epoch, Tick, Version};
+use ashlar_wire::{Change, Coded, Content, Entry, IoKind, WriteMeta};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Between two cold chunks it rests so many times as long as the last took, while clients wait for small things.
+const REST_FACTOR: u64 = 4;
+const REST_MAX: Duration = Duration::from_millis(1000);
+/// A chunk that a push, a merge or a scrub has is looked at again after this time.
+const BUSY_AGAIN: Duration = Duration::from_millis(50);
+/// So long a round waits for credit. A member that doesn't answer is taken out by the writes that waited.
+const CREDIT_PATIENCE: Duration = Duration::from_millis(500);
+/// Under pressure one of so many rounds is for a chunk that is due: one that failed, was inherited, or is to be merged is never the fullest.
+const DUE_EVERY: u64 = 4;
+/// A round that takes longer waits for a member that is away. It gives its turn back, or a few such PGs would stop all others of the OSD.
+const TURN_MAX: Duration = Duration::from_millis(3000);
+/// D3
+const FULL_AGAIN: Duration = Duration::from_millis(500);
+const UNREADABLE_AGAIN: Duration = Duration::from_millis(2000);
+
+#[derive(Debug, Default)]
+pub(in crate::pg) struct Destage {
+    overlay: Overlay,
+    round: Option<Round>,
+    /// How many have begun.
+    rounds: u64,
+    rest_until: Tick,
+    wake_at: Tick,
+    /// Chunks with writes that wait for room in the overlay.
+    throttled: BTreeSet<ChunkId>,
+    /// An upper and a lower chunk at the versions at which they were found to share no row.
+    mergeable: Option<[(ChunkId, Version); 2]>,
+}
+
+#[derive(Debug)]
+struct Round {
+    chunk: ChunkId,
+    /// The chunk that is to be merged into it; such a round is the merge's and takes no turn of its own.
+    lower: Option<ChunkId>,
+    has_turn: bool,
+    since: Tick,
+    stage: Stage,
+    awaited: BTreeSet<Token>,
+    read: Vec<ReadOutcome>,
+    /// Some rows were left out.
+    has_unreadable: bool,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// D1: writes that have begun end first.
+    Draining,
+    Index,
+    Data(Plan),
+    Credit {
+        coded: Box<Coded>,
+        shards: Shards,
+        since: Tick,
+    },
+    Committing,
+}
+
+impl Destage {
+    pub(in crate::pg) fn overlay_blocks(&self) -> u64 {
+        self.overlay.blocks()
+    }
+
+    pub(in crate::pg) fn is_done(&self) -> bool {
+        self.overlay.is_empty() && self.round.is_none()
+    }
+
+    pub(in crate::pg) fn is_running(&self) -> bool {
+        self.round.is_some()
+    }
+
+    pub(in crate::pg) fn has_turn(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| round.has_turn)
+    }
+
+    /// Whether a write has to wait for room in an overlay of at most `blocks_max`. Its chunk is looked at again when there is some.
+    pub(in crate::pg) fn throttles(&mut self, write: &Queued, code: Code, blocks_max: u64) -> bool {
+        let request = &write.request;
+        let is_striped = || {
+            let blocks = code.rows_within(write.range).map(|row| u32::from(code.blocks_of(row).count())).sum::<u32>();
+            blocks * BLOCK_BYTES == request.len
+        };
+        let waits = self.overlay.movable_blocks() >= blocks_max && request.kind != IoKind::Zero && !is_striped();
+        if waits {
+            self.throttled.insert(request.chunk);
+        }
+        waits
+    }
+}
+
+impl Pg {
+    fn destage(&mut self) -> Option<&mut Destage> {
+        self.primary().map(|primary| &mut primary.destage)
+    }
+
+    /// A new primary takes up what its predecessors have left.
+    pub(in crate::pg) fn begin_destage<P: Policy>(&mut self, env: &mut Env<P>) {
+        let (pg, is_coded) = (self.id, self.scheme.is_some());
+        let Some(destage) = self.destage().filter(|_| is_coded) else { return };
+        env.store.unclean_chunks(pg).for_each(|chunk| destage.overlay.schedule(chunk, env.now));
+        self.drive_destage(env);
+    }
+
+    /// A client's write is about to be numbered.
+    pub(in crate::pg) fn note_write<P: Policy>(&mut self, chunk: ChunkId, change: &mut Change, env: &mut Env<P>) {
+        let (pg, is_coded) = (self.id, self.scheme.is_some());
+        let Some(destage) = self.destage().filter(|_| is_coded) else { return };
+        if let Change::Coded(coded) = change {
+            coded.leaves_clean =
+                !destage.overlay.is_dirty(chunk) && coded.blocks.iter().all(|e| e.content.is_striped());
+        }
+        let cold_at = env.now + env.config.destage_after;
+        destage.overlay.on_write(chunk, change, cold_at);
+        let is_pressed = destage.overlay.movable_blocks() > env.overlay_blocks_max / 2;
+        let at = if is_pressed && destage.round.is_none() { env.now } else { cold_at };
+        if !destage.overlay.is_empty() && (destage.wake_at <= env.now || at < destage.wake_at) {
+            destage.wake_at = at;
+            env.wake(pg, at);
+        }
+    }
+
+    /// Begins a round if one is due.
+    pub(in crate::pg) fn drive_destage<P: Policy>(&mut self, env: &mut Env<P>) {
+        let (pg, now) = (self.id, env.now);
+        if self.scheme.is_none() {
+            return;
+        }
+        if let Some(round) = self.destage().and_then(|destage| destage.round.as_mut()) {
+            if round.since + TURN_MAX <= now && std::mem::take(&mut round.has_turn) {
+                env.destage_turns.release().into_iter().for_each(|next| env.wake(next, now));
+            }
+            return match round.stage {
+                Stage::Credit { since, .. } if since + CREDIT_PATIENCE <= now => self.fail_round(FULL_AGAIN, env),
+                _ => self.go_on_destaging(env),
+            };
+        }
+        match self.next_to_destage(env) {
+            Ok(chunk) if env.destage_turns.take(pg) => self.begin_round(chunk, None, env),
+            Ok(_) => {}
+            Err(again) => {
+                env.destage_turns.leave(pg).into_iter().for_each(|next| env.wake(next, now));
+                if let Some((at, destage)) = again.zip(self.destage())
+                    && (destage.wake_at <= now || at < destage.wake_at)
+                {
+                    destage.wake_at = at;
+                    env.wake(pg, at);
+                }
+            }
+        }
+        self.admit_throttled(env);
+    }
+
+    /// Else when to look again, if ever.
+    fn next_to_destage<P: Policy>(&mut self, env: &Env<P>) -> Result<ChunkId, Option<Tick>> {
+        let now = env.now;
+        loop {
+            let primary = self.primary().ok_or(None)?;
+            let (destage, chunks, merges) = (&mut primary.destage, &primary.chunks, &primary.merges);
+            let is_free = |chunk| chunks.get(&chunk).is_none_or(|ops| !ops.holds_writes()) && !merges.is_taking(chunk);
+            if primary.merges.is_waiting() {
+                return Err(Some(now + BUSY_AGAIN));
+            }
+            let chunk = if destage.overlay.movable_blocks() > env.overlay_blocks_max / 2 {
+                let due = destage.overlay.coldest(now).ok().filter(|_| destage.rounds.is_multiple_of(DUE_EVERY));
+                due.or_else(|| destage.overlay.fullest(is_free)).ok_or(Some(now + BUSY_AGAIN))?
+            } else if destage.rest_until > now && !destage.overlay.is_empty() {
+                return Err(Some(destage.rest_until));
+            } else {
+                destage.overlay.coldest(now)?
+            };
+            if !is_free(chunk) {
+                destage.overlay.schedule(chunk, now + BUSY_AGAIN);
+            } else if env.store.versions(self.id, chunk).newest == Version::NONE {
+                self.destage().ok_or(None)?.overlay.forget(chunk);
+            } else if self.is_retiring(chunk.layer, env) {
+                self.destage().ok_or(None)?.overlay.set_stuck(chunk, now + BUSY_AGAIN);
+            } else {
+                return Ok(chunk);
+            }
+        }
+    }
+
+    fn admit_throttled<P: Policy>(&mut self, env: &mut Env<P>) {
+        let Some(destage) = self.destage().filter(|d| d.overlay.movable_blocks() < env.overlay_blocks_max) else {
+            return;
+        };
+        for chunk in std::mem::take(&mut destage.throttled) {
+            self.start_queued(chunk, env);
+        }
+    }
+
+    fn begin_round<P: Policy>(&mut self, chunk: ChunkId, lower: Option<ChunkId>, env: &mut Env<P>) {
+        env.wake(self.id, env.now + TURN_MAX);
+        let Some(primary) = self.primary() else { return };
+        primary.chunks.entry(chunk).or_default().is_held_for_destage = true;
+        let (since, stage, awaited, read) = (env.now, Stage::Draining, BTreeSet::new(), Vec::new());
+        primary.destage.rounds += 1;
+        primary.destage.round =
+            Some(Round { chunk, lower, has_turn: lower.is_none(), since, stage, awaited, read, has_unreadable: false });
+        self.go_on_destaging(env);
+    }
+
+    /// What the round waits for may have come: the end of the chunk's writes, or credit.
+    pub(in crate::pg) fn go_on_destaging<P: Policy>(&mut self, env: &mut Env<P>) {
+        let Some(code) = self.scheme.as_ref().map(|scheme| scheme.code()) else { return };
+        let Some(primary) = self.primary() else { return };
+        let Some(round) = &mut primary.destage.round else { return };
+        match &round.stage {
+            Stage::Draining if primary.chunks.get(&round.chunk).is_none_or(ChunkOps::has_no_writes) => {
+                round.stage = Stage::Index;
+                let rows = BlockRange::new(BlockIndex(0), code.rows_per_chunk()).expect("fewer than blocks");
+                let parts = |chunk: ChunkId| [(chunk, BlockRange::WHOLE), (chunk.shards(), rows)];
+                let reads = std::iter::once(round.chunk).chain(round.lower).flat_map(parts).collect();
+                self.read_for_round(reads, ReadKind::States, env);
+            }
+            Stage::Credit { coded, since, .. } => {
+                let is_again = *since < env.now;
+                let (chunk, blocks, pages) = (round.chunk, cost_of::<P>(coded), Store::<P>::pages_of_coded(coded));
+                if self.is_retiring(chunk.layer, env) {
+                    return self.fail_round(BUSY_AGAIN, env);
+                }
+                match self.take_destage_credit(chunk, (blocks, pages), is_again, env) {
+                    DestageCredit::Taken => self.propose_round(env),
+                    DestageCredit::Asked => {}
+                    DestageCredit::Refused => self.on_destage_refused(env),
+                }
+            }
+            Stage::Draining | Stage::Index | Stage::Data(_) | Stage::Committing => {}
+        }
+    }
+
+    fn read_for_round<P: Policy>(&mut self, reads: Vec<(ChunkId, BlockRange)>, kind: ReadKind, env: &mut Env<P>) {
+        let (pg, epoch) = (self.id, self.config.epoch);
+        let Some(round) = self.destage().and_then(|destage| destage.round.as_mut()) else { return };
+        let read = |(chunk, range)| env.read(pg, chunk, range, kind, Pending::Destage { epoch });
+        round.awaited = reads.into_iter().map(read).collect();
+        if round.awaited.is_empty() {
+            self.on_round_read(env);
+        }
+    }
+
+    pub(in crate::pg) fn on_destage_read<P: Policy>(
+        &mut self,
+        token: Token,
+        epoch: Epoch,
+        outcome: ReadOutcome,
+        env: &mut Env<P>,
+    ) {
+        let Some(primary) = self.primary().filter(|primary| primary.epoch == epoch) else { return };
+        let Some(round) = primary.destage.round.as_mut().filter(|round| round.awaited.contains(&token)) else { return };
+        if outcome.bad.iter().any(|block| outcome.state(*block).crc.is_none()) {
+            self.doubt(env);
+            return self.fail_round(UNREADABLE_AGAIN, env);
+        }
+        round.awaited.remove(&token);
+        round.read.push(outcome);
+        if round.awaited.is_empty() {
+            self.on_round_read(env);
+        }
+    }
+
+    fn on_round_read<P: Policy>(&mut self, env: &mut Env<P>) {
+        let pg = self.id;
+        let Some(round) = self.destage().and_then(|destage| destage.round.as_mut()) else { return };
+        let mut chunks = std::iter::once(round.chunk).chain(round.lower);
+        // D1 holds against writes, not against a layer that is retired. The upper chunk of a merge is there, or nothing would be looked at.
+        if chunks.any(|chunk| env.store.versions(pg, chunk).newest == Version::NONE) {
+            return self.fail_round(BUSY_AGAIN, env);
+        }
+        let read = std::mem::take(&mut round.read);
+        match std::mem::replace(&mut round.stage, Stage::Committing) {
+            Stage::Index => self.plan_round(&read, env),
+            Stage::Data(plan) => self.encode_round(plan, &read, env),
+            other => unreachable!("nothing is read in {other:?}"),
+        }
+    }
+
+    fn plan_round<P: Policy>(&mut self, read: &[ReadOutcome], env: &mut Env<P>) {
+        let Some(code) = self.scheme.as_ref().map(|scheme| scheme.code()) else { return };
+        let Some(Destage { round: Some(round), overlay, .. }) = self.destage() else { return };
+        let of = |part: ChunkId| read.iter().find(|outcome| outcome.chunk == part).expect("it was asked for");
+        let index = |chunk: ChunkId| Index::new(of(chunk), of(chunk.shards()));
+        let chunk = round.chunk;
+        overlay.recount(chunk, of(chunk).contents().map(|(block, _, content)| (block, content.is_overlay())));
+        let mut plan = match round.lower {
+            Some(lower) => plan::pull_up(code, &index(chunk), &index(lower)),
+            None => plan::destage(code, &index(chunk), overlay.next_row(chunk)),
+        };
+        if round.lower.is_some() && plan.rows.is_empty() {
+            return self.end_round(true, env);
+        }
+        plant::<P>(&mut plan, of(chunk));
+        plan.rows.last().into_iter().for_each(|last| overlay.go_on_behind(chunk, last.row));
+        let mut reads = Vec::new();
+        for from in std::iter::once(chunk).chain(round.lower) {
+            let blocks =
+                plan.rows.iter().flat_map(|row| &row.blocks).filter(|(_, source)| *source == Source::Data(from));
+            reads.extend(runs_of(blocks.map(|(block, _)| *block)).into_iter().map(|run| (from, run)));
+        }
+        round.stage = Stage::Data(plan);
+        self.read_for_round(reads, ReadKind::Data, env);
+    }
+
+    fn encode_round<P: Policy>(&mut self, mut plan: Plan, read: &[ReadOutcome], env: &mut Env<P>) {
+        let (pg, Some(scheme)) = (self.id, self.scheme.clone()) else { return };
+        let Some(Destage { round: Some(round), overlay, .. }) = self.destage() else { return };
+        // D1: each block has one source, which is as it was planned.
+        let mut data: BTreeMap<BlockIndex, (Crc, &Bytes)> = BTreeMap::new();
+        for outcome in read {
+            let blocks = outcome.range.iter().zip(&outcome.states).zip(&outcome.data).filter(|(_, d)| !d.is_empty());
+            data.extend(blocks.filter_map(|((block, state), bytes)| Some((block, (state.crc?, bytes)))));
+        }
+        let planned = plan.rows.len();
+        let is_there =
+            |(block, source): &(BlockIndex, Source)| !matches!(source, Source::Data(_)) || data.contains_key(block);
+        plan.rows.retain(|row| row.blocks.iter().all(is_there));
+        round.has_unreadable = plan.rows.len() < planned;
+        if round.has_unreadable && !overlay.is_stuck(round.chunk) {
+            let (rows, chunk) = (planned - plan.rows.len(), round.chunk);
+            env.warn(format!(
+                "{pg}: {rows} rows of {chunk} can't be read, and stay as they are until they are written again"
+            ));
+        }
+        if round.has_unreadable && plan.rows.is_empty() {
+            return self.fail_round(UNREADABLE_AGAIN, env);
+        }
+        let (mut encoder, mut blocks) = (Encoder::new(&scheme, plan.rows.len().min(data.len())), Vec::new());
+        for row in &plan.rows {
+            encoder.add(row.row, row.blocks.iter().map(|(block, _)| data.get(block).map(|(crc, d)| (*crc, &d[..]))));
+            blocks.extend(row.blocks.iter().filter(|(_, source)| *source != Source::Nothing).map(|(at, _)| Entry {
+                at: *at,
+                content: data.get(at).map_or(Content::Zero, |(crc, _)| Content::Striped(*crc)),
+            }));
+        }
+        let mut shards = encoder.finish();
+        if P::has(Bug::ParityFromMixedGenerations) {
+            shards.forget_from(scheme.code().data().into());
+        }
+        let (first, last) = blocks.first().zip(blocks.last()).map_or((0, 0), |(first, last)| (first.at.0, last.at.0));
+        let range = BlockRange::new(BlockIndex(first), last - first + 1).expect("blocks of one chunk");
+        let leaves_clean = plan.is_all && !round.has_unreadable;
+        let coded = Box::new(Coded { range, blocks, shards: shards.any_entries(), is_destage: true, leaves_clean });
+        round.stage = Stage::Credit { coded, shards, since: env.now };
+        env.wake_in(pg, CREDIT_PATIENCE);
+        self.go_on_destaging(env);
+    }
+
+    /// The credit is taken.
+    fn propose_round<P: Policy>(&mut self, env: &mut Env<P>) {
+        let (pg, epoch) = (self.id, self.config.epoch);
+        let Some(primary) = self.primary() else { return };
+        let Some(round) = &mut primary.destage.round else { return };
+        let Stage::Credit { coded, shards, .. } = std::mem::replace(&mut round.stage, Stage::Committing) else {
+            return;
+        };
+        let (chunk, prev) = (round.chunk, env.store.versions(pg, round.chunk).newest);
+        let Some(version) = prev.successor(epoch) else {
+            env.ask(pg, epoch, PgChange::NextEpoch);
+            return self.fail_round(BUSY_AGAIN, env);
+        };
+        let ops = primary.chunks.entry(chunk).or_default();
+        assert!(ops.is_held_for_destage && ops.has_no_writes(), "D1: {chunk} was written during its destage");
+        ops.is_held_for_destage = false;
+        let change = Change::Coded(coded);
+        primary.destage.overlay.on_write(chunk, &change, env.now);
+        let (lowest_unanswered, volume, attachment, generation) = Default::default();
+        let write =
+            WriteMeta { chunk, version, prev, op: NO_OP, lowest_unanswered, volume, attachment, generation, change };
+        self.prepare_everywhere(write, Bytes::new(), shards, None, env);
+        self.start_queued(chunk, env);
+        self.admit_throttled(env);
+    }
+
+    /// D2: the round's record has committed.
+    pub(in crate::pg) fn on_destaged<P: Policy>(&mut self, env: &mut Env<P>) {
+        match self.destage().and_then(|destage| destage.round.as_ref()) {
+            Some(round) if round.has_unreadable => self.fail_round(UNREADABLE_AGAIN, env),
+            _ => self.end_round(true, env),
+        }
+    }
+
+    /// A member has no room.
+    pub(in crate::pg) fn on_destage_refused<P: Policy>(&mut self, env: &mut Env<P>) {
+        let round = self.destage().and_then(|destage| destage.round.as_ref());
+        if round.is_some_and(|round| matches!(round.stage, Stage::Credit { .. })) {
+            self.fail_round(FULL_AGAIN, env);
+        }
+    }
+
+    /// D3
+    fn fail_round<P: Policy>(&mut self, again: Duration, env: &mut Env<P>) {
+        let Some(Destage { round: Some(round), overlay, .. }) = self.destage() else { return };
+        overlay.set_stuck(round.chunk, env.now + again);
+        self.end_round(false, env);
+    }
+
+    fn end_round<P: Policy>(&mut self, is_done: bool, env: &mut Env<P>) {
+        let (pg, now) = (self.id, env.now);
+        let Some(primary) = self.primary() else { return };
+        let Some(Round { chunk, lower, has_turn, since, .. }) = primary.destage.round.take() else { return };
+        if has_turn {
+            env.destage_turns.release().into_iter().for_each(|next| env.wake(next, now));
+        }
+        primary.chunks.get_mut(&chunk).into_iter().for_each(|ops| ops.is_held_for_destage = false);
+        match lower {
+            Some(lower) if is_done => {
+                primary.destage.mergeable = Some([chunk, lower].map(|c| (c, env.store.versions(pg, c).committed)));
+            }
+            Some(_) => self.put_off_merge(env),
+            None => {
+                let rest = Duration::from_micros((now - since).as_micros() * REST_FACTOR).min(REST_MAX);
+                primary.destage.rest_until = if env.is_busy() { now + rest } else { now };
+            }
+        }
+        self.begin_held_merge(env);
+        self.start_queued(chunk, env);
+        self.admit_throttled(env);
+        env.wake(pg, now);
+    }
+
+    /// Whether a chunk that is to be merged is to be destaged first: what was zeroed in it could not be told afterwards. It is due at once then.
+    pub(in crate::pg) fn destages_before_merge<P: Policy>(&mut self, lower: ChunkId, env: &mut Env<P>) -> bool {
+        let Some(destage) = self.destage() else { return false };
+        let is_first = destage.overlay.is_dirty(lower) && !destage.overlay.is_stuck(lower);
+        if is_first {
+            destage.overlay.schedule(lower, Tick(0));
+            self.drive_destage(env);
+        }
+        is_first
+    }
+
+    /// Whether two quiet chunks can be merged as they are. If that isn't known a round finds out, and sees to it.
+    pub(in crate::pg) fn share_no_row<P: Policy>(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env<P>) -> bool {
+        let versions = [upper, lower].map(|chunk| (chunk, env.store.versions(self.id, chunk).committed));
+        let is_coded = self.scheme.is_some();
+        let Some(destage) = self.destage().filter(|_| is_coded) else { return true };
+        if destage.round.is_some() {
+            return false;
+        }
+        let is_known = versions[0].1 == Version::NONE || destage.mergeable == Some(versions);
+        if !is_known {
+            self.begin_round(upper, Some(lower), env);
+        }
+        is_known
+    }
+
+    /// The upper chunk has what was left of the lower one's overlay, and is clean only when its own record says so.
+    pub(in crate::pg) fn note_merged<P: Policy>(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env<P>) {
+        let (pg, is_coded) = (self.id, self.scheme.is_some());
+        let Some(destage) = self.destage().filter(|_| is_coded) else { return };
+        destage.overlay.forget(lower);
+        destage.overlay.schedule(upper, env.now);
+        env.wake(pg, env.now);
+    }
+}
+
+/// Plants `GcTooEarly` and `OverlayDroppedAtEpochChange`.
+fn plant<P: Policy>(plan: &mut Plan, index: &ReadOutcome) {
+    for row in plan.rows.iter_mut().filter(|_| P::has(Bug::GcTooEarly)) {
+        if row
+            .blocks
+            .iter()
+            .any(|(block, source)| *source == Source::Nothing && index.state(*block).stamp != Version::NONE)
+        {
+            row.blocks.iter_mut().for_each(|(_, source)| *source = Source::Nothing);
+        }
+    }
+    for (block, source) in plan.rows.iter_mut().flat_map(|row| &mut row.blocks) {
+        let is_elsewhere = |entry: &Entry| entry.at == *block && entry.content.is_overlay();
+        if P::has(Bug::OverlayDroppedAtEpochChange) && index.remote.iter().any(is_elsewhere) {
+            *source = Source::Zero;
+        }
+    }
+}
