@@ -143,9 +143,15 @@ impl MetadataNode {
             ControlRequest::PoolCreate { name, replicas, min_size, over_commit }
                 if self.state.level() >= Level::TWO =>
             {
-                return self.propose_pool(id, PoolSpec::new(name, replicas, min_size, over_commit), deadline, actions);
+                let plan = self.state.plan_pool(PoolSpec::new(name, replicas, min_size, over_commit));
+                return self.propose_pool(id, plan, deadline, actions);
             }
-            ControlRequest::PoolCreateWithRule(spec) => return self.propose_pool(id, *spec, deadline, actions),
+            ControlRequest::PoolCreateWithRule(spec) => {
+                return self.propose_pool(id, self.state.plan_pool(*spec), deadline, actions);
+            }
+            ControlRequest::PoolCreateCoded { spec, code } => {
+                return self.propose_pool(id, self.state.plan_coded_pool(*spec, code), deadline, actions);
+            }
             ControlRequest::KeysRotate => return self.on_keys_rotate(id, deadline, actions),
             ControlRequest::BinPurgeExpired { volume, secure } => {
                 return self.on_purge_expired(id, volume, secure, deadline, actions);
@@ -187,8 +193,14 @@ impl MetadataNode {
         })
     }
 
-    fn propose_pool(&mut self, id: u64, spec: PoolSpec, deadline: Tick, actions: &mut Vec<NodeAction>) {
-        match self.state.plan_pool(spec) {
+    fn propose_pool(
+        &mut self,
+        id: u64,
+        plan: Result<Command, ControlError>,
+        deadline: Tick,
+        actions: &mut Vec<NodeAction>,
+    ) {
+        match plan {
             Ok(command) => self.propose(id, command, deadline, actions),
             // The caller may count on what a former leader, or a follower with a faster disk, has applied and this node has not.
             Err(_) if self.check_up_to_date().is_err() || self.disk.applied < self.raft.raft.raft_log.committed => {

@@ -18,6 +18,7 @@ impl ClusterState {
             let way = format!("`ashlar osd drain {} --wait` moves its copies to others without losing any", osd.0);
             return Err(invalid(format!("{osd} is up; {way}")));
         }
+        self.check_decodable_without(osd)?;
         if !accept_data_loss {
             self.check_not_last(osd)?;
         }
@@ -40,6 +41,19 @@ impl ClusterState {
             self.raise_floor(volume, |_| {});
         }
         self.osd_remove(osd)
+    }
+
+    /// C1 in coded.rs. An outdated member can't be declared current there: its shards don't fit the others'.
+    fn check_decodable_without(&self, osd: OsdId) -> Result<(), ControlError> {
+        let is_needed = |c: &&PgConfig| c.is_in_sync(osd) && c.in_sync.len() == self.in_sync_min(c.pg.pool);
+        let mut needing = self.pgs.of_member(osd).filter(|c| self.coding(c.pg).is_some()).filter(is_needed);
+        needing.next().map_or(Ok(()), |first| {
+            Err(invalid(format!(
+                "{osd} has shards without which {} erasure-coded placement groups can't be decoded, the first is {}; start it",
+                1 + needing.count(),
+                first.pg
+            )))
+        })
     }
 
     /// Refuses where the OSD has the last in-sync copy of anything, and says what it would cost to insist.

@@ -91,6 +91,7 @@ impl Command {
             }
             Command::Request(request) => format!("{request:?}"),
             Command::PoolPlaced { spec, .. } => format!("PoolCreate({spec:?})"),
+            Command::CodedPoolPlaced { spec, code, .. } => format!("PoolCreate({spec:?}, {code})"),
             // Repeated for as long as a fault lasts; its end is recorded.
             Command::FaultsReported { .. } => return None,
             Command::PgsMove { moves } => format!("PgsMove {{ moves: {} }}", moves.len()),

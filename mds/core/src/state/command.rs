@@ -2,6 +2,7 @@
 
 use ashlar_types::capability::KeyRing;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::erasure::Code;
 use ashlar_types::layout::{PgMove, PoolSpec};
 use ashlar_types::recovery::Fault;
 use ashlar_types::{BootId, Epoch, JobId, OsdId, PgId, PoolId, Revision, SessionId, VolumeId};
@@ -44,6 +45,8 @@ pub enum Command {
     MoveJobsDone { jobs: Vec<JobId> },
     /// PGs split until the pool has so many, as far as each is ready for it.
     PoolGrow { pool: PoolId, pgs: u32 },
+    /// As `PoolPlaced`, of an erasure-coded pool. A member's place in the list is the position of its shards.
+    CodedPoolPlaced { spec: Box<PoolSpec>, code: Code, members: Vec<Vec<OsdId>> },
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

@@ -66,11 +66,14 @@ impl ClusterState {
         let distinct: BTreeSet<_> = config.members.iter().collect();
         assert!(distinct.len() == config.members.len(), "{pg} has each member once");
         assert!(config.epoch >= Epoch(1) && config.epoch <= Epoch::MAX, "epochs of {pg} begin at 1");
+        assert!(self.coding(pg).map(|coding| coding.code) == self.code_of(pg.pool), "{pg} has its pool's code");
+        self.coding(pg).into_iter().for_each(|coding| self.assert_coding(config, coding));
         if config.epoch == Epoch::MAX {
             return;
         }
         let up = config.in_sync.iter().filter(|m| self.is_up(**m)).count();
-        assert!(up == 0 || up == config.in_sync.len(), "S1: {pg} waits for nobody known dead");
+        let is_among_last = self.coding(pg).is_some() && config.in_sync.len() == self.in_sync_min(pg.pool);
+        assert!(up == 0 || up == config.in_sync.len() || is_among_last, "S1: {pg} waits for nobody known dead");
         match config.primary {
             Some(primary) => {
                 assert!(config.is_in_sync(primary), "R2: the primary of {pg} is in sync");

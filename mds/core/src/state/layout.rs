@@ -153,8 +153,11 @@ impl ClusterState {
             None => info.min_size,
         };
         info.min_size = min_size.unwrap_or(usual);
-        let able = self.osds_for(&self.scope_of(id)).count();
-        super::pool::check_copies(info.replicas, info.min_size, able.max(usize::from(before.info.replicas)))?;
+        self.check_code_stays(id, info.replicas, min_size.unwrap_or(before.info.min_size))?;
+        if self.code_of(id).is_none() {
+            let able = self.osds_for(&self.scope_of(id)).count();
+            super::pool::check_copies(info.replicas, info.min_size, able.max(usize::from(before.info.replicas)))?;
+        }
         let needs_more = |config: &&PgConfig| config.pg.pool == id && config.in_sync.len() < info.min_size.into();
         let waiting = self.pgs.values().map(|pg| &pg.value).filter(needs_more).count();
         if info.min_size > before.info.min_size && waiting > 0 {
@@ -188,6 +191,7 @@ impl ClusterState {
     pub(super) fn pgs_move(&mut self, moves: &[(PgMove, Epoch)]) -> Outcome {
         let mut is_any = false;
         for (next, epoch) in moves {
+            let next = &self.keeping_positions(*next);
             let Some(config) = self.pgs.get(&next.pg).map(|pg| &pg.value) else { continue };
             let leaving = self.leaving(next.pg);
             let stays = |osd: OsdId| config.is_member(osd) && !leaving.contains(&osd);

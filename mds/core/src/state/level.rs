@@ -32,6 +32,7 @@ pub(super) struct Level3 {
     is_reached: bool,
     pub(super) terms: super::terms::AllTerms,
     pub(super) migrated: super::migrate::Migrated,
+    pub(super) codings: super::coded::Codings,
 }
 
 impl Level3 {

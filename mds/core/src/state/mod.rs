@@ -16,6 +16,7 @@ mod bin;
 mod capability;
 mod census;
 mod clone;
+mod coded;
 mod command;
 pub(crate) mod format;
 mod group;
@@ -195,7 +196,8 @@ impl ClusterState {
     fn execute(&mut self, command: Command) -> Outcome {
         match command {
             Command::Audited { at, by, what, command } => self.audited(at, by, what, *command),
-            Command::PoolPlaced { spec, members } => self.pool_placed(*spec, members),
+            Command::PoolPlaced { spec, members } => self.pool_placed(*spec, None, members),
+            Command::CodedPoolPlaced { spec, code, members } => self.coded_pool_placed(*spec, code, members),
             Command::Request(request) => self.apply_request(request),
             Command::OsdDown { osd, boot } => self.osd_down(osd, boot),
             Command::KeysRotate(keys) => self.keys_rotate(keys),
@@ -329,6 +331,7 @@ impl ClusterState {
             | R::ClientsReport { .. }
             | R::ClientsOf { .. }
             | R::PoolCreateWithRule(_)
+            | R::PoolCreateCoded { .. }
             | R::RecoveryStatus
             | R::OsdsUnreachable { .. }
             | R::PeersFailing { .. }
@@ -399,6 +402,7 @@ impl ClusterState {
             splits: self.splits_since(revision),
             terms_revision: self.terms_revision(),
             shares: self.shares_since(revision),
+            codings: self.codings_since(revision),
             layout: self.layout_since(revision),
             turnovers: self.turnovers_since(revision),
         }

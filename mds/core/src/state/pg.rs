@@ -1,6 +1,6 @@
 //! Configurations of PGs: the only code that changes `in_sync` or a primary (R2).
 //! Every change raises the epoch by one (a split, in split.rs, by two) and names the boot of the primary's present process (R7). The last in-sync
-//! member is never removed; nobody else is ever made primary (R2). `min_size` is the primary's business (R12).
+//! member is never removed, nor the last `k` of an erasure-coded PG (coded.rs); nobody else is ever made primary (R2). `min_size` is the primary's business (R12).
 
 use super::layout::lead_evenly;
 use super::{ClusterState, Outcome, Revised, invalid, not_found};
@@ -81,6 +81,9 @@ impl ClusterState {
                 if config.in_sync.len() == 1 {
                     return Err(invalid(format!("R2: {osd} is the last in-sync member of {pg} and stays")));
                 }
+                if config.in_sync.len() <= self.in_sync_min(pg.pool) {
+                    return Err(invalid(format!("without {osd} nothing of {pg} could be decoded; it stays in sync")));
+                }
                 let in_sync = config.in_sync.iter().copied().filter(|m| *m != osd).collect();
                 Ok(Some(Wanted { in_sync, ..wanted }))
             }
@@ -144,11 +147,14 @@ impl ClusterState {
         }
     }
 
-    /// For abandon.rs alone: each PG with its members and those of them that count as in sync. Nobody is leaving any more.
+    /// For abandon.rs alone: each PG with its members and those of them that count as in sync. Nobody is leaving a replicated PG any more.
     pub(super) fn pgs_set_members(&mut self, changes: Vec<(PgId, Vec<OsdId>, Vec<OsdId>)>) {
         let modified = self.touch_view();
         for (pg, members, in_sync) in changes {
-            self.note_members(pg, BTreeSet::new(), None, modified);
+            // C3 in coded.rs: who has a successor still goes when that one is in sync.
+            let mut leaving = self.leaving(pg);
+            leaving.retain(|osd| self.successor(pg, *osd).is_some_and(|successor| members.contains(&successor)));
+            self.note_members(pg, leaving, None, modified);
             let wanted = Wanted { members, ..Wanted::of(&self.pgs[&pg].value, in_sync) };
             self.reconfigure(pg, wanted);
         }
@@ -188,6 +194,7 @@ impl ClusterState {
             self.leaving(pg).into_iter().chain(from).filter(|osd| Some(*osd) != to).collect();
         let modified = self.touch_view();
         self.note_members(pg, leaving, None, modified);
+        new.into_iter().for_each(|new| self.give_position(pg, new, from));
         assert!(self.reconfigure(pg, wanted), "R2: other members come with a new epoch");
         self.note_members(pg, self.leaving(pg), new, self.view_revision);
         true
@@ -207,12 +214,17 @@ impl ClusterState {
     fn let_go(&self, pg: PgId, wanted: &mut Wanted) {
         let leaving = self.leaving(pg);
         let staying = wanted.in_sync.iter().filter(|osd| !leaving.contains(osd)).count();
-        if leaving.is_empty() || staying == 0 {
+        let is_coded = self.coding(pg).is_some();
+        if leaving.is_empty() || (staying == 0 && !is_coded) {
             return;
         }
         let is_enough = staying >= usize::from(self.pools[&pg.pool].value.info.replicas);
         let in_sync = wanted.in_sync.clone();
-        let stays = |osd: &OsdId| !leaving.contains(osd) || (in_sync.contains(osd) && !is_enough);
+        let is_replaced = |osd: OsdId| match is_coded {
+            true => self.successor(pg, osd).is_some_and(|successor| in_sync.contains(&successor)),
+            false => is_enough,
+        };
+        let stays = |osd: &OsdId| !leaving.contains(osd) || (in_sync.contains(osd) && !is_replaced(*osd));
         let first = wanted.members.first().copied();
         wanted.members.retain(stays);
         wanted.in_sync.retain(stays);
@@ -221,8 +233,17 @@ impl ClusterState {
         }
     }
 
+    /// C1 in coded.rs.
+    fn keep_decodable(&self, pg: PgId, wanted: &mut Wanted) {
+        if let Some(coding) = self.coding(pg) {
+            let before = &self.pgs[&pg].value.in_sync;
+            wanted.in_sync = self.enough_in_sync(coding, &wanted.members, &wanted.in_sync, before);
+        }
+    }
+
     /// Makes the next configuration if it differs from the present one. Says whether it does.
     fn reconfigure(&mut self, pg: PgId, mut wanted: Wanted) -> bool {
+        self.keep_decodable(pg, &mut wanted);
         self.let_go(pg, &mut wanted);
         let now = &self.pgs[&pg].value;
         let primary = self.choose_primary(now, &wanted);
@@ -238,6 +259,7 @@ impl ClusterState {
         let Wanted { members, in_sync, min_size, .. } = wanted;
         let value = PgConfig { pg, epoch: now.epoch.next(), members, in_sync, primary, primary_boot, min_size };
         self.note_runner_up(pg, &value.in_sync);
+        self.trim_coding(pg, &value.members);
         let modified = self.touch_view();
         self.pgs.insert(pg, Revised { modified, value });
         self.note_members(pg, self.leaving(pg), None, modified);

@@ -97,7 +97,7 @@ impl ClusterState {
         let mut copies: BTreeMap<OsdId, (u32, u32)> = sites.iter().map(|site| (site.osd, (0, 0))).collect();
         for config in self.pgs.values().map(|pg| &pg.value) {
             let left = config.in_sync.iter().filter(|osd| !lost.contains(osd)).count();
-            if left == 0 {
+            if left < self.in_sync_min(config.pg.pool) {
                 plan.unavailable.push(config.pg);
             } else if left < usize::from(config.min_size) {
                 plan.read_only.push(config.pg);
@@ -152,7 +152,8 @@ impl ClusterState {
         mut pools: Vec<(PoolId, Vec<Copies>)>,
         limits: Limits,
     ) -> (Vec<PgMove>, Vec<Copies>) {
-        pools.sort_by_cached_key(|(_, pgs)| pgs.iter().map(|copies| copies.in_sync).min());
+        let to_spare = |pool, copies: &Copies| copies.in_sync.saturating_sub(self.in_sync_min(pool));
+        pools.sort_by_cached_key(|(id, pgs)| pgs.iter().map(|copies| to_spare(*id, copies)).min());
         let repairs = (limits.balance && pools.len() > 1).then_some(Limits { balance: false, ..limits });
         let mut moves = Vec::new();
         for limits in repairs.into_iter().chain([limits]) {

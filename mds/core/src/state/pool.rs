@@ -4,6 +4,7 @@ use super::format::placement_v9;
 use super::reserve::check_over_commit;
 use super::{ClusterState, Command, Outcome, PoolRecord, Revised, exists, invalid};
 use ashlar_types::control::{ControlError, ControlReply};
+use ashlar_types::erasure::Code;
 use ashlar_types::layout::PoolSpec;
 use ashlar_types::view::{OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, PoolId};
@@ -17,21 +18,21 @@ const DEFAULT_POOL: &str = "default";
 impl ClusterState {
     /// The command that makes this pool, for the leader to propose.
     pub fn plan_pool(&self, spec: PoolSpec) -> Result<Command, ControlError> {
-        let osds = self.check_pool(&spec)?;
+        let osds = self.check_pool(&spec, None)?;
         let members = self.place_new(&spec, pg_count(osds.len(), spec.replicas));
         Ok(Command::PoolPlaced { spec: Box::new(spec), members })
     }
 
     /// An entry of level 1, which names no members.
     pub(super) fn pool_create(&mut self, spec: PoolSpec) -> Outcome {
-        let osds = self.check_pool(&spec)?;
+        let osds = self.check_pool(&spec, None)?;
         let (id, pg_count) = (PoolId(self.next.pool), pg_count(osds.len(), spec.replicas));
         let map = placement_v9::place(id, pg_count, spec.replicas, &osds, self.pgs.values().map(|pg| &pg.value));
-        self.pool_placed(spec, map)
+        self.pool_placed(spec, None, map)
     }
 
-    pub(super) fn pool_placed(&mut self, spec: PoolSpec, map: Vec<Vec<OsdId>>) -> Outcome {
-        let osds = self.check_pool(&spec)?;
+    pub(super) fn pool_placed(&mut self, spec: PoolSpec, code: Option<Code>, map: Vec<Vec<OsdId>>) -> Outcome {
+        let osds = self.check_pool(&spec, code)?;
         if !map.iter().flatten().all(|osd| osds.contains_key(osd)) {
             // The OSDs have changed since it was planned; clients ask again by themselves.
             return Err(ControlError::Busy);
@@ -45,7 +46,11 @@ impl ClusterState {
         let modified = self.touch_view();
         for (index, members) in (0..).zip(map) {
             let pg = PgId { pool: id, index };
-            let config = first_config(pg, members, min_size, &osds);
+            let mut config = first_config(pg, members, min_size, &osds);
+            if let Some(code) = code {
+                let coding = super::coded::first_coding(code, &config.members);
+                config.in_sync = self.enough_in_sync(&coding, &config.members, &config.in_sync, &config.members);
+            }
             self.pgs.insert(pg, Revised { modified, value: config });
         }
         self.pools.insert(id, Revised { modified, value: PoolRecord { info: info.clone(), failure_domain } });
@@ -55,7 +60,11 @@ impl ClusterState {
     }
 
     /// The OSDs that a new pool may use.
-    fn check_pool(&self, spec: &PoolSpec) -> Result<BTreeMap<OsdId, OsdInfo>, ControlError> {
+    pub(super) fn check_pool(
+        &self,
+        spec: &PoolSpec,
+        code: Option<Code>,
+    ) -> Result<BTreeMap<OsdId, OsdInfo>, ControlError> {
         check_over_commit(spec.over_commit)?;
         let name = &spec.name;
         if self.pools.values().any(|p| p.value.info.name == *name) {
@@ -64,9 +73,12 @@ impl ClusterState {
         if self.pools.len() >= POOLS_MAX {
             return Err(invalid(format!("there are {POOLS_MAX} pools already, which is the most a cluster has")));
         }
-        self.check_scope(&spec.scope, spec.replicas, spec.failure_domain)?;
+        self.check_scope(&spec.scope, code.map_or(spec.replicas, Code::data), spec.failure_domain)?;
         let osds: BTreeMap<_, _> = self.osds_for(&spec.scope).map(|o| (o.id, o.clone())).collect();
-        check_copies(spec.replicas, min_size(spec), osds.len())?;
+        match code {
+            Some(code) => super::coded::check_shards(spec, code, osds.len())?,
+            None => check_copies(spec.replicas, min_size(spec), osds.len())?,
+        }
         Ok(osds)
     }
 

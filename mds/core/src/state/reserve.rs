@@ -8,7 +8,7 @@ use super::command::Verdict;
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, invalid};
 use ashlar_types::control::{ControlError, ControlReply, OverCommit, PoolSpace, Provision, SpaceReport, SpaceUse};
-use ashlar_types::view::{RESERVED_BLOCKS_PER_CHUNK, Reservations, place_chunk};
+use ashlar_types::view::{Reservations, place_chunk, reserved_blocks};
 use ashlar_types::{BLOCK_BYTES, CHUNK_BYTES, ChunkIndex, LayerId, Name, OsdId, PgId, PoolId, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -220,6 +220,11 @@ impl ClusterState {
         self.done()
     }
 
+    /// What each member keeps free for so many chunks, but for the overlay, which goes by the size of its disk.
+    fn blocks_for(&self, pool: PoolId, chunks: u64) -> u64 {
+        reserved_blocks(chunks, self.code_of(pool), 0)
+    }
+
     /// What making a volume takes; nothing of a pool that isn't there.
     pub(crate) fn demand_of_new(&self, pool: Option<&Name>, size: u64) -> Demand {
         let Ok(pool) = self.pool_for_volume(pool) else { return Demand::new() };
@@ -229,9 +234,9 @@ impl ClusterState {
         let each = chunks.div_ceil(pgs.len().max(1) as u64);
         let mut demand = Demand::new();
         for osd in pgs.iter().flat_map(|config| &config.members) {
-            *demand.entry(*osd).or_default() += each * RESERVED_BLOCKS_PER_CHUNK;
+            *demand.entry(*osd).or_default() += self.blocks_for(pool, each);
         }
-        demand.values_mut().for_each(|blocks| *blocks = (*blocks).min(chunks * RESERVED_BLOCKS_PER_CHUNK));
+        demand.values_mut().for_each(|blocks| *blocks = (*blocks).min(self.blocks_for(pool, chunks)));
         demand
     }
 
@@ -251,7 +256,7 @@ impl ClusterState {
         let mut demand = Demand::new();
         for (pg, count) in self.chunks_by_pg(volume, chunks) {
             for osd in &self.pgs[&pg].value.members {
-                *demand.entry(*osd).or_default() += count * RESERVED_BLOCKS_PER_CHUNK;
+                *demand.entry(*osd).or_default() += self.blocks_for(pg.pool, count);
             }
         }
         demand
@@ -289,15 +294,14 @@ impl ClusterState {
     pub(super) fn check_promise(&self, pool: PoolId, more: u64) -> Result<(), ControlError> {
         let Some(over_commit) = self.reserves.over_commit.get(&pool) else { return Ok(()) };
         let space = self.pool_space(pool);
-        let replicas = u64::from(self.pools.get(&pool).expect("the caller looked it up").value.info.replicas);
-        let most = over_commit.of(space.capacity) / replicas;
-        let promised = space.provisioned / replicas;
+        let most = self.usable_bytes(pool, over_commit.of(space.capacity));
+        let promised = self.usable_bytes(pool, space.provisioned);
         if promised.saturating_add(more) <= most {
             return Ok(());
         }
         let name = &self.pools[&pool].value.info.name;
         let ratio = f64::from(over_commit.0) / 100.0;
-        let in_bin = match space.in_bin / replicas {
+        let in_bin = match self.usable_bytes(pool, space.in_bin) {
             0 => String::new(),
             bytes => format!(", {bytes} of them to volumes in the bin (`bin purge` gives them back),"),
         };
@@ -309,15 +313,14 @@ impl ClusterState {
 
     /// Without what is used.
     fn pool_space(&self, pool: PoolId) -> PoolSpace {
-        let info = &self.pools[&pool].value.info;
         let sizes = self.volumes.values().filter(|v| v.pool == pool && !v.hidden && !v.floor.closed).map(|v| v.size);
-        let provisioned = sizes.fold(0u64, u64::saturating_add).saturating_mul(info.replicas.into());
+        let provisioned = self.raw_bytes(pool, sizes.fold(0u64, u64::saturating_add));
         let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
         let osds: BTreeSet<&OsdId> = members.collect();
         let capacity = osds.iter().map(|osd| self.osds[osd].value.info.capacity).fold(0u64, u64::saturating_add);
         let over_commit = self.reserves.over_commit.get(&pool).copied();
         let retention = self.retention_of(pool);
-        let in_bin = self.bin_bytes_of(pool).saturating_mul(info.replicas.into());
+        let in_bin = self.raw_bytes(pool, self.bin_bytes_of(pool));
         PoolSpace { used: SpaceUse::default(), provisioned, capacity, over_commit, retention, in_bin }
     }
 
@@ -360,7 +363,7 @@ impl ClusterState {
         let frozen = self.layers_in_use(volume).into_iter().filter(|layer| !is_live(layer) && !shared.contains(layer));
         let replicas = u64::from(self.pools[&volume.pool].value.info.replicas);
         let reserved = self.reserves.volumes.get(&volume.id).map_or(0, |reserve| {
-            bytes(u64::from(reserve.chunks) * RESERVED_BLOCKS_PER_CHUNK * replicas).saturating_sub(top)
+            bytes(self.blocks_for(volume.pool, reserve.chunks.into()) * replicas).saturating_sub(top)
         });
         SpaceUse {
             live,

@@ -52,6 +52,11 @@ pub enum RestoreError {
     Twice(OsdId),
     #[error("the backup is from before `ashlar upgrade finish`, and {0} has split off since; use a newer one")]
     Split(PgId),
+    #[error(
+        "too few of the members that the backup knows of {0}, which is erasure-coded, have all of it; survey all OSDs, or use a backup from after its \
+         shards last moved"
+    )]
+    Undecodable(PgId),
 }
 
 pub fn encode_survey(survey: &Survey) -> Vec<u8> {

@@ -140,7 +140,8 @@ impl ClusterState {
 
     /// A barrier waits for each PG; one without a primary would hold up the snapshot, and the writes of those who share the volume.
     pub(super) fn check_all_serve(&self, pool: PoolId, refusal: &str) -> Result<(), ControlError> {
-        let trouble = |config: &PgConfig| match (config.primary, config.in_sync.len(), usize::from(config.min_size)) {
+        let up = |config: &PgConfig| config.in_sync.iter().filter(|osd| self.is_up(**osd)).count();
+        let trouble = |config: &PgConfig| match (config.primary, up(config), usize::from(config.min_size)) {
             (None, ..) => Some("has no primary".to_owned()),
             (_, have, need) if have < need => {
                 Some(format!("has {have} members in sync of the {need} that a write needs"))

@@ -149,6 +149,7 @@ impl ClusterState {
         if let Some(value) = self.places.turnovers.get(&parent).map(|turnover| turnover.value.clone()) {
             self.places.turnovers.insert(child, Revised { modified, value });
         }
+        self.coding(parent).cloned().into_iter().for_each(|coding| self.set_coding(child, coding));
         // H3. The lists stay in order: the child is the pool's last PG.
         let barriers = self.barriers.values_mut().map(|barrier| &mut barrier.pgs);
         for owing in barriers.chain(self.merges.pending.values_mut().map(|merge| &mut merge.pgs)) {

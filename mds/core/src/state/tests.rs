@@ -18,6 +18,7 @@ mod audit;
 mod bin;
 mod capabilities;
 mod clones;
+mod coded;
 mod groups;
 mod jobs;
 mod layout;

@@ -63,6 +63,7 @@ impl Asker<'_> {
             | R::BinPurgeExpired { .. }
             | R::WipeForget { .. }
             | R::PoolCreateWithRule(_)
+            | R::PoolCreateCoded { .. }
             | R::PoolSetScope { .. }
             | R::LevelStatus
             | R::LevelRaise { .. }

@@ -31,20 +31,33 @@ impl ClusterState {
                 let quorum = usize::from(before.min_size).saturating_sub(unread);
                 let (mut holders, is_complete) = self.holders(pg, copies, quorum);
                 findings.extend((!is_complete).then_some(Finding::Incomplete(pg)));
+                if self.coding(pg).is_some() {
+                    // Which shards a newer member has, only the lost metadata knew.
+                    holders.retain(|osd| before.is_member(*osd));
+                    let found = holders.clone();
+                    holders.retain(|osd| self.successor(pg, *osd).is_none_or(|next| !found.contains(&next)));
+                    if holders.len() < self.in_sync_min(pg.pool) {
+                        return Err(RestoreError::Undecodable(pg));
+                    }
+                }
                 let replicas = usize::from(self.pools[&pg.pool].value.info.replicas);
                 holders.truncate(replicas);
                 holders.sort_by_key(|osd| before.members.iter().position(|member| member == osd));
                 let others = before.members.iter().filter(|osd| !holders.contains(osd));
+                let position = |osd: &OsdId| self.coding(pg).map(|coding| coding.positions[osd]);
+                let mut taken: BTreeSet<u8> = holders.iter().filter_map(position).collect();
+                let others = others.filter(|osd| position(osd).is_none_or(|position| taken.insert(position)));
                 config.members = holders.iter().chain(others).copied().take(replicas).collect();
                 config.in_sync = holders;
                 // They may have left and come back meanwhile, so they begin with nothing (T2).
                 let value =
                     Turnover { since: config.joining().map(|osd| (osd, epoch)).collect(), ..Turnover::default() };
                 self.places.turnovers.insert(pg, Revised { modified, value });
-            } else if copies.iter().any(|(osd, _)| before.is_in_sync(*osd)) {
+            } else if copies.iter().filter(|(osd, _)| before.is_in_sync(*osd)).count() >= self.in_sync_min(pg.pool) {
                 // One that was not surveyed may have gone on alone, and must not contradict the others later.
                 config.in_sync.retain(|member| copies.iter().any(|(osd, _)| osd == member));
             }
+            self.trim_coding(pg, &config.members);
             self.pgs.insert(pg, Revised { modified, value: config });
         }
         Ok(findings)

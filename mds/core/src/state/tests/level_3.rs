@@ -3,14 +3,16 @@
 use super::level_2::hex;
 use super::*;
 use ashlar_types::Level;
+use ashlar_types::erasure::Code;
 use ashlar_types::export::ExportPolicy;
+use ashlar_types::layout::PoolSpec;
 use ashlar_types::qos::{Limits, Qos, Rate, Share};
 
 /// In an order in which they leave something in each part of the state.
 fn commands() -> Vec<Command> {
     let (provision, rate) = (Some(Provision::Lazy), Some(1 << 20));
     let migrate = ControlRequest::VolumeMigrate { name: name("m"), pool: name("q"), provision, rate };
-    [terms_commands(), vec![Command::Request(migrate)]].concat()
+    [terms_commands(), vec![Command::Request(migrate)], coded_commands()].concat()
 }
 
 fn terms_commands() -> Vec<Command> {
@@ -29,6 +31,12 @@ fn terms_commands() -> Vec<Command> {
         R::VolumeSetQos { names: vec![name("v")], qos },
     ];
     requests.map(Command::Request).to_vec()
+}
+
+fn coded_commands() -> Vec<Command> {
+    let code: Code = "2+1".parse().expect("a code");
+    let members = (0..32).map(|pg| (0..3).map(|member| OsdId(1 + (pg + member) % 3)).collect()).collect();
+    vec![Command::CodedPoolPlaced { spec: Box::new(PoolSpec::coded(name("coded"), code, None)), code, members }]
 }
 
 #[test]

@@ -1,0 +1,134 @@
+//! C1 to C3: erasure-coded pools.
+
+use super::*;
+use ashlar_types::erasure::Code;
+use ashlar_types::layout::PoolSpec;
+
+impl Cluster {
+    fn with_coded_pool(osds: u32, code: &str) -> Cluster {
+        let mut cluster = Cluster::with_osds(osds);
+        cluster.coded_pool(code).expect("made");
+        cluster
+    }
+
+    fn coded_pool(&mut self, code: &str) -> Outcome {
+        let code: Code = code.parse().expect("a code");
+        let command = self.state.plan_coded_pool(PoolSpec::coded(name("p"), code, None), code)?;
+        self.command(command)
+    }
+
+    fn positions(&self, index: u32) -> BTreeMap<OsdId, u8> {
+        self.state.coding(self.pg(index).pg).expect("coded").positions.clone()
+    }
+
+    fn indexes(&self) -> std::ops::Range<u32> {
+        0..self.state.pgs.len() as u32
+    }
+}
+
+#[test]
+fn each_member_of_a_new_pool_has_a_position_of_its_own() {
+    let cluster = Cluster::with_coded_pool(7, "4+2");
+    for index in cluster.indexes() {
+        let mut positions: Vec<u8> = cluster.positions(index).into_values().collect();
+        positions.sort_unstable();
+        assert_eq!((positions, cluster.pg(index).min_size), (vec![0, 1, 2, 3, 4, 5], 4));
+    }
+}
+
+#[test]
+fn a_pool_needs_as_many_osds_as_it_has_shards_of_data() {
+    let text = refusal(Cluster::with_osds(3).coded_pool("4+2"));
+    assert!(text.contains("4+2 needs 6 OSDs"), "{text}");
+}
+
+#[test]
+fn vacant_positions_are_filled_when_there_are_more_osds() {
+    let mut cluster = Cluster::with_coded_pool(2, "2+1");
+    assert_eq!(cluster.positions(0).len(), 2);
+    cluster.ask(ControlRequest::OsdCreate { host: "host3".into() }).expect("created");
+    cluster.register(3, 13).expect("registered");
+    cluster.settle();
+    assert!(cluster.indexes().all(|index| cluster.positions(index)[&OsdId(3)] == 2));
+    assert!(cluster.indexes().all(|index| cluster.pg(index).in_sync.len() == 3));
+}
+
+#[test]
+fn as_many_members_as_a_stripe_needs_stay_in_sync_though_they_are_down() {
+    let mut cluster = Cluster::with_coded_pool(3, "2+1");
+    (1..=3).for_each(|osd| cluster.down(osd));
+    for index in cluster.indexes() {
+        let mut in_sync = cluster.pg(index).in_sync;
+        in_sync.sort_unstable();
+        assert_eq!(in_sync, [OsdId(2), OsdId(3)]);
+    }
+}
+
+#[test]
+fn a_primary_cannot_drop_a_member_without_which_nothing_decodes() {
+    let mut cluster = Cluster::with_coded_pool(3, "2+1");
+    cluster.down(1);
+    let config = cluster.pg(0);
+    let primary = config.primary.expect("up");
+    let other = config.in_sync.into_iter().find(|osd| *osd != primary).expect("two are in sync");
+    let text = refusal(cluster.change(0, primary, PgChange::Remove(other)));
+    assert!(text.contains("could be decoded"), "{text}");
+}
+
+#[test]
+fn who_replaces_a_member_gets_its_position_and_the_others_keep_theirs() {
+    let mut cluster = Cluster::with_coded_pool(4, "2+1");
+    let before: Vec<_> = cluster.indexes().map(|index| cluster.positions(index)).collect();
+    cluster.say(1, OsdChange::Out(true)).expect("there");
+    cluster.settle();
+    assert_eq!(cluster.copies_on(1), 0);
+    for (index, before) in cluster.indexes().zip(before) {
+        for (osd, position) in cluster.positions(index) {
+            assert_eq!(Some(&position), before.get(&osd).or(before.get(&OsdId(1))), "{osd} in PG {index}");
+        }
+    }
+}
+
+#[test]
+fn a_move_that_is_called_off_leaves_every_position_taken() {
+    let mut cluster = Cluster::with_coded_pool(5, "2+1");
+    cluster.say(1, OsdChange::Out(true)).expect("there");
+    assert!(cluster.begin_moves() > 0);
+    cluster.say(1, OsdChange::Out(false)).expect("there");
+    cluster.say(2, OsdChange::Out(true)).expect("there");
+    cluster.begin_moves();
+    cluster.settle();
+    assert!(cluster.indexes().all(|index| cluster.pg(index).in_sync.len() == 3 && cluster.positions(index).len() == 3));
+}
+
+#[test]
+fn the_code_of_a_pool_stays_and_the_refusal_says_how_to_get_another() {
+    let mut cluster = Cluster::with_coded_pool(4, "2+1");
+    let request =
+        ControlRequest::PoolSetCopies { name: name("p"), replicas: Some(4), min_size: None, failure_domain: None };
+    let text = refusal(cluster.ask(request));
+    assert!(text.contains("ashlar volume migrate"), "{text}");
+}
+
+#[test]
+fn a_successor_does_not_stand_in_for_a_member_of_another_position() {
+    let mut cluster = Cluster::with_coded_pool(4, "2+1");
+    cluster.say(1, OsdChange::Out(true)).expect("there");
+    cluster.begin_moves();
+    let index = cluster.indexes().find(|index| cluster.pg(*index).members.len() == 4).expect("has begun");
+    let joiner = cluster.pg(index).joining().next().expect("in the place of osd.1");
+    let others: Vec<OsdId> = cluster.pg(index).in_sync.into_iter().filter(|osd| *osd != OsdId(1)).collect();
+    others.iter().for_each(|osd| cluster.down(osd.0));
+    cluster.change(index, OsdId(1), PgChange::Add(joiner)).expect("the primary says so");
+    let config = cluster.pg(index);
+    assert!(config.in_sync.len() == 2 && config.is_in_sync(joiner) && config.is_in_sync(others[1]), "{config:?}");
+}
+
+#[test]
+fn no_snapshot_is_begun_while_too_few_shards_are_up() {
+    let mut cluster = Cluster::with_coded_pool(3, "2+1");
+    cluster.volume("v", 1 << 30).expect("made");
+    (1..=2).for_each(|osd| cluster.down(osd));
+    let text = cluster.snapshot("v", "s").expect_err("refused").to_string();
+    assert!(text.contains("has 1 members in sync of the 2"), "{text}");
+}
