@@ -115,6 +115,10 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::ReplacedNotWiped => &[Aim::Gentle],
         Plant::LatePrepareAfterReport => &[Aim::PausedPrimary],
         Plant::DamagedTailVetoes => &[Aim::DamagedTail],
+        Plant::SwitchBeforeDurable => &[Aim::PowerLoss, Aim::SecondFailure],
+        Plant::GcTooEarly | Plant::ParityFromMixedGenerations => &[Aim::Gentle, Aim::Joiner],
+        Plant::OverlayDroppedAtEpochChange => &[Aim::SecondFailure],
+        Plant::InsyncBelowK => &[Aim::BelowMinSize],
         Plant::ScratchKept => &[Aim::DiskModes],
         Plant::UnfencedMove => &[Aim::Moves],
     }

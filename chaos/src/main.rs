@@ -8,7 +8,7 @@ use std::process::ExitCode;
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str =
-    "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--jobs N] [--trace]
+    "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--ec] [--jobs N] [--trace]
        ashlar-chaos plants [--seeds N]     finds each planted bug";
 
 struct Arguments {
@@ -35,8 +35,9 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let seeds = if command == "plants" { 5000 } else { 100 };
     let mut arguments = Arguments { command, first_seed: 0, seeds, jobs: 2, options: Options::default() };
     while let Some(word) = words.next() {
-        if word == "--trace" {
-            arguments.options.trace = true;
+        if word == "--trace" || word == "--ec" {
+            arguments.options.trace |= word == "--trace";
+            arguments.options.is_coded |= word == "--ec";
             continue;
         }
         let value = words.next().ok_or_else(|| format!("{word} needs a value"))?;

@@ -17,6 +17,8 @@ pub struct Options {
     pub aim: Option<Aim>,
     /// Draws the aim as if this bug were planted: the same faults for the honest core.
     pub aim_as_if: Option<Plant>,
+    /// The pool is erasure-coded; the seed draws the code.
+    pub is_coded: bool,
     /// Prints the event log.
     pub trace: bool,
 }
@@ -74,6 +76,9 @@ impl SeedReport {
         }
         if let Some(aim) = self.options.aim {
             line.push_str(&format!(" --aim {aim}"));
+        }
+        if self.options.is_coded {
+            line.push_str(" --ec");
         }
         line
     }

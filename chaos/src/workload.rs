@@ -95,6 +95,14 @@ impl WorkloadProfile {
         self.chunks = chunks;
     }
 
+    /// So many more in each chunk; one at its end, where a row may be short.
+    pub fn add_places(&mut self, count: u64, rng: &mut Rng) {
+        for chunk in 0..self.chunks {
+            self.places.extend((0..count).map(|_| chunk * BLOCKS + rng.below(BLOCKS - 8)));
+            self.places.push(chunk * BLOCKS + BLOCKS - 5);
+        }
+    }
+
     pub fn volume_bytes(&self) -> u64 {
         self.chunks * u64::from(CHUNK_BYTES)
     }

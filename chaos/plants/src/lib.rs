@@ -1,22 +1,23 @@
-//! The planted bugs: each is one constant of the OSD core's [`Policy`] set the wrong way, or lies between the cores: between the
+//! The planted bugs: each is a [`Bug`] of the OSD core, or lies between the cores: between the
 //! metadata service and who asks it (chaos/src/world/planted.rs), or a gateway and its disk (chaos/src/world/shrink.rs). The simulator is tested by them.
-//! A package of its own, since the whole core is compiled once for each bug: the simulator and its unit tests share that.
+//! A package of its own, since the whole core is compiled here twice, honest and planted: the simulator and its unit tests share that.
 
 mod machine;
 
 pub use machine::OsdMachine;
 
-use ashlar_osd_core::{Honest, Osd, OsdConfig, Policy};
+use ashlar_osd_core::{Bug, Honest, Osd, OsdConfig, Policy};
 use ashlar_types::Tick;
+use std::cell::Cell;
 use std::fmt;
 use std::str::FromStr;
 
 macro_rules! plants {
     (
-        osd { $($plant:ident, $name:literal, $constant:ident;)+ }
+        osd { $($plant:ident, $name:literal;)+ }
         between { $($asked:ident, $asked_name:literal;)+ }
     ) => {
-        /// A planted bug; what each does stands at the constants of [`Policy`], and in the simulated world.
+        /// A planted bug; what each does stands at [`Bug`], and in the simulated world.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Plant {
             $($plant,)+
@@ -31,22 +32,10 @@ macro_rules! plants {
             }
         }
 
-        mod policies {
-            use super::Policy;
-            $(
-                #[derive(Clone, Copy, Debug)]
-                pub struct $plant;
-                impl Policy for $plant {
-                    const $constant: bool = true;
-                }
-            )+
-        }
-
-        /// An OSD core with the bug, or the honest one.
-        pub fn new_machine(plant: Option<Plant>, config: OsdConfig, now: Tick) -> Box<dyn OsdMachine> {
+        fn bug_in_core(plant: Plant) -> Option<Bug> {
             match plant {
-                None $(| Some(Plant::$asked))+ => Box::new(Osd::<Honest>::new(config, now)),
-                $(Some(Plant::$plant) => Box::new(Osd::<policies::$plant>::new(config, now)),)+
+                $(Plant::$plant => Some(Bug::$plant),)+
+                $(Plant::$asked)|+ => None,
             }
         }
     };
@@ -54,34 +43,79 @@ macro_rules! plants {
 
 plants! {
     osd {
-        AckBeforeFlush, "ack-before-flush", ACK_BEFORE_FLUSH;
-        NoFlush, "no-flush", NO_FLUSH;
-        SkipReconcile, "skip-reconcile", SKIP_RECONCILE;
-        StaleEpochAccepted, "stale-epoch-accepted", STALE_EPOCH_ACCEPTED;
-        NoReadLease, "no-read-lease", NO_READ_LEASE;
-        JoinerNotAwaited, "joiner-not-awaited", JOINER_NOT_AWAITED;
-        WriteOnMissingChunk, "write-on-missing-chunk", WRITE_ON_MISSING_CHUNK;
-        ForgottenRetryId, "forgotten-retry-id", FORGOTTEN_RETRY_ID;
-        SplitForgetsRetryIds, "split-forgets-retry-ids", SPLIT_FORGETS_RETRY_IDS;
-        MinSizeAtAdmissionOnly, "min-size-at-admission-only", MIN_SIZE_AT_ADMISSION_ONLY;
-        BootIdIgnored, "boot-id-ignored", BOOT_ID_IGNORED;
-        FloorSkipped, "floor-skipped", FLOOR_SKIPPED;
-        StaleStackRead, "stale-stack-read", STALE_STACK_READ;
-        ForgottenBase, "forgotten-base", FORGOTTEN_BASE;
-        ReadAcrossMerge, "read-across-merge", READ_ACROSS_MERGE;
-        LayerPurgedEarly, "layer-purged-early", LAYER_PURGED_EARLY;
-        ComparedTooEarly, "compared-too-early", COMPARED_TOO_EARLY;
-        StaleJobWorker, "stale-job-worker", STALE_JOB_WORKER;
-        ReservationGivenAway, "reservation-given-away", RESERVATION_GIVEN_AWAY;
-        WipeToldEarly, "wipe-told-early", WIPE_TOLD_EARLY;
-        ReplacedNotWiped, "replaced-not-wiped", REPLACED_NOT_WIPED;
-        LatePrepareAfterReport, "late-prepare-after-report", LATE_PREPARE_AFTER_REPORT;
-        DamagedTailVetoes, "damaged-tail-vetoes", DAMAGED_TAIL_VETOES;
+        AckBeforeFlush, "ack-before-flush";
+        NoFlush, "no-flush";
+        SkipReconcile, "skip-reconcile";
+        StaleEpochAccepted, "stale-epoch-accepted";
+        NoReadLease, "no-read-lease";
+        JoinerNotAwaited, "joiner-not-awaited";
+        WriteOnMissingChunk, "write-on-missing-chunk";
+        ForgottenRetryId, "forgotten-retry-id";
+        SplitForgetsRetryIds, "split-forgets-retry-ids";
+        MinSizeAtAdmissionOnly, "min-size-at-admission-only";
+        BootIdIgnored, "boot-id-ignored";
+        FloorSkipped, "floor-skipped";
+        StaleStackRead, "stale-stack-read";
+        ForgottenBase, "forgotten-base";
+        ReadAcrossMerge, "read-across-merge";
+        LayerPurgedEarly, "layer-purged-early";
+        ComparedTooEarly, "compared-too-early";
+        StaleJobWorker, "stale-job-worker";
+        ReservationGivenAway, "reservation-given-away";
+        WipeToldEarly, "wipe-told-early";
+        ReplacedNotWiped, "replaced-not-wiped";
+        LatePrepareAfterReport, "late-prepare-after-report";
+        DamagedTailVetoes, "damaged-tail-vetoes";
+        SwitchBeforeDurable, "switch-before-durable";
+        GcTooEarly, "gc-too-early";
+        OverlayDroppedAtEpochChange, "overlay-dropped-at-epoch-change";
+        ParityFromMixedGenerations, "parity-from-mixed-generations";
     }
     between {
         ScratchKept, "scratch-kept";
         UnfencedMove, "unfenced-move";
         ShrinkWithoutDiscard, "shrink-without-discard";
+        InsyncBelowK, "insync-below-k";
+    }
+}
+
+thread_local! {
+    /// A world has one plant, and its thread to itself. With a type for each bug the core would be compiled thirty times.
+    static BUG: Cell<Option<Bug>> = const { Cell::new(None) };
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Planted;
+
+impl Policy for Planted {
+    fn has(bug: Bug) -> bool {
+        BUG.get() == Some(bug)
+    }
+}
+
+/// An OSD core with the bug, or the honest one. All planted cores of a thread have the bug of the last.
+pub fn new_machine(plant: Option<Plant>, config: OsdConfig, now: Tick) -> Box<dyn OsdMachine> {
+    match plant.and_then(bug_in_core) {
+        None => Box::new(Osd::<Honest>::new(config, now)),
+        bug => {
+            BUG.set(bug);
+            Box::new(Osd::<Planted>::new(config, now))
+        }
+    }
+}
+
+impl Plant {
+    /// Whether it is a bug of erasure-coded pools only.
+    pub fn needs_code(self) -> bool {
+        use Plant as P;
+        matches!(
+            self,
+            P::SwitchBeforeDurable
+                | P::GcTooEarly
+                | P::OverlayDroppedAtEpochChange
+                | P::ParityFromMixedGenerations
+                | P::InsyncBelowK
+        )
     }
 }
 

@@ -12,6 +12,7 @@ pub trait OsdMachine: std::fmt::Debug {
     fn usage(&self) -> OsdUsage;
     /// Nothing is under way on its disk.
     fn is_disk_idle(&self) -> bool;
+    fn is_destaged(&self) -> bool;
     fn space_news(&mut self) -> SpaceNews;
     /// PGs that it leads and serves.
     fn active_pgs(&self) -> Vec<(PgId, Epoch)>;
@@ -38,6 +39,10 @@ impl<P: Policy> OsdMachine for Osd<P> {
 
     fn is_disk_idle(&self) -> bool {
         self.store().is_idle()
+    }
+
+    fn is_destaged(&self) -> bool {
+        Osd::is_destaged(self)
     }
 
     fn space_news(&mut self) -> SpaceNews {

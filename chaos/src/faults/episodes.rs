@@ -343,9 +343,11 @@ impl Faults {
         if !world.is_all_in_sync() {
             return 20 * MS;
         }
-        // Always the same one: another may not have its blocks repaired yet (F1).
-        let first = *world.osds.keys().next().expect("a cluster has OSDs");
-        world.rot(first, &mut self.rng);
+        // Always the same one, or as many as a stripe has parity: another may not have its blocks repaired yet (F1).
+        let count = world.shape.code.map_or(1, |code| code.parity().into());
+        for osd in world.osds.keys().copied().take(count).collect::<Vec<_>>() {
+            world.rot(osd, &mut self.rng);
+        }
         self.rng.between(500, 2500) * MS
     }
 

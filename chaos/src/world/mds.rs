@@ -139,6 +139,7 @@ impl World {
                     let is_move = open.is_some_and(|c| matches!(c.request, ControlRequest::MoveAttachment { .. }));
                     self.untold.withhold(is_move, &mut result);
                 }
+                self.feign_coding(&mut result);
                 if self.process(to).is_some_and(|p| p.life == life) {
                     self.send_answer(id, to, call, result);
                 }

@@ -8,6 +8,7 @@ mod bad_disk;
 mod base;
 mod client;
 mod clones;
+mod coded;
 mod control;
 #[cfg(test)]
 mod drills;
@@ -149,7 +150,11 @@ pub struct World {
 pub struct Shape {
     pub mds_nodes: u64,
     pub osds: u32,
+    /// Members of each PG.
     pub replicas: u8,
+    /// `None`: the pool is replicated.
+    pub code: Option<ashlar_types::erasure::Code>,
+    pub destage_after: Instant,
     pub volumes: u32,
     /// Gateways that share each volume at the same time.
     pub sharers: u32,
@@ -215,6 +220,9 @@ impl World {
         }
         if matches!(aim, crate::aim::Aim::Splits | crate::aim::Aim::Cluster) && !shape.has_lazy {
             workload.spread(&mut rng);
+        }
+        if options.is_coded || options.plant.or(options.aim_as_if).is_some_and(Plant::needs_code) {
+            coded::draw(&mut rng, aim, &mut shape, &mut workload);
         }
         change(&mut shape, &mut workload);
         let profile = NetProfile {
@@ -538,6 +546,8 @@ impl Shape {
             wipes_freed: false,
             growth: None,
             racks: None,
+            code: None,
+            destage_after: 0,
         };
         // Not drawn, so that seeds go on being what they were. These have more index than memory for it; 11 has volumes that wipe as they free.
         if matches!(shape.load_time / SECOND, 4 | 7 | 10 | 11 | 13) {

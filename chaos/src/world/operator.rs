@@ -115,8 +115,14 @@ impl World {
         self.push_racks();
         let min_size = if self.shape.replicas == 2 { Some(1) } else { None };
         for name in std::iter::once(pool_name()).chain(self.shape.has_other_pool.then(other_pool_name)) {
-            let replicas = self.shape.replicas;
-            self.operator.script.push_back(ControlRequest::PoolCreate { name, replicas, min_size, over_commit: None });
+            let coded = self.coded_pool().filter(|_| name == pool_name());
+            let replicas = if self.shape.code.is_some() { 3 } else { self.shape.replicas };
+            self.operator.script.push_back(coded.unwrap_or(ControlRequest::PoolCreate {
+                name,
+                replicas,
+                min_size,
+                over_commit: None,
+            }));
         }
         self.push_failure_domain();
         for volume in 0..self.shape.volumes {
@@ -483,7 +489,12 @@ impl World {
             (ControlRequest::JobList, Ok(ControlReply::Jobs(jobs))) => self.on_jobs(&jobs),
             (ControlRequest::ScrubStart { .. }, Ok(ControlReply::Scrub { number, .. })) => self.on_scrub_wished(number),
             (ControlRequest::ScrubCancel { .. }, Ok(ControlReply::Scrub { .. })) => {}
-            (ControlRequest::PoolCreate { .. } | ControlRequest::VolumeCreate { .. }, Ok(_)) => {}
+            (
+                ControlRequest::PoolCreate { .. }
+                | ControlRequest::PoolCreateCoded { .. }
+                | ControlRequest::VolumeCreate { .. },
+                Ok(_),
+            ) => {}
             (ControlRequest::VolumeSetWipeFreed { .. }, Ok(ControlReply::Volumes(_))) => {}
             (ControlRequest::VolumeSetQos { .. }, Ok(ControlReply::Done { .. })) => {}
             (
@@ -495,7 +506,9 @@ impl World {
             // Nobody had it; or it was asked twice.
             (ControlRequest::Detach { .. }, Ok(_) | Err(ControlError::NotFound { .. })) => {}
             (
-                ControlRequest::PoolCreate { .. } | ControlRequest::VolumeCreate { .. },
+                ControlRequest::PoolCreate { .. }
+                | ControlRequest::PoolCreateCoded { .. }
+                | ControlRequest::VolumeCreate { .. },
                 Err(ControlError::Exists { .. }),
             ) => {}
             (request, result) => {

@@ -86,8 +86,14 @@ impl World {
 
     pub(super) fn start_osd(&mut self, osd: OsdId) {
         let boot = BootId(self.rng.next_u64() | 1);
-        let config =
-            OsdConfig { store: self.store_config(osd), boot, unix_at_tick_0: 0, share_depth: super::shares::DEPTH };
+        let destage_after = ashlar_types::Duration::from_micros(self.shape.destage_after);
+        let config = OsdConfig {
+            store: self.store_config(osd),
+            boot,
+            unix_at_tick_0: 0,
+            share_depth: super::shares::DEPTH,
+            destage_after,
+        };
         let now = self.tick_of(ProcId::Osd(osd));
         let Some(o) = self.osds.get_mut(&osd).filter(|o| !o.process.is_up) else { return };
         o.process.begin();
@@ -306,7 +312,7 @@ impl World {
             Action::LinkSend(peer, message) => {
                 self.trace(|| format!("{osd} -> {peer} {}", brief(&message)));
                 self.note_link_send(&message);
-                if let Message::Push(push) = &message {
+                if let Message::Push(push) | Message::CodedPush(ashlar_wire::CodedPush { push, .. }) = &message {
                     self.stats.pushed_bytes += push.payload.len() as u64;
                 }
                 self.net.send_on_link(self.now, me, peer, &message);

@@ -270,7 +270,7 @@ impl World {
         if !self.truth.barriers.is_empty() {
             return Some(format!("barriers are not passed: {:?}", self.truth.barriers));
         }
-        self.unplaced()
+        self.undestaged().or_else(|| self.unplaced())
     }
 
     fn delete_time(&self) -> Instant {

@@ -32,6 +32,8 @@ pub fn brief(message: &Message) -> String {
         Message::Prepare(m) => m.payload = Bytes::new(),
         Message::Push(m) => m.payload = Bytes::new(),
         Message::FetchReply(m) => m.payload = Bytes::new(),
+        Message::CodedPush(m) => m.push.payload = Bytes::new(),
+        Message::ShardReply(m) => m.payload = Bytes::new(),
         _ => {}
     }
     format!("{message:?}")

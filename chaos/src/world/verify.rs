@@ -87,11 +87,13 @@ impl World {
             return;
         }
         let Some(config) = self.configs.get(&(pg, reply.epoch)) else { return };
-        if config.in_sync.len() >= usize::from(config.min_size) {
-            return;
-        }
         // A repeated request may be answered in a smaller configuration than the one that did it.
         let version = self.noted.versions.get(&reply.op);
+        // EC2: fewer than `k` shards are no stripe, however many members are in sync.
+        let is_coded_now = self.shape.code.is_some() && version.is_some_and(|(_, v)| v.epoch() == reply.epoch);
+        if config.in_sync.len() >= usize::from(config.min_size) && !is_coded_now {
+            return;
+        }
         let others = version.map_or(0, |v| self.copies_of(*v));
         if others + 1 < usize::from(config.min_size) {
             let text = format!(
@@ -133,10 +135,10 @@ impl World {
             let (first, others) = config.in_sync.split_first().expect("a PG has an in-sync member");
             let chunks = stores[first].store.chunks(config.pg, None, usize::MAX);
             for (chunk, versions) in chunks {
-                let expected = stores.get_mut(first).expect("mounted").read(config.pg, chunk)?;
+                let expected = stores.get_mut(first).expect("mounted").read(config.pg, chunk, ReadKind::Verify)?;
                 self.check_data(*first, &expected)?;
                 for other in others {
-                    let found = stores.get_mut(other).expect("mounted").read(config.pg, chunk)?;
+                    let found = stores.get_mut(other).expect("mounted").read(config.pg, chunk, ReadKind::Verify)?;
                     self.check_data(*other, &found)?;
                     if found.committed == versions.committed && !same_states(&expected, &found) {
                         let text =
@@ -146,7 +148,7 @@ impl World {
                 }
             }
         }
-        Ok(())
+        self.check_stripes(&mut stores)
     }
 
     /// Every in-sync member refuses what every other does, and all that was deleted, in a few ranges.
@@ -173,7 +175,7 @@ impl World {
         Ok(())
     }
 
-    fn check_data(&self, osd: OsdId, read: &ReadOutcome) -> Result<(), Reason> {
+    pub(super) fn check_data(&self, osd: OsdId, read: &ReadOutcome) -> Result<(), Reason> {
         // Also those that rotted: the last scrub has read every block, and had it repaired where there was another copy.
         if read.bad.is_empty() {
             return Ok(());
@@ -305,9 +307,13 @@ impl Aside {
         Err("it never ends".to_owned())
     }
 
-    fn read(&mut self, pg: PgId, chunk: ChunkId) -> Result<ReadOutcome, Reason> {
+    pub(super) fn chunks(&self, pg: PgId) -> Vec<ChunkId> {
+        self.store.chunks(pg, None, usize::MAX).into_iter().map(|(chunk, _)| chunk).collect()
+    }
+
+    pub(super) fn read(&mut self, pg: PgId, chunk: ChunkId, kind: ReadKind) -> Result<ReadOutcome, Reason> {
         let token = Token(u64::MAX);
-        self.store.read(token, pg, chunk, BlockRange::WHOLE, ReadKind::Verify);
+        self.store.read(token, pg, chunk, BlockRange::WHOLE, kind);
         match self.run_until(|event| matches!(event, StoreEvent::Read(t, _) if *t == token)) {
             Ok(StoreEvent::Read(_, outcome)) => Ok(outcome),
             Ok(other) => Err(Reason::Stores(format!("{chunk}: {other:?} instead of a read"))),

@@ -1,0 +1,151 @@
+//! Erasure-coded pools in the simulation: what a seed draws for them, and that every stripe is whole in the end.
+
+use super::verify::Aside;
+use super::{Shape, World};
+use crate::aim::Aim;
+use crate::clock::{MS, SECOND};
+use crate::plant::Plant;
+use crate::rng::Rng;
+use crate::run::Reason;
+use crate::workload::WorkloadProfile;
+use ashlar_osd_core::erasure::{Codec, ZERO_SHARD};
+use ashlar_osd_core::store::api::{ReadKind, ReadOutcome};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::erasure::{Code, Coding, Row};
+use ashlar_types::layout::PoolSpec;
+use ashlar_types::{BlockRange, ChunkId, Crc, OsdId, PgId, Version};
+use ashlar_wire::Content;
+use std::collections::BTreeMap;
+
+/// Rows of three end a chunk with a short one.
+const CODES: [(u8, u8); 8] = [(2, 1), (2, 1), (2, 1), (4, 2), (4, 2), (3, 1), (3, 2), (2, 2)];
+
+/// Makes the seed's pool an erasure-coded one, on as many OSDs more as that takes.
+pub(super) fn draw(rng: &mut Rng, aim: Aim, shape: &mut Shape, workload: &mut WorkloadProfile) {
+    let (k, m) = if aim == Aim::Cluster { CODES[0] } else { *rng.choose(&CODES).expect("not empty") };
+    let code = Code::new(k, m).expect("within the limits");
+    shape.osds = shape.osds + u32::from(code.shards()) - u32::from(shape.replicas);
+    (shape.replicas, shape.code) = (code.shards(), Some(code));
+    shape.destage_after = *rng.choose(&[MS, 5 * MS, 50 * MS, 2 * SECOND]).expect("not empty");
+    if aim == Aim::FullDisk {
+        // Each disk has a part only, and is to get as full.
+        shape.disk_bytes -= (16 * u64::from(k - 1) / u64::from(k)) << 20;
+        return;
+    }
+    if rng.permille(500) {
+        // The smallest overlay, and more places than it holds.
+        shape.disk_bytes = shape.disk_bytes.min(64 << 20);
+        workload.add_places(rng.between(4, 12), rng);
+    }
+    if rng.permille(500) {
+        workload.filling_permille = rng.between(5, 40);
+    }
+}
+
+impl World {
+    /// The request that makes the pool, if it is such.
+    pub(super) fn coded_pool(&self) -> Option<ControlRequest> {
+        let (name, code) = (super::operator::pool_name(), self.shape.code?);
+        Some(match self.plant {
+            Some(Plant::InsyncBelowK) => ControlRequest::PoolCreate {
+                name,
+                replicas: code.shards().min(5),
+                min_size: Some(1),
+                over_commit: None,
+            },
+            _ => ControlRequest::PoolCreateCoded { spec: Box::new(PoolSpec::coded(name, code, None)), code },
+        })
+    }
+
+    /// `Plant::InsyncBelowK`: the metadata service takes the pool for a replicated one, which only its views don't say.
+    pub(super) fn feign_coding(&self, answer: &mut Result<ControlReply, ControlError>) {
+        let (Some(Plant::InsyncBelowK), Some(code), Ok(ControlReply::View(view))) =
+            (self.plant, self.shape.code, answer)
+        else {
+            return;
+        };
+        for config in view.pgs.values() {
+            let mut members = config.members.clone();
+            members.sort_unstable();
+            view.codings.insert(config.pg, Coding { code, positions: members.into_iter().zip(0..).collect() });
+        }
+    }
+
+    pub(super) fn undestaged(&self) -> Option<String> {
+        let has_work = |osd: &&OsdId| self.osds[osd].machine.as_ref().is_some_and(|machine| !machine.is_destaged());
+        self.osds.keys().find(has_work).map(|osd| format!("{osd} has something to destage"))
+    }
+
+    /// All is destaged: each block with data is in a stripe, all shards of which are of one generation; any `k` of them give all the others, and the
+    /// blocks' checksums; and a stripe holds nothing else.
+    pub(super) fn check_stripes(&self, stores: &mut BTreeMap<OsdId, Aside>) -> Result<(), Reason> {
+        for (pg, coding) in &self.truth.codings {
+            let (codec, members) = (Codec::new(coding.code), &self.truth.pgs[pg].in_sync);
+            for chunk in stores[&members[0]].chunks(*pg) {
+                let mut shards = BTreeMap::new();
+                for osd in members {
+                    let read = stores.get_mut(osd).expect("mounted").read(*pg, chunk.shards(), ReadKind::Data)?;
+                    self.check_data(*osd, &read)?;
+                    shards.insert(coding.positions[osd], read);
+                }
+                let index = stores.get_mut(&members[0]).expect("mounted").read(*pg, chunk, ReadKind::States)?;
+                check_chunk((*pg, chunk), coding.code, &codec, &index, &shards.into_values().collect::<Vec<_>>())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_chunk(
+    of: (PgId, ChunkId),
+    code: Code,
+    codec: &Codec,
+    index: &ReadOutcome,
+    shards: &[ReadOutcome],
+) -> Result<(), Reason> {
+    let blocks: Vec<(Version, Content)> = index.contents().map(|(_, stamp, content)| (stamp, content)).collect();
+    for row in code.rows_within(BlockRange::WHOLE) {
+        let of_row = &blocks[code.blocks_of(row).first().0.into()..code.blocks_of(row).end().into()];
+        let problem = check_row(row, code, codec, of_row, shards);
+        problem.map_err(|what| Reason::Stores(format!("{}: row {} of {}: {what}", of.0, row.0, of.1)))?;
+    }
+    Ok(())
+}
+
+fn check_row(
+    row: Row,
+    code: Code,
+    codec: &Codec,
+    blocks: &[(Version, Content)],
+    shards: &[ReadOutcome],
+) -> Result<(), String> {
+    let stored = |read: &ReadOutcome| read.data[usize::from(row.0)].clone();
+    if blocks.iter().any(|(_, content)| content.is_overlay()) {
+        return Err("it has an overlay that nobody is going to destage".to_owned());
+    }
+    let Some((generation, _)) = blocks.iter().find(|(_, content)| content.is_striped()) else {
+        return if shards.iter().all(|read| stored(read).is_empty()) {
+            Ok(())
+        } else {
+            Err("its shards are garbage".to_owned())
+        };
+    };
+    let stamps: Vec<Version> = shards.iter().map(|read| read.state(row.slot()).stamp).collect();
+    if stamps.len() != usize::from(code.shards()) || stamps.iter().any(|stamp| stamp != generation) {
+        return Err(format!("its blocks are of {generation}, its shards of {stamps:?}"));
+    }
+    let whole: Vec<_> =
+        shards.iter().map(stored).map(|d| if d.is_empty() { ZERO_SHARD[..].into() } else { d }).collect();
+    for (position, (_, content)) in blocks.iter().enumerate() {
+        if Crc::of(&whole[position]) != content.crc().unwrap_or_else(|| Crc::of(&ZERO_SHARD)) {
+            return Err(format!("shard {position} is not {content:?}"));
+        }
+    }
+    for subset in (0..1u32 << whole.len()).filter(|subset| subset.count_ones() == u32::from(code.data())) {
+        let given = whole.iter().enumerate().map(|(at, shard)| (subset >> at & 1 == 1).then_some(&shard[..]));
+        if codec.complete(given).as_ref() != Some(&whole) {
+            return Err(format!("the shards {subset:b} don't give the others"));
+        }
+    }
+    Ok(())
+}
