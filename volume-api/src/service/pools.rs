@@ -22,6 +22,7 @@ pub(super) struct Report {
     pools: Arc<[Pool]>,
     /// Kept, so that only what has changed of the view is asked for.
     layout: Layout,
+    codes: BTreeMap<ashlar_types::PoolId, ashlar_types::erasure::Code>,
     revision: Revision,
 }
 
@@ -43,14 +44,16 @@ impl Service {
         let ControlReply::View(view) = ask(ControlRequest::ViewSince { revision }).await? else {
             unreachable!("the control client gives each request its own kind of answer")
         };
+        let mut codes = reported.as_ref().map(|report| report.codes.clone()).unwrap_or_default();
+        codes.extend(view.codings.iter().map(|(pg, coding)| (pg.pool, coding.code)));
         let layout = view.layout.or_else(|| Some(reported.take()?.layout)).unwrap_or_default();
         let spaces: BTreeMap<_, PoolSpace> = space.pools.into_iter().collect();
         // One that was made between the two questions is there next time.
         let pools = infos
             .iter()
-            .filter_map(|info| Some(Pool::new(info, spaces.get(&info.id)?, &layout)))
+            .filter_map(|info| Some(Pool::new(info, codes.get(&info.id).copied(), spaces.get(&info.id)?, &layout)))
             .collect::<Arc<[Pool]>>();
-        *reported = Some(Report { at: Instant::now(), pools: pools.clone(), layout, revision: view.revision });
+        *reported = Some(Report { at: Instant::now(), pools: pools.clone(), layout, codes, revision: view.revision });
         Ok(pools)
     }
 }

@@ -11,6 +11,7 @@ use super::volume_type::{Specs, VolumeType, provision};
 use super::{State, Volume, service};
 use ashlar_types::Name;
 use ashlar_types::control::{OverCommit, PoolSpace, Provision};
+use ashlar_types::erasure::Code;
 use ashlar_types::layout::{FailureDomain, Layout};
 use ashlar_types::view::PoolInfo;
 use std::cmp::Reverse;
@@ -31,20 +32,24 @@ pub struct Pool {
     pub zones: Vec<String>,
     pub class: Option<Name>,
     pub failure_domain: FailureDomain,
+    /// `None`: it is replicated.
+    pub code: Option<Code>,
 }
 
 impl Pool {
-    pub fn new(info: &PoolInfo, space: &PoolSpace, layout: &Layout) -> Pool {
-        let copies = u64::from(info.replicas).max(1);
+    /// `code`: of an erasure-coded pool.
+    pub fn new(info: &PoolInfo, code: Option<Code>, space: &PoolSpace, layout: &Layout) -> Pool {
+        let usable = |raw: u64| raw / u64::from(info.replicas).max(1) * u64::from(code.map_or(1, Code::data));
         let used = &space.used;
         let taken = [used.live, used.snapshots, used.shared, used.garbage, used.reserved];
         let taken = taken.into_iter().fold(0, u64::saturating_add);
         Pool {
             name: info.name.clone(),
-            total: space.capacity / copies,
-            free: space.capacity.saturating_sub(taken) / copies,
-            promised: space.provisioned / copies,
+            total: usable(space.capacity),
+            free: usable(space.capacity.saturating_sub(taken)),
+            promised: usable(space.provisioned),
             over_commit: space.over_commit,
+            code,
             zones: zones_of_pool(layout, info.id),
             class: layout.scope(info.id).class,
             failure_domain: layout.domains.get(&info.id).copied().unwrap_or(FailureDomain::Host),
@@ -82,6 +87,8 @@ impl Pool {
             ("QoS_support", Capability::Flag(true)),
         ]);
         all.extend(self.class.iter().map(|class| ("device_class", text(class.as_str()))));
+        all.insert("erasure_coded", Capability::Flag(self.code.is_some()));
+        all.extend(self.code.iter().map(|code| ("erasure_code", text(&code.to_string()))));
         if let Some(ratio) = self.over_commit {
             all.insert("max_over_subscription_ratio", Capability::Number(f64::from(ratio.0) / 100.0));
         }

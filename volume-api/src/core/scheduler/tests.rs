@@ -12,6 +12,7 @@ fn pool(name: &str, total: u64, free: u64, promised: u64, over_commit: Option<u3
         zones: vec![ZONE.into()],
         class: None,
         failure_domain: FailureDomain::Host,
+        code: None,
     }
 }
 
