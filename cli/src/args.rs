@@ -234,6 +234,9 @@ pub struct UpArgs {
     /// How many OSDs; more than there are adds some [default: 3, or as many as there are]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64), allow_hyphen_values = true)]
     pub osds: Option<u32>,
+    /// Make the pool `default` of a new cluster erasure-coded, as 4+2; it has K+M OSDs then unless told more
+    #[arg(long, value_name = "K+M", allow_hyphen_values = true)]
+    pub ec: Option<ashlar_types::erasure::Code>,
     /// Size of the file behind each new OSD [default: 10GiB]
     #[arg(long, value_name = "SIZE", value_parser = size, allow_hyphen_values = true)]
     pub osd_size: Option<u64>,
@@ -318,6 +321,9 @@ pub struct SimArgs {
     /// Aim the faults like this; otherwise each seed draws its own way
     #[arg(long, value_name = "NAME")]
     pub aim: Option<Aim>,
+    /// With an erasure-coded pool, of a code that each seed draws
+    #[arg(long)]
+    pub ec: bool,
     /// How many seeds at a time [default: one for each processor]
     #[arg(long, value_name = "N")]
     pub jobs: Option<usize>,
@@ -388,6 +394,7 @@ mod tests {
             "ashlar osd inspect /disk chunk layer.1/chunk.0",
             "ashlar osd fsck /disk",
             "ashlar pool create p --replicas 3 --min-size 2",
+            "ashlar pool create p --ec 4+2 --failure-domain host --degraded-ok",
             "ashlar pool create p --replicas 3 --over-commit 1.5",
             "ashlar pool set p --over-commit none",
             "ashlar volume create v --size 1G --provision eager --rate 50MiB",

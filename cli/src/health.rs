@@ -29,6 +29,8 @@ pub struct PgSummary {
     pub below_min_size: usize,
     /// Serves nothing.
     pub without_primary: usize,
+    /// Erasure-coded, and serves nothing: a member is down without which nothing can be decoded.
+    pub too_few_shards: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +38,7 @@ pub enum PgState {
     Active,
     Degraded,
     BelowMinSize,
+    TooFewShards,
     WithoutPrimary,
 }
 
@@ -46,6 +49,7 @@ impl PgState {
             PgState::Active => "fully in sync",
             PgState::Degraded => "degraded",
             PgState::BelowMinSize => "below min-size",
+            PgState::TooFewShards => "with too few shards",
             PgState::WithoutPrimary => "without primary",
         }
     }
@@ -56,6 +60,10 @@ pub fn pg_state(pg: &PgConfig, view: &ClusterView) -> PgState {
         pg.primary.and_then(|osd| view.osds.get(&osd)).is_some_and(|osd| osd.up && osd.boot == pg.primary_boot);
     if !has_primary {
         PgState::WithoutPrimary
+    } else if view.codings.contains_key(&pg.pg)
+        && pg.in_sync.iter().any(|osd| view.osds.get(osd).is_none_or(|osd| !osd.up))
+    {
+        PgState::TooFewShards
     } else if pg.in_sync.len() < usize::from(pg.min_size) {
         PgState::BelowMinSize
     } else if pg.in_sync.len() < wanted_copies(pg, view) {
@@ -76,6 +84,7 @@ pub fn summarize(view: &ClusterView) -> PgSummary {
             PgState::Active => summary.active += 1,
             PgState::Degraded => summary.degraded += 1,
             PgState::BelowMinSize => summary.below_min_size += 1,
+            PgState::TooFewShards => summary.too_few_shards += 1,
             PgState::WithoutPrimary => summary.without_primary += 1,
         }
     }
@@ -86,6 +95,7 @@ pub fn summarize(view: &ClusterView) -> PgSummary {
 pub fn problems(view: &ClusterView) -> Vec<Problem> {
     let mut problems = Vec::new();
     problems.extend(pg_problem(view, PgState::WithoutPrimary));
+    problems.extend(pg_problem(view, PgState::TooFewShards));
     problems.extend(pg_problem(view, PgState::BelowMinSize));
     problems.extend(scrub_problems(view));
     problems.extend(pg_problem(view, PgState::Degraded));
@@ -126,6 +136,10 @@ fn pg_problem(view: &ClusterView, state: PgState) -> Option<Problem> {
         // What they had is being made anew.
         down.retain(|osd| placement::place(view, *osd).out != Some(Out::Silent));
     }
+    if state == PgState::TooFewShards {
+        // Those that left earlier have outdated shards, and can't join before these are back.
+        down.retain(|osd| pgs.iter().any(|pg| pg.is_in_sync(*osd)));
+    }
     let start = if down.is_empty() {
         "wait: copies are being made, or brought up to date; `ashlar balance` shows how far it is".to_owned()
     } else {
@@ -134,6 +148,11 @@ fn pg_problem(view: &ClusterView, state: PgState) -> Option<Problem> {
     Some(match state {
         PgState::WithoutPrimary => Problem {
             what: format!("{count} have no primary, the first is {}", some.pg),
+            means: "reads and writes of their part of each volume wait".into(),
+            what_to_do: start,
+        },
+        PgState::TooFewShards => Problem {
+            what: format!("{count} have fewer than {} shards up, the first is {}", some.min_size, some.pg),
             means: "reads and writes of their part of each volume wait".into(),
             what_to_do: start,
         },
@@ -232,8 +251,9 @@ fn domain_problem(view: &ClusterView, pool: &PoolInfo) -> Option<Problem> {
     };
     Some(Problem {
         what: format!(
-            "pool {name} wants {} copies on different {many}, and only {} have OSDs that take them",
-            apart.replicas, apart.parts
+            "pool {name} wants {} on different {many}, and only {} have OSDs that take them",
+            apart.members(),
+            apart.parts
         ),
         means: format!(
             "the loss of one {word} may take more than one copy, or copies that are lost can't be made anew"

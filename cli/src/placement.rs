@@ -1,5 +1,6 @@
 //! Where copies are, how far apart and how evenly, and which are on their way: as the cluster view tells.
 
+use ashlar_types::erasure::Code;
 use ashlar_types::layout::{FailureDomain, OsdPlace, Out, Scope};
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig};
 use ashlar_types::{Name, OsdId, PgId, PoolId};
@@ -23,11 +24,6 @@ pub fn class(view: &ClusterView, osd: OsdId) -> String {
 
 pub fn scope(view: &ClusterView, pool: PoolId) -> Scope {
     view.layout.as_ref().map(|layout| layout.scope(pool)).unwrap_or_default()
-}
-
-/// Whether the pool's scope has this OSD.
-pub fn admits(view: &ClusterView, pool: PoolId, osd: OsdId) -> bool {
-    view.layout.as_ref().is_none_or(|layout| layout.admits(pool, osd))
 }
 
 /// Members but for those that go.
@@ -81,6 +77,8 @@ pub struct Apart {
     /// So many hosts, racks or zones, whichever is wanted, have OSDs that take copies.
     pub parts: usize,
     pub replicas: usize,
+    /// `None`: its members keep copies, not shards.
+    pub code: Option<Code>,
 }
 
 impl Apart {
@@ -93,18 +91,25 @@ impl Apart {
         self.parts < self.replicas
     }
 
+    /// What the members of a PG keep.
+    pub fn members(&self) -> String {
+        self.code.map_or_else(|| format!("{} copies", self.replicas), |code| format!("{code} shards"))
+    }
+
     pub fn describe(&self) -> String {
-        let (copies, now, wanted) = (self.replicas, plural(self.now), plural(self.wanted));
-        match copies {
+        let (copies, now, wanted) = (self.members(), plural(self.now), plural(self.wanted));
+        match self.replicas {
             0 | 1 => "1 copy".to_owned(),
-            _ if self.is_met() => format!("{copies} copies on different {wanted}"),
+            _ if self.is_met() && (self.code.is_none() || !self.is_impossible()) => {
+                format!("{copies} on different {wanted}")
+            }
             _ if self.is_impossible() => {
                 let there_are =
                     if self.parts == 1 { "there is only 1" } else { &format!("there are only {}", self.parts) };
                 let those = if self.parts == 1 { self.wanted.word() } else { wanted };
-                format!("{copies} copies on different {now}, since {there_are} {those}")
+                format!("{copies} on different {now}, since {there_are} {those}")
             }
-            _ => format!("{copies} copies on different {now}, on their way to different {wanted}"),
+            _ => format!("{copies} on different {now}, on their way to different {wanted}"),
         }
     }
 }
@@ -127,11 +132,17 @@ pub fn apart(view: &ClusterView, pool: PoolId) -> Apart {
         view.pgs.values().filter(|config| config.pg.pool == pool).map(|config| staying(view, config)).collect();
     let is_apart = |domain: &FailureDomain| members.iter().all(|osds| !is_shared(view, osds, *domain));
     let now = DOMAINS.into_iter().take_while(is_apart).last().unwrap_or(FailureDomain::Osd);
-    let takers = view.osds.values().filter(|osd| osd.boot.0 != 0 && !place(view, osd.id).takes_nothing());
-    let takers = takers.filter(|osd| admits(view, pool, osd.id));
-    let parts = takers.map(|osd| part(view, osd, wanted)).collect::<BTreeSet<_>>().len();
     let replicas = view.pools.get(&pool).map_or(0, |pool| pool.replicas.into());
-    Apart { wanted, now, parts, replicas }
+    Apart { wanted, now, parts: parts(view, &scope(view, pool), wanted), replicas, code: view.code_of(pool) }
+}
+
+/// How many of these failure domains have OSDs that take copies within the scope.
+pub fn parts(view: &ClusterView, scope: &Scope, domain: FailureDomain) -> usize {
+    let takes = |osd: &&OsdInfo| {
+        let (class, place) = (view.layout.as_ref().and_then(|layout| layout.classes.get(&osd.id)), place(view, osd.id));
+        osd.boot.0 != 0 && !place.takes_nothing() && scope.admits(class, &place.zone)
+    };
+    view.osds.values().filter(takes).map(|osd| part(view, osd, domain)).collect::<BTreeSet<_>>().len()
 }
 
 /// Whether two of these OSDs share one.

@@ -2,6 +2,7 @@
 
 use super::{FailureDomainArg, OverCommitArg, bin, name, provision};
 use ashlar_types::Name;
+use ashlar_types::erasure::Code;
 use ashlar_types::layout::Scope;
 use clap::{ArgGroup, Args, Subcommand};
 
@@ -26,7 +27,14 @@ pub struct PoolCreateArgs {
     pub name: Name,
     /// How many copies of each block, each on another OSD
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
-    pub replicas: u8,
+    #[arg(required_unless_present = "ec")]
+    pub replicas: Option<u8>,
+    /// Erasure-code it instead: K data and M parity shards, each on another OSD, as 4+2. It survives the loss of M
+    #[arg(long, value_name = "K+M", conflicts_with_all = ["replicas", "min_size"], allow_hyphen_values = true)]
+    pub ec: Option<Code>,
+    /// Make an erasure-coded pool though there are fewer failure domains than shards
+    #[arg(long, requires = "ec", conflicts_with = "replicas")]
+    pub degraded_ok: bool,
     /// How many copies a write needs [default: 2 of 3, 1 of 1 and 2]
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
     pub min_size: Option<u8>,
@@ -43,8 +51,8 @@ pub struct PoolCreateArgs {
     pub bin_retention: Option<u64>,
 }
 
-const CHANGES: [&str; 8] =
-    ["pgs", "class", "zone", "replicas", "min_size", "failure_domain", "over_commit", "bin_retention"];
+const CHANGES: [&str; 9] =
+    ["ec", "pgs", "class", "zone", "replicas", "min_size", "failure_domain", "over_commit", "bin_retention"];
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("change").required(true).multiple(true).args(CHANGES))]
@@ -54,6 +62,9 @@ pub struct PoolSetArgs {
     /// How many copies of each block. They are made, or given up, in the background
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
     pub replicas: Option<u8>,
+    /// Always refused, with the way to do it: a pool's code stays
+    #[arg(long, value_name = "K+M", hide = true)]
+    pub ec: Option<Code>,
     /// How many copies a write needs [default: as before, but less than the copies there are]
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
     pub min_size: Option<u8>,

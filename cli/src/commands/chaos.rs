@@ -8,7 +8,8 @@ use serde_json::json;
 
 pub fn sim(args: &SimArgs, as_json: bool) -> Result<Output, CliError> {
     let (first, count) = args.seed.map_or((args.first_seed, args.seeds), |seed| (seed, 1));
-    let options = Options { plant: args.plant, aim: args.aim, trace: args.trace, ..Options::default() };
+    let options =
+        Options { plant: args.plant, aim: args.aim, is_coded: args.ec, trace: args.trace, ..Options::default() };
     let jobs = args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     // A trace of two seeds at a time could not be read.
     let jobs = if args.trace { 1 } else { jobs };

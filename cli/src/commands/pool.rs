@@ -7,7 +7,8 @@ use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::placement;
 use ashlar_types::control::{ControlReply, ControlRequest};
-use ashlar_types::layout::{PoolSpec, Scope};
+use ashlar_types::erasure::Code;
+use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
 use ashlar_types::recovery::MoveGoal;
 use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{Level, Name};
@@ -22,7 +23,8 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
             let mut table = Table::new(&["NAME", "REPLICAS", "MIN-SIZE", "PGS", "FAILURE-DOMAIN"]);
             for pool in view.pools.values() {
                 let numbers = [u32::from(pool.replicas), u32::from(pool.min_size), pool.pg_count];
-                let numbers = numbers.map(|number| number.to_string());
+                let mut numbers = numbers.map(|number| number.to_string());
+                view.code_of(pool.id).into_iter().for_each(|code| numbers[0] = format!("ec {code}"));
                 let apart = placement::apart(&view, pool.id);
                 let domain = match apart.is_met() {
                     true => apart.wanted.to_string(),
@@ -46,18 +48,24 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
 }
 
 async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliError> {
-    let PoolCreateArgs { name, replicas, min_size, failure_domain, scope, over_commit, bin_retention } = args;
+    let PoolCreateArgs { name, replicas, ec, degraded_ok, min_size, failure_domain, scope, over_commit, bin_retention } =
+        args;
     let over_commit = over_commit.and_then(|arg| arg.0);
+    let replicas = replicas.or(ec.map(Code::shards)).expect("the command line requires one of them");
     // A cluster of level 1 takes the failure domain in a second step.
     let has_rule = scope.is_given() || super::upgrade::level(control).await? >= Level::TWO;
-    let request = if has_rule {
-        let usual = PoolSpec::new(name, replicas, min_size, over_commit);
-        let failure_domain = failure_domain.map_or(usual.failure_domain, Into::into);
-        ControlRequest::PoolCreateWithRule(Box::new(PoolSpec {
-            failure_domain,
-            scope: scope.over(Scope::default()),
-            ..usual
-        }))
+    let request = if has_rule || ec.is_some() {
+        let usual = PoolSpec::new(name, replicas, min_size.or(ec.map(Code::data)), over_commit);
+        let domain = failure_domain.map_or(usual.failure_domain, Into::into);
+        let spec = Box::new(PoolSpec { failure_domain: domain, scope: scope.over(Scope::default()), ..usual });
+        match ec {
+            Some(code) if degraded_ok => ControlRequest::PoolCreateCoded { spec, code },
+            Some(code) => {
+                check_domains(&control.view().await?, &spec, code, failure_domain.is_some())?;
+                ControlRequest::PoolCreateCoded { spec, code }
+            }
+            None => ControlRequest::PoolCreateWithRule(spec),
+        }
     } else {
         ControlRequest::PoolCreate { name, replicas, min_size, over_commit }
     };
@@ -83,11 +91,47 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
         pool.min_size,
         pool.pg_count
     );
-    Ok(Output::new(text, pool_json(&pool, &view)))
+    let apart = placement::apart(&view, pool.id);
+    let warning = match ec.filter(|_| degraded_ok && apart.is_impossible()) {
+        Some(code) => format!(
+            "\nit is degraded from the start: until there are {} {}, the loss of one may cost more than one shard, or some shards are not kept at all",
+            code.shards(),
+            placement::plural(apart.wanted)
+        ),
+        None => String::new(),
+    };
+    Ok(Output::new(text + &warning, pool_json(&pool, &view)))
+}
+
+/// Each shard needs a failure domain of its own. Those of a cluster of one machine are its OSDs, unless `is_asked_for` others.
+fn check_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_asked_for: bool) -> Result<(), CliError> {
+    let count = |domain| placement::parts(view, &spec.scope, domain);
+    let is_one_machine = !is_asked_for && count(FailureDomain::Host) <= 1;
+    let domain = if is_one_machine { FailureDomain::Osd } else { spec.failure_domain };
+    let (have, need) = (count(domain), usize::from(code.shards()));
+    if have >= need {
+        return Ok(());
+    }
+    let way = match count(FailureDomain::Osd) >= code.data().into() {
+        true => {
+            "add more, use a smaller code or failure domain, or accept less protection until then with --degraded-ok"
+        }
+        false => "add more, or use a smaller code; even --degraded-ok needs an OSD for each data shard",
+    };
+    Err(CliError::Conflict {
+        what: format!("{code} needs {need} {}, and the cluster has {have}; {way}", placement::plural(domain)),
+    })
 }
 
 async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
-    let PoolSetArgs { name, pgs, replicas, min_size, failure_domain, scope, over_commit, bin_retention } = args;
+    let PoolSetArgs { name, pgs, replicas, ec, min_size, failure_domain, scope, over_commit, bin_retention } = args;
+    if let Some(code) = ec {
+        let what = format!(
+            "the code of pool {name} can't be changed in place; `ashlar pool create NEW --ec {code}`, then `ashlar volume migrate VOLUME --pool NEW` \
+             for each volume, which may be in use meanwhile"
+        );
+        return Err(CliError::Conflict { what });
+    }
     let (mut said, mut json) = (Vec::new(), json!({ "name": name }));
     let mut begun: Option<MoveGoal> = None;
     if scope.is_given() {
@@ -147,7 +191,10 @@ fn describe(pool: &PoolInfo, view: &ClusterView) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "name        {}", pool.name);
     let _ = writeln!(text, "id          {}", pool.id);
-    let _ = writeln!(text, "replicas    {}, writes need {}", pool.replicas, pool.min_size);
+    let _ = match view.code_of(pool.id) {
+        Some(code) => writeln!(text, "code        {code}, reads and writes need {} shards", pool.min_size),
+        None => writeln!(text, "replicas    {}, writes need {}", pool.replicas, pool.min_size),
+    };
     let _ = writeln!(text, "uses        {}", placement::scope(view, pool.id));
     let _ = writeln!(text, "apart       {}", placement::apart(view, pool.id).describe());
     let _ = writeln!(text, "pgs         {}", growth::describe(view, pool));
@@ -171,6 +218,7 @@ pub fn pool_json(pool: &PoolInfo, view: &ClusterView) -> Value {
         "id": pool.id.0,
         "name": pool.name,
         "replicas": pool.replicas,
+        "ec": view.code_of(pool.id).map(|code| code.to_string()),
         "min_size": pool.min_size,
         "pg_count": pool.pg_count,
         "scope": placement::scope(view, pool.id),

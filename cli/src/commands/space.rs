@@ -74,6 +74,8 @@ pub fn osd_json(usage: &OsdUsage) -> Value {
         "index": usage.index,
         "data": usage.data,
         "garbage": usage.used.saturating_sub(parts),
+        "overlay": usage.overlay,
+        "overlay_max": usage.overlay_max,
         "unwiped": usage.unwiped,
         "wipe_unverified": usage.wipe_unverified,
     })

@@ -143,6 +143,7 @@ fn for_people(facts: &Facts) -> String {
     for (count, state) in [
         (pgs.degraded, PgState::Degraded),
         (pgs.below_min_size, PgState::BelowMinSize),
+        (pgs.too_few_shards, PgState::TooFewShards),
         (pgs.without_primary, PgState::WithoutPrimary),
     ] {
         if count > 0 {
@@ -151,6 +152,9 @@ fn for_people(facts: &Facts) -> String {
     }
     if facts.moving != Moving::default() {
         let _ = write!(text, "\nmoving   {}", balance::describe(&facts.moving));
+    }
+    if !view.codings.is_empty() {
+        let _ = write!(text, "\noverlay  {}", describe_overlay(facts));
     }
     let _ = write!(text, "\nscrub    {}", scrub::summary(view, scrub::unix_now()));
     let bytes: u64 = facts.volumes.iter().map(|volume| volume.size).sum();
@@ -185,6 +189,18 @@ fn for_people(facts: &Facts) -> String {
         let _ = writeln!(text, "freed    {}", wipe_freed::describe(&waiting));
     }
     text + &describe(&facts.problems)
+}
+
+/// Of erasure-coded pools, in bytes: what is written and not in stripes yet, and the most that this may be.
+fn overlay(facts: &Facts) -> (u64, u64) {
+    let up = facts.service.usage.iter().filter(|(osd, _)| facts.view.osds.get(osd).is_some_and(|osd| osd.up));
+    up.fold((0, 0), |(bytes, most), (_, usage)| (bytes + usage.overlay, most + usage.overlay_max))
+}
+
+fn describe_overlay(facts: &Facts) -> String {
+    let (bytes, most) = overlay(facts);
+    let pressed = if bytes > most / 2 { "; small writes go as fast as it is destaged" } else { "" };
+    format!("{} of at most {} is not erasure-coded yet{pressed}", format_bytes(bytes), format_bytes(most))
 }
 
 fn describe(problems: &[Problem]) -> String {
@@ -227,6 +243,7 @@ fn for_programs(facts: &Facts) -> Value {
         "gateways": facts.gateways.as_ref().map(|all| all.iter().map(gateway_json).collect::<Vec<_>>()),
         "pools": view.pools.values().map(|pool| pool_json(pool, view)).collect::<Vec<_>>(),
         "pgs": facts.pgs,
+        "overlay": (!view.codings.is_empty()).then(|| overlay(facts)).map(|(bytes, most)| json!({ "bytes": bytes, "max": most })),
         "moving": balance::moving_json(&facts.moving),
         "volumes": facts.volumes.len(),
         "volumes_kept": facts.service.volumes_kept,

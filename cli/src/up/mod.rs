@@ -28,6 +28,8 @@ use crate::place::Place;
 use crate::process;
 use ashlar_osd::OsdError;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::erasure::Code;
+use ashlar_types::layout::PoolSpec;
 use ashlar_types::{ClusterId, MdsId, Name, OsdId, format_bytes};
 use plan::Wish;
 use serde_json::json;
@@ -60,7 +62,7 @@ pub async fn run(args: UpArgs, place: Option<Place>, as_json: bool) -> Result<Ou
     }
     let mut services = Services::new(&layout, cluster);
     tokio::select! {
-        brought_up = bring_everything_up(&mut services, wish.gateways) => failures.extend(brought_up?),
+        brought_up = bring_everything_up(&mut services, &wish) => failures.extend(brought_up?),
         () = EndSignals::recv_if(&mut end) => return supervise::stop(&mut services),
     }
     if args.nbd_tls {
@@ -85,6 +87,7 @@ fn wish(args: &UpArgs) -> Result<Wish, CliError> {
     };
     Ok(Wish {
         osds: args.osds,
+        code: args.ec,
         gateways: args.gateways,
         osd_bytes: args.osd_size,
         preallocate: args.preallocate,
@@ -189,10 +192,7 @@ pub fn random_u128() -> Result<u128, CliError> {
 }
 
 /// What failed for good; the rest is up.
-async fn bring_everything_up(
-    services: &mut Services<'_>,
-    gateways_wanted: Option<u8>,
-) -> Result<Vec<CliError>, CliError> {
+async fn bring_everything_up(services: &mut Services<'_>, wish: &Wish) -> Result<Vec<CliError>, CliError> {
     let mds: Vec<Service> = services.cluster.mds.iter().map(|mds| Service::Mds(mds.id)).collect();
     // Without metadata nothing else can come up.
     if let Some(failure) = services.bring_up(&mds).await?.into_iter().next() {
@@ -202,13 +202,13 @@ async fn bring_everything_up(
     let control = services.control()?;
     let mut failures = add_pending(services, &control).await?;
     let is_whole = failures.is_empty();
-    let taken_away = gateways::take_away(services.layout, &mut services.cluster, &control, gateways_wanted).await;
+    let taken_away = gateways::take_away(services.layout, &mut services.cluster, &control, wish.gateways).await;
     failures.extend(taken_away.err());
     let rest = services.cluster.services().into_iter().filter(|service| !matches!(service, Service::Mds(_)));
     failures.extend(services.bring_up(&rest.collect::<Vec<_>>()).await?);
     if is_whole {
         // Otherwise the next `up` makes it: a pool keeps the number of replicas that it was made with.
-        make_default_pool(services, &control).await?;
+        make_default_pool(services, &control, wish.code).await?;
     }
     if failures.is_empty() {
         wait_for_primaries(&control).await?;
@@ -279,8 +279,22 @@ async fn add_osd(services: &mut Services<'_>, control: &Control, at: usize) -> R
     services.cluster.save(services.layout)
 }
 
-async fn make_default_pool(services: &Services<'_>, control: &Control) -> Result<(), CliError> {
-    if !control.pools().await?.is_empty() || services.cluster.osd.is_empty() {
+async fn make_default_pool(services: &Services<'_>, control: &Control, code: Option<Code>) -> Result<(), CliError> {
+    let (name, pools) = (Name::new(POOL_DEFAULT).expect("a name"), control.pools().await?);
+    if let Some(code) = code {
+        if pools.is_empty() {
+            let spec = Box::new(PoolSpec::coded(name, code, None));
+            return control.ask(ControlRequest::PoolCreateCoded { spec, code }).await.map(|_| ());
+        }
+        let view = control.view().await?;
+        if !pools.iter().any(|pool| pool.name == name && view.code_of(pool.id) == Some(code)) {
+            let what = format!(
+                "--ec {code} is for a new cluster; `ashlar pool create NAME --ec {code}` adds such a pool to this one"
+            );
+            return Err(CliError::Conflict { what });
+        }
+    }
+    if !pools.is_empty() || services.cluster.osd.is_empty() {
         return Ok(());
     }
     let replicas = services.cluster.osd.len().min(REPLICAS_DEFAULT);
@@ -290,7 +304,6 @@ async fn make_default_pool(services: &Services<'_>, control: &Control) -> Result
             if replicas == 1 { "copy" } else { "copies" }
         ));
     }
-    let name = Name::new(POOL_DEFAULT).expect("a name");
     let replicas = u8::try_from(replicas).expect("at most three");
     control.ask(ControlRequest::PoolCreate { name, replicas, min_size: None, over_commit: None }).await.map(|_| ())
 }
@@ -311,7 +324,8 @@ async fn wait_for_primaries(control: &Control) -> Result<(), CliError> {
 async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliError> {
     let (layout, cluster) = (services.layout, &services.cluster);
     let started: Vec<String> = services.children.keys().map(Service::to_string).collect();
-    let pools = services.control()?.pools().await?;
+    let view = services.control()?.view().await?;
+    let pools: Vec<_> = view.pools.values().collect();
     let api = cluster.api.as_ref().map(|api| format!("http://{}/v3", api.address));
     let osds: Vec<serde_json::Value> = cluster
         .osd
@@ -344,7 +358,10 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
         let _ = writeln!(text, "  {} {}, {}", osd.id, osd.address, describe_disk(osd.id, &osd.disk));
     }
     for pool in &pools {
-        let _ = writeln!(text, "  pool  {}, {} replicas, writes need {}", pool.name, pool.replicas, pool.min_size);
+        let kept = view
+            .code_of(pool.id)
+            .map_or_else(|| format!("{} replicas", pool.replicas), |code| format!("erasure-coded {code}"));
+        let _ = writeln!(text, "  pool  {}, {kept}, writes need {}", pool.name, pool.min_size);
     }
     let _ = writeln!(text, "  NBD   {} and {}", cluster.gateway.nbd, cluster.gateway.nbd_socket.display());
     if let Some(folder) = nbd_tls::folder(layout) {

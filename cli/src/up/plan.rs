@@ -2,6 +2,7 @@
 
 use crate::cluster_file::{ClusterFile, PendingOsd};
 use crate::error::CliError;
+use ashlar_types::erasure::Code;
 use ashlar_types::format_bytes;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +14,8 @@ pub const OSD_BYTES_DEFAULT: u64 = 10 << 30;
 pub struct Wish {
     pub gateways: Option<u8>,
     pub osds: Option<u32>,
+    /// Of the first pool.
+    pub code: Option<Code>,
     pub osd_bytes: Option<u64>,
     pub preallocate: bool,
     pub disks: Vec<PathBuf>,
@@ -30,10 +33,13 @@ pub fn plan(
     }
     let have = cluster.osd.len() + cluster.pending.len();
     let have_u32 = u32::try_from(have).unwrap_or(u32::MAX);
-    if wish.disks.is_empty() {
-        plan_files(wish, cluster, have_u32, bytes_of)
-    } else {
-        plan_disks(wish, cluster, have_u32)
+    let added = match wish.disks.is_empty() {
+        true => plan_files(wish, cluster, have_u32, bytes_of)?,
+        false => plan_disks(wish, cluster, have_u32)?,
+    };
+    match wish.code.filter(|code| have + added.len() < code.shards().into()) {
+        Some(code) => conflict(format!("--ec {code} needs {} OSDs, not {}", code.shards(), have + added.len())),
+        None => Ok(added),
     }
 }
 
@@ -63,7 +69,8 @@ fn plan_files(
     have: u32,
     bytes_of: impl Fn(&Path) -> Option<u64>,
 ) -> Result<Vec<PendingOsd>, CliError> {
-    let wanted = wish.osds.unwrap_or(if have == 0 { OSDS_DEFAULT } else { have });
+    let usual = wish.code.map_or(OSDS_DEFAULT, |code| code.shards().into());
+    let wanted = wish.osds.unwrap_or(if have == 0 { usual } else { have });
     if wanted < have {
         return conflict(format!("--osds {wanted}: this cluster has {have} OSDs, and `up` takes none away"));
     }

@@ -2,7 +2,7 @@
 //! write is there afterwards.
 
 use crate::support::Cluster;
-use crate::support::cluster::Daemons;
+use crate::support::cluster::{Daemons, usual_osds};
 use crate::support::history::History;
 use crate::support::nbd::Nbd;
 use crate::support::tools::{rounds, skipped, wait_until};
@@ -84,7 +84,7 @@ fn cluster_on(cluster: &Cluster, disks: &Path) {
     let mds = disks.join("mds.1");
     std::fs::create_dir(&mds).expect("ours");
     std::os::unix::fs::symlink(&mds, cluster.dir().join("mds.1")).expect("ours");
-    let paths: Vec<String> = (1..=3)
+    let paths: Vec<String> = (1..=usual_osds())
         .map(|n| {
             let path = disks.join(format!("disk-{n}"));
             let file = std::fs::File::create(&path).expect("ours");
@@ -92,7 +92,7 @@ fn cluster_on(cluster: &Cluster, disks: &Path) {
             path.display().to_string()
         })
         .collect();
-    cluster.up_again(&["--disk", &paths[0], "--disk", &paths[1], "--disk", &paths[2]]);
+    cluster.up_again(&paths.iter().flat_map(|path| ["--disk", path]).collect::<Vec<_>>());
 }
 
 #[test]

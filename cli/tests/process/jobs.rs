@@ -1,7 +1,7 @@
 //! Jobs on a real cluster: clones that are flattened and volumes that are zeroed, while they are used and while daemons die.
 
 use crate::support::Cluster;
-use crate::support::cluster::{Export, kill};
+use crate::support::cluster::{Export, kill, raw_bytes};
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
 use serde_json::Value;
@@ -240,7 +240,7 @@ fn an_eager_volume_is_written_whole_and_reads_as_zeroes() {
     let live = |cluster: &Cluster| cluster.json(&["volume", "show", "eager"])["space"]["live"].as_u64();
     let wait_for = |mib: u64| {
         wait_until("not all is written", PATIENCE, || match live(&cluster) {
-            Some(live) if live == 3 * mib * MIB => Ok(()),
+            Some(live) if live == raw_bytes(mib * MIB) => Ok(()),
             other => Err(format!("{other:?}")),
         });
     };

@@ -20,6 +20,7 @@ mod crash;
 mod damaged;
 mod data_path;
 mod differences;
+mod erasure;
 mod gateways;
 mod golden;
 mod groups;

@@ -1,6 +1,7 @@
 //! Deleting securely through the programs that people use, and then looking for what was written on the disks themselves.
 
 use crate::support::Cluster;
+use crate::support::cluster::{pool_code, raw_bytes, usual_osds};
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ pub fn secret(len: u64) -> Vec<u8> {
 
 fn disks(cluster: &Cluster) -> Vec<PathBuf> {
     let disk = |n: u32| cluster.dir().join(format!("osd.{n}")).join("disk");
-    (1..=3).map(disk).collect()
+    (1..=usual_osds().into()).map(disk).collect()
 }
 
 /// Blocks on all disks that begin with what was written.
@@ -64,18 +65,20 @@ fn nothing_of_a_volume_that_is_deleted_securely_is_left_on_any_disk() {
     let cluster = Cluster::up(&["--osd-size", "1GiB"]);
     write_secrets(&cluster, "v");
     write_secrets(&cluster, "w");
-    assert!(secrets_on_disks(&cluster) > 3 * 2 * 2048, "they are on the disks");
+    let (copies, count) = (pool_code().map_or(3, |_| 1), usual_osds());
+    assert!(secrets_on_disks(&cluster) > copies * 2 * 2048, "they are on the disks");
     assert!(cluster.fails(&["volume", "delete", "v", "--secure"]).contains("--snapshots"));
     // Deleted as usual, long before: its blocks are free, and nobody's.
     cluster.ok(&["volume", "delete", "w", "--snapshots", "--now"]);
     let said = cluster.ok(&["volume", "delete", "v", "--secure", "--snapshots"]);
-    assert!(said.contains("volume v is wiped: 3 OSDs overwrote and read back"), "{said}");
+    assert!(said.contains(&format!("volume v is wiped: {count} OSDs overwrote and read back")), "{said}");
     assert_eq!(secrets_on_disks(&cluster), 0);
     let listed = cluster.json(&["wipe", "list"]);
     assert_eq!((&listed[0]["volume"], &listed[0]["state"]), (&json!("v"), &json!("done")));
-    let overwritten = |osd: &Value| osd["overwritten"].as_u64().expect("told") >= 16 * MIB;
+    let overwritten =
+        |osd: &Value| osd["overwritten"].as_u64().expect("told") >= raw_bytes(16 * MIB) / u64::from(count);
     let osds = listed[0]["osds"].as_array().expect("a list");
-    assert!(osds.len() == 3 && osds.iter().all(overwritten), "{listed}");
+    assert!(osds.len() == usize::from(count) && osds.iter().all(overwritten), "{listed}");
     // The record outlives everybody.
     cluster.kill_everything();
     cluster.up_again(&[]);

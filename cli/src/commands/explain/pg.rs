@@ -52,7 +52,8 @@ fn describe(view: &ClusterView, config: &PgConfig, future: &Future) -> String {
         let place = placement::place(view, *osd);
         let host = view.osds.get(osd).map_or("", |info| info.host.as_str());
         let stands = [host, &place.rack, &place.zone].map(or_dash);
-        let cells = [osd.to_string(), member_state(view, config, *osd).to_owned()];
+        let shard = shard_of(view, config, *osd).map(|shard| format!(", {shard}")).unwrap_or_default();
+        let cells = [osd.to_string(), format!("{}{shard}", member_state(view, config, *osd))];
         table.row(cells.into_iter().chain(stands).chain([why_member(view, config, *osd)]));
     }
     text.push_str(&table.render());
@@ -79,6 +80,7 @@ fn to_json(view: &ClusterView, config: &PgConfig, future: &Future) -> Value {
         json!({
             "osd": osd.0,
             "state": member_state(view, config, *osd),
+            "shard": shard_of(view, config, *osd),
             "in_sync": config.is_in_sync(*osd),
             "leaving": placement::leaving(view, config.pg).contains(osd),
             "host": view.osds.get(osd).map(|info| &info.host),
@@ -100,6 +102,17 @@ fn to_json(view: &ClusterView, config: &PgConfig, future: &Future) -> Value {
         "planned": future.planned.iter().map(plan::move_json).collect::<Vec<_>>(),
         "if_out": future.substitutes.iter().map(substitute).collect::<Vec<_>>(),
     })
+}
+
+/// In an erasure-coded PG.
+fn shard_of(view: &ClusterView, config: &PgConfig, osd: OsdId) -> Option<String> {
+    let coding = view.codings.get(&config.pg)?;
+    let position = *coding.positions.get(&osd)?;
+    Some(
+        position
+            .checked_sub(coding.code.data())
+            .map_or_else(|| format!("data {position}"), |nth| format!("parity {nth}")),
+    )
 }
 
 fn pool_name(view: &ClusterView, config: &PgConfig) -> String {

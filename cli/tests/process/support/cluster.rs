@@ -1,6 +1,7 @@
 //! A cluster of its own for one test.
 
 use super::tools::{Ran, run, wait_until};
+use ashlar_types::erasure::Code;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{PidfdFlags, pidfd_open, pidfd_send_signal};
 use serde_json::Value;
@@ -60,10 +61,12 @@ impl Cluster {
     pub fn up_again(&self, options: &[&str]) -> Value {
         let mut arguments = vec!["up"];
         arguments.extend(options);
-        let has_osds = self.dir().join("osd.1").exists() || options.contains(&"--disk");
-        if !has_osds && !options.contains(&"--osd-size") {
+        let is_new = !self.dir().join("osd.1").exists();
+        if is_new && !options.contains(&"--disk") && !options.contains(&"--osd-size") {
             arguments.extend(["--osd-size", "2GiB"]);
         }
+        let code = pool_code().filter(|_| is_new && !options.contains(&"--ec")).map(|code| code.to_string());
+        arguments.extend(code.iter().flat_map(|code| ["--ec", code]));
         self.json(&arguments)
     }
 
@@ -286,6 +289,21 @@ impl Drop for Daemons {
     fn drop(&mut self) {
         self.kill_all();
     }
+}
+
+/// `$ASHLAR_TEST_EC`, as `4+2`: new clusters get an erasure-coded pool instead of three copies. `.ci/coded` says which tests are run so.
+pub fn pool_code() -> Option<Code> {
+    std::env::var("ASHLAR_TEST_EC").ok().map(|code| code.parse().expect("$ASHLAR_TEST_EC is like 4+2"))
+}
+
+/// What so many bytes of a volume take of all disks of a new cluster.
+pub fn raw_bytes(bytes: u64) -> u64 {
+    bytes * u64::from(usual_osds()) / pool_code().map_or(1, |code| code.data().into())
+}
+
+/// How many OSDs a new cluster needs.
+pub fn usual_osds() -> u8 {
+    pool_code().map_or(3, Code::shards)
 }
 
 /// The program under test.
