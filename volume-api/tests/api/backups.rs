@@ -336,9 +336,10 @@ async fn a_volume_that_has_moved_is_backed_up_as_before() {
     // The disks of this test know of clones, and nothing of jobs.
     kept.cloud.cluster.works(false);
     let pool = if host(&kept.cloud, &volume).await.starts_with("ashlar@other") { "default" } else { "other" };
-    let migrate = json!({"os-migrate_volume": {"host": format!("ashlar@{pool}#{pool}")}});
+    let there = format!("ashlar@{pool}#{pool}");
+    let migrate = json!({"os-migrate_volume": {"host": there}});
     kept.cloud.expect(202, ADMIN, &format!("POST /v3/volumes/{volume}/action"), migrate).await;
-    kept.cloud.until("available", "volumes", &volume).await;
+    crate::migrations::until_field(&kept.cloud, "os-vol-host-attr:host", &there, &volume).await;
     assert_eq!(kept.snapshots(), 0);
     let backup = kept.incremental(&volume).await;
     assert_eq!(kept.restored(&backup).await, [(0, 1)]);

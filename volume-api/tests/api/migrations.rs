@@ -41,7 +41,7 @@ pub async fn until_migration(cloud: &Cloud, status: &str, id: &str) -> Value {
     until_field(cloud, "migration_status", status, id).await
 }
 
-async fn until_field(cloud: &Cloud, field: &str, value: &str, id: &str) -> Value {
+pub async fn until_field(cloud: &Cloud, field: &str, value: &str, id: &str) -> Value {
     let asked = async {
         loop {
             let volume = shown(cloud, id).await;
