@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -88,6 +88,11 @@ impl Door {
             let caller = if self.allows_plaintext { plain } else { Caller::Stranger };
             return Ok(Connection { stream: Box::pin(stream), caller });
         }
+        // Callers give a slow node up and dial again. If each that has left still cost a handshake, those that are here would wait behind
+        // ever more of them, until they leave too.
+        if stream.ready(Interest::READABLE).await?.is_read_closed() {
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "it has left before its handshake"));
+        }
         let stream = TlsAcceptor::from(credentials.open_server_config()).accept(stream).await?;
         let caller = Certificate::of_peer(stream.get_ref().1).map(Arc::new).map_or(Caller::Newcomer, Caller::Certified);
         Ok(Connection { stream: Box::pin(stream), caller })
@@ -129,5 +134,37 @@ impl AsyncWrite for Connection {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.stream.as_mut().poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_trust::{Authority, Identity, Role, server_name};
+    use ashlar_types::ClusterId;
+    use std::io::Read;
+    use tokio_rustls::rustls::ClientConnection;
+
+    #[tokio::test]
+    async fn no_handshake_is_begun_with_a_caller_that_has_left() {
+        let (folder, cluster) = (tempfile::tempdir().expect("a folder"), ClusterId(1));
+        let identity = Identity::new(cluster, Role::Mds, "h1".parse().expect("a name"));
+        let authority = Authority::generate(cluster).expect("a CA");
+        let credentials = authority.issue(&identity, 3600, &folder.path().join("mds.pem")).expect("issued");
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let mut caller = std::net::TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
+        let mut tls = ClientConnection::new(credentials.client_config(Role::Mds), server_name()).expect("a client");
+        tls.write_tls(&mut caller).expect("the hello is sent");
+        caller.shutdown(std::net::Shutdown::Write).expect("connected");
+        let (stream, _) = listener.accept().expect("it has connected");
+        stream.set_nonblocking(true).expect("a socket");
+        let stream = TcpStream::from_std(stream).expect("a runtime");
+        while !stream.ready(Interest::READABLE).await.expect("a socket").is_read_closed() {
+            tokio::task::yield_now().await;
+        }
+
+        let door = Door { credentials: Some(credentials), allows_plaintext: false };
+        assert!(door.greet(stream).await.is_err());
+        assert_eq!(caller.read(&mut [0; 1]).unwrap_or(0), 0, "no answer was computed");
     }
 }
