@@ -210,6 +210,29 @@ fn libnbd_finds_every_command_and_error_as_specified() {
 }
 
 #[test]
+fn nbdsh_writes_reads_and_sees_what_is_allocated() {
+    // It starts the first python3 of the path, and only the system's own knows libnbd.
+    let nbdsh = |arguments: &[&'static str]| [&["PATH=/usr/bin:/bin", "nbdsh"], arguments].concat();
+    if !has("env", &nbdsh(&["--version"])) {
+        return;
+    }
+    let (running, device) = start(Completing::Later { seed: 7 });
+    let script = [
+        "h.pwrite(b'x' * 8192, 4096, nbd.CMD_FLAG_FUA)",
+        "h.trim(4096, 8192)",
+        "assert h.pread(12288, 0) == bytes(4096) + b'x' * 4096 + bytes(4096)",
+        "h.block_status(12288, 0, lambda context, at, extents, error: print(context, extents))",
+    ];
+    let uri = running.tcp_uri("disk");
+    let mut arguments: Vec<&str> = nbdsh(&["--base-allocation", "--uri"]);
+    arguments.push(&uri);
+    script.iter().for_each(|line| arguments.extend(["-c", line]));
+    let text = succeed("env", &arguments);
+    assert!(text.contains("base:allocation [4096, 3, 4096, 0, 4096, 3]"), "{text}");
+    assert_eq!(device.contents(4096, 4096), [b'x'; 4096]);
+}
+
+#[test]
 fn fio_verifies_what_it_wrote() {
     if !has("fio", &["--enghelp=nbd"]) {
         return;
