@@ -1,17 +1,10 @@
 //! Tells the front end that the disk has another size: `VHOST_USER_BACKEND_CONFIG_CHANGE_MSG`, on the channel for our own requests.
-//! The `vhost` crate can't send that message and doesn't give the channel away, so a copy of it is taken before the crate reads it.
 
-use rustix::io::retry_on_intr;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendFlags, recvmsg, send};
-use std::io::IoSliceMut;
-use std::mem::MaybeUninit;
+use super::message::VERSION_1;
+use rustix::net::{SendFlags, send};
 use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use vhost::vhost_user::message::{BackendReq, FrontendReq};
-
-/// The flags of a message that wants no reply.
-const VERSION_1: u32 = 1;
+use vhost::vhost_user::message::BackendReq;
 
 #[derive(Debug, Default)]
 pub struct Announcer {
@@ -33,21 +26,12 @@ impl Announcer {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Blocks until the front end's next message begins, and leaves it in the socket.
-    pub fn await_message(&self, socket: &UnixStream) {
-        let mut request = [0; 4];
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-        let mut attached = RecvAncillaryBuffer::new(&mut space);
-        let flags = RecvFlags::PEEK | RecvFlags::CMSG_CLOEXEC;
-        // The read that follows meets the same error.
-        let _ = retry_on_intr(|| recvmsg(socket, &mut [IoSliceMut::new(&mut request)], &mut attached, flags));
-        let mut state = self.state();
-        state.is_talking = true;
-        if u32::from_ne_bytes(request) == u32::from(FrontendReq::SET_BACKEND_REQ_FD)
-            && let Some(RecvAncillaryMessage::ScmRights(mut descriptors)) = attached.drain().next()
-        {
-            state.channel = descriptors.next();
-        }
+    pub fn on_message(&self) {
+        self.state().is_talking = true;
+    }
+
+    pub fn on_channel(&self, channel: OwnedFd) {
+        self.state().channel = Some(channel);
     }
 
     pub fn on_size_read(&self, size: u64) {

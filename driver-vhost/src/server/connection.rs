@@ -1,7 +1,9 @@
 //! One connection: a thread for the front end's messages, and a task for the data path, which runs beside the device's own.
 
+use super::SetupError;
 use super::announcer::Announcer;
-use super::control;
+use super::control::Control;
+use super::message::MessageError;
 use super::session::{Phase, Session};
 use crate::protocol::Serial;
 use ashlar_types::BlockDevice;
@@ -13,7 +15,6 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tracing::{Instrument, Span};
-use vhost::vhost_user::Error;
 
 /// How often the device is asked for its size.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -36,7 +37,7 @@ impl Connection {
     pub fn start(socket: UnixStream, device: Arc<dyn BlockDevice>, serial: Serial) -> io::Result<Connection> {
         socket.set_nonblocking(false)?;
         let shared = Arc::new(Shared {
-            socket: socket.try_clone()?,
+            socket,
             announcer: Announcer::default(),
             session: Mutex::new(Session::new(device, serial)),
             turned: Condvar::new(),
@@ -45,12 +46,17 @@ impl Connection {
         std::thread::Builder::new().name("vhost-user".to_owned()).spawn(move || {
             // Moved here, so that the device is dropped within the runtime if this thread is the last to have it.
             let (_runtime, _span) = (runtime.enter(), span.enter());
-            let shared = theirs;
-            match control::serve(socket, &shared) {
-                Error::Disconnected | Error::SocketBroken(_) => tracing::debug!("vhost-user connection ended"),
+            let mut control = Control::new(theirs);
+            let error = loop {
+                if let Err(error) = control.serve_one() {
+                    break error;
+                }
+            };
+            match error {
+                SetupError::Message(MessageError::Ended) => tracing::debug!("vhost-user connection ended"),
                 error => tracing::info!(%error, "vhost-user connection closed"),
             }
-            shared.close();
+            control.shared.close();
         })?;
         let mut tasks = JoinSet::new();
         tasks.spawn(work(shared.clone()).in_current_span());

@@ -1,62 +1,228 @@
-//! The front end's messages ("Front-end message types"). The `vhost` crate reads and answers them, and blocks while it does; so each
+//! What the front end's messages do ("Front-end message types"). Some of them wait, for the front end or for the device; so each
 //! connection has a thread for them, on which nobody else waits.
 
 use super::SetupError;
 use super::connection::Shared;
 use super::memory::{self, Memory, REGIONS_MAX};
+use super::message::{Message, MessageError, Reply};
 use super::session::{Phase, Session};
 use super::vring::{Kick, Running, Vring};
 use crate::protocol::{QUEUES_MAX, RING_EVENT_IDX};
 use crate::ring::{InflightRegion, Layout, Ring};
 use std::fs::File;
-use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex};
-use vhost::VhostUserMemoryRegionBase;
+use std::sync::Arc;
 use vhost::vhost_user::message::{
-    VhostTransferStateDirection, VhostTransferStatePhase, VhostUserConfigFlags, VhostUserInflight, VhostUserLog,
-    VhostUserMemoryRegion, VhostUserProtocolFeatures, VhostUserShMemConfig, VhostUserSharedMsg,
-    VhostUserSingleMemoryRegion, VhostUserVirtioFeatures, VhostUserVringAddrFlags, VhostUserVringState,
+    FrontendReq, VhostUserConfig, VhostUserInflight, VhostUserMemory, VhostUserMemoryRegion, VhostUserProtocolFeatures,
+    VhostUserU64, VhostUserVirtioFeatures, VhostUserVringAddr, VhostUserVringState,
 };
-use vhost::vhost_user::{BackendReqHandler, Error, GpuBackend, Result, VhostUserBackendReqHandlerMut};
+use vm_memory::ByteValued;
 
 const PROTOCOL_FEATURES: u64 = VhostUserVirtioFeatures::PROTOCOL_FEATURES.bits();
-const NOT_OFFERED: Error = Error::InvalidOperation("of a feature that was not offered");
+const REPLY_ACK: u64 = VhostUserProtocolFeatures::REPLY_ACK.bits();
+const PROTOCOL_OFFERED: u64 = REPLY_ACK
+    | VhostUserProtocolFeatures::MQ.bits()
+    | VhostUserProtocolFeatures::CONFIG.bits()
+    | VhostUserProtocolFeatures::BACKEND_REQ.bits()
+    | VhostUserProtocolFeatures::INFLIGHT_SHMFD.bits()
+    | VhostUserProtocolFeatures::CONFIGURE_MEM_SLOTS.bits();
+/// Above the queue's index, in a message that sets an event descriptor.
+const NO_DESCRIPTOR: u64 = 1 << 8;
 
-/// Answers until the connection ends, and says why it has. Within a tokio runtime.
-pub fn serve(socket: UnixStream, shared: &Arc<Shared>) -> Error {
-    let control = Control { shared: shared.clone(), features: 0, memory: Memory::default(), inflight: None };
-    let mut handler = BackendReqHandler::from_stream(socket, Arc::new(Mutex::new(control)));
-    loop {
-        shared.announcer.await_message(&shared.socket);
-        if let Err(error) = handler.handle_request() {
-            return error;
-        }
-    }
-}
+type Result<T> = std::result::Result<T, SetupError>;
 
-struct Control {
-    shared: Arc<Shared>,
+pub struct Control {
+    pub shared: Arc<Shared>,
     /// Those that the driver has accepted.
-    features: u64,
-    memory: Memory,
-    inflight: Option<InflightRegion>,
-}
-
-impl From<SetupError> for Error {
-    fn from(error: SetupError) -> Error {
-        Error::ReqHandlerError(std::io::Error::other(error))
-    }
+    pub features: u64,
+    pub protocol_features: u64,
+    pub memory: Memory,
+    pub inflight: Option<InflightRegion>,
 }
 
 impl Control {
-    fn change<T>(&self, index: u32, change: impl FnOnce(&mut Vring) -> Result<T>) -> Result<T> {
+    pub fn new(shared: Arc<Shared>) -> Control {
+        Control { shared, features: 0, protocol_features: 0, memory: Memory::default(), inflight: None }
+    }
+
+    /// Waits for the next message and answers it. Within a tokio runtime. After an error the connection is to be closed.
+    pub fn serve_one(&mut self) -> Result<()> {
+        let mut message = Message::receive(&self.shared.socket)?;
+        self.shared.announcer.on_message();
+        if let Some(reply) = self.on_question(&mut message)? {
+            return Ok(message.answer(&self.shared.socket, &reply)?);
+        }
+        let done = self.on_order(&mut message);
+        if message.needs_reply && self.protocol_features & REPLY_ACK != 0 {
+            message.answer(&self.shared.socket, &Reply::number(done.is_err().into()))?;
+        }
+        done
+    }
+
+    /// `None` if it is not a message that has a reply of its own.
+    fn on_question(&mut self, message: &mut Message) -> Result<Option<Reply>> {
+        Ok(Some(match message.request {
+            FrontendReq::GET_FEATURES => Reply::number(self.offered()),
+            FrontendReq::GET_PROTOCOL_FEATURES => Reply::number(PROTOCOL_OFFERED),
+            FrontendReq::GET_QUEUE_NUM => Reply::number(QUEUES_MAX.into()),
+            FrontendReq::GET_MAX_MEM_SLOTS => Reply::number(REGIONS_MAX as u64),
+            FrontendReq::GET_VRING_BASE => {
+                let index = message.take::<VhostUserVringState>()?.index;
+                Reply::of(VhostUserVringState::new(index, self.stop(index)?.into()).as_slice())
+            }
+            FrontendReq::GET_CONFIG => self.get_config(message.take()?),
+            FrontendReq::GET_INFLIGHT_FD => self.get_inflight(&message.take()?)?,
+            _ => return Ok(None),
+        }))
+    }
+
+    fn on_order(&mut self, message: &mut Message) -> Result<()> {
+        match message.request {
+            FrontendReq::SET_OWNER => {}
+            // Deprecated; "it is recommended that back-ends either ignore this message, or use it to disable all rings".
+            FrontendReq::RESET_OWNER => {
+                self.shared.session().vrings.iter_mut().for_each(|vring| vring.is_enabled = false)
+            }
+            FrontendReq::SET_FEATURES => self.set_features(message.take::<VhostUserU64>()?.value)?,
+            FrontendReq::SET_PROTOCOL_FEATURES => self.set_protocol_features(message.take::<VhostUserU64>()?.value)?,
+            FrontendReq::SET_BACKEND_REQ_FD => self.shared.announcer.on_channel(message.take_file()?.into()),
+            FrontendReq::SET_CONFIG => self.set_config(message)?,
+            FrontendReq::SET_INFLIGHT_FD => {
+                self.inflight = Some(memory::map_inflight(&message.take()?, message.take_file()?)?)
+            }
+            FrontendReq::SET_MEM_TABLE | FrontendReq::ADD_MEM_REG | FrontendReq::REM_MEM_REG => {
+                self.change_memory(message)?
+            }
+            FrontendReq::SET_VRING_NUM => {
+                let (index, size) = take_number(message)?;
+                self.change(index, |vring| vring.size = size)?
+            }
+            FrontendReq::SET_VRING_BASE => {
+                let (index, base) = take_number(message)?;
+                self.change(index, |vring| vring.base = base)?
+            }
+            FrontendReq::SET_VRING_ENABLE => {
+                let (index, is_enabled) = take_number(message)?;
+                self.change(index, |vring| vring.is_enabled = is_enabled != 0)?
+            }
+            FrontendReq::SET_VRING_ADDR => {
+                let VhostUserVringAddr { index, descriptor, available, used, .. } = message.take()?;
+                self.change(index, |vring| vring.addresses = [descriptor, available, used])?
+            }
+            FrontendReq::SET_VRING_KICK => take_event(message).and_then(|(index, kick)| self.set_kick(index, kick))?,
+            FrontendReq::SET_VRING_CALL => take_event(message).and_then(|(index, call)| self.set_call(index, call))?,
+            FrontendReq::SET_VRING_ERR => take_event(message).and_then(|(index, err)| self.set_error(index, err))?,
+            request => return Err(SetupError::NotOffered(request)),
+        }
+        Ok(())
+    }
+
+    fn offered(&self) -> u64 {
+        self.shared.session().config.features() | PROTOCOL_FEATURES
+    }
+
+    pub fn set_features(&mut self, features: u64) -> Result<()> {
+        self.features = among(features, self.offered())?;
+        Ok(())
+    }
+
+    pub fn set_protocol_features(&mut self, features: u64) -> Result<()> {
+        self.protocol_features = among(features, PROTOCOL_OFFERED)?;
+        Ok(())
+    }
+
+    fn get_config(&self, asked: VhostUserConfig) -> Reply {
+        let mut session = self.shared.session();
+        session.config.size = session.device.info().size;
+        if asked.offset == 0 {
+            self.shared.announcer.on_size_read(session.config.size);
+        }
+        let bytes = session.config.read(asked.offset as usize, asked.size as usize);
+        // An empty payload is the error.
+        bytes.map_or_else(Reply::default, |bytes| Reply::of(&[asked.as_slice(), &bytes].concat()))
+    }
+
+    fn set_config(&self, message: &mut Message) -> Result<()> {
+        let VhostUserConfig { offset, size, .. } = message.take()?;
+        let bytes = message.take_bytes(size as usize)?;
+        let is_written = self.shared.session().config.write(offset as usize, &bytes);
+        is_written.then_some(()).ok_or(MessageError::Payload(message.request).into())
+    }
+
+    fn get_inflight(&mut self, asked: &VhostUserInflight) -> Result<Reply> {
+        let (told, file) = memory::create_inflight(asked)?;
+        // QEMU hands it back before it starts a queue, but needn't.
+        let ours = file.try_clone().map_err(|source| SetupError::System { what: "keep the record", source })?;
+        self.inflight = Some(memory::map_inflight(&told, ours)?);
+        // Field by field, since the structure ends in padding.
+        let place = [told.mmap_size, told.mmap_offset].map(u64::to_ne_bytes);
+        let shape = [told.num_queues, told.queue_size, 0, 0].map(u16::to_ne_bytes);
+        Ok(Reply { payload: [place.as_flattened(), shape.as_flattened()].concat(), file: Some(file) })
+    }
+
+    fn change_memory(&mut self, message: &mut Message) -> Result<()> {
+        if message.request == FrontendReq::SET_MEM_TABLE {
+            let mut memory = Memory::default();
+            for _ in 0..message.take::<VhostUserMemory>()?.num_regions {
+                memory.add(&message.take()?, message.take_file()?)?;
+            }
+            self.memory = memory;
+        } else {
+            let (_padding, region): (VhostUserU64, VhostUserMemoryRegion) = (message.take()?, message.take()?);
+            match message.request {
+                FrontendReq::ADD_MEM_REG => self.memory.add(&region, message.take_file()?)?,
+                _ => self.memory.remove(&region)?,
+            }
+        }
+        let mut session = self.shared.session();
+        let running = session.vrings.iter_mut().filter_map(|vring| vring.running.as_mut());
+        running.for_each(|running| running.ring.remap(&self.memory.guest));
+        Ok(())
+    }
+
+    pub fn change<T>(&self, index: u32, change: impl FnOnce(&mut Vring) -> T) -> Result<T> {
         let mut session = self.shared.session();
         let changed = change(vring(&mut session, index)?);
         session.wake();
-        changed
+        Ok(changed)
     }
 
-    fn start(&self, index: u8, vring: &Vring) -> std::result::Result<Ring, SetupError> {
+    /// Starts the queue, without waiting for a kick: after a reconnect the guest has given its last one long ago.
+    pub fn set_kick(&self, index: u8, kick: Option<File>) -> Result<()> {
+        let kick = Kick::new(kick.ok_or(SetupError::Polling { index })?);
+        let kick = kick.map_err(|source| SetupError::System { what: "wait for kicks", source })?;
+        self.change(index.into(), |vring| -> Result<()> {
+            if let Some(running) = &mut vring.running {
+                (running.kick, running.has_more) = (kick, true);
+                return Ok(());
+            }
+            let ring = self.start(index, vring)?;
+            vring.running = Some(Running { ring, kick, has_more: true, is_stopping: false, is_broken: false });
+            vring.is_enabled |= self.features & PROTOCOL_FEATURES == 0;
+            // A predecessor may have died between returning a request and saying so.
+            vring.interrupt();
+            Ok(())
+        })??;
+        self.shared.announcer.on_started();
+        Ok(())
+    }
+
+    pub fn set_call(&self, index: u8, call: Option<File>) -> Result<()> {
+        let call = nonblocking(call)?;
+        self.change(index.into(), |vring| {
+            vring.call = call;
+            // QEMU starts a queue first, and discards what was signalled on the descriptor that it then replaces.
+            if vring.running.is_some() {
+                vring.interrupt();
+            }
+        })
+    }
+
+    pub fn set_error(&self, index: u8, error: Option<File>) -> Result<()> {
+        let error = nonblocking(error)?;
+        self.change(index.into(), |vring| vring.error = error)
+    }
+
+    fn start(&self, index: u8, vring: &Vring) -> Result<Ring> {
         let [descriptors, available, used] = vring.addresses.map(|address| self.memory.translate(address));
         let layout = Layout {
             size: vring.size,
@@ -90,20 +256,33 @@ impl Control {
         }
         Ok(vring.base)
     }
+}
 
-    fn remap(&self) {
-        let mut session = self.shared.session();
-        let running = session.vrings.iter_mut().filter_map(|vring| vring.running.as_mut());
-        running.for_each(|running| running.ring.remap(&self.memory.guest));
+fn among(features: u64, offered: u64) -> Result<u64> {
+    match features & !offered {
+        0 => Ok(features),
+        unknown => Err(SetupError::Features { unknown }),
     }
+}
+
+/// A queue, and a number that split queues have 16 bits for.
+fn take_number(message: &mut Message) -> Result<(u32, u16)> {
+    let VhostUserVringState { index, num } = message.take()?;
+    Ok((index, num.try_into().map_err(|_| MessageError::Payload(message.request))?))
+}
+
+/// A queue, and one of its event descriptors.
+fn take_event(message: &mut Message) -> Result<(u8, Option<File>)> {
+    let value = message.take::<VhostUserU64>()?.value;
+    Ok((value.to_le_bytes()[0], (value & NO_DESCRIPTOR == 0).then(|| message.take_file()).transpose()?))
 }
 
 fn vring(session: &mut Session, index: u32) -> Result<&mut Vring> {
     if session.phase() == Phase::Closed {
-        return Err(Error::Disconnected);
+        return Err(MessageError::Ended.into());
     }
     if index >= QUEUES_MAX.into() {
-        return Err(SetupError::Queue { index }.into());
+        return Err(SetupError::Queue { index });
     }
     let index = index as usize;
     if session.vrings.len() <= index {
@@ -117,220 +296,4 @@ fn nonblocking(event: Option<File>) -> Result<Option<File>> {
     let set = event.iter().try_for_each(|event| rustix::io::ioctl_fionbio(event, true));
     set.map_err(|errno| SetupError::System { what: "use an event descriptor", source: errno.into() })?;
     Ok(event)
-}
-
-impl VhostUserBackendReqHandlerMut for Control {
-    fn set_owner(&mut self) -> Result<()> {
-        Ok(())
-    }
-
-    /// Deprecated; "it is recommended that back-ends either ignore this message, or use it to disable all rings".
-    fn reset_owner(&mut self) -> Result<()> {
-        self.shared.session().vrings.iter_mut().for_each(|vring| vring.is_enabled = false);
-        Ok(())
-    }
-
-    fn get_features(&mut self) -> Result<u64> {
-        Ok(self.shared.session().config.features() | PROTOCOL_FEATURES)
-    }
-
-    fn set_features(&mut self, features: u64) -> Result<()> {
-        let unknown = features & !self.get_features()?;
-        if unknown != 0 {
-            return Err(SetupError::Features { unknown }.into());
-        }
-        self.features = features;
-        Ok(())
-    }
-
-    fn get_protocol_features(&mut self) -> Result<VhostUserProtocolFeatures> {
-        Ok(VhostUserProtocolFeatures::MQ
-            | VhostUserProtocolFeatures::CONFIG
-            | VhostUserProtocolFeatures::BACKEND_REQ
-            | VhostUserProtocolFeatures::INFLIGHT_SHMFD
-            | VhostUserProtocolFeatures::CONFIGURE_MEM_SLOTS)
-    }
-
-    /// The crate keeps them, and refuses messages of the others.
-    fn set_protocol_features(&mut self, _features: u64) -> Result<()> {
-        Ok(())
-    }
-
-    fn get_queue_num(&mut self) -> Result<u64> {
-        Ok(QUEUES_MAX.into())
-    }
-
-    fn get_max_mem_slots(&mut self) -> Result<u64> {
-        Ok(REGIONS_MAX as u64)
-    }
-
-    fn set_mem_table(
-        &mut self,
-        regions: &[VhostUserMemoryRegion],
-        files: Vec<File>,
-        _postcopy: Option<bool>,
-    ) -> Result<Option<Vec<VhostUserMemoryRegionBase>>> {
-        let mut memory = Memory::default();
-        regions.iter().zip(files).try_for_each(|(region, file)| memory.add(region, file))?;
-        self.memory = memory;
-        self.remap();
-        Ok(None)
-    }
-
-    fn add_mem_region(
-        &mut self,
-        region: &VhostUserSingleMemoryRegion,
-        file: File,
-        _postcopy: Option<bool>,
-    ) -> Result<Option<VhostUserMemoryRegionBase>> {
-        self.memory.add(region, file)?;
-        self.remap();
-        Ok(None)
-    }
-
-    fn remove_mem_region(&mut self, region: &VhostUserSingleMemoryRegion) -> Result<()> {
-        self.memory.remove(region)?;
-        self.remap();
-        Ok(())
-    }
-
-    fn set_vring_num(&mut self, index: u32, size: u32) -> Result<()> {
-        let size = u16::try_from(size).map_err(|_| Error::InvalidParam)?;
-        self.change(index, |vring| {
-            vring.size = size;
-            Ok(())
-        })
-    }
-
-    fn set_vring_addr(
-        &mut self,
-        index: u32,
-        _flags: VhostUserVringAddrFlags,
-        descriptors: u64,
-        used: u64,
-        available: u64,
-        _log: u64,
-    ) -> Result<()> {
-        self.change(index, |vring| {
-            vring.addresses = [descriptors, available, used];
-            Ok(())
-        })
-    }
-
-    fn set_vring_base(&mut self, index: u32, base: u32) -> Result<()> {
-        let base = u16::try_from(base).map_err(|_| Error::InvalidParam)?;
-        self.change(index, |vring| {
-            vring.base = base;
-            Ok(())
-        })
-    }
-
-    fn get_vring_base(&mut self, index: u32) -> Result<VhostUserVringState> {
-        Ok(VhostUserVringState::new(index, self.stop(index)?.into()))
-    }
-
-    /// Starts the queue, without waiting for a kick: after a reconnect the guest has given its last one long ago.
-    fn set_vring_kick(&mut self, index: u8, kick: Option<File>) -> Result<()> {
-        let kick = kick.ok_or(Error::InvalidOperation("queues are not polled"))?;
-        let kick = Kick::new(kick).map_err(|source| SetupError::System { what: "wait for kicks", source })?;
-        self.change(index.into(), |vring| {
-            if let Some(running) = &mut vring.running {
-                (running.kick, running.has_more) = (kick, true);
-                return Ok(());
-            }
-            let ring = self.start(index, vring)?;
-            vring.running = Some(Running { ring, kick, has_more: true, is_stopping: false, is_broken: false });
-            vring.is_enabled |= self.features & PROTOCOL_FEATURES == 0;
-            // A predecessor may have died between returning a request and saying so.
-            vring.interrupt();
-            Ok(())
-        })?;
-        self.shared.announcer.on_started();
-        Ok(())
-    }
-
-    fn set_vring_call(&mut self, index: u8, call: Option<File>) -> Result<()> {
-        let call = nonblocking(call)?;
-        self.change(index.into(), |vring| {
-            vring.call = call;
-            // QEMU starts a queue first, and discards what was signalled on the descriptor that it then replaces.
-            if vring.running.is_some() {
-                vring.interrupt();
-            }
-            Ok(())
-        })
-    }
-
-    fn set_vring_err(&mut self, index: u8, error: Option<File>) -> Result<()> {
-        let error = nonblocking(error)?;
-        self.change(index.into(), |vring| {
-            vring.error = error;
-            Ok(())
-        })
-    }
-
-    fn set_vring_enable(&mut self, index: u32, is_enabled: bool) -> Result<()> {
-        self.change(index, |vring| {
-            vring.is_enabled = is_enabled;
-            Ok(())
-        })
-    }
-
-    fn get_config(&mut self, offset: u32, len: u32, _flags: VhostUserConfigFlags) -> Result<Vec<u8>> {
-        let mut session = self.shared.session();
-        session.config.size = session.device.info().size;
-        if offset == 0 {
-            self.shared.announcer.on_size_read(session.config.size);
-        }
-        session.config.read(offset as usize, len as usize).ok_or(Error::InvalidParam)
-    }
-
-    fn set_config(&mut self, offset: u32, bytes: &[u8], _flags: VhostUserConfigFlags) -> Result<()> {
-        self.shared.session().config.write(offset as usize, bytes).then_some(()).ok_or(Error::InvalidParam)
-    }
-
-    fn get_inflight_fd(&mut self, asked: &VhostUserInflight) -> Result<(VhostUserInflight, File)> {
-        let (told, file) = memory::create_inflight(asked)?;
-        // QEMU hands it back before it starts a queue, but needn't.
-        self.set_inflight_fd(&told, file.try_clone().map_err(Error::ReqHandlerError)?)?;
-        Ok((told, file))
-    }
-
-    fn set_inflight_fd(&mut self, told: &VhostUserInflight, file: File) -> Result<()> {
-        self.inflight = Some(memory::map_inflight(told, file)?);
-        Ok(())
-    }
-
-    fn reset_device(&mut self) -> Result<()> {
-        Err(NOT_OFFERED)
-    }
-
-    fn set_gpu_socket(&mut self, _: GpuBackend) -> Result<()> {
-        Err(NOT_OFFERED)
-    }
-
-    fn get_shared_object(&mut self, _: VhostUserSharedMsg) -> Result<File> {
-        Err(NOT_OFFERED)
-    }
-
-    fn set_device_state_fd(
-        &mut self,
-        _: VhostTransferStateDirection,
-        _: VhostTransferStatePhase,
-        _: File,
-    ) -> Result<Option<File>> {
-        Err(NOT_OFFERED)
-    }
-
-    fn check_device_state(&mut self) -> Result<()> {
-        Err(NOT_OFFERED)
-    }
-
-    fn get_shmem_config(&mut self) -> Result<VhostUserShMemConfig> {
-        Err(NOT_OFFERED)
-    }
-
-    fn set_log_base(&mut self, _: &VhostUserLog, _: File) -> Result<()> {
-        Err(NOT_OFFERED)
-    }
 }

@@ -8,6 +8,7 @@ mod connection;
 mod control;
 mod flight;
 mod memory;
+mod message;
 mod session;
 mod vring;
 
@@ -27,6 +28,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::Instrument;
+use vhost::vhost_user::message::FrontendReq;
 
 /// After a failed accept (no file descriptors left, say) before the next; else the loop would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -63,6 +65,12 @@ pub struct Export {
 /// What a front end has asked for and can't have. Its connection is closed.
 #[derive(Debug, thiserror::Error)]
 enum SetupError {
+    #[error(transparent)]
+    Message(#[from] message::MessageError),
+    #[error("{0:?} is of a feature that was not offered")]
+    NotOffered(FrontendReq),
+    #[error("queue {index} has no descriptor for kicks; queues are not polled")]
+    Polling { index: u8 },
     #[error("features {unknown:#x} were not offered")]
     Features { unknown: u64 },
     #[error("there is no queue {index}; at most {QUEUES_MAX} are served")]

@@ -3,6 +3,7 @@
 mod cost;
 mod device;
 mod hostile;
+mod messages;
 mod reconnect;
 
 use crate::{Disk, Export, OpenFuture, Peer, Serial};
