@@ -30,7 +30,7 @@ pub struct TakeOverArgs {
 pub enum GatewayAction {
     /// List the gateways: where each runs, whether it is up, and how much is attached to it
     List,
-    /// Restart a gateway of this machine in place, with its program and configuration as they are now; NBD clients stay connected
+    /// Restart a gateway of this machine in place, with its program and configuration as they are now; NBD and vhost-user clients stay connected
     Restart(RestartArgs),
 }
 

@@ -42,9 +42,15 @@ pub async fn restart(place: Option<Place>, args: RestartArgs) -> Result<Output, 
     }
     let (mut lines, mut values) = (Vec::new(), Vec::new());
     for (name, socket) in gateways {
-        let Restarted { connections, milliseconds } = restart::ask(&name, &socket).await?;
-        lines.push(format!("{name} is restarted after {milliseconds} ms; NBD connections kept: {connections}"));
-        values.push(json!({ "gateway": name, "connections": connections, "milliseconds": milliseconds }));
+        let Restarted { connections, vhost_user_connections, milliseconds } = restart::ask(&name, &socket).await?;
+        let kept = format!("{connections} of NBD, {vhost_user_connections} of vhost-user");
+        lines.push(format!("{name} is restarted after {milliseconds} ms; connections kept: {kept}"));
+        values.push(json!({
+            "gateway": name,
+            "connections": connections,
+            "vhost_user_connections": vhost_user_connections,
+            "milliseconds": milliseconds,
+        }));
     }
     Ok(Output::new(lines.join("\n"), json!(values)))
 }

@@ -115,11 +115,19 @@ async fn serve(
     let clients = super::clients::Clients::default();
     let volumes = Volumes { gateway: gateway.clone(), clients: clients.clone() };
     let server = Server::new(Arc::new(volumes.clone()), limits);
+    let mut vhost = super::vhost::Sockets::new(
+        gateway.clone(),
+        control.clone(),
+        clients.clone(),
+        config.nbd_socket.clone(),
+        SHUTDOWN_GRACE,
+    );
     let (mut listeners, mut adopting) = (Vec::new().into_iter(), None);
-    if let Some(Parcel { asker, began, nbd }) = inherited {
+    if let Some(Parcel { asker, began, nbd, vhost: left }) = inherited {
         // First, since their guests wait.
-        let granted = restart::still_granted(&gateway, &config, nbd.connections).await;
-        adopting = Some((asker, tokio::spawn(restart::adopt(server.clone(), volumes, granted, began))));
+        let (granted, left) = restart::still_granted(&gateway, &config, nbd.connections, left).await;
+        let resuming = vhost.adopt(left).await;
+        adopting = Some((asker, tokio::spawn(restart::adopt(server.clone(), volumes, granted, resuming, began))));
         listeners = nbd.listeners.into_iter();
     }
     let on_tcp = Listen { tls: tls.clone(), inherited: listeners.next() };
@@ -175,13 +183,6 @@ async fn serve(
     // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
     server.listen_unix(&config.nbd_socket, on_unix).await.map_err(daemon("cannot listen for NBD on nbd_socket"))?;
     tracing::info!(gateway = %config.name, %boot, %address, socket = %config.nbd_socket.display(), "serving");
-    let mut vhost = super::vhost::Sockets::new(
-        gateway.clone(),
-        control.clone(),
-        clients.clone(),
-        config.nbd_socket.clone(),
-        SHUTDOWN_GRACE,
-    );
     let asked_to_restart = async {
         if let Some((asker, adopting)) = adopting
             && let Ok(restarted) = adopting.await
@@ -190,21 +191,29 @@ async fn serve(
         }
         Door::granted(door.as_ref(), args, &config, &control).await
     };
-    let asker = tokio::select! {
+    let wish = tokio::select! {
         () = gateway.work() => None,
         () = vhost.follow() => None,
         () = clients.work(&control, &config.name) => None,
         () = heartbeats(&config, &control) => None,
-        asker = asked_to_restart => Some(asker),
+        wish = asked_to_restart => Some(wish),
         ended = &mut ended => ended.map(|()| None)?,
     };
     drop(door);
+    let began = SystemTime::now();
     let nbd = async {
-        let Some(asker) = asker else {
+        if wish.is_none() {
             server.shutdown().await;
             return None;
-        };
-        Some(Parcel { asker, began: SystemTime::now(), nbd: server.hand_over().await })
+        }
+        Some(server.hand_over().await)
+    };
+    let vhost = async {
+        if wish.as_ref().is_some_and(|wish| wish.takes_vhost_user) {
+            return vhost.hand_over().await;
+        }
+        vhost.shutdown().await;
+        Vec::new()
     };
     gateway.lift_limits();
     let iscsi = async {
@@ -212,7 +221,8 @@ async fn serve(
             iscsi.shutdown().await;
         }
     };
-    let (parcel, (), ()) = tokio::join!(nbd, iscsi, vhost.shutdown());
+    let (nbd, (), vhost) = tokio::join!(nbd, iscsi, vhost);
+    let parcel = wish.zip(nbd).map(|(wish, nbd)| Parcel { asker: wish.asker, began, nbd, vhost });
     gateway.shutdown().await;
     // A signal that came meanwhile must not be lost with this program.
     tokio::select! {

@@ -1,16 +1,16 @@
-//! A gateway's vhost-user side: a socket for each attachment whose policy asks for one, as long as that lasts.
+//! A gateway's vhost-user side: a socket for each attachment whose policy asks for one, as long as that lasts, also across a restart in place.
 
 use super::clients::Clients;
 use crate::clients::Who;
 use crate::vhost_socket;
 use ashlar_client::{Gateway, OpenVolume};
-use ashlar_driver_vhost::{Disk, Export, OpenFuture, Peer, Serial};
+use ashlar_driver_vhost::{Disk, Export, Handover, OpenFuture, Patience, Peer, Serial};
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::export::{ExportPolicy, Principal};
-use ashlar_types::{BlockDevice, DiskName, VolumeId};
+use ashlar_types::{BlockDevice, DiskName, SessionId, VolumeId};
 use ashlar_wire_control::ControlClient;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -21,8 +21,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How often the size of a volume that a guest has is asked for.
 const SIZE_INTERVAL: Duration = Duration::from_secs(1);
+/// At a restart in place, for a front end that is in the midst of a message; as long as for an NBD client.
+const FRONT_END_PATIENCE: Duration = Duration::from_secs(1);
 
 type Key = (VolumeId, DiskName);
+type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 pub struct Sockets {
     gateway: Gateway,
@@ -37,6 +40,16 @@ pub struct Sockets {
     ending: JoinSet<()>,
 }
 
+/// A socket on its way to the gateway's successor.
+#[derive(Debug)]
+pub struct Left {
+    pub volume: VolumeId,
+    pub name: DiskName,
+    /// Of its front end.
+    pub session: Option<SessionId>,
+    pub handover: Handover,
+}
+
 struct Served {
     export: Export,
     disk: Arc<Attached>,
@@ -49,8 +62,17 @@ struct Attached {
     /// Its first id, which stays when it migrates.
     volume: VolumeId,
     name: DiskName,
-    /// The last front end, and what it was given.
-    user: Mutex<Option<(Peer, Weak<OpenVolume>)>>,
+    /// The attachment under which a predecessor's front end may go on.
+    inherited: Option<AttachmentInfo>,
+    user: Mutex<Option<User>>,
+}
+
+/// The last front end, and what it was given.
+#[derive(Clone)]
+struct User {
+    peer: Peer,
+    session: SessionId,
+    open: Weak<OpenVolume>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +81,8 @@ enum Refusal {
     NotAllowed(u32),
     #[error("{0} is no longer attached over vhost-user")]
     Withdrawn(DiskName),
+    #[error("{0} was detached or taken over, or the metadata service doesn't say")]
+    Fenced(DiskName),
 }
 
 impl Sockets {
@@ -129,17 +153,59 @@ impl Sockets {
         is_complete
     }
 
-    async fn listen(&self, (volume, name): &Key) -> Result<Served, Box<dyn std::error::Error + Send + Sync>> {
+    async fn listen(&self, (volume, name): &Key) -> Result<Served, Failure> {
         let path = vhost_socket::path(&self.nbd_socket, *volume, name)?;
-        let (gateway, clients, name) = (self.gateway.clone(), self.clients.clone(), name.clone());
-        let disk = Arc::new(Attached { gateway, clients, volume: *volume, name, user: Mutex::default() });
+        let disk = self.disk(*volume, name, None);
         let export = Export::listen(&path, disk.clone()).await?;
+        Ok(self.served(&path, export, disk))
+    }
+
+    fn disk(&self, volume: VolumeId, name: &DiskName, inherited: Option<AttachmentInfo>) -> Arc<Attached> {
+        let (gateway, clients, name) = (self.gateway.clone(), self.clients.clone(), name.clone());
+        Arc::new(Attached { gateway, clients, volume, name, inherited, user: Mutex::default() })
+    }
+
+    fn served(&self, path: &Path, export: Export, disk: Arc<Attached>) -> Served {
         tracing::info!(volume = %disk.name, socket = %path.display(), "serving vhost-user");
         let mut follows_size = JoinSet::new();
         if disk.name.snapshot.is_none() {
             follows_size.spawn(disk.clone().follow_size(self.control.clone()));
         }
-        Ok(Served { export, disk, _follows_size: follows_size })
+        Served { export, disk, _follows_size: follows_size }
+    }
+
+    /// Serves a predecessor's sockets; those that are no longer wanted go when the attachments are followed. The front end of each goes on
+    /// if it comes with an attachment. The tasks say whether it has.
+    pub async fn adopt(&mut self, all: Vec<(Left, Option<AttachmentInfo>)>) -> JoinSet<bool> {
+        let mut resuming = JoinSet::new();
+        for (Left { volume, name, handover, .. }, attachment) in all {
+            let disk = self.disk(volume, &name, attachment);
+            let adopting = async {
+                let path = vhost_socket::path(&self.nbd_socket, volume, &name)?;
+                let (export, is_resumed) = Export::adopt(&path, disk.clone(), handover).await?;
+                resuming.spawn(is_resumed);
+                Ok::<_, Failure>(self.served(&path, export, disk))
+            };
+            match adopting.await {
+                Ok(served) => drop(self.served.insert((volume, name), served)),
+                Err(error) => tracing::warn!(volume = %name, %error, "its vhost-user socket is closed"),
+            }
+        }
+        resuming
+    }
+
+    /// Ends like [`Sockets::shutdown`], but the front ends notice no more than a pause.
+    pub async fn hand_over(&mut self) -> Vec<Left> {
+        let (patience, mut parking) = (Patience { front_end: FRONT_END_PATIENCE, device: self.grace }, JoinSet::new());
+        for ((volume, name), Served { export, disk, .. }) in std::mem::take(&mut self.served) {
+            parking.spawn(async move {
+                let handover = export.hand_over(patience).await?;
+                let session = disk.last_user().filter(|_| handover.parked.has_front_end()).map(|user| user.session);
+                Some(Left { volume, name, session, handover })
+            });
+        }
+        self.shutdown().await;
+        parking.join_all().await.into_iter().flatten().collect()
     }
 
     pub async fn shutdown(&mut self) {
@@ -157,8 +223,29 @@ fn admits(policy: &ExportPolicy, peer: Peer) -> bool {
 impl Attached {
     /// While one is connected.
     fn user(&self) -> Option<(Peer, Arc<OpenVolume>)> {
-        let (peer, open) = self.user.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let User { peer, open, .. } = self.last_user()?;
         Some((peer, open.upgrade()?))
+    }
+
+    fn last_user(&self) -> Option<User> {
+        self.user.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn admit(&self, peer: Peer, open: Arc<OpenVolume>) -> Result<Arc<dyn BlockDevice>, Refusal> {
+        let policy = open.policy();
+        // The socket may be a moment behind.
+        if !policy.vhost_user || open.id() != self.volume {
+            return Err(Refusal::Withdrawn(self.name.clone()));
+        }
+        if !admits(&policy, peer) {
+            return Err(Refusal::NotAllowed(peer.user));
+        }
+        let user = User { peer, session: open.session(), open: Arc::downgrade(&open) };
+        *self.user.lock().unwrap_or_else(PoisonError::into_inner) = Some(user);
+        let process = peer.process.map(|process| format!(", process {process}")).unwrap_or_default();
+        let peer = format!("user {}{process}", peer.user);
+        let who = Who { export: self.name.to_string(), protocol: "vhost-user".into(), peer, tls: false };
+        Ok(self.clients.metered(who, open))
     }
 
     async fn follow_size(self: Arc<Self>, control: ControlClient) {
@@ -182,21 +269,19 @@ impl Disk for Attached {
     }
 
     fn open(&self, peer: Peer) -> OpenFuture<'_> {
+        Box::pin(async move { Ok(self.admit(peer, self.gateway.open(&self.name.to_string()).await?)?) })
+    }
+
+    /// G2 of `gateway/restart.rs`.
+    fn reopen(&self, peer: Peer) -> OpenFuture<'_> {
         Box::pin(async move {
+            let fenced = || Refusal::Fenced(self.name.clone());
+            let before = self.inherited.as_ref().ok_or_else(fenced)?;
             let open = self.gateway.open(&self.name.to_string()).await?;
-            let policy = open.policy();
-            // The socket may be a moment behind.
-            if !policy.vhost_user || open.id() != self.volume {
-                return Err(Refusal::Withdrawn(self.name.clone()).into());
+            if !open.succeeds(before) {
+                return Err(fenced().into());
             }
-            if !admits(&policy, peer) {
-                return Err(Refusal::NotAllowed(peer.user).into());
-            }
-            *self.user.lock().unwrap_or_else(PoisonError::into_inner) = Some((peer, Arc::downgrade(&open)));
-            let process = peer.process.map(|process| format!(", process {process}")).unwrap_or_default();
-            let peer = format!("user {}{process}", peer.user);
-            let who = Who { export: self.name.to_string(), protocol: "vhost-user".into(), peer, tls: false };
-            Ok(self.clients.metered(who, open))
+            Ok(self.admit(peer, open)?)
         })
     }
 }

@@ -87,7 +87,7 @@ fn clients_stay_connected_while_their_gateway_is_restarted_and_upgraded() {
     assert_eq!(cluster.up_again(&[])["started"], serde_json::json!([]), "and holds the pid file");
 }
 
-fn stop_gateway(cluster: &Cluster, how: Signal) {
+pub fn stop_gateway(cluster: &Cluster, how: Signal) {
     signal(cluster.pid("gateway").expect("runs"), how);
     until("the gateway has ended", || cluster.pid("gateway").is_none());
     // Its command line is gone a moment before its locks and sockets are.

@@ -1,11 +1,16 @@
 //! A guest on a gateway's vhost-user socket.
 
+use crate::nbd_restart::stop_gateway;
 use crate::support::Cluster;
-use crate::support::cluster::{freeze, kill, signal};
-use crate::support::tools::wait_until;
+use crate::support::cluster::{binary, freeze, kill, signal};
+use crate::support::nbd::Nbd;
+use crate::support::tools::{Stop, wait_until};
 use ashlar_guest::{Guest, Request};
 use rustix::process::Signal;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -64,4 +69,94 @@ fn a_guest_outlives_its_gateway_sees_the_volume_grow_and_goes_with_the_attachmen
     guest.await_end();
     assert!(!socket.exists());
     assert_eq!(attach(&cluster, &["v"]), socket);
+}
+
+/// How many connections go on: of NBD, and of vhost-user.
+fn restart(cluster: &Cluster) -> [u64; 2] {
+    let restarted = cluster.json(&["gateway", "restart"]);
+    ["connections", "vhost_user_connections"].map(|field| restarted[0][field].as_u64().expect("a number"))
+}
+
+/// Writes 16 blocks at a time and reads them back, until `is_done`. The driver fails if a request is returned twice.
+fn write_rounds(guest: &mut Guest, rounds: &AtomicU64, is_done: &AtomicBool) {
+    for round in (0u64..).take_while(|_| !is_done.load(Ordering::SeqCst)) {
+        let block = round.to_be_bytes().repeat(512);
+        (0..16).for_each(|number| _ = guest.queues[0].submit(&Request::write(number * 4096, &block)));
+        (0..16).for_each(|_| assert_eq!(guest.queues[0].answer().status, 0));
+        assert!(guest.run(&Request::read(0, 16 * 4096)).data == block.repeat(16));
+        rounds.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+/// How many descriptors of guests' memory a process has.
+fn memory_files(pid: i32) -> usize {
+    let open = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("it runs").flatten();
+    let targets = open.filter_map(|entry| std::fs::read_link(entry.path()).ok());
+    targets.filter(|target| target.to_string_lossy().starts_with("/memfd:guest")).count()
+}
+
+#[test]
+fn a_guest_stays_connected_while_its_gateway_is_restarted_unless_its_volume_was_taken() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let [mut guest, mut fenced] = ["v", "taken"].map(|name| {
+        cluster.ok(&["volume", "create", name, "--size", "8MiB"]);
+        Guest::on(&attach(&cluster, &[name]))
+    });
+    attach(&cluster, &["taken", "--force"]);
+    let (rounds, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
+    let go_on = || {
+        let before = rounds.load(Ordering::SeqCst);
+        let is_further = || (rounds.load(Ordering::SeqCst) > before + 1).then_some(()).ok_or_else(String::new);
+        wait_until("the guest doesn't write on", PATIENCE, is_further);
+    };
+    std::thread::scope(|threads| {
+        let _done = Stop(&is_done);
+        threads.spawn(|| write_rounds(&mut guest, &rounds, &is_done));
+        for _ in 0..2 {
+            go_on();
+            assert_eq!(restart(&cluster), [0, 1]);
+        }
+        go_on();
+    });
+    fenced.await_end();
+
+    cluster.ok(&["volume", "extend", "v", "--size", "12MiB"]);
+    guest.await_capacity(12 << 20);
+    cluster.ok(&["volume", "detach", "v"]);
+    guest.await_end();
+    let pid = cluster.pid("gateway").expect("it runs");
+    let is_free = || Some(memory_files(pid)).filter(|files| *files > 0).map_or(Ok(()), |files| Err(files.to_string()));
+    wait_until("the gateway keeps its guests' memory", PATIENCE, is_free);
+}
+
+#[test]
+fn a_successor_that_takes_over_nbd_only_gets_that_and_guests_reconnect() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    // The gateway runs from a file that can be replaced.
+    let beside_binary = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let program = beside_binary.path().join("ashlar");
+    std::fs::hard_link(binary(), &program).expect("on one file system");
+    stop_gateway(&cluster, Signal::TERM);
+    let started = Command::new(&program).arg("up").arg("--dir").arg(cluster.dir()).output().expect("it runs");
+    assert!(started.status.success(), "{started:?}");
+    let address = cluster.volume("other", "8MiB").address;
+    cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
+    let socket = attach(&cluster, &["v"]);
+    let (mut guest, mut nbd) = (Guest::on(&socket), Nbd::connect(&address, "v").expect("served"));
+    assert_eq!(restart(&cluster), [1, 1], "of one volume");
+
+    let older = format!(
+        "#!/bin/sh\ncase \"$*\" in *'--try-take-over 2') exit 2;; esac\nexec '{}' \"$@\"\n",
+        binary().display()
+    );
+    // By another process: a child of another test could inherit the open file, which then can't be executed.
+    std::fs::remove_file(&program).expect("ours");
+    let written = Command::new("sh").args(["-c", r#"printf %s "$1" > "$0""#]).arg(&program).arg(older).status();
+    assert!(written.expect("a shell").success());
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("ours");
+    assert_eq!(restart(&cluster), [1, 0]);
+    assert!(nbd.flush().is_ok());
+    guest.await_end();
+    reconnect(&mut guest, &socket);
+    assert_eq!(guest.run(&Request::write(0, &[1; 512])).status, 0);
 }

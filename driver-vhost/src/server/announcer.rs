@@ -38,6 +38,12 @@ impl Announcer {
         self.state().size_read = Some(size);
     }
 
+    /// For a successor: the channel, and the size that the front end has read.
+    pub fn take(&self) -> (Option<OwnedFd>, Option<u64>) {
+        let mut state = self.state();
+        (state.channel.take(), state.size_read)
+    }
+
     /// QEMU ignores what it is told while the device is stopped.
     pub fn on_started(&self) {
         self.state().size_announced = None;

@@ -1,28 +1,43 @@
 //! One connection: a thread for the front end's messages, and a task for the data path, which runs beside the device's own.
+//!
+//! T1: a connection is parked between two messages, when all requests that were taken are returned. So no message and no request is with
+//!     both servers, and none with neither. Messages end first, since one of them may wait for the data path.
+//! T2: a connection that is not parked within its [`Patience`] is closed.
 
-use super::SetupError;
 use super::announcer::Announcer;
 use super::control::Control;
 use super::message::MessageError;
+use super::parked::{Descriptors, FrontEnd};
 use super::session::{Phase, Session};
+use super::{Patience, SetupError};
 use crate::protocol::Serial;
 use ashlar_types::BlockDevice;
+use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use rustix::io::retry_on_intr;
 use std::io;
 use std::net::Shutdown;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::{Instrument, Span};
 
 /// How often the device is asked for its size.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// A front end's time is counted in so many looks rather than by the clock: while this process does not run, it is not the front end that is slow.
+const PATIENCE_LOOKS: u32 = 50;
 
 /// Dropping it ends the connection, whatever is in flight.
 pub struct Connection {
     shared: Arc<Shared>,
     tasks: JoinSet<()>,
+    /// From the thread, when it has stopped between two messages.
+    silent: oneshot::Receiver<Control>,
+    /// Its socket is another server's.
+    is_parked: bool,
 }
 
 pub struct Shared {
@@ -31,50 +46,87 @@ pub struct Shared {
     session: Mutex<Session>,
     /// Told after a turn in which a queue was being stopped, and at the end.
     turned: Condvar,
+    /// An eventfd: the thread is to stop between two messages.
+    hush: OwnedFd,
 }
 
 impl Connection {
-    pub fn start(socket: UnixStream, device: Arc<dyn BlockDevice>, serial: Serial) -> io::Result<Connection> {
-        socket.set_nonblocking(false)?;
+    /// `prepare` has it before any message or request.
+    pub fn start(
+        socket: tokio::net::UnixStream,
+        device: Arc<dyn BlockDevice>,
+        serial: Serial,
+        prepare: impl FnOnce(&mut Control) -> Result<(), SetupError>,
+    ) -> Result<Connection, SetupError> {
+        let failed = |source| SetupError::System { what: "serve a connection", source };
+        let socket = socket.into_std().map_err(failed)?;
+        socket.set_nonblocking(false).map_err(failed)?;
         let shared = Arc::new(Shared {
             socket,
             announcer: Announcer::default(),
             session: Mutex::new(Session::new(device, serial)),
             turned: Condvar::new(),
+            hush: eventfd(0, EventfdFlags::CLOEXEC).map_err(io::Error::from).map_err(failed)?,
         });
-        let (runtime, span, theirs) = (tokio::runtime::Handle::current(), Span::current(), shared.clone());
-        std::thread::Builder::new().name("vhost-user".to_owned()).spawn(move || {
-            // Moved here, so that the device is dropped within the runtime if this thread is the last to have it.
+        let mut control = Control::new(shared.clone());
+        prepare(&mut control)?;
+        let (runtime, span, (tell, silent)) = (tokio::runtime::Handle::current(), Span::current(), oneshot::channel());
+        let thread = std::thread::Builder::new().name("vhost-user".to_owned()).spawn(move || {
+            // The device is dropped within the runtime if this thread is the last to have it.
             let (_runtime, _span) = (runtime.enter(), span.enter());
-            let mut control = Control::new(theirs);
-            let error = loop {
-                if let Err(error) = control.serve_one() {
-                    break error;
-                }
-            };
-            match error {
-                SetupError::Message(MessageError::Ended) => tracing::debug!("vhost-user connection ended"),
-                error => tracing::info!(%error, "vhost-user connection closed"),
-            }
-            control.shared.close();
-        })?;
+            talk(control, tell);
+        });
+        thread.map_err(failed)?;
         let mut tasks = JoinSet::new();
         tasks.spawn(work(shared.clone()).in_current_span());
         tasks.spawn(watch(shared.clone()));
-        Ok(Connection { shared, tasks })
+        Ok(Connection { shared, tasks, silent, is_parked: false })
     }
 
     /// Whether it only waits for its device: either side has closed the socket.
     pub fn is_ending(&self) -> bool {
-        super::has_hung_up(&self.shared.socket)
+        super::listener::has_hung_up(&self.shared.socket)
     }
 
     /// It takes no more requests, and ends when those in flight are returned.
-    pub fn drain(&self) {
+    pub async fn drain(mut self) {
         self.shared.session().enter(Phase::Draining);
+        self.ended().await;
     }
 
-    /// Returns when it is closed, and the device has nothing of it any more.
+    /// `None` if it is closed instead.
+    pub async fn park(mut self, patience: Patience, descriptors: &mut Descriptors) -> Option<FrontEnd> {
+        let Ok(at_rest) = tokio::time::timeout(patience.device, self.come_to_rest(patience.front_end)).await else {
+            tracing::warn!("a vhost-user connection is closed: its device does not answer");
+            return None;
+        };
+        let before = descriptors.0.len();
+        let parked = FrontEnd::of(&at_rest?, descriptors).inspect_err(|error| {
+            tracing::warn!(%error, "a vhost-user connection is closed");
+            descriptors.0.truncate(before);
+        });
+        self.is_parked = parked.is_ok();
+        parked.ok()
+    }
+
+    /// T1. `None` if it has ended, by itself or since its front end is too slow.
+    async fn come_to_rest(&mut self, patience: Duration) -> Option<Control> {
+        // It is far from full; and if the thread isn't told, the front end's time runs out.
+        let _ = rustix::io::write(&self.shared.hush, &1u64.to_ne_bytes());
+        let control = tokio::select! {
+            biased;
+            control = &mut self.silent => control.ok(),
+            () = self.shared.held_up(patience) => {
+                tracing::warn!("a vhost-user connection is closed: its front end does not end what it has begun");
+                None
+            }
+        };
+        self.shared.session().enter(if control.is_some() { Phase::Parking } else { Phase::Draining });
+        self.ended().await;
+        control.filter(|_| self.shared.session().phase() == Phase::Parking)
+    }
+
+    /// Returns when it is closed or at rest, and the device has nothing of it any more.
     pub async fn ended(&mut self) {
         self.tasks.join_next().await;
     }
@@ -82,7 +134,9 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.shared.close();
+        if !self.is_parked {
+            self.shared.close();
+        }
     }
 }
 
@@ -99,6 +153,22 @@ impl Shared {
         self.turned.wait_while(session, is_to_wait).unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Resolves when the front end has used up its time. That stands still while it waits for a queue to stop.
+    async fn held_up(&self, patience: Duration) {
+        let mut looks = 0;
+        while looks < PATIENCE_LOOKS {
+            tokio::time::sleep(patience / PATIENCE_LOOKS).await;
+            looks += u32::from(!self.session().is_stopping());
+        }
+    }
+
+    /// Blocks until a message begins or the thread is to stop; says whether it is.
+    fn is_hushed(&self) -> Result<bool, MessageError> {
+        let mut asked = [PollFd::new(&self.hush, PollFlags::IN), PollFd::new(&self.socket, PollFlags::IN)];
+        retry_on_intr(|| poll(&mut asked, None))?;
+        Ok(!asked[0].revents().is_empty())
+    }
+
     /// In this order: a front end that sees the end may hand its queues to another back end at once (S1).
     fn close(&self) {
         self.session().enter(Phase::Closed);
@@ -108,19 +178,38 @@ impl Shared {
     }
 }
 
+fn talk(mut control: Control, silent: oneshot::Sender<Control>) {
+    let mut serve = || -> Result<(), SetupError> {
+        while !(control.shared.is_hushed()? && control.is_settled()) {
+            control.serve_one()?;
+        }
+        Ok(())
+    };
+    match serve() {
+        // It comes back if the connection was closed meanwhile.
+        Ok(()) => return drop(silent.send(control)),
+        Err(SetupError::Message(MessageError::Ended)) => tracing::debug!("vhost-user connection ended"),
+        Err(error) => tracing::info!(%error, "vhost-user connection closed"),
+    }
+    control.shared.close();
+}
+
 async fn work(shared: Arc<Shared>) {
     loop {
         let is_over = std::future::poll_fn(|cx| {
             let mut session = shared.session();
             let has_more = session.turn(cx);
-            if session.vrings.iter().flat_map(|vring| &vring.running).any(|running| running.is_stopping) {
+            if session.is_stopping() {
                 shared.turned.notify_all();
             }
             let is_over = session.phase() != Phase::Serving && session.flight.is_empty();
             if is_over || has_more { Poll::Ready(is_over) } else { Poll::Pending }
         });
         if is_over.await {
-            return shared.close();
+            if shared.session().phase() != Phase::Parking {
+                shared.close();
+            }
+            return;
         }
         tokio::task::yield_now().await;
     }

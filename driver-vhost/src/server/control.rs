@@ -58,6 +58,13 @@ impl Control {
         done
     }
 
+    /// Whether each queue could be started anew as it runs. Not so while the front end replaces a region that one is in.
+    pub fn is_settled(&self) -> bool {
+        let session = self.shared.session();
+        let mut running = session.vrings.iter().flat_map(|vring| &vring.running);
+        running.all(|running| std::ptr::eq(running.ring.memory(), &*self.memory.guest))
+    }
+
     /// `None` if it is not a message that has a reply of its own.
     fn on_question(&mut self, message: &mut Message) -> Result<Option<Reply>> {
         Ok(Some(match message.request {
@@ -247,7 +254,7 @@ impl Control {
         // In any other phase a request may have been left to the successor: the front end is told nothing, and the connection ends.
         let mut session = self.shared.wait_while(session, |session| match session.phase() {
             Phase::Serving => session.flight.has_any_of(index as usize) || session.vrings[index as usize].has_work(),
-            Phase::Draining => true,
+            Phase::Parking | Phase::Draining => true,
             Phase::Closed => false,
         });
         let vring = vring(&mut session, index)?;

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use vhost::vhost_user::message::{VhostUserInflight, VhostUserMemoryRegion};
-use vm_memory::{FileOffset, GuestAddress, GuestMemoryMmap, GuestRegionMmap, MmapRegion};
+use vm_memory::{FileOffset, GuestAddress, GuestMemoryBackend, GuestMemoryMmap, GuestRegionMmap, MmapRegion};
 
 /// Each takes a descriptor. QEMU has one or two, and one for each memory module that is plugged in.
 pub const REGIONS_MAX: usize = 256;
@@ -36,6 +36,14 @@ impl Memory {
         self.guest = Arc::new(self.guest.remove_region(GuestAddress(start), region.memory_size)?.0);
         self.regions.retain(|region| start != { region.guest_phys_addr });
         Ok(())
+    }
+
+    /// As the front end has named them, each with its file.
+    pub fn regions(&self) -> impl Iterator<Item = (&VhostUserMemoryRegion, &File)> {
+        self.regions.iter().map(|region| {
+            let mapping = self.guest.find_region(GuestAddress(region.guest_phys_addr));
+            (region, mapping.and_then(|mapping| mapping.file_offset()).expect("each is mapped from a file").file())
+        })
     }
 
     /// From an address of the front end's process.

@@ -1,37 +1,33 @@
-//! The server: a Unix socket for each disk, and on it one front end at a time.
-//!
-//! E1: the next front end is served when the device has nothing of the last one any more. So what a reconnect submits again follows what
-//!     was submitted before, and reconnecting is no way around the bound on memory (B1).
+//! The server: a Unix socket for each disk, which another process can take over with its front end.
 
 mod announcer;
 mod connection;
 mod control;
 mod flight;
+mod listener;
 mod memory;
 mod message;
+mod parked;
 mod session;
 mod vring;
+
+pub use parked::{Handover, Parked};
 
 use crate::protocol::{QUEUES_MAX, Serial};
 use crate::ring::{RING_SIZE_MAX, RingError};
 use ashlar_types::BlockDevice;
-use connection::Connection;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use listener::Listener;
+use parked::{Descriptors, FrontEnd};
 use std::io;
-use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 use vhost::vhost_user::message::FrontendReq;
-
-/// After a failed accept (no file descriptors left, say) before the next; else the loop would spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 pub type OpenFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Arc<dyn BlockDevice>, Box<dyn std::error::Error + Send + Sync>>> + Send + 'a>>;
@@ -42,6 +38,9 @@ pub trait Disk: Send + Sync + 'static {
 
     /// For each connection, which drops the device when it ends. After an error it is closed, and QEMU tries again.
     fn open(&self, peer: Peer) -> OpenFuture<'_>;
+
+    /// The same for the connection that [`Export::adopt`] goes on with. It fails unless that may still use what it had.
+    fn reopen(&self, peer: Peer) -> OpenFuture<'_>;
 }
 
 /// The process of a front end.
@@ -58,8 +57,18 @@ pub struct Export {
     path: PathBuf,
     /// Of the socket file, which a successor may have replaced by the time that this one ends.
     inode: u64,
-    stop: oneshot::Sender<()>,
-    task: JoinSet<()>,
+    /// Sent for a hand-over, dropped for a shutdown.
+    stop: oneshot::Sender<Patience>,
+    task: JoinSet<Option<Handover>>,
+}
+
+/// How long a hand-over waits. Then the connection is closed, as by a crash.
+#[derive(Clone, Copy, Debug)]
+pub struct Patience {
+    /// For a front end to end a message, to take its reply, or to put back a region of memory that a queue is in.
+    pub front_end: Duration,
+    /// For all of it, which includes the requests that are at the device.
+    pub device: Duration,
 }
 
 /// What a front end has asked for and can't have. Its connection is closed.
@@ -87,6 +96,8 @@ enum SetupError {
     Short { offset: u64, len: u64, file_len: u64 },
     #[error("more than {} regions of memory", memory::REGIONS_MAX)]
     Regions,
+    #[error("descriptor {place} was not handed over")]
+    NotHandedOver { place: usize },
     #[error(transparent)]
     Table(#[from] vm_memory::GuestRegionCollectionError),
     #[error("cannot {what}: {source}")]
@@ -96,11 +107,55 @@ enum SetupError {
 impl Export {
     /// Serves from now on. A socket file that nobody listens on is replaced.
     pub async fn listen(path: &Path, disk: Arc<dyn Disk>) -> io::Result<Export> {
-        let listener = bind(path).await?;
+        Export::start(path, Listener::bind(path, disk).await?, None)
+    }
+
+    /// Goes on where [`Export::hand_over`] has ended. The future says whether a front end does, once its disk is open.
+    pub async fn adopt(
+        path: &Path,
+        disk: Arc<dyn Disk>,
+        Handover { descriptors, parked }: Handover,
+    ) -> io::Result<(Export, impl Future<Output = bool> + use<>)> {
+        let (descriptors, (tell, told)) = (Descriptors(descriptors), oneshot::channel());
+        let listener = Listener::inherit(path, disk, &parked, &descriptors).await?;
+        let inherited = parked.front_end.map(|front_end| (front_end, descriptors, tell));
+        Ok((Export::start(path, listener, inherited)?, async { told.await == Ok(true) }))
+    }
+
+    fn start(
+        path: &Path,
+        mut listener: Listener,
+        inherited: Option<(FrontEnd, Descriptors, oneshot::Sender<bool>)>,
+    ) -> io::Result<Export> {
         let inode = std::fs::metadata(path)?.ino();
         let ((stop, stopped), mut task) = (oneshot::channel(), JoinSet::new());
-        task.spawn(serve(listener, disk, stopped).instrument(tracing::info_span!("vhost", socket = %path.display())));
+        let work = async move {
+            let serving = async {
+                if let Some((front_end, descriptors, tell)) = inherited {
+                    // Nobody needs to listen.
+                    let _ = tell.send(listener.resume(&front_end, &descriptors).await);
+                }
+                listener.serve().await
+            };
+            let asked = tokio::select! {
+                never = serving => match never {},
+                asked = stopped => asked,
+            };
+            let Ok(patience) = asked else {
+                listener.close().await;
+                return None;
+            };
+            let warn = |error: &SetupError| tracing::warn!(%error, "a vhost-user socket is closed");
+            listener.hand_over(patience).await.inspect_err(warn).ok()
+        };
+        task.spawn(work.instrument(tracing::info_span!("vhost", socket = %path.display())));
         Ok(Export { path: path.to_owned(), inode, stop, task })
+    }
+
+    /// Ends without the front end noticing more than a pause; a new one waits in the socket's backlog. `None`: the process has no descriptors left.
+    pub async fn hand_over(mut self, patience: Patience) -> Option<Handover> {
+        self.stop.send(patience).ok()?;
+        self.task.join_next().await?.ok()?
     }
 
     /// Removes the socket, returns the requests in flight to the guest, and closes the connection. Those that take longer than `grace`
@@ -115,79 +170,4 @@ impl Export {
             self.task.shutdown().await;
         }
     }
-}
-
-async fn bind(path: &Path) -> io::Result<UnixListener> {
-    match UnixListener::bind(path) {
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            match UnixStream::connect(path).await {
-                Err(refused) if refused.kind() == io::ErrorKind::ConnectionRefused => std::fs::remove_file(path)?,
-                _ => return Err(error),
-            }
-            UnixListener::bind(path)
-        }
-        bound => bound,
-    }
-}
-
-async fn serve(listener: UnixListener, disk: Arc<dyn Disk>, mut stopped: oneshot::Receiver<()>) {
-    let mut next = None;
-    loop {
-        let connecting = async {
-            let socket = match next.take() {
-                Some(socket) => socket,
-                None => accept(&listener).await,
-            };
-            connect(socket, &*disk).await
-        };
-        let connection = tokio::select! {
-            connection = connecting => connection,
-            _ = &mut stopped => return,
-        };
-        let Some(mut connection) = connection else { continue };
-        loop {
-            tokio::select! {
-                () = connection.ended() => break,
-                socket = accept(&listener) => match connection.is_ending() {
-                    // E1.
-                    true => next = Some(socket),
-                    false => tracing::info!("a second vhost-user front end was refused"),
-                },
-                _ = &mut stopped => {
-                    connection.drain();
-                    return connection.ended().await;
-                }
-            }
-        }
-    }
-}
-
-/// Not those that only wanted to know whether somebody listens.
-async fn accept(listener: &UnixListener) -> UnixStream {
-    loop {
-        match listener.accept().await {
-            Ok((socket, _)) if has_hung_up(&socket) => {}
-            Ok((socket, _)) => return socket,
-            Err(error) => {
-                tracing::warn!(%error, "a vhost-user connection could not be accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
-}
-
-async fn connect(socket: UnixStream, disk: &dyn Disk) -> Option<Connection> {
-    let connecting = async {
-        let credentials = socket.peer_cred()?;
-        let peer = Peer { user: credentials.uid(), process: credentials.pid().filter(|pid| *pid != 0) };
-        let device = disk.open(peer).await?;
-        Ok(Connection::start(socket.into_std()?, device, disk.serial())?)
-    };
-    let connected: Result<_, Box<dyn std::error::Error + Send + Sync>> = connecting.await;
-    connected.inspect_err(|error| tracing::info!(%error, "a vhost-user front end is not served")).ok()
-}
-
-fn has_hung_up(socket: &impl AsFd) -> bool {
-    let mut asked = [PollFd::new(socket, PollFlags::RDHUP)];
-    poll(&mut asked, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
 }

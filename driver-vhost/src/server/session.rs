@@ -20,7 +20,9 @@ const DESCRIPTOR_COST: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     Serving,
-    /// Nothing more is taken; what is at the device is still returned.
+    /// Nothing more is taken; what is at the device is still returned, and then the connection goes to another server.
+    Parking,
+    /// The same, and then it is closed.
     Draining,
     Closed,
 }
@@ -71,6 +73,11 @@ impl Session {
             self.vrings.clear();
         }
         self.wake();
+    }
+
+    /// Whether the front end waits for a queue to stop.
+    pub fn is_stopping(&self) -> bool {
+        self.vrings.iter().flat_map(|vring| &vring.running).any(|running| running.is_stopping)
     }
 
     /// Asks for a turn.

@@ -3,6 +3,7 @@
 use crate::ring::{Ring, RingError};
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileTypeExt;
 use std::task::{Context, Poll};
 use tokio::net::unix::pipe::Receiver;
@@ -54,6 +55,12 @@ impl Kick {
             let _ = self.0.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
         }
         is_kicked
+    }
+}
+
+impl AsFd for Kick {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 }
 

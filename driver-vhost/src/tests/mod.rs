@@ -2,6 +2,7 @@
 
 mod cost;
 mod device;
+mod handover;
 mod hostile;
 mod messages;
 mod reconnect;
@@ -28,6 +29,10 @@ impl Disk for Fixed {
 
     fn open(&self, _: Peer) -> OpenFuture<'_> {
         Box::pin(async { Ok(self.0.clone()) })
+    }
+
+    fn reopen(&self, peer: Peer) -> OpenFuture<'_> {
+        self.open(peer)
     }
 }
 

@@ -1,7 +1,10 @@
 //! What a gateway leaves to the program that it executes in its own place. Descriptors travel as `SCM_RIGHTS` in a socket that is the
 //! successor's standard input; the first is a file in memory that says, in JSON, what the others are.
 
+use crate::daemon::vhost::Left;
 use ashlar_driver_nbd::{Handover, Parked};
+use ashlar_driver_vhost as vhost;
+use ashlar_types::{SessionId, VolumeId};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
@@ -16,7 +19,9 @@ use std::os::unix::net::UnixStream;
 use std::time::SystemTime;
 
 /// Rises when a successor can't do with what is packed here. A successor is asked beforehand whether it reads it.
-pub const VERSION: u32 = 1;
+pub const VERSION: u32 = 2;
+/// A parcel without vhost-user sockets is one of this version, too.
+pub const VERSION_NBD_ONLY: u32 = 1;
 /// `SCM_MAX_FD` of unix(7).
 const DESCRIPTORS_PER_MESSAGE: usize = 253;
 
@@ -26,14 +31,51 @@ pub struct Parcel {
     pub asker: UnixStream,
     pub began: SystemTime,
     pub nbd: Handover,
+    pub vhost: Vec<Left>,
 }
 
-/// Behind the file come the asker, the listeners and the connections.
+/// Behind the file come the asker, NBD's listeners and connections, and the descriptors of each vhost-user socket.
 #[derive(Serialize, Deserialize)]
 struct Contents {
     began: SystemTime,
     listeners: usize,
     connections: Vec<Parked>,
+    #[serde(default)]
+    vhost: Vec<Socket>,
+}
+
+/// [`Left`], with the number of its descriptors.
+#[derive(Serialize, Deserialize)]
+struct Socket {
+    volume: u64,
+    name: String,
+    session: Option<u64>,
+    descriptors: usize,
+    parked: vhost::Parked,
+}
+
+impl Socket {
+    fn of(left: &Left) -> Socket {
+        Socket {
+            volume: left.volume.0,
+            name: left.name.to_string(),
+            session: left.session.map(|session| session.0),
+            descriptors: left.handover.descriptors.len(),
+            parked: left.handover.parked.clone(),
+        }
+    }
+
+    fn with(self, descriptors: impl Iterator<Item = OwnedFd>) -> io::Result<Left> {
+        Ok(Left {
+            volume: VolumeId(self.volume),
+            name: self.name.parse().map_err(io::Error::other)?,
+            session: self.session.map(SessionId),
+            handover: vhost::Handover {
+                descriptors: descriptors.take(self.descriptors).collect(),
+                parked: self.parked,
+            },
+        })
+    }
 }
 
 impl Parcel {
@@ -46,9 +88,11 @@ impl Parcel {
             began: self.began,
             listeners: listeners.len(),
             connections: parked,
+            vhost: self.vhost.iter().map(Socket::of).collect(),
         })?)?;
         file.rewind()?;
-        let sockets = listeners.iter().chain(connections.iter().map(|(socket, _)| socket)).map(AsFd::as_fd);
+        let sockets = listeners.iter().chain(connections.iter().map(|(socket, _)| socket));
+        let sockets = sockets.chain(self.vhost.iter().flat_map(|left| &left.handover.descriptors)).map(AsFd::as_fd);
         let all: Vec<BorrowedFd> = [file.as_fd(), self.asker.as_fd()].into_iter().chain(sockets).collect();
         let (ours, theirs) = UnixStream::pair()?;
         for some in all.chunks(DESCRIPTORS_PER_MESSAGE) {
@@ -81,12 +125,14 @@ impl Parcel {
         let contents: Contents = serde_json::from_slice(&text)?;
         let asker = all.next().ok_or_else(missing)?.into();
         // Else a client would get another one's volume.
-        if all.len() != contents.listeners.saturating_add(contents.connections.len()) {
+        let of_nbd = contents.listeners.saturating_add(contents.connections.len());
+        if all.len() != contents.vhost.iter().map(|socket| socket.descriptors).fold(of_nbd, usize::saturating_add) {
             return Err(missing());
         }
         let listeners = all.by_ref().take(contents.listeners).collect();
-        let nbd = Handover { listeners, connections: all.zip(contents.connections).collect() };
-        Ok(Parcel { asker, began: contents.began, nbd })
+        let connections = all.by_ref().take(contents.connections.len()).zip(contents.connections).collect();
+        let vhost = contents.vhost.into_iter().map(|socket| socket.with(&mut all)).collect::<io::Result<_>>()?;
+        Ok(Parcel { asker, began: contents.began, nbd: Handover { listeners, connections }, vhost })
     }
 }
 
@@ -96,6 +142,16 @@ mod tests {
 
     /// As version 1 writes it; whatever later version reads version 1 has to read this.
     const PARKED: &str = r#"{"export":"v@s","grant":7,"peer":{"origin":{"Tcp":"10.0.0.1:5"},"tls":null},"style":{"headers":"Extended","contexts":["Allocation","Depth",{"ChangedSince":9}]},"input":[33,228]}"#;
+    /// The same of version 2.
+    const SOCKET: &str = r#"{"volume":7,"name":"v@s","session":9,"descriptors":8,"parked":{"listener":0,"waiting":1,"front_end":{"socket":4,"features":5637176902,"protocol_features":37417,"writeback":true,"channel":5,"size_read":8388608,"regions":[{"file":2,"offset":4096,"len":8192,"guest_address":0,"user_address":65536}],"record":{"file":3,"offset":0,"queues":1,"queue_size":128},"queues":[{"size":128,"addresses":[65536,67584,69632],"base":3,"is_enabled":true,"kick":6,"call":7,"error":null}]}}}"#;
+
+    #[test]
+    fn what_version_1_says_of_its_descriptors_is_read() {
+        let began = r#"{"secs_since_epoch":1,"nanos_since_epoch":0}"#;
+        let text = format!(r#"{{"began":{began},"listeners":2,"connections":[{PARKED}]}}"#);
+        let contents: Contents = serde_json::from_str(&text).expect("version 1");
+        assert_eq!((contents.listeners, contents.connections.len(), contents.vhost.len()), (2, 1, 0));
+    }
 
     #[test]
     fn each_socket_arrives_with_what_is_known_of_it_also_where_they_take_several_messages() {
@@ -117,8 +173,18 @@ mod tests {
             (socket(grant), parked)
         });
         let nbd = Handover { listeners: vec![socket(1000)], connections: connections.collect() };
-        let packed = Parcel { asker: socket(2000).into(), began: SystemTime::now(), nbd }.pack().expect("packed");
-        let Parcel { asker, nbd, .. } = Parcel::unpack(packed).expect("unpacked");
+        let left = |first: u64| {
+            let known: Socket = serde_json::from_str(SOCKET).expect("version 2");
+            known.with((first..).map(socket)).expect("a name")
+        };
+        let vhost = vec![left(3000), left(4000)];
+        let packed = Parcel { asker: socket(2000).into(), began: SystemTime::now(), nbd, vhost }.pack();
+        let Parcel { asker, nbd, vhost, .. } = Parcel::unpack(packed.expect("packed")).expect("unpacked");
+        assert_eq!(vhost.len(), 2);
+        for (left, first) in vhost.into_iter().zip([3000, 4000]) {
+            assert_eq!(serde_json::to_string(&Socket::of(&left)).expect("plain data"), SOCKET);
+            assert!(left.handover.descriptors.into_iter().map(number_in).eq(first..first + 8));
+        }
         assert_eq!(number_in(asker.into()), 2000);
         assert_eq!(nbd.listeners.into_iter().map(number_in).collect::<Vec<_>>(), [1000]);
         assert_eq!(nbd.connections.len(), 260);

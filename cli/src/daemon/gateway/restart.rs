@@ -1,4 +1,5 @@
-//! A restart in place: the process executes its program anew, which goes on with its NBD clients (docs/decisions/066-restart-in-place.md).
+//! A restart in place: the process executes its program anew, which goes on with its NBD clients and its vhost-user front ends
+//! (docs/decisions/066-restart-in-place.md, 074-vhost-user-across-a-restart.md).
 //! G1: what can be seen to go wrong is seen before any client is paused; the gateway then serves on, and says why.
 //! G2: a connection goes on only if its session was not fenced: a restart gives nobody back what a takeover has taken.
 
@@ -6,6 +7,7 @@ use super::exports::Volumes;
 use super::parcel::{self, Parcel};
 use crate::args::DaemonArgs;
 use crate::config::{self, GatewayConfig};
+use crate::daemon::vhost::Left;
 use crate::error::{CliError, reasons};
 use crate::output::Output;
 use crate::process;
@@ -42,6 +44,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 pub struct Restarted {
     /// NBD connections that go on.
     pub connections: usize,
+    /// The same of vhost-user.
+    #[serde(default)]
+    pub vhost_user_connections: usize,
     /// From the request being granted until the last of them was served again.
     pub milliseconds: u128,
 }
@@ -75,6 +80,13 @@ pub async fn ask(name: &str, nbd_socket: &Path) -> Result<Restarted, CliError> {
     Err(CliError::Restart { gateway: name.to_owned(), reason })
 }
 
+/// A wish for a restart that can be granted.
+pub struct Wish {
+    pub asker: std::os::unix::net::UnixStream,
+    /// Else the successor is an older program, and they are closed.
+    pub takes_vhost_user: bool,
+}
+
 /// Where a gateway is asked to restart. The file goes with it.
 pub struct Door {
     listener: UnixListener,
@@ -97,7 +109,7 @@ impl Door {
         args: &DaemonArgs,
         config: &GatewayConfig,
         control: &ControlClient,
-    ) -> std::os::unix::net::UnixStream {
+    ) -> Wish {
         let Some(door) = door else { return std::future::pending().await };
         loop {
             let Ok((asker, may)) = door.next().await else {
@@ -108,7 +120,10 @@ impl Door {
                 true => check(args, config, control).await,
                 false => Err("only its own user and root may ask for that".to_owned()),
             };
-            let Err(reason) = checked else { return asker };
+            let reason = match checked {
+                Ok(version) => return Wish { asker, takes_vhost_user: version > parcel::VERSION_NBD_ONLY },
+                Err(reason) => reason,
+            };
             tracing::warn!(reason, "not restarting");
             tell(asker, &Err(reason));
         }
@@ -149,10 +164,26 @@ fn identity(config: &GatewayConfig) -> String {
     format!("{} {} {}", config.name, config.nbd_listen, config.nbd_socket.display())
 }
 
-async fn check(args: &DaemonArgs, config: &GatewayConfig, control: &ControlClient) -> Result<(), String> {
+/// Gives the newest version of the parcel that the successor reads.
+async fn check(args: &DaemonArgs, config: &GatewayConfig, control: &ControlClient) -> Result<u32, String> {
     let program = process::own_program().map_err(|error| format!("its program is not found: {error}"))?;
-    let mut trial = successor(&program, args);
-    trial.args(["--try-take-over", &parcel::VERSION.to_string()]).stdin(Stdio::null());
+    let version = match try_successor(&program, args, config, parcel::VERSION).await {
+        Ok(version) => version,
+        Err(reason) => {
+            let older = try_successor(&program, args, config, parcel::VERSION_NBD_ONLY).await?;
+            tracing::warn!(reason, "the successor takes over NBD only; vhost-user connections will be closed");
+            older
+        }
+    };
+    let request = ControlRequest::AttachmentList { gateway: Some(config.name.clone()) };
+    let answer = control.request_within(request, CONTROL_PATIENCE).await;
+    answer.map(|_| version).map_err(|error| format!("it needs the metadata service for that: {}", reasons(&error)))
+}
+
+/// Gives the version back if it will do.
+async fn try_successor(program: &Path, args: &DaemonArgs, config: &GatewayConfig, version: u32) -> Result<u32, String> {
+    let mut trial = successor(program, args);
+    trial.args(["--try-take-over", &version.to_string()]).stdin(Stdio::null());
     let ran = tokio::task::spawn_blocking(move || trial.output()).await.map_err(io::Error::from).and_then(|ran| ran);
     let ran = ran.map_err(|error| format!("{} can't be run: {error}", program.display()))?;
     if !ran.status.success() {
@@ -163,15 +194,14 @@ async fn check(args: &DaemonArgs, config: &GatewayConfig, control: &ControlClien
     if String::from_utf8_lossy(&ran.stdout).trim_end() != identity(config) {
         return Err("name, nbd_listen or nbd_socket has changed, which takes a stop and a start".to_owned());
     }
-    let request = ControlRequest::AttachmentList { gateway: Some(config.name.clone()) };
-    let answer = control.request_within(request, CONTROL_PATIENCE).await;
-    answer.map(drop).map_err(|error| format!("it needs the metadata service for that: {}", reasons(&error)))
+    Ok(version)
 }
 
 /// The successor's side of [`check`].
 pub fn try_take_over(args: &DaemonArgs, version: u32) -> Result<Output, CliError> {
-    if version != parcel::VERSION {
-        let what = format!("this program takes connections over in version {}, not {version}", parcel::VERSION);
+    let (oldest, newest) = (parcel::VERSION_NBD_ONLY, parcel::VERSION);
+    if !(oldest..=newest).contains(&version) {
+        let what = format!("this program takes connections over in versions {oldest} to {newest}, not {version}");
         return Err(CliError::Conflict { what });
     }
     let config: GatewayConfig = config::load(&args.config)?;
@@ -181,7 +211,11 @@ pub fn try_take_over(args: &DaemonArgs, version: u32) -> Result<Output, CliError
 
 /// Returns only if no program can be executed, not even the one that runs.
 pub fn execute(args: &DaemonArgs, parcel: &Parcel) -> CliError {
-    tracing::info!(connections = parcel.nbd.connections.len(), "restarting in place");
+    tracing::info!(
+        connections = parcel.nbd.connections.len(),
+        vhost_user_sockets = parcel.vhost.len(),
+        "restarting in place"
+    );
     let attempt = |program: &Path| match parcel.pack() {
         Ok(packed) => successor(program, args).arg("--take-over").stdin(packed).exec(),
         Err(error) => error,
@@ -198,12 +232,19 @@ pub struct Granted {
 }
 
 /// The connections that may go on. Asked before this process opens anything, which ends the old sessions (G2).
-pub async fn still_granted(gateway: &Gateway, config: &GatewayConfig, mut all: Vec<(OwnedFd, Parked)>) -> Granted {
+/// Each vhost-user socket comes back, with an attachment if its front end may go on.
+pub async fn still_granted(
+    gateway: &Gateway,
+    config: &GatewayConfig,
+    mut all: Vec<(OwnedFd, Parked)>,
+    vhost: Vec<Left>,
+) -> (Granted, Vec<(Left, Option<AttachmentInfo>)>) {
     // First: a session that holds afterwards is of the generation that is listed.
-    let warn = |error| tracing::warn!(error = reasons(&error), "all NBD connections are closed");
+    let warn = |error| tracing::warn!(error = reasons(&error), "all connections are closed");
     let attachments = gateway.list().await.map_err(warn).unwrap_or_default();
-    let sessions: BTreeSet<(String, u64)> =
-        all.iter().map(|(_, parked)| (parked.export.clone(), parked.grant)).collect();
+    let of_nbd = all.iter().map(|(_, parked)| (parked.export.clone(), parked.grant));
+    let of_vhost = vhost.iter().filter_map(|left| Some((left.name.to_string(), left.session?.0)));
+    let sessions: BTreeSet<(String, u64)> = of_nbd.chain(of_vhost).collect();
     let mut asking = JoinSet::new();
     for (export, session) in sessions {
         let (Ok(name), gateway) = (export.parse::<DiskName>(), gateway.clone()) else { continue };
@@ -220,11 +261,23 @@ pub async fn still_granted(gateway: &Gateway, config: &GatewayConfig, mut all: V
         Origin::Unix { .. } => !config.is_tls_on_socket(),
     };
     all.retain(|(_, parked)| granted.get(&parked.grant) == Some(&true) && may_be_plain(parked.peer.origin));
-    Granted { connections: all, attachments }
+    let with_attachment = |left: Left| {
+        let holds = left.session.is_some_and(|session| granted.get(&session.0) == Some(&true));
+        let attachment = attachments.iter().find(|attachment| holds && attachment.name == left.name).cloned();
+        (left, attachment)
+    };
+    let vhost = vhost.into_iter().map(with_attachment).collect();
+    (Granted { connections: all, attachments }, vhost)
 }
 
-/// Opens their volumes, each under a new generation, and serves them again.
-pub async fn adopt(server: Server, volumes: Volumes, granted: Granted, began: SystemTime) -> Restarted {
+/// Opens their volumes, each under a new generation, and serves them again. `resuming` does so for vhost-user meanwhile.
+pub async fn adopt(
+    server: Server,
+    volumes: Volumes,
+    granted: Granted,
+    resuming: JoinSet<bool>,
+    began: SystemTime,
+) -> Restarted {
     let mut by_export: BTreeMap<String, Vec<(OwnedFd, Parked)>> = BTreeMap::new();
     for (socket, parked) in granted.connections {
         by_export.entry(parked.export.clone()).or_default().push((socket, parked));
@@ -235,7 +288,8 @@ pub async fn adopt(server: Server, volumes: Volumes, granted: Granted, began: Sy
         adopting.spawn(adopt_of_volume(server.clone(), volumes.clone(), before, connections));
     }
     let connections = adopting.join_all().await.into_iter().sum();
-    Restarted { connections, milliseconds: began.elapsed().unwrap_or_default().as_millis() }
+    let vhost_user_connections = resuming.join_all().await.into_iter().map(usize::from).sum();
+    Restarted { connections, vhost_user_connections, milliseconds: began.elapsed().unwrap_or_default().as_millis() }
 }
 
 /// With one question to the metadata service for all of them. Gives how many go on.
@@ -266,6 +320,7 @@ async fn adopt_of_volume(
 }
 
 pub fn report(asker: std::os::unix::net::UnixStream, restarted: Restarted) {
-    tracing::info!(connections = restarted.connections, milliseconds = restarted.milliseconds, "restarted in place");
+    let Restarted { connections, vhost_user_connections, milliseconds } = restarted;
+    tracing::info!(connections, vhost_user_connections, milliseconds, "restarted in place");
     tell(asker, &Ok(restarted));
 }

@@ -1,0 +1,196 @@
+//! All that a server knows of a socket and of its front end at rest, for another process (docs/decisions/074-vhost-user-across-a-restart.md).
+//! Another version of the program reads it: fields may only be added, with defaults.
+//!
+//! P1: a front end is restored by the code that serves its messages, so the successor accepts nothing that it would have refused.
+
+use super::SetupError;
+use super::control::Control;
+use super::memory::map_inflight;
+use super::vring::Vring;
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::os::fd::{AsFd, OwnedFd};
+use vhost::vhost_user::message::{VhostUserInflight, VhostUserMemoryRegion};
+
+/// What [`Export::hand_over`](super::Export::hand_over) gives.
+#[derive(Debug)]
+pub struct Handover {
+    pub descriptors: Vec<OwnedFd>,
+    pub parked: Parked,
+}
+
+/// Says what the descriptors are.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Parked {
+    pub(super) listener: Place,
+    /// A connection that was accepted, and of which nothing was read.
+    pub(super) waiting: Option<Place>,
+    pub(super) front_end: Option<FrontEnd>,
+}
+
+/// Among the descriptors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place(usize);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FrontEnd {
+    pub socket: Place,
+    features: u64,
+    protocol_features: u64,
+    writeback: bool,
+    channel: Option<Place>,
+    /// The disk's size as the front end has last read it.
+    size_read: Option<u64>,
+    regions: Vec<Region>,
+    record: Option<Record>,
+    queues: Vec<Queue>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Region {
+    file: Place,
+    offset: u64,
+    len: u64,
+    guest_address: u64,
+    user_address: u64,
+}
+
+/// Of requests in flight.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Record {
+    file: Place,
+    offset: u64,
+    queues: u16,
+    queue_size: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Queue {
+    size: u16,
+    addresses: [u64; 3],
+    base: u16,
+    is_enabled: bool,
+    /// Of one that runs.
+    kick: Option<Place>,
+    call: Option<Place>,
+    error: Option<Place>,
+}
+
+/// Copies go in and come out, so whoever fails half way has taken nothing from anybody.
+#[derive(Debug, Default)]
+pub struct Descriptors(pub Vec<OwnedFd>);
+
+impl Descriptors {
+    pub fn put(&mut self, descriptor: impl AsFd) -> Result<Place, SetupError> {
+        self.0.push(copy(descriptor)?);
+        Ok(Place(self.0.len() - 1))
+    }
+
+    pub fn get<T: From<OwnedFd>>(&self, Place(place): Place) -> Result<T, SetupError> {
+        copy(self.0.get(place).ok_or(SetupError::NotHandedOver { place })?).map(T::from)
+    }
+
+    fn put_any(&mut self, descriptor: Option<impl AsFd>) -> Result<Option<Place>, SetupError> {
+        descriptor.map(|descriptor| self.put(descriptor)).transpose()
+    }
+
+    fn get_any(&self, place: Option<Place>) -> Result<Option<File>, SetupError> {
+        place.map(|place| self.get(place)).transpose()
+    }
+}
+
+fn copy(descriptor: impl AsFd) -> Result<OwnedFd, SetupError> {
+    descriptor.as_fd().try_clone_to_owned().map_err(|source| SetupError::System { what: "copy a descriptor", source })
+}
+
+impl Parked {
+    pub fn has_front_end(&self) -> bool {
+        self.front_end.is_some()
+    }
+}
+
+impl FrontEnd {
+    /// Of a connection at rest.
+    pub fn of(control: &Control, descriptors: &mut Descriptors) -> Result<FrontEnd, SetupError> {
+        let mut regions = Vec::new();
+        for (region, file) in control.memory.regions() {
+            regions.push(Region {
+                file: descriptors.put(file)?,
+                offset: region.mmap_offset,
+                len: region.memory_size,
+                guest_address: region.guest_phys_addr,
+                user_address: region.user_addr,
+            });
+        }
+        let mut record = None;
+        if let Some(region) = &control.inflight {
+            let mapped = region.mapping.file_offset().expect("a front end's record is in a file");
+            let (file, offset) = (descriptors.put(mapped.file())?, mapped.start());
+            record = Some(Record { file, offset, queues: region.queues, queue_size: region.queue_size });
+        }
+        let (channel, size_read) = control.shared.announcer.take();
+        let session = control.shared.session();
+        Ok(FrontEnd {
+            socket: descriptors.put(&control.shared.socket)?,
+            features: control.features,
+            protocol_features: control.protocol_features,
+            writeback: session.config.writeback,
+            channel: descriptors.put_any(channel)?,
+            size_read,
+            regions,
+            record,
+            queues: session.vrings.iter().map(|vring| Queue::of(vring, descriptors)).collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Into a connection that has had no message, and whose data path doesn't run yet (P1).
+    pub fn restore(&self, control: &mut Control, descriptors: &Descriptors) -> Result<(), SetupError> {
+        control.set_features(self.features)?;
+        control.set_protocol_features(self.protocol_features)?;
+        control.shared.session().config.writeback = self.writeback;
+        if let Some(channel) = self.channel {
+            control.shared.announcer.on_channel(descriptors.get(channel)?);
+        }
+        if let Some(size) = self.size_read {
+            control.shared.announcer.on_size_read(size);
+        }
+        for &Region { file, offset, len, guest_address, user_address } in &self.regions {
+            let region = VhostUserMemoryRegion::new(guest_address, len, user_address, offset);
+            control.memory.add(&region, descriptors.get(file)?)?;
+        }
+        if let Some(Record { file, offset, queues, queue_size }) = self.record {
+            // Its length follows from its shape.
+            let told = VhostUserInflight::new(0, offset, queues, queue_size);
+            control.inflight = Some(map_inflight(&told, descriptors.get(file)?)?);
+        }
+        (0..=u8::MAX).zip(&self.queues).try_for_each(|(index, queue)| queue.restore(index, control, descriptors))
+    }
+}
+
+impl Queue {
+    fn of(vring: &Vring, descriptors: &mut Descriptors) -> Result<Queue, SetupError> {
+        // One that was given up goes as one that is stopped: neither is served until the front end starts it again.
+        let served = vring.running.as_ref().filter(|running| !running.is_broken);
+        Ok(Queue {
+            size: vring.size,
+            addresses: vring.addresses,
+            base: vring.running.as_ref().map_or(vring.base, |running| running.ring.base()),
+            is_enabled: vring.is_enabled,
+            kick: descriptors.put_any(served.map(|running| &running.kick))?,
+            call: descriptors.put_any(vring.call.as_ref())?,
+            error: descriptors.put_any(vring.error.as_ref())?,
+        })
+    }
+
+    fn restore(&self, index: u8, control: &Control, descriptors: &Descriptors) -> Result<(), SetupError> {
+        control.change(index.into(), |vring| {
+            (vring.size, vring.addresses, vring.base) = (self.size, self.addresses, self.base);
+        })?;
+        control.set_call(index, descriptors.get_any(self.call)?)?;
+        control.set_error(index, descriptors.get_any(self.error)?)?;
+        if let Some(kick) = self.kick {
+            control.set_kick(index, Some(descriptors.get(kick)?))?;
+        }
+        control.change(index.into(), |vring| vring.is_enabled = self.is_enabled)
+    }
+}
