@@ -135,6 +135,11 @@ impl Guest {
         &mut self.link.as_mut().expect("connected").front
     }
 
+    /// For what the `vhost` crate wouldn't send.
+    pub fn socket(&self) -> &UnixStream {
+        &self.link.as_ref().expect("connected").socket
+    }
+
     pub fn disconnect(&mut self) {
         // A child that another test is starting may have a copy of the descriptor.
         let _ = self.link.take().map(|link| link.socket.shutdown(Shutdown::Both));

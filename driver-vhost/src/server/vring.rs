@@ -3,8 +3,7 @@
 use crate::ring::{Ring, RingError};
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::FileTypeExt;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::task::{Context, Poll};
 use tokio::net::unix::pipe::Receiver;
 
@@ -38,9 +37,8 @@ pub struct Kick(Receiver);
 
 impl Kick {
     pub fn new(event: File) -> io::Result<Kick> {
-        // These stay readable for ever once their other end is closed.
-        let kind = event.metadata()?.file_type();
-        if kind.is_fifo() || kind.is_socket() || kind.is_char_device() {
+        // A pipe, a socket or a pidfd stays readable for ever once its other end is gone. Only the name tells an eventfd from all of those.
+        if std::fs::read_link(format!("/proc/self/fd/{}", event.as_raw_fd()))?.as_os_str() != "anon_inode:[eventfd]" {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "not an eventfd"));
         }
         Receiver::from_file_unchecked(event).map(Kick)

@@ -5,6 +5,7 @@ use ashlar_guest::{Guest, Request};
 use ashlar_memory_disk::until;
 use rustix::fs::{MemfdFlags, OFlags, memfd_create};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use rustix::process::{PidfdFlags, getpid, pidfd_open};
 use std::io::{ErrorKind, IoSlice, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -15,6 +16,7 @@ const GET_FEATURES: u32 = 1;
 const SET_FEATURES: u32 = 2;
 const SET_LOG_FD: u32 = 7;
 const GET_VRING_BASE: u32 = 11;
+const SET_VRING_KICK: u32 = 12;
 const SET_VRING_CALL: u32 = 13;
 const SET_PROTOCOL_FEATURES: u32 = 16;
 
@@ -96,4 +98,17 @@ fn a_front_ends_descriptors_outlive_neither_an_exec_nor_its_connection() {
     assert!(OFlags::from_bits_retain(flags.expect("flags")).contains(OFlags::CLOEXEC));
     drop(socket);
     until("it is closed", || copies().is_empty());
+}
+
+#[test]
+fn only_an_eventfd_is_taken_for_kicks() {
+    let rig = Rig::new();
+    let (_export, path) = rig.serve("a", disk(Completing::AtOnce));
+    let process = pidfd_open(getpid(), PidfdFlags::empty()).expect("a pidfd");
+    let (pipe, _writer) = std::io::pipe().expect("a pipe");
+    for kick in [process.as_fd(), pipe.as_fd()] {
+        let mut guest = Guest::on(&path);
+        send(guest.socket(), &words(&[SET_VRING_KICK, 1, 8, 0, 0]), &[kick]);
+        guest.await_end();
+    }
 }
