@@ -5,8 +5,8 @@
 //! Clauses with numbers are those of Virtio 1.2; those with titles are of QEMU's `docs/interop/vhost-user.rst`. As there, "front end" means
 //! the hypervisor's process in this package. Why it is built so: docs/decisions/069-vhost-user.md.
 
-mod protocol;
-mod ring;
+pub mod protocol;
+pub mod ring;
 mod server;
 #[cfg(test)]
 mod tests;

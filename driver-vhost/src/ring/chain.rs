@@ -53,7 +53,7 @@ impl Chain {
             match descriptor.is_write_only() {
                 _ if len == 0 => {}
                 true => writable.parts.push((address, len)),
-                false if writable.parts.is_empty() => readable.parts.push((address, len)),
+                false if writable.is_empty() => readable.parts.push((address, len)),
                 false => return Err(RingError::Order { head }),
             }
             if !descriptor.has_next() {
@@ -69,6 +69,10 @@ impl Chain {
 impl Buffers {
     pub fn len(&self) -> u64 {
         self.parts.iter().map(|(_, len)| u64::from(*len)).sum()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.parts.is_empty()
     }
 
     fn split_last_byte(&mut self) -> Option<GuestAddress> {
