@@ -2,26 +2,52 @@
 
 mod support;
 use ashlar_driver_nbd::Limits;
-use ashlar_memory_disk::{Completing, has, succeed};
+use ashlar_memory_disk::{has, succeed};
 use ashlar_types::{BlockDevice, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo};
 use bytes::Bytes;
+use rustix::buffer::spare_capacity;
+use std::fs::File;
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
+use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 use support::{MIB, Running};
 
-/// Does nothing, so that what is measured is the front end alone.
-struct Null {
-    zeroes: Bytes,
+/// The gateway's.
+#[global_allocator]
+static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const SIZE: u64 = 64 * MIB;
+/// Not zeroes, which would be told as holes and not be sent.
+const CONTENTS: u8 = 0x5a;
+const ROUNDS: usize = 3;
+
+enum Device {
+    /// Does nothing, so that what is measured is the front end alone.
+    Null(Bytes),
+    /// As nbdkit's plugin `file` does it.
+    File(File),
 }
 
-impl BlockDevice for Null {
+impl BlockDevice for Device {
     fn info(&self) -> DeviceInfo {
-        DeviceInfo { size: 64 * MIB, read_only: false, description: String::new() }
+        DeviceInfo { size: SIZE, read_only: false, description: String::new() }
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
-        let reply = match request.op {
-            BlockOp::Read { len, .. } => BlockReply::Data(vec![self.zeroes.slice(..len as usize)]),
+        let reply = match (self, request.op) {
+            (Device::Null(data), BlockOp::Read { len, .. }) => BlockReply::Data(vec![data.slice(..len as usize)]),
+            (Device::File(file), BlockOp::Read { offset, len }) => {
+                let mut data = Vec::with_capacity(len as usize);
+                rustix::io::pread(file, spare_capacity(&mut data), offset).expect("it is in memory");
+                BlockReply::Data(vec![data.into()])
+            }
+            (Device::File(file), BlockOp::Write { offset, data }) => {
+                file.write_all_at(&data, offset).expect("it is in memory");
+                BlockReply::Done
+            }
             _ => BlockReply::Done,
         };
         completions.complete(request.tag, Ok(reply));
@@ -29,24 +55,34 @@ impl BlockDevice for Null {
 }
 
 /// CPU microseconds that a process has used (in units of 10 ms, as the kernel counts them).
-fn cpu_us(process: &str) -> f64 {
+fn cpu_us(process: u32) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("Linux");
     let fields = stat.rsplit_once(')').expect("a name in parentheses").1.split_whitespace();
     fields.skip(11).take(2).map(|ticks| ticks.parse::<f64>().expect("a number")).sum::<f64>() * 10_000.0
 }
 
-fn nbdkit(socket: &str, plugin: &[&str]) -> Child {
-    let child = Command::new("nbdkit").args(["-f", "-U", socket]).args(plugin).stdin(Stdio::null()).spawn();
-    while !std::path::Path::new(socket).exists() {
-        std::thread::yield_now();
+struct Nbdkit(Child);
+
+impl Nbdkit {
+    fn start(arguments: &[&str], listens: impl Fn() -> bool) -> Nbdkit {
+        let mut command = Command::new("nbdkit");
+        let child = command.arg("-f").args(arguments).stdin(Stdio::null()).stderr(Stdio::null()).spawn();
+        let nbdkit = Nbdkit(child.expect("nbdkit starts"));
+        let mut looks = (0..1000).inspect(|_| std::thread::sleep(Duration::from_millis(10)));
+        assert!(looks.any(|_| listens()), "nbdkit {arguments:?} does not listen");
+        nbdkit
     }
-    child.expect("nbdkit starts")
 }
 
-/// One job; prints its figures. `server` is the process that serves it.
-fn measure(label: &str, uri: &str, server: &str, job: [&str; 3]) {
-    let seconds = std::env::var("FIO_SECONDS").unwrap_or_else(|_| "4".to_owned());
-    let [mode, block, depth] = job;
+impl Drop for Nbdkit {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).expect("our own child");
+    }
+}
+
+/// One job: IOPS, and CPU microseconds for each request of the process `server`.
+fn measure(uri: &str, server: u32, [mode, block, depth]: [&str; 3]) -> [f64; 2] {
+    let seconds = std::env::var("FIO_SECONDS").unwrap_or_else(|_| "3".to_owned());
     let uri = format!("--uri={uri}");
     let (rw, bs) = (format!("--rw={mode}"), format!("--bs={block}"));
     let (iodepth, runtime) = (format!("--iodepth={depth}"), format!("--runtime={seconds}"));
@@ -59,45 +95,50 @@ fn measure(label: &str, uri: &str, server: &str, job: [&str; 3]) {
     let fields: Vec<f64> = line.split(';').map(|field| field.parse().unwrap_or(0.0)).collect();
     let at = if mode.ends_with("read") { 5 } else { 46 };
     let ios = fields[at] / if block == "4k" { 4.0 } else { 1024.0 };
+    [fields[at + 2], used / ios]
+}
+
+/// Takes turns between ours and nbdkit, and prints the medians.
+fn compare(label: &str, ours: &str, (theirs, nbdkit): (&str, &Nbdkit), job: [&str; 3]) {
+    let turn = |_| [measure(ours, std::process::id(), job), measure(theirs, nbdkit.0.id(), job)];
+    let turns: [_; ROUNDS] = std::array::from_fn(turn);
+    let [[iops, peer_iops], [cpu, peer_cpu]] = [0, 1].map(|figure| {
+        [0, 1].map(|server: usize| {
+            let mut values = turns.map(|turn| turn[server][figure]);
+            values.sort_by(f64::total_cmp);
+            values[ROUNDS / 2]
+        })
+    });
+    let [mode, block, depth] = job;
     println!(
-        "{mode:>9} {block} QD{depth:<2} {label:<20} {:>7.0} IOPS, {:>6.1} us of the server's CPU each",
-        fields[at + 2],
-        used / ios
+        "{mode:>9} {block} QD{depth:<2} {label:<10} {iops:>6.0} IOPS, nbdkit {peer_iops:>6.0} ({:.2} x); \
+         server's CPU {cpu:>5.1} us, nbdkit {peer_cpu:>6.1} ({:.2} x)",
+        iops / peer_iops,
+        cpu / peer_cpu
     );
 }
 
-/// 4 KiB reads and writes at depth 1 and 32, and 1 MiB ones, over a Unix socket and TCP, beside nbdkit in the same run.
 #[test]
 #[ignore = "a measurement of some minutes"]
 fn iops_beside_nbdkit() {
     if !has("fio", &["--enghelp=nbd"]) || !has("nbdkit", &["--version"]) {
         return;
     }
-    let running = Running::new(Limits::default());
-    running.add("memory", 64 * MIB, false, Completing::AtOnce);
-    running.add("threaded", 64 * MIB, false, Completing::Later { seed: 1 });
-    running.add_device("null", Arc::new(Null { zeroes: vec![0; MIB as usize].into() }));
-    let sockets = [running.path("memory.sock"), running.path("null.sock")];
-    let mut peers = [nbdkit(&sockets[0], &["memory", "64M"]), nbdkit(&sockets[1], &["null", "64M"])];
-    let uris = sockets.map(|socket| format!("nbd+unix:///?socket={socket}"));
-    let ids = [0, 1].map(|peer: usize| peers[peer].id().to_string());
-    for job in [
-        ["randwrite", "4k", "1"],
-        ["randwrite", "4k", "32"],
-        ["randread", "4k", "1"],
-        ["randread", "4k", "32"],
-        ["write", "1M", "8"],
-        ["read", "1M", "8"],
-    ] {
-        for device in ["null", "memory", "threaded"] {
-            measure(&format!("ours, unix, {device}"), &running.unix_uri(device), "self", job);
-        }
-        measure("ours, tcp, null", &running.tcp_uri("null"), "self", job);
-        measure("nbdkit, unix, null", &uris[1], &ids[1], job);
-        measure("nbdkit, unix, memory", &uris[0], &ids[0], job);
-    }
-    for peer in &mut peers {
-        peer.kill().expect("nbdkit runs");
-        peer.wait().expect("nbdkit ends");
+    // As many as a gateway takes.
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2);
+    let running = Running::with_threads(Limits::default(), threads);
+    let file = tempfile::NamedTempFile::new_in("/dev/shm").expect("a file in memory");
+    std::fs::write(&file, vec![CONTENTS; SIZE as usize]).expect("room");
+    running.add_device("null", Arc::new(Device::Null(vec![CONTENTS; MIB as usize].into())));
+    running.add_device("file", Arc::new(Device::File(file.reopen().expect("it is there"))));
+
+    let address = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
+    let (port, socket) = (address.port().to_string(), running.path("nbdkit.sock"));
+    let null = Nbdkit::start(&["-i", "127.0.0.1", "-p", &port, "null", "64M"], || TcpStream::connect(address).is_ok());
+    let path = file.path().display().to_string();
+    let on_file = Nbdkit::start(&["-U", &socket, "file", &path], || UnixStream::connect(&socket).is_ok());
+    for job in [["randread", "4k", "32"], ["randwrite", "4k", "32"], ["read", "1M", "8"], ["write", "1M", "8"]] {
+        compare("null, TCP", &running.tcp_uri("null"), (&format!("nbd://{address}"), &null), job);
+        compare("file, Unix", &running.unix_uri("file"), (&format!("nbd+unix:///?socket={socket}"), &on_file), job);
     }
 }

@@ -105,9 +105,14 @@ pub struct Running {
 
 impl Running {
     pub fn new(limits: Limits) -> Running {
+        Running::with_threads(limits, 2)
+    }
+
+    pub fn with_threads(limits: Limits, threads: usize) -> Running {
         server_panics(); // counts from now on
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
-        let runtime = runtime.worker_threads(2).thread_name(SERVER_THREAD).enable_all().build().expect("a runtime");
+        let runtime =
+            runtime.worker_threads(threads).thread_name(SERVER_THREAD).enable_all().build().expect("a runtime");
         let shelf = Arc::new(Shelf {
             slow: tokio::sync::Semaphore::new(0),
             slow_waits: AtomicUsize::new(0),
