@@ -3,7 +3,7 @@
 use crate::accounting::resident;
 use crate::disks::{Disk, Disks};
 use crate::error::BenchError;
-use crate::process::{self, Daemon};
+use crate::process::{self, Daemon, Handle};
 use crate::sandbox::Sandbox;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -26,6 +26,10 @@ pub struct Cluster {
 impl Cluster {
     /// `ashlar up` on these disks.
     pub fn up(sandbox: &Sandbox, ashlar: &Path, disks: &Disks) -> Result<Cluster, BenchError> {
+        Cluster::up_with(sandbox, ashlar, disks, &[])
+    }
+
+    pub fn up_with(sandbox: &Sandbox, ashlar: &Path, disks: &Disks, options: &[String]) -> Result<Cluster, BenchError> {
         let folder = disks.folder.join("cluster");
         sandbox.add_cluster(&folder)?;
         let mut cluster = Cluster {
@@ -38,7 +42,7 @@ impl Cluster {
             openrc: PathBuf::new(),
         };
         let mut command = Command::new(ashlar);
-        command.arg("up").arg("--json").arg("--dir").arg(&cluster.folder);
+        command.arg("up").arg("--json").arg("--dir").arg(&cluster.folder).args(options);
         for disk in &disks.osds {
             command.arg("--disk").arg(&disk.path);
         }
@@ -110,12 +114,23 @@ impl Cluster {
         &self.sandbox
     }
 
+    pub fn program(&self) -> &Path {
+        &self.ashlar
+    }
+
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// `osd.1`, `gateway`.
+    pub fn process(&self, name: &str) -> Result<Handle, BenchError> {
+        let handle = self.daemons().into_iter().find(|daemon| daemon.name == name).and_then(|daemon| daemon.open());
+        handle.ok_or_else(|| BenchError::Wrong(format!("{name} does not run")))
+    }
+
     /// SIGKILL, straight to the process: nobody testifies its death.
     pub fn kill_osd(&self, osd: u32) -> Result<(), BenchError> {
-        let name = format!("osd.{osd}");
-        let handle = self.daemons().into_iter().find(|daemon| daemon.name == name).and_then(|daemon| daemon.open());
-        handle.ok_or_else(|| BenchError::Wrong(format!("{name} does not run")))?.kill();
-        Ok(())
+        self.process(&format!("osd.{osd}")).map(|process| process.kill())
     }
 
     pub fn start_osd(&self, osd: u32) -> Result<(), BenchError> {

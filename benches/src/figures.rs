@@ -65,6 +65,14 @@ pub enum Subject {
     ApiShowSlow,
     ApiCreate,
     ApiMemory,
+    CodedIopsWrite,
+    CodedWallWrite,
+    CodedSpeedWrite,
+    CodedRead,
+    CodedReadDegraded,
+    CodedSpace,
+    CodedDestage,
+    CodedEncode,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -164,6 +172,18 @@ impl Subject {
             Subject::ApiShowSlow => at_most("GET a volume, 4 clients: p99", "ms", Slowed, 3.0),
             Subject::ApiCreate => target("POST a volume, 4 clients, until available", "1/s", More, Slowed, 500.0, None),
             Subject::ApiMemory => at_most("memory of an API instance, at most", "MiB", Count, 60.0),
+            Subject::CodedIopsWrite => target("coded: 4k write QD32", "IOPS", More, Clock, 24_000.0, Some(16_000.0)),
+            Subject::CodedWallWrite => target("coded: 4k write QD1, wall", "us", Less, Clock, 90.0, Some(150.0)),
+            Subject::CodedSpeedWrite => target("coded: 1M write QD8", "MB/s", More, Clock, 950.0, Some(800.0)),
+            Subject::CodedRead => target("coded: 4k read QD32 / of 3 copies", "%", More, Clock, 90.0, Some(70.0)),
+            Subject::CodedReadDegraded => {
+                target("coded: the same without a shard / with", "%", More, Clock, 50.0, Some(35.0))
+            }
+            Subject::CodedSpace => {
+                target("coded: space of cold data, 1.5 is none lost", "x", Less, Count, 1.53, Some(1.6))
+            }
+            Subject::CodedDestage => at_most("coded: cpu per MiB of scattered blocks destaged", "ms", Count, 1.5),
+            Subject::CodedEncode => target("coded: encoding", "GB/s", More, Slowed, 5.0, None),
             Subject::EagerClient => at_most("client's p99 beside eager-zeroing / without", "x", Count, 1.5),
             Subject::EagerSpeed => {
                 Target { better: More, ..at_most("speed of eager-zeroing / of 1M write QD8", "%", Count, 70.0) }

@@ -3,7 +3,7 @@
 //! - [`jobs`] and [`measure`] have the jobs, [`ceph`] puts another system beside them, [`accept`] has the acceptance measurements.
 //! - [`scaling`], [`size`] and [`store_core`] say how cost grows with a cluster; [`layers`] measures snapshots and clones; [`smoke`] is the short run for CI.
 //! - [`api`] measures requests to the volume API, [`scale`] the metadata service of a simulated cluster of 10,000 OSDs.
-//! - [`tls`] measures what TLS on the data path costs.
+//! - [`tls`] measures what TLS on the data path costs, [`coded`] erasure-coded pools, [`attachments`] what guests see of failures and of QoS.
 //! - [`failures`] measures what failures cost on several hosts.
 //! - [`figures`] says what is wanted of each figure, and judges.
 //! - [`load`] makes the load over the library, [`contents`] knows what a volume should hold; [`load_command`] does so on others' clusters.
@@ -14,8 +14,10 @@
 mod accept;
 mod accounting;
 mod api;
+mod attachments;
 mod ceph;
 mod cluster;
+mod coded;
 mod contents;
 mod disks;
 mod error;
@@ -141,6 +143,8 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
             take("layers", layers::run(sandbox, &settings, &layers::Shape::whole(&settings, &args))?)
         }
         Command::Tls { rounds } => take("tls", tls::run(sandbox, &settings, rounds as usize)?),
+        Command::Coded { ec } => take("coded", coded::run(sandbox, &settings, ec)?),
+        Command::Attachments { rounds } => take("attachments", attachments::run(sandbox, &settings, rounds as usize)?),
         Command::Api => take("api", api::run(sandbox, &settings, &api::Shape::whole(&settings))?),
         Command::Scale { hosts, volumes } => report["scale"] = scale::run(hosts, volumes)?,
         Command::Store(args) => take("store", store_core::run(&args.into())?),

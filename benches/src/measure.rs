@@ -21,7 +21,7 @@ pub const RAW_UNUSED: u64 = 1 << 20;
 const MIB: u32 = 1 << 20;
 
 /// After load, until what it leaves behind is done: a checkpoint some five seconds later (`osd/core/src/housekeeping.rs`), and discards.
-const CALM: Duration = Duration::from_secs(8);
+pub const CALM: Duration = Duration::from_secs(8);
 
 /// What is measured: a block size, a direction and a depth.
 #[derive(Clone, Copy, Debug)]
@@ -37,14 +37,13 @@ const fn kind(name: &'static str, is_write: bool, request_bytes: u32, depth: usi
     Kind { name, is_write, request_bytes, depth, random: request_bytes == BLOCK_BYTES }
 }
 
-pub const KINDS: [Kind; 6] = [
-    kind("4k write QD1", true, BLOCK_BYTES, 1),
-    kind("4k write QD32", true, BLOCK_BYTES, 32),
-    kind("4k read QD1", false, BLOCK_BYTES, 1),
-    kind("4k read QD32", false, BLOCK_BYTES, 32),
-    kind("1M write QD8", true, MIB, 8),
-    kind("1M read QD8", false, MIB, 8),
-];
+pub const WRITE_QD1: Kind = kind("4k write QD1", true, BLOCK_BYTES, 1);
+pub const WRITE_QD32: Kind = kind("4k write QD32", true, BLOCK_BYTES, 32);
+pub const READ_QD1: Kind = kind("4k read QD1", false, BLOCK_BYTES, 1);
+pub const READ_QD32: Kind = kind("4k read QD32", false, BLOCK_BYTES, 32);
+pub const WRITE_1M: Kind = kind("1M write QD8", true, MIB, 8);
+pub const READ_1M: Kind = kind("1M read QD8", false, MIB, 8);
+pub const KINDS: [Kind; 6] = [WRITE_QD1, WRITE_QD32, READ_QD1, READ_QD32, WRITE_1M, READ_1M];
 
 /// On the raw device only: what a durable write costs there.
 pub const DURABLE: Kind = kind("4k write QD1 + fdatasync", true, BLOCK_BYTES, 1);

@@ -40,9 +40,13 @@ impl Handle {
 
     /// Kills it and waits until it is gone; it may be gone already.
     pub fn kill(&self) {
-        // Only a process that has ended can't be signalled, and then all is well.
-        let _ = pidfd_send_signal(&self.pidfd, Signal::KILL);
+        self.signal(Signal::KILL);
         self.wait(Duration::from_secs(10));
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        // Only a process that has ended can't be signalled, and then all is well.
+        let _ = pidfd_send_signal(&self.pidfd, signal);
     }
 
     /// Whether it ended in time.

@@ -2,6 +2,7 @@
 
 use crate::disks::Medium;
 use crate::layers::Part;
+use ashlar_types::erasure::Code;
 use ashlar_types::parse_size;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
@@ -96,6 +97,17 @@ pub enum Command {
     /// The jobs through the library without and with TLS on the data path, on one cluster
     Tls {
         /// Each job is measured so often, in turns
+        #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
+        rounds: u32,
+    },
+    /// An erasure-coded pool beside one of three copies: the jobs, reads without a shard, destaging and space
+    Coded {
+        #[arg(long, value_name = "K+M", default_value = "2+1")]
+        ec: Code,
+    },
+    /// The pauses that QEMU sees when daemons go, and how well limits and shares hold; needs qemu-io and fio
+    Attachments {
+        /// Each failure happens so often
         #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
         rounds: u32,
     },

@@ -1,0 +1,131 @@
+//! An erasure-coded pool beside a replicated one on disks of the same kind: the jobs, reads without a shard, destaging and space.
+
+use crate::accept::Verdict;
+use crate::accounting::{Snapshot, Usage};
+use crate::cluster::Cluster;
+use crate::disks::Disks;
+use crate::error::BenchError;
+use crate::figures::{Figure, Subject};
+use crate::library::Library;
+use crate::measure::{self, COPIES, Kind, RAW_UNUSED, READ_1M, READ_QD1, READ_QD32, WRITE_1M, WRITE_QD1, WRITE_QD32};
+use crate::progress;
+use crate::report::{Row, table};
+use crate::sandbox::Sandbox;
+use crate::settings::Settings;
+use ashlar_osd_core::erasure::Codec;
+use ashlar_types::erasure::Code;
+use ashlar_types::{BLOCK_BYTES, OsdId};
+use serde_json::json;
+use std::hint::black_box;
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(600);
+/// Between two looks at the overlay, and as long as the OSDs take to tell of it.
+const LOOK: Duration = Duration::from_secs(1);
+/// Reads first, while all data is in stripes.
+const JOBS: [Kind; 6] = [READ_QD1, READ_QD32, READ_1M, WRITE_1M, WRITE_QD1, WRITE_QD32];
+const MIB: f64 = (1 << 20) as f64;
+
+pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict, BenchError> {
+    let keep = sandbox.len();
+    let time = Duration::from_secs(settings.seconds);
+    let (cluster, mut library) = filled(sandbox, settings, None)?;
+    let replicated = jobs(&cluster, &mut library, time, "3 copies")?;
+    library.detach()?;
+    cluster.down()?;
+    sandbox.clean_to(keep);
+
+    let (cluster, mut library) = filled(sandbox, settings, Some(code))?;
+    let coded = jobs(&cluster, &mut library, time, &code.to_string())?;
+    let (destaged, destaging) = destage(&cluster)?;
+    // What destaging has replaced is free at the next checkpoint.
+    std::thread::sleep(measure::CALM);
+    let space = taken(&cluster)? / settings.volume_bytes as f64;
+    let degraded = read_degraded(&cluster, &mut library, time)?;
+    library.detach()?;
+    cluster.down()?;
+
+    let [_, read, _, write_1m, write_qd1, write_qd32] = &coded[..] else { unreachable!("one for each of JOBS") };
+    let figures = vec![
+        Figure::new(Subject::CodedIopsWrite, write_qd32.iops, write_qd32.disturbance()),
+        Figure::new(Subject::CodedWallWrite, write_qd1.wall_us(), write_qd1.disturbance()),
+        Figure::new(Subject::CodedSpeedWrite, write_1m.mb_per_s, write_1m.disturbance()),
+        Figure::new(Subject::CodedRead, 100.0 * read.iops / replicated[1].iops, read.disturbance()),
+        Figure::new(Subject::CodedReadDegraded, 100.0 * degraded.iops / read.iops, degraded.disturbance()),
+        Figure::new(Subject::CodedSpace, space / (f64::from(code.shards()) / f64::from(code.data())) * 1.5, 0.0),
+        Figure::new(Subject::CodedDestage, destaging.osds * 1e3 / (destaged / MIB), destaging.others_cores),
+        Figure::new(Subject::CodedEncode, encode_rate(code) / 1e9, 0.0),
+    ];
+    let rows: Vec<Row> = replicated.into_iter().chain(coded).chain([degraded]).collect();
+    print!("{}", table(&rows));
+    println!("{:.0} MiB were destaged in {:.0} s", destaged / MIB, destaging.seconds);
+    Ok(Verdict { bars: Vec::new(), figures, details: json!({ "rows": rows, "destaging": destaging }) })
+}
+
+fn filled(sandbox: &Sandbox, settings: &Settings, code: Option<Code>) -> Result<(Cluster, Library), BenchError> {
+    let osds = code.map_or(COPIES, |code| code.shards().into());
+    let disks = Disks::make(sandbox, settings.medium, &settings.file_parent, osds, settings.osd_bytes, RAW_UNUSED)?;
+    let options: Vec<String> = code.map(|code| format!("--ec={code}")).into_iter().collect();
+    println!("\n== {osds} OSDs on {} {}", disks.description, options.concat());
+    let cluster = Cluster::up_with(sandbox, &settings.ashlar, &disks, &options)?;
+    let mut library = measure::make_volume(&cluster, "bench", settings.volume_bytes)?;
+    measure::fill(&mut library, false)?;
+    Ok((cluster, library))
+}
+
+fn jobs(cluster: &Cluster, library: &mut Library, time: Duration, pool: &str) -> Result<Vec<Row>, BenchError> {
+    JOBS.iter().map(|kind| job(cluster, library, kind, time, pool)).collect()
+}
+
+fn job(cluster: &Cluster, library: &mut Library, kind: &Kind, time: Duration, pool: &str) -> Result<Row, BenchError> {
+    let name = format!("{}, {pool}", kind.name);
+    progress::say(&name);
+    let job = kind.job(library.blocks(), time, false);
+    measure::library_row(cluster, library, &name, job)
+}
+
+/// Waits until the overlay is empty. Gives how many bytes it had, and what that took.
+fn destage(cluster: &Cluster) -> Result<(f64, Usage), BenchError> {
+    progress::say("destaging");
+    let overlay = || cluster.ashlar(&["status"]).map(|status| status["overlay"]["bytes"].as_f64().unwrap_or(f64::NAN));
+    std::thread::sleep(LOOK);
+    let (bytes, before, begin) = (overlay()?, Snapshot::take(Some(cluster)), Instant::now());
+    while overlay()? != 0.0 {
+        if begin.elapsed() > PATIENCE {
+            return Err(BenchError::Late { what: "destaging".to_owned(), waited: PATIENCE });
+        }
+        std::thread::sleep(LOOK);
+    }
+    Ok((bytes, before.until(&Snapshot::take(Some(cluster)), 0.0)))
+}
+
+/// Bytes of all disks that hold data or its index.
+fn taken(cluster: &Cluster) -> Result<f64, BenchError> {
+    let status = cluster.ashlar(&["status"])?;
+    let spaces = status["osds"].as_array().into_iter().flatten().map(|osd| &osd["space"]);
+    Ok(spaces.flat_map(|space| [&space["data"], &space["index"]]).map(|part| part.as_f64().unwrap_or(f64::NAN)).sum())
+}
+
+fn read_degraded(cluster: &Cluster, library: &mut Library, time: Duration) -> Result<Row, BenchError> {
+    let osd = cluster.osds().next().map(OsdId).ok_or_else(|| BenchError::Wrong("there is no OSD".to_owned()))?;
+    cluster.kill_osd(osd.0)?;
+    library.watcher().wait_for(&format!("going on without {osd}"), PATIENCE, |view| {
+        view.pgs.values().all(|pg| pg.primary.is_some_and(|primary| primary != osd))
+    })?;
+    // New primaries look at all their chunks first.
+    library.run(READ_QD32.job(library.blocks(), LOOK, false))?;
+    job(cluster, library, &READ_QD32, time, "a shard lost")
+}
+
+/// Bytes of data a second, of rows that lie in the processor's cache.
+fn encode_rate(code: Code) -> f64 {
+    const ROWS: u32 = 200_000;
+    let (codec, block) = (Codec::new(code), BLOCK_BYTES as usize);
+    let data: Vec<u8> = (0..block * usize::from(code.data())).map(|at| (at % 251) as u8).collect();
+    let mut parity = vec![0; block * usize::from(code.parity())];
+    let (data, mut parity): (Vec<&[u8]>, Vec<&mut [u8]>) =
+        (data.chunks(block).collect(), parity.chunks_mut(block).collect());
+    let begin = Instant::now();
+    (0..ROWS).for_each(|_| codec.encode(black_box(&data), black_box(&mut parity)));
+    f64::from(ROWS) * (data.len() * block) as f64 / begin.elapsed().as_secs_f64()
+}
