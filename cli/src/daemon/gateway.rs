@@ -2,6 +2,7 @@
 //! connection asks for its volume anew, so what exists may change.
 
 mod exports;
+mod fd_store;
 mod parcel;
 pub mod restart;
 
@@ -53,9 +54,10 @@ pub fn run(args: &DaemonArgs, take_over: &TakeOverArgs) -> Result<Output, CliErr
         let inherited = take_over.take_over.then(|| Parcel::unpack(std::io::stdin())).transpose();
         let inherited =
             inherited.map_err(|source| CliError::System { what: "cannot take connections over", source })?;
+        let kept = fd_store::take();
         // It is not wound up before a restart: that would wait for every thread.
         let runtime = runtime(threads())?;
-        match runtime.block_on(serve(args, config, inherited))? {
+        match runtime.block_on(serve(args, config, inherited, kept))? {
             Some(parcel) => Err(restart::execute(args, &parcel)),
             None => Ok(()),
         }
@@ -93,6 +95,7 @@ async fn serve(
     args: &DaemonArgs,
     config: GatewayConfig,
     inherited: Option<Parcel>,
+    kept: fd_store::Kept,
 ) -> Result<Option<Parcel>, CliError> {
     let tls = load_tls(&config)?;
     let control = Control::of_daemon(&config.mds, config.credentials.as_deref(), Role::Gateway, Some(&config.name))?;
@@ -130,8 +133,8 @@ async fn serve(
         adopting = Some((asker, tokio::spawn(restart::adopt(server.clone(), volumes, granted, resuming, began))));
         listeners = nbd.listeners.into_iter();
     }
-    let on_tcp = Listen { tls: tls.clone(), inherited: listeners.next() };
-    let on_unix = Listen { tls: tls.filter(|_| config.is_tls_on_socket()), inherited: listeners.next() };
+    let on_tcp = Listen { tls: tls.clone(), inherited: listeners.next().or(kept.tcp) };
+    let on_unix = Listen { tls: tls.filter(|_| config.is_tls_on_socket()), inherited: listeners.next().or(kept.unix) };
     let daemon = |what| move |source: std::io::Error| CliError::Daemon { what, source: source.into() };
     let address =
         server.listen_tcp(config.nbd_listen, on_tcp).await.map_err(daemon("cannot listen for NBD on nbd_listen"))?;
@@ -182,6 +185,7 @@ async fn serve(
     // Last, since `up` takes it for a sign that the gateway is up: by then the cluster knows its addresses.
     // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
     server.listen_unix(&config.nbd_socket, on_unix).await.map_err(daemon("cannot listen for NBD on nbd_socket"))?;
+    fd_store::keep(server.listeners());
     tracing::info!(gateway = %config.name, %boot, %address, socket = %config.nbd_socket.display(), "serving");
     let asked_to_restart = async {
         if let Some((asker, adopting)) = adopting

@@ -1,13 +1,18 @@
 //! Attachments outlive the gateway's process: a restart or an upgrade in place, a stop, a crash.
 
-use crate::support::cluster::{binary, signal};
+use crate::support::cluster::{Daemons, binary, signal};
 use crate::support::nbd::{CMD_WRITE, Nbd};
 use crate::support::tools::{Stop, wait_until};
 use crate::support::{Cluster, missing};
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, IoSliceMut, Read, Write};
+use std::mem::MaybeUninit;
+use std::net::TcpStream;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -95,7 +100,7 @@ pub fn stop_gateway(cluster: &Cluster, how: Signal) {
     let lock = rustix::process::Flock::from(rustix::process::FlockType::WriteLock);
     until("its lock is free", || rustix::process::fcntl_getlk(&pid_file, &lock).expect("a file").is_none());
     let socket = cluster.dir().join("gateway/nbd.sock");
-    until("its sockets are closed", || std::os::unix::net::UnixStream::connect(&socket).is_err());
+    until("its sockets are closed", || UnixStream::connect(&socket).is_err());
 }
 
 #[test]
@@ -156,4 +161,58 @@ fn qemu_sees_only_a_pause_when_its_gateway_is_killed_stopped_or_restarted_under_
     });
     drop(commands);
     assert!(qemu.wait().expect("ours").success());
+}
+
+/// The next message to a service manager, with its descriptors.
+fn notification(manager: &UnixDatagram) -> (String, Vec<OwnedFd>) {
+    let (mut text, mut space) = ([0; 256], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(4))]);
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let received = recvmsg(manager, &mut [IoSliceMut::new(&mut text)], &mut control, RecvFlags::CMSG_CLOEXEC);
+    let mut descriptors = Vec::new();
+    for message in control.drain() {
+        if let RecvAncillaryMessage::ScmRights(some) = message {
+            descriptors.extend(some);
+        }
+    }
+    (String::from_utf8_lossy(&text[..received.expect("the gateway speaks").bytes]).into_owned(), descriptors)
+}
+
+#[test]
+fn clients_that_come_after_a_crash_wait_at_the_sockets_that_the_service_manager_keeps() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let (volume, folder) = (cluster.volume("v", "64MiB"), cluster.dir());
+    stop_gateway(&cluster, Signal::TERM);
+    let manager = UnixDatagram::bind(folder.join("notify")).expect("a free name");
+    manager.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    let gateway = |script: &str| {
+        let mut command = Command::new("sh");
+        command.args(["-c", script, "sh"]).arg(binary()).arg("gateway").env("NOTIFY_SOCKET", folder.join("notify"));
+        command.arg("--config").arg(folder.join("gateway/config.toml"));
+        command.arg("--pid-file").arg(folder.join("run/gateway.pid"));
+        command
+    };
+    let mut daemons = Daemons::default();
+    daemons.start("gateway", &mut gateway(r#"exec "$@" 2>/dev/null"#));
+    assert_eq!(notification(&manager).0, "FDSTOREREMOVE=1\nFDNAME=nbd");
+    let [tcp, unix] = [(); 2].map(|()| {
+        let (text, mut descriptors) = notification(&manager);
+        assert_eq!((text.as_str(), descriptors.len()), ("FDSTORE=1\nFDNAME=nbd", 1));
+        descriptors.remove(0)
+    });
+    Nbd::connect(&volume.address, "v").expect("served").write(0, &[7; 4096]).expect("connected").expect("written");
+
+    daemons.kill("gateway");
+    let by_tcp = TcpStream::connect(&volume.address).expect("it is not refused");
+    let by_unix = UnixStream::connect(folder.join("gateway/nbd.sock")).expect("it is not refused");
+    by_tcp.set_read_timeout(Some(PATIENCE)).and(by_unix.set_read_timeout(Some(PATIENCE))).expect("sockets");
+    let mut next = gateway(r#"LISTEN_PID=$$ LISTEN_FDS=2 exec "$@" 3<&0 4<&1 </dev/null >/dev/null 2>&1"#);
+    let mut next = next.stdin(unix).stdout(tcp).spawn().expect("it runs");
+    for mut waiting in [Box::new(by_tcp) as Box<dyn Read>, Box::new(by_unix)] {
+        let mut greeting = [0; 8];
+        waiting.read_exact(&mut greeting).expect("the next process speaks");
+        assert_eq!(&greeting, b"NBDMAGIC");
+    }
+    let read = Nbd::connect(&volume.address, "v").expect("served").read(0, 4096);
+    assert_eq!(read.expect("connected").expect("read"), [7; 4096]);
+    next.kill().and_then(|()| next.wait()).expect("our own child");
 }

@@ -85,6 +85,12 @@ impl Server {
         self.shared.add_listener(Listener { socket, accepting, file: Some(path.to_owned()) });
         Ok(())
     }
+
+    /// Copies of the listening sockets, for whoever keeps them for a successor.
+    pub fn listeners(&self) -> io::Result<Vec<OwnedFd>> {
+        let listeners = self.shared.listeners.lock().expect("nobody panics with it");
+        listeners.iter().map(|listener| listener.socket.try_clone()).collect()
+    }
 }
 
 impl Shared {
