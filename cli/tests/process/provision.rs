@@ -1,6 +1,7 @@
 //! When volumes get their space, what pools may promise, and where space is said to be.
 
 use crate::support::Cluster;
+use crate::support::cluster::{raw_bytes, usual_osds};
 use crate::support::nbd::{CMD_TRIM, ENOSPC, Nbd};
 use crate::support::tools::wait_until;
 use serde_json::Value;
@@ -31,7 +32,7 @@ fn a_lazy_volume_finds_its_space_on_disks_that_others_have_filled() {
     assert!(text.contains("all of it reserved"), "{text}");
     let shown = cluster.json(&["volume", "show", "lazy"]);
     assert_eq!((&shown["provision"], &shown["state"]), (&"lazy".into(), &"available".into()));
-    assert!(shown["space"]["reserved"].as_u64() >= Some(3 * 64 * MIB), "{shown}");
+    assert!(shown["space"]["reserved"].as_u64() >= Some(raw_bytes(64 * MIB)), "{shown}");
     let thin = cluster.volume("thin", "1GiB");
     let mut nbd = Nbd::connect(&thin.address, "thin").expect("served");
     assert_eq!(write(&mut nbd, 0, 1024 * MIB, 1), Err(ENOSPC));
@@ -59,11 +60,11 @@ fn a_volume_is_made_lazy_and_thin_again_while_it_is_written() {
     assert_eq!(write(&mut nbd, 0, 16 * MIB, 1), Ok(()));
     assert_eq!(cluster.json(&["volume", "set", "v", "--provision", "lazy"])["provision"], "lazy");
     assert_eq!(write(&mut nbd, 0, 32 * MIB, 2), Ok(()));
-    wait_for(&cluster, "32 MiB are filled", "v", |space| space["live"] == 3 * 32 * MIB);
+    wait_for(&cluster, "32 MiB are filled", "v", |space| space["live"] == raw_bytes(32 * MIB));
     let left = space(&cluster, "v")["reserved"].as_u64().expect("a number");
-    assert!((3 * 32 * MIB..3 * 33 * MIB).contains(&left), "{left}");
+    assert!((raw_bytes(32 * MIB)..raw_bytes(32 * MIB) + u64::from(usual_osds()) * MIB).contains(&left), "{left}");
     cluster.ok(&["volume", "extend", "v", "--size", "128MiB"]);
-    wait_for(&cluster, "more is reserved", "v", |space| space["reserved"].as_u64() > Some(3 * 95 * MIB));
+    wait_for(&cluster, "more is reserved", "v", |space| space["reserved"].as_u64() > Some(raw_bytes(95 * MIB)));
     cluster.kill_everything();
     cluster.up_again(&[]);
     assert_eq!(cluster.json(&["volume", "show", "v"])["provision"], "lazy");
@@ -174,7 +175,7 @@ fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
         cluster.ok(&["volume", "import", image, name, "--size", "8MiB", "--provision", how]);
         assert_eq!(provision(name), how);
     }
-    wait_for(&cluster, "not all is written", "j", |space| space["live"].as_u64() == Some(3 * 8 * MIB));
+    wait_for(&cluster, "not all is written", "j", |space| space["live"].as_u64() == Some(raw_bytes(8 * MIB)));
     let line = cluster.fails(&["volume", "import", image, "k", "--size", "1GiB", "--provision", "lazy"]);
     assert!(line.contains("no room to reserve for volume k"), "{line}");
     assert!(cluster.fails(&["volume", "show", "k"]).contains("does not exist"), "nothing is left of it");
@@ -209,9 +210,13 @@ fn what_is_used_is_told_to_the_block_and_comes_back_to_the_block() {
     cluster.ok(&["snapshot", "create", "v@one"]);
     assert_eq!(write(&mut nbd, 4 * MIB, 8 * MIB, 2), Ok(()));
     assert_eq!(write(&mut nbd, 4 * MIB, 8 * MIB, 3), Ok(()), "over what is live");
-    wait_for(&cluster, "live and snapshots", "v", |s| s["live"] == 12 * MIB && s["snapshots"] == 30 * MIB);
+    wait_for(&cluster, "live and snapshots", "v", |s| {
+        s["live"] == raw_bytes(4 * MIB) && s["snapshots"] == raw_bytes(10 * MIB)
+    });
     cluster.ok(&["volume", "clone", "v@one", "c"]);
-    wait_for(&cluster, "shared", "v", |s| s["shared"] == 30 * MIB && s["snapshots"] == 0 && s["live"] == 12 * MIB);
+    wait_for(&cluster, "shared", "v", |s| {
+        s["shared"] == raw_bytes(10 * MIB) && s["snapshots"] == 0 && s["live"] == raw_bytes(4 * MIB)
+    });
     assert_eq!(space(&cluster, "c")["live"], 0);
     let pool = cluster.json(&["pool", "show", "default"])["space"].clone();
     let parts = ["live", "snapshots", "shared", "garbage"].map(|part| pool[part].as_u64().expect("a number"));

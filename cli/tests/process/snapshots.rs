@@ -1,7 +1,7 @@
 //! Snapshots through the programs that people use: what they hold, reverting, deleting, and what goes wrong.
 
 use crate::support::Cluster;
-use crate::support::cluster::Export;
+use crate::support::cluster::{Export, raw_bytes};
 use crate::support::nbd::{CMD_WRITE_ZEROES, EPERM, Nbd};
 use crate::support::tools::wait_until;
 use std::time::Duration;
@@ -140,7 +140,7 @@ fn deleting_with_snapshots_gives_all_space_back() {
     assert!(line.contains("has 3 snapshots") && line.contains("--snapshots"), "{line}");
     wait_until("the space is used", Duration::from_secs(20), || {
         let used = cluster.used_bytes();
-        if used >= before + 3 * 3 * 16 * MIB { Ok(()) } else { Err(format!("{used} bytes, {before} before")) }
+        if used >= before + raw_bytes(3 * 16 * MIB) { Ok(()) } else { Err(format!("{used} bytes, {before} before")) }
     });
     cluster.ok(&["volume", "delete", "v", "--snapshots"]);
     wait_until("the volume is gone", Duration::from_secs(20), || {

@@ -1,6 +1,7 @@
 //! Volumes that wipe as they free, through the programs that people use, and then looking for what was written on the disks themselves.
 
 use crate::support::Cluster;
+use crate::support::cluster::raw_bytes;
 use crate::support::nbd::{CMD_TRIM, Nbd};
 use crate::support::tools::wait_until;
 use crate::wipes::{MIB, secret, secrets_on_disks};
@@ -12,6 +13,11 @@ fn write(nbd: &mut Nbd, from: u64, to: u64, bytes: &[u8]) {
         nbd.write(at, bytes).expect("connected").expect("written");
     }
     nbd.flush().expect("connected").expect("flushed");
+}
+
+/// How many blocks of all disks hold so many bytes of the secret. The parity of blocks that are all the same is that block too.
+fn copies_of(bytes: u64) -> u64 {
+    raw_bytes(bytes) / 4096
 }
 
 fn wait_until_left(cluster: &Cluster, blocks: u64) {
@@ -36,15 +42,15 @@ fn what_a_volume_overwrites_discards_and_deletes_is_gone_from_all_disks_soon() {
     let export = cluster.attach(&["v"]);
     let mut nbd = Nbd::connect(&export.address, "v").expect("served");
     write(&mut nbd, 0, 8 * MIB, &secret(MIB));
-    assert_eq!(secrets_on_disks(&cluster), 3 * 8 * 256);
+    assert_eq!(secrets_on_disks(&cluster), copies_of(8 * MIB));
     cluster.ok(&["snapshot", "create", "v@s"]);
     // Of the first half the snapshot has the only copy now; then it is deleted.
     write(&mut nbd, 0, 4 * MIB, &vec![7; MIB as usize]);
     cluster.ok(&["snapshot", "delete", "v@s"]);
-    wait_until_left(&cluster, 3 * 4 * 256);
+    wait_until_left(&cluster, copies_of(4 * MIB));
     nbd.send(CMD_TRIM, 0, 4 * MIB, 2 << 20, &[]).expect("connected");
     assert_eq!(nbd.receive().expect("answered").1, 0);
-    wait_until_left(&cluster, 3 * 2 * 256);
+    wait_until_left(&cluster, copies_of(2 * MIB));
     wait_until_wiped(&cluster);
     let shown = cluster.ok(&["volume", "show", "v"]);
     assert!(shown.contains("wipe freed  on; nothing waits to be overwritten"), "{shown}");
@@ -70,7 +76,7 @@ fn an_osd_that_was_away_and_all_that_were_killed_wipe_what_they_find() {
     // Earlier versions from before go too.
     let said = cluster.ok(&["volume", "set", "v", "--wipe-freed", "on"]);
     assert!(said.contains("what it frees is overwritten"), "{said}");
-    wait_until_left(&cluster, 3 * 3 * 256);
+    wait_until_left(&cluster, copies_of(3 * MIB));
     cluster.ok(&["osd", "kill", "3"]);
     wait_until("it is known to be down", Duration::from_secs(30), || {
         let osds = cluster.status()["osds"].clone();
