@@ -14,6 +14,7 @@ mod down;
 mod error;
 mod health;
 mod host_folder;
+mod iscsi_only;
 mod keyring;
 mod layout;
 mod master_key;

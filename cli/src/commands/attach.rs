@@ -40,6 +40,9 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
     if args.gateway.is_some() && !is_ours {
         super::gateway::check_registered(control, &gateway).await?;
     }
+    if args.shared && args.name.snapshot.is_none() {
+        iscsi::check_open_to_others(control, &args.name.volume, &gateway).await?;
+    }
     let request = request(&args, gateway)?;
     let reply = match (mode(&args), &args.name.snapshot) {
         // Who has it alone from now on finds no target that others have left.

@@ -1,6 +1,7 @@
 //! `ashlar gateway`: ties the NBD server to the volume library, and starts the iSCSI one (iscsi.rs). Exports are the volumes attached to this gateway's name; each
 //! connection asks for its volume anew, so what exists may change.
 
+mod clearances;
 mod exports;
 mod fd_store;
 mod parcel;
@@ -20,6 +21,7 @@ use ashlar_trust::Role;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::{BootId, Level};
 use ashlar_wire_control::ControlClient;
+use clearances::Clearances;
 use exports::Volumes;
 use parcel::Parcel;
 use restart::Door;
@@ -116,7 +118,8 @@ async fn serve(
         ..defaults
     };
     let clients = super::clients::Clients::default();
-    let volumes = Volumes { gateway: gateway.clone(), clients: clients.clone() };
+    let clearances = Clearances::new(control.clone(), config.name.clone());
+    let volumes = Volumes { gateway: gateway.clone(), clients: clients.clone(), clearances: clearances.clone() };
     let server = Server::new(Arc::new(volumes.clone()), limits);
     let mut vhost = super::vhost::Sockets::new(
         gateway.clone(),
@@ -201,6 +204,7 @@ async fn serve(
         () = clients.work(&control, &config.name) => None,
         () = heartbeats(&config, &control) => None,
         wish = asked_to_restart => Some(wish),
+        () = clearances.follow(config.iscsi.is_some()) => None,
         ended = &mut ended => ended.map(|()| None)?,
     };
     drop(door);

@@ -36,6 +36,7 @@ mod lifecycle;
 mod mds_members;
 mod migrations;
 mod modes;
+mod nbd_beside_iscsi;
 mod nbd_exports;
 mod nbd_hostile;
 mod nbd_restart;

@@ -213,9 +213,12 @@ async fn a_host_that_lets_go_is_fenced_unless_another_one_would_get_errors_over_
     assert_eq!((generation(&cloud), targets(&cloud)[0].tenure), (1, 0));
     cloud.expect_of_service(200, MEMBER, &format!("DELETE {one}"), Value::Null).await;
     assert_eq!((generation(&cloud), targets(&cloud)[0].tenure), (2, 1));
-    attach(&cloud, &volume, &json!({"host": "four"})).await;
+    let (four, _) = attach(&cloud, &volume, &json!({"host": "four"})).await;
     cloud.expect_of_service(200, MEMBER, &format!("DELETE {two}"), Value::Null).await;
-    assert_eq!((generation(&cloud), let_in(&cloud)), (2, vec![vec!["iqn.2026-12.example:three".to_owned()]]));
+    assert_eq!(generation(&cloud), 2);
+    assert_eq!(let_in(&cloud), [["iqn.2026-12.example:three", "NBD"]]);
+    cloud.expect_of_service(200, MEMBER, &format!("DELETE {four}"), Value::Null).await;
+    assert_eq!(let_in(&cloud), [["iqn.2026-12.example:three"]]);
 }
 
 #[tokio::test]

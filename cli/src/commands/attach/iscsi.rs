@@ -7,13 +7,14 @@ use crate::commands::barrier;
 use crate::control::Control;
 use crate::documents::{self, Kept};
 use crate::error::CliError;
+use crate::iscsi_only;
 use crate::output::Output;
 use ashlar_types::control::{AttachmentInfo, ControlRequest, VolumeInfo};
 use ashlar_types::iscsi::{
     GATEWAYS, IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, RESERVATIONS, TARGETS, gateways_for, target_name,
 };
 use ashlar_types::records::RecordsChange;
-use ashlar_types::{ClusterId, VolumeId};
+use ashlar_types::{ClusterId, Name, VolumeId};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -40,6 +41,14 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     let served = present.as_ref().and_then(|kept| volume.attachments.iter().find(|a| is_its(&kept.value, a)));
     // One that differs in what it allows isn't the same attachment: the metadata service says why not.
     let shares = args.shared && served.is_some_and(|served| served.shared && served.read_only == args.read_only);
+    let is_joined = |a: &AttachmentInfo| a.name.snapshot.is_none() && a.gateway == gateway && a.shared && args.shared;
+    if served.is_none() && !iscsi_only::lets_anybody_in(&entry) && volume.attachments.iter().any(is_joined) {
+        let what = format!(
+            "{} is attached to {gateway} over NBD, whose clients --initiator and --chap would shut out; detach it there first",
+            args.name
+        );
+        return Err(CliError::Conflict { what });
+    }
     let (change, target) = match present {
         Some(_) if shares && !args.limit.is_empty() => {
             let what = format!(
@@ -68,6 +77,17 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     documents::change(control.client(), change).await?;
     barrier::wait_until_passed(control, &args.name, volume.id, "attached").await?;
     Ok(describe(&volume, &target, &known, &entry, args.read_only))
+}
+
+/// Who shares a volume at the gateway that has it gets the same attachment.
+pub async fn check_open_to_others(control: &Control, name: &Name, gateway: &str) -> Result<(), CliError> {
+    let (cluster, volume) = (control.view().await?.cluster, control.volume(name.clone()).await?);
+    if iscsi_only::ask(control.client(), cluster, volume.first_id, gateway).await? {
+        let what =
+            format!("{name} is attached to {gateway} over iSCSI, for certain initiators only; detach it there first");
+        return Err(CliError::Conflict { what });
+    }
+    Ok(())
 }
 
 /// Whoever had an entry of this name gets the new one.

@@ -1,5 +1,6 @@
 //! The volumes attached to this gateway, as NBD sees them: under which names, for whom, and what it may ask beside their blocks.
 
+use super::clearances::{Clearance, Clearances};
 use crate::clients::Who;
 use crate::daemon::clients::Clients;
 use ashlar_client::{Gateway, OpenError, OpenVolume};
@@ -22,6 +23,7 @@ const SNAPSHOTS_PATIENCE: Duration = Duration::from_secs(5);
 pub struct Volumes {
     pub gateway: Gateway,
     pub clients: Clients,
+    pub clearances: Clearances,
 }
 
 impl Exports for Volumes {
@@ -29,6 +31,9 @@ impl Exports for Volumes {
         Box::pin(async {
             let mut attachments = self.gateway.list().await.map_err(unavailable)?;
             attachments.retain(|attachment| peer.is_allowed(&attachment.terms.policy.allow));
+            let barred = self.clearances.barred().await?;
+            attachments
+                .retain(|attachment| attachment.name.snapshot.is_some() || !barred.contains(&attachment.first_id));
             let describe = |attachment: &AttachmentInfo| match (&attachment.name.snapshot, attachment.read_only) {
                 (Some(_), _) => "snapshot, read-only".to_owned(),
                 (None, true) => "volume, read-only".to_owned(),
@@ -51,21 +56,22 @@ impl Exports for Volumes {
                 }
                 None => self.gateway.open(name).await.map_err(|error| refusal(&error))?,
             };
-            self.export(volume, peer)
+            self.export(volume, peer).await
         })
     }
 }
 
 impl Volumes {
-    pub fn export(&self, volume: Arc<OpenVolume>, peer: &Peer) -> Result<Arc<dyn Export>, Refusal> {
+    pub async fn export(&self, volume: Arc<OpenVolume>, peer: &Peer) -> Result<Arc<dyn Export>, Refusal> {
         if !peer.is_allowed(&volume.policy().allow) {
             tracing::info!(volume = %volume.name(), %peer, "an NBD client is not on the access list");
             return Err(Refusal::Forbidden(format!("{peer} is not on the access list of {}", volume.name())));
         }
+        let clearance = self.clearances.get(&self.gateway, &volume).await?;
         let (export, tls) = (volume.name().to_string(), peer.tls.is_some());
         let device =
             self.clients.metered(Who { export, protocol: "nbd".into(), peer: peer.to_string(), tls }, volume.clone());
-        Ok(Arc::new(Served { gateway: self.gateway.clone(), volume, device, peer: peer.clone() }))
+        Ok(Arc::new(Served { gateway: self.gateway.clone(), volume, device, peer: peer.clone(), clearance }))
     }
 
     /// `NUMBER` or `NUMBER@SNAPSHOT`.
@@ -86,6 +92,7 @@ struct Served {
     /// The same, behind this connection's meter.
     device: Arc<dyn BlockDevice>,
     peer: Peer,
+    clearance: Option<Clearance>,
 }
 
 impl Export for Served {
@@ -135,8 +142,18 @@ impl Export for Served {
 
     fn revoked(&self) -> Later<'_, ()> {
         Box::pin(async {
-            // It fails only without the volume, which is in `self`.
-            let _ = self.volume.terms().wait_for(|terms| !self.peer.is_allowed(&terms.policy.allow)).await;
+            let mut terms = self.volume.terms();
+            let withdrawn = async {
+                match &self.clearance {
+                    Some(clearance) => clearance.withdrawn().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                // It fails only without the volume, which is in `self`.
+                _ = terms.wait_for(|terms| !self.peer.is_allowed(&terms.policy.allow)) => {}
+                () = withdrawn => {}
+            }
         })
     }
 }

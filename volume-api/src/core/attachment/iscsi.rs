@@ -9,6 +9,10 @@ use ashlar_types::iscsi::{
     IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, PATHS, RESERVATIONS, gateways_for, is_name, target_name,
 };
 
+/// Among a target's initiators while a host has its volume over NBD; without it the gateway serves the volume over iSCSI alone. Nobody can log
+/// in by it: initiators' names are taken in small letters (RFC 7143, 4.2.7.2).
+pub const NBD_HOSTS: &str = "NBD";
+
 impl Document for IscsiTarget {
     const KIND: &'static str = "iscsi-target";
     const NAME: &'static str = "iSCSI target";
@@ -62,9 +66,7 @@ pub(super) fn let_in(
         initiators: Vec::new(),
     });
     // Over NBD a host reaches one gateway, so that no other may take the volume from there.
-    let is_bound = state
-        .of_parent::<Attachment>(&attachment.volume_id)
-        .any(|other| other.id != attachment.id && other.address.is_some() && other.target.is_none());
+    let is_bound = has_others_over_nbd(state, attachment);
     // Those that it has stay: hosts are logged in there.
     if target.gateways.len() < PATHS && !is_bound {
         let known: Vec<IscsiGateway> = state.all::<IscsiGateway>().map(|gateway| (**gateway).clone()).collect();
@@ -74,21 +76,36 @@ pub(super) fn let_in(
         let login = secret.map(|secret| IscsiLogin { user: initiator.clone(), secret: secret.to_owned() });
         target.initiators.push(IscsiInitiator { name: Some(initiator), login, mutual: None });
     }
+    set_nbd_hosts(&mut target, is_bound);
     draft.put(&target);
     name
 }
 
-/// For a host that attaches over NBD: the volume stays where it is.
+fn has_others_over_nbd(state: &State, attachment: &Attachment) -> bool {
+    let mut all = state.of_parent::<Attachment>(&attachment.volume_id);
+    all.any(|other| other.id != attachment.id && other.address.is_some() && other.target.is_none())
+}
+
+fn set_nbd_hosts(target: &mut IscsiTarget, has_some: bool) {
+    target.initiators.retain(|entry| entry.name.as_deref() != Some(NBD_HOSTS));
+    if has_some {
+        target.initiators.push(IscsiInitiator { name: Some(NBD_HOSTS.to_owned()), login: None, mutual: None });
+    }
+}
+
+/// For a host that attaches over NBD: the volume stays where it is, and is served so.
 pub(super) fn bind(draft: &mut Draft<'_>, cluster: ClusterId, served: &AttachmentInfo) {
     let target = draft.after::<IscsiTarget>(&target_name(cluster, served.first_id));
-    if let Some(target) = target.filter(|target| target.gateways.len() > 1) {
-        draft.put(&IscsiTarget { gateways: vec![target.gateways[0].clone()], ..(*target).clone() });
+    if let Some(mut target) = target.as_deref().cloned() {
+        target.gateways.truncate(1);
+        set_nbd_hosts(&mut target, true);
+        draft.put(&target);
     }
 }
 
 /// The host has let go, or lost the volume. Its initiator stays if another attachment is of the same host.
 pub(super) fn leave_target(draft: &mut Draft<'_>, attachment: &Attachment) {
-    let Some(name) = &attachment.target else { return };
+    let Some(name) = &attachment.target else { return leave_nbd(draft, attachment) };
     let state = draft.state();
     let others = || state.of_parent::<Attachment>(&attachment.volume_id).filter(|other| other.id != attachment.id);
     let left: Vec<String> =
@@ -99,12 +116,26 @@ pub(super) fn leave_target(draft: &mut Draft<'_>, attachment: &Attachment) {
     if let Some(target) = state.get::<IscsiTarget>(name) {
         let mut target = (**target).clone();
         let before = target.initiators.len();
-        target.initiators.retain(|entry| entry.name.as_ref().is_none_or(|name| left.contains(name)));
+        target
+            .initiators
+            .retain(|entry| entry.name.as_ref().is_none_or(|name| name == NBD_HOSTS || left.contains(name)));
         // Clients over NBD would get errors. Beside them a host that has let go is kept out only when the gateway looks next.
-        let has_others_over_nbd = others().any(|other| other.address.is_some() && other.target.is_none());
-        if target.initiators.len() < before && !has_others_over_nbd {
+        if target.initiators.len() < before && !has_others_over_nbd(state, attachment) {
             draft.command(open_anew(&mut target));
         }
+        draft.put(&target);
+    }
+}
+
+/// After the last host over NBD, the volume is for its initiators alone again.
+fn leave_nbd(draft: &mut Draft<'_>, attachment: &Attachment) {
+    let state = draft.state();
+    if attachment.address.is_none() || has_others_over_nbd(state, attachment) {
+        return;
+    }
+    let name = state.of_parent::<Attachment>(&attachment.volume_id).find_map(|other| other.target.as_ref());
+    if let Some(mut target) = name.and_then(|name| draft.after::<IscsiTarget>(name)).as_deref().cloned() {
+        set_nbd_hosts(&mut target, false);
         draft.put(&target);
     }
 }

@@ -8,7 +8,7 @@
 mod iscsi;
 mod legacy;
 
-pub use iscsi::{initiator, is_let_in};
+pub use iscsi::{NBD_HOSTS, initiator, is_let_in};
 pub use legacy::{
     Use, attach, begin_detaching, detach, hand_over, initialize, reserve, roll_detaching, terminate, unreserve,
 };

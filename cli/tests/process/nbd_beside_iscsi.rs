@@ -1,0 +1,109 @@
+//! NBD is no way around the names and secrets that a volume's iSCSI target asks for.
+
+use crate::support::nbd::{Nbd, greet, read_option_reply, send_option};
+use crate::support::tools::wait_until;
+use crate::support::{Cluster, rest::Project};
+use serde_json::{Value, json};
+use std::net::TcpStream;
+use std::time::Duration;
+
+const HOST: &str = "iqn.2026-12.example:host";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn is_kept_out(address: &str, export: &str) -> Result<(), String> {
+    match Nbd::connect(address, export).map_err(|error| error.to_string()) {
+        Err(refusal) if refusal.contains("0x80000002") && refusal.contains("certain initiators") => Ok(()),
+        other => Err(format!("{other:?}")),
+    }
+}
+
+fn assert_kept_out(address: &str, export: &str) {
+    wait_until("it is not refused for its target", PATIENCE, || {
+        // A gateway that is slow to hear from the metadata service may refuse for that reason first.
+        is_kept_out(address, export).inspect_err(|outcome| assert!(!outcome.starts_with("Ok"), "{export} is served"))
+    });
+}
+
+/// By `NBD_OPT_LIST`.
+fn listed(address: &str) -> Vec<String> {
+    let mut stream = TcpStream::connect(address).expect("listens");
+    greet(&mut stream).and_then(|()| send_option(&mut stream, 3, &[])).expect("an NBD server");
+    let next = || {
+        let (reply, data) = read_option_reply(&mut stream).expect("an answer");
+        (reply == 2).then(|| String::from_utf8_lossy(&data[4..][..usize::from(data[3])]).into_owned())
+    };
+    std::iter::from_fn(next).collect()
+}
+
+#[test]
+fn a_target_that_asks_for_a_name_or_a_secret_keeps_nbd_clients_out() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let attach = |name: &str, options: &[&str]| {
+        cluster.ok(&[&["volume", "attach", name, "--iscsi", "--shared"][..], options].concat());
+    };
+    for name in ["plain", "free", "named", "secret"] {
+        cluster.ok(&["volume", "create", name, "--size", "8MiB"]);
+    }
+    let address = cluster.attach(&["plain", "--shared"]).address;
+    attach("free", &[]);
+    attach("named", &["--initiator", HOST]);
+    attach("secret", &["--chap", "me"]);
+    for name in ["named", "secret", &format!("id:{}", cluster.json(&["volume", "show", "secret"])["id"])] {
+        assert_kept_out(&address, name);
+    }
+    assert_eq!(listed(&address), ["plain", "free"]);
+
+    // Neither command makes an attachment that some of its clients can't use.
+    assert!(cluster.fails(&["volume", "attach", "named", "--shared"]).contains("certain initiators"));
+    let refusal = cluster.fails(&["volume", "attach", "plain", "--iscsi", "--shared", "--chap", "me"]);
+    assert!(refusal.contains("detach it there first"), "{refusal}");
+
+    let mut nbd = Nbd::connect(&address, "free").expect("anybody may use it");
+    nbd.write(0, &[1; 512]).expect("connected").expect("written");
+    attach("free", &["--chap", "me"]);
+    assert_eq!(nbd.receive().expect_err("closed").kind(), std::io::ErrorKind::UnexpectedEof);
+    assert_kept_out(&address, "free");
+
+    cluster.attach(&["free", "--force"]);
+    assert_eq!(Nbd::connect(&address, "free").expect("served").read(0, 512).expect("connected"), Ok(vec![1; 512]));
+}
+
+/// With the volume API, and its administrator.
+pub fn cloud(options: &[&str]) -> (Cluster, Project) {
+    let cluster = Cluster::nothing();
+    cluster.keep_ports();
+    let up = cluster.up_again(&[&["--osds", "1"], options].concat());
+    let url = up["api"].as_str().expect("a URL");
+    let admin = Project::open(&cluster, vec![url.trim_start_matches("http://").trim_end_matches("/v3").to_owned()]);
+    (cluster, admin)
+}
+
+/// Its id.
+pub fn available_volume(admin: &Project) -> String {
+    let made = admin.expect(0, "POST /v3/volumes", &json!({"volume": {"size": 1}}));
+    let id = made["volume"]["id"].as_str().expect("an id");
+    wait_until("it is not available", PATIENCE, || {
+        let shown = admin.expect(0, &format!("GET /v3/volumes/{id}"), &Value::Null);
+        (shown["volume"]["status"] == "available").then_some(()).ok_or(shown.to_string())
+    });
+    id.to_owned()
+}
+
+#[test]
+fn a_volume_of_the_api_is_open_over_nbd_only_while_a_host_has_it_so() {
+    let (_cluster, admin) = cloud(&[]);
+    let volume = available_volume(&admin);
+    let act = |action: &str, connector: &Value| {
+        admin.expect(0, &format!("POST /v3/volumes/{volume}/action"), &json!({action: {"connector": connector}}))
+    };
+    let (over_iscsi, over_nbd) = (json!({"host": "one", "initiator": HOST}), json!({"host": "two"}));
+    assert_eq!(act("os-initialize_connection", &over_iscsi)["connection_info"]["driver_volume_type"], "iscsi");
+    let told = act("os-initialize_connection", &over_nbd);
+    let uri = told["connection_info"]["data"]["uri"].as_str().expect("a URI");
+    let (address, export) = uri.trim_start_matches("nbd://").split_once('/').expect("an export");
+    let mut nbd = Nbd::connect(address, export).expect("served");
+    nbd.write(0, &[1; 512]).expect("connected").expect("written");
+    act("os-terminate_connection", &over_nbd);
+    assert_eq!(nbd.receive().expect_err("closed").kind(), std::io::ErrorKind::UnexpectedEof);
+    assert_kept_out(address, export);
+}
