@@ -3,10 +3,12 @@
 mod view;
 
 use super::{Body, Call, NoContent};
-use crate::core::attachment::{self, Attachment, NewAttachment};
-use crate::core::{Draft, Fault, Microversion, State, Volume, listing};
+use crate::core::attachment::{self, Attachment, NewAttachment, Unit};
+use crate::core::{Draft, Fault, Microversion, State, Volume, listing, volume};
 use crate::service::random_secret;
-use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
+use ashlar_types::Name;
+use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest, VolumeInfo};
+use ashlar_wire_control::ControlClientError;
 use axum::Json;
 use axum::extract::Path;
 use serde::Deserialize;
@@ -113,8 +115,8 @@ async fn create(call: Call, Body(body): Body<Create>) -> Result<Json<WrappedAtta
         is_read_only: body.mode == Some(Mode::Ro),
     };
     let id = Uuid::new_v4();
-    let made = call.change(|draft| attachment::create(draft, &call.caller, &call.api.gateway, id, &new)).await?;
-    answer(&call, made.value).await
+    let create = |draft: &mut Draft<'_>| attachment::create(draft, &call.caller, &call.api.gateway, id, &new);
+    answer(&call, connect(&call, &new.volume_id, new.connector.as_ref(), create).await?).await
 }
 
 #[derive(Debug, Deserialize, ToSchema)]
@@ -142,18 +144,43 @@ async fn update(
     call.since(27)?;
     call.caller.must_be_member("volume:attachment_update")?;
     let connector = &body.attachment.connector;
-    let made = call.change(|draft| attachment::update(draft, &call.caller, &call.api.gateway, &id, connector)).await?;
-    answer(&call, made.value).await
+    let volume_id = call.read(|state| Ok(attachment::visible(state, &call.caller, &id)?.volume_id.clone())).await?;
+    let update = |draft: &mut Draft<'_>| attachment::update(draft, &call.caller, &call.api.gateway, &id, connector);
+    answer(&call, connect(&call, &volume_id, Some(connector), update).await?).await
 }
 
 async fn answer(call: &Call, attachment: Attachment) -> Result<Json<WrappedAttachment>, Fault> {
-    let attachment = with_way(call, attachment).await?;
     let view = call.read(|state| Ok(AttachmentView::new(&attachment, Some(state))));
     Ok(Json(WrappedAttachment { attachment: view.await? }))
 }
 
+/// Makes the change by which a host gets a volume, and opens its way there.
+pub(super) async fn connect(
+    call: &Call,
+    volume_id: &str,
+    connector: Option<&Value>,
+    mut make: impl FnMut(&mut Draft<'_>) -> Result<Attachment, Fault>,
+) -> Result<Attachment, Fault> {
+    let (mut unit, mut secret) = (None, None);
+    if connector.is_some_and(|connector| connector["initiator"].is_string()) {
+        let name = |state: &State| Ok(volume::visible(state, &call.caller, volume_id)?.cluster_name.clone());
+        // Where the cluster has no such volume, the change says why better.
+        if let Some(shown) = shown(call, call.read(name).await?).await? {
+            unit =
+                Some(Unit { cluster: call.api.service.cluster_id().await?, volume: shown.first_id, name: shown.name });
+            secret = call.api.iscsi_chap.then(random_secret).transpose()?;
+        }
+    }
+    let made = call.change(|draft| {
+        let made = make(draft)?;
+        let Some(unit) = &unit else { return Ok(made) };
+        Ok(attachment::let_in_at_once(draft, made, unit, &call.api.gateway, secret.as_deref()))
+    });
+    with_way(call, made.await?.value).await
+}
+
 /// The host that asks how to connect needs the answer at once.
-pub(super) async fn with_way(call: &Call, attachment: Attachment) -> Result<Attachment, Fault> {
+async fn with_way(call: &Call, attachment: Attachment) -> Result<Attachment, Fault> {
     let is_open = |state: &State| Ok(attachment.connector.is_none() || attachment::is_let_in(state, &attachment));
     if call.read(is_open).await? {
         return Ok(attachment);
@@ -169,16 +196,21 @@ pub(super) async fn with_way(call: &Call, attachment: Attachment) -> Result<Atta
 /// The volume as a gateway has it. Another one than it was given to may have taken it.
 async fn served(call: &Call, volume_id: &str) -> Result<AttachmentInfo, Fault> {
     let name = call.read(|state| Ok(state.find::<Volume>(volume_id)?.cluster_name.clone())).await?;
-    let reply = call.api.service.cluster().request(ControlRequest::VolumeShow { name }).await;
-    let reply = reply.map_err(|error| Fault::unavailable(format!("The storage cluster gives no answer: {error}")))?;
-    let ControlReply::Volume(volume) = reply else {
-        unreachable!("the control client gives each request its own kind of answer")
-    };
-    let served = volume.attachments.into_iter().filter(|a| a.name.snapshot.is_none() && !a.nbd_address.is_empty());
+    let attachments = shown(call, name).await?.map(|volume| volume.attachments).unwrap_or_default();
+    let served = attachments.into_iter().filter(|a| a.name.snapshot.is_none() && !a.nbd_address.is_empty());
     let gateway = &call.api.gateway;
     served
         .max_by_key(|attachment| attachment.gateway == *gateway)
         .ok_or_else(|| Fault::unavailable(format!("The gateway {gateway} does not serve volumes now. Try again.")))
+}
+
+async fn shown(call: &Call, name: Name) -> Result<Option<VolumeInfo>, Fault> {
+    match call.api.service.cluster().request(ControlRequest::VolumeShow { name }).await {
+        Ok(ControlReply::Volume(volume)) => Ok(Some(volume)),
+        Ok(_) => unreachable!("the control client gives each request its own kind of answer"),
+        Err(ControlClientError::Refused(_)) => Ok(None),
+        Err(error) => Err(Fault::unavailable(format!("The storage cluster gives no answer: {error}"))),
+    }
 }
 
 /// Ends it; the answer has those that the volume still has.

@@ -192,6 +192,24 @@ async fn hosts_with_an_initiator_attach_over_iscsi_and_nobody_else_may() {
     assert_eq!(let_in(&cloud).len(), 0);
 }
 
+#[tokio::test]
+async fn a_gateway_never_has_a_volume_of_an_initiator_without_its_target() {
+    let cloud = Cloud::new();
+    open_portal(&cloud, GATEWAY, "10.0.0.1:3260");
+    let volume = volume(&cloud).await;
+    let changed_at = |prefix: String| match cloud.cluster.ask(ControlRequest::RecordsOf { prefix, after: None }) {
+        Ok(ControlReply::Records(page)) => page.records[0].revision,
+        other => panic!("{other:?}"),
+    };
+    // The volume's status changes as the host connects, and not afterwards.
+    let is_one_change = || changed_at(TARGETS.into()) == changed_at(format!("volume/{volume}"));
+    let (path, _) = attach(&cloud, &volume, &connector("one")).await;
+    assert!(is_one_change());
+    cloud.expect(200, MEMBER, &format!("PUT {path}"), json!({"attachment": {"connector": connector("two")}})).await;
+    assert!(is_one_change());
+    assert_eq!(let_in(&cloud), [["iqn.2026-12.example:two"]]);
+}
+
 /// Which generation of the volume's attachment the gateway has when it asks.
 fn generation(cloud: &Cloud) -> u64 {
     let name = DiskName::from(targets(cloud).remove(0).volume_name);

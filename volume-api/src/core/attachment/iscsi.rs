@@ -1,13 +1,13 @@
 //! Hosts that attach over iSCSI: those whose connector names an initiator, where the gateway has a portal for them. The volume is a target for the
 //! initiators of its attachments, and for nobody else; the target goes with the last of them.
 
-use super::Attachment;
+use super::{Attachment, is_connected};
 use crate::core::{Document, Draft, State};
-use ashlar_types::ClusterId;
 use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::iscsi::{
     IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, PATHS, RESERVATIONS, gateways_for, is_name, target_name,
 };
+use ashlar_types::{ClusterId, Name, VolumeId};
 
 /// Among a target's initiators while a host has its volume over NBD; without it the gateway serves the volume over iSCSI alone. Nobody can log
 /// in by it: initiators' names are taken in small letters (RFC 7143, 4.2.7.2).
@@ -41,27 +41,59 @@ pub fn is_let_in(state: &State, attachment: &Attachment) -> bool {
     target.zip(initiator(attachment)).is_some_and(|(target, initiator)| target.entry(&initiator).is_some())
 }
 
-pub(super) fn has_portal(state: &State, gateway: &str) -> bool {
+pub fn has_portal(state: &State, gateway: &str) -> bool {
     state.get::<IscsiGateway>(gateway).is_some_and(|gateway| !gateway.address.is_empty())
 }
 
-/// Returns the target's name. `secret`: by which a host that is new to it proves who it is, if it has to.
+/// A volume as the cluster knows it.
+#[derive(Clone, Debug)]
+pub struct Unit {
+    pub cluster: ClusterId,
+    /// Its first id.
+    pub volume: VolumeId,
+    pub name: Name,
+}
+
+/// For the change by which a host has connected, and `gateway` may have got the volume: one that a gateway has without a target is open to
+/// everybody over NBD, however soon a second change would make the target.
+pub fn let_in_at_once(
+    draft: &mut Draft<'_>,
+    attachment: Attachment,
+    unit: &Unit,
+    gateway: &str,
+    secret: Option<&str>,
+) -> Attachment {
+    let (state, name) = (draft.state(), target_name(unit.cluster, unit.volume));
+    let gateway = match is_connected(state, &attachment.volume_id, None) {
+        // The target may have gone just now, with the host whose place this one takes.
+        true => state.get::<IscsiTarget>(&name).and_then(|old| old.gateways.first()).map(String::as_str),
+        false => Some(gateway),
+    };
+    let gateway = gateway.filter(|gateway| has_portal(state, gateway) && draft.after::<IscsiTarget>(&name).is_none());
+    let Some((gateway, initiator)) = gateway.zip(initiator(&attachment)) else { return attachment };
+    let target = let_in(draft, &attachment, initiator, unit, gateway, secret);
+    let attachment = Attachment { address: None, target: Some(target), ..attachment };
+    draft.put(&attachment);
+    attachment
+}
+
+/// Returns the target's name. `gateway` has the volume. `secret`: by which a host that is new to it proves who it is, if it has to.
 pub(super) fn let_in(
     draft: &mut Draft<'_>,
     attachment: &Attachment,
     initiator: String,
-    cluster: ClusterId,
-    served: &AttachmentInfo,
+    unit: &Unit,
+    gateway: &str,
     secret: Option<&str>,
 ) -> String {
     let state = draft.state();
-    let name = target_name(cluster, served.first_id);
-    let present = state.get::<IscsiTarget>(&name).map(|target| (**target).clone());
+    let name = target_name(unit.cluster, unit.volume);
+    let present = draft.after::<IscsiTarget>(&name).as_deref().cloned();
     let mut target = present.unwrap_or_else(|| IscsiTarget {
         name: name.clone(),
-        volume: served.first_id,
-        volume_name: served.name.volume.clone(),
-        gateways: vec![served.gateway.clone()],
+        volume: unit.volume,
+        volume_name: unit.name.clone(),
+        gateways: vec![gateway.to_owned()],
         tenure: 0,
         initiators: Vec::new(),
     });
@@ -70,7 +102,7 @@ pub(super) fn let_in(
     // Those that it has stay: hosts are logged in there.
     if target.gateways.len() < PATHS && !is_bound {
         let known: Vec<IscsiGateway> = state.all::<IscsiGateway>().map(|gateway| (**gateway).clone()).collect();
-        target.gateways = gateways_for(served.first_id, target.gateways.first().unwrap_or(&served.gateway), &known);
+        target.gateways = gateways_for(unit.volume, target.gateways.first().map_or(gateway, String::as_str), &known);
     }
     if target.entry(&initiator).is_none() {
         let login = secret.map(|secret| IscsiLogin { user: initiator.clone(), secret: secret.to_owned() });

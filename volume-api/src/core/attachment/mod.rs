@@ -8,7 +8,7 @@
 mod iscsi;
 mod legacy;
 
-pub use iscsi::{NBD_HOSTS, initiator, is_let_in};
+pub use iscsi::{NBD_HOSTS, Unit, has_portal, initiator, is_let_in, let_in_at_once};
 pub use legacy::{
     Use, attach, begin_detaching, detach, hand_over, initialize, reserve, roll_detaching, terminate, unreserve,
 };
@@ -293,7 +293,10 @@ pub fn open_way(
     let attachment = draft.find::<Attachment>(id)?;
     let initiator = initiator(attachment).filter(|_| iscsi::has_portal(draft.state(), &served.gateway));
     let (address, target) = match initiator {
-        Some(initiator) => (None, Some(iscsi::let_in(draft, attachment, initiator, cluster, served, secret))),
+        Some(initiator) => {
+            let unit = Unit { cluster, volume: served.first_id, name: served.name.volume.clone() };
+            (None, Some(iscsi::let_in(draft, attachment, initiator, &unit, &served.gateway, secret)))
+        }
         None => {
             // It may have had one over iSCSI, which the gateway serves no longer.
             iscsi::leave_target(draft, attachment);

@@ -2,7 +2,7 @@
 
 use crate::core::attachment::{self, Use};
 use crate::core::{Draft, Fault, Volume, connection};
-use crate::http::attachments::with_way;
+use crate::http::attachments::connect;
 use crate::http::{Call, NoContent};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -105,8 +105,8 @@ pub(super) async fn initialize(call: &Call, id: &str, body: Connection) -> Resul
     call.caller.must_be_member("volume_extension:volume_actions:initialize_connection")?;
     let new = Uuid::new_v4();
     let (caller, gateway) = (&call.caller, call.api.gateway.as_str());
-    let made = call.change(|draft| attachment::initialize(draft, caller, gateway, id, new, &body.connector));
-    let attachment = with_way(call, made.await?.value).await?;
+    let initialize = |draft: &mut Draft<'_>| attachment::initialize(draft, caller, gateway, id, new, &body.connector);
+    let attachment = connect(call, id, Some(&body.connector), initialize).await?;
     let info = call.read(|state| Ok(connection::info(state, &attachment))).await?;
     let (driver, data) = info.ok_or_else(|| Fault::unavailable("No gateway serves the volume now. Try again."))?;
     Ok(Json(json!({ "connection_info": { "driver_volume_type": driver, "data": data } })).into_response())
