@@ -8,7 +8,7 @@ use crate::down;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::up::host_name;
-use crate::{master_key, openrc};
+use crate::{master_key, nbd_probe, openrc};
 use ashlar_trust::Role;
 use ashlar_types::ClusterId;
 use ashlar_volume_api::core::Fault;
@@ -17,7 +17,7 @@ use ashlar_volume_api::glance::{GlanceOptions, Images};
 use ashlar_volume_api::http::{Api, Authenticate, ServeLimits, app, identity_routes, key_manager_routes, serve, whole};
 use ashlar_volume_api::keystone::{Keystone, KeystoneOptions};
 use ashlar_volume_api::nova::{Nova, NovaOptions};
-use ashlar_volume_api::service::{Identity, Parts, Service};
+use ashlar_volume_api::service::{Identity, NbdProbe, Parts, ProbeFuture, Service};
 use rustix::thread::disable_transparent_huge_pages;
 use std::path::Path;
 use std::sync::Arc;
@@ -31,6 +31,17 @@ const _: () =
 
 /// Between two tries to reach the metadata service at the start.
 const PAUSE: Duration = Duration::from_millis(200);
+/// A host waits for its answer meanwhile.
+const PROBE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Asks a gateway what an NBD client would.
+struct AsClient;
+
+impl NbdProbe for AsClient {
+    fn requires_tls<'a>(&'a self, address: &'a str) -> ProbeFuture<'a> {
+        Box::pin(nbd_probe::requires_tls(address, PROBE_PATIENCE))
+    }
+}
 
 pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
     // Else each corner of its memory that an instance touches counts as 2 MiB. Where the kernel can't, it works as well.
@@ -58,6 +69,7 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
         repository: config.repository()?,
         images: images(&config)?,
         nova: nova(&config)?,
+        nbd_probe: Some(Arc::new(AsClient)),
         master_key: master_key(config.master_key_file.as_deref())?,
         place: Some(format!("{}/{}", host_name(), config.listen)),
         ..Parts::default()

@@ -1,9 +1,10 @@
 //! What an export offers beside its blocks, and to whom: ids, changes since snapshots, resizing, access lists, TLS.
 
+use crate::nbd_beside_iscsi::{available_volume, cloud};
 use crate::support::nbd::{EINVAL, EPERM, Nbd};
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, missing, run, run_ok};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::process::Command;
 use std::time::Duration;
 
@@ -136,4 +137,17 @@ fn with_tls_only_clients_with_a_certificate_are_served_and_only_their_own_volume
         run_ok(Command::new("python3").args(["-c", include_str!("nbd_tls.py"), host, port, folder])).trim(),
         "as required"
     );
+}
+
+#[test]
+fn the_volume_api_tells_a_host_that_its_gateway_requires_tls() {
+    let (_cluster, admin) = cloud(&["--nbd-tls"]);
+    let request = format!("POST /v3/volumes/{}/action", available_volume(&admin));
+    let body = json!({"os-initialize_connection": {"connector": {"host": "one"}}});
+    // Again, if the gateway was too slow to answer.
+    wait_until("it says plain text", Duration::from_secs(60), || {
+        let data = admin.expect(0, &request, &body)["connection_info"]["data"].take();
+        let is_told = data["tls"] == true && data["uri"].as_str().is_some_and(|uri| uri.starts_with("nbds://"));
+        is_told.then_some(()).ok_or(data.to_string())
+    });
 }

@@ -10,7 +10,7 @@ pub fn info(state: &State, attachment: &Attachment) -> Option<(&'static str, Map
     let volume = state.get::<Volume>(&attachment.volume_id)?;
     let (driver, mut data) = match &attachment.target {
         Some(target) => ("iscsi", iscsi(state, attachment, target)?),
-        None => ("nbd", nbd(attachment.address.as_deref()?, volume)?),
+        None => ("nbd", nbd(attachment.address.as_deref()?, attachment.is_tls, volume)?),
     };
     let common = json!({
         "volume_id": volume.id,
@@ -27,15 +27,16 @@ pub fn info(state: &State, attachment: &Attachment) -> Option<(&'static str, Map
     }
 }
 
-/// What libvirt's network disks take as they are: name, hosts, ports.
-fn nbd(address: &str, volume: &Volume) -> Option<Value> {
+/// What libvirt's network disks take as they are: name, hosts, ports, tls.
+fn nbd(address: &str, is_tls: bool, volume: &Volume) -> Option<Value> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Some(json!({
         "name": volume.cluster_name.as_str(),
         "hosts": [host],
         "ports": [port],
-        "uri": format!("nbd://{address}/{}", volume.cluster_name),
+        "tls": is_tls,
+        "uri": format!("{}://{address}/{}", if is_tls { "nbds" } else { "nbd" }, volume.cluster_name),
     }))
 }
 

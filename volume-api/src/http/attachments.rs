@@ -189,7 +189,11 @@ async fn with_way(call: &Call, attachment: Attachment) -> Result<Attachment, Fau
     let service = &call.api.service;
     let cluster = service.cluster_id().await?;
     let secret = call.api.iscsi_chap.then(random_secret).transpose()?;
-    let open = |draft: &mut Draft<'_>| attachment::open_way(draft, &attachment.id, cluster, &served, secret.as_deref());
+    let is_over_nbd = call.look(|state| attachment::initiator_at(state, &attachment, &served.gateway).is_none());
+    let is_tls = is_over_nbd && service.requires_nbd_tls(&served.nbd_address).await;
+    let open = |draft: &mut Draft<'_>| {
+        attachment::open_way(draft, &attachment.id, cluster, &served, secret.as_deref(), is_tls)
+    };
     Ok(call.change(open).await?.value)
 }
 

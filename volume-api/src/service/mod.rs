@@ -18,7 +18,7 @@ mod work;
 
 pub(crate) use change::Instance;
 pub use change::{ChangeError, Changed};
-pub use cluster::{Cluster, ClusterFuture};
+pub use cluster::{Cluster, ClusterFuture, NbdProbe, ProbeFuture};
 pub use disks::{DiskFuture, Disks};
 pub use identity::{Identity, Proof, Wanted, new_id};
 pub use keys::{random_key, random_secret};
@@ -54,6 +54,8 @@ pub struct Parts {
     pub images: Option<Images>,
     /// Which is told of the volumes of its servers.
     pub nova: Option<Nova>,
+    /// Without it, no gateway is known to require TLS.
+    pub nbd_probe: Option<Arc<dyn NbdProbe>>,
     /// By which the keys of encrypted volumes are sealed.
     pub master_key: Option<MasterKey>,
     /// Where it serves, `HOST/ADDRESS:PORT`. Who served there before has ended: what he has left is taken over at once.
@@ -69,6 +71,7 @@ pub struct Service {
     repository: Option<Repository>,
     images: Option<Images>,
     nova: Option<Nova>,
+    nbd_probe: Option<Arc<dyn NbdProbe>>,
     master_key: Option<MasterKey>,
     /// Of this process.
     instance: Uuid,
@@ -105,13 +108,14 @@ impl Service {
     }
 
     pub fn with(cluster: Arc<dyn Cluster>, parts: Parts) -> Arc<Service> {
-        let Parts { pace, disks, repository, images, nova, master_key, place } = parts;
+        let Parts { pace, disks, repository, images, nova, nbd_probe, master_key, place } = parts;
         Arc::new(Service {
             cluster,
             disks,
             repository,
             images,
             nova,
+            nbd_probe,
             master_key,
             instance: Uuid::new_v4(),
             place,
@@ -138,6 +142,13 @@ impl Service {
         match self.cluster.request(nothing_new).await.map_err(|error| unreachable(&error))? {
             ControlReply::View(view) => Ok(view.cluster),
             _ => unreachable!("the control client gives each request its own kind of answer"),
+        }
+    }
+
+    pub async fn requires_nbd_tls(&self, address: &str) -> bool {
+        match &self.nbd_probe {
+            Some(probe) => probe.requires_tls(address).await,
+            None => false,
         }
     }
 

@@ -35,13 +35,18 @@ pub fn initiator(attachment: &Attachment) -> Option<String> {
     is_name(&name).then_some(name)
 }
 
+/// The same at a gateway, which may have no portal.
+pub fn initiator_at(state: &State, attachment: &Attachment, gateway: &str) -> Option<String> {
+    initiator(attachment).filter(|_| has_portal(state, gateway))
+}
+
 /// Whether the host may log in already.
 pub fn is_let_in(state: &State, attachment: &Attachment) -> bool {
     let target = attachment.target.as_ref().and_then(|name| state.get::<IscsiTarget>(name));
     target.zip(initiator(attachment)).is_some_and(|(target, initiator)| target.entry(&initiator).is_some())
 }
 
-pub fn has_portal(state: &State, gateway: &str) -> bool {
+fn has_portal(state: &State, gateway: &str) -> bool {
     state.get::<IscsiGateway>(gateway).is_some_and(|gateway| !gateway.address.is_empty())
 }
 

@@ -78,6 +78,7 @@ pub fn initialize(
         connector: Some(connector.clone()),
         host_name: None,
         address: None,
+        is_tls: false,
         target: None,
         attached_at: None,
         created_at: draft.now(),
@@ -146,6 +147,7 @@ pub fn attach(draft: &mut Draft<'_>, caller: &Caller, id: &str, attachment: Uuid
         mountpoint: Some(by.mountpoint.clone()),
         connector: connected.and_then(|a| a.connector.clone()),
         address: connected.and_then(|a| a.address.clone()),
+        is_tls: connected.is_some_and(|a| a.is_tls),
         target: connected.and_then(|a| a.target.clone()),
         attached_at: Some(draft.now()),
         created_at: connected.map_or(draft.now(), |a| a.created_at),
@@ -205,6 +207,7 @@ pub fn hand_over(draft: &mut Draft<'_>, old: &Volume, new: &Volume, there: InClu
             is_read_only: false,
             connector: connected.and_then(|a| a.connector.clone()),
             address: connected.and_then(|a| a.address.clone()),
+            is_tls: connected.is_some_and(|a| a.is_tls),
             target: connected.and_then(|a| a.target.clone()),
             attached_at: Some(draft.now()),
             ..(**attachment).clone()

@@ -8,7 +8,7 @@
 mod iscsi;
 mod legacy;
 
-pub use iscsi::{NBD_HOSTS, Unit, has_portal, initiator, is_let_in, let_in_at_once};
+pub use iscsi::{NBD_HOSTS, Unit, initiator, initiator_at, is_let_in, let_in_at_once};
 pub use legacy::{
     Use, attach, begin_detaching, detach, hand_over, initialize, reserve, roll_detaching, terminate, unreserve,
 };
@@ -63,6 +63,9 @@ pub struct Attachment {
     pub host_name: Option<String>,
     /// `HOST:PORT` at which the gateway serves it over NBD, where that is how the host connects.
     pub address: Option<String>,
+    /// Whether the gateway required TLS at `address` when the host connected.
+    #[serde(default)]
+    pub is_tls: bool,
     /// The name of the target, where it connects over iSCSI.
     #[serde(default)]
     pub target: Option<String>,
@@ -147,6 +150,7 @@ pub fn create(
         connector: None,
         host_name: None,
         address: None,
+        is_tls: false,
         target: None,
         attached_at: None,
         created_at: draft.now(),
@@ -282,17 +286,17 @@ pub fn complete(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<Atta
 }
 
 /// The host gets its way to the gateway that has the volume: over iSCSI if it has an initiator and the gateway a portal, else over NBD.
-/// `secret`: for CHAP, if hosts are to prove who they are.
+/// `secret`: for CHAP, if hosts are to prove who they are. `is_tls`: whether the gateway requires it of NBD clients.
 pub fn open_way(
     draft: &mut Draft<'_>,
     id: &str,
     cluster: ClusterId,
     served: &AttachmentInfo,
     secret: Option<&str>,
+    is_tls: bool,
 ) -> Result<Attachment, Fault> {
     let attachment = draft.find::<Attachment>(id)?;
-    let initiator = initiator(attachment).filter(|_| iscsi::has_portal(draft.state(), &served.gateway));
-    let (address, target) = match initiator {
+    let (address, target) = match initiator_at(draft.state(), attachment, &served.gateway) {
         Some(initiator) => {
             let unit = Unit { cluster, volume: served.first_id, name: served.name.volume.clone() };
             (None, Some(iscsi::let_in(draft, attachment, initiator, &unit, &served.gateway, secret)))
@@ -304,7 +308,7 @@ pub fn open_way(
             (Some(served.nbd_address.clone()), None)
         }
     };
-    let attachment = Attachment { address, target, ..attachment.clone() };
+    let attachment = Attachment { address, is_tls, target, ..attachment.clone() };
     draft.put(&attachment);
     Ok(attachment)
 }
