@@ -16,9 +16,11 @@ use crate::nbd_probe;
 use crate::output::{Output, note};
 use crate::place::Place;
 use crate::up::nbd_tls;
-use ashlar_types::Name;
-use ashlar_types::control::{AttachMode, AttachmentInfo, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachMode, AttachmentInfo, ControlError, ControlReply, ControlRequest};
 use ashlar_types::export::ExportPolicy;
+use ashlar_types::records::{Condition, RecordsChange};
+use ashlar_types::{Generation, Name};
+use ashlar_wire_control::ControlClientError;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -81,8 +83,7 @@ fn mode(args: &AttachArgs) -> AttachMode {
 async fn alone(control: &Control, name: &Name, attach: ControlRequest) -> Result<ControlReply, CliError> {
     let volume = control.volume(name.clone()).await?;
     let change = forget(control.view().await?.cluster, volume.first_id, attach)?;
-    let (_, reply) = documents::change(control.client(), change).await?;
-    let reply = reply.expect("a change that carries a request has its answer");
+    let reply = carry_out(control, change).await?.expect("a change that carries a request has its answer");
     let is_open = |attachment: &AttachmentInfo| attachment.terms.policy.allow.is_empty();
     let had_list = volume.attachments.iter().any(|old| old.name.snapshot.is_none() && !is_open(old));
     if had_list && matches!(&reply, ControlReply::Attachment(new) if is_open(new)) {
@@ -91,6 +92,27 @@ async fn alone(control: &Control, name: &Name, attach: ControlRequest) -> Result
         ));
     }
     Ok(reply)
+}
+
+/// A takeover for the gateway that has the volume is made twice. That gateway may be restarting in place, and takes one step of the generation
+/// for its own: it would go on with the connections that were to be fenced (docs/decisions/066-restart-in-place.md).
+async fn carry_out(control: &Control, change: RecordsChange) -> Result<Option<ControlReply>, CliError> {
+    use ControlRequest::{Attach, AttachWithPolicy};
+    let (revision, reply) = documents::change(control.client(), change.clone()).await?;
+    let is_forced = matches!(
+        change.command,
+        Some(Attach { mode: AttachMode::Force, .. } | AttachWithPolicy { mode: AttachMode::Force, .. })
+    );
+    let was_in_use = matches!(&reply, Some(ControlReply::Attachment(kept)) if kept.generation > Generation(1));
+    if !(is_forced && was_in_use) {
+        return Ok(reply);
+    }
+    let conditions = change.put.iter().map(|(key, _)| Condition::At { key: key.clone(), revision }).collect();
+    match documents::change(control.client(), RecordsChange { conditions, ..change }).await {
+        // Another gateway has taken the target since, which fences this one as well.
+        Err(CliError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) => Ok(reply),
+        again => Ok(again?.1),
+    }
 }
 
 /// The metadata service says who has the volume. Whether the gateway serves it, the gateway itself is asked, as a client would: one of

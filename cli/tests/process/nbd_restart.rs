@@ -92,6 +92,19 @@ fn clients_stay_connected_while_their_gateway_is_restarted_and_upgraded() {
     assert_eq!(cluster.up_again(&[])["started"], serde_json::json!([]), "and holds the pid file");
 }
 
+/// A successor goes on with its connections if the generation is one further than before its opening.
+#[test]
+fn a_takeover_for_the_same_gateway_can_not_be_taken_for_the_step_of_a_restart() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    cluster.volume("v", "8MiB");
+    let generation = || cluster.json(&["volume", "show", "v"])["attachments"][0]["generation"].as_u64().expect("one");
+    for options in [&[][..], &["--iscsi"]] {
+        let before = generation();
+        cluster.ok(&[&["volume", "attach", "v", "--force"][..], options].concat());
+        assert!(generation() > before + 1, "{options:?}");
+    }
+}
+
 pub fn stop_gateway(cluster: &Cluster, how: Signal) {
     signal(cluster.pid("gateway").expect("runs"), how);
     until("the gateway has ended", || cluster.pid("gateway").is_none());

@@ -1,6 +1,6 @@
 //! `ashlar volume attach --iscsi`: makes a volume a target. The volume's attachment and the target's record change together, so neither is ever there alone.
 
-use super::request;
+use super::{carry_out, request};
 use crate::args::AttachArgs;
 use crate::chap_secret;
 use crate::commands::barrier;
@@ -74,7 +74,7 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
             (RecordsChange { command: Some(request(&args, gateway)?), ..put }, target)
         }
     };
-    documents::change(control.client(), change).await?;
+    carry_out(control, change).await?;
     barrier::wait_until_passed(control, &args.name, volume.id, "attached").await?;
     Ok(describe(&volume, &target, &known, &entry, args.read_only))
 }
