@@ -7,6 +7,8 @@ pub struct ClientLimits {
     pub unanswered_max: usize,
     /// How far the numbers of unanswered parts may lie apart: an OSD keeps that many retry ids of a session at most.
     pub span_max: usize,
+    /// Further parts wait while the unanswered ones ask for so many bytes. Far less than an OSD queues for a connection (docs/protocol.md).
+    pub read_bytes_max: u64,
     /// A part without an answer for this long is sent again; doubled each time, up to sixteen times this.
     pub answer_timeout: Duration,
     /// An OSD that lets that time pass, and answers no hello for this much longer, is reported as unreachable.
@@ -36,6 +38,8 @@ impl Default for ClientLimits {
         ClientLimits {
             unanswered_max: 256,
             span_max: 4096,
+            // Fills 25 Gbit/s over 5 ms.
+            read_bytes_max: 16 << 20,
             answer_timeout: Duration::from_millis(1000),
             greeting_grace: Duration::from_millis(500),
             connect_timeout: Duration::from_millis(1000),

@@ -90,6 +90,11 @@ impl Part {
     pub(super) fn is_write(&self) -> bool {
         self.kind.is_write()
     }
+
+    /// The most data that its answer may bring.
+    pub(super) fn read_bytes(&self) -> u64 {
+        if self.kind == IoKind::Read { self.len.into() } else { 0 }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -106,7 +106,7 @@ impl Router {
             lanes: BTreeMap::new(),
             links: BTreeMap::new(),
             reach: reach::Reach::default(),
-            window: Window::new(progress.next_number, limits.unanswered_max, limits.span_max),
+            window: Window::new(progress.next_number, &limits),
             next_connection: progress.next_connection,
             view_not_before: Tick(0),
             wake_wanted: None,

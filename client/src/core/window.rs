@@ -1,7 +1,9 @@
 //! The numbered parts of requests that have no answer yet (R10). Numbers rise by one; `lowest` is the lowest unanswered
 //! number, or the next one to be given. Both the count of unanswered parts and the span of their numbers are bounded: an
-//! OSD keeps the id of each write from `lowest` on, so one part that is stuck must not let the others run away.
+//! OSD keeps the id of each write from `lowest` on, so one part that is stuck must not let the others run away. So are the bytes that
+//! reads ask for: an OSD ends a connection for which it has too many answers, and would be asked for the same again.
 
+use super::ClientLimits;
 use super::request::Part;
 use ashlar_types::OpNumber;
 use std::collections::VecDeque;
@@ -14,22 +16,37 @@ pub(super) struct Window {
     unanswered: usize,
     unanswered_max: usize,
     span_max: usize,
+    /// That unanswered parts ask for.
+    read_bytes: u64,
+    read_bytes_max: u64,
 }
 
 impl Window {
-    pub(super) fn new(first: u64, unanswered_max: usize, span_max: usize) -> Window {
+    pub(super) fn new(first: u64, limits: &ClientLimits) -> Window {
         assert!(first >= 1, "op numbers begin at 1");
-        Window { lowest: first, parts: VecDeque::new(), unanswered: 0, unanswered_max, span_max }
+        let ClientLimits { unanswered_max, span_max, read_bytes_max, .. } = *limits;
+        Window {
+            lowest: first,
+            parts: VecDeque::new(),
+            unanswered: 0,
+            unanswered_max,
+            span_max,
+            read_bytes: 0,
+            read_bytes_max,
+        }
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.unanswered < self.unanswered_max && self.parts.len() < self.span_max
+        self.unanswered < self.unanswered_max
+            && self.parts.len() < self.span_max
+            && self.read_bytes < self.read_bytes_max
     }
 
     /// Gives the part the next number.
     pub(super) fn admit(&mut self, part: Part) -> OpNumber {
         assert!(self.has_room(), "R10: the number of unanswered requests is bounded");
         let number = self.next();
+        self.read_bytes += part.read_bytes();
         self.parts.push_back(Some(part));
         self.unanswered += 1;
         number
@@ -67,6 +84,7 @@ impl Window {
         let index = self.index(number)?;
         let part = self.parts.get_mut(index)?.take()?;
         self.unanswered -= 1;
+        self.read_bytes -= part.read_bytes();
         while let Some(None) = self.parts.front() {
             self.parts.pop_front();
             self.lowest += 1;
@@ -76,7 +94,7 @@ impl Window {
 
     /// Takes out all parts; their numbers are never sent again.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Part> + use<> {
-        (self.lowest, self.unanswered) = (self.next().0, 0);
+        (self.lowest, self.unanswered, self.read_bytes) = (self.next().0, 0, 0);
         std::mem::take(&mut self.parts).into_iter().flatten()
     }
 

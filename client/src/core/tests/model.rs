@@ -62,6 +62,7 @@ impl Run {
         let limits = ClientLimits {
             unanswered_max: 1 + random.below(12) as usize,
             span_max: 12 + random.below(12) as usize,
+            read_bytes_max: 512 << (seed % 16),
             damaged_retries_max: 1000,
             ..ClientLimits::default()
         };

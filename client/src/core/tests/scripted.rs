@@ -343,6 +343,20 @@ fn unanswered_parts_are_bounded_and_a_whole_discard_is_cut_as_room_comes() {
 }
 
 #[test]
+fn reads_ask_for_no_more_at_a_time_than_an_osd_will_queue() {
+    let mut rig = Rig::connected(256 * MIB);
+    (0..256).for_each(|tag| rig.submit(tag, BlockOp::Read { offset: tag * MIB, len: 1 << 20 }));
+    let mut open = rig.sent();
+    assert_eq!(open.len() as u64 * MIB, ClientLimits::default().read_bytes_max);
+    while let Some(request) = open.pop() {
+        rig.reply(0, ok(&request));
+        open.extend(rig.sent());
+        assert!(open.len() as u64 * MIB <= ClientLimits::default().read_bytes_max);
+    }
+    assert_eq!(rig.completed.len(), 256);
+}
+
+#[test]
 fn numbers_of_unanswered_parts_do_not_spread_beyond_the_span() {
     let limits = ClientLimits { span_max: 10, ..ClientLimits::default() };
     let mut rig = Rig::new(grant(MIB), limits);
