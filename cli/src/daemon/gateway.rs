@@ -59,7 +59,9 @@ pub fn run(args: &DaemonArgs, take_over: &TakeOverArgs) -> Result<Output, CliErr
         let kept = fd_store::take();
         // It is not wound up before a restart: that would wait for every thread.
         let runtime = runtime(threads())?;
-        match runtime.block_on(serve(args, config, inherited, kept))? {
+        let served = runtime.block_on(serve(args, config, inherited, kept));
+        fd_store::release();
+        match served? {
             Some(parcel) => Err(restart::execute(args, &parcel)),
             None => Ok(()),
         }

@@ -227,5 +227,9 @@ fn clients_that_come_after_a_crash_wait_at_the_sockets_that_the_service_manager_
     }
     let read = Nbd::connect(&volume.address, "v").expect("served").read(0, 4096);
     assert_eq!(read.expect("connected").expect("read"), [7; 4096]);
-    next.kill().and_then(|()| next.wait()).expect("our own child");
+
+    assert_eq!([(); 3].map(|()| notification(&manager).1.len()), [0, 1, 1], "they are kept anew");
+    signal(i32::try_from(next.id()).expect("a pid"), Signal::TERM);
+    assert_eq!(notification(&manager).0, "FDSTOREREMOVE=1\nFDNAME=nbd", "and not after a stop");
+    next.wait().expect("our own child");
 }

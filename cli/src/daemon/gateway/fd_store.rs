@@ -44,6 +44,11 @@ pub fn keep(listeners: io::Result<Vec<OwnedFd>>) {
     }
 }
 
+/// They are kept for a crash only: after a stop, the next process may be one that wants the port at another address, or can't take them.
+pub fn release() {
+    keep(Ok(Vec::new()));
+}
+
 fn tell(address: &OsStr, listeners: &[OwnedFd]) -> io::Result<()> {
     let address = match address.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name),
