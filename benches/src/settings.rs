@@ -56,7 +56,7 @@ pub struct Common {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// All measurements, one after the other; what happens without a command
+    /// jobs, scaling, size, store, api, start, kill-stall and resync, one after the other; what happens without a command
     All,
     /// The jobs only: raw, through the library, through NBD
     Jobs {
