@@ -33,8 +33,7 @@ pub(super) enum Purpose {
     /// Blocks of a read: the `first` of its range, `count` of them.
     Data {
         read: u64,
-        first: u16,
-        count: u16,
+        run: super::read::DataRun,
     },
     /// The n-th page that the checkpoint's present step needs.
     CheckpointRead(usize),

@@ -331,7 +331,7 @@ impl<P: Policy> Store<P> {
                         let waiting = running.merges.iter_mut().find(|m| m.token() == token);
                         waiting.into_iter().for_each(|m| m.on_page(identity, page, place, result.clone()));
                     }
-                    Purpose::Data { read, first, count } => running.reads.on_data(&mut cx, read, first, count, result),
+                    Purpose::Data { read, run } => running.reads.on_data(&mut cx, read, run, result),
                     Purpose::Discard(run) => running.space.trimmed(run, result.is_ok()),
                     Purpose::Batch(seq) => self.on_batch_written(seq),
                     Purpose::Flush => running.on_flushed(&mut self.events),

@@ -28,6 +28,23 @@ struct ReadOp {
     outstanding: u32,
 }
 
+impl ReadOp {
+    fn start_run(&mut self, device: &mut Device, number: u64, run: DataRun) {
+        self.outstanding += 1;
+        let read = DiskOp::Read { at: run.at.byte_offset(), len: u32::from(run.count) * BLOCK_BYTES };
+        device.start(Purpose::Data { read: number, run }, read);
+    }
+}
+
+/// Neighbours in the range of a read that are neighbours on the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct DataRun {
+    /// Counted from the beginning of the range.
+    first: u16,
+    count: u16,
+    at: BlockAddr,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     active: BTreeMap<u64, ReadOp>,
@@ -178,25 +195,20 @@ impl Reads {
                     *data = bytes;
                 }
             }
-            for (first, count, at) in runs_to_read(&addrs) {
-                op.outstanding += 1;
-                let read = DiskOp::Read { at: at.byte_offset(), len: u32::from(count) * BLOCK_BYTES };
-                cx.device.start(Purpose::Data { read: number, first, count }, read);
-            }
+            runs_to_read(&addrs).into_iter().for_each(|run| op.start_run(cx.device, number, run));
         }
         self.finish_when_done(cx, number);
     }
 
-    pub(super) fn on_data(
-        &mut self,
-        cx: &mut ReadContext<'_>,
-        number: u64,
-        first: u16,
-        count: u16,
-        result: DiskResult,
-    ) {
+    pub(super) fn on_data(&mut self, cx: &mut ReadContext<'_>, number: u64, run: DataRun, result: DiskResult) {
+        let DataRun { first, count, at } = run;
         let op = self.active.get_mut(&number).expect("a read under way is active");
         op.outstanding -= 1;
+        if result.is_err() && count > 1 {
+            // One bad sector fails the whole read. Its neighbours must not count as damaged: they may be the last copies.
+            let single = |i| DataRun { first: first + i, count: 1, at: BlockAddr(at.0 + u64::from(i)) };
+            return (0..count).for_each(|i| op.start_run(cx.device, number, single(i)));
+        }
         let bytes = result.ok().filter(|b| b.len() == usize::from(count) * BLOCK_BYTES as usize);
         for i in 0..count {
             let at = usize::from(first + i);
@@ -287,20 +299,19 @@ pub(super) fn check_page(result: DiskResult, identity: Identity, place: PagePlac
     }
 }
 
-/// Neighbours in the range that are neighbours on disk: first, count, where.
-fn runs_to_read(addrs: &[Option<BlockAddr>]) -> Vec<(u16, u16, BlockAddr)> {
-    let mut runs: Vec<(u16, u16, BlockAddr)> = Vec::new();
+fn runs_to_read(addrs: &[Option<BlockAddr>]) -> Vec<DataRun> {
+    let mut runs: Vec<DataRun> = Vec::new();
     for (i, addr) in addrs.iter().enumerate() {
         let Some(addr) = addr else { continue };
         match runs.last_mut() {
-            Some((first, count, at))
+            Some(DataRun { first, count, at })
                 if usize::from(*first + *count) == i
                     && at.0 + u64::from(*count) == addr.0
                     && *count < BLOCKS_PER_READ_MAX =>
             {
                 *count += 1;
             }
-            _ => runs.push((i as u16, 1, *addr)),
+            _ => runs.push(DataRun { first: i as u16, count: 1, at: *addr }),
         }
     }
     runs

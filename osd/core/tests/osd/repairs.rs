@@ -53,6 +53,17 @@ fn a_member_that_says_nothing_is_waited_for() {
 }
 
 #[test]
+fn a_bad_sector_does_not_make_its_neighbours_bad() {
+    let peer = Rc::new(Cell::new(Peer::Good));
+    let mut node = with_bad_block(5, &peer);
+    assert_eq!(node.request(chunk(1), IoKind::Write, 0..8, 5), Some(IoStatus::Ok));
+    let places = node.find_on_disk(5);
+    node.disk.make_unreadable(places[places.len() / 2]);
+    assert_eq!(node.read(chunk(1), 0..8), [5; 8]);
+    assert_eq!(node.osd.usage().repaired_blocks, 1);
+}
+
+#[test]
 fn a_block_that_no_member_has_is_lost() {
     let peer = Rc::new(Cell::new(Peer::Lacking));
     let mut node = with_bad_block(5, &peer);
