@@ -28,8 +28,11 @@ const ACTIVE: Duration = Duration::from_millis(1000);
 const BYTES_PER_COST: u32 = 64 << 10;
 /// How far a volume may be behind or ahead of its reservation, in nanoseconds.
 const RESERVATION_SLACK: u64 = 100_000_000;
-/// The cost that a volume may catch up after a moment without a waiting request.
-const CATCH_UP: u128 = 16;
+/// After a moment without a waiting request a volume may catch up what this OSD serves in this time, so long the others wait for it at most. Its client
+/// may have lost the processor for some slices, in which a fast disk does hundreds of requests.
+const CATCH_UP: Duration = Duration::from_millis(20);
+/// The cost that it may catch up however slow the disk is.
+const CATCH_UP_COST_MIN: u128 = 16;
 
 /// A request that is sent again on a newer connection is another one here.
 type RequestId = (ConnId, OpId);
@@ -107,6 +110,9 @@ pub(crate) struct Shares<T> {
     sweep_at: Tick,
     orders: Orders,
     virtual_now: u128,
+    /// The cost served in the last period of [`CATCH_UP`] and in the one that ends at `period_end`.
+    served: [u128; 2],
+    period_end: Tick,
     waiting: usize,
     waiting_bytes: u64,
     /// What the PGs were given and have not answered, oldest first.
@@ -125,6 +131,8 @@ impl<T> Shares<T> {
             sweep_at: Tick(0),
             orders: Orders::default(),
             virtual_now: 0,
+            served: [0; 2],
+            period_end: Tick(0),
             waiting: 0,
             waiting_bytes: 0,
             serving: VecDeque::new(),
@@ -152,7 +160,7 @@ impl<T> Shares<T> {
             self.orders.remove(*volume, flow);
             flow.claim = claim_of(&self.claims, *volume);
             // What it owes by an earlier, lower weight is forgiven.
-            flow.tag = flow.tag.min(self.virtual_now + flow.claim.stride * CATCH_UP);
+            flow.tag = flow.tag.min(self.virtual_now + flow.claim.stride * CATCH_UP_COST_MIN);
             self.orders.insert(*volume, flow);
         }
         self.judge_contention();
@@ -191,8 +199,9 @@ impl<T> Shares<T> {
         let flow = self.flows.get_mut(&volume).expect("it was just entered");
         flow.queue.push_back(Waiter { since: now, id, bytes, request });
         if flow.queue.len() == 1 {
-            // Who was idle has saved nothing up.
-            flow.tag = flow.tag.max(self.virtual_now.saturating_sub(flow.claim.stride * CATCH_UP));
+            // Who was idle has saved nothing more up.
+            let catch_up = self.served[0].max(CATCH_UP_COST_MIN);
+            flow.tag = flow.tag.max(self.virtual_now.saturating_sub(flow.claim.stride * catch_up));
             self.orders.insert(volume, flow);
         }
         self.waiting += 1;
@@ -222,6 +231,10 @@ impl<T> Shares<T> {
         let volume = owed.or(self.orders.weight.first().map(|(_, volume)| *volume))?;
         let waiter = self.take_of(volume)?;
         let cost = u64::from(1 + waiter.bytes / BYTES_PER_COST);
+        if now >= self.period_end {
+            (self.served, self.period_end) = ([self.served[1], 0], now + CATCH_UP);
+        }
+        self.served[1] += u128::from(cost);
         let flow = self.flows.get_mut(&volume).expect("a request of it has waited");
         self.orders.remove(volume, flow);
         // All that it gets counts towards its reservation, which so is a floor and no extra.

@@ -41,6 +41,8 @@ struct Bench {
     disk: VecDeque<(OpId, u32)>,
     in_flight: [usize; 3],
     last_done: [u64; 3],
+    /// The client of the second volume sends nothing for so many microseconds of every 40,000.
+    pause: u64,
 }
 
 impl Bench {
@@ -54,6 +56,7 @@ impl Bench {
             disk: VecDeque::new(),
             in_flight: [0; 3],
             last_done: [0; 3],
+            pause: 0,
         }
     }
 
@@ -75,7 +78,8 @@ impl Bench {
         let (end, mut done) = (self.now + Duration::from_millis(2000), vec![0; loads.len()]);
         while self.now < end {
             for (volume, (depth, bytes)) in loads.iter().enumerate() {
-                while self.in_flight[volume] < *depth {
+                let is_paused = volume == 1 && self.now.0 % 40_000 < self.pause;
+                while self.in_flight[volume] < *depth && !is_paused {
                     self.in_flight[volume] += 1;
                     self.offer(volume as u64, *bytes);
                 }
@@ -110,6 +114,12 @@ fn busy_volumes_are_served_by_weight_whatever_their_depth_and_size() {
     bench.run(&[BUSY, BUSY, BUSY]);
     assert_near(&bench.run(&[(256, 4096), BUSY, BUSY]), &[1000, 3000, 6000]);
     assert_near(&Bench::new(&shares).run(&[(32, 256 << 10), BUSY]), &[500, 7500]);
+}
+
+#[test]
+fn a_client_that_loses_the_processor_now_and_then_keeps_its_share() {
+    let mut bench = Bench { pause: 9000, ..Bench::new(&[(1000, 0), (3000, 0)]) };
+    assert_near(&bench.run(&[BUSY, BUSY]), &[2500, 7500]);
 }
 
 #[test]
