@@ -2,9 +2,10 @@
 //! S1: all that a wake-up brought is handled as one batch, then whoever asked is answered, then the core is polled once, then everything
 //! is started with one enter.
 //! S2: messages to one receiver leave in the order of their actions. S3: every queue is bounded: a connection whose peer doesn't read is
-//! no longer read from, and closed when more than that piles up.
+//! no longer read from, and closed when more than that piles up; large reads wait while much is queued (`admission`).
 //! One thread, no lock; the control thread talks to it by a channel and an eventfd.
 
+mod admission;
 mod keys;
 mod network;
 mod perf;
@@ -18,6 +19,7 @@ use crate::disk::Disk;
 use crate::error::OsdError;
 use crate::handshake::{Handshaker, Secured, Side};
 use crate::ring::{Completion, Descriptor, Looked, Op, Ring};
+use admission::Admission;
 use ashlar_osd_core::{Action, Event, IoId, Moment, Perf, SpaceNews};
 use ashlar_trust::Credentials;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
@@ -52,8 +54,10 @@ const CONNECTIONS_MAX: usize = 4096;
 const QUEUED_BYTES_PAUSE: usize = 2 << 20;
 /// Bytes queued for one connection that end it.
 const QUEUED_BYTES_MAX: usize = 128 << 20;
-/// Bytes queued for all connections, beyond which the pause ends a connection.
+/// Bytes queued for all connections, beyond which [`QUEUED_BYTES_CROWDED`] end one.
 const QUEUED_BYTES_ALL: usize = 256 << 20;
+/// More than the one answer that a connection may always ask for.
+const QUEUED_BYTES_CROWDED: usize = QUEUED_BYTES_PAUSE + ashlar_types::CHUNK_BYTES as usize;
 
 /// What the shell drives: the OSD core, or a smaller one in tests.
 pub(crate) trait Core {
@@ -201,6 +205,7 @@ pub(crate) struct Shell<C> {
     /// Connections with something new to send.
     touched: Vec<u64>,
     queued_bytes: usize,
+    admission: Admission,
     wake_at: Option<Tick>,
     /// When the timers under way end.
     clocks: BTreeSet<Tick>,
@@ -276,6 +281,7 @@ impl<C: Core> Shell<C> {
             deadlines: BTreeSet::new(),
             touched: Vec::new(),
             queued_bytes: 0,
+            admission: Admission::default(),
             wake_at: None,
             clocks: BTreeSet::new(),
             disk_ops: 0,
@@ -347,6 +353,10 @@ impl<C: Core> Shell<C> {
         self.act_on_all()?;
         self.core.perf().on_turn_end(clock::now());
         self.flush_touched();
+        // Last: what was sent just now may have been all that a read waited for, and no completion would tell. The core is polled for it at once.
+        if self.admit_waiting() {
+            self.deferred.push(Event::Timer);
+        }
         Ok(())
     }
 
@@ -370,7 +380,8 @@ impl<C: Core> Shell<C> {
             return (1, Some(std::time::Duration::ZERO));
         }
         let deadline = self.deadlines.first().map(|(at, _)| *at);
-        let next = [self.wake_at, self.accept_again_at, deadline, Some(self.scrub.next)].into_iter().flatten().min();
+        let next = [self.wake_at, self.accept_again_at, deadline, self.admission.next(), Some(self.scrub.next)];
+        let next = next.into_iter().flatten().min();
         if let Some(next) = next {
             self.keep_clock(next);
         }

@@ -1,8 +1,9 @@
 //! The shell's connections: those that others opened, and its links to other OSDs.
 
+use super::admission::Queued;
 use super::{
-    ACCEPT_PAUSE, CLOSING_TIME, CONNECTIONS_MAX, Core, GREETING_TIME, LinkState, QUEUED_BYTES_ALL, QUEUED_BYTES_MAX,
-    QUEUED_BYTES_PAUSE, Shell, Tag, ToControl,
+    ACCEPT_PAUSE, CLOSING_TIME, CONNECTIONS_MAX, Core, GREETING_TIME, LinkState, QUEUED_BYTES_ALL,
+    QUEUED_BYTES_CROWDED, QUEUED_BYTES_MAX, QUEUED_BYTES_PAUSE, Shell, Tag, ToControl,
 };
 use crate::clock;
 use crate::connection::{Connection, Role, StreamError};
@@ -80,7 +81,10 @@ impl<C: Core> Shell<C> {
     pub(super) fn receive(&mut self, key: u64) {
         let Some(connection) = self.connections.get_mut(&key) else { return };
         let is_paused = connection.role == Role::Inbound && connection.queued_bytes() > QUEUED_BYTES_PAUSE;
-        if !is_paused && let Some(op) = connection.receive() {
+        if !is_paused
+            && !self.admission.has_waiting(key)
+            && let Some(op) = connection.receive()
+        {
             self.ring.submit(Tag::Receive(key), op);
         }
     }
@@ -99,14 +103,35 @@ impl<C: Core> Shell<C> {
         self.deliver(key);
     }
 
-    /// Gives the core all messages that have arrived, then goes on receiving.
+    /// Offers the reads that wait again. Returns whether the core got any.
+    pub(super) fn admit_waiting(&mut self) -> bool {
+        let mut has_admitted = false;
+        for key in self.admission.waiting() {
+            let Some(message) = self.admission.take(key) else { continue };
+            let Some(connection) = self.connections.get(&key).filter(|c| c.is_usable()) else { continue };
+            let queued = Queued { own: connection.queued_bytes(), all: self.queued_bytes };
+            if let Some(message) = self.admission.offer(key, message, queued, self.now) {
+                add(&self.shared.counters.messages_received_total, 1);
+                self.event(Event::Received(ConnId(key), message));
+                self.deliver(key);
+                has_admitted = true;
+            }
+        }
+        has_admitted
+    }
+
+    /// Gives the core all messages that have arrived, up to a read that has to wait; else goes on receiving.
     fn deliver(&mut self, key: u64) {
         let Some(connection) = self.connections.get_mut(&key) else { return };
         loop {
             match connection.next() {
                 Ok(Some(message)) => {
                     let event = match connection.role {
-                        Role::Inbound => Event::Received(ConnId(key), message),
+                        Role::Inbound => {
+                            let queued = Queued { own: connection.queued_bytes(), all: self.queued_bytes };
+                            let Some(message) = self.admission.offer(key, message, queued, self.now) else { return };
+                            Event::Received(ConnId(key), message)
+                        }
                         Role::Link(osd) => Event::LinkReceived(osd, message),
                     };
                     add(&self.shared.counters.messages_received_total, 1);
@@ -146,6 +171,7 @@ impl<C: Core> Shell<C> {
     }
 
     pub(super) fn push(&mut self, key: u64, message: &ashlar_wire::Message) {
+        self.admission.on_sending(key, message);
         let Some(connection) = self.connections.get_mut(&key).filter(|c| c.is_usable()) else { return };
         let before = connection.queued_bytes();
         connection.push(message);
@@ -153,7 +179,7 @@ impl<C: Core> Shell<C> {
         self.queued_bytes += queued - before;
         add(&self.shared.counters.messages_sent_total, 1);
         self.touched.push(key);
-        let most = if self.queued_bytes > QUEUED_BYTES_ALL { QUEUED_BYTES_PAUSE } else { QUEUED_BYTES_MAX };
+        let most = if self.queued_bytes > QUEUED_BYTES_ALL { QUEUED_BYTES_CROWDED } else { QUEUED_BYTES_MAX };
         if queued > most {
             add(&self.shared.counters.connections_stalled_total, 1);
             tracing::warn!(

@@ -137,6 +137,21 @@ fn a_client_that_does_not_read_is_not_read_from_and_others_are_served() {
 }
 
 #[test]
+fn clients_that_together_ask_for_more_than_may_be_queued_all_get_their_answers() {
+    const BYTES: u32 = 1 << 20;
+    let shell = start(Vec::new());
+    let mut clients: Vec<_> = (0..32).map(|_| shell.client()).collect();
+    let burst: Vec<u8> = (1..=16).flat_map(|n| bytes_of(&request(n, IoKind::Read, 0, BYTES, Bytes::new()))).collect();
+    clients.iter_mut().for_each(|client| client.stream.write_all(&burst).expect("sent"));
+    // The last first: the others, which don't read meanwhile, have all the room.
+    for client in clients.iter_mut().rev() {
+        (0..16).for_each(|_| assert_eq!(client.reply().payload.len(), BYTES as usize));
+    }
+    assert_eq!(shell.count("connections_stalled_total"), 0);
+    shell.stop();
+}
+
+#[test]
 fn a_connection_that_the_core_closes_hears_the_last_message() {
     let shell = start(Vec::new());
     let mut client = shell.client();
