@@ -6,6 +6,7 @@ use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::error::BenchError;
 use crate::figures::{Figure, Subject};
+use crate::layers::merge::{Merged, WRITES_ABOVE, merge};
 use crate::library::Library;
 use crate::measure::{self, COPIES, Kind, RAW_UNUSED, READ_1M, READ_QD1, READ_QD32, WRITE_1M, WRITE_QD1, WRITE_QD32};
 use crate::progress;
@@ -24,6 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(600);
 const LOOK: Duration = Duration::from_secs(1);
 /// Reads first, while all data is in stripes.
 const JOBS: [Kind; 6] = [READ_QD1, READ_QD32, READ_1M, WRITE_1M, WRITE_QD1, WRITE_QD32];
+const MERGED_BYTES: u64 = 128 << 20;
+/// Longer than a chunk takes to go cold: what is destaged anyway is not counted.
+const MERGE_SETTLE: Duration = Duration::from_secs(5);
 const MIB: f64 = (1 << 20) as f64;
 
 pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict, BenchError> {
@@ -41,6 +45,10 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     // What destaging has replaced is free at the next checkpoint.
     std::thread::sleep(measure::CALM);
     let space = taken(&cluster)? / settings.volume_bytes as f64;
+    let in_order = Kind { name: "4k write QD32 in order", random: false, ..WRITE_QD32 };
+    let in_order = job(&cluster, &mut library, &in_order, time, &code.to_string())?;
+    let (dense, destaging_dense) = destage(&cluster)?;
+    let merges = merges(&cluster, code)?;
     let degraded = read_degraded(&cluster, &mut library, time)?;
     library.detach()?;
     cluster.down()?;
@@ -56,10 +64,27 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
         Figure::new(Subject::CodedDestage, destaging.osds * 1e3 / (destaged / MIB), destaging.others_cores),
         Figure::new(Subject::CodedEncode, encode_rate(code) / 1e9, 0.0),
     ];
-    let rows: Vec<Row> = replicated.into_iter().chain(coded).chain([degraded]).collect();
+    let rows: Vec<Row> = replicated.into_iter().chain(coded).chain([in_order, degraded]).collect();
     print!("{}", table(&rows));
-    println!("{:.0} MiB were destaged in {:.0} s", destaged / MIB, destaging.seconds);
-    Ok(Verdict { bars: Vec::new(), figures, details: json!({ "rows": rows, "destaging": destaging }) })
+    for (what, bytes, usage) in [("scattered blocks", destaged, &destaging), ("whole rows", dense, &destaging_dense)] {
+        let (mib, seconds) = (bytes / MIB, usage.seconds);
+        println!(
+            "{mib:.0} MiB of {what} were destaged in {seconds:.0} s, {:.1} ms of processor time each",
+            usage.osds * 1e3 / mib
+        );
+    }
+    let [moved, shared] = merges.each_ref().map(|merged| merged.merge.device_bytes.map_or(f64::NAN, |b| b as f64));
+    println!(
+        "a layer of {} MiB was merged: the disks wrote {:.1} MiB where all rows moved whole, and {:.1} KiB more for each of {WRITES_ABOVE} rows that were encoded anew",
+        MERGED_BYTES >> 20,
+        moved / MIB,
+        (shared - moved) / 1024.0 / WRITES_ABOVE as f64,
+    );
+    Ok(Verdict {
+        bars: Vec::new(),
+        figures,
+        details: json!({ "rows": rows, "destaging": destaging, "merges": merges }),
+    })
 }
 
 fn filled(sandbox: &Sandbox, settings: &Settings, code: Option<Code>) -> Result<(Cluster, Library), BenchError> {
@@ -97,6 +122,13 @@ fn destage(cluster: &Cluster) -> Result<(f64, Usage), BenchError> {
         std::thread::sleep(LOOK);
     }
     Ok((bytes, before.until(&Snapshot::take(Some(cluster)), 0.0)))
+}
+
+/// Deletes a snapshot under writes of whole rows, and one under writes of single blocks, whose rows both layers then have something of.
+fn merges(cluster: &Cluster, code: Code) -> Result<[Merged; 2], BenchError> {
+    let under =
+        |volume, blocks: u8| merge(cluster, volume, MERGED_BYTES, u32::from(blocks) * BLOCK_BYTES, MERGE_SETTLE);
+    Ok([under("whole-rows", code.data())?, under("shared-rows", 1)?])
 }
 
 /// Bytes of all disks that hold data or its index.

@@ -12,7 +12,7 @@ mod depth;
 mod eager;
 mod first_write;
 mod many;
-mod merge;
+pub mod merge;
 mod served;
 mod shared;
 mod snapshot;
