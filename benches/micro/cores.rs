@@ -209,6 +209,7 @@ impl Process {
                 unix_at_tick_0: 0,
                 share_depth: OsdConfig::SHARE_DEPTH_DEFAULT,
                 destage_after: ashlar_osd_core::DESTAGE_AFTER,
+                lost_after: ashlar_osd_core::LOST_AFTER,
             },
             now,
         );

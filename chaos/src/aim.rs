@@ -59,11 +59,12 @@ aims! {
     Placement, "placement", 0, "OSDs are emptied and filled, or given up and return, while those who leave PGs, join or lead them fail";
     Splits, "splits", 0, "the pool grows while members and clients hear of a split late, fail right after it, or leave one of the halves";
     Cluster, "cluster", 0, "three metadata nodes and nine OSDs on six hosts in three racks: hosts and racks are lost or cut off, Raft is partitioned, disks fail, OSDs come and go";
+    LostBlocks, "lost-blocks", 0, "for a while nobody can read some of the data, and members have to join without it, while they or their primaries fail";
     Migrations, "migrations", 0, "volumes migrate between two pools and back, while their gateways are paused, cut off or crash, answers are lost, and OSDs and workers fail";
 }
 
 /// What came after the others: each is drawn from a copy, so that the rest of the seeds stay what they were, by this stream and so many of a thousand seeds.
-const LATER: [(Aim, u64, u64); 7] = [
+const LATER: [(Aim, u64, u64); 8] = [
     (Aim::DiskModes, 0x1a, 60),
     (Aim::Moves, 0x1b, 50),
     (Aim::Placement, 0x1c, 30),
@@ -71,6 +72,7 @@ const LATER: [(Aim, u64, u64); 7] = [
     (Aim::Cluster, 0x2b, 10),
     (Aim::Shares, 0x71, 5),
     (Aim::Migrations, 0x3a, 30),
+    (Aim::LostBlocks, 0x3b, 15),
 ];
 
 impl Aim {

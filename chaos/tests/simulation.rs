@@ -1,6 +1,6 @@
 //! The honest cluster survives a few seeds of everything, and a seed means always the same.
 
-use ashlar_chaos::{Options, run, run_seed};
+use ashlar_chaos::{Aim, Options, run, run_seed};
 
 /// Enough to notice that something is broken; `ashlar chaos sim --seeds 2000` looks properly.
 const SEEDS: u64 = 40;
@@ -13,6 +13,17 @@ fn the_honest_cluster_passes() {
     assert!(summary.requests > SEEDS * 100, "the workload hardly runs: {} requests", summary.requests);
     assert!(summary.crashes > SEEDS, "hardly anything fails: {} crashes", summary.crashes);
     assert!(summary.unknown * 100 <= summary.registers, "{} of {} undecided", summary.unknown, summary.registers);
+}
+
+#[test]
+fn members_join_without_lost_blocks_and_get_them_when_they_come_back() {
+    for is_coded in [false, true] {
+        let options = Options { aim: Some(Aim::LostBlocks), is_coded, ..Options::default() };
+        let mut placeholders = 0;
+        let summary = run(0, 8, options, 2, |report| placeholders += report.stats.placeholders);
+        assert!(summary.failures.is_empty(), "{}", summary.failures[0]);
+        assert!(placeholders > 0, "nobody joined without a block; erasure-coded: {is_coded}");
+    }
 }
 
 #[test]

@@ -34,6 +34,7 @@ impl Faults {
             Aim::DamagedTail => self.damaged_tail(world),
             Aim::BitRot => self.bit_rot(world),
             Aim::BadDisk => self.bad_disk(world),
+            Aim::LostBlocks => self.lost_blocks(world),
             Aim::DamagedFrames => self.damaged_frames(world),
             Aim::TakeOver => self.take_over(world),
             Aim::LostAdd => self.lost_add(world),
@@ -183,6 +184,13 @@ impl Faults {
         };
         self.when(world, condition, delay, second);
         down + self.rng.between(800, 3500) * MS
+    }
+
+    fn lost_blocks(&mut self, world: &mut World) -> Instant {
+        let Some(config) = world.hot_config(&mut self.rng) else { return 50 * MS };
+        let span = self.joiner(world, &config);
+        world.hide_blocks(span * self.rng.between(50, 100) / 100, &mut self.rng);
+        span
     }
 
     /// The holder of leases is cut off, and those who granted them forget.

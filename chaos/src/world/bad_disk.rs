@@ -51,6 +51,7 @@ pub(super) struct Trouble {
     armed: Option<(DiskFault, Instant)>,
     /// Until then every write and flush fails.
     broken_until: Instant,
+    pub(super) hidden: Option<super::lost_blocks::Hidden>,
     /// Writes and flushes that will fail when they end.
     failing: BTreeSet<IoId>,
     /// Something has failed that may make this process stop itself.
@@ -89,6 +90,7 @@ impl World {
         for osd in self.osds.values_mut() {
             osd.trouble.armed = None;
             osd.trouble.broken_until = 0;
+            osd.trouble.hidden = None;
         }
     }
 
@@ -130,6 +132,10 @@ impl World {
         let is_write = matches!(op, DiskOp::Write { .. } | DiskOp::Flush);
         if is_write && now < o.trouble.broken_until {
             o.trouble.failing.insert(io);
+            return o.disk.inject(0, Fault::Fail);
+        }
+        // What a mount can't read it takes for a write that was torn.
+        if o.is_mounted && o.trouble.hidden.is_some_and(|hidden| hidden.hits(op, &o.disk, now)) {
             return o.disk.inject(0, Fault::Fail);
         }
         let Some((fault, until)) = o.trouble.armed else { return };

@@ -442,6 +442,7 @@ impl World {
                 OpKind::Write | OpKind::Zero => self.shape.sharers > 1,
                 OpKind::CompareAndWrite => true,
             },
+            BlockError::Medium { .. } => self.may_lack_blocks(),
             _ => false,
         };
         if !is_expected {

@@ -14,6 +14,7 @@ mod control;
 mod drills;
 mod jobs;
 mod keys;
+mod lost_blocks;
 mod mds;
 mod migrations;
 mod modes;
@@ -197,6 +198,8 @@ pub struct Stats {
     /// What recovery has sent, and how many of its chunks were acknowledged.
     pub pushed_bytes: u64,
     pub pushes_answered: u64,
+    /// Blocks and shards that members have joined without.
+    pub placeholders: u64,
     pub registers: u64,
     pub unknown: u64,
     /// Two runs of one seed give the same number.

@@ -93,6 +93,7 @@ impl World {
             unix_at_tick_0: 0,
             share_depth: super::shares::DEPTH,
             destage_after,
+            lost_after: super::lost_blocks::lost_after(self.aim()),
         };
         let now = self.tick_of(ProcId::Osd(osd));
         let Some(o) = self.osds.get_mut(&osd).filter(|o| !o.process.is_up) else { return };
@@ -314,6 +315,7 @@ impl World {
                 self.note_link_send(&message);
                 if let Message::Push(push) | Message::CodedPush(ashlar_wire::CodedPush { push, .. }) = &message {
                     self.stats.pushed_bytes += push.payload.len() as u64;
+                    self.stats.placeholders += super::lost_blocks::placeholders_in(&message);
                 }
                 self.net.send_on_link(self.now, me, peer, &message);
             }

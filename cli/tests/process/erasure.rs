@@ -123,6 +123,27 @@ fn m_rotten_shards_are_repaired_and_one_more_costs_just_the_blocks_that_are_hit(
 }
 
 #[test]
+fn a_lost_disk_is_made_anew_although_a_row_cannot_be_decoded() {
+    let cluster = Cluster::up(&["--ec", "2+1", "--osd-size", "512MiB"]);
+    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let data = |block: u64| content(block, 1 << block);
+    assert_eq!(nbd.write(0, &(0..8).flat_map(data).collect::<Vec<u8>>()).expect("connected"), Ok(()));
+    [4, 5].iter().for_each(|block| cluster.rot(3, &data(*block)));
+    cluster.up_again(&["--osds", "4", "--osd-size", "512MiB"]);
+    cluster.ok(&["osd", "kill", "1"]);
+    cluster.ok(&["osd", "out", "1"]);
+    wait_until("the damage is not told", PATIENCE, || {
+        let problems = cluster.status()["problems"].to_string();
+        if problems.contains("damaged blocks are left in") { Ok(()) } else { Err(problems) }
+    });
+    cluster.wait_in_sync(PATIENCE);
+    cluster.ok(&["osd", "kill", "2"]);
+    for block in 0..8 {
+        assert!(read(&mut nbd, block) == if block / 2 == 2 { Err(EIO) } else { Ok(data(block)) }, "block {block}");
+    }
+}
+
+#[test]
 fn a_full_pool_refuses_writes_and_takes_them_again_after_a_discard() {
     let cluster = Cluster::up(&["--ec", "2+1", "--osd-size", "128MiB"]);
     let mut nbd = Nbd::connect(&cluster.volume("v", "1GiB").address, "v").expect("served");

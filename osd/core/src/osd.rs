@@ -47,6 +47,8 @@ pub struct SpaceNews {
 
 /// The usual [`OsdConfig::destage_after`].
 pub const DESTAGE_AFTER: Duration = Duration::from_millis(3000);
+/// The usual [`OsdConfig::lost_after`].
+pub const LOST_AFTER: Duration = Duration::from_millis(20_000);
 
 #[derive(Clone, Debug)]
 pub struct OsdConfig {
@@ -57,6 +59,8 @@ pub struct OsdConfig {
     pub unix_at_tick_0: u64,
     /// An erasure-coded chunk that nobody has written for so long is destaged.
     pub destage_after: Duration,
+    /// A member joins without a block that nobody could read for so long.
+    pub lost_after: Duration,
     /// Requests of clients that are served at a time while volumes with shares compete; at least 1.
     pub share_depth: usize,
 }

@@ -11,6 +11,7 @@ pub mod index_page;
 pub mod log_batch;
 pub mod log_record;
 pub mod moved;
+pub mod placeholder;
 pub mod prefix;
 pub mod superblock;
 

@@ -10,15 +10,19 @@
 
 use super::coded::runs_of;
 use super::primary::{InFlight, Primary};
+use super::repair::Waiting;
+use super::unreadable::{PLACEHOLDERS_MAX, Unreadable};
 use super::{Pending, Pg};
 use crate::env::Env;
+use crate::format::placeholder::placeholder;
 use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
-use ashlar_types::control::PgChange;
+use ashlar_types::control::{ControlRequest, PgChange};
+use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::{BlockIndex, BlockRange, BootId, ChunkId, Duration, Epoch, OsdId, Tick, Version};
 use ashlar_wire::{
-    CodedPush, Content, Entry, JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed, PushedBlock,
-    PushedStripes,
+    BlockState, CodedPush, Content, Entry, JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed,
+    PushedBlock, PushedStripes,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,9 +33,6 @@ const BACK_OFF: Duration = Duration::from_millis(200);
 /// A member that answers nothing for so long begins again: it may not have known this PG yet.
 const PATIENCE: Duration = Duration::from_millis(5000);
 const BACK_OFF_SPACE: Duration = Duration::from_millis(1000);
-/// A chunk that could not be read is tried again after this time, twice as long after each attempt.
-const UNREADABLE_AGAIN: Duration = Duration::from_millis(200);
-const UNREADABLE_DOUBLINGS_MAX: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct Join {
@@ -42,8 +43,8 @@ pub(super) struct Join {
     heard: Tick,
     /// Chunks that differ, with the version that the member has.
     todo: BTreeMap<ChunkId, Version>,
-    /// Those of `todo` that could not be read here: how often, and when they are tried again. Others go first.
-    unreadable: BTreeMap<ChunkId, (u32, Tick)>,
+    /// Those of `todo` that could not be read here. Others go first.
+    unreadable: Unreadable,
     /// The credit that undecided writes need before their chunk can be pushed, if the member has not given it.
     lacks: u64,
     reading: BTreeMap<ChunkId, Reading>,
@@ -74,6 +75,10 @@ struct Reading {
     /// Erasure-coded: the blocks that are in stripes, and the member's shards of all rows that are newer than what it has.
     striped: Vec<(Version, Entry)>,
     shards: BTreeMap<BlockIndex, (Version, Content, Bytes)>,
+    /// So many of `data` and `shards` are placeholders,
+    lacking: usize,
+    /// and of one of them it isn't known yet that nobody has it (U1).
+    is_sought: bool,
     /// Reads of this attempt that have not ended; those of an earlier one are passed over.
     awaited: BTreeSet<Token>,
 }
@@ -96,6 +101,12 @@ impl Join {
     /// Whether the member has not answered the beginning of the join: what it granted belongs to an older account.
     pub(super) fn is_beginning(&self) -> bool {
         matches!(self.stage, Stage::Listing { .. })
+    }
+
+    /// U1: whether the member is on its way into `in_sync`, whatever becomes of the chunks that can't be read.
+    fn is_catching_up(&self) -> bool {
+        self.is_beginning()
+            || self.todo.keys().chain(self.reading.keys()).any(|chunk| !self.unreadable.contains(*chunk))
     }
 
     pub(super) fn slots(&self) -> usize {
@@ -336,16 +347,9 @@ impl Pg {
         // J4
         let can_follow = |w: &InFlight| w.is_loaded && w.write.merged_chunk().is_none_or(|below| join.covers(below));
         let is_ready = |chunk: &ChunkId| primary.chunks.get(chunk).is_none_or(|c| c.chain.iter().all(can_follow));
-        let mut readable = join.todo.iter().filter(|(c, _)| !join.unreadable.contains_key(c));
-        let again =
-            join.unreadable.iter().filter(|(c, (_, at))| *at <= now && join.todo.contains_key(c) && is_ready(c));
-        let (chunk, from) = match readable.find(|(chunk, _)| is_ready(chunk)) {
-            Some((chunk, from)) => (*chunk, *from),
-            None => {
-                let (chunk, _) = again.min_by_key(|(_, (_, at))| *at)?;
-                (*chunk, *join.todo.get(chunk)?)
-            }
-        };
+        let chunk = join.todo.keys().copied().find(|chunk| !join.unreadable.contains(*chunk) && is_ready(chunk));
+        let chunk = chunk.or_else(|| join.unreadable.due(now, |c| join.todo.contains_key(&c) && is_ready(&c)))?;
+        let from = *join.todo.get(&chunk)?;
         env.take_push_slot(&self.config).then_some((chunk, from))
     }
 
@@ -393,9 +397,7 @@ impl Pg {
         let Some(reading) = join.reading.get_mut(&chunk).filter(|r| r.awaited.contains(&token)) else { return };
         reading.awaited.remove(&token);
         if !outcome.bad.is_empty() {
-            // What this primary's index said of the chunk is lost: it cannot bring anybody back.
-            self.on_unreadable(member, &outcome, env);
-            return;
+            return self.on_index_lost(member, &outcome, env);
         }
         if outcome.chunk.is_shards() {
             // A row none of whose blocks is in its stripe any more needs no shard; the others get theirs when they are made.
@@ -430,37 +432,22 @@ impl Pg {
         self.rebuild_for_join(rebuilt, (member, number), chunk, &striped, env);
     }
 
-    /// The member's shards are made; `None`: too few of the others are good.
+    /// The member's shards are made; `lacking` of them are placeholders, since too few of the others are good.
     pub(super) fn on_push_shards<P: Policy>(
         &mut self,
         token: Token,
-        member: OsdId,
-        number: u32,
+        (member, number): (OsdId, u32),
         chunk: ChunkId,
-        shards: Option<Vec<(Version, Entry, Bytes)>>,
+        shards: Vec<(Version, Entry, Bytes)>,
+        lacking: usize,
         env: &mut Env<P>,
     ) {
-        let pg = self.id;
         let Some(join) = self.join_of(member, self.config.epoch, number) else { return };
         let Some(reading) = join.reading.get_mut(&chunk).filter(|r| r.awaited.contains(&token)) else { return };
         reading.awaited.remove(&token);
-        match shards {
-            _ if env.store.versions(pg, chunk).committed != reading.to => {
-                self.finish_push_when_read(member, chunk, env)
-            }
-            Some(shards) => {
-                reading.shards.extend(shards.into_iter().map(|(stamp, e, data)| (e.at, (stamp, e.content, data))));
-                self.finish_push_when_read(member, chunk, env);
-            }
-            None => {
-                if self.put_off_push(member, chunk, env) {
-                    env.warn(format!(
-                        "{pg}: rows of {chunk} cannot be read: {member} cannot join before they are good"
-                    ));
-                }
-                self.drive_joins(env);
-            }
-        }
+        reading.shards.extend(shards.into_iter().map(|(stamp, e, data)| (e.at, (stamp, e.content, data))));
+        reading.lacking += lacking;
+        self.finish_push_when_read(member, chunk, env);
     }
 
     fn finish_push_when_read<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) {
@@ -469,10 +456,32 @@ impl Pg {
         if is_coded && env.store.versions(pg, chunk).committed != reading.to {
             // Its layer was retired meanwhile.
             self.cancel_push(member, chunk, false, env);
-            env.wake(pg, env.now);
-        } else if reading.awaited.is_empty() {
-            self.finish_push(member, chunk, env);
+            return env.wake(pg, env.now);
         }
+        if !reading.awaited.is_empty() {
+            return;
+        }
+        let Reading { lacking, is_sought, .. } = *reading;
+        if lacking == 0 || (!is_sought && self.may_give_up(member, chunk, lacking, env)) {
+            self.finish_push(member, chunk, env);
+        } else {
+            self.put_off_push(member, chunk, lacking, env);
+        }
+    }
+
+    /// U1, U3
+    fn may_give_up<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &Env<P>) -> bool {
+        let Some(Primary { joins, .. }) = self.primary() else { return false };
+        joins
+            .get(&member)
+            .is_some_and(|join| join.unreadable.may_give_up(chunk, lacking, env.config.lost_after, env.now))
+            && !joins.values().any(Join::is_catching_up)
+    }
+
+    /// Every member in sync has said that it has no good copy of a block.
+    pub(super) fn note_unfound(&mut self, chunk: ChunkId, block: BlockIndex, stamp: Version) {
+        let joins = self.primary().into_iter().flat_map(|primary| primary.joins.values_mut());
+        joins.for_each(|join| join.unreadable.on_unfound(chunk, block, stamp));
     }
 
     pub(super) fn on_push_data<P: Policy>(
@@ -484,7 +493,7 @@ impl Pg {
         outcome: ReadOutcome,
         env: &mut Env<P>,
     ) {
-        let chunk = outcome.chunk;
+        let (chunk, is_coded) = (outcome.chunk, self.scheme.is_some());
         let Some(join) = self.join_of(member, epoch, number) else { return };
         let Some(reading) = join.reading.get_mut(&chunk).filter(|r| r.awaited.contains(&token)) else { return };
         if outcome.committed != reading.to {
@@ -493,40 +502,40 @@ impl Pg {
             env.wake(self.id, env.now);
             return;
         }
-        if !outcome.bad.is_empty() {
-            self.on_unreadable(member, &outcome, env);
-            return;
-        }
-        reading.data.extend(outcome.range.iter().zip(outcome.data));
         reading.awaited.remove(&token);
+        reading.data.extend(outcome.range.iter().zip(outcome.data.iter().cloned()));
+        for block in &outcome.bad {
+            let BlockState { stamp, crc: Some(crc) } = outcome.state(*block) else {
+                return self.on_index_lost(member, &outcome, env);
+            };
+            reading.data.insert(*block, placeholder(crc));
+            reading.lacking += 1;
+            // The read of an erasure-coded PG has asked everybody already.
+            reading.is_sought |= !is_coded && !join.unreadable.is_unfound(chunk, *block, stamp);
+        }
+        if !outcome.bad.is_empty() {
+            let waiting = if join.unreadable.contains(chunk) { Waiting::Nobody } else { Waiting::Joiner };
+            self.repair_for(waiting, &outcome, env);
+        }
         self.finish_push_when_read(member, chunk, env);
     }
 
-    /// A chunk cannot be read here. The member gets every other chunk first, and this one when it is repaired, or written anew.
-    fn on_unreadable<P: Policy>(&mut self, member: OsdId, outcome: &ReadOutcome, env: &mut Env<P>) {
-        let (pg, chunk) = (self.id, outcome.chunk.owner());
-        let is_first = self.put_off_push(member, chunk, env);
-        if is_first {
-            let blocks = outcome.bad.len();
-            env.warn(format!(
-                "{pg}: {blocks} blocks of {chunk} cannot be read: {member} cannot join before they are good"
-            ));
-        }
-        let waiting = if is_first { super::repair::Waiting::Joiner } else { super::repair::Waiting::Nobody };
-        self.repair_for(waiting, outcome, env);
-        self.drive_joins(env);
+    /// What this primary's index said of a chunk is lost. Nothing can stand for that: it cannot bring anybody back.
+    fn on_index_lost<P: Policy>(&mut self, member: OsdId, outcome: &ReadOutcome, env: &mut Env<P>) {
+        self.repair_for(Waiting::Nobody, outcome, env);
+        self.put_off_push(member, outcome.chunk.owner(), PLACEHOLDERS_MAX, env);
     }
 
-    /// Returns whether that is for the first time.
-    fn put_off_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) -> bool {
+    /// A chunk cannot be read here. The member gets every other chunk first, and this one when it is repaired, written anew, or given up on.
+    fn put_off_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &mut Env<P>) {
         let pg = self.id;
         self.cancel_push(member, chunk, true, env);
-        let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return false };
-        let (tries, at) = join.unreadable.entry(chunk).or_default();
-        *at = env.now + Duration::from_micros(UNREADABLE_AGAIN.as_micros() << (*tries).min(UNREADABLE_DOUBLINGS_MAX));
-        *tries += 1;
-        env.wake(pg, *at);
-        *tries == 1
+        let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return };
+        if !join.unreadable.contains(chunk) {
+            env.warn(format!("{pg}: parts of {chunk} cannot be read: {member} cannot join yet"));
+        }
+        env.wake(pg, join.unreadable.put_off(chunk, lacking, env.now));
+        self.drive_joins(env);
     }
 
     /// Gives up what was read of a chunk for a member, before it was sent; `again`: the chunk is pushed later.
@@ -535,6 +544,8 @@ impl Pg {
         let Some(reading) = join.reading.remove(&chunk) else { return };
         if again {
             join.todo.insert(chunk, reading.from);
+        } else {
+            join.unreadable.on_done(chunk, 0);
         }
         env.release_push_slots(1);
         self.unpin(chunk, env);
@@ -557,8 +568,15 @@ impl Pg {
         let Some(primary) = self.primary() else { return false };
         let Some(join) = primary.joins.get_mut(&member) else { return false };
         let Some(reading) = join.reading.remove(&chunk) else { return false };
-        let Reading { from, to, blocks, data, striped, shards, .. } = reading;
-        join.unreadable.remove(&chunk);
+        let Reading { from, to, blocks, data, striped, shards, lacking, .. } = reading;
+        join.unreadable.on_done(chunk, lacking);
+        if lacking > 0 {
+            env.warn(format!(
+                "{pg}: {member} joins without {lacking} blocks or shards of {chunk} that nobody can read"
+            ));
+            // It begins when all are in sync, repairs what can be read by then, and tells the operator of the rest.
+            env.control(ControlRequest::ScrubStart { target: ScrubTarget::Pgs(vec![pg]), deep: true });
+        }
         if from == to {
             env.release_push_slots(1);
         } else {

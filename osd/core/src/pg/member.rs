@@ -5,6 +5,7 @@ use super::{Pending, Pg, Withheld, payload_matches, promised};
 use crate::ConnId;
 use crate::env::Env;
 use crate::format::log_record::pushed_crcs;
+use crate::format::placeholder::is_as_pushed;
 use crate::pace::Receipt;
 use crate::perf::{Job, Lap, Stopwatch};
 use crate::policy::{Bug, Policy};
@@ -431,13 +432,14 @@ impl Pg {
             .and_then(|(first, last)| BlockRange::new(first.block, (last.block.0 + 1).checked_sub(first.block.0)?));
         let pages = if stripes.is_empty() { range.map_or(0, Store::<P>::pages_of) } else { CODED_PAGES_MAX };
         let is_retired = env.store.pg(pg).is_some_and(|s| s.fences.retired.contains(chunk.layer));
+        let is_whole = || payload.chunks_exact(BLOCK_BYTES as usize).zip(&crcs).all(|(b, crc)| is_as_pushed(b, *crc));
         let refused = if is_retired {
             Some(Outcome::Missing)
         } else if epoch != promised || self.joining != Some((epoch, join)) {
             Some(Outcome::WrongEpoch { promised })
         } else if versions.newest != from || (to <= from && to != Version::NONE) {
             Some(Outcome::Mismatch { newest: versions.newest })
-        } else if payload.len() != crcs.len() * BLOCK_BYTES as usize || !payload_matches(&payload, &crcs) {
+        } else if payload.len() != crcs.len() * BLOCK_BYTES as usize || !is_whole() {
             Some(Outcome::BadChecksum)
         } else if env.credit.available(env.store.space().recovery) < crcs.len() as u64 + pages {
             Some(Outcome::NoSpace)

@@ -22,6 +22,7 @@ mod repair;
 mod scrub;
 mod stack;
 mod unfit;
+mod unreadable;
 mod write;
 
 use crate::ConnId;

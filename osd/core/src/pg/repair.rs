@@ -5,6 +5,7 @@ use super::primary::Queued;
 use super::{Pending, Pg};
 use crate::ConnId;
 use crate::env::Env;
+use crate::format::placeholder::CRC_UNKNOWN;
 use crate::policy::Policy;
 use crate::store::api::{ReadKind, ReadOutcome, StoreOp};
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Duration, OsdId, Tick, Version};
@@ -39,6 +40,8 @@ struct Repair {
     tries: u32,
     /// How often each member has answered in vain.
     in_vain: BTreeMap<OsdId, u32>,
+    /// A good copy has come, and there was no room for it.
+    is_found: bool,
     waiting: Vec<Waiting>,
 }
 
@@ -100,6 +103,7 @@ impl Pg {
                 is_writing: false,
                 tries: 0,
                 in_vain: BTreeMap::new(),
+                is_found: false,
                 waiting: vec![],
             });
             repair.waiting.extend(waiting.take());
@@ -156,6 +160,9 @@ impl Pg {
         }
         for (chunk, block) in lost {
             let Some(repair) = self.repairs.blocks.remove(&(chunk, block)) else { continue };
+            if !repair.is_found {
+                self.note_unfound(chunk, block, repair.stamp);
+            }
             if repair.waiting.iter().all(|w| matches!(w, Waiting::Nobody)) {
                 // Written anew meanwhile, or not to be had now; whoever reads or scrubs it next finds out.
                 continue;
@@ -220,16 +227,18 @@ impl Pg {
         if repair.stamp != stamp || repair.is_writing || repair.asked.is_none_or(|(member, _)| member != from) {
             return;
         }
-        let is_good =
-            outcome == Outcome::Ok && payload.len() == BLOCK_BYTES as usize && Crc::of(&payload) == repair.crc;
+        let crc = Crc::of(&payload);
+        let is_same = crc == repair.crc || (chunk.is_shards() && repair.crc == CRC_UNKNOWN);
+        let is_good = outcome == Outcome::Ok && payload.len() == BLOCK_BYTES as usize && is_same;
         if !is_good || env.credit.available(env.store.space().recovery) == 0 {
             repair.asked = None;
+            repair.is_found |= is_good;
             *repair.in_vain.entry(from).or_default() += 1;
             self.drive_repairs(env);
             return;
         }
         repair.is_writing = true;
-        let op = StoreOp::Repair { pg: self.id, chunk, block, stamp, crc: repair.crc, payload };
+        let op = StoreOp::Repair { pg: self.id, chunk, block, stamp, crc, payload };
         env.store(self.id, op, Pending::Repaired { chunk, block });
     }
 

@@ -69,7 +69,7 @@ pub enum StoreOp {
     /// Drops a chunk that the PG's primary does not have.
     DropChunk { pg: PgId, chunk: ChunkId },
     /// Gives a committed block whose medium failed a good copy, if it still has this stamp and CRC (or if its state was lost with its
-    /// index page, see [`ReadOutcome::bad`]); at a fresh place. May have to read first: its `Stored` may come after those of later operations.
+    /// index page, see [`ReadOutcome::bad`]; or if it is a shard of this stamp whose CRC nobody knew); at a fresh place. May have to read first: its `Stored` may come after those of later operations.
     Repair { pg: PgId, chunk: ChunkId, block: BlockIndex, stamp: Version, crc: Crc, payload: Bytes },
     /// R11: all members are in sync: the list of rolled-back versions has served.
     ForgetRolledBack { pg: PgId },

@@ -7,6 +7,7 @@ use super::device::{Device, Purpose};
 use super::log::DataUnderWay;
 use super::state::{State, quarters};
 use crate::format::index_page::{IndexPage, PagePlace, Slot, slot_of};
+use crate::format::placeholder::is_placeholder;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
 use crate::{DiskOp, DiskResult};
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, PgId, Version};
@@ -190,6 +191,10 @@ impl Reads {
             let mut addrs = addrs;
             for (at, place) in addrs.iter_mut().enumerate() {
                 let Some(bytes) = place.and_then(|addr| cx.under_way.get(addr)) else { continue };
+                if op.outcome.states[at].crc.is_some_and(|crc| is_placeholder(&bytes, crc)) {
+                    // Only what comes from the disk is held against its checksum.
+                    continue;
+                }
                 *place = None;
                 if let Some(data) = op.outcome.data.get_mut(at) {
                     *data = bytes;

@@ -10,6 +10,7 @@ use super::state::{PgMem, PreparedEntry, State, pages_of};
 use crate::DiskResult;
 use crate::format::checkpoint::{CheckpointBody, LeafRef, PreparedRecord};
 use crate::format::log_record::{Record, SplitRecord};
+use crate::format::placeholder::is_as_pushed;
 use crate::format::superblock::{LOG_AT, Superblock};
 use crate::format::{BlockAddr, FormatError, Run};
 use ashlar_types::{BLOCK_BYTES, ChunkId, Crc, PgId};
@@ -152,7 +153,7 @@ impl Replay {
         results: &[DiskResult],
     ) -> Result<Suspicion, StoreError> {
         let is_good = |u: &Unproven, r: &DiskResult| {
-            r.as_ref().is_ok_and(|b| b.len() == BLOCK_BYTES as usize && Crc::of(b) == u.crc)
+            r.as_ref().is_ok_and(|b| b.len() == BLOCK_BYTES as usize && is_as_pushed(b, u.crc))
         };
         let bad: BTreeSet<RecordId> =
             self.unproven.iter().zip(results).filter(|(u, r)| !is_good(u, r)).map(|(u, _)| u.record).collect();

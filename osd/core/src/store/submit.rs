@@ -9,6 +9,7 @@ use super::read::check_page;
 use super::running::Running;
 use super::state::State;
 use crate::format::index_page::{PagePlace, SLOTS, Slot, slot_of};
+use crate::format::placeholder::CRC_UNKNOWN;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES, log_record};
 use crate::{DiskOp, DiskResult};
 use ashlar_types::{BlockIndex, ChunkId, Crc, PgId, Version};
@@ -191,7 +192,11 @@ fn repair(
             let waiting = WaitingRepair { token, pg, chunk, block, stamp, crc, payload, place, addr, page: None };
             cx.running.repairs.push(waiting);
         }
-        Some(now) if now == Slot::Lost || is_same(now, stamp, crc) => {
+        Some(now)
+            if now == Slot::Lost
+                || is_same(now, stamp, crc)
+                || (chunk.is_shards() && is_same(now, stamp, CRC_UNKNOWN)) =>
+        {
             let runs = cx.running.space.allocate_data(1, Near::Last);
             let batch = cx.running.log.open_batch();
             log_record::encode_repair(&mut batch.bytes, pg, chunk, block, stamp, crc, runs[0].first);

@@ -1,10 +1,11 @@
 //! A primary brings members back (R8), also when its own disk or the member's makes trouble.
 
 use crate::support::MIB;
-use crate::support::node::{Node, chunk};
+use crate::support::node::{Node, Script, chunk};
 use ashlar_osd_core::DiskOp;
-use ashlar_types::OsdId;
+use ashlar_osd_core::format::placeholder::placeholder;
 use ashlar_types::control::{ControlRequest, PgChange};
+use ashlar_types::{Crc, OsdId};
 use ashlar_wire::{CreditGrant, IoKind, IoStatus, Message};
 
 fn is_proposed(node: &Node, member: u32) -> bool {
@@ -35,7 +36,7 @@ fn chunks_that_cannot_be_read_do_not_keep_the_others_from_a_joiner() {
     let said = node.warnings.iter().filter(|w| w.contains("cannot join")).count();
     assert_eq!(said, 3, "once for each chunk: {:?}", node.warnings);
     assert_eq!(node.osd.usage().lost_blocks, 3);
-    node.pass(60_000);
+    node.pass(15_000);
     assert!(!is_proposed(&node, 8));
     assert_eq!(node.osd.usage().lost_blocks, 3, "counted once");
     for index in 0..3 {
@@ -44,6 +45,51 @@ fn chunks_that_cannot_be_read_do_not_keep_the_others_from_a_joiner() {
     node.pass(10_000);
     assert_eq!(node.pushed_to(8).len(), 6);
     assert!(is_proposed(&node, 8));
+}
+
+/// The primary of `in_sync` can't read the second of three blocks, and OSD 9 joins.
+fn with_a_bad_block(in_sync: &[u32], script: Script) -> Node {
+    let mut node = Node::new(16 * MIB);
+    node.lead(1, in_sync, in_sync, 1);
+    for block in 0..3 {
+        assert_eq!(node.request(chunk(0), IoKind::Write, block..block + 1, 100 + block as u8), Some(IoStatus::Ok));
+    }
+    let at = place_of(&node, 101);
+    node.disk.make_unreadable(at);
+    node.script = script;
+    node.lead(2, &[in_sync, &[9]].concat(), in_sync, 1);
+    node
+}
+
+#[test]
+fn a_member_joins_without_a_block_that_nobody_can_read_and_a_scrub_is_asked_for() {
+    let mut node = with_a_bad_block(&[7], Box::new(|_, _| None));
+    node.pass(30_000);
+    assert!(is_proposed(&node, 9));
+    let pushed = node.sent.iter().find_map(|(_, m)| if let Message::Push(push) = m { Some(push) } else { None });
+    let lost = placeholder(Crc::of(&[101; 4096]));
+    assert!(pushed.expect("it was pushed").payload == [&[100; 4096], &lost[..], &[102; 4096]].concat());
+    assert!(node.controls.iter().any(|c| matches!(c, ControlRequest::ScrubStart { deep: true, .. })));
+}
+
+#[test]
+fn nobody_joins_without_a_block_that_a_silent_member_may_have() {
+    let mut node = with_a_bad_block(&[7, 8], Box::new(|_, m| matches!(m, Message::FetchRequest(_)).then(Vec::new)));
+    node.pass(60_000);
+    assert_eq!((node.pushed_to(9), is_proposed(&node, 9)), (vec![], false));
+}
+
+#[test]
+fn nobody_joins_a_disk_that_cannot_be_read_at_all() {
+    let mut node = Node::new(32 * MIB);
+    node.lead(1, &[7], &[7], 1);
+    for (index, first) in [(0, 0), (0, 256), (0, 512), (1, 0), (1, 256)] {
+        assert_eq!(node.request(chunk(index), IoKind::Write, first..first + 256, 100), Some(IoStatus::Ok));
+    }
+    node.find_on_disk(100).into_iter().for_each(|at| node.disk.make_unreadable(at));
+    node.lead(2, &[7, 8], &[7], 1);
+    node.pass(60_000);
+    assert_eq!((node.pushed_to(8), is_proposed(&node, 8)), (vec![], false));
 }
 
 /// R12: below min_size a write stays undecided, and whoever joins must have it.
@@ -67,7 +113,7 @@ fn an_undecided_write_that_cannot_be_read_at_once_is_read_again() {
 }
 
 /// A member that grants nothing, and takes no push of the last chunk.
-fn full_joiner() -> crate::support::node::Script {
+fn full_joiner() -> Script {
     Box::new(|_, m| match m {
         Message::CreditRequest(m) if !m.is_return => {
             let (pg, epoch, wanted_total) = (m.pg, m.epoch, m.wanted_total);

@@ -4,6 +4,7 @@
 use super::gather::{Arrival, Gather, Goal, Shard, Stripe};
 use crate::env::{DigestRead, Env};
 use crate::erasure::ZERO_SHARD;
+use crate::format::placeholder::{CRC_UNKNOWN, placeholder};
 use crate::pg::Pg;
 use crate::policy::Policy;
 use crate::store::api::{ReadOutcome, Token};
@@ -40,20 +41,27 @@ impl Pg {
         gather: &Gather,
         env: &mut Env<P>,
     ) {
+        let position = gather.scheme.position(member).expect("it had one when this began");
+        let mut lacking = 0;
         let rebuilt = gather.stripes.iter().map(|(row, stripe)| {
-            let (position, data) = stripe.wanted(&gather.scheme).next()?;
             let expected = stripe.shards[position].expected;
-            let (content, data) = match expected {
-                None if data == ZERO_SHARD[..] => (Content::Zero, Bytes::new()),
-                _ => (Content::Here(expected.unwrap_or_else(|| Crc::of(&data))), data),
+            let (content, data) = match stripe.wanted(&gather.scheme).next() {
+                Some((_, data)) if expected.is_none() && data == ZERO_SHARD[..] => (Content::Zero, Bytes::new()),
+                Some((_, data)) => (Content::Here(expected.unwrap_or_else(|| Crc::of(&data))), data),
+                None => {
+                    lacking += 1;
+                    let crc = expected.unwrap_or(CRC_UNKNOWN);
+                    (Content::Here(crc), placeholder(crc))
+                }
             };
-            Some((stripe.generation, Entry { at: row.slot(), content }, data))
+            (stripe.generation, Entry { at: row.slot(), content }, data)
         });
-        self.on_push_shards(token, member, join, gather.chunk, rebuilt.collect(), env);
+        let shards = rebuilt.collect();
+        self.on_push_shards(token, (member, join), gather.chunk, shards, lacking, env);
     }
 
     /// Begins to make this OSD's shard of a row anew, unless that is under way. It goes on as a copy that was fetched, so it is taken only if it has
-    /// the checksum that the damaged one had.
+    /// the checksum that the damaged one had, where that is known.
     pub(in crate::pg) fn rebuild_own<P: Policy>(
         &mut self,
         shards: ChunkId,

@@ -1,0 +1,79 @@
+//! Chunks that a primary can't read whole for a member that joins: when they are tried again, and when the member gets them with placeholders
+//! (docs/decisions/075-placeholders-for-lost-blocks.md). Without those, one bad sector would keep a whole PG from ever having its copies again.
+//!
+//! U1: a placeholder stands only for what every member in sync has said it can't give, for [`OsdConfig::lost_after`](crate::OsdConfig), and when no other
+//!     member that joins has anything else to catch up on: it may have the block.
+//! U2: nothing is destroyed for it. Who has the damaged block keeps it, and if it can ever be read again it repairs the placeholder.
+//! U3: a join gives up on few blocks only. More are no bad sectors but a disk that fails as a whole, and copies of that must not count as copies.
+
+use ashlar_types::{BlockIndex, ChunkId, Duration, Tick, Version};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A chunk that could not be read is tried again after this time, twice as long after each attempt.
+const AGAIN: Duration = Duration::from_millis(200);
+const DOUBLINGS_MAX: u32 = 5;
+/// U3
+pub(super) const PLACEHOLDERS_MAX: usize = 1024;
+
+/// Of one join.
+#[derive(Debug, Default)]
+pub(super) struct Unreadable {
+    chunks: BTreeMap<ChunkId, Attempts>,
+    /// U1, in a replicated PG: what repairs have sought in vain.
+    unfound: BTreeSet<(ChunkId, BlockIndex, Version)>,
+    /// Placeholders that the member has been sent.
+    sent: usize,
+}
+
+#[derive(Debug)]
+struct Attempts {
+    since: Tick,
+    count: u32,
+    again_at: Tick,
+    /// Blocks and shards that the last one lacked.
+    lacking: usize,
+}
+
+impl Unreadable {
+    pub(super) fn contains(&self, chunk: ChunkId) -> bool {
+        self.chunks.contains_key(&chunk)
+    }
+
+    /// An attempt lacked so many blocks and shards. Returns when the next is due.
+    pub(super) fn put_off(&mut self, chunk: ChunkId, lacking: usize, now: Tick) -> Tick {
+        let attempts = self.chunks.entry(chunk).or_insert(Attempts { since: now, count: 0, again_at: now, lacking });
+        attempts.again_at = now + Duration::from_micros(AGAIN.as_micros() << attempts.count.min(DOUBLINGS_MAX));
+        attempts.count += 1;
+        attempts.lacking = lacking;
+        attempts.again_at
+    }
+
+    /// The one of those that has been due the longest.
+    pub(super) fn due(&self, now: Tick, is_ready: impl Fn(ChunkId) -> bool) -> Option<ChunkId> {
+        let due = self.chunks.iter().filter(|(chunk, attempts)| attempts.again_at <= now && is_ready(**chunk));
+        due.min_by_key(|(_, attempts)| attempts.again_at).map(|(chunk, _)| *chunk)
+    }
+
+    pub(super) fn on_unfound(&mut self, chunk: ChunkId, block: BlockIndex, stamp: Version) {
+        if self.unfound.len() < PLACEHOLDERS_MAX {
+            self.unfound.insert((chunk, block, stamp));
+        }
+    }
+
+    pub(super) fn is_unfound(&self, chunk: ChunkId, block: BlockIndex, stamp: Version) -> bool {
+        self.unfound.contains(&(chunk, block, stamp))
+    }
+
+    /// U1's time, and U3: whether the chunk may be sent with so many placeholders.
+    pub(super) fn may_give_up(&self, chunk: ChunkId, lacking: usize, lost_after: Duration, now: Tick) -> bool {
+        let others = self.chunks.iter().filter(|(other, _)| **other != chunk).map(|(_, attempts)| attempts.lacking);
+        self.chunks.get(&chunk).is_some_and(|attempts| attempts.since + lost_after <= now)
+            && self.sent + lacking + others.sum::<usize>() <= PLACEHOLDERS_MAX
+    }
+
+    /// The chunk is sent, with so many placeholders; or nothing of it is left to send.
+    pub(super) fn on_done(&mut self, chunk: ChunkId, placeholders: usize) {
+        self.chunks.remove(&chunk);
+        self.sent += placeholders;
+    }
+}
