@@ -1,15 +1,15 @@
 //! Power failures at every disk action of random histories, and again during recovery: what was stored is there; of the rest, the log
 //! keeps a prefix, whole record by record.
 
-use crate::support::model::{Block, Chunk, Model, Op, check_chunk, check_pg};
+use crate::support::model::{Block, Chunk, Model, Op, check_chunk, check_pg, check_space};
 use crate::support::workload::Workload;
 use crate::support::{MIB, Rig, config, formatted};
-use ashlar_osd_core::store::api::StoreOp;
+use ashlar_osd_core::store::api::{ReadKind, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect};
 use ashlar_osd_core::{Bug, Honest, Policy};
 use ashlar_sim_disk::{Rng, SimDisk};
-use ashlar_types::{ChunkId, PgId};
+use ashlar_types::{BlockRange, ChunkId, PgId, Version};
 
 /// A random history with its model after each operation.
 struct History<P: Policy> {
@@ -47,6 +47,16 @@ impl<P: Policy> History<P> {
             answered: Default::default(),
             first_token,
         }
+    }
+
+    /// Of erasure-coded PGs; in each second one they split.
+    fn coded(seed: u64) -> History<P> {
+        let mut history = History::new(seed, seed % 5 != 2, seed % 4 < 2);
+        history.workload.row_blocks = Workload::coded(seed).row_blocks;
+        if seed % 2 == 1 {
+            (history.workload.pgs, history.workload.pgs_max) = (1, 4);
+        }
+        history
     }
 
     fn submit(&mut self) {
@@ -112,9 +122,9 @@ fn check_against<P: Policy>(
     let undone = if has_undone { without_pushes(history, reached) } else { vec![] };
     let durable = &models[acknowledged];
     // What the acknowledged state has in its committed blocks is durable; later data may not have arrived.
-    let may_be_bad = |pg: PgId, chunk: ChunkId, block: u16, now: &Block| {
-        let then = durable.pgs.get(&pg).and_then(|p| p.chunks.get(&chunk));
-        then.and_then(|c| c.blocks.get(&block)) != Some(now)
+    let may_be_bad = |pg: PgId, part: ChunkId, block: u16, now: &Block| {
+        let then = durable.pgs.get(&pg).and_then(|p| p.chunks.get(&part.owner()));
+        then.and_then(|c| c.part(part).get(&block)) != Some(now)
             && !then.is_some_and(|c| c.prepared.iter().any(|p| p.tags.iter().any(|t| Some(*t) == now.tag)))
     };
     for pg in pgs {
@@ -210,8 +220,32 @@ fn crash_and_check<P: Policy>(
         if same != reached && !had_crash && !has_undone {
             return Err(format!("a second failure turned {reached} operations into {same}"));
         }
+        rig = again;
+    }
+    if history.workload.row_blocks.is_some() {
+        check_good_writes(&mut rig)?;
+        check_space(&mut rig)?;
     }
     Ok(reached)
+}
+
+/// EC4 counts on what a mount says of an undecided write's data. That of an erasure-coded one can be read only when it is committed.
+fn check_good_writes<P: Policy>(rig: &mut Rig<P>) -> Result<(), String> {
+    for pg in rig.store.pgs().collect::<Vec<_>>() {
+        for (chunk, _) in rig.store.chunks(pg, None, usize::MAX) {
+            let good = rig.store.prepared_of(pg, chunk).take_while(|p| p.data_good && !p.write.change.is_merge());
+            let good: Vec<Version> = good.map(|p| p.write.version).collect();
+            let Some(last) = good.last() else { continue };
+            rig.store.commit(pg, &[(chunk, *last)]);
+            for part in [chunk, chunk.shards()] {
+                let outcome = rig.read(pg, part, BlockRange::WHOLE, ReadKind::Verify);
+                if let Some(block) = outcome.bad.iter().find(|block| good.contains(&outcome.state(**block).stamp)) {
+                    return Err(format!("{pg} {part} block {}: said to be good, is bad", block.0));
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Crashes of a history, and those among them after which a checkpoint had lone changes.
@@ -297,6 +331,26 @@ fn splits_survive_a_power_failure_at_any_disk_action() {
         let mut history: History<Honest> = History::new(seed, seed % 3 != 2, seed % 4 < 2);
         (history.workload.pgs, history.workload.pgs_max) = (1, 8);
         run_history(history, seed, 100).unwrap_or_else(|e| panic!("{e}"));
+    }
+}
+
+#[test]
+fn erasure_coded_chunks_survive_a_power_failure_at_any_disk_action() {
+    let mut crashes = Crashes::default();
+    for seed in 300..304 {
+        let more = run_history(History::<Honest>::coded(seed), seed, 130).unwrap_or_else(|e| panic!("{e}"));
+        crashes.all += more.all;
+        crashes.with_lone_changes += more.with_lone_changes;
+    }
+    assert!(crashes.all > 500 && crashes.with_lone_changes > 0, "{crashes:?}");
+}
+
+/// For .ci/long: --ignored.
+#[test]
+#[ignore = "the same for more seeds and longer histories: some minutes"]
+fn erasure_coded_chunks_survive_a_power_failure_over_many_seeds() {
+    for seed in 2000..2040 {
+        run_history(History::<Honest>::coded(seed), seed, 200).unwrap_or_else(|e| panic!("{e}"));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Random operations against a model, with restarts; and the store's properties over long runs.
 
-use crate::support::model::{Model, check};
+use crate::support::model::{Model, check, check_space};
 use crate::support::workload::Workload;
 use crate::support::{MIB, Rig, config, formatted};
 use ashlar_osd_core::Honest;
@@ -69,6 +69,9 @@ fn run_workload(
     }
     rig.run();
     check(&mut rig, &model, &|_, _, _, _| false).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+    if workload.row_blocks.is_some() {
+        check_space(&mut rig).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+    }
     with_lone_changes
 }
 
@@ -107,6 +110,36 @@ fn pgs_that_split_during_checkpoints_and_merges_are_as_the_model_says() {
 fn the_store_does_what_the_model_does_in_ten_thousand_short_histories() {
     for seed in 10_000..20_000 {
         run(seed, 4 + seed as u32 % 16, 8 * MIB, seed % 2 == 0, if seed % 3 == 0 { 2 } else { 256 });
+    }
+}
+
+/// Long writes and scattered ones, in PGs that split and that don't.
+fn run_coded(seed: u64, steps: u32) -> u32 {
+    let mut workload = Workload::coded(seed);
+    if seed.is_multiple_of(2) {
+        (workload.blocks_max, workload.chunks) = (1 + seed as u16 / 2 % 2, 12);
+    }
+    if seed % 5 < 2 {
+        (workload.pgs, workload.pgs_max) = (1, 8);
+    }
+    run_workload(workload, seed, steps, 16 * MIB, seed % 7 < 4, if seed % 8 == 1 { 256 } else { 2 + seed % 5 })
+}
+
+#[test]
+fn erasure_coded_chunks_are_as_the_model_says() {
+    let with_lone_changes: u32 = (0..10).map(|seed| run_coded(seed, 600)).sum();
+    assert!(with_lone_changes > 500, "{with_lone_changes}");
+    for seed in 100..400 {
+        run_coded(seed, 4 + seed as u32 % 60);
+    }
+}
+
+/// For .ci/long: --ignored.
+#[test]
+#[ignore = "the same for more seeds: some minutes"]
+fn erasure_coded_chunks_are_as_the_model_says_over_many_seeds() {
+    for seed in 1000..1400 {
+        run_coded(seed, 600);
     }
 }
 
@@ -162,13 +195,14 @@ fn walk_down(rig: &mut Rig<Honest>, workload: &mut Workload, model: &Model, told
 #[test]
 fn the_resolved_index_passes_over_no_layer_that_has_a_block() {
     let mut told = Told::default();
-    for seed in 100..112 {
+    for seed in 100..114 {
         let mut config = config(16 * MIB, MIB / 4, false);
         // Of the maps one each is kept of the smaller ones.
         config.index_cache_bytes = if seed % 3 == 0 { 4096 } else { MIB };
         let disk = formatted(&config);
         let mut rig: Rig<Honest> = Rig::mount(config, disk, seed);
-        let (mut workload, mut model) = (Workload::new(seed), Model::default());
+        let mut workload = if seed < 112 { Workload::new(seed) } else { Workload::coded(seed) };
+        let mut model = Model::default();
         workload.layers = 5;
         for _ in 0..1500 {
             for _ in 0..workload.rng.below(3) {

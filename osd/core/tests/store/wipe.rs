@@ -109,6 +109,15 @@ fn nothing_that_a_lone_change_has_replaced_is_left_either() {
 }
 
 #[test]
+fn nothing_is_left_of_shards_and_of_an_overlay_that_was_destaged() {
+    let mut wipes = 0;
+    for seed in 400..405 {
+        wipes += run_workload(Workload::coded(seed), MIB, seed, 400, seed % 4 != 2).unwrap_or_else(|e| panic!("{e}"));
+    }
+    assert!(wipes > 10, "{wipes}");
+}
+
+#[test]
 fn a_block_whose_new_data_never_arrived_is_wiped_when_that_write_is_undone() {
     run(1011, 620, true).unwrap_or_else(|e| panic!("{e}"));
 }

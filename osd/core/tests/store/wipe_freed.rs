@@ -36,7 +36,7 @@ fn told(all: bool) -> FreedWipes {
 fn layer_of(op: &StoreOp) -> Option<LayerId> {
     match op {
         StoreOp::Prepare { write, .. } => Some(write.chunk.layer),
-        StoreOp::Push { chunk, .. } | StoreOp::Repair { chunk, .. } => Some(chunk.layer),
+        StoreOp::Push { chunk, .. } | StoreOp::Repair { chunk, .. } => Some(chunk.data_layer()),
         _ => None,
     }
 }
@@ -162,6 +162,16 @@ fn nothing_that_such_a_volume_freed_is_left_when_all_is_quiet() {
         overwritten += run::<Honest>(seed, 400, seed % 3 != 2).unwrap_or_else(|e| panic!("{e}"));
     }
     assert!(overwritten > 10_000, "{overwritten}");
+}
+
+#[test]
+fn nothing_is_left_of_the_shards_and_the_overlay_that_such_a_volume_freed() {
+    let mut overwritten = 0;
+    for seed in 400..406 {
+        let done = run_workload::<Honest>(Workload::coded(seed), MIB, seed, 400, seed % 4 != 2);
+        overwritten += done.unwrap_or_else(|e| panic!("{e}")).overwritten;
+    }
+    assert!(overwritten > 500, "{overwritten}");
 }
 
 /// Those of others keep what they have replaced; its own layers have none.

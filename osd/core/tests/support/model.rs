@@ -1,10 +1,11 @@
 //! The model: what the store must mean, in the simplest words.
 
 use super::Rig;
+use super::tags::tag_of;
 use ashlar_osd_core::Policy;
-use ashlar_osd_core::store::api::{ChunkVersions, PgState, ReadKind, SessionState, StoreOp};
-use ashlar_types::{BlockRange, ChunkId, Crc, OpNumber, PgId, Version};
-use ashlar_wire::{Change, RetryId, WriteMeta};
+use ashlar_osd_core::store::api::{ChunkVersions, PgState, ReadKind, ReadOutcome, SessionState, StoreOp};
+use ashlar_types::{BlockRange, ChunkId, Crc, LayerId, OpNumber, PgId, Version};
+use ashlar_wire::{Change, Content, Entry, RetryId, WriteMeta};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,19 +16,28 @@ pub type Tag = u64;
 pub fn contents(tags: &[Tag]) -> Bytes {
     let mut bytes = ashlar_types::aligned_payload(tags.len() * 4096);
     for tag in tags {
-        (0..512).for_each(|_| bytes.extend_from_slice(&tag.to_le_bytes()));
+        bytes.extend_from_slice([tag.to_le_bytes(); 512].as_flattened());
     }
     BytesMut::freeze(bytes)
 }
 
 pub fn crc_of(tag: Tag) -> Crc {
-    Crc::of(&contents(&[tag]))
+    Crc::of([tag.to_le_bytes(); 512].as_flattened())
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Block {
     pub stamp: Version,
+    /// Its data, if that is on this disk.
     pub tag: Option<Tag>,
+    /// Erasure-coded: what it is if its data is not.
+    pub remote: Option<Content>,
+}
+
+impl Block {
+    pub fn content(&self) -> Content {
+        self.tag.map(|tag| Content::Here(crc_of(tag))).or(self.remote).unwrap_or(Content::Zero)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +50,10 @@ pub struct Prepared {
 pub struct Chunk {
     pub committed: Version,
     pub blocks: BTreeMap<u16, Block>,
+    /// Erasure-coded: by row.
+    pub shards: BTreeMap<u16, Block>,
+    /// The last version that left nothing to destage.
+    pub clean_at: Version,
     pub prepared: Vec<Prepared>,
 }
 
@@ -49,12 +63,19 @@ impl Chunk {
     }
 
     fn take_over(&mut self, below: &Chunk, stamp: Version) {
-        for (block, Block { tag, .. }) in below.blocks.iter().filter(|(_, b)| b.stamp != Version::NONE) {
-            let now = self.blocks.entry(*block).or_default();
-            if now.stamp == Version::NONE {
-                *now = Block { stamp, tag: *tag };
+        for (upper, lower) in [(&mut self.blocks, &below.blocks), (&mut self.shards, &below.shards)] {
+            for (at, block) in lower.iter().filter(|(_, b)| b.stamp != Version::NONE) {
+                let now = upper.entry(*at).or_default();
+                if now.stamp == Version::NONE {
+                    *now = Block { stamp, ..*block };
+                }
             }
         }
+    }
+
+    /// Its blocks, or its shards if the id names those.
+    pub fn part(&self, id: ChunkId) -> &BTreeMap<u16, Block> {
+        if id.is_shards() { &self.shards } else { &self.blocks }
     }
 
     fn commit_first(&mut self) {
@@ -63,9 +84,30 @@ impl Chunk {
         if write.change.is_merge() {
             return;
         }
-        for (i, block) in write.change.range().iter().enumerate() {
-            self.blocks.insert(block.0, Block { stamp: write.version, tag: tags.get(i).copied() });
+        if let Change::Coded(coded) = &write.change {
+            let (mut tags, stamped) = (tags.iter(), |entry: &Entry| (write.version, *entry));
+            set_entries(&mut self.blocks, coded.blocks.iter().map(stamped), &mut tags);
+            set_entries(&mut self.shards, coded.shards.iter().map(stamped), &mut tags);
+            if coded.leaves_clean {
+                self.clean_at = write.version;
+            }
+            return;
         }
+        for (i, block) in write.change.range().iter().enumerate() {
+            self.blocks.insert(block.0, Block { stamp: write.version, tag: tags.get(i).copied(), remote: None });
+        }
+    }
+}
+
+fn set_entries<'a>(
+    part: &mut BTreeMap<u16, Block>,
+    entries: impl Iterator<Item = (Version, Entry)>,
+    tags: &mut impl Iterator<Item = &'a Tag>,
+) {
+    for (stamp, Entry { at, content }) in entries {
+        let tag = content.local().map(|_| *tags.next().expect("a tag for each"));
+        let remote = matches!(content, Content::Elsewhere(_) | Content::Striped(_)).then_some(content);
+        part.insert(at.0, Block { stamp, tag, remote });
     }
 }
 
@@ -191,7 +233,7 @@ impl Model {
                     attachment: write.attachment,
                     generation: write.generation,
                 };
-                if !write.change.is_merge() {
+                if !write.change.is_merge() && !write.change.is_destage() {
                     pg.remember(&id);
                 }
                 pg.chunk(write.chunk).prepared.push(Prepared { write: write.clone(), tags: op.tags.clone() });
@@ -220,7 +262,7 @@ impl Model {
                     }
                 }
             }
-            StoreOp::Push { pg, chunk, to, blocks, ids, .. } => {
+            StoreOp::Push { pg, chunk, to, blocks, stripes, ids, .. } => {
                 let pg = self.pg(*pg);
                 pg.take_back_merge_of(*chunk);
                 let entry = pg.chunk(*chunk);
@@ -228,8 +270,10 @@ impl Model {
                 let mut tags = op.tags.iter();
                 for pushed in blocks {
                     let tag = pushed.state.crc.map(|_| *tags.next().expect("a tag for each"));
-                    entry.blocks.insert(pushed.block.0, Block { stamp: pushed.state.stamp, tag });
+                    entry.blocks.insert(pushed.block.0, Block { stamp: pushed.state.stamp, tag, remote: None });
                 }
+                set_entries(&mut entry.blocks, stripes.blocks.iter().copied(), &mut tags);
+                set_entries(&mut entry.shards, stripes.shards.iter().copied(), &mut tags);
                 ids.iter().for_each(|id| pg.remember(id));
             }
             StoreOp::DropChunk { pg, chunk } => self.pg(*pg).drop_chunk(*chunk),
@@ -249,7 +293,7 @@ impl Model {
     }
 }
 
-/// What must be so of blocks whose data was not surely durable at a crash.
+/// What must be so of blocks whose data was not surely durable at a crash. The id is that of a chunk or of its shards.
 pub type MayBeBad<'a> = &'a dyn Fn(PgId, ChunkId, u16, &Block) -> bool;
 
 /// The store says of everything what the model says, and its data is right.
@@ -277,6 +321,11 @@ pub fn check_pg<P: Policy>(rig: &Rig<P>, pg: PgId, expected: &Pg) -> Result<(), 
     let wanted: Vec<_> = expected.chunks.iter().map(|(id, c)| (*id, versions(c))).collect();
     if chunks != wanted {
         return Err(format!("{pg}: chunks {chunks:?} instead of {wanted:?}"));
+    }
+    let unclean: Vec<ChunkId> = rig.store.unclean_chunks(pg).collect();
+    let wanted: Vec<_> = expected.chunks.iter().filter(|(_, c)| c.clean_at != c.committed).map(|(id, _)| *id).collect();
+    if unclean != wanted {
+        return Err(format!("{pg}: {unclean:?} are to be destaged instead of {wanted:?}"));
     }
     for (chunk, entry) in &expected.chunks {
         let prepared: Vec<WriteMeta> = rig.store.prepared_of(pg, *chunk).map(|p| p.write.clone()).collect();
@@ -309,39 +358,85 @@ pub fn check_chunk<P: Policy>(
     if outcome.committed != expected.committed {
         return Err(format!("{pg} {chunk}: read at {} instead of {}", outcome.committed, expected.committed));
     }
-    for block in BlockRange::WHOLE.iter() {
-        let at = usize::from(block.0);
-        let wanted = expected.blocks.get(&block.0).copied().unwrap_or_default();
-        let state = outcome.states[at];
-        if (state.stamp, state.crc) != (wanted.stamp, wanted.tag.map(crc_of)) {
-            return Err(format!("{pg} {chunk} block {}: {state:?} instead of {wanted:?}", block.0));
-        }
-        let data = &outcome.data[at];
-        if outcome.bad.contains(&block) {
-            if !may_be_bad(pg, chunk, block.0, &wanted) {
-                return Err(format!("{pg} {chunk} block {}: bad data of {wanted:?}", block.0));
-            }
-        } else if *data != wanted.tag.map(|t| contents(&[t])).unwrap_or_default() {
-            return Err(format!("{pg} {chunk} block {}: wrong data of {wanted:?}", block.0));
-        }
+    check_part(pg, &outcome, &expected.blocks, may_be_bad)?;
+    if !expected.shards.is_empty() || rig.store.touched(pg, chunk.shards(), BlockRange::WHOLE).is_some() {
+        let outcome = rig.read(pg, chunk.shards(), BlockRange::WHOLE, ReadKind::Data);
+        check_part(pg, &outcome, &expected.shards, may_be_bad)?;
     }
     let prepared: Vec<_> = rig.store.prepared_of(pg, chunk).map(|p| (p.write.clone(), p.data_good)).collect();
     for ((write, data_good), wanted) in prepared.iter().zip(&expected.prepared) {
         let outcome = rig.read(pg, chunk, write.change.range(), ReadKind::Prepared(write.version));
-        // A merge has no data of its own.
-        let is_good = outcome.bad.is_empty() || write.change.is_merge();
+        let is_good = outcome.bad.is_empty() || !is_readable(write);
         if *data_good && !is_good {
             return Err(format!("{pg} {chunk} {}: said to be good, is bad", write.version));
         }
         let is_right = match write.change {
             Change::Write { .. } => outcome.data.concat() == contents(&wanted.tags)[..],
             Change::Zero { .. } => outcome.data.iter().all(Bytes::is_empty),
-            Change::Merge { .. } => true,
-            Change::Coded(_) => unreachable!("the model makes none; the simulator does"),
+            Change::Merge { .. } | Change::Coded(_) => true,
         };
         if is_good && !is_right {
             return Err(format!("{pg} {chunk} {}: wrong data", write.version));
         }
+    }
+    Ok(())
+}
+
+/// While it is prepared. A merge has no data of its own, and what one member has of an erasure-coded write is of no use to another.
+pub fn is_readable(write: &WriteMeta) -> bool {
+    matches!(write.change, Change::Write { .. } | Change::Zero { .. })
+}
+
+/// The blocks of a chunk, or its shards.
+fn check_part(
+    pg: PgId,
+    outcome: &ReadOutcome,
+    expected: &BTreeMap<u16, Block>,
+    may_be_bad: MayBeBad<'_>,
+) -> Result<(), String> {
+    let part = outcome.chunk;
+    for ((block, stamp, content), data) in outcome.contents().zip(&outcome.data) {
+        let wanted = expected.get(&block.0).copied().unwrap_or_default();
+        if (stamp, content) != (wanted.stamp, wanted.content()) {
+            return Err(format!("{pg} {part} block {}: {content:?} of {stamp} instead of {wanted:?}", block.0));
+        }
+        if outcome.bad.contains(&block) {
+            if wanted.remote.is_some() || !may_be_bad(pg, part, block.0, &wanted) {
+                return Err(format!("{pg} {part} block {}: bad data of {wanted:?}", block.0));
+            }
+        } else if !wanted.tag.map_or(data.is_empty(), |tag| data.len() == 4096 && tag_of(data) == Some(tag)) {
+            return Err(format!("{pg} {part} block {}: wrong data of {wanted:?}", block.0));
+        }
+    }
+    Ok(())
+}
+
+/// When all that was replaced is given back, each layer is charged for just the blocks and shards that reads find of it, and all else for undecided writes.
+pub fn check_space<P: Policy>(rig: &mut Rig<P>) -> Result<(), String> {
+    rig.run();
+    for _ in 0..10 {
+        if !rig.store.reclaim() {
+            break;
+        }
+        rig.run();
+    }
+    let (mut layers, mut undecided) = (BTreeMap::<LayerId, u64>::new(), 0);
+    for pg in rig.store.pgs().collect::<Vec<_>>() {
+        undecided += rig.store.prepared(pg).map(|p| p.write.change.local_blocks() as u64).sum::<u64>();
+        for (chunk, _) in rig.store.chunks(pg, None, usize::MAX) {
+            for part in [chunk, chunk.shards()] {
+                let here = rig.store.touched(pg, part, BlockRange::WHOLE).map_or(0, |range| {
+                    let outcome = rig.read(pg, part, range, ReadKind::States);
+                    outcome.contents().filter(|(.., content)| content.local().is_some()).count()
+                });
+                *layers.entry(chunk.layer).or_default() += here as u64;
+            }
+        }
+    }
+    let charged: BTreeMap<LayerId, u64> = layers.keys().map(|layer| (*layer, rig.store.layer_blocks(*layer))).collect();
+    let accounting = rig.store.accounting();
+    if charged != layers || (accounting.data, accounting.garbage) != (layers.values().sum(), undecided) {
+        return Err(format!("{charged:?} and {accounting:?} instead of {layers:?} and {undecided} undecided"));
     }
     Ok(())
 }

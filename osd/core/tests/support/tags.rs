@@ -1,12 +1,12 @@
 //! What lies on a disk, where each block that is ever written holds a number of its own; and wipes, to the end.
 
 use super::Rig;
-use super::model::{Model, Tag};
+use super::model::{Model, Tag, crc_of, is_readable};
 use ashlar_osd_core::Policy;
 use ashlar_osd_core::store::WipeReport;
 use ashlar_osd_core::store::api::{ReadKind, StoreOp};
 use ashlar_sim_disk::SimDisk;
-use ashlar_types::{BlockIndex, BlockRange};
+use ashlar_types::{BlockIndex, BlockRange, Crc};
 use std::collections::BTreeSet;
 
 /// The number that is written all over a block, if one is.
@@ -23,7 +23,7 @@ pub fn tags_on(disk: &SimDisk) -> BTreeSet<Tag> {
 /// What reads see, and what may still become that.
 pub fn tags_in(model: &Model) -> BTreeSet<Tag> {
     let chunks = || model.pgs.values().flat_map(|pg| pg.chunks.values());
-    let committed = chunks().flat_map(|chunk| chunk.blocks.values()).filter_map(|block| block.tag);
+    let committed = chunks().flat_map(|c| c.blocks.values().chain(c.shards.values())).filter_map(|block| block.tag);
     let prepared = chunks().flat_map(|chunk| &chunk.prepared).flat_map(|write| write.tags.iter().copied());
     committed.chain(prepared).collect()
 }
@@ -35,13 +35,18 @@ pub fn tags_in_store(rig: &mut Rig<impl Policy>) -> BTreeSet<Tag> {
     for pg in rig.store.pgs().collect::<Vec<_>>() {
         let mut reads = Vec::new();
         for (chunk, _) in rig.store.chunks(pg, None, usize::MAX) {
-            reads.push((chunk, whole, ReadKind::Data));
-            let prepared = rig.store.prepared_of(pg, chunk).filter(|p| p.data_good && !p.write.change.is_merge());
+            reads.extend([chunk, chunk.shards()].map(|part| (part, whole, ReadKind::Data)));
+            let prepared = rig.store.prepared_of(pg, chunk).filter(|p| p.data_good && is_readable(&p.write));
             reads.extend(prepared.map(|p| (chunk, p.write.change.range(), ReadKind::Prepared(p.write.version))));
         }
         for (chunk, range, kind) in reads {
             let outcome = rig.read(pg, chunk, range, kind);
             tags.extend(outcome.data.iter().filter_map(|bytes| tag_of(bytes)));
+        }
+        let unreadable = rig.store.prepared(pg).filter(|p| p.data_good && !is_readable(&p.write));
+        let crcs: Vec<Crc> = unreadable.flat_map(|p| p.write.change.local_crcs()).collect();
+        if !crcs.is_empty() {
+            tags.extend(tags_on(&rig.disk).into_iter().filter(|tag| crcs.contains(&crc_of(*tag))));
         }
     }
     tags
@@ -79,7 +84,7 @@ pub fn drop_bad_chunks(rig: &mut Rig<impl Policy>) {
     let whole = BlockRange::new(BlockIndex(0), 1024).expect("a chunk");
     for pg in rig.store.pgs().collect::<Vec<_>>() {
         for (chunk, _) in rig.store.chunks(pg, None, usize::MAX) {
-            if !rig.read(pg, chunk, whole, ReadKind::Data).bad.is_empty() {
+            if [chunk, chunk.shards()].iter().any(|part| !rig.read(pg, *part, whole, ReadKind::Data).bad.is_empty()) {
                 rig.submit(StoreOp::DropChunk { pg, chunk });
             }
         }

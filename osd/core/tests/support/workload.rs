@@ -1,5 +1,7 @@
 //! Random operations that a replication core could submit.
 
+mod coded;
+
 use super::model::{Block, Model, Op, Tag, contents, crc_of};
 use ashlar_osd_core::store::api::StoreOp;
 use ashlar_sim_disk::Rng;
@@ -27,6 +29,8 @@ pub struct Workload {
     pub has_merges: bool,
     /// PGs split until there are so many.
     pub pgs_max: u32,
+    /// The PGs are erasure-coded, with so many blocks in a row.
+    pub row_blocks: Option<u16>,
 }
 
 impl Workload {
@@ -42,6 +46,7 @@ impl Workload {
             blocks_max: 12,
             has_merges: true,
             pgs_max: 0,
+            row_blocks: None,
         }
     }
 
@@ -104,6 +109,9 @@ impl Workload {
     }
 
     pub fn prepare(&mut self, model: &Model, pg: PgId, chunk: ChunkId) -> Op {
+        if let Some(row_blocks) = self.row_blocks {
+            return self.prepare_coded(model, pg, chunk, row_blocks);
+        }
         let range = self.range();
         let tags = if self.rng.one_in(6) { Vec::new() } else { self.tags(range.count().into()) };
         self.prepare_of(model, pg, chunk, range, tags)
@@ -111,11 +119,15 @@ impl Workload {
 
     /// Zeroes where there are no tags.
     pub fn prepare_of(&mut self, model: &Model, pg: PgId, chunk: ChunkId, range: BlockRange, tags: Vec<Tag>) -> Op {
-        let prev = model.pgs.get(&pg).and_then(|p| p.chunks.get(&chunk)).map(|c| c.newest()).unwrap_or_default();
         let change = match &tags[..] {
             [] => Change::Zero { range },
             tags => Change::Write { range, crcs: tags.iter().map(|t| crc_of(*t)).collect() },
         };
+        self.prepare_change(model, pg, chunk, change, tags)
+    }
+
+    fn prepare_change(&mut self, model: &Model, pg: PgId, chunk: ChunkId, change: Change, tags: Vec<Tag>) -> Op {
+        let prev = model.pgs.get(&pg).and_then(|p| p.chunks.get(&chunk)).map(|c| c.newest()).unwrap_or_default();
         let id = self.id(chunk, prev.successor(epoch(model, pg).max(prev.epoch())).expect("not used up"));
         let write = WriteMeta {
             chunk,
@@ -244,7 +256,8 @@ impl Workload {
         let to = Version::new(epoch, ashlar_types::Seq(from.seq().0 + 1 + self.rng.below(5) as u32));
         let to = if to > from { to } else { from.successor(epoch).expect("not used up") };
         let (range, mut tags, mut blocks) = (self.range(), Vec::new(), Vec::new());
-        for block in range.iter() {
+        let striped = self.striped_rows(range);
+        for block in range.iter().filter(|block| striped.iter().all(|(_, row)| !row.contains(*block))) {
             let crc = match self.rng.below(4) {
                 0 => None,
                 _ => {
@@ -254,14 +267,16 @@ impl Workload {
             };
             blocks.push(PushedBlock { block, state: BlockState { stamp: to, crc } });
         }
+        let stripes = self.pushed_stripes(&striped, to, &mut tags);
         let ids = (0..self.rng.below(3)).map(|_| self.id(chunk, to)).collect();
         let payload = contents(&tags);
-        Op { op: StoreOp::Push { pg, chunk, from, to, blocks, stripes: Default::default(), ids, payload }, tags }
+        Op { op: StoreOp::Push { pg, chunk, from, to, blocks, stripes, ids, payload }, tags }
     }
 
     fn repair(&mut self, model: &Model, pg: PgId, chunk: ChunkId) -> Option<Op> {
         let entry = model.pgs.get(&pg)?.chunks.get(&chunk)?;
-        let present = entry.blocks.iter().filter_map(|(b, Block { stamp, tag })| Some((*b, *stamp, (*tag)?)));
+        let chunk = if !entry.shards.is_empty() && self.rng.one_in(2) { chunk.shards() } else { chunk };
+        let present = entry.part(chunk).iter().filter_map(|(b, Block { stamp, tag, .. })| Some((*b, *stamp, (*tag)?)));
         let present: Vec<_> = present.collect();
         let (block, stamp, tag) = *present.get(self.rng.below(present.len().max(1) as u64) as usize)?;
         let stamp = if self.rng.one_in(4) { Version::new(Epoch(1), ashlar_types::Seq(999_999)) } else { stamp };
