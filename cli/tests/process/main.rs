@@ -20,6 +20,7 @@ mod crash;
 mod damaged;
 mod data_path;
 mod differences;
+mod discards;
 mod erasure;
 mod gateways;
 mod golden;

@@ -10,8 +10,9 @@ use ashlar_types::view::place_chunk;
 use ashlar_types::{BLOCK_BYTES, ChunkIndex, LayerExtent, LayerId, LayerPlace};
 use ashlar_wire::LayerRun;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-/// Parts of one question that are under way at a time: what the others know when they are made saves some of them.
+/// Parts of one question or discard that are under way at a time: what the others know when they are made saves some of them.
 pub(super) const PARTS_MAX: usize = 64;
 /// Stretches after which an answer ends early, beside those of the parts that are under way then.
 pub(super) const EXTENTS_MAX: usize = 64 << 10;
@@ -24,7 +25,7 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    fn pg(self, chunk: ChunkIndex) -> u32 {
+    pub(super) fn pg(self, chunk: ChunkIndex) -> u32 {
         place_chunk(self.key, chunk, self.pg_count)
     }
 }
@@ -46,6 +47,26 @@ impl Unwritten {
     /// Of a chunk behind all that were asked for.
     pub(super) fn contains(&self, chunk: ChunkIndex, placement: Placement) -> bool {
         self.next.get(&placement.pg(chunk)).is_some_and(|next| u64::from(chunk.0) < *next)
+    }
+
+    /// Whether this is the very chunk in which its PG has said it has something.
+    pub(super) fn ends_at(&self, chunk: ChunkIndex, placement: Placement) -> bool {
+        self.next.get(&placement.pg(chunk)) == Some(&u64::from(chunk.0))
+    }
+
+    /// The first of these chunks that it does not [contain](Unwritten::contains), or their end. Others wait meanwhile, so it leaps over what
+    /// all PGs call empty, and looks for such a leap seldom enough to pay for the look.
+    pub(super) fn first_outside(&self, chunks: Range<u64>, placement: Placement) -> u64 {
+        let contains = |chunk| u32::try_from(chunk).is_ok_and(|chunk| self.contains(ChunkIndex(chunk), placement));
+        let (mut chunk, mut passed) = (chunks.start, 0u64);
+        while chunk < chunks.end && contains(chunk) {
+            (chunk, passed) = (chunk + 1, passed + 1);
+            if passed == u64::from(placement.pg_count) {
+                let nearest = (0..placement.pg_count).map(|pg| self.next.get(&pg).copied().unwrap_or(0)).min();
+                chunk = chunk.max(nearest.unwrap_or(0));
+            }
+        }
+        chunk.min(chunks.end)
     }
 }
 

@@ -23,6 +23,7 @@ mod router;
 mod shrink;
 mod size;
 mod stacks;
+mod sweep;
 mod trouble;
 mod window;
 
@@ -157,7 +158,7 @@ impl VolumeClient {
     /// # Panics
     /// If the grant names no layer.
     pub fn resume(grant: AttachGrant, limits: ClientLimits, progress: SessionProgress) -> VolumeClient {
-        let requests = Requests::new(grant.size, grant.read_only, grant.base.is_some(), &limits);
+        let requests = Requests::new(grant.size, grant.read_only, grant.base, &limits);
         let base = Base::new(grant.base);
         VolumeClient { requests, base, router: Router::new(grant, limits, progress), fenced: false, awaits_hold: false }
     }
@@ -233,7 +234,7 @@ impl VolumeClient {
             ClientEvent::Stack(grant) => {
                 let AttachGrant { stack_revision: revision, layers, base, capability, .. } = *grant;
                 self.router.on_stack(now, revision, layers, base, capability.map(|c| *c), actions);
-                self.requests.set_has_base(self.router.has_base());
+                self.requests.set_base(self.router.grant().base);
             }
             ClientEvent::Gone => self.on_fenced(actions),
             ClientEvent::BaseRead { key, result } => {
@@ -323,7 +324,7 @@ impl VolumeClient {
         let Some(failed) = self.router.change_over() else { return };
         let base = self.router.grant().base;
         self.router.begin_anew(self.base.replace(base));
-        self.requests.set_has_base(base.is_some());
+        self.requests.set_base(base);
         self.requests.forget_unwritten();
         actions.push(ClientAction::ChangedOver(base));
         for part in failed {

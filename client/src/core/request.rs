@@ -6,6 +6,8 @@ use super::data::{fragment_crcs, join_extents, zero_crcs, zeroes};
 use super::lane::LaneId;
 use super::layers::{EXTENTS_MAX, PARTS_MAX, Placement, Unwritten, in_no_layer, join_layers};
 use super::range_lock::RangeLock;
+use super::sweep::Sweep;
+use ashlar_types::control::BaseLayer;
 use ashlar_types::{
     BLOCK_BYTES, BlockError, BlockOp, BlockReply, BlockRequest, CHUNK_BYTES, ChunkIndex, Crc, Epoch, Extent,
     LayerExtent, OsdId, StackRevision, Tick, Wait,
@@ -13,6 +15,9 @@ use ashlar_types::{
 use ashlar_wire::IoKind;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
+
+/// Parts under way of one request for zeroes that keep their space. Each is a write of a whole chunk, and nobody's socket holds them back.
+const ZEROES_PARTS_MAX: usize = 8;
 
 /// The part of a request that falls into one chunk.
 #[derive(Debug)]
@@ -137,7 +142,7 @@ enum Work {
         crcs: Vec<Crc>,
     },
     WriteZeroes,
-    Zero,
+    Zero(Sweep),
     Extents {
         found: Vec<Vec<Extent>>,
     },
@@ -159,7 +164,7 @@ impl Work {
     fn writes(&self) -> bool {
         match self {
             Work::Read { .. } | Work::Extents { .. } | Work::Layers(_) => false,
-            Work::Write { .. } | Work::CompareAndWrite { .. } | Work::WriteZeroes | Work::Zero => true,
+            Work::Write { .. } | Work::CompareAndWrite { .. } | Work::WriteZeroes | Work::Zero(_) => true,
         }
     }
 }
@@ -174,7 +179,7 @@ struct Request {
     issued: u64,
     slots: usize,
     outstanding: usize,
-    /// Has as many parts out as it may.
+    /// Has no further part until one of its parts is answered.
     is_parked: bool,
     /// Earlier requests that it still waits for.
     blockers: u32,
@@ -185,29 +190,31 @@ struct Request {
 }
 
 impl Request {
-    fn next_part(&mut self, key: u64, placement: Placement) -> Option<Part> {
-        let left = self.len - self.issued;
-        if left == 0 || self.error.is_some() {
-            return None;
-        }
-        let at = self.offset + self.issued;
-        let chunk_bytes = u64::from(CHUNK_BYTES);
+    /// Only if it [has one](Request::has_next).
+    fn next_part(&mut self, key: u64, placement: Placement) -> Part {
+        let found = if let Work::Zero(sweep) = &mut self.work { sweep.take_found() } else { None };
+        let (at, left) =
+            found.map_or((self.offset + self.issued, self.len - self.issued), |(at, len)| (at, len.into()));
+        let (chunk, chunk_bytes) = (chunk_at(at), u64::from(CHUNK_BYTES));
         let within = u32::try_from(at % chunk_bytes).expect("less than a chunk");
         let len = u32::try_from(left).unwrap_or(u32::MAX).min(CHUNK_BYTES - within);
-        let chunk = ChunkIndex(u32::try_from(at / chunk_bytes).expect("within the device, whose size is bounded"));
-        let (kind, crcs, payload) = self.work.content(self.offset, self.issued, within, len);
-        let slot = self.slots;
-        self.issued += u64::from(len);
-        self.slots += 1;
-        self.outstanding += 1;
-        let (is_layers, with_base) = match &self.work {
+        let (is_layers, with_base) = match &mut self.work {
             Work::Layers(work) => (true, work.with_base),
+            Work::Zero(sweep) if found.is_none() => (sweep.ask(chunk, left / chunk_bytes, placement), false),
             _ => (false, false),
         };
+        let (kind, crcs, payload) = self.work.content(self.offset, self.issued, within, len);
+        let kind = if is_layers { IoKind::Extents } else { kind };
+        let slot = self.slots;
+        if found.is_none() {
+            self.issued += u64::from(len);
+        }
+        self.slots += 1;
+        self.outstanding += 1;
         self.pass_over(placement);
         let (lane, sent, stack, timeouts, damaged) = (LaneId::default(), None, None, 0, 0);
         let (base, needs_base, lost_base) = (Vec::new(), false, false);
-        Some(Part {
+        Part {
             request: key,
             slot,
             chunk,
@@ -230,22 +237,26 @@ impl Request {
             is_in_doubt: false,
             timeouts,
             damaged,
-        })
+        }
     }
 
-    /// Goes on to the next chunk that has to be asked for (E1 in layers.rs).
+    /// Goes on to the next chunk that has to be asked for (E1 in layers.rs, Z1 in sweep.rs).
     fn pass_over(&mut self, placement: Placement) {
+        let chunk_bytes = u64::from(CHUNK_BYTES);
+        if let Work::Zero(sweep) = &self.work {
+            let (at, end) = (self.offset + self.issued, self.offset + self.len);
+            let needed = sweep.first_needed(at / chunk_bytes..end.div_ceil(chunk_bytes), placement);
+            self.issued = (needed * chunk_bytes).clamp(at, end) - self.offset;
+        }
         let Work::Layers(work) = &mut self.work else { return };
         if work.extents >= EXTENTS_MAX {
             self.len = self.issued;
         }
         let Some(unwritten) = &work.unwritten else { return };
-        let chunk_bytes = u64::from(CHUNK_BYTES);
         let mut passed = 0;
         while self.issued < self.len {
             let at = self.offset + self.issued;
-            let chunk = ChunkIndex(u32::try_from(at / chunk_bytes).expect("within the device, whose size is bounded"));
-            if !unwritten.contains(chunk, placement) {
+            if !unwritten.contains(chunk_at(at), placement) {
                 break;
             }
             let len = (chunk_bytes - at % chunk_bytes).min(self.len - self.issued);
@@ -265,15 +276,29 @@ impl Request {
         }
     }
 
-    /// Whether another part may be made of it now.
-    fn has_room(&self) -> bool {
-        !matches!(self.work, Work::Layers(_)) || self.outstanding < PARTS_MAX
+    /// Whether another part can be made of it now. If not, it is done, or has parts under way.
+    fn has_next(&self, placement: Placement) -> bool {
+        let is_left = self.issued < self.len;
+        let has_next = match &self.work {
+            Work::Zero(sweep) => {
+                let goes_on = is_left && !sweep.awaits(chunk_at(self.offset + self.issued), placement);
+                (goes_on || sweep.has_found()) && self.outstanding < PARTS_MAX
+            }
+            Work::Layers(_) => is_left && self.outstanding < PARTS_MAX,
+            Work::WriteZeroes => is_left && self.outstanding < ZEROES_PARTS_MAX,
+            Work::Read { .. } | Work::Write { .. } | Work::CompareAndWrite { .. } | Work::Extents { .. } => is_left,
+        };
+        has_next && self.error.is_none()
     }
 
     fn settle(&mut self, part: &Part, result: Result<PartOutput, BlockError>, placement: Placement) {
         let slot = part.slot;
         self.outstanding -= 1;
         match (result, &mut self.work) {
+            (answer, Work::Zero(sweep)) if part.is_layers => {
+                sweep.on_answer(part, answer, placement);
+                self.pass_over(placement);
+            }
             (Err(error), _) => {
                 self.error.get_or_insert(error);
             }
@@ -298,7 +323,8 @@ impl Request {
     }
 
     fn is_done(&self) -> bool {
-        self.outstanding == 0 && (self.issued == self.len || self.error.is_some())
+        let has_found = matches!(&self.work, Work::Zero(sweep) if sweep.has_found());
+        self.outstanding == 0 && ((self.issued == self.len && !has_found) || self.error.is_some())
     }
 
     fn into_result(self) -> Result<BlockReply, BlockError> {
@@ -311,9 +337,13 @@ impl Request {
             Work::Extents { found } => BlockReply::Extents(join_extents(found)),
             Work::Layers(work) => BlockReply::Layers(join_layers(work.found)),
             Work::Write { fills: true, .. } => BlockReply::Filled { is_busy: self.is_busy },
-            Work::Write { .. } | Work::CompareAndWrite { .. } | Work::WriteZeroes | Work::Zero => BlockReply::Done,
+            Work::Write { .. } | Work::CompareAndWrite { .. } | Work::WriteZeroes | Work::Zero(_) => BlockReply::Done,
         })
     }
+}
+
+fn chunk_at(byte: u64) -> ChunkIndex {
+    ChunkIndex(u32::try_from(byte / u64::from(CHUNK_BYTES)).expect("within the device, whose size is bounded"))
 }
 
 fn put<T: Default>(list: &mut Vec<T>, slot: usize, item: T) {
@@ -329,7 +359,7 @@ impl Work {
         match self {
             Work::Read { .. } => (IoKind::Read, Vec::new(), Bytes::new()),
             Work::Extents { .. } | Work::Layers(_) => (IoKind::Extents, Vec::new(), Bytes::new()),
-            Work::Zero => (IoKind::Zero, Vec::new(), Bytes::new()),
+            Work::Zero(_) => (IoKind::Zero, Vec::new(), Bytes::new()),
             Work::WriteZeroes => (IoKind::Write, zero_crcs(within, len), zeroes(len)),
             Work::CompareAndWrite { both, crcs } => {
                 (IoKind::CompareAndWrite, std::mem::take(crcs), std::mem::take(both))
@@ -366,7 +396,7 @@ pub(super) struct Requests {
     held_from: Option<u64>,
     read_only: bool,
     /// What none of the volume's layers has may be in what it stands on.
-    has_base: bool,
+    base: Option<BaseLayer>,
     extents_bytes_max: u64,
     layers_bytes_max: u64,
     next_key: u64,
@@ -378,7 +408,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(size: u64, read_only: bool, has_base: bool, limits: &ClientLimits) -> Requests {
+    pub(super) fn new(size: u64, read_only: bool, base: Option<BaseLayer>, limits: &ClientLimits) -> Requests {
         let extents_bytes_max = u64::from(limits.extents_chunks_max) * u64::from(CHUNK_BYTES);
         let layers_bytes_max = u64::from(limits.layers_chunks_max) * u64::from(CHUNK_BYTES);
         let (pending, lock, ready) = (BTreeMap::new(), RangeLock::default(), VecDeque::new());
@@ -386,7 +416,7 @@ impl Requests {
             size: 0,
             held_from: None,
             read_only,
-            has_base,
+            base,
             extents_bytes_max,
             layers_bytes_max,
             next_key: 0,
@@ -398,15 +428,17 @@ impl Requests {
         new
     }
 
-    pub(super) fn set_has_base(&mut self, has_base: bool) {
-        self.has_base = has_base;
+    pub(super) fn set_base(&mut self, base: Option<BaseLayer>) {
+        self.base = base;
     }
 
     /// Chunks fall to other PGs now: what the old ones have told of theirs says nothing (E1 in layers.rs).
     pub(super) fn forget_unwritten(&mut self) {
         for request in self.pending.values_mut() {
-            if let Work::Layers(work) = &mut request.work {
-                work.unwritten = None;
+            match &mut request.work {
+                Work::Layers(work) => work.unwritten = None,
+                Work::Zero(sweep) => sweep.forget(),
+                _ => {}
             }
         }
     }
@@ -466,12 +498,13 @@ impl Requests {
                 let crcs = vec![Crc::of(&expected), Crc::of(&data)];
                 (Work::CompareAndWrite { both: [expected, data].concat().into(), crcs }, offset, len)
             }
-            BlockOp::Discard { offset, len } => (Work::Zero, offset, len),
-            BlockOp::WriteZeroes { offset, len, keep_allocated: false } => (Work::Zero, offset, len),
+            BlockOp::Discard { offset, len } | BlockOp::WriteZeroes { offset, len, keep_allocated: false } => {
+                (Work::Zero(Sweep::new(self.base.map_or(0, |base| base.size))), offset, len)
+            }
             BlockOp::WriteZeroes { offset, len, keep_allocated: true } => (Work::WriteZeroes, offset, len),
             BlockOp::Extents { offset, len } => (Work::Extents { found: Vec::new() }, offset, len),
             BlockOp::Layers { offset, len, with_base } => {
-                let unwritten = (!with_base || !self.has_base).then(Unwritten::default);
+                let unwritten = (!with_base || self.base.is_none()).then(Unwritten::default);
                 let work = LayersWork { with_base, found: Vec::new(), extents: 0, unwritten, passed: None };
                 (Work::Layers(work), offset, len)
             }
@@ -538,14 +571,13 @@ impl Requests {
         while let Some(key) = self.ready.pop_front() {
             // A request that failed is over, or ends with the parts it has out.
             let Some(request) = self.pending.get_mut(&key) else { continue };
-            if let Some(part) = request.next_part(key, placement) {
-                if request.issued < request.len {
-                    request.is_parked = !request.has_room();
-                    if !request.is_parked {
-                        self.ready.push_back(key);
-                    }
-                }
-                return Some(part);
+            let part = request.has_next(placement).then(|| request.next_part(key, placement));
+            request.is_parked = !request.has_next(placement);
+            if !request.is_parked {
+                self.ready.push_back(key);
+            }
+            if part.is_some() {
+                return part;
             }
         }
         None
@@ -561,7 +593,8 @@ impl Requests {
         let request = self.pending.get_mut(&part.request).expect("a request is pending until its parts are settled");
         request.settle(part, result, placement);
         if !request.is_done() {
-            if std::mem::take(&mut request.is_parked) {
+            if request.is_parked && request.has_next(placement) {
+                request.is_parked = false;
                 self.ready.push_back(part.request);
             }
             return None;

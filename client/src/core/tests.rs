@@ -9,6 +9,7 @@ mod renewal;
 mod scripted;
 mod shrinks;
 mod stacks;
+mod sweep;
 
 use super::*;
 use ashlar_types::view::{OsdInfo, PgConfig, PoolInfo};

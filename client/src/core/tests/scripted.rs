@@ -323,10 +323,9 @@ fn a_full_pool_fails_the_whole_request_after_its_parts_are_settled() {
 }
 
 #[test]
-fn unanswered_parts_are_bounded_and_a_whole_discard_is_cut_as_room_comes() {
-    let size = 10_000 * CHUNK;
-    let mut rig = Rig::connected(size);
-    rig.submit(1, BlockOp::Discard { offset: 0, len: size });
+fn unanswered_parts_are_bounded_and_discards_are_cut_as_room_comes() {
+    let mut rig = Rig::connected(10_000 * CHUNK);
+    (0..1000).for_each(|n| rig.submit(1, BlockOp::Discard { offset: n * 10 * CHUNK, len: 10 * CHUNK }));
     rig.submit(2, BlockOp::Flush);
     assert!(matches!(rig.completed[..], [(2, Ok(BlockReply::Done))]), "R1: nothing to wait for");
     let mut open = rig.sent();
@@ -339,7 +338,7 @@ fn unanswered_parts_are_bounded_and_a_whole_discard_is_cut_as_room_comes() {
         open.extend(rig.sent());
         assert!(rig.client.unanswered().count() <= ClientLimits::default().unanswered_max);
     }
-    assert_eq!((done, rig.completed.len()), (10_000, 2));
+    assert_eq!((done, rig.completed.len()), (10_000, 1001));
 }
 
 #[test]
