@@ -1,5 +1,7 @@
 //! What the server promises whatever its clients do.
 
+#[path = "server/fairness.rs"]
+mod fairness;
 #[path = "server/handover.rs"]
 mod handover;
 mod support;

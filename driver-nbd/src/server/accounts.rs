@@ -8,6 +8,9 @@ use super::pool::Pool;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+/// Seats beyond an export's own, for those to whom a connection has given way that has not yet given its seat back.
+const SEATS_LENT_MAX: usize = 64;
+
 #[derive(Debug)]
 pub(super) struct Accounts {
     seats_max: usize,
@@ -43,9 +46,14 @@ impl Accounts {
 
     /// `None`: the export has all the connections that it may have.
     pub fn seat(self: &Arc<Self>, export: &str) -> Option<Seat> {
+        self.seat_or(export, || false)
+    }
+
+    /// The same, unless `make_room` ends one of them.
+    pub fn seat_or(self: &Arc<Self>, export: &str, make_room: impl FnOnce() -> bool) -> Option<Seat> {
         let mut accounts = self.accounts();
         let taken = accounts.get(export).map_or(0, |account| account.seats);
-        if taken >= self.seats_max {
+        if taken >= self.seats_max && (taken - self.seats_max >= SEATS_LENT_MAX || !make_room()) {
             return None;
         }
         let new = || Account { seats: 0, part: Arc::new(Pool::new(self.bytes_max)) };

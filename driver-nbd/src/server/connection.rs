@@ -1,6 +1,7 @@
 //! One connection's life: the handshake within its time, then a reader and a writer until either ends.
 
 use super::accounts::Seat;
+use super::crowd::Party;
 use super::export::{Export, Peer, offer};
 use super::flight::{Flight, WriterSide};
 use super::handover::Parked;
@@ -63,7 +64,8 @@ pub(super) struct Established {
 impl Established {
     pub fn of_parked(shared: &Shared, parked: Parked, export: Arc<dyn Export>) -> Result<Established, OpenError> {
         let offer = offer(&*export, Vec::new());
-        let (seat, session) = (seat(shared, &offer.name)?, Session::resume(parked.style.clone(), &offer));
+        let (seat, session) = (shared.accounts.seat(&offer.name), Session::resume(parked.style.clone(), &offer));
+        let seat = seat.ok_or_else(|| export_is_full(shared, &offer.name))?;
         Ok(Established { export, seat, session, input: parked.input[..].into(), style: parked.style })
     }
 }
@@ -129,8 +131,10 @@ impl Haggling<'_> {
                     self.place.keep();
                     let found = self.open(name, with_snapshots, &link.peer).await;
                     let offer = found.as_ref().map(|(_, _, offer)| offer).map_err(OpenError::clone);
-                    if let (Some(style), Ok((export, seat, _))) = (self.session.on_opened(offer, &mut self.out)?, found)
+                    if let (Some(style), Ok((export, seat, offer))) =
+                        (self.session.on_opened(offer, &mut self.out)?, found)
                     {
+                        self.place.establish(Party::new(&offer.name, link.peer.origin));
                         self.send(link).await?;
                         return Ok(Haggled::Go(export, seat, style));
                     }
@@ -167,7 +171,14 @@ impl Haggling<'_> {
         self.opened = Some((name, export.clone()));
         let snapshots = if with_snapshots { export.snapshots().await? } else { Vec::new() };
         let offer = offer(&*export, snapshots);
-        Ok((export, seat(self.shared, &offer.name)?, offer))
+        let party = Party::new(&offer.name, peer.origin);
+        let seat = self.shared.accounts.seat_or(&offer.name, || self.place.make_room_at_export(&party));
+        let seat = seat.ok_or_else(|| export_is_full(self.shared, &offer.name))?;
+        if !self.place.make_room(&party) {
+            let most = self.shared.limits.connections_max;
+            return Err(OpenError::Busy(format!("the server has {most} connections, and may have no more")));
+        }
+        Ok((export, seat, offer))
     }
 
     async fn receive(&mut self, link: &mut Link) -> Result<(), Ended> {
@@ -190,13 +201,11 @@ impl Haggling<'_> {
     }
 }
 
-fn seat(shared: &Shared, name: &str) -> Result<Seat, OpenError> {
-    shared.accounts.seat(name).ok_or_else(|| {
-        let most = shared.limits.connections_per_export_max;
-        OpenError::Busy(format!(
-            "{name:?} has {most} connections, or requests of ended ones under way, and may have no more"
-        ))
-    })
+fn export_is_full(shared: &Shared, name: &str) -> OpenError {
+    let most = shared.limits.connections_per_export_max;
+    OpenError::Busy(format!(
+        "{name:?} has {most} connections, or requests of ended ones under way, and may have no more"
+    ))
 }
 
 /// The transmission phase.
@@ -215,6 +224,7 @@ pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, esta
         completions,
         flight: &flight,
         place: &place,
+        is_used: false,
         shared: &shared,
     };
     let reason = tokio::select! {

@@ -5,6 +5,7 @@
 //! T2: clients delay it by [`Limits::handover_time`](super::Limits) at most, devices by the grace of a shutdown. A connection that is not
 //!     parked by then is closed, as by a crash.
 
+use super::crowd::Party;
 use super::export::Peer;
 use super::flight::Flight;
 use super::{Export, OpenError, Server, Shared, connection, link::Link};
@@ -79,10 +80,11 @@ impl Server {
     /// Goes on with a connection of [`Server::hand_over`]. The caller has opened its export again.
     pub fn adopt(&self, socket: OwnedFd, parked: Parked, export: Arc<dyn Export>) -> Result<(), AdoptError> {
         let link = Link::of_socket(socket, parked.peer.origin)?;
+        let party = Party::new(&parked.export, parked.peer.origin);
         let established = connection::Established::of_parked(&self.shared, parked, export)?;
         let shared = self.shared.clone();
         let spawn = |place| tokio::spawn(connection::transmit(shared, place, link, established)).abort_handle();
-        if self.shared.registry.admit_established(spawn) { Ok(()) } else { Err(AdoptError::TooMany) }
+        if self.shared.registry.admit_established(party, spawn) { Ok(()) } else { Err(AdoptError::TooMany) }
     }
 }
 

@@ -8,6 +8,7 @@
 
 mod accounts;
 mod connection;
+mod crowd;
 mod export;
 mod flight;
 mod handover;
@@ -38,11 +39,12 @@ use tokio::sync::watch;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Connections at a time. A further one pushes out one that is still in the handshake, so that idle ones keep nobody from
-    /// connecting; or one that has ended, or was not read for `stall_time`, and waits for its device. If there is none, it is
-    /// closed at once. Default 4,096.
+    /// connecting; or one that has ended, or was not read for `stall_time`, and waits for its device. Else, when it opens its export,
+    /// one of a host that has many to one export; for that, 64 more may be in the handshake. If there is none, it is closed.
+    /// Default 4,096.
     pub connections_max: usize,
     /// Of them, connections to one export, including those that have ended and of which the device still has requests: an
-    /// export whose device does not answer must not take all. Default 1,024.
+    /// export whose device does not answer must not take all. Here too a host that has many gives way. Default 1,024.
     pub connections_per_export_max: usize,
     /// From the connection to the transmission phase, opening the export included. Default 30 s.
     pub handshake_time: Duration,

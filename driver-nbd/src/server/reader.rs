@@ -67,6 +67,8 @@ pub(super) struct Reader<'a> {
     /// The same flight, as the device knows it.
     pub completions: Arc<dyn Completions>,
     pub place: &'a Place,
+    /// Whether it has made a request.
+    pub is_used: bool,
     pub shared: &'a Shared,
 }
 
@@ -176,6 +178,9 @@ impl<'a> Reader<'a> {
     }
 
     async fn reserve(&mut self, request: Request) -> Reserved<'a> {
+        if !std::mem::replace(&mut self.is_used, true) {
+            self.place.on_used();
+        }
         let mut reserving = pin!(self.flight.reserve(request));
         match tokio::time::timeout(self.shared.limits.stall_time, &mut reserving).await {
             Ok(reserved) => reserved,

@@ -1,9 +1,13 @@
 //! Which connections there are, and who must go.
 
+use super::crowd::{Among, Crowd, Party};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
+
+/// Handshakes beyond the limit, while an established connection may give way: only who is let into an export takes another's place.
+const WAITING_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Registry {
@@ -20,6 +24,8 @@ struct State {
     connections: BTreeMap<u64, Connection>,
     /// Stage, time and id of those that may be pushed out, the first one first.
     dispensable: BTreeSet<(Stage, u64, u64)>,
+    /// Those whose handshake is over.
+    crowd: Crowd,
     closed: bool,
 }
 
@@ -29,6 +35,8 @@ struct Connection {
     stage: Stage,
     /// When it came to this stage, or was last heard of in it.
     since: u64,
+    /// Once its handshake is over.
+    party: Option<Party>,
 }
 
 /// How much is lost with a connection; one that is less goes first.
@@ -40,7 +48,7 @@ enum Stage {
     Silent,
     /// In the handshake, where we wait for it.
     Talking,
-    /// It waits for us, or the handshake is over: it stays.
+    /// It waits for us, or the handshake is over: it stays, unless its host has many (crowd.rs).
     Kept,
 }
 
@@ -61,23 +69,31 @@ impl Registry {
 
     /// Starts a connection's task with its place, unless there are too many. May push out another one for it.
     pub fn admit(self: &Arc<Self>, spawn: impl FnOnce(Place) -> AbortHandle) -> bool {
-        self.admit_at(Stage::Silent, spawn)
+        self.admit_at(None, spawn)
     }
 
     /// The same for one whose handshake is over.
-    pub fn admit_established(self: &Arc<Self>, spawn: impl FnOnce(Place) -> AbortHandle) -> bool {
-        self.admit_at(Stage::Kept, spawn)
+    pub fn admit_established(self: &Arc<Self>, party: Party, spawn: impl FnOnce(Place) -> AbortHandle) -> bool {
+        self.admit_at(Some(party), spawn)
     }
 
-    fn admit_at(self: &Arc<Self>, stage: Stage, spawn: impl FnOnce(Place) -> AbortHandle) -> bool {
+    fn admit_at(self: &Arc<Self>, party: Option<Party>, spawn: impl FnOnce(Place) -> AbortHandle) -> bool {
         let mut state = self.state();
-        if state.closed || (state.connections.len() >= self.connections_max && !state.push_one_out()) {
+        let waiting_max = if party.is_none() && state.crowd.has_spare() { WAITING_MAX } else { 0 };
+        let is_full = state.connections.len() >= self.connections_max.saturating_add(waiting_max);
+        if state.closed || (is_full && !state.push_one_out()) {
             return false;
         }
         let id = state.tick();
         // Under the lock, so that the task can't give its place back before it has it.
         let task = spawn(Place { registry: self.clone(), id });
-        state.insert(id, Connection { task, stage, since: id });
+        let stage = if party.is_some() { Stage::Kept } else { Stage::Silent };
+        state.insert(id, Connection { task, stage, since: id, party: None });
+        if let Some(party) = party {
+            state.establish(id, party);
+            // It may have been, for all that is known.
+            state.on_used(id);
+        }
         true
     }
 
@@ -129,10 +145,44 @@ impl State {
         Some(connection)
     }
 
+    fn establish(&mut self, id: u64, party: Party) {
+        // Gone if it was pushed out just now.
+        if let Some(connection) = self.connections.get_mut(&id) {
+            self.crowd.insert(&party, id);
+            connection.party = Some(party);
+        }
+    }
+
+    fn on_used(&mut self, id: u64) {
+        if let Some(party) = self.connections.get(&id).and_then(|connection| connection.party.as_ref()) {
+            self.crowd.on_used(party, id);
+        }
+    }
+
+    /// For good.
+    fn end(&mut self, id: u64) -> Option<Connection> {
+        let connection = self.remove(id)?;
+        if let Some(party) = &connection.party {
+            self.crowd.remove(party, id);
+        }
+        Some(connection)
+    }
+
     /// Makes room.
     fn push_one_out(&mut self) -> bool {
-        let first = self.dispensable.first().map(|(_, _, id)| *id);
-        first.and_then(|id| self.remove(id)).map(|connection| connection.task.abort()).is_some()
+        self.push_out(self.dispensable.first().map(|(_, _, id)| *id))
+    }
+
+    fn push_out(&mut self, id: Option<u64>) -> bool {
+        id.and_then(|id| self.end(id)).map(|connection| connection.task.abort()).is_some()
+    }
+
+    fn give_way(&mut self, newcomer: &Party, among: Among) -> bool {
+        let id = self.crowd.gives_way_to(newcomer, among);
+        if let Some(party) = id.and_then(|id| self.connections.get(&id)?.party.as_ref()) {
+            tracing::debug!(?party, ?newcomer, "an NBD connection gives way");
+        }
+        self.push_out(id)
     }
 }
 
@@ -144,6 +194,32 @@ impl Place {
         if let Some(connection) = state.remove(self.id) {
             state.insert(self.id, Connection { stage, since, ..connection });
         }
+    }
+
+    /// Whether there is a place for one more established connection, if need be another's.
+    pub fn make_room(&self, party: &Party) -> bool {
+        let mut state = self.registry.state();
+        if state.crowd.connections() < self.registry.connections_max {
+            return true;
+        }
+        let is_established = |id: &u64| state.connections.get(id).is_some_and(|other| other.party.is_some());
+        let leaving = state.dispensable.iter().map(|(_, _, id)| *id).find(is_established);
+        state.push_out(leaving) || state.give_way(party, Among::All)
+    }
+
+    /// Ends a connection to the party's export, if one gives way to it.
+    pub fn make_room_at_export(&self, party: &Party) -> bool {
+        self.registry.state().give_way(party, Among::Export)
+    }
+
+    /// The handshake is over.
+    pub fn establish(&self, party: Party) {
+        self.registry.state().establish(self.id, party);
+    }
+
+    /// It has made its first request.
+    pub fn on_used(&self) {
+        self.registry.state().on_used(self.id);
     }
 
     /// Newer connections push this one out no longer: the handshake is over, or waits for us.
@@ -167,7 +243,7 @@ impl Drop for Place {
     fn drop(&mut self) {
         let empty = {
             let mut state = self.registry.state();
-            state.remove(self.id);
+            state.end(self.id);
             state.connections.is_empty()
         };
         if empty {
