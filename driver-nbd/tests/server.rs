@@ -307,7 +307,8 @@ fn shutdown_waits_neither_for_handshakes_nor_for_idle_clients() {
 
 #[test]
 fn what_others_have_under_way_leaves_each_connection_its_own() {
-    let running = Running::new(Limits { payload_bytes_shared: 8 << 20, ..Limits::default() });
+    let running =
+        Running::new(Limits { payload_bytes_shared: 8 << 20, read_bytes_first: 64 << 20, ..Limits::default() });
     let device = running.add("disk", 8 * MIB, false, Completing::WhenReleased);
     let read = |cookie, len| request(0, NBD_CMD_READ, cookie, 0, len);
     let mut greedy = Raw::open(&running, "disk");

@@ -3,13 +3,14 @@
 use super::accounts::Seat;
 use super::crowd::Party;
 use super::export::{Export, Peer, offer};
-use super::flight::{Flight, WriterSide};
+use super::flight::Flight;
 use super::handover::Parked;
 use super::link::{Link, Outlet};
 use super::reader::{Ended, Reader};
 use super::registry::Place;
 use super::tls::TlsServer;
-use super::writer::write_replies;
+use super::window::Window;
+use super::writer::{WriterSide, write_replies};
 use super::{OpenError, Shared};
 use crate::protocol::{Event, Offer, ReplyStyle, Session, Tls, Violation};
 use bytes::BytesMut;
@@ -214,14 +215,15 @@ pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, esta
     let (name, peer, limits) = (export.name(), link.peer.clone(), &shared.limits);
     tracing::debug!(volume = %name, %peer, "NBD client connected");
     let flight = Arc::new(Flight::new(limits.requests_max, limits.payload_bytes_max, seat));
-    let (device, completions) = (export.device(), flight.clone());
+    let device = export.device();
+    let window = Arc::new(Window::new(device.clone(), flight.clone(), limits.read_bytes_first));
     let reader = Reader {
         socket: link.read,
         session,
         input,
         export,
         device,
-        completions,
+        window: &window,
         flight: &flight,
         place: &place,
         is_used: false,
@@ -229,7 +231,7 @@ pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, esta
     };
     let reason = tokio::select! {
         reason = read_and_write(reader, link.write, link.peer, style) => reason,
-        () = shared.held_up(&flight) => Ended::HeldUp,
+        () = shared.held_up(&flight, &window) => Ended::HeldUp,
     };
     match reason {
         Ended::Violation(_) | Ended::Stalled | Ended::HeldUp | Ended::Revoked => {
@@ -241,14 +243,16 @@ pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, esta
 
 /// Whichever way it ends, a client that still listens gets the replies that are owed.
 async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer: Peer, style: ReplyStyle) -> Ended {
-    let Reader { shared, flight, place, .. } = reader;
+    let Reader { shared, flight, window, place, .. } = reader;
     // A task of its own: with reader and writer in one, a request took more CPU (tests/throughput.rs, one run each on a busy
     // machine, compared with nbdkit's in the same run). In a set so that it ends with this task, should that be aborted.
     let mut writer = JoinSet::new();
     writer.spawn({
-        let (side, style, stall_time) = (WriterSide(flight.clone()), style.clone(), shared.limits.stall_time);
+        let side = WriterSide { flight: flight.clone(), window: window.clone() };
+        let (style, stall_time) = (style.clone(), shared.limits.stall_time);
         async move {
-            write_replies(&side.0, &style, stall_time, &mut write).await?;
+            let side = side; // all of it, so that it is dropped with the task
+            write_replies(&side.flight, &style, stall_time, &mut write, |bytes| side.window.on_written(bytes)).await?;
             Ok::<_, Ended>(write)
         }
     });

@@ -16,7 +16,7 @@ use ashlar_types::{BlockError, BlockReply, Completions, Extent, LayerExtent};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
 /// How a request ended.
@@ -165,10 +165,10 @@ impl Flight {
         self.is_receiving.store(is_receiving, Ordering::Relaxed);
     }
 
-    /// If not, and the connection is not at rest, it waits for a client.
-    pub fn waits_for_device(&self) -> bool {
+    /// If not, and the connection is not at rest, it waits for a client. `held`: requests that its window holds back.
+    pub fn waits_for_device(&self, held: usize) -> bool {
         let taken = self.state().slots.iter().filter(|slot| matches!(slot, Slot::Taken(_))).count();
-        taken > usize::from(self.is_receiving.load(Ordering::Relaxed))
+        taken > held + usize::from(self.is_receiving.load(Ordering::Relaxed))
     }
 
     /// No more requests; the writer ends when it has answered all there are.
@@ -226,7 +226,7 @@ impl Flight {
     }
 
     /// Nobody writes replies any more, and those that were on their way are gone with the writer.
-    fn writer_is_gone(&self) {
+    pub fn writer_is_gone(&self) {
         let unwritten = {
             let mut state = self.state();
             state.writer_is_gone = true;
@@ -323,16 +323,6 @@ impl Drop for Reserved<'_> {
     }
 }
 
-/// Held by the writer; tells when it ends, also if it is aborted.
-#[derive(Debug)]
-pub(super) struct WriterSide(pub Arc<Flight>);
-
-impl Drop for WriterSide {
-    fn drop(&mut self) {
-        self.0.writer_is_gone();
-    }
-}
-
 impl Drop for Flight {
     /// The last requests of a connection that broke off end with it.
     fn drop(&mut self) {
@@ -365,6 +355,7 @@ mod tests {
     use super::*;
     use crate::protocol::{Context as Meta, ContextIds};
     use crate::server::accounts::Accounts;
+    use std::sync::Arc;
     use std::task::Context;
 
     const MIB: usize = 1 << 20;
@@ -459,7 +450,7 @@ mod tests {
         assert_eq!(flight.seat.left(), 0);
         let done = || Ok(BlockReply::Data(Vec::new()));
         flight.complete(u64::from(slots[2]), done());
-        drop(WriterSide(flight.clone()));
+        flight.writer_is_gone();
         assert_eq!(flight.seat.left(), 2 * MIB, "a reply that was not written");
         flight.complete(u64::from(slots[0]), done());
         assert_eq!(flight.seat.left(), 4 * MIB);

@@ -8,6 +8,7 @@
 use super::crowd::Party;
 use super::export::Peer;
 use super::flight::Flight;
+use super::window::Window;
 use super::{Export, OpenError, Server, Shared, connection, link::Link};
 use crate::protocol::ReplyStyle;
 use serde::{Deserialize, Serialize};
@@ -100,12 +101,12 @@ impl Shared {
     }
 
     /// Resolves when the connection's client has used up its time (T2).
-    pub(super) async fn held_up(&self, flight: &Flight) {
+    pub(super) async fn held_up(&self, flight: &Flight, window: &Window) {
         self.parking().await;
         let mut looks = 0;
         while looks < LOOKS {
             tokio::time::sleep(self.limits.handover_time / LOOKS).await;
-            looks += u32::from(!flight.waits_for_device());
+            looks += u32::from(!flight.waits_for_device(window.held()));
         }
     }
 }

@@ -19,6 +19,7 @@ mod pool;
 mod reader;
 mod registry;
 mod tls;
+mod window;
 mod writer;
 
 pub use crate::protocol::OpenError;
@@ -55,7 +56,10 @@ pub struct Limits {
     /// Payload bytes of a connection's requests under way, read or written; a single request may exceed it.
     /// Default 64 MiB.
     pub payload_bytes_max: usize,
-    /// The same of all connections together, beyond the first MiB of each, which nobody can take from it. Default 1 GiB.
+    /// Of those, bytes of reads that are begun for a connection that has not yet shown that it takes replies; a single read may exceed
+    /// it. Default 1 MiB.
+    pub read_bytes_first: usize,
+    /// Payload bytes of all connections together, beyond the first MiB of each, which nobody can take from it. Default 1 GiB.
     pub payload_bytes_shared: usize,
     /// Of those, bytes of connections to one export. A request that is longer takes all of them. Default 256 MiB.
     pub payload_bytes_per_export: usize,
@@ -83,6 +87,7 @@ impl Default for Limits {
             handshake_silence: Duration::from_secs(10),
             requests_max: 256,
             payload_bytes_max: 64 << 20,
+            read_bytes_first: 1 << 20,
             payload_bytes_shared: 1 << 30,
             payload_bytes_per_export: 256 << 20,
             stall_time: Duration::from_secs(30),

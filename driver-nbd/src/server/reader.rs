@@ -6,9 +6,10 @@ use super::flight::{Flight, Outcome, Reserved};
 use super::link::Inlet;
 use super::pace::{Pace, Stalled};
 use super::registry::Place;
+use super::window::Window;
 use crate::protocol::spec::{EXTENDED_REQUEST_BYTES, PAYLOAD_BYTES_MAX};
 use crate::protocol::{Command, Event, Request, Session, Violation};
-use ashlar_types::{BlockDevice, BlockOp, BlockReply, BlockRequest, Completions, aligned_payload};
+use ashlar_types::{BlockDevice, BlockOp, BlockReply, aligned_payload};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::future::{Future, poll_fn};
 use std::io;
@@ -64,8 +65,7 @@ pub(super) struct Reader<'a> {
     pub export: Arc<dyn Export>,
     pub device: Arc<dyn BlockDevice>,
     pub flight: &'a Arc<Flight>,
-    /// The same flight, as the device knows it.
-    pub completions: Arc<dyn Completions>,
+    pub window: &'a Arc<Window>,
     pub place: &'a Place,
     /// Whether it has made a request.
     pub is_used: bool,
@@ -141,7 +141,7 @@ impl<'a> Reader<'a> {
                     let reserved = self.reserve(request).await;
                     let data = self.receive(request.len as usize).await?;
                     self.session.on_payload();
-                    self.submit(reserved, BlockOp::Write { offset: request.offset, data });
+                    self.window.submit(reserved.keep(), &request, BlockOp::Write { offset: request.offset, data });
                 }
                 Event::Empty(request) => {
                     let reserved = self.reserve(request).await;
@@ -166,7 +166,7 @@ impl<'a> Reader<'a> {
             _ if is_idle => Ok(()),
             // Nothing more is read meanwhile, so that requests behind it find the new size.
             Command::Resize => self.export.resize(request.offset).await,
-            _ => return self.submit(reserved, operation(&request)),
+            _ => return self.window.submit(reserved.keep(), &request, operation(&request)),
         };
         let outcome = outcome.map_or_else(Outcome::Refused, |()| Outcome::Device(Ok(BlockReply::Done)));
         self.flight.finish(reserved.keep(), outcome);
@@ -214,10 +214,6 @@ impl<'a> Reader<'a> {
         }
         flight.set_receiving(false);
         Ok(payload.freeze())
-    }
-
-    fn submit(&self, reserved: Reserved<'_>, op: BlockOp) {
-        self.device.submit(BlockRequest { tag: u64::from(reserved.keep()), op }, &self.completions);
     }
 }
 

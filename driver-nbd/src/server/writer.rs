@@ -3,11 +3,13 @@
 use super::flight::{Finished, Flight, Outcome};
 use super::pace::Pace;
 use super::reader::Ended;
+use super::window::{Window, reply_bytes};
 use crate::protocol::{Command, Failure, ReplyStyle, Request, Run, find_runs};
 use ashlar_types::BlockReply;
 use bytes::{Bytes, BytesMut};
 use std::io::{self, IoSlice};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
@@ -17,12 +19,27 @@ const SLICES_MAX: usize = 64;
 /// An arena that grew beyond this is given back: what is longer than most batches need is rarely needed twice.
 const HEADS_KEPT_BYTES: usize = 64 << 10;
 
-/// Writes replies until the reader is done and everything is answered, or the client can't be written to.
+/// Held by the writer; tells when it ends, also if it is aborted.
+pub(super) struct WriterSide {
+    pub flight: Arc<Flight>,
+    pub window: Arc<Window>,
+}
+
+impl Drop for WriterSide {
+    fn drop(&mut self) {
+        self.flight.writer_is_gone();
+        self.window.close();
+    }
+}
+
+/// Writes replies until the reader is done and everything is answered, or the client can't be written to. `on_written` is told the
+/// bytes of reads that a device has answered.
 pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
     flight: &Flight,
     style: &ReplyStyle,
     stall_time: Duration,
     socket: &mut W,
+    on_written: impl Fn(u64),
 ) -> Result<(), Ended> {
     let mut batch = Vec::new();
     let mut outgoing = Outgoing::default();
@@ -31,10 +48,13 @@ pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
         if batch.is_empty() {
             return Ok(());
         }
+        let of_device = batch.iter().filter(|finished| matches!(finished.outcome, Outcome::Device(_)));
+        let read_bytes = of_device.map(|finished| reply_bytes(&finished.request)).sum();
         for finished in &mut batch {
             outgoing.push(style, finished);
         }
         outgoing.send(flight, Pace::new(stall_time), socket).await?;
+        on_written(read_bytes);
     }
 }
 
@@ -184,7 +204,6 @@ mod tests {
     use crate::server::accounts::Accounts;
     use ashlar_types::{BlockError, Completions};
     use std::pin::Pin;
-    use std::sync::Arc;
     use std::task::{Context, Poll};
 
     /// Takes at most so many bytes with each write.
@@ -248,7 +267,7 @@ mod tests {
             let extent = ashlar_types::Extent { len: 5, allocated: true, zero: false };
             flight.complete(3, Ok(BlockReply::Extents(vec![extent])));
             flight.reader_is_done();
-            write_replies(&flight, &style, Duration::from_secs(30), &mut sink).await.expect("the sink takes all");
+            write_replies(&flight, &style, Duration::from_secs(30), &mut sink, drop).await.expect("the sink takes all");
         });
         sink
     }

@@ -46,3 +46,60 @@ fn connections_that_were_never_used_keep_nobody_from_their_own_export() {
     assert_served(&mut Raw::open(&running, "disk"));
     assert_served(&mut guest);
 }
+
+#[test]
+fn reads_are_begun_as_the_client_shows_that_it_takes_replies() {
+    let running = Running::new(Limits::default());
+    let device = running.add("disk", MIB, false, Completing::WhenReleased);
+    let mut client = Raw::open(&running, "disk");
+    (0..40).for_each(|cookie| client.send(&request(0, NBD_CMD_READ, cookie, 0, MIB as u32)));
+    client.send(&request(0, 99, 40, 0, 0));
+    assert_eq!(client.reply(), (NBD_EINVAL, 40), "all before it is read");
+    assert_eq!(device.submitted(), ["read"]);
+    let mut answered = 0;
+    while answered < 40 {
+        // The window has grown by all but the first 6 MiB.
+        let expected = (answered.max(6) - 5).min(40 - answered);
+        until("the window is full", || device.waiting() == expected);
+        for _ in 0..device.release() {
+            assert_eq!(client.reply(), (0, answered as u64));
+            client.receive(MIB as usize);
+            answered += 1;
+        }
+    }
+}
+
+#[test]
+fn a_write_is_never_held_back_and_overtakes_no_read_of_its_bytes() {
+    let running = Running::new(Limits::default());
+    let device = running.add("disk", 4 * MIB, false, Completing::WhenReleased);
+    let mut client = Raw::open(&running, "disk");
+    (0..4).for_each(|cookie| client.send(&request(0, NBD_CMD_READ, cookie, cookie * MIB, MIB as u32)));
+    client.send(&[request(0, NBD_CMD_WRITE, 4, 3 * MIB - 8, 8), vec![1; 8], request(0, 99, 5, 0, 0)].concat());
+    assert_eq!(client.reply(), (NBD_EINVAL, 5));
+    assert_eq!(device.submitted(), ["read", "read", "write"]);
+    device.release();
+    for cookie in [0, 2] {
+        assert_eq!(client.reply(), (0, cookie));
+        assert!(client.receive(MIB as usize).iter().all(|byte| *byte == 0));
+    }
+    assert_eq!(client.reply(), (0, 4));
+}
+
+#[test]
+fn what_is_held_back_for_a_client_that_has_gone_is_not_read_and_frees_its_memory() {
+    let running = Running::new(Limits { payload_bytes_shared: 64 << 20, ..Limits::default() });
+    let device = running.add("disk", 32 * MIB, false, Completing::AtOnce);
+    let long = request(0, NBD_CMD_READ, 1, 0, 32 << 20);
+    let mut deaf = Raw::open(&running, "disk");
+    deaf.send(&long.repeat(2));
+    until("a reply is on its way", || deaf.has_reply());
+    drop(deaf);
+    until("the connection is gone", || running.server.connections() == 0);
+    assert_eq!(device.submitted(), ["read"]);
+    let mut others = [(); 2].map(|()| Raw::open(&running, "disk"));
+    for client in &mut others {
+        client.send(&long);
+        assert_eq!(client.reply(), (0, 1));
+    }
+}
