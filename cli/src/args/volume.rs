@@ -201,7 +201,7 @@ pub struct AttachArgs {
     #[arg(long)]
     pub read_only: bool,
     /// Only these NBD clients: an address or network like 10.0.0.0/8, cert:NAME of a TLS certificate, or uid:N on the Unix socket; may
-    /// be repeated [default: all that reach the gateway]
+    /// be repeated [default: all that reach the gateway; with --vhost-user, none]
     #[arg(long, value_name = "CLIENT", conflicts_with = "iscsi")]
     pub allow: Vec<Principal>,
     /// NBD clients may make the volume larger
@@ -233,7 +233,7 @@ pub struct AccessArgs {
     /// The new access list, as for `volume attach`
     #[arg(long, value_name = "CLIENT", group = "change")]
     pub allow: Vec<Principal>,
-    /// Take the access list away
+    /// Take the access list away; what is attached with --vhost-user is then not served over NBD
     #[arg(long, group = "change", conflicts_with = "allow")]
     pub allow_all: bool,
     /// Whether NBD clients may make the volume larger

@@ -25,7 +25,7 @@ fn assert_kept_out(address: &str, export: &str) {
 }
 
 /// By `NBD_OPT_LIST`.
-fn listed(address: &str) -> Vec<String> {
+pub fn listed(address: &str) -> Vec<String> {
     let mut stream = TcpStream::connect(address).expect("listens");
     greet(&mut stream).and_then(|()| send_option(&mut stream, 3, &[])).expect("an NBD server");
     let next = || {

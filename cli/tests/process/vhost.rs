@@ -1,5 +1,6 @@
 //! A guest on a gateway's vhost-user socket.
 
+use crate::nbd_beside_iscsi::listed;
 use crate::nbd_restart::stop_gateway;
 use crate::support::Cluster;
 use crate::support::cluster::{binary, freeze, kill, signal};
@@ -69,6 +70,29 @@ fn a_guest_outlives_its_gateway_sees_the_volume_grow_and_goes_with_the_attachmen
     guest.await_end();
     assert!(!socket.exists());
     assert_eq!(attach(&cluster, &["v"]), socket);
+}
+
+#[test]
+fn a_guests_volume_is_served_over_nbd_only_to_those_on_its_list() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let address = cluster.volume("other", "8MiB").address;
+    cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
+    cluster.ok(&["snapshot", "create", "v@s"]);
+    let mut guest = Guest::on(&attach(&cluster, &["v"]));
+    attach(&cluster, &["v@s"]);
+    for export in ["v", "v@s", &format!("id:{}", cluster.json(&["volume", "show", "v"])["id"])] {
+        let refusal = Nbd::connect(&address, export).expect_err("it has no list").to_string();
+        assert!(refusal.contains("0x80000002") && refusal.contains("vhost-user"), "{refusal}");
+    }
+    assert_eq!(listed(&address), ["other"]);
+
+    let user = format!("uid:{}", rustix::process::getuid().as_raw());
+    cluster.ok(&["volume", "access", "v", "--allow", &user, "--allow", "127.0.0.1"]);
+    wait_until("it is not served", PATIENCE, || Nbd::connect(&address, "v").map(drop).map_err(|e| e.to_string()));
+    let mut nbd = Nbd::connect(&address, "v").expect("served");
+    cluster.ok(&["volume", "access", "v", "--allow-all"]);
+    assert_eq!(nbd.receive().expect_err("closed").kind(), std::io::ErrorKind::UnexpectedEof);
+    assert_eq!(guest.run(&Request::write(0, &[1; 512])).status, 0);
 }
 
 /// How many connections go on: of NBD, and of vhost-user.
@@ -141,7 +165,8 @@ fn a_successor_that_takes_over_nbd_only_gets_that_and_guests_reconnect() {
     assert!(started.status.success(), "{started:?}");
     let address = cluster.volume("other", "8MiB").address;
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
-    let socket = attach(&cluster, &["v"]);
+    let user = format!("uid:{}", rustix::process::getuid().as_raw());
+    let socket = attach(&cluster, &["v", "--allow", &user, "--allow", "127.0.0.1"]);
     let (mut guest, mut nbd) = (Guest::on(&socket), Nbd::connect(&address, "v").expect("served"));
     assert_eq!(restart(&cluster), [1, 1], "of one volume");
 

@@ -9,6 +9,7 @@ use ashlar_driver_nbd::protocol::spec::{NBD_EINVAL, NBD_EIO, NBD_EPERM};
 use ashlar_driver_nbd::protocol::{Failure, Snapshot};
 use ashlar_driver_nbd::{Export, ExportEntry, ExportFuture, Exports, Later, Peer};
 use ashlar_types::control::{AttachmentInfo, ControlError};
+use ashlar_types::export::ExportPolicy;
 use ashlar_types::{BlockDevice, VolumeId};
 use ashlar_wire_control::ControlClientError;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ impl Exports for Volumes {
     fn list<'a>(&'a self, peer: &'a Peer) -> ExportFuture<'a, Vec<ExportEntry>> {
         Box::pin(async {
             let mut attachments = self.gateway.list().await.map_err(unavailable)?;
-            attachments.retain(|attachment| peer.is_allowed(&attachment.terms.policy.allow));
+            attachments.retain(|attachment| admits(&attachment.terms.policy, peer));
             let barred = self.clearances.barred().await?;
             attachments
                 .retain(|attachment| attachment.name.snapshot.is_some() || !barred.contains(&attachment.first_id));
@@ -63,7 +64,14 @@ impl Exports for Volumes {
 
 impl Volumes {
     pub async fn export(&self, volume: Arc<OpenVolume>, peer: &Peer) -> Result<Arc<dyn Export>, Refusal> {
-        if !peer.is_allowed(&volume.policy().allow) {
+        let policy = volume.policy();
+        if is_for_vhost_user_alone(&policy) {
+            return Err(Refusal::Forbidden(format!(
+                "{} is attached over vhost-user, and has no access list",
+                volume.name()
+            )));
+        }
+        if !admits(&policy, peer) {
             tracing::info!(volume = %volume.name(), %peer, "an NBD client is not on the access list");
             return Err(Refusal::Forbidden(format!("{peer} is not on the access list of {}", volume.name())));
         }
@@ -151,11 +159,20 @@ impl Export for Served {
             };
             tokio::select! {
                 // It fails only without the volume, which is in `self`.
-                _ = terms.wait_for(|terms| !self.peer.is_allowed(&terms.policy.allow)) => {}
+                _ = terms.wait_for(|terms| !admits(&terms.policy, &self.peer)) => {}
                 () = withdrawn => {}
             }
         })
     }
+}
+
+/// Who has attached it so has given it to a socket in the file system, and not to all that reach the gateway's port.
+fn is_for_vhost_user_alone(policy: &ExportPolicy) -> bool {
+    policy.vhost_user && policy.allow.is_empty()
+}
+
+fn admits(policy: &ExportPolicy, peer: &Peer) -> bool {
+    !is_for_vhost_user_alone(policy) && peer.is_allowed(&policy.allow)
 }
 
 fn unavailable(error: ControlClientError) -> Refusal {
