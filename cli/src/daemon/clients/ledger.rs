@@ -109,7 +109,11 @@ impl<T> Ledger<T> {
     }
 
     pub fn has_older_than(&self, now: Instant, age: Duration) -> bool {
-        self.free.len() < self.open.len() && self.in_flight().any(|request| now >= request.began + age)
+        !self.is_idle() && self.in_flight().any(|request| now >= request.began + age)
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.free.len() == self.open.len()
     }
 
     fn in_flight(&self) -> impl Iterator<Item = &Request> {

@@ -19,14 +19,19 @@ const SAMPLE_PERIOD: Duration = Duration::from_millis(SLOW_MS * 2 / 5);
 /// A handle; clones are the same. A client is listed until it has gone and its last request has completed.
 #[derive(Clone, Default)]
 pub struct Clients {
-    accounts: Arc<Mutex<Vec<Weak<Account>>>>,
+    accounts: Accounts,
+    /// Those that may have requests under way. The others, of which there may be thousands, cost a sample nothing.
+    busy: Accounts,
 }
+
+type Accounts = Arc<Mutex<Vec<Weak<Account>>>>;
 
 /// One client's.
 pub struct Meter {
     account: Arc<Account>,
     /// The same, as devices know it.
     completions: Arc<dyn Completions>,
+    busy: Accounts,
 }
 
 struct Account {
@@ -38,6 +43,8 @@ struct State {
     ledger: Ledger<(u64, Arc<dyn Completions>)>,
     /// Where the last request went.
     device: Option<Weak<dyn BlockDevice>>,
+    /// Whether it is among [`Clients::busy`].
+    is_busy: bool,
 }
 
 struct Metered {
@@ -47,10 +54,10 @@ struct Metered {
 
 impl Clients {
     pub fn meter(&self, who: Who) -> Meter {
-        let state = Mutex::new(State { ledger: Ledger::new(Instant::now()), device: None });
+        let state = Mutex::new(State { ledger: Ledger::new(Instant::now()), device: None, is_busy: false });
         let account = Arc::new(Account { who, state });
         lock(&self.accounts).push(Arc::downgrade(&account));
-        Meter { completions: account.clone(), account }
+        Meter { completions: account.clone(), account, busy: self.busy.clone() }
     }
 
     /// For a client that has one device as long as it stays.
@@ -72,15 +79,24 @@ impl Clients {
     async fn sample(&self) {
         loop {
             tokio::time::sleep(SAMPLE_PERIOD).await;
-            let now = Instant::now();
-            for account in self.all() {
-                let state = lock(&account.state);
-                let device = state.device.clone().filter(|_| state.ledger.has_older_than(now, SAMPLE_PERIOD));
-                // The device may answer at once.
-                drop(state);
-                device.and_then(|device| device.upgrade()).inspect(|device| device.tell_waits());
-            }
+            self.sample_at(Instant::now());
         }
+    }
+
+    fn sample_at(&self, now: Instant) {
+        let mut busy = std::mem::take(&mut *lock(&self.busy));
+        busy.retain(|account| {
+            let Some(account) = account.upgrade() else { return false };
+            let mut state = lock(&account.state);
+            let is_busy = !state.ledger.is_idle();
+            state.is_busy = is_busy;
+            let device = state.device.clone().filter(|_| state.ledger.has_older_than(now, SAMPLE_PERIOD));
+            // The device may answer at once.
+            drop(state);
+            device.and_then(|device| device.upgrade()).inspect(|device| device.tell_waits());
+            is_busy
+        });
+        lock(&self.busy).append(&mut busy);
     }
 
     async fn report(&self, control: &ControlClient, gateway: &str) {
@@ -108,7 +124,11 @@ impl Meter {
             state.device = Some(Arc::downgrade(device));
         }
         let tag = state.ledger.begin(Instant::now(), &request.op, (request.tag, completions.clone()));
+        let was_busy = std::mem::replace(&mut state.is_busy, true);
         drop(state);
+        if !was_busy {
+            lock(&self.busy).push(Arc::downgrade(&self.account));
+        }
         device.submit(BlockRequest { tag, op: request.op }, &self.completions);
     }
 }
@@ -144,4 +164,45 @@ impl Completions for Account {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::BlockOp;
+
+    /// A device that keeps what it is given.
+    #[derive(Default)]
+    struct Keeper(Mutex<Vec<(u64, Arc<dyn Completions>)>>);
+
+    impl BlockDevice for Keeper {
+        fn info(&self) -> DeviceInfo {
+            DeviceInfo { size: 0, read_only: true, description: String::new() }
+        }
+
+        fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
+            lock(&self.0).push((request.tag, completions.clone()));
+        }
+    }
+
+    impl Completions for Keeper {
+        fn complete(&self, _: u64, _: Result<BlockReply, BlockError>) {}
+    }
+
+    #[test]
+    fn only_clients_with_requests_under_way_are_sampled() {
+        let (clients, keeper) = (Clients::default(), Arc::new(Keeper::default()));
+        let devices: Vec<_> = (0..3).map(|_| clients.metered(Who::default(), keeper.clone())).collect();
+        let completions: Arc<dyn Completions> = keeper.clone();
+        let sampled = || {
+            clients.sample_at(Instant::now());
+            lock(&clients.busy).len()
+        };
+        for _ in 0..2 {
+            (0..2).for_each(|tag| devices[1].submit(BlockRequest { tag, op: BlockOp::Flush }, &completions));
+            assert_eq!([sampled(), sampled()], [1, 1]);
+            lock(&keeper.0).drain(..).for_each(|(tag, to)| to.complete(tag, Ok(BlockReply::Done)));
+            assert_eq!(sampled(), 0);
+        }
+    }
 }
