@@ -1,6 +1,6 @@
 //! Attachments outlive the gateway's process: a restart or an upgrade in place, a stop, a crash.
 
-use crate::support::cluster::{Daemons, binary, signal};
+use crate::support::cluster::{Daemons, binary, freeze, signal};
 use crate::support::nbd::{CMD_WRITE, Nbd};
 use crate::support::tools::{Stop, wait_until};
 use crate::support::{Cluster, missing};
@@ -90,6 +90,34 @@ fn clients_stay_connected_while_their_gateway_is_restarted_and_upgraded() {
         "the new program runs"
     );
     assert_eq!(cluster.up_again(&[])["started"], serde_json::json!([]), "and holds the pid file");
+}
+
+#[test]
+fn a_gateway_that_is_killed_in_the_midst_of_a_hand_over_has_only_crashed() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let address = cluster.volume("v", "8MiB").address;
+    let [mut idle, mut busy] = [(); 2].map(|()| Nbd::connect(&address, "v").expect("served"));
+    idle.write(0, &[1; 4096]).expect("connected").expect("written");
+    // Neither the hand-over nor the successor's opening of the volume can end without the OSD.
+    let osd = cluster.pid("osd.1").expect("it runs");
+    freeze(osd);
+    busy.send(CMD_WRITE, 0, 4096, 4096, &[2; 4096]).expect("connected");
+    assert_eq!(busy.flush().expect("connected"), Ok(()), "so the write before it is taken");
+    let door = cluster.dir().join("gateway/nbd.sock.ctl");
+    until("it can be asked", || door.exists());
+    let mut asker = cluster.command(&["gateway", "restart"]).stderr(Stdio::null()).spawn().expect("it runs");
+    let has_begun = || !door.exists() || cluster.logs().contains("restarting in place");
+    until("the hand-over has begun", has_begun);
+    stop_gateway(&cluster, Signal::KILL);
+    signal(osd, Signal::CONT);
+    asker.wait().expect("our own child");
+    assert!(idle.flush().is_err() && busy.receive().is_err(), "nobody keeps their sockets");
+
+    cluster.up_again(&[]);
+    let mut again = Nbd::connect(&address, "v").expect("served");
+    again.write(4096, &[3; 4096]).expect("connected").expect("written");
+    assert_eq!(cluster.json(&["gateway", "restart"])[0]["connections"], 1);
+    assert!(again.read(0, 8192).expect("connected") == Ok([[1; 4096], [3; 4096]].concat()));
 }
 
 /// A successor goes on with its connections if the generation is one further than before its opening.
