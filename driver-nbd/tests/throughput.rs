@@ -1,4 +1,5 @@
 //! Figures, on demand: `cargo test --release -p ashlar-driver-nbd --test throughput -- --ignored --nocapture`.
+//! `FIO_ONLY=Unix,1M` chooses the jobs with all of these words.
 
 mod support;
 use ashlar_driver_nbd::Limits;
@@ -100,6 +101,10 @@ fn measure(uri: &str, server: u32, [mode, block, depth]: [&str; 3]) -> [f64; 2] 
 
 /// Takes turns between ours and nbdkit, and prints the medians.
 fn compare(label: &str, ours: &str, (theirs, nbdkit): (&str, &Nbdkit), job: [&str; 3]) {
+    let words = std::env::var("FIO_ONLY").unwrap_or_default();
+    if !words.split(',').all(|word| label.contains(word) || job.contains(&word)) {
+        return;
+    }
     let turn = |_| [measure(ours, std::process::id(), job), measure(theirs, nbdkit.0.id(), job)];
     let turns: [_; ROUNDS] = std::array::from_fn(turn);
     let [[iops, peer_iops], [cpu, peer_cpu]] = [0, 1].map(|figure| {

@@ -1,5 +1,5 @@
 //! What hostile clients cost a steady one, and the gateway's memory. On demand, on a quiet machine:
-//! `cargo test --release -p ashlar --test process -- nbd_siege --ignored --nocapture`.
+//! `cargo test --release -p ashlar --test process -- nbd_siege --ignored --nocapture`. `NBD_SIEGE=idle,never` chooses those with one of these words.
 //!
 //! The steady client reads 4 KiB at a time from a volume of its own. It is timed before each siege, while the hostile connections arrive, and
 //! while they stay. They arrive at a fixed pace, so that on a small machine the figure is not the attacker's own use of the processors.
@@ -20,7 +20,7 @@ const VICTIMS: [&str; 4] = ["a", "b", "c", "d"];
 /// Makes one connection, to an address and an export.
 type Attack = fn(&str, &str) -> io::Result<TcpStream>;
 
-const SIEGES: [(&str, u32, Attack); 6] = [
+const SIEGES: [(&str, u32, Attack); 7] = [
     ("say nothing", 10_000, |address, _| TcpStream::connect(address)),
     ("open an export and idle", 10_000, |address, export| Ok(Nbd::connect(address, export)?.stream)),
     ("stall in a write of 32 MiB", 1000, |address, export| {
@@ -42,6 +42,11 @@ const SIEGES: [(&str, u32, Attack); 6] = [
     ("ask for 256 MiB and never read", 100, |address, export| {
         let mut nbd = Nbd::connect(address, export)?;
         (0..256).try_for_each(|_| nbd.send(CMD_READ, 0, 0, MIB, &[]).map(drop))?;
+        Ok(nbd.stream)
+    }),
+    ("ask for 32 MiB at once and never read", 100, |address, export| {
+        let mut nbd = Nbd::connect(address, export)?;
+        nbd.send(CMD_READ, 0, 0, 32 * MIB, &[])?;
         Ok(nbd.stream)
     }),
 ];
@@ -83,11 +88,14 @@ fn a_steady_client_under_siege() {
     steady.write(0, &[1; 4096]).expect("connected").expect("written");
     for name in VICTIMS {
         let mut nbd = Nbd::connect(&cluster.volume(name, "64MiB").address, name).expect("served");
-        nbd.write(0, &vec![1; MIB as usize]).expect("connected").expect("written");
+        nbd.write(0, &vec![1; 32 * MIB as usize]).expect("connected").expect("written");
     }
     println!("| clients that | tried | got in | p99 before, us | while they come | while they stay | gateway, MiB |");
     println!("| --- | --- | --- | --- | --- | --- | --- |");
-    for (what, count, attack) in SIEGES {
+    let words = std::env::var("NBD_SIEGE").unwrap_or_default();
+    for (what, count, attack) in
+        SIEGES.into_iter().filter(|(what, ..)| words.split(',').any(|word| what.contains(word)))
+    {
         let before = p99_of_a_phase(&mut steady);
         let (coming, hostile) = std::thread::scope(|threads| {
             let siege = threads.spawn(|| besiege(&address, count, attack));
