@@ -10,8 +10,10 @@ use super::request::{Part, PartOutput};
 use ashlar_types::{BlockError, CHUNK_BYTES, ChunkIndex};
 use std::ops::Range;
 
-/// With no more chunks left than this, or than there are PGs, questions cost more than they save.
+/// With no more chunks left than this, or than so many for each PG, questions cost more than they save: a walk waits for answers, zeroes
+/// go all at once (docs/performance.md).
 const FEW_CHUNKS: u64 = 16;
+const FEW_CHUNKS_PER_PG: u64 = 8;
 
 #[derive(Debug)]
 pub(super) struct Sweep {
@@ -51,7 +53,7 @@ impl Sweep {
 
     /// It is this chunk's turn, with so many behind it: whether it is asked for first. If not, it is zeroed.
     pub(super) fn ask(&mut self, chunk: ChunkIndex, chunks_left: u64, placement: Placement) -> bool {
-        let asks = chunks_left > FEW_CHUNKS.max(placement.pg_count.into())
+        let asks = chunks_left > FEW_CHUNKS.max(FEW_CHUNKS_PER_PG * u64::from(placement.pg_count))
             && u64::from(chunk.0) >= self.from
             && self.unwritten.as_ref().is_some_and(|unwritten| !unwritten.ends_at(chunk, placement));
         if asks {

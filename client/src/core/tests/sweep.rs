@@ -109,6 +109,13 @@ fn all_that_was_written_is_zeroed_once_and_nothing_outside_also_while_pgs_split(
 }
 
 #[test]
+fn a_discard_of_a_few_chunks_for_each_pg_asks_nothing() {
+    let mut pool = Pool::new(256, 32, None, []);
+    pool.discard(0, 256 * CHUNK);
+    assert_eq!((pool.finish().len(), pool.questions), (256, 0));
+}
+
+#[test]
 fn nothing_is_asked_before_an_earlier_write_has_ended() {
     let mut pool = Pool::new(1000, 4, None, []);
     pool.rig.submit(2, BlockOp::Write { offset: 900 * CHUNK, data: vec![1; 512].into() });
