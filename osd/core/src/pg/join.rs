@@ -9,7 +9,7 @@
 //!     be pushed the chunk below, and keep it for good.
 
 use super::coded::runs_of;
-use super::primary::{InFlight, Primary};
+use super::primary::{ChunkOps, InFlight, Primary};
 use super::repair::Waiting;
 use super::unreadable::{PLACEHOLDERS_MAX, Unreadable};
 use super::{Pending, Pg};
@@ -19,6 +19,7 @@ use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::control::{ControlRequest, PgChange};
 use ashlar_types::scrub::ScrubTarget;
+use ashlar_types::view::PoolInfo;
 use ashlar_types::{BlockIndex, BlockRange, BootId, ChunkId, Duration, Epoch, OsdId, Tick, Version};
 use ashlar_wire::{
     BlockState, CodedPush, Content, Entry, JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed,
@@ -103,10 +104,13 @@ impl Join {
         matches!(self.stage, Stage::Listing { .. })
     }
 
-    /// U1: whether the member is on its way into `in_sync`, whatever becomes of the chunks that can't be read.
-    fn is_catching_up(&self) -> bool {
-        self.is_beginning()
-            || self.todo.keys().chain(self.reading.keys()).any(|chunk| !self.unreadable.contains(*chunk))
+    /// U1: whether the member has anything to fetch but chunks that can't be read, and those that wait for such a one (J4).
+    fn is_catching_up(&self, chunks: &BTreeMap<ChunkId, ChunkOps>) -> bool {
+        let is_held_up = |chunk: &ChunkId| {
+            let below = chunks.get(chunk).into_iter().flat_map(|ops| &ops.chain).filter_map(|w| w.write.merged_chunk());
+            below.chain([*chunk]).any(|chunk| self.unreadable.contains(chunk))
+        };
+        self.is_beginning() || !self.todo.keys().chain(self.reading.keys()).all(is_held_up)
     }
 
     pub(super) fn slots(&self) -> usize {
@@ -296,7 +300,15 @@ impl Pg {
                 }
             }
             let Some(primary) = self.primary() else { return };
-            let Some(join) = primary.joins.get(&member) else { continue };
+            let Some(join) = primary.joins.get_mut(&member) else { continue };
+            let is_wished = || env.view.scrubs.get(&pg).and_then(|scrub| scrub.wish).is_some_and(|wish| wish.deep);
+            if join.unreadable.has_sent_placeholders() && !is_wished() {
+                // U4
+                if join.unreadable.asks_for_scrub(env.now) {
+                    env.control(ControlRequest::ScrubStart { target: ScrubTarget::Pgs(vec![pg]), deep: true });
+                }
+                continue;
+            }
             // A write kept from an older epoch may have been acknowledged there: the member must have it before it is proposed (R1).
             // Writes of this epoch are not answered without it.
             let lacks_adopted = primary
@@ -366,6 +378,7 @@ impl Pg {
         join.todo.remove(&chunk);
         if from > committed {
             // Not in this PG's history: dropped first, then pushed from nothing.
+            join.unreadable.on_done(chunk, 0);
             self.send_drop(member, chunk, from, env);
             return true;
         }
@@ -469,13 +482,17 @@ impl Pg {
         }
     }
 
-    /// U1, U3
+    /// U1 to U3
     fn may_give_up<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &Env<P>) -> bool {
-        let Some(Primary { joins, .. }) = self.primary() else { return false };
-        joins
-            .get(&member)
-            .is_some_and(|join| join.unreadable.may_give_up(chunk, lacking, env.config.lost_after, env.now))
-            && !joins.values().any(Join::is_catching_up)
+        let has_all_copies = |pool: &PoolInfo| self.config.in_sync.len() >= pool.replicas.into();
+        if env.view.pools.get(&self.id.pool).is_some_and(has_all_copies) {
+            return false;
+        }
+        let Some(Primary { joins, chunks, pending_add, .. }) = self.primary() else { return false };
+        let is_due = |join: &Join| join.unreadable.may_give_up(chunk, lacking, env.config.lost_after, env.now);
+        joins.get(&member).is_some_and(is_due)
+            && pending_add.is_empty()
+            && !joins.values().any(|join| join.is_catching_up(chunks))
     }
 
     /// Every member in sync has said that it has no good copy of a block.
@@ -511,7 +528,7 @@ impl Pg {
             reading.data.insert(*block, placeholder(crc));
             reading.lacking += 1;
             // The read of an erasure-coded PG has asked everybody already.
-            reading.is_sought |= !is_coded && !join.unreadable.is_unfound(chunk, *block, stamp);
+            reading.is_sought |= !is_coded && !join.unreadable.take_unfound(chunk, *block, stamp);
         }
         if !outcome.bad.is_empty() {
             let waiting = if join.unreadable.contains(chunk) { Waiting::Nobody } else { Waiting::Joiner };
@@ -574,8 +591,6 @@ impl Pg {
             env.warn(format!(
                 "{pg}: {member} joins without {lacking} blocks or shards of {chunk} that nobody can read"
             ));
-            // It begins when all are in sync, repairs what can be read by then, and tells the operator of the rest.
-            env.control(ControlRequest::ScrubStart { target: ScrubTarget::Pgs(vec![pg]), deep: true });
         }
         if from == to {
             env.release_push_slots(1);
@@ -649,6 +664,11 @@ impl Pg {
             }
             Outcome::NoSpace => {
                 self.back_off(member, BACK_OFF_SPACE, env);
+                return;
+            }
+            // An older program takes placeholders for damage. The link is that of all PGs, and is good.
+            Outcome::BadChecksum if join.unreadable.has_sent_placeholders() => {
+                self.back_off(member, env.config.lost_after, env);
                 return;
             }
             Outcome::BadChecksum => {

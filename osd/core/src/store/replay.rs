@@ -25,6 +25,8 @@ struct Unproven {
     record: RecordId,
     addr: BlockAddr,
     crc: Crc,
+    /// It may be a placeholder.
+    is_pushed: bool,
 }
 
 /// What the data said.
@@ -153,7 +155,8 @@ impl Replay {
         results: &[DiskResult],
     ) -> Result<Suspicion, StoreError> {
         let is_good = |u: &Unproven, r: &DiskResult| {
-            r.as_ref().is_ok_and(|b| b.len() == BLOCK_BYTES as usize && is_as_pushed(b, u.crc))
+            let is_as_sent = |b: &[u8]| if u.is_pushed { is_as_pushed(b, u.crc) } else { Crc::of(b) == u.crc };
+            r.as_ref().is_ok_and(|b| b.len() == BLOCK_BYTES as usize && is_as_sent(b))
         };
         let bad: BTreeSet<RecordId> =
             self.unproven.iter().zip(results).filter(|(u, r)| !is_good(u, r)).map(|(u, _)| u.record).collect();
@@ -251,9 +254,10 @@ fn passed_over(id: RecordId, record: Record, skip: &BTreeSet<RecordId>, undone: 
 }
 
 fn note_unproven(record: RecordId, what: &Record, unproven: &mut Vec<Unproven>) {
+    let is_pushed = matches!(what, Record::Push { .. });
     let mut note = |runs: &[Run], crcs: &mut dyn Iterator<Item = Crc>| {
         let addrs = runs.iter().flat_map(|run| run.blocks());
-        unproven.extend(addrs.zip(crcs).map(|(addr, crc)| Unproven { record, addr, crc }));
+        unproven.extend(addrs.zip(crcs).map(|(addr, crc)| Unproven { record, addr, crc, is_pushed }));
     };
     match what {
         Record::Prepare { write, runs, .. } => note(runs, &mut write.change.local_crcs()),

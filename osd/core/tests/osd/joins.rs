@@ -1,10 +1,12 @@
 //! A primary brings members back (R8), also when its own disk or the member's makes trouble.
 
 use crate::support::MIB;
-use crate::support::node::{Node, Script, chunk};
+use crate::support::node::{Node, PG, Script, chunk};
 use ashlar_osd_core::DiskOp;
 use ashlar_osd_core::format::placeholder::placeholder;
 use ashlar_types::control::{ControlRequest, PgChange};
+use ashlar_types::scrub::{PgScrub, ScrubWish};
+use ashlar_types::view::PoolInfo;
 use ashlar_types::{Crc, OsdId};
 use ashlar_wire::{CreditGrant, IoKind, IoStatus, Message};
 
@@ -65,11 +67,24 @@ fn with_a_bad_block(in_sync: &[u32], script: Script) -> Node {
 fn a_member_joins_without_a_block_that_nobody_can_read_and_a_scrub_is_asked_for() {
     let mut node = with_a_bad_block(&[7], Box::new(|_, _| None));
     node.pass(30_000);
+    let asked = node.controls.iter().filter(|c| matches!(c, ControlRequest::ScrubStart { deep: true, .. })).count();
+    assert!(asked > 1 && !is_proposed(&node, 9), "it asks until the view has the wish");
+    let wish = Some(ScrubWish { number: 1, deep: true });
+    node.change_view(|view| _ = view.scrubs.insert(PG, PgScrub { wish, last: None, last_deep: None }));
+    node.pass(1000);
     assert!(is_proposed(&node, 9));
     let pushed = node.sent.iter().find_map(|(_, m)| if let Message::Push(push) = m { Some(push) } else { None });
     let lost = placeholder(Crc::of(&[101; 4096]));
     assert!(pushed.expect("it was pushed").payload == [&[100; 4096], &lost[..], &[102; 4096]].concat());
-    assert!(node.controls.iter().any(|c| matches!(c, ControlRequest::ScrubStart { deep: true, .. })));
+}
+
+#[test]
+fn a_pg_that_has_all_its_copies_does_not_move_without_a_block() {
+    let mut node = with_a_bad_block(&[7], Box::new(|_, _| None));
+    let pool = PoolInfo { id: PG.pool, name: "p".parse().expect("a name"), replicas: 1, min_size: 1, pg_count: 1 };
+    node.change_view(|view| _ = view.pools.insert(PG.pool, pool));
+    node.pass(60_000);
+    assert_eq!(node.pushed_to(9), []);
 }
 
 #[test]

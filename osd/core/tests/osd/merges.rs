@@ -217,3 +217,17 @@ fn a_joiner_that_has_committed_a_merge_which_is_undecided_here_gets_it_anew_behi
     let expected = [(1, node.versions(in_layer(1))), (2, Version::NONE), (2, before), (2, merged)];
     assert_eq!(sent.collect::<Vec<_>>(), expected);
 }
+
+#[test]
+fn a_merge_that_is_undecided_over_a_lost_block_does_not_keep_a_member_from_joining() {
+    let mut node = stacked(&[7, 8], &[7, 8]);
+    node.script = Box::new(|_, m| is_merge(m).then(Vec::new));
+    node.want_merge(1, 1, 2);
+    node.pass(200);
+    let at = node.find_on_disk(1)[0];
+    node.disk.make_unreadable(at);
+    node.script = Box::new(|_, _| None);
+    node.lead(2, &[7, 8], &[7], 2);
+    node.pass(30_000);
+    assert_eq!(node.pushed_to(8), [in_layer(1), in_layer(2)]);
+}

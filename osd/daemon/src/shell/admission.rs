@@ -1,7 +1,7 @@
 //! A request of a few bytes asks for an answer of megabytes. So large reads count as queued from when the core gets them, and wait in front of it while
 //! too much is queued; to the core that is a slow network.
 //!
-//! A1: a connection that has nothing queued or asked for is always served. So clients that don't read hold up nobody else.
+//! A1: a connection that has nothing queued or asked for is always served. So clients that don't read can slow the large reads of others, but not stop them.
 //! A2: behind a read that waits nothing is taken from its connection: the order of its messages is kept.
 
 use ashlar_types::{Duration, OpNumber, Tick};
