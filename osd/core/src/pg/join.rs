@@ -8,25 +8,20 @@
 //! J4: a merge that is undecided here reaches the member undecided too, behind the chunk below. One that had committed it already would
 //!     be pushed the chunk below, and keep it for good.
 
-use super::coded::runs_of;
-use super::primary::{ChunkOps, InFlight, Primary};
-use super::repair::Waiting;
-use super::unreadable::{PLACEHOLDERS_MAX, Unreadable};
-use super::{Pending, Pg};
+mod push;
+
+use super::Pg;
+use super::primary::{ChunkOps, InFlight};
+use super::unreadable::Unreadable;
 use crate::env::Env;
-use crate::format::placeholder::placeholder;
 use crate::policy::{Bug, Policy};
-use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::control::{ControlRequest, PgChange};
 use ashlar_types::scrub::ScrubTarget;
-use ashlar_types::view::PoolInfo;
-use ashlar_types::{BlockIndex, BlockRange, BootId, ChunkId, Duration, Epoch, OsdId, Tick, Version};
-use ashlar_wire::{
-    BlockState, CodedPush, Content, Entry, JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed,
-    PushedBlock, PushedStripes,
-};
+use ashlar_types::{BootId, ChunkId, Duration, Epoch, OsdId, Tick, Version};
+use ashlar_wire::{JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use push::Reading;
+use std::collections::BTreeMap;
 
 /// Chunks on the way to one member at a time.
 const WINDOW: usize = 2;
@@ -65,23 +60,6 @@ struct Sent {
     from: Version,
     /// `Version::NONE`: the member drops the chunk.
     to: Version,
-}
-
-#[derive(Debug, Default)]
-struct Reading {
-    from: Version,
-    to: Version,
-    blocks: Vec<PushedBlock>,
-    data: BTreeMap<BlockIndex, Bytes>,
-    /// Erasure-coded: the blocks that are in stripes, and the member's shards of all rows that are newer than what it has.
-    striped: Vec<(Version, Entry)>,
-    shards: BTreeMap<BlockIndex, (Version, Content, Bytes)>,
-    /// So many of `data` and `shards` are placeholders,
-    lacking: usize,
-    /// and of one of them it isn't known yet that nobody has it (U1).
-    is_sought: bool,
-    /// Reads of this attempt that have not ended; those of an earlier one are passed over.
-    awaited: BTreeSet<Token>,
 }
 
 impl Join {
@@ -365,285 +343,6 @@ impl Pg {
         env.take_push_slot(&self.config).then_some((chunk, from))
     }
 
-    /// Holds a push slot. Returns whether to go on with further chunks.
-    fn start_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, from: Version, env: &mut Env<P>) -> bool {
-        let (pg, epoch) = (self.id, self.config.epoch);
-        let committed = env.store.versions(pg, chunk).committed;
-        let Some(primary) = self.primary() else { return false };
-        let Some(join) = primary.joins.get_mut(&member) else { return false };
-        let number = join.number;
-        if join.slots() == 0 {
-            join.heard = env.now;
-        }
-        join.todo.remove(&chunk);
-        if from > committed {
-            // Not in this PG's history: dropped first, then pushed from nothing.
-            join.unreadable.on_done(chunk, 0);
-            self.send_drop(member, chunk, from, env);
-            return true;
-        }
-        join.reading.insert(chunk, Reading { from, to: committed, ..Reading::default() });
-        primary.chunks.entry(chunk).or_default().pinned += 1;
-        if from == committed {
-            return self.finish_push(member, chunk, env);
-        } else {
-            let pending = Pending::PushStates { epoch, member, join: number };
-            let token = env.read(pg, chunk, BlockRange::WHOLE, ReadKind::States, pending);
-            if let Some(reading) = join_reading(self.primary(), member, chunk) {
-                reading.awaited.insert(token);
-            }
-        }
-        true
-    }
-
-    pub(super) fn on_push_states<P: Policy>(
-        &mut self,
-        token: Token,
-        epoch: Epoch,
-        member: OsdId,
-        number: u32,
-        outcome: ReadOutcome,
-        env: &mut Env<P>,
-    ) {
-        let (pg, chunk, is_coded) = (self.id, outcome.chunk.owner(), self.scheme.is_some());
-        let Some(join) = self.join_of(member, epoch, number) else { return };
-        let Some(reading) = join.reading.get_mut(&chunk).filter(|r| r.awaited.contains(&token)) else { return };
-        reading.awaited.remove(&token);
-        if !outcome.bad.is_empty() {
-            return self.on_index_lost(member, &outcome, env);
-        }
-        if outcome.chunk.is_shards() {
-            // A row none of whose blocks is in its stripe any more needs no shard; the others get theirs when they are made.
-            for (row, stamp, _) in outcome.contents().filter(|(_, stamp, _)| *stamp > reading.from) {
-                reading.shards.entry(row).or_insert((stamp, Content::Zero, Bytes::new()));
-            }
-            return self.finish_push_when_read(member, chunk, env);
-        }
-        if outcome.committed != reading.to {
-            // Nothing commits while the chunk is pinned (J1), but its layer may have been retired: the member is told so too.
-            assert!(outcome.committed == Version::NONE, "J1: {chunk} moved while it was pinned");
-            self.cancel_push(member, chunk, false, env);
-            env.wake(pg, env.now);
-            return;
-        }
-        for (block, stamp, content) in outcome.contents().filter(|(_, stamp, _)| *stamp > reading.from) {
-            match content {
-                Content::Striped(_) => reading.striped.push((stamp, Entry { at: block, content })),
-                _ => reading.blocks.push(PushedBlock { block, state: outcome.state(block) }),
-            }
-        }
-        for run in runs_of(reading.blocks.iter().filter(|b| b.state.crc.is_some()).map(|b| b.block)) {
-            let pending = Pending::PushData { epoch, member, join: number };
-            reading.awaited.insert(env.read(pg, chunk, run, ReadKind::Data, pending));
-        }
-        if !is_coded {
-            return self.finish_push_when_read(member, chunk, env);
-        }
-        let pending = Pending::PushStates { epoch, member, join: number };
-        let (striped, rebuilt) = (reading.striped.clone(), env.new_token());
-        reading.awaited.extend([rebuilt, env.read(pg, chunk.shards(), BlockRange::WHOLE, ReadKind::States, pending)]);
-        self.rebuild_for_join(rebuilt, (member, number), chunk, &striped, env);
-    }
-
-    /// The member's shards are made; `lacking` of them are placeholders, since too few of the others are good.
-    pub(super) fn on_push_shards<P: Policy>(
-        &mut self,
-        token: Token,
-        (member, number): (OsdId, u32),
-        chunk: ChunkId,
-        shards: Vec<(Version, Entry, Bytes)>,
-        lacking: usize,
-        env: &mut Env<P>,
-    ) {
-        let Some(join) = self.join_of(member, self.config.epoch, number) else { return };
-        let Some(reading) = join.reading.get_mut(&chunk).filter(|r| r.awaited.contains(&token)) else { return };
-        reading.awaited.remove(&token);
-        reading.shards.extend(shards.into_iter().map(|(stamp, e, data)| (e.at, (stamp, e.content, data))));
-        reading.lacking += lacking;
-        self.finish_push_when_read(member, chunk, env);
-    }
-
-    fn finish_push_when_read<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) {
-        let (pg, is_coded) = (self.id, self.scheme.is_some());
-        let Some(reading) = join_reading(self.primary(), member, chunk) else { return };
-        if is_coded && env.store.versions(pg, chunk).committed != reading.to {
-            // Its layer was retired meanwhile.
-            self.cancel_push(member, chunk, false, env);
-            return env.wake(pg, env.now);
-        }
-        if !reading.awaited.is_empty() {
-            return;
-        }
-        let Reading { lacking, is_sought, .. } = *reading;
-        if lacking == 0 || (!is_sought && self.may_give_up(member, chunk, lacking, env)) {
-            self.finish_push(member, chunk, env);
-        } else {
-            self.put_off_push(member, chunk, lacking, env);
-        }
-    }
-
-    /// U1 to U3
-    fn may_give_up<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &Env<P>) -> bool {
-        let has_all_copies = |pool: &PoolInfo| self.config.in_sync.len() >= pool.replicas.into();
-        if env.view.pools.get(&self.id.pool).is_some_and(has_all_copies) {
-            return false;
-        }
-        let Some(Primary { joins, chunks, pending_add, .. }) = self.primary() else { return false };
-        let is_due = |join: &Join| join.unreadable.may_give_up(chunk, lacking, env.config.lost_after, env.now);
-        joins.get(&member).is_some_and(is_due)
-            && pending_add.is_empty()
-            && !joins.values().any(|join| join.is_catching_up(chunks))
-    }
-
-    /// Every member in sync has said that it has no good copy of a block.
-    pub(super) fn note_unfound(&mut self, chunk: ChunkId, block: BlockIndex, stamp: Version) {
-        let joins = self.primary().into_iter().flat_map(|primary| primary.joins.values_mut());
-        joins.for_each(|join| join.unreadable.on_unfound(chunk, block, stamp));
-    }
-
-    pub(super) fn on_push_data<P: Policy>(
-        &mut self,
-        token: Token,
-        epoch: Epoch,
-        member: OsdId,
-        number: u32,
-        outcome: ReadOutcome,
-        env: &mut Env<P>,
-    ) {
-        let (chunk, is_coded) = (outcome.chunk, self.scheme.is_some());
-        let Some(join) = self.join_of(member, epoch, number) else { return };
-        let Some(reading) = join.reading.get_mut(&chunk).filter(|r| r.awaited.contains(&token)) else { return };
-        if outcome.committed != reading.to {
-            // Its layer was retired meanwhile.
-            self.cancel_push(member, chunk, false, env);
-            env.wake(self.id, env.now);
-            return;
-        }
-        reading.awaited.remove(&token);
-        reading.data.extend(outcome.range.iter().zip(outcome.data.iter().cloned()));
-        for block in &outcome.bad {
-            let BlockState { stamp, crc: Some(crc) } = outcome.state(*block) else {
-                return self.on_index_lost(member, &outcome, env);
-            };
-            reading.data.insert(*block, placeholder(crc));
-            reading.lacking += 1;
-            // The read of an erasure-coded PG has asked everybody already.
-            reading.is_sought |= !is_coded && !join.unreadable.take_unfound(chunk, *block, stamp);
-        }
-        if !outcome.bad.is_empty() {
-            let waiting = if join.unreadable.contains(chunk) { Waiting::Nobody } else { Waiting::Joiner };
-            self.repair_for(waiting, &outcome, env);
-        }
-        self.finish_push_when_read(member, chunk, env);
-    }
-
-    /// What this primary's index said of a chunk is lost. Nothing can stand for that: it cannot bring anybody back.
-    fn on_index_lost<P: Policy>(&mut self, member: OsdId, outcome: &ReadOutcome, env: &mut Env<P>) {
-        self.repair_for(Waiting::Nobody, outcome, env);
-        self.put_off_push(member, outcome.chunk.owner(), PLACEHOLDERS_MAX, env);
-    }
-
-    /// A chunk cannot be read here. The member gets every other chunk first, and this one when it is repaired, written anew, or given up on.
-    fn put_off_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &mut Env<P>) {
-        let pg = self.id;
-        self.cancel_push(member, chunk, true, env);
-        let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return };
-        if !join.unreadable.contains(chunk) {
-            env.warn(format!("{pg}: parts of {chunk} cannot be read: {member} cannot join yet"));
-        }
-        env.wake(pg, join.unreadable.put_off(chunk, lacking, env.now));
-        self.drive_joins(env);
-    }
-
-    /// Gives up what was read of a chunk for a member, before it was sent; `again`: the chunk is pushed later.
-    fn cancel_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, again: bool, env: &mut Env<P>) {
-        let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return };
-        let Some(reading) = join.reading.remove(&chunk) else { return };
-        if again {
-            join.todo.insert(chunk, reading.from);
-        } else {
-            join.unreadable.on_done(chunk, 0);
-        }
-        env.release_push_slots(1);
-        self.unpin(chunk, env);
-    }
-
-    fn unpin<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
-        if let Some(ops) = self.primary().and_then(|p| p.chunks.get_mut(&chunk)) {
-            ops.pinned -= 1;
-        }
-        self.try_commit(chunk, env);
-        self.start_queued(chunk, env);
-    }
-
-    /// Sends the push, and behind it the chunk's undecided writes; from now on the member is awaited (J1, J2). `false`: it must wait for credit.
-    fn finish_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) -> bool {
-        let (pg, epoch) = (self.id, self.config.epoch);
-        if !self.credit_for_chain(member, chunk, env) {
-            return false;
-        }
-        let Some(primary) = self.primary() else { return false };
-        let Some(join) = primary.joins.get_mut(&member) else { return false };
-        let Some(reading) = join.reading.remove(&chunk) else { return false };
-        let Reading { from, to, blocks, data, striped, shards, lacking, .. } = reading;
-        join.unreadable.on_done(chunk, lacking);
-        if lacking > 0 {
-            env.warn(format!(
-                "{pg}: {member} joins without {lacking} blocks or shards of {chunk} that nobody can read"
-            ));
-        }
-        if from == to {
-            env.release_push_slots(1);
-        } else {
-            join.sent.insert(chunk, Sent { from, to });
-            let entries = shards.iter().map(|(at, (stamp, content, _))| (*stamp, Entry { at: *at, content: *content }));
-            let stripes = PushedStripes { blocks: striped, shards: entries.collect() };
-            let pieces = data.into_values().chain(shards.into_values().map(|(.., data)| data));
-            let payload = super::read::join_pieces(pieces.collect());
-            env.perf.on_push(env.now);
-            env.pace.charge(payload.len(), env.now);
-            let ids = env.store.ids_of(pg, chunk);
-            let ids = ids.into_iter().filter(|id| id.version <= to).collect();
-            let push = Push { pg, epoch, join: join.number, chunk, from, to, blocks, ids, payload };
-            let message =
-                if stripes.is_empty() { Message::Push(push) } else { Message::CodedPush(CodedPush { push, stripes }) };
-            env.net.send(member, message, env.now, &mut env.actions);
-        }
-        if let Some(ops) = primary.chunks.get_mut(&chunk) {
-            for in_flight in &mut ops.chain {
-                if !P::has(Bug::JoinerNotAwaited) {
-                    in_flight.waiting.insert(member);
-                    in_flight.since = env.now;
-                }
-                env.net.send(member, in_flight.prepare_for(member, pg, epoch), env.now, &mut env.actions);
-            }
-        }
-        self.unpin(chunk, env);
-        env.wake(pg, env.now);
-        true
-    }
-
-    /// The undecided writes of a chunk need credit at the member too. Without it the chunk goes back to `todo` until it has come.
-    fn credit_for_chain<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) -> bool {
-        let Some(primary) = self.primary() else { return false };
-        let chain = primary.chunks.get(&chunk).into_iter().flat_map(|c| &c.chain);
-        let blocks = chain.map(|w| w.share_of(member).0.change.local_blocks() as u64).sum();
-        let line = primary.credit.entry(member).or_default();
-        let suffices = line.granted - line.used >= blocks;
-        if suffices {
-            line.used += blocks;
-        }
-        if let Some(join) = primary.joins.get_mut(&member) {
-            join.lacks = if suffices { 0 } else { blocks };
-        }
-        if suffices {
-            return true;
-        }
-        self.ask_credit(member, blocks, env);
-        self.cancel_push(member, chunk, true, env);
-        false
-    }
-
     pub(crate) fn on_pushed<P: Policy>(&mut self, member: OsdId, answer: &Pushed, env: &mut Env<P>) {
         let Pushed { epoch, join: number, chunk, to, outcome, .. } = *answer;
         let newest = env.store.versions(self.id, chunk).newest;
@@ -688,8 +387,4 @@ impl Pg {
         env.release_push_slots(1);
         self.drive_joins(env);
     }
-}
-
-fn join_reading(primary: Option<&mut Primary>, member: OsdId, chunk: ChunkId) -> Option<&mut Reading> {
-    primary?.joins.get_mut(&member)?.reading.get_mut(&chunk)
 }
