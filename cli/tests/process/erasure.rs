@@ -55,8 +55,8 @@ impl Cluster {
         });
     }
 
-    /// Damages this shard, on whichever disk it is.
-    fn rot(&self, osds: u32, shard: &[u8]) {
+    /// Damages this shard, on whichever disk it is; says of which OSD.
+    fn rot(&self, osds: u32, shard: &[u8]) -> u32 {
         let mut piece = vec![0; MIB as usize];
         for osd in 1..=osds {
             let path = self.dir().join(format!("osd.{osd}/disk"));
@@ -66,7 +66,8 @@ impl Cluster {
                 let len = disk.read_at(&mut piece, next).expect("within the disk");
                 if let Some(nth) = piece[..len].chunks(BLOCK).position(|block| block == shard) {
                     disk.write_all_at(b"rotten", next + (nth * BLOCK) as u64 + 99).expect("within the disk");
-                    return disk.sync_all().expect("written");
+                    disk.sync_all().expect("written");
+                    return osd;
                 }
                 at = next + len as u64;
             }
@@ -124,20 +125,19 @@ fn m_rotten_shards_are_repaired_and_one_more_costs_just_the_blocks_that_are_hit(
 
 #[test]
 fn a_lost_disk_is_made_anew_although_a_row_cannot_be_decoded() {
-    let cluster = Cluster::up(&["--ec", "2+1", "--osd-size", "512MiB"]);
+    let cluster = Cluster::up(&["--osds", "4", "--ec", "2+1", "--osd-size", "512MiB"]);
     let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
     let data = |block: u64| content(block, 1 << block);
     assert_eq!(nbd.write(0, &(0..8).flat_map(data).collect::<Vec<u8>>()).expect("connected"), Ok(()));
-    [4, 5].iter().for_each(|block| cluster.rot(3, &data(*block)));
-    cluster.up_again(&["--osds", "4", "--osd-size", "512MiB"]);
-    cluster.ok(&["osd", "kill", "1"]);
-    cluster.ok(&["osd", "out", "1"]);
+    let [lost, other] = [4, 5].map(|block| cluster.rot(4, &data(block)).to_string());
+    cluster.ok(&["osd", "kill", &lost]);
+    cluster.ok(&["osd", "out", &lost]);
     wait_until("the damage is not told", PATIENCE, || {
         let problems = cluster.status()["problems"].to_string();
         if problems.contains("damaged blocks are left in") { Ok(()) } else { Err(problems) }
     });
     cluster.wait_in_sync(PATIENCE);
-    cluster.ok(&["osd", "kill", "2"]);
+    cluster.ok(&["osd", "kill", &other]);
     for block in 0..8 {
         assert!(read(&mut nbd, block) == if block / 2 == 2 { Err(EIO) } else { Ok(data(block)) }, "block {block}");
     }
