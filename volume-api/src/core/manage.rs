@@ -161,6 +161,7 @@ pub fn manage_volume(
         is_read_only: None,
         image_metadata: BTreeMap::new(),
         migration_status: None,
+        former_type_id: None,
         is_multiattach: volume_type.is_multiattach(),
         snapshot_id: None,
         source_volume_id: None,

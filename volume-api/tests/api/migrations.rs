@@ -85,7 +85,8 @@ async fn a_volume_moves_to_the_pool_of_its_new_type() {
     assert_eq!(messages["messages"][0]["resource_uuid"], id);
 
     cloud.expect(202, MEMBER, &act(&id), retype("there", "on-demand")).await;
-    let volume = until_migration(&cloud, "success", &id).await;
+    // As tempest does: the first answer with the new type has all else too.
+    let volume = until_field(&cloud, "volume_type", "there", &id).await;
     let told = ["volume_type", "os-vol-host-attr:host", "status", "os-vol-mig-status-attr:migstat"];
     assert_eq!(told.map(|field| volume[field].as_str().expect("text")), ["there", OTHER, "available", "success"]);
     assert_eq!([used(&cloud, "volumes_here").await, used(&cloud, "gigabytes_there").await], [json!(0), json!(2)]);

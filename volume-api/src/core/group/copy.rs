@@ -84,6 +84,7 @@ fn like(volume: &Volume) -> Volume {
         status: volume::Status::Creating,
         metadata: BTreeMap::new(),
         migration_status: None,
+        former_type_id: None,
         snapshot_id: None,
         source_volume_id: None,
         updated_at: None,

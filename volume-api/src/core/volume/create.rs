@@ -106,6 +106,7 @@ pub fn create(
         is_read_only: None,
         image_metadata: origin.map_or_else(BTreeMap::new, |origin| origin.volume.image_metadata.clone()),
         migration_status: None,
+        former_type_id: None,
         is_multiattach: volume_type.is_multiattach(),
         snapshot_id: origin.and_then(|origin| Some(origin.snapshot?.id.clone())),
         source_volume_id: origin.filter(|origin| origin.snapshot.is_none()).map(|origin| origin.volume.id.clone()),

@@ -127,7 +127,7 @@ pub fn leave(draft: &mut Draft<'_>, id: &str, to: &Destination) -> Result<(), Fa
             ..volume.clone()
         };
         if let Some(new_type) = new_type {
-            next.volume_type_id = Some(new_type.id.clone());
+            next.former_type_id = next.volume_type_id.replace(new_type.id.clone());
             next.is_multiattach = new_type.is_multiattach();
             quota::admit_type(draft, &volume.project_id, &next.uses())?;
         }
@@ -157,7 +157,7 @@ fn released(draft: &Draft<'_>, volume: &Volume) -> Volume {
     let is_held = volume.status == Status::Retyping
         || (volume.status == Status::Maintenance && is_changing_over(draft.state(), &volume.id));
     let status = if is_held { attachment::status_of(attachments.map(|one| one.status)) } else { volume.status };
-    Volume { status, updated_at: Some(draft.now()), ..volume.clone() }
+    Volume { status, former_type_id: None, updated_at: Some(draft.now()), ..volume.clone() }
 }
 
 /// Nothing of it is in the old pool any more.

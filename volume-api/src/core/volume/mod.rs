@@ -72,6 +72,9 @@ pub struct Volume {
     pub image_metadata: BTreeMap<String, String>,
     #[serde(default)]
     pub migration_status: Option<String>,
+    /// While it changes over to the pool of a new type: the type that it had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_type_id: Option<String>,
     /// What it was made from.
     #[serde(default)]
     pub snapshot_id: Option<String>,
@@ -91,6 +94,11 @@ pub struct Volume {
 impl Volume {
     pub fn is_migrating(&self) -> bool {
         self.migration_status.as_deref().is_some_and(|status| !matches!(status, "error" | "success"))
+    }
+
+    /// Clients take a new type for the end of its change, so they see it only then. Quotas count it from when the cluster is asked.
+    pub fn shown_type_id(&self) -> Option<&str> {
+        self.former_type_id.as_deref().filter(|_| self.status == Status::Retyping).or(self.volume_type_id.as_deref())
     }
 
     /// The one in the name of the cluster's volume, where that isn't its own: it has taken the place of another.

@@ -2,7 +2,8 @@
 
 use crate::core::attachment::{AttachStatus, Attachment};
 use crate::core::time::{as_text, as_text_or_null};
-use crate::core::{Microversion, State, Time, Volume, volume_type};
+use crate::core::volume_type::VolumeType;
+use crate::core::{Microversion, State, Time, Volume};
 use crate::http::{Call, Link};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -132,8 +133,8 @@ impl<'a> VolumeView<'a> {
             attachments: attached.map(|attachment| used_by(attachment)).collect(),
             name: volume.name.as_deref(),
             description: volume.description.as_deref(),
-            volume_type: volume_type::of_volume(state, volume).map(|volume_type| &*volume_type.name),
-            volume_type_id: (call.version >= Microversion(63)).then_some(volume.volume_type_id.as_deref()),
+            volume_type: volume.shown_type_id().and_then(|id| state.get::<VolumeType>(id)).map(|its| &*its.name),
+            volume_type_id: (call.version >= Microversion(63)).then_some(volume.shown_type_id()),
             snapshot_id: volume.snapshot_id.as_deref(),
             source_volid: volume.source_volume_id.as_deref(),
             metadata: metadata(volume),
