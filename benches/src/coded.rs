@@ -26,8 +26,6 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Reads first, while all data is in stripes.
 const JOBS: [Kind; 6] = [READ_QD1, READ_QD32, READ_1M, WRITE_1M, WRITE_QD1, WRITE_QD32];
 const MERGED_BYTES: u64 = 128 << 20;
-/// Longer than a chunk takes to go cold: what is destaged anyway is not counted.
-const MERGE_SETTLE: Duration = Duration::from_secs(5);
 const MIB: f64 = (1 << 20) as f64;
 
 pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict, BenchError> {
@@ -75,10 +73,10 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     }
     let [moved, shared] = merges.each_ref().map(|merged| merged.merge.device_bytes.map_or(f64::NAN, |b| b as f64));
     println!(
-        "a layer of {} MiB was merged: the disks wrote {:.1} MiB where all rows moved whole, and {:.1} KiB more for each of {WRITES_ABOVE} rows that were encoded anew",
+        "a layer of {} MiB was merged: the disks wrote {:.1} MiB where all rows moved whole, and {:.1} MiB where about {WRITES_ABOVE} were encoded anew",
         MERGED_BYTES >> 20,
         moved / MIB,
-        (shared - moved) / 1024.0 / WRITES_ABOVE as f64,
+        shared / MIB,
     );
     Ok(Verdict {
         bars: Vec::new(),
@@ -127,7 +125,7 @@ fn destage(cluster: &Cluster) -> Result<(f64, Usage), BenchError> {
 /// Deletes a snapshot under writes of whole rows, and one under writes of single blocks, whose rows both layers then have something of.
 fn merges(cluster: &Cluster, code: Code) -> Result<[Merged; 2], BenchError> {
     let under =
-        |volume, blocks: u8| merge(cluster, volume, MERGED_BYTES, u32::from(blocks) * BLOCK_BYTES, MERGE_SETTLE);
+        |volume, blocks: u8| merge(cluster, volume, MERGED_BYTES, u32::from(blocks) * BLOCK_BYTES, measure::CALM);
     Ok([under("whole-rows", code.data())?, under("shared-rows", 1)?])
 }
 
