@@ -500,7 +500,7 @@ pub enum ControlRequest {
     /// As `OsdRemove`, of an OSD that still is a member of PGs.
     OsdAbandon {
         osd: OsdId,
-        /// Also where it has the last in-sync copy.
+        /// Also where it has the last in-sync copy, or shards without which nothing can be decoded.
         accept_data_loss: bool,
     },
     /// The pool grows to so many PGs and no further; with `None`, as far as its OSDs call for.

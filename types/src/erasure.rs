@@ -112,13 +112,18 @@ impl Row {
     }
 }
 
-/// How a PG is erasure-coded. Changes only together with its epoch.
+/// How a PG is erasure-coded. Positions change only together with its epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coding {
     pub code: Code,
     /// Which shard of each stripe each member keeps: data from 0, parity from `k`. A member keeps its position as long as it is one. A joining
     /// member has the position of the one that it replaces; no two in-sync members have the same.
     pub positions: BTreeMap<OsdId, u8>,
+    /// It has lost more than `m` members and an operator has accepted that: fewer than `k` may be in sync, and any number of its blocks lost. Until a deep
+    /// scrub finds none.
+    // State version 11 keeps it apart, behind what version 10 has.
+    #[serde(skip)]
+    pub is_salvaged: bool,
 }
 
 /// The most of an OSD's disk that the overlays of its PGs take: one part in so many.

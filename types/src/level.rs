@@ -15,8 +15,10 @@ impl Level {
     pub const TWO: Level = Level(2);
     /// Metadata log 12 and state 10.
     pub const THREE: Level = Level(3);
+    /// Metadata log 12 and state 11.
+    pub const FOUR: Level = Level(4);
     /// The highest that this program supports; new clusters begin there.
-    pub const NEWEST: Level = Level::THREE;
+    pub const NEWEST: Level = Level::FOUR;
 }
 
 impl fmt::Display for Level {

@@ -67,7 +67,8 @@ impl World {
         for config in view.pgs.values() {
             let mut members = config.members.clone();
             members.sort_unstable();
-            view.codings.insert(config.pg, Coding { code, positions: members.into_iter().zip(0..).collect() });
+            let positions = members.into_iter().zip(0..).collect();
+            view.codings.insert(config.pg, Coding { code, positions, is_salvaged: false });
         }
     }
 

@@ -114,7 +114,10 @@ fn view() -> ClusterView {
         splits: BTreeMap::from([(PG, Epoch(4))]),
         terms_revision: Revision(70),
         shares: Some(BTreeMap::from([(VolumeId(1), (PoolId(3), qos().share))])),
-        codings: BTreeMap::from([(PG, Coding { code: code(), positions: [(OsdId(1), 5), (OsdId(9), 0)].into() })]),
+        codings: BTreeMap::from([(
+            PG,
+            Coding { code: code(), positions: [(OsdId(1), 5), (OsdId(9), 0)].into(), is_salvaged: true },
+        )]),
         turnovers: BTreeMap::from([(
             PG,
             Turnover { leaving: BTreeSet::from([OsdId(1)]), since: BTreeMap::from([(OsdId(2), Epoch(5))]) },

@@ -1,6 +1,8 @@
 //! Removes an OSD whose disk is lost while it still is a member of PGs.
 //! Where it has the last in-sync copy this is the one exception to R2, made only for an operator who accepts the loss: an outdated copy is declared
 //! current. All other copies are dropped and made anew from it, since they may hold writes that it lacks, and a join never takes those back (R8).
+//! Where an erasure-coded PG can't be decoded without it, the others go on as fewer than `k`: the one exception to C1 in coded.rs
+//! (docs/decisions/076-salvaging-coded-pgs.md).
 
 use super::format::placement_v9::spread;
 use super::{ClusterState, Outcome, invalid, not_found};
@@ -18,7 +20,11 @@ impl ClusterState {
             let way = format!("`ashlar osd drain {} --wait` moves its copies to others without losing any", osd.0);
             return Err(invalid(format!("{osd} is up; {way}")));
         }
-        self.check_decodable_without(osd)?;
+        let undecodable = self.undecodable_without(osd);
+        // Logs from before level 4 hold requests that were refused here, and must be again.
+        if !undecodable.is_empty() && (!accept_data_loss || self.level() < Level::FOUR) {
+            return Err(self.refusal_for(osd, &undecodable));
+        }
         if !accept_data_loss {
             self.check_not_last(osd)?;
         }
@@ -33,6 +39,12 @@ impl ClusterState {
                 changes.push((config.pg, without(&config.members), without(&config.in_sync)));
             }
         }
+        for (pg, members, _) in &changes {
+            if !self.pgs[pg].value.is_member(members[0]) {
+                self.give_position(*pg, members[0], Some(osd));
+            }
+        }
+        undecodable.into_iter().for_each(|pg| self.set_salvaged(pg, true));
         self.pgs_set_members(changes);
         // An heir has missed barriers too: it would refuse the present stacks, and serve gateways that are fenced.
         let volumes: Vec<VolumeId> =
@@ -43,17 +55,30 @@ impl ClusterState {
         self.osd_remove(osd)
     }
 
-    /// C1 in coded.rs. An outdated member can't be declared current there: its shards don't fit the others'.
-    fn check_decodable_without(&self, osd: OsdId) -> Result<(), ControlError> {
-        let is_needed = |c: &&PgConfig| c.is_in_sync(osd) && c.in_sync.len() == self.in_sync_min(c.pg.pool);
-        let mut needing = self.pgs.of_member(osd).filter(|c| self.coding(c.pg).is_some()).filter(is_needed);
-        needing.next().map_or(Ok(()), |first| {
-            Err(invalid(format!(
-                "{osd} has shards without which {} erasure-coded placement groups can't be decoded, the first is {}; start it",
-                1 + needing.count(),
-                first.pg
-            )))
-        })
+    fn undecodable_without(&self, osd: OsdId) -> Vec<PgId> {
+        let is_needed = |c: &&PgConfig| c.is_in_sync(osd) && c.in_sync.len() <= self.in_sync_min(c.pg.pool);
+        self.pgs.of_member(osd).filter(|c| self.coding(c.pg).is_some()).filter(is_needed).map(|c| c.pg).collect()
+    }
+
+    /// Says what it would cost to insist.
+    fn refusal_for(&self, osd: OsdId, undecodable: &[PgId]) -> ControlError {
+        let upgrade = if self.level() < Level::FOUR { "`ashlar upgrade finish` and then " } else { "" };
+        invalid(format!(
+            "{osd} has shards without which {} erasure-coded placement groups can't be decoded; start it, and nothing is lost. If its disk \
+             is gone for good, {upgrade}`ashlar osd remove {} --force --accept-data-loss` goes on with the shards that are left: in {}, \
+             reads of what they don't give will fail",
+            undecodable.len(),
+            osd.0,
+            self.part_of_pools(undecodable)
+        ))
+    }
+
+    fn part_of_pools(&self, pgs: &[PgId]) -> String {
+        let parts = self.pools.values().map(|pool| &pool.value.info).filter_map(|pool| {
+            let percent = (pgs.iter().filter(|pg| pg.pool == pool.id).count() * 100).div_ceil(pool.pg_count as usize);
+            (percent > 0).then(|| format!("about {percent} % of every volume and snapshot in pool {}", pool.name))
+        });
+        parts.collect::<Vec<_>>().join(" and ")
     }
 
     /// Refuses where the OSD has the last in-sync copy of anything, and says what it would cost to insist.
@@ -62,16 +87,12 @@ impl ClusterState {
         if last.is_empty() {
             return Ok(());
         }
-        let cost = self.pools.values().map(|pool| &pool.value.info).filter_map(|pool| {
-            let percent = (last.iter().filter(|pg| pg.pool == pool.id).count() * 100).div_ceil(pool.pg_count as usize);
-            (percent > 0).then(|| format!("about {percent} % of every volume and snapshot in pool {}", pool.name))
-        });
         Err(invalid(format!(
             "{osd} has the only good copy of {} placement groups; start it, and nothing is lost. If its disk is gone for good, \
              `ashlar osd remove {} --force --accept-data-loss` goes on without it: {} may then read as older data or as zeroes, without an error",
             last.len(),
             osd.0,
-            cost.collect::<Vec<_>>().join(" and ")
+            self.part_of_pools(&last)
         )))
     }
 

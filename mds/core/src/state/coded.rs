@@ -1,5 +1,6 @@
 //! Erasure-coded pools: which member of a PG keeps which shard, and that enough of them stay in sync (design.md §5).
-//! C1: `in_sync` has at least `k` members, down if need be: fewer can read nothing, and a write to them could never be decoded.
+//! C1: `in_sync` has at least `k` members, down if need be: fewer can read nothing, and a write to them could never be decoded. Only an
+//!     operator who accepts the loss makes them fewer (abandon.rs); the PG is *salvaged* then, and serves nobody until others have joined.
 //! C2: each member has a position and keeps it while it is one. Those in sync differ in it, and so do those that stay.
 //! C3: a member that is leaving has the position of one that stays, and goes when that one is in sync.
 
@@ -17,6 +18,13 @@ pub(super) struct Codings {
     pgs: BTreeMap<PgId, Revised<Coding>>,
     /// Of the last change of any.
     modified: Revision,
+}
+
+impl Codings {
+    /// From a snapshot. `None`: it names a PG that is not coded.
+    pub(super) fn take_salvaged(&mut self, pgs: &[PgId]) -> Option<()> {
+        pgs.iter().try_for_each(|pg| self.pgs.get_mut(pg).map(|coding| coding.value.is_salvaged = true))
+    }
 }
 
 impl ClusterState {
@@ -71,6 +79,16 @@ impl ClusterState {
             let modified = self.touch_view();
             self.level3.codings.pgs.insert(pg, Revised { modified, value });
             self.level3.codings.modified = modified;
+        }
+    }
+
+    pub(super) fn salvaged_pgs(&self) -> Vec<PgId> {
+        self.level3.codings.pgs.iter().filter(|(_, coding)| coding.value.is_salvaged).map(|(pg, _)| *pg).collect()
+    }
+
+    pub(super) fn set_salvaged(&mut self, pg: PgId, is_salvaged: bool) {
+        if let Some(coding) = self.coding(pg).cloned() {
+            self.set_coding(pg, Coding { is_salvaged, ..coding });
         }
     }
 
@@ -137,9 +155,10 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn assert_coding(&self, config: &PgConfig, Coding { code, positions }: &Coding) {
+    pub(super) fn assert_coding(&self, config: &PgConfig, Coding { code, positions, is_salvaged }: &Coding) {
         let pg = config.pg;
-        assert!(config.in_sync.len() >= code.data().into() && config.min_size == code.data(), "C1: {config:?}");
+        assert!(config.in_sync.len() >= code.data().into() || *is_salvaged, "C1: {config:?}");
+        assert!(config.min_size == code.data(), "C1: {config:?}");
         assert!(positions.len() == config.members.len(), "C2: only members of {pg} have positions");
         let leaving = self.leaving(pg);
         let staying: Vec<OsdId> = config.members.iter().copied().filter(|osd| !leaving.contains(osd)).collect();
@@ -153,7 +172,7 @@ impl ClusterState {
 
 /// Positions are given in the order of the members, so a PG's first primary has data, and reads a part of it from its own disk.
 pub(super) fn first_coding(code: Code, members: &[OsdId]) -> Coding {
-    Coding { code, positions: members.iter().copied().zip(0..).collect() }
+    Coding { code, positions: members.iter().copied().zip(0..).collect(), is_salvaged: false }
 }
 
 pub(super) fn check_shards(spec: &PoolSpec, code: Code, osds: usize) -> Result<(), ControlError> {

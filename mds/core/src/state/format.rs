@@ -15,9 +15,9 @@ mod snapshot_v6;
 mod snapshot_v7;
 
 use super::{ClusterState, Command, Level2, Level3};
-use ashlar_types::Level;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::FailureDomain;
+use ashlar_types::{Level, PgId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -33,8 +33,9 @@ const SNAPSHOT_MAGIC: [u8; 2] = *b"AS";
 /// 2: layers are a tree, and snapshots. 3: clones, deleted volumes that are kept for them, and merges. 4: snapshot groups,
 /// reservations, and limits of pools. 5: jobs, and the bin. 6: wipes and disk modes. 7: records, and
 /// volumes that wipe as they free. 8: where OSDs stand, and members of PGs that come and go. 9: version 8, and behind it what level 2 has.
-/// 10: version 9, and behind it what level 3 has.
-const SNAPSHOT_VERSION: u16 = 10;
+/// 10: version 9, and behind it what level 3 has. 11: version 10, and behind it the PGs that are salvaged.
+const SNAPSHOT_VERSION: u16 = 11;
+const SNAPSHOT_VERSION_OF_LEVEL_3: u16 = 10;
 const SNAPSHOT_VERSION_OF_LEVEL_2: u16 = 9;
 const SNAPSHOT_VERSION_OF_LEVEL_1: u16 = 8;
 /// magic (2), version (2, LE), CRC32C of the payload (4, LE).
@@ -78,7 +79,7 @@ impl Command {
     }
 }
 
-/// How many kinds of commands and of requests each level before the newest has.
+/// How many kinds of commands and of requests levels 1 and 2 have. The rest are of level 3; level 4 has added none.
 const KINDS: [(Level, u32, u32); 2] = [(Level::ONE, 9, 78), (Level::TWO, 16, 98)];
 
 /// The lowest level that has this kind of command, and of all that is in it.
@@ -88,7 +89,7 @@ pub(super) fn level_of(command: &Command) -> Level {
         Command::Audited { command: inner, .. } => (kind(command), level_of(inner)),
         _ => (kind(command), Level::ONE),
     };
-    KINDS.iter().find(|(_, commands, _)| own < *commands).map_or(Level::NEWEST, |known| known.0).max(inner)
+    KINDS.iter().find(|(_, commands, _)| own < *commands).map_or(Level::THREE, |known| known.0).max(inner)
 }
 
 fn level_of_request(request: &ControlRequest) -> Level {
@@ -96,7 +97,7 @@ fn level_of_request(request: &ControlRequest) -> Level {
         return change.command.iter().map(level_of_request).max().unwrap_or(Level::ONE);
     }
     let own = kind(request);
-    KINDS.iter().find(|(_, _, requests)| own < *requests).map_or(Level::NEWEST, |known| known.0)
+    KINDS.iter().find(|(_, _, requests)| own < *requests).map_or(Level::THREE, |known| known.0)
 }
 
 /// The number by which postcard tells the variants of an enum apart.
@@ -116,7 +117,12 @@ impl ClusterState {
             assert!(self.level3 == Level3::default(), "U1");
             return seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION_OF_LEVEL_2, &(self, &self.level2));
         }
-        seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, &(self, &self.level2, &self.level3))
+        let salvaged = self.salvaged_pgs();
+        if self.level() == Level::THREE {
+            assert!(salvaged.is_empty(), "U1");
+            return seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION_OF_LEVEL_3, &(self, &self.level2, &self.level3));
+        }
+        seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, &(self, &self.level2, &self.level3, salvaged))
     }
 
     pub fn decode(bytes: &[u8]) -> Result<ClusterState, FormatError> {
@@ -142,8 +148,14 @@ impl ClusterState {
             (7, payload) => Ok(contents::<snapshot_v7::StateV7>(what, payload)?.into()),
             (8, payload) => contents(what, payload),
             (9, payload) => contents(what, payload).map(|(state, level2)| ClusterState { level2, ..state }),
-            (_, payload) => {
+            (10, payload) => {
                 contents(what, payload).map(|(state, level2, level3)| ClusterState { level2, level3, ..state })
+            }
+            (_, payload) => {
+                let (state, level2, mut level3, salvaged): (_, _, Level3, Vec<PgId>) = contents(what, payload)?;
+                level3.is_passed = true;
+                level3.codings.take_salvaged(&salvaged).ok_or(FormatError::Contradiction { what })?;
+                Ok(ClusterState { level2, level3, ..state })
             }
         }
     }

@@ -72,7 +72,7 @@ impl ClusterState {
             return;
         }
         let up = config.in_sync.iter().filter(|m| self.is_up(**m)).count();
-        let is_among_last = self.coding(pg).is_some() && config.in_sync.len() == self.in_sync_min(pg.pool);
+        let is_among_last = self.coding(pg).is_some() && config.in_sync.len() <= self.in_sync_min(pg.pool);
         assert!(up == 0 || up == config.in_sync.len() || is_among_last, "S1: {pg} waits for nobody known dead");
         match config.primary {
             Some(primary) => {

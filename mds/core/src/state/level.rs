@@ -30,20 +30,24 @@ impl Level2 {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Level3 {
     is_reached: bool,
+    /// The cluster is at level 4, which the state's version says.
+    #[serde(skip)]
+    pub(super) is_passed: bool,
     pub(super) terms: super::terms::AllTerms,
     pub(super) migrated: super::migrate::Migrated,
     pub(super) codings: super::coded::Codings,
 }
 
 impl Level3 {
-    pub(super) fn reached() -> Level3 {
-        Level3 { is_reached: true, ..Level3::default() }
+    pub(super) fn passed() -> Level3 {
+        Level3 { is_reached: true, is_passed: true, ..Level3::default() }
     }
 }
 
 impl ClusterState {
     pub fn level(&self) -> Level {
         match (self.level2.is_reached, self.level3.is_reached) {
+            (_, true) if self.level3.is_passed => Level::FOUR,
             (_, true) => Level::THREE,
             (true, false) => Level::TWO,
             (false, false) => Level::ONE,
@@ -58,6 +62,7 @@ impl ClusterState {
         }
         self.level2.is_reached = true;
         self.level3.is_reached = level >= Level::THREE;
+        self.level3.is_passed = level >= Level::FOUR;
         // Pools may grow from now on.
         self.layout_changes();
         self.done()

@@ -181,7 +181,7 @@ impl ClusterState {
             wiping: WipingVolumes::default(),
             places: Places::default(),
             level2: Level2::reached(),
-            level3: Level3::reached(),
+            level3: Level3::passed(),
             census: Census::default(),
         }
     }

@@ -1,6 +1,6 @@
 //! Configurations of PGs: the only code that changes `in_sync` or a primary (R2).
 //! Every change raises the epoch by one (a split, in split.rs, by two) and names the boot of the primary's present process (R7). The last in-sync
-//! member is never removed, nor the last `k` of an erasure-coded PG (coded.rs); nobody else is ever made primary (R2). `min_size` is the primary's business (R12).
+//! member is never removed, nor the last `k` of an erasure-coded PG (C1 in coded.rs); nobody else is ever made primary (R2). `min_size` is the primary's business (R12).
 
 use super::layout::lead_evenly;
 use super::{ClusterState, Outcome, Revised, invalid, not_found};

@@ -67,6 +67,10 @@ impl ClusterState {
         if before.wish.is_some_and(|wish| wish.number == report.number && wish.deep && !report.deep) {
             return Err(invalid(format!("scrub {} of {pg} has to be a deep one", report.number)));
         }
+        // Fewer than `k` members find their own shards good, whatever is lost.
+        if report.deep && report.unrepaired_blocks() == 0 && config.in_sync.len() >= self.in_sync_min(pg.pool) {
+            self.set_salvaged(pg, false);
+        }
         let wish = before.wish.filter(|wish| wish.number > report.number);
         let last_deep = if report.deep { Some(report) } else { before.last_deep };
         self.set_scrub(pg, PgScrub { wish, last: Some(report), last_deep });

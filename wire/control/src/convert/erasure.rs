@@ -17,7 +17,12 @@ pub(super) fn code_from_proto(field: &'static str, code: Option<proto::Code>) ->
 pub(super) fn coding_to_proto((pg, coding): (PgId, Coding)) -> proto::Coding {
     let member = |(osd, position): (OsdId, u8)| proto::coding::Member { osd: osd.0, position: position.into() };
     let members = coding.positions.into_iter().map(member).collect();
-    proto::Coding { pg: Some(pg_to_proto(pg)), code: code_to_proto(coding.code), members }
+    proto::Coding {
+        pg: Some(pg_to_proto(pg)),
+        code: code_to_proto(coding.code),
+        members,
+        is_salvaged: coding.is_salvaged,
+    }
 }
 
 pub(super) fn coding_from_proto(coding: proto::Coding) -> Result<(PgId, Coding), ProtoError> {
@@ -27,7 +32,7 @@ pub(super) fn coding_from_proto(coding: proto::Coding) -> Result<(PgId, Coding),
         _ => Err(out_of_range("Coding.Member.position", position)),
     };
     let positions = coding.members.into_iter().map(member).collect::<Result<_, _>>()?;
-    Ok((pg_required("Coding.pg", coding.pg)?, Coding { code, positions }))
+    Ok((pg_required("Coding.pg", coding.pg)?, Coding { code, positions, is_salvaged: coding.is_salvaged }))
 }
 
 fn out_of_range(field: &'static str, value: u32) -> ProtoError {

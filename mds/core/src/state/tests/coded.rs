@@ -3,6 +3,7 @@
 use super::*;
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::PoolSpec;
+use ashlar_types::scrub::{ScrubReport, ScrubTarget};
 
 impl Cluster {
     fn with_coded_pool(osds: u32, code: &str) -> Cluster {
@@ -131,4 +132,71 @@ fn no_snapshot_is_begun_while_too_few_shards_are_up() {
     (1..=2).for_each(|osd| cluster.down(osd));
     let text = cluster.snapshot("v", "s").expect_err("refused").to_string();
     assert!(text.contains("has 1 members in sync of the 2"), "{text}");
+}
+
+/// Of 2+1 on three OSDs, the first went down, then the second; the first is back.
+fn with_an_outdated_member() -> Cluster {
+    let mut cluster = Cluster::with_coded_pool(3, "2+1");
+    (1..=2).for_each(|osd| cluster.down(osd));
+    cluster.register(1, 21).expect("registered");
+    cluster
+}
+
+#[test]
+fn shards_that_are_needed_are_given_up_only_by_who_accepts_the_loss() {
+    let mut cluster = with_an_outdated_member();
+    let text = refusal(cluster.abandon(2, false));
+    assert!(text.contains("--accept-data-loss") && text.contains("100 % of every volume"), "{text}");
+    cluster.abandon(2, true).expect("accepted");
+    assert_eq!(cluster.state.salvaged_pgs().len(), cluster.state.pgs.len());
+    let config = cluster.pg(0);
+    assert_eq!((config.joining().collect::<Vec<_>>(), config.in_sync), (vec![OsdId(1)], vec![OsdId(3)]));
+}
+
+#[test]
+fn below_level_4_shards_that_are_needed_are_never_given_up() {
+    let mut cluster = with_an_outdated_member();
+    cluster.state.level3.is_passed = false;
+    let text = refusal(cluster.abandon(2, true));
+    assert!(text.contains("ashlar upgrade finish"), "{text}");
+}
+
+#[test]
+fn a_pg_is_salvaged_until_a_deep_scrub_of_enough_members_finds_nothing() {
+    let mut cluster = with_an_outdated_member();
+    cluster.abandon(2, true).expect("accepted");
+    let is_salvaged_after = |cluster: &mut Cluster, deep: bool, bad_blocks: u64| {
+        let PgConfig { pg, epoch, primary, .. } = cluster.pg(0);
+        let reply = cluster.state.scrub_start(&ScrubTarget::Pgs(vec![pg]), deep);
+        let Ok(ControlReply::Scrub { number, .. }) = reply else { panic!("{reply:?}") };
+        let report = ScrubReport {
+            number,
+            deep,
+            ended_at: 0,
+            copies: 2,
+            chunks: 1,
+            mismatches: 0,
+            bad_blocks,
+            repaired_blocks: 0,
+        };
+        cluster.state.scrub_done(pg, epoch, primary.expect("up"), report).expect("taken");
+        cluster.state.salvaged_pgs().contains(&pg)
+    };
+    assert!(is_salvaged_after(&mut cluster, true, 0), "one member can't tell");
+    cluster.change(0, OsdId(3), PgChange::Add(OsdId(1))).expect("the primary says so");
+    assert!(is_salvaged_after(&mut cluster, false, 0) && is_salvaged_after(&mut cluster, true, 1));
+    assert!(!is_salvaged_after(&mut cluster, true, 0));
+}
+
+#[test]
+fn a_pg_that_has_lost_all_its_members_begins_on_other_osds() {
+    let mut cluster = Cluster::with_coded_pool(6, "2+1");
+    let members = cluster.pg(0).members;
+    members.iter().for_each(|osd| cluster.down(osd.0));
+    for osd in &members {
+        cluster.abandon(osd.0, true).expect("accepted");
+    }
+    assert_eq!((cluster.pg(0).in_sync.len(), cluster.positions(0).len()), (1, 1));
+    cluster.settle();
+    assert!(cluster.indexes().all(|index| cluster.pg(index).in_sync.len() == 3 && cluster.positions(index).len() == 3));
 }

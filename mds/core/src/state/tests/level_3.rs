@@ -1,4 +1,4 @@
-//! Golden bytes of log version 12 and state version 10. Never edit: disks in the field hold them.
+//! Golden bytes of log version 12 and state versions 10 and 11. Never edit: disks in the field hold them.
 
 use super::level_2::hex;
 use super::*;
@@ -58,7 +58,20 @@ fn golden_bytes_of_a_snapshot() {
     cluster.pool("q", 1).expect("made");
     commands().into_iter().for_each(|command| drop(cluster.state.apply(cluster.state.applied() + 1, command)));
     cluster.pass_barriers();
-    let state = cluster.state;
+    let mut state = cluster.state;
+    state.level3.is_passed = false;
+    assert!(hex(&state.encode()) == golden, "the snapshot is not the golden one:\n{}", hex(&state.encode()));
+    assert_eq!(ClusterState::decode(&bytes_of(&golden)), Ok(state));
+}
+
+#[test]
+fn golden_bytes_of_a_snapshot_of_level_4() {
+    let golden: String = include_str!("../../../golden/snapshot-v11.hex").lines().collect();
+    let mut cluster = Cluster::with_osds(3);
+    coded_commands().into_iter().for_each(|command| drop(cluster.command(command)));
+    let mut state = cluster.state;
+    let pg = *state.pgs.keys().nth(5).expect("it has 32");
+    state.set_salvaged(pg, true);
     assert!(hex(&state.encode()) == golden, "the snapshot is not the golden one:\n{}", hex(&state.encode()));
     assert_eq!(ClusterState::decode(&bytes_of(&golden)), Ok(state));
 }

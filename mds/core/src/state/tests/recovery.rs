@@ -22,7 +22,7 @@ impl Cluster {
         self.ask(ControlRequest::JobSet { job: self.move_job().id, rate: None, paused }).expect("there");
     }
 
-    fn abandon(&mut self, osd: u32, accept_data_loss: bool) -> Outcome {
+    pub(super) fn abandon(&mut self, osd: u32, accept_data_loss: bool) -> Outcome {
         self.ask(ControlRequest::OsdAbandon { osd: OsdId(osd), accept_data_loss })
     }
 }
