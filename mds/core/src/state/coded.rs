@@ -92,6 +92,16 @@ impl ClusterState {
         }
     }
 
+    /// Whether members that are down are all that a PG could be decoded with, the outdated ones as a last resort. None of them is to be replaced then:
+    /// it would drop its shards when it returns.
+    pub(super) fn waits_for_shards(&self, config: &PgConfig) -> bool {
+        let is_down = |osd: &OsdId| !self.is_up(*osd);
+        self.coding(config.pg).is_some_and(|coding| match config.in_sync.len() < coding.code.data().into() {
+            true => config.members.iter().any(is_down),
+            false => config.in_sync.iter().any(is_down),
+        })
+    }
+
     /// C2: forgets the positions of those that are no members any more.
     pub(super) fn trim_coding(&mut self, pg: PgId, members: &[OsdId]) {
         if let Some(mut coding) = self.coding(pg).cloned() {

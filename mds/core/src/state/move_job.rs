@@ -262,8 +262,12 @@ impl ClusterState {
         let mut due: Vec<&PgConfig> = self.pgs.of_member(osd).filter(is_due).collect();
         due.sort_by_key(|config| config.in_sync.len());
         let arriving = self.pgs.roles(with).joining;
-        let is_free =
-            |c: &&&PgConfig| c.primary.is_some() && !self.is_turning_over(c) && !steering.held.contains(&c.pg);
+        let is_free = |c: &&&PgConfig| {
+            c.primary.is_some()
+                && !self.waits_for_shards(c)
+                && !self.is_turning_over(c)
+                && !steering.held.contains(&c.pg)
+        };
         let next = due.iter().filter(is_free).take(arriving_max.saturating_sub(arriving) as usize);
         steering.moves.extend(next.map(|c| PgMove {
             pg: c.pg,

@@ -65,7 +65,8 @@ impl ClusterState {
         let limits = Limits { arriving: ARRIVING_MAX, one_each: true, balance };
         // Without a primary there is nobody to learn from.
         let is_busy = |config: &PgConfig| {
-            config.primary.is_none() || self.is_turning_over(config) || steering.held.contains(&config.pg)
+            let is_served = config.primary.is_some() && !self.waits_for_shards(config);
+            !is_served || self.is_turning_over(config) || steering.held.contains(&config.pg)
         };
         let pgs = pools.iter().map(|pool| (*pool, self.copies(*pool, is_busy))).collect();
         let (moves, _) = self.plan(&sites, &mut disks, pgs, limits);

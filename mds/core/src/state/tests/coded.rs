@@ -200,3 +200,16 @@ fn a_pg_that_has_lost_all_its_members_begins_on_other_osds() {
     cluster.settle();
     assert!(cluster.indexes().all(|index| cluster.pg(index).in_sync.len() == 3 && cluster.positions(index).len() == 3));
 }
+
+#[test]
+fn a_member_that_is_down_is_not_replaced_while_its_outdated_shards_may_be_the_last() {
+    let mut cluster = Cluster::with_coded_pool(6, "2+1");
+    let members = cluster.pg(0).members;
+    members[..2].iter().for_each(|osd| cluster.down(osd.0));
+    cluster.say(members[0].0, OsdChange::Out(true)).expect("there");
+    while cluster.begin_moves() > 0 {}
+    assert_eq!(cluster.pg(0).members, members);
+    cluster.abandon(members[1].0, true).expect("accepted");
+    while cluster.begin_moves() > 0 {}
+    assert_eq!(cluster.pg(0).members, [members[0], members[2]]);
+}
