@@ -6,7 +6,8 @@
 //! A3: below `min_size` what is kept stays undecided (R12).
 //! A4: a member that lost something durable never vetoes: it is taken out of `in_sync` first, unless it is the last.
 //!
-//! A5: in an erasure-coded PG "one" in A2 is `k`, and "the last" in A4 are the last `k` (EC4). Only a member that can tell leads them.
+//! A5: in an erasure-coded PG "one" in A2 is `k`, and "the last" in A4 are the last `k` (EC4). Only a member that can tell leads them. Where fewer are
+//!     left, they decide all the same: no joining member could be given an undecided write.
 //!
 //! The floor plays no part in A2: a write that every in-sync member holds may have been acknowledged, to whomever
 //! (docs/decisions/020-floor-does-not-veto.md).
@@ -191,7 +192,7 @@ impl Pg {
     }
 
     fn decide_if_all_reported<P: Policy>(&mut self, env: &mut Env<P>) {
-        let (me, in_sync_min) = (env.me(), self.in_sync_min());
+        let (me, in_sync_min, is_stranded) = (env.me(), self.in_sync_min(), self.is_stranded());
         let can_spare_one = self.config.in_sync.len() > in_sync_min;
         let Role::Activating(activation) = &mut self.role else { return };
         let Stage::Promises { reports, .. } = &mut activation.stage else { return };
@@ -211,8 +212,9 @@ impl Pg {
             return;
         }
         let reports = std::mem::take(reports);
-        let is_enough =
-            self.config.in_sync.len() >= usize::from(self.config.min_size) || P::has(Bug::MinSizeAtAdmissionOnly);
+        let is_enough = self.config.in_sync.len() >= usize::from(self.config.min_size)
+            || is_stranded
+            || P::has(Bug::MinSizeAtAdmissionOnly);
         let own_committed = |chunk| env.store.versions(self.id, chunk).committed;
         let verdict = reconcile(me, &reports, is_enough, in_sync_min.min(reports.len()), own_committed);
         let decisions = match verdict {

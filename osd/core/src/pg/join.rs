@@ -70,7 +70,7 @@ impl Join {
 
     /// Whether writes to this chunk go to the member: it has what came before, or that is on the way in the same stream.
     pub(super) fn covers(&self, chunk: ChunkId) -> bool {
-        matches!(self.stage, Stage::Pushing)
+        self.is_pushing()
             && !self.todo.contains_key(&chunk)
             && !self.reading.contains_key(&chunk)
             // Being dropped, to be pushed from nothing.
@@ -80,6 +80,10 @@ impl Join {
     /// Whether the member has not answered the beginning of the join: what it granted belongs to an older account.
     pub(super) fn is_beginning(&self) -> bool {
         matches!(self.stage, Stage::Listing { .. })
+    }
+
+    fn is_pushing(&self) -> bool {
+        matches!(self.stage, Stage::Pushing)
     }
 
     /// U1: whether the member has anything to fetch but chunks that can't be read, and those that wait for such a one (J4).
@@ -294,7 +298,7 @@ impl Pg {
                 .values()
                 .flat_map(|c| &c.chain)
                 .any(|w| w.write.version.epoch() < epoch && w.waiting.contains(&member));
-            let is_done = matches!(join.stage, Stage::Pushing)
+            let is_done = join.is_pushing()
                 && join.todo.is_empty()
                 && join.slots() == 0
                 && (!lacks_adopted || P::has(Bug::JoinerNotAwaited));
@@ -330,7 +334,7 @@ impl Pg {
     fn next_push<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) -> Option<(ChunkId, Version)> {
         let now = env.now;
         let primary = self.primary()?;
-        let join = primary.joins.get(&member).filter(|j| matches!(j.stage, Stage::Pushing))?;
+        let join = primary.joins.get(&member).filter(|j| j.is_pushing())?;
         if join.slots() >= WINDOW {
             return None;
         }
@@ -346,7 +350,7 @@ impl Pg {
     pub(crate) fn on_pushed<P: Policy>(&mut self, member: OsdId, answer: &Pushed, env: &mut Env<P>) {
         let Pushed { epoch, join: number, chunk, to, outcome, .. } = *answer;
         let newest = env.store.versions(self.id, chunk).newest;
-        let now = env.now;
+        let (now, is_stranded) = (env.now, self.is_stranded());
         let Some(join) = self.join_of(member, epoch, number) else { return };
         join.heard = now;
         let Some(sent) = join.sent.get(&chunk).copied().filter(|sent| sent.to == to) else { return };
@@ -355,7 +359,8 @@ impl Pg {
         match outcome {
             Outcome::Ok => {}
             _ if is_planted => {}
-            Outcome::NoSpace if sent.from != Version::NONE => {
+            // A stranded PG could not give it its shards again.
+            Outcome::NoSpace if sent.from != Version::NONE && !is_stranded => {
                 // What it has of the chunk takes the room: it drops that first (R8: missing), then takes the chunk from nothing.
                 self.forget_sent_after(member, chunk, env);
                 self.send_drop(member, chunk, sent.from, env);

@@ -513,6 +513,10 @@ impl Pg {
             return Err(IoStatus::Invalid);
         }
         self.judge_standing(request, env)?;
+        if self.is_stranded() {
+            // What can't be decoded now may be when another member has joined.
+            return Err(IoStatus::Retry);
+        }
         if !stack.is_proven {
             // N5 in net/signed.rs: an honest client has a newer stack, whose barrier is on its way here.
             return Err(IoStatus::Retry);

@@ -18,6 +18,8 @@ const FETCH_PATIENCE: Duration = Duration::from_millis(300);
 /// How often every member must have answered that it has no good copy before a block is given up as lost: one that had not yet heard of the
 /// block's commit has it the next time. One that doesn't answer may have it; it is waited for as long as it is in sync.
 const ROUNDS: u32 = 3;
+/// A PG that is salvaged may have any number of lost blocks. It seeks so many at a time; scrubs and reads find the others again.
+const SALVAGED_MAX: usize = 512;
 
 /// Requests that go on when a repair is done.
 #[derive(Debug)]
@@ -94,7 +96,8 @@ impl Pg {
             outcome.bad.iter().for_each(|block| self.count_lost(outcome.chunk, *block, env));
             return self.fail_waiting(waiting, IoStatus::Medium, env);
         }
-        for block in &outcome.bad {
+        let room = if self.is_salvaged() { SALVAGED_MAX.saturating_sub(self.repairs.blocks.len()) } else { usize::MAX };
+        for block in outcome.bad.iter().take(room) {
             let Some((state, crc)) = state_of(block).and_then(|state| Some((state, state.crc?))) else { continue };
             let repair = self.repairs.blocks.entry((outcome.chunk, *block)).or_insert_with(|| Repair {
                 stamp: state.stamp,

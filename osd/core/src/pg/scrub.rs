@@ -35,6 +35,8 @@ const LOOKS_MAX: u32 = 10;
 /// How soon, and how often, a chunk with damaged blocks is read again to see whether they are repaired.
 const REPAIR_TIME: Duration = Duration::from_millis(250);
 const REPAIR_LOOKS_MAX: u32 = 12;
+/// A PG that is salvaged may have lost blocks in each of its chunks.
+const REPAIR_LOOKS_SALVAGED: u32 = 1;
 /// Rests for so many times as long as the questions before took, while clients work.
 const REST_FACTOR: u64 = 16;
 const REST_MAX: Duration = Duration::from_millis(5000);
@@ -174,7 +176,7 @@ impl Round {
 
 impl Check {
     /// All in-sync members have answered.
-    fn judge(&mut self, chunk: ChunkId, me: OsdId, deep: bool, now: Tick) -> Verdict {
+    fn judge(&mut self, chunk: ChunkId, me: OsdId, deep: bool, repair_looks_max: u32, now: Tick) -> Verdict {
         let answers = std::mem::take(&mut self.answers);
         let Some(mine) = answers.get(&me).copied() else { return Verdict::Again };
         let mut left_bad = 0;
@@ -188,7 +190,7 @@ impl Check {
         }
         // A held chunk was only compared: of its medium this look says nothing.
         let was_read = deep && !self.is_held;
-        let may_be_repaired = left_bad > 0 && self.repair_looks < REPAIR_LOOKS_MAX;
+        let may_be_repaired = left_bad > 0 && self.repair_looks < repair_looks_max;
         if !self.is_compared {
             let differs = |e: &&DigestEntry| e.committed != mine.committed || e.next != mine.next;
             if answers.values().any(|e| differs(&e)) {
@@ -391,13 +393,14 @@ impl Pg {
 
     fn judge_digests<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, me, now) = (self.id, env.me(), env.now);
+        let repair_looks_max = if self.is_salvaged() { REPAIR_LOOKS_SALVAGED } else { REPAIR_LOOKS_MAX };
         let Some(round) = self.round() else { return };
         let deep = round.report.deep;
         let mut released = Vec::new();
         for chunk in std::mem::take(&mut round.asked) {
             let Some(check) = round.checks.get_mut(&chunk) else { continue };
             let is_there = check.answers.values().any(|entry| entry.committed != Version::NONE);
-            let verdict = check.judge(chunk, me, deep, now);
+            let verdict = check.judge(chunk, me, deep, repair_looks_max, now);
             if !check.is_held {
                 released.push(chunk);
             }

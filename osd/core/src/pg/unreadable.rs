@@ -7,6 +7,8 @@
 //!     copies, and only moves, gives up on nothing: its old members would drop theirs.
 //! U3: a join gives up on few blocks only. More are no bad sectors but a disk that fails as a whole, and copies of that must not count as copies.
 //! U4: a member with placeholders is proposed only when a deep scrub is wished for. That repairs what can be read by then, and tells the operator of the rest.
+//! U5: in a PG that is salvaged neither U2 nor U3 holds a member back. While it is stranded the one that lacks the least goes first, and only when none is
+//!     down: with its shards the others lack less.
 
 use ashlar_types::{BlockIndex, ChunkId, Duration, Tick, Version};
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,13 +77,22 @@ impl Unreadable {
         self.unfound.remove(&(chunk, block, stamp))
     }
 
-    /// U1's time, and U3: whether the chunk may be sent with so many placeholders.
-    pub(super) fn may_give_up(&self, chunk: ChunkId, lacking: usize, lost_after: Duration, now: Tick) -> bool {
-        let others = self.chunks.iter().filter(|(other, _)| **other != chunk).map(|(_, attempts)| attempts.lacking);
+    /// U1: whether the chunk has lacked so many blocks and shards for long enough.
+    pub(super) fn has_waited(&self, chunk: ChunkId, lacking: usize, lost_after: Duration, now: Tick) -> bool {
         self.chunks
             .get(&chunk)
             .is_some_and(|attempts| attempts.since + lost_after <= now && lacking <= attempts.lacking)
-            && self.sent + lacking + others.sum::<usize>() <= PLACEHOLDERS_MAX
+    }
+
+    /// U3, if the chunk lacks so many.
+    pub(super) fn lacks_few(&self, chunk: ChunkId, lacking: usize) -> bool {
+        let others = self.chunks.iter().filter(|(other, _)| **other != chunk).map(|(_, attempts)| attempts.lacking);
+        lacking + others.sum::<usize>() + self.sent <= PLACEHOLDERS_MAX
+    }
+
+    /// U5: the blocks and shards that the member has not been given, as far as its chunks were tried.
+    pub(super) fn lacking(&self) -> usize {
+        self.chunks.values().map(|attempts| attempts.lacking).sum()
     }
 
     /// The chunk is sent, with so many placeholders; or nothing of it is left to send.

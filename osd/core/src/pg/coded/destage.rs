@@ -148,7 +148,7 @@ impl Pg {
     /// Begins a round if one is due.
     pub(in crate::pg) fn drive_destage<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
-        if self.scheme.is_none() {
+        if self.scheme.is_none() || self.is_stranded() {
             return;
         }
         if let Some(round) = self.destage().and_then(|destage| destage.round.as_mut()) {

@@ -2,7 +2,8 @@
 //! takes every record and has the whole index. Only the data is divided.
 //!
 //! EC1: `in_sync` never has fewer than `k` members (the metadata service sees to it), and at most `k - 1` members have a block of the overlay without its
-//!      data. So those in sync can give every block.
+//!      data. So those in sync can give every block. The exception is a PG that is salvaged: while it is *stranded* with fewer, it serves no client
+//!      and changes no data, and members join with placeholders for what they lack (U5 in unreadable.rs).
 //! EC2: a row's shards change only all together, in one record with the entries of the blocks that are in them. The version of that record is the
 //!      stripe's *generation* and the stamp of those blocks. There is no write hole, and shards of different generations are never decoded together.
 //! EC3: whatever is fetched or decoded for a block must have the checksum that the primary's own index has.
@@ -63,6 +64,15 @@ impl Pg {
     /// R2, EC1: so many members stay in sync whatever befalls them.
     pub(super) fn in_sync_min(&self) -> usize {
         self.scheme.as_ref().map_or(1, |scheme| scheme.code().data().into())
+    }
+
+    pub(super) fn is_salvaged(&self) -> bool {
+        self.scheme.as_ref().is_some_and(|scheme| scheme.coding.is_salvaged)
+    }
+
+    /// EC1
+    pub(super) fn is_stranded(&self) -> bool {
+        self.is_salvaged() && self.config.in_sync.len() < self.in_sync_min()
     }
 }
 

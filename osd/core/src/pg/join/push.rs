@@ -158,17 +158,25 @@ impl Pg {
         }
     }
 
-    /// U1 to U3
+    /// U1 to U3, U5
     fn may_give_up<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &Env<P>) -> bool {
+        let (is_salvaged, is_stranded) = (self.is_salvaged(), self.is_stranded());
         let has_all_copies = |pool: &PoolInfo| self.config.in_sync.len() >= pool.replicas.into();
-        if env.view.pools.get(&self.id.pool).is_some_and(has_all_copies) {
+        if !is_salvaged && env.view.pools.get(&self.id.pool).is_some_and(has_all_copies) {
             return false;
         }
+        let joining: Vec<OsdId> = self.config.joining().collect();
         let Some(Primary { joins, chunks, pending_add, .. }) = self.primary() else { return false };
-        let is_due = |join: &Join| join.unreadable.may_give_up(chunk, lacking, env.config.lost_after, env.now);
-        joins.get(&member).is_some_and(is_due)
+        let Some(Join { unreadable, .. }) = joins.get(&member) else { return false };
+        let goes_first = || {
+            let is_behind = |join: &Join| !join.is_pushing() || join.unreadable.lacking() >= unreadable.lacking();
+            joining.iter().all(|other| joins.get(other).is_some_and(is_behind))
+        };
+        unreadable.has_waited(chunk, lacking, env.config.lost_after, env.now)
+            && (is_salvaged || unreadable.lacks_few(chunk, lacking))
             && pending_add.is_empty()
             && !joins.values().any(|join| join.is_catching_up(chunks))
+            && (!is_stranded || goes_first())
     }
 
     /// Every member in sync has said that it has no good copy of a block.

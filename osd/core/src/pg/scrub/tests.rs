@@ -14,7 +14,7 @@ fn entry(committed: u32, digest: u32, bad: u16) -> DigestEntry {
 
 fn look(check: &mut Check, mine: DigestEntry, theirs: DigestEntry) -> Option<u64> {
     check.answers = BTreeMap::from([(ME, mine), (OTHER, theirs)]);
-    match check.judge(CHUNK, ME, true, Tick(0)) {
+    match check.judge(CHUNK, ME, true, REPAIR_LOOKS_MAX, Tick(0)) {
         Verdict::Again => None,
         Verdict::Done(left_bad) => Some(left_bad),
     }
