@@ -61,7 +61,7 @@ pub fn pg_state(pg: &PgConfig, view: &ClusterView) -> PgState {
     if !has_primary {
         PgState::WithoutPrimary
     } else if view.codings.contains_key(&pg.pg)
-        && pg.in_sync.iter().any(|osd| view.osds.get(osd).is_none_or(|osd| !osd.up))
+        && pg.in_sync.iter().filter(|osd| view.osds.get(osd).is_some_and(|osd| osd.up)).count() < pg.min_size.into()
     {
         PgState::TooFewShards
     } else if pg.in_sync.len() < usize::from(pg.min_size) {
@@ -97,6 +97,7 @@ pub fn problems(view: &ClusterView) -> Vec<Problem> {
     problems.extend(pg_problem(view, PgState::WithoutPrimary));
     problems.extend(pg_problem(view, PgState::TooFewShards));
     problems.extend(pg_problem(view, PgState::BelowMinSize));
+    problems.extend(salvage_problem(view));
     problems.extend(scrub_problems(view));
     problems.extend(pg_problem(view, PgState::Degraded));
     problems.extend(view.pools.values().filter_map(|pool| domain_problem(view, pool)));
@@ -128,6 +129,7 @@ pub fn problems(view: &ClusterView) -> Vec<Problem> {
 }
 
 fn pg_problem(view: &ClusterView, state: PgState) -> Option<Problem> {
+    const ADD_OSDS: &str = "add OSDs: `ashlar up --osds N`, or `ashlar osd create --disk PATH`";
     let pgs: Vec<&PgConfig> = view.pgs.values().filter(|pg| pg_state(pg, view) == state).collect();
     let some = pgs.first()?;
     let count = format!("{} of {} placement groups", pgs.len(), view.pgs.len());
@@ -137,8 +139,9 @@ fn pg_problem(view: &ClusterView, state: PgState) -> Option<Problem> {
         down.retain(|osd| placement::place(view, *osd).out != Some(Out::Silent));
     }
     if state == PgState::TooFewShards {
-        // Those that left earlier have outdated shards, and can't join before these are back.
-        down.retain(|osd| pgs.iter().any(|pg| pg.is_in_sync(*osd)));
+        // Those that left earlier have outdated shards, and can't join before these are back or given up.
+        let is_stranded = |pg: &PgConfig| pg.in_sync.len() < pg.min_size.into();
+        down.retain(|osd| pgs.iter().any(|pg| pg.is_in_sync(*osd) || (is_stranded(pg) && pg.is_member(*osd))));
     }
     let start = if down.is_empty() {
         "wait: copies are being made, or brought up to date; `ashlar balance` shows how far it is".to_owned()
@@ -154,7 +157,13 @@ fn pg_problem(view: &ClusterView, state: PgState) -> Option<Problem> {
         PgState::TooFewShards => Problem {
             what: format!("{count} have fewer than {} shards up, the first is {}", some.min_size, some.pg),
             means: "reads and writes of their part of each volume wait".into(),
-            what_to_do: start,
+            what_to_do: match down.is_empty() {
+                true if takers < some.min_size.into() => ADD_OSDS.into(),
+                true => start,
+                false => format!(
+                    "{start}; of a disk that is lost for good, `ashlar osd remove ID --force` says what that costs"
+                ),
+            },
         },
         PgState::BelowMinSize => Problem {
             what: format!("{count} have fewer than {} copies in sync, the first is {}", some.min_size, some.pg),
@@ -164,13 +173,25 @@ fn pg_problem(view: &ClusterView, state: PgState) -> Option<Problem> {
         PgState::Degraded if pgs.iter().any(|pg| takers < wanted_copies(pg, view)) => Problem {
             what: format!("{count} want more copies than there are OSDs for them, the first is {}", some.pg),
             means: "everything works, with fewer copies than wanted".into(),
-            what_to_do: "add OSDs: `ashlar up --osds N`, or `ashlar osd create --disk PATH`".into(),
+            what_to_do: ADD_OSDS.into(),
         },
         _ => Problem {
             what: format!("{count} are degraded, the first is {}", some.pg),
             means: "everything works, with fewer copies than wanted".into(),
             what_to_do: start,
         },
+    })
+}
+
+fn salvage_problem(view: &ClusterView) -> Option<Problem> {
+    let salvaged: Vec<PgId> = view.codings.iter().filter(|(_, coding)| coding.is_salvaged).map(|(pg, _)| *pg).collect();
+    (!salvaged.is_empty()).then(|| Problem {
+        what: format!("more shards were lost than the code allows in {}", name_some(salvaged.into_iter())),
+        means: "reads fail of the blocks that the shards which are left don't give; all others are right".into(),
+        what_to_do:
+            "write or discard those blocks, or restore the volumes from backups and delete them with their snapshots; \
+                     this ends when `ashlar scrub --deep --wait` finds nothing"
+                .into(),
     })
 }
 

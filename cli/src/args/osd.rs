@@ -66,7 +66,7 @@ pub enum OsdAction {
         /// Also one that is down and was not emptied, as long as others have all its data
         #[arg(long)]
         force: bool,
-        /// Also if it has the only good copy of some data; without this the refusal says what would be lost
+        /// Also if it has the only good copy of some data, or shards that are needed to decode it; without this the refusal says what would be lost
         #[arg(long, requires = "force")]
         accept_data_loss: bool,
     },

@@ -144,6 +144,50 @@ fn a_lost_disk_is_made_anew_although_a_row_cannot_be_decoded() {
 }
 
 #[test]
+fn an_outdated_member_saves_all_but_what_it_missed_when_a_second_disk_is_lost() {
+    let cluster = Cluster::up(&["--osds", "3", "--ec", "2+1", "--osd-size", "512MiB"]);
+    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    (0..16).for_each(|mib| assert_eq!(write(&mut nbd, mib * BLOCKS_PER_MIB..(mib + 1) * BLOCKS_PER_MIB, 1), Ok(())));
+    // A member keeps what its log has as committed: a scrub tells it, and the next write takes that to its disk.
+    cluster.ok(&["scrub", "--wait"]);
+    assert_eq!(write(&mut nbd, 0..2, 1), Ok(()));
+    cluster.ok(&["osd", "kill", "1"]);
+    let missed = [0..4 * BLOCKS_PER_MIB, 9 * BLOCKS_PER_MIB..9 * BLOCKS_PER_MIB + 16];
+    missed.iter().for_each(|range| assert_eq!(write(&mut nbd, range.clone(), 2), Ok(())));
+    cluster.ok(&["osd", "kill", "2"]);
+    cluster.ok(&["osd", "start", "1"]);
+    wait_until("the refusal does not say the way out", PATIENCE, || {
+        let refusal = cluster.fails(&["osd", "remove", "2", "--force"]);
+        if refusal.contains("--accept-data-loss") { Ok(()) } else { Err(refusal) }
+    });
+    cluster.ok(&["osd", "remove", "2", "--force", "--accept-data-loss"]);
+    cluster.ok(&["up", "--osds", "3"]);
+    cluster.wait_in_sync(2 * PATIENCE);
+    assert!(cluster.status()["problems"].to_string().contains("more shards were lost"));
+    let mut lost = Vec::new();
+    for block in (0..16 * BLOCKS_PER_MIB).step_by(5) {
+        let is_missed = missed.iter().any(|range| range.contains(&block));
+        match read(&mut nbd, block) {
+            Err(EIO) if is_missed => lost.push(block),
+            found => assert!(found == Ok(content(block, 1 + u64::from(is_missed))), "block {block}: {:?}", found.err()),
+        }
+    }
+    assert!(!lost.is_empty());
+    missed.iter().for_each(|range| assert_eq!(write(&mut nbd, range.clone(), 3), Ok(())));
+    wait_until("the loss is still told", PATIENCE, || {
+        crate::support::run(&mut cluster.command(&["scrub", "--deep", "--wait"]));
+        let problems = cluster.status()["problems"].to_string();
+        if problems.contains("shards were lost") || problems.contains("blocks are left") {
+            Err(problems)
+        } else {
+            Ok(())
+        }
+    });
+    cluster.ok(&["osd", "kill", "3"]);
+    assert!(lost.into_iter().all(|block| read(&mut nbd, block) == Ok(content(block, 3))));
+}
+
+#[test]
 fn a_full_pool_refuses_writes_and_takes_them_again_after_a_discard() {
     let cluster = Cluster::up(&["--ec", "2+1", "--osd-size", "128MiB"]);
     let mut nbd = Nbd::connect(&cluster.volume("v", "1GiB").address, "v").expect("served");
