@@ -60,6 +60,7 @@ aims! {
     Splits, "splits", 0, "the pool grows while members and clients hear of a split late, fail right after it, or leave one of the halves";
     Cluster, "cluster", 0, "three metadata nodes and nine OSDs on six hosts in three racks: hosts and racks are lost or cut off, Raft is partitioned, disks fail, OSDs come and go";
     LostBlocks, "lost-blocks", 0, "for a while nobody can read some of the data, and members have to join without it, while they or their primaries fail";
+    LostShards, "lost-shards", 0, "an erasure-coded pool loses a disk while other members are away; the operator accepts the loss, and members fail while it is salvaged";
     Migrations, "migrations", 0, "volumes migrate between two pools and back, while their gateways are paused, cut off or crash, answers are lost, and OSDs and workers fail";
 }
 

@@ -27,6 +27,18 @@ fn members_join_without_lost_blocks_and_get_them_when_they_come_back() {
 }
 
 #[test]
+fn a_coded_pool_that_lost_too_many_shards_is_salvaged_and_never_lies() {
+    let options = Options { aim: Some(Aim::LostShards), ..Options::default() };
+    let (mut salvaged, mut placeholders) = (0, 0);
+    let summary = run(0, 8, options, 2, |report| {
+        salvaged += report.stats.salvaged;
+        placeholders += report.stats.placeholders;
+    });
+    assert!(summary.failures.is_empty(), "{}", summary.failures[0]);
+    assert!(salvaged > 0 && placeholders > 0, "{salvaged} PGs were salvaged, with {placeholders} placeholders");
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     for seed in 100..106 {
         let first = run_seed(seed, Options::default());

@@ -35,6 +35,7 @@ impl Faults {
             Aim::BitRot => self.bit_rot(world),
             Aim::BadDisk => self.bad_disk(world),
             Aim::LostBlocks => self.lost_blocks(world),
+            Aim::LostShards => self.lost_shards(world),
             Aim::DamagedFrames => self.damaged_frames(world),
             Aim::TakeOver => self.take_over(world),
             Aim::LostAdd => self.lost_add(world),

@@ -7,6 +7,7 @@
 mod clones;
 mod cluster;
 mod episodes;
+mod lost_shards;
 mod migrations;
 mod modes;
 mod moves;
@@ -47,6 +48,11 @@ pub(crate) enum Act {
     CutFromPrimary {
         osd: OsdId,
         pg: PgId,
+        span: Instant,
+    },
+    /// The operator removes it after so long.
+    LoseDisk {
+        osd: OsdId,
         span: Instant,
     },
     TakeOver {
@@ -240,6 +246,17 @@ impl Faults {
         if self.rng.permille(self.churn_permille) && world.is_operator_idle() {
             world.churn();
         }
+        // What a snapshot has lost can't be discarded in the end.
+        if self.aim != Aim::LostShards {
+            self.change_volumes(world);
+        }
+        if now >= self.next_episode {
+            let span = self.episode(world);
+            self.next_episode = now + span;
+        }
+    }
+
+    fn change_volumes(&mut self, world: &mut World) {
         if self.snapshots.permille(self.snapshot_permille) {
             let volume = self.snapshots.below(u64::from(world.shape.volumes));
             world.snapshot(u32::try_from(volume).expect("few"));
@@ -257,10 +274,6 @@ impl Faults {
             self.move_some_volume(world);
         }
         self.migrate_now_and_then(world);
-        if now >= self.next_episode {
-            let span = self.episode(world);
-            self.next_episode = now + span;
-        }
     }
 
     pub(crate) fn plan(&mut self, at: Instant, act: Act) {
@@ -303,6 +316,7 @@ impl Faults {
                     world.cut_both(ProcId::Osd(osd), ProcId::Osd(primary), span);
                 }
             }
+            Act::LoseDisk { osd, span } => world.lose_disk(osd, span),
             Act::TakeOver { volume } => world.take_over(volume),
             Act::Clone { draw } => world.clone_a_snapshot(&mut Rng::new(draw)),
             Act::EndAttachment { volume, draw } => world.end_attachment(volume, &mut Rng::new(draw)),

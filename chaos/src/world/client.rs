@@ -297,11 +297,11 @@ impl World {
         }
         let request = match phase {
             Phase::Load if client.in_flight.len() < client.workload.in_flight_max() => client.workload.next_request(),
-            Phase::Heal => {
+            Phase::Heal if client.last_reads.is_empty() => {
                 let Some(block) = client.discards.pop() else { return };
                 Request { kind: OpKind::Zero, first_sector: block * 8, sectors: 8 }
             }
-            Phase::LastReads => {
+            Phase::Heal | Phase::LastReads => {
                 let Some(block) = client.last_reads.pop() else { return };
                 Request { kind: OpKind::Read, first_sector: block * 8, sectors: 8 }
             }

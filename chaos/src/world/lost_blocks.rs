@@ -33,7 +33,7 @@ impl Hidden {
 
 /// Short enough for an episode, where that is the aim.
 pub(super) fn lost_after(aim: Option<Aim>) -> Duration {
-    if aim == Some(Aim::LostBlocks) { Duration::from_millis(100) } else { LOST_AFTER }
+    if matches!(aim, Some(Aim::LostBlocks | Aim::LostShards)) { Duration::from_millis(100) } else { LOST_AFTER }
 }
 
 pub(super) fn placeholders_in(message: &Message) -> u64 {
@@ -56,6 +56,7 @@ impl World {
 
     /// Whether a request may fail for want of a good copy: until all who have one are in sync again.
     pub(super) fn may_lack_blocks(&self) -> bool {
-        self.aim() == Some(Aim::LostBlocks) && matches!(self.phase, Phase::Load | Phase::Heal)
+        (self.aim() == Some(Aim::LostBlocks) || self.has_lost_a_disk())
+            && matches!(self.phase, Phase::Load | Phase::Heal)
     }
 }

@@ -20,6 +20,8 @@ pub(super) fn draw_has_other_pool(rng: &Rng, aim: Aim, shape: &Shape) -> bool {
         Aim::Migrations => true,
         // Full disks have no room for a second copy, the racks are laid out for one pool, and gentle seeds are left undisturbed.
         Aim::FullDisk | Aim::Cluster | Aim::Gentle => false,
+        // A replicated pool could lose its last copy too.
+        Aim::LostShards => false,
         _ => !shape.has_lazy && rng.clone().fork(POOLS_STREAM).permille(80),
     }
 }

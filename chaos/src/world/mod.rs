@@ -15,6 +15,7 @@ mod drills;
 mod jobs;
 mod keys;
 mod lost_blocks;
+mod lost_shards;
 mod mds;
 mod migrations;
 mod modes;
@@ -144,6 +145,7 @@ pub struct World {
     scrubs: scrub::Scrubs,
     /// Space was made on full disks.
     is_freed: bool,
+    loss: lost_shards::Loss,
 }
 
 /// How large a cluster the seed has drawn.
@@ -200,6 +202,8 @@ pub struct Stats {
     pub pushes_answered: u64,
     /// Blocks and shards that members have joined without.
     pub placeholders: u64,
+    /// PGs that went on with too few shards.
+    pub salvaged: u64,
     pub registers: u64,
     pub unknown: u64,
     /// Two runs of one seed give the same number.
@@ -224,7 +228,8 @@ impl World {
         if matches!(aim, crate::aim::Aim::Splits | crate::aim::Aim::Cluster) && !shape.has_lazy {
             workload.spread(&mut rng);
         }
-        if options.is_coded || options.plant.or(options.aim_as_if).is_some_and(Plant::needs_code) {
+        let is_coded = options.is_coded || aim == crate::aim::Aim::LostShards;
+        if is_coded || options.plant.or(options.aim_as_if).is_some_and(Plant::needs_code) {
             coded::draw(&mut rng, aim, &mut shape, &mut workload);
         }
         change(&mut shape, &mut workload);
@@ -268,6 +273,7 @@ impl World {
             noted: verify::Noted::default(),
             damaged: BTreeSet::new(),
             is_freed: false,
+            loss: lost_shards::Loss::default(),
             scrubs: scrub::Scrubs::new(rng.fork(3), aim),
             rng,
         };
@@ -561,11 +567,13 @@ impl Shape {
             // All of it is read several times.
             shape.disk_bytes = shape.disk_bytes.min(64 << 20);
         }
+        // A wipe that has begun waits for a lost disk until an operator gives that up.
+        shape.wipes &= aim != Aim::LostShards;
         wipe_freed::shape(&mut shape);
         if aim == Aim::Shares {
             shape.volumes = 2;
         }
-        if aim == Aim::Placement {
+        if matches!(aim, Aim::Placement | Aim::LostShards) {
             shape.osds = u32::from(replicas) + 1 + u32::from(shape.disk_write == 60);
         }
         if aim == Aim::Splits {

@@ -503,6 +503,12 @@ impl World {
                 | ControlRequest::PoolSetCopies { .. },
                 Ok(_),
             ) => {}
+            // Asked twice, because the first answer was lost.
+            (ControlRequest::OsdAbandon { osd, .. }, Ok(_) | Err(ControlError::NotFound { .. })) => {
+                self.on_abandoned(*osd)
+            }
+            // A late heartbeat has made it seem up.
+            (ControlRequest::OsdAbandon { .. }, Err(ControlError::Invalid(_))) => {}
             // Nobody had it; or it was asked twice.
             (ControlRequest::Detach { .. }, Ok(_) | Err(ControlError::NotFound { .. })) => {}
             (

@@ -85,6 +85,9 @@ impl World {
     }
 
     pub(super) fn start_osd(&mut self, osd: OsdId) {
+        if self.is_lost(osd) {
+            return;
+        }
         let boot = BootId(self.rng.next_u64() | 1);
         let destage_after = ashlar_types::Duration::from_micros(self.shape.destage_after);
         let config = OsdConfig {

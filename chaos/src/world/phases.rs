@@ -46,6 +46,8 @@ impl World {
             Phase::Heal => {
                 self.drive_snapshots();
                 self.drive_jobs();
+                self.drive_loss();
+                self.discard_the_loss();
                 let healed = self.unhealed().is_none();
                 if !healed && self.aim() == Some(Aim::FullDisk) && self.now + HEAL_TIME >= self.phase_until + FULL_TIME
                 {
@@ -171,6 +173,7 @@ impl World {
         self.scrub_at_random();
         self.drive_snapshots();
         self.drive_jobs();
+        self.drive_loss();
         self.schedule_net();
         self.queue.put(self.now + TICK, Happening::Fault);
     }
@@ -247,13 +250,8 @@ impl World {
                 return Some(format!("{config:?} is not active at {primary}"));
             }
         }
-        for (id, client) in &self.clients {
-            if matches!(client.state, ClientState::Opening | ClientState::Down) {
-                return Some(format!("client {id} is {:?}", client.state));
-            }
-            if let Some((op, _)) = client.in_flight.iter().next() {
-                return Some(format!("client {id}: operation {op} is not answered"));
-            }
+        if let Some(what) = self.unready_client().or_else(|| self.unsalvaged()) {
+            return Some(what);
         }
         if !self.is_operator_idle() {
             return Some("the operator is not answered".to_owned());
@@ -271,6 +269,18 @@ impl World {
             return Some(format!("barriers are not passed: {:?}", self.truth.barriers));
         }
         self.undestaged().or_else(|| self.unplaced())
+    }
+
+    pub(super) fn unready_client(&self) -> Option<String> {
+        for (id, client) in &self.clients {
+            if matches!(client.state, ClientState::Opening | ClientState::Down) {
+                return Some(format!("client {id} is {:?}", client.state));
+            }
+            if let Some((op, _)) = client.in_flight.iter().next() {
+                return Some(format!("client {id}: operation {op} is not answered"));
+            }
+        }
+        None
     }
 
     fn delete_time(&self) -> Instant {

@@ -20,7 +20,7 @@ impl World {
     }
 
     fn loses_osds(&self) -> bool {
-        matches!(self.aim(), Some(Aim::Placement | Aim::Splits | Aim::Cluster))
+        matches!(self.aim(), Some(Aim::Placement | Aim::Splits | Aim::Cluster | Aim::LostShards))
     }
 
     fn changes_placement(&self) -> bool {
@@ -42,7 +42,12 @@ impl World {
 
     /// All OSDs are to hold something again.
     pub(super) fn take_all_in(&mut self) {
-        for osd in self.osds_out() {
+        for osd in self
+            .osds_out()
+            .into_iter()
+            .filter(|osd| self.osds.contains_key(osd) && !self.is_lost(*osd))
+            .collect::<Vec<_>>()
+        {
             self.ask_as_operator(ControlRequest::OsdSet { osd, change: OsdChange::Out(false) });
         }
     }

@@ -108,5 +108,8 @@ impl World {
             let text = format!("the last scrub of {pg} left damage: {:?}", scrub.last_deep);
             self.fail(Reason::Stores(text));
         }
+        if let Some((pg, _)) = self.truth.codings.iter().find(|(_, coding)| coding.is_salvaged) {
+            self.fail(Reason::Stores(format!("{pg} still counts as salvaged after a scrub that found nothing")));
+        }
     }
 }
