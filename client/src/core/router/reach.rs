@@ -1,7 +1,9 @@
 //! OSDs that are up by the view and answer this client nothing, not even a hello. They are reported, so that the metadata service gives their PGs
 //! other primaries, and dialled until they answer, so that it keeps them there for as long as the cut lasts.
 
-use super::{ClientAction, LinkState, Router};
+use super::Router;
+use crate::core::ClientAction;
+use crate::core::link::LinkState;
 use ashlar_types::{Duration, OsdId, Tick};
 use std::collections::BTreeMap;
 

@@ -1,0 +1,291 @@
+//! What an OSD's answer means for a part: it is over (T2), is sent again under its number, begins anew with a newer stack, or needs
+//! what the volume stands on.
+//!
+//! No data is handed on before its checksums are verified. A refusal counts only if it is of the attempt under way; that the session is
+//! fenced counts always.
+
+use super::{Router, Verdict};
+use crate::core::ClientAction;
+use crate::core::data::{
+    DamagedReply, verified_difference, verified_extents, verified_extents_over, verified_read, verified_read_over,
+};
+use crate::core::layers::{open_layers, verified_layers};
+use crate::core::request::{Part, PartOutput, Wanted};
+use ashlar_types::{BlockError, BlockRange, ChunkId, Epoch, OpNumber, OsdId, StackRevision, Tick};
+use ashlar_wire::{IoKind, IoReply, IoStatus, LayersReply};
+use bytes::Bytes;
+
+impl Router {
+    pub(in crate::core) fn on_io_reply(
+        &mut self,
+        now: Tick,
+        from: OsdId,
+        reply: IoReply,
+        unwritten: &[BlockRange],
+        actions: &mut Vec<ClientAction>,
+    ) -> Option<Verdict> {
+        self.on_heard(now, from);
+        if reply.op.session != self.grant.session {
+            return None;
+        }
+        let number = reply.op.number;
+        // No such part: answered before, and this is the answer to a repetition.
+        let part = self.window.get(number)?;
+        // A refusal counts only if it is of the attempt under way: a late one says nothing of what that attempt does.
+        let current = part.sent.is_some_and(|sent| sent.osd == from);
+        match reply.status {
+            IoStatus::Ok | IoStatus::OkBusy => self.on_done(now, number, &reply, unwritten, actions),
+            IoStatus::Fenced => Some(Verdict::Fenced),
+            _ if !current => None,
+            IoStatus::StaleStack | IoStatus::LayerGone => {
+                let part = self.window.get_mut(number)?;
+                part.is_in_doubt |= std::mem::take(&mut part.has_lost_answer) && reply.status == IoStatus::LayerGone;
+                self.restart(now, number, actions);
+                None
+            }
+            IoStatus::NeedsBase if self.grant.base.is_some() => self.hold_for_base(now, number, actions),
+            // Said before the clone was flattened; what it has not now is zeroes.
+            IoStatus::NeedsBase if self.flattened.is_some() => {
+                self.on_refused(now, number, reply.epoch, actions);
+                None
+            }
+            IoStatus::StaleOp => panic!("R10: {from} holds unanswered {number} for answered; a write may be lost"),
+            IoStatus::WrongEpoch | IoStatus::Retry => {
+                self.on_refused(now, number, reply.epoch, actions);
+                None
+            }
+            IoStatus::BadChecksum => self.on_damaged(now, number, "the data was damaged on its way".into(), actions),
+            IoStatus::Written if part.kind == IoKind::Fill => {
+                self.settle(now, number, Err(BlockError::Written), actions)
+            }
+            // What was told of an earlier epoch says nothing of the copy that is under way in this one, which may find what is expected.
+            IoStatus::Differs if part.sent.is_some_and(|sent| sent.epoch != reply.epoch) => None,
+            IoStatus::Differs if part.kind == IoKind::CompareAndWrite => {
+                let expected = &part.payload[..part.len as usize];
+                match verified_difference(part.offset, expected, &reply.blocks, &reply.payload) {
+                    Ok(at) => self.settle(now, number, Err(BlockError::Differs { at }), actions),
+                    Err(damage) => self.on_damaged(now, number, damage.to_string(), actions),
+                }
+            }
+            // So an OSD says that it knows no such request (body.rs of the wire).
+            IoStatus::Invalid if part.kind == IoKind::CompareAndWrite => {
+                let detail = format!("{from} is of a version that cannot compare and write; it has to be renewed");
+                self.settle(now, number, Err(BlockError::Medium { detail }), actions)
+            }
+            IoStatus::NoSpace => self.settle(now, number, Err(BlockError::NoSpace), actions),
+            IoStatus::Medium => {
+                let detail = format!("{} at byte {}", self.chunk_of(part), part.offset);
+                self.settle(now, number, Err(BlockError::Medium { detail }), actions)
+            }
+            IoStatus::Invalid | IoStatus::NeedsBase | IoStatus::Written | IoStatus::Differs => {
+                let detail = format!("{from} calls a request for {} invalid", self.chunk_of(part));
+                self.settle(now, number, Err(BlockError::Medium { detail }), actions)
+            }
+        }
+    }
+
+    pub(in crate::core) fn on_layers_reply(
+        &mut self,
+        now: Tick,
+        from: OsdId,
+        reply: &LayersReply,
+        actions: &mut Vec<ClientAction>,
+    ) -> Option<Verdict> {
+        self.on_heard(now, from);
+        let number = reply.op.number;
+        if reply.op.session != self.grant.session {
+            return None;
+        }
+        let part = self.window.get(number)?;
+        // K1: whichever attempt it answers, it was made with this stack.
+        let layers = match part.stack.filter(|_| part.wanted() == Wanted::Layers) {
+            Some(stack) => verified_layers(part.offset, part.len, &reply.runs, self.stacks.layers(stack)),
+            None => Err(DamagedReply::Form),
+        };
+        let (offset, is_open) = (part.offset, part.with_base && self.grant.base.is_some());
+        match layers {
+            Ok(extents) if is_open && extents.iter().any(|extent| extent.layer.is_none()) => {
+                Some(Verdict::Open(self.take_out(now, number, actions)?, open_layers(offset, extents)))
+            }
+            Ok(extents) if self.is_before_flatten(part) && extents.iter().any(|extent| extent.layer.is_none()) => {
+                self.restart(now, number, actions);
+                None
+            }
+            Ok(extents) => {
+                self.settle(now, number, Ok(PartOutput::Layers { extents, next: Some(reply.next) }), actions)
+            }
+            Err(damage) => self.on_damaged(now, number, damage.to_string(), actions),
+        }
+    }
+
+    fn on_done(
+        &mut self,
+        now: Tick,
+        number: OpNumber,
+        reply: &IoReply,
+        unwritten: &[BlockRange],
+        actions: &mut Vec<ClientAction>,
+    ) -> Option<Verdict> {
+        let part = self.window.get(number)?;
+        if part.wanted() == Wanted::Layers {
+            return self.on_damaged(now, number, DamagedReply::Form.to_string(), actions);
+        }
+        if !unwritten.is_empty() && self.flattened.is_some() && !part.is_write() {
+            self.restart(now, number, actions);
+            return None;
+        }
+        if !unwritten.is_empty() && self.grant.base.is_some() && !part.is_write() {
+            let (offset, len, blocks) = (part.offset, part.len, &reply.blocks);
+            let stretches = match part.kind {
+                IoKind::Extents => verified_extents_over(offset, len, blocks, unwritten),
+                _ => verified_read_over(offset, len, blocks, unwritten, &reply.payload),
+            };
+            return match stretches {
+                Ok(stretches) => Some(Verdict::Open(self.take_out(now, number, actions)?, stretches)),
+                Err(damage) => self.on_damaged(now, number, damage.to_string(), actions),
+            };
+        }
+        let output = match part.kind {
+            IoKind::Fill => Ok(PartOutput::Filled { is_busy: reply.status == IoStatus::OkBusy }),
+            IoKind::Write | IoKind::Zero | IoKind::CompareAndWrite => Ok(PartOutput::Done),
+            IoKind::Read => verified_read(part.offset, part.len, &reply.blocks, &reply.payload).map(PartOutput::Data),
+            IoKind::Extents => verified_extents(part.offset, part.len, &reply.blocks).map(PartOutput::Extents),
+        };
+        match output {
+            Ok(output) => self.settle(now, number, Ok(output), actions),
+            Err(damage) => self.on_damaged(now, number, damage.to_string(), actions),
+        }
+    }
+
+    /// Data that isn't what its checksums say, on the way there or back: ask again, a few times.
+    fn on_damaged(
+        &mut self,
+        now: Tick,
+        number: OpNumber,
+        what: String,
+        actions: &mut Vec<ClientAction>,
+    ) -> Option<Verdict> {
+        let part = self.window.get_mut(number)?;
+        part.damaged += 1;
+        if part.damaged > self.limits.damaged_retries_max {
+            let part = self.window.get(number)?;
+            let detail = format!("{}: {what}", self.chunk_of(part));
+            return self.settle(now, number, Err(BlockError::Medium { detail }), actions);
+        }
+        let lane = self.unsend(number);
+        self.pump(now, lane, actions);
+        None
+    }
+
+    /// The PG has a newer stack, and says that the part was not done by the older one.
+    fn restart(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) {
+        let Some(mut part) = self.window.settle(number) else { return };
+        let lane = self.lanes.entry(part.lane).or_default();
+        lane.answered(number);
+        let id = part.lane;
+        if let Some(stale) = part.stack.take().filter(|stale| *stale == self.stacks.newest())
+            && self.stacks.want(StackRevision(stale.0 + 1))
+        {
+            self.stack_not_before = Tick(0);
+        }
+        part.sent = None;
+        self.restarts.push_back(part);
+        self.want_stack(now, actions);
+        self.pump(now, id, actions);
+    }
+
+    fn on_refused(&mut self, now: Tick, number: OpNumber, known: Epoch, actions: &mut Vec<ClientAction>) {
+        let lane = self.unsend(number);
+        let limits = self.limits;
+        self.lanes.entry(lane).or_default().refused(now, &limits);
+        if self.configs.get(&lane.pg).is_none_or(|config| config.epoch < known) {
+            self.want_view(now, actions);
+        }
+        self.pump(now, lane, actions);
+    }
+
+    fn settle(
+        &mut self,
+        now: Tick,
+        number: OpNumber,
+        result: Result<PartOutput, BlockError>,
+        actions: &mut Vec<ClientAction>,
+    ) -> Option<Verdict> {
+        Some(Verdict::Settled(self.take_out(now, number, actions)?, result))
+    }
+
+    /// A part has its answer.
+    pub(super) fn take_out(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) -> Option<Part> {
+        let part = self.window.settle(number)?;
+        let lane = self.lanes.entry(part.lane).or_default();
+        if part.sent.is_none() {
+            lane.waiting.remove(&number);
+        }
+        lane.answered(number);
+        if !lane.waiting.is_empty() {
+            self.pump(now, part.lane, actions);
+        }
+        Some(part)
+    }
+
+    /// A write keeps its number, so that of all copies of it one takes effect (R10).
+    fn hold_for_base(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) -> Option<Verdict> {
+        let part = self.window.get_mut(number)?;
+        (part.sent, part.needs_base) = (None, true);
+        let id = part.lane;
+        self.lanes.entry(id).or_default().answered(number);
+        self.pump(now, id, actions);
+        Some(Verdict::NeedsBase(number))
+    }
+
+    fn is_before_flatten(&self, part: &Part) -> bool {
+        self.flattened.is_some_and(|flattened| part.stack.is_some_and(|stack| stack < flattened))
+    }
+
+    /// B3 in base.rs: what was unwritten of a part that reads is asked for anew.
+    pub(in crate::core) fn ask_anew(&mut self, mut part: Part) -> Option<Verdict> {
+        if std::mem::replace(&mut part.lost_base, true) {
+            return Some(Verdict::Settled(part, Err(base_is_gone())));
+        }
+        (part.sent, part.stack) = (None, None);
+        self.restarts.push_back(part);
+        None
+    }
+
+    /// The base's blocks for a write have come, or can't be had.
+    pub(in crate::core) fn resend(
+        &mut self,
+        now: Tick,
+        number: OpNumber,
+        base: Result<Vec<Bytes>, BlockError>,
+        actions: &mut Vec<ClientAction>,
+    ) -> Option<Verdict> {
+        let part = self.window.get_mut(number)?;
+        part.needs_base = false;
+        match base {
+            Ok(base) => {
+                part.base = base;
+                let lane = self.enqueue(number);
+                self.pump(now, lane, actions);
+                None
+            }
+            // B3 in base.rs.
+            Err(BlockError::Fenced) if !std::mem::replace(&mut part.lost_base, true) => {
+                let lane = self.enqueue(number);
+                self.pump(now, lane, actions);
+                None
+            }
+            Err(BlockError::Fenced) => self.settle(now, number, Err(base_is_gone()), actions),
+            Err(error) => self.settle(now, number, Err(error), actions),
+        }
+    }
+
+    fn chunk_of(&self, part: &Part) -> ChunkId {
+        let layer = self.stacks.top(part.stack.unwrap_or_else(|| self.stacks.newest()));
+        ChunkId { layer, index: part.chunk }
+    }
+}
+
+fn base_is_gone() -> BlockError {
+    BlockError::Medium { detail: "what the clone stands on cannot be read".to_owned() }
+}

@@ -1,0 +1,149 @@
+//! Connections to OSDs: dialled when one is needed, greeted, and given up when they break or are slow to come up. What was sent over
+//! one that is given up is sent again.
+//!
+//! T3: a link that is `Up` leads to the process that the view names.
+
+use super::Router;
+use crate::core::ClientAction;
+use crate::core::link::LinkState;
+use ashlar_types::capability::Capability;
+use ashlar_types::{OsdId, Tick};
+use ashlar_wire::{ClientHello, Hello, HelloReply, HelloStatus, Message, PeerHello, Scope, SignedHello};
+
+impl Router {
+    pub(in crate::core) fn on_link_up(&mut self, now: Tick, osd: OsdId, actions: &mut Vec<ClientAction>) {
+        let Some(link) = self.links.get_mut(&osd) else { return };
+        let LinkState::Dialing { .. } = link.state else { return };
+        let deadline = now + self.limits.connect_timeout;
+        link.state = LinkState::Greeting { deadline };
+        link.told.clear();
+        let client = ClientHello::from(&self.grant);
+        let hello =
+            Hello { cluster: self.cluster, to: osd, from: PeerHello::Client(client), connection: self.next_connection };
+        self.next_connection += 1;
+        self.wake_by(deadline);
+        let greeting = match self.renewal.capability() {
+            Some(Capability { layers_only, session: signature, .. }) => {
+                let scope = Some(Scope { pool: self.grant.pool, layers_only });
+                Message::SignedHello(SignedHello { hello, scope, signature })
+            }
+            None => Message::Hello(hello),
+        };
+        actions.push(ClientAction::LinkSend(osd, greeting));
+    }
+
+    pub(in crate::core) fn on_link_down(&mut self, now: Tick, osd: OsdId, actions: &mut Vec<ClientAction>) {
+        let Some(link) = self.links.get(&osd) else { return };
+        if let LinkState::Closed { .. } = link.state {
+            return;
+        }
+        self.back_off_link(now, osd);
+        if self.lanes.values().any(|lane| !lane.waiting.is_empty()) {
+            self.want_view(now, actions);
+        }
+        self.pump_all(now, actions);
+    }
+
+    pub(in crate::core) fn on_hello_reply(
+        &mut self,
+        now: Tick,
+        from: OsdId,
+        reply: &HelloReply,
+        actions: &mut Vec<ClientAction>,
+    ) {
+        let Some(link) = self.links.get_mut(&from) else { return };
+        let LinkState::Greeting { .. } = link.state else { return };
+        self.reach.trust(from);
+        // R7: another process than the view names can't serve; dialling again gives the view time to catch up.
+        let expected = reply.osd == from && reply.boot == link.boot;
+        match reply.status {
+            HelloStatus::Welcome if expected => {
+                link.state = LinkState::Up;
+                link.heard_at = now;
+            }
+            HelloStatus::Starting if expected => self.back_off_link(now, from),
+            HelloStatus::Denied | HelloStatus::Expired => {
+                self.back_off_link(now, from);
+                self.renewal.on_refused();
+                self.want_stack(now, actions);
+            }
+            HelloStatus::Welcome
+            | HelloStatus::Starting
+            | HelloStatus::Stale
+            | HelloStatus::WrongCluster
+            | HelloStatus::WrongOsd => {
+                self.back_off_link(now, from);
+                self.want_view(now, actions);
+            }
+        }
+        self.pump_all(now, actions);
+    }
+
+    pub(super) fn on_heard(&mut self, now: Tick, from: OsdId) {
+        if let Some(link) = self.links.get_mut(&from) {
+            link.heard_at = now;
+            // Not for a greeting alone: who welcomes us and then hangs up would be dialled, and sent everything, in a tight loop.
+            link.backoff.reset();
+        }
+    }
+
+    /// Whether the link to an OSD is up. If not, sees to it that it will be.
+    pub(super) fn open_link(&mut self, now: Tick, osd: OsdId, actions: &mut Vec<ClientAction>) -> bool {
+        let Some(info) = self.osds.get(&osd) else { return false };
+        let link = self.links.entry(osd).or_default();
+        match link.state {
+            LinkState::Up => {
+                assert!(link.boot == info.boot, "T3: a link that is up leads to the process that the view names");
+                return true;
+            }
+            LinkState::Dialing { .. } | LinkState::Greeting { .. } => {}
+            LinkState::Closed { not_before } if now < not_before => self.wake_by(not_before),
+            LinkState::Closed { .. } => {
+                let deadline = now + self.limits.connect_timeout;
+                link.state = LinkState::Dialing { deadline };
+                link.boot = info.boot;
+                link.address.clone_from(&info.address);
+                actions.push(ClientAction::Link { osd, boot: info.boot, address: info.address.clone() });
+                self.reach.doubt(osd, now + self.limits.answer_timeout + self.limits.greeting_grace);
+                self.wake_by(deadline);
+            }
+        }
+        false
+    }
+
+    /// A link is of no use any more; what was sent over it is sent again.
+    pub(super) fn close_link(&mut self, osd: OsdId, not_before: Tick) {
+        if let Some(link) = self.links.get_mut(&osd) {
+            link.state = LinkState::Closed { not_before };
+        }
+        self.unsend_where(|_, sent| sent.osd == osd);
+    }
+
+    fn back_off_link(&mut self, now: Tick, osd: OsdId) {
+        let limits = self.limits;
+        let link = self.links.entry(osd).or_default();
+        let pause = link.backoff.pause(limits.reconnect_min, limits.reconnect_max);
+        self.close_link(osd, now + pause);
+    }
+
+    pub(super) fn give_up_slow_links(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
+        let mut slow = Vec::new();
+        let mut next = None;
+        for (osd, link) in &self.links {
+            if let LinkState::Dialing { deadline } | LinkState::Greeting { deadline } = link.state {
+                if deadline <= now {
+                    slow.push(*osd);
+                } else {
+                    next = Some(next.map_or(deadline, |at: Tick| at.min(deadline)));
+                }
+            }
+        }
+        if let Some(at) = next {
+            self.wake_by(at);
+        }
+        for osd in slow {
+            self.back_off_link(now, osd);
+            self.want_view(now, actions);
+        }
+    }
+}
