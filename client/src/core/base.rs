@@ -13,7 +13,7 @@ use super::ClientAction;
 use super::data::{join_extents, zeroes};
 use super::hint::Hints;
 use super::layers::{below, in_no_layer, join_layers};
-use super::request::{Part, PartOutput, Wanted};
+use super::part::{Part, PartOutput, Wanted};
 use ashlar_types::control::BaseLayer;
 use ashlar_types::{BLOCK_BYTES, BlockError, BlockOp, BlockReply, CHUNK_BYTES, Extent, OpNumber};
 use ashlar_wire::IoKind;

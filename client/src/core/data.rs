@@ -2,7 +2,7 @@
 //! here copies a payload.
 
 use super::base::Stretch;
-use super::request::PartOutput;
+use super::part::PartOutput;
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, CHUNK_BYTES, Crc, Extent};
 use bytes::Bytes;
 use std::sync::LazyLock;

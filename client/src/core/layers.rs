@@ -5,7 +5,7 @@
 
 use super::base::Stretch;
 use super::data::{DamagedReply, range_of};
-use super::request::PartOutput;
+use super::part::PartOutput;
 use ashlar_types::view::place_chunk;
 use ashlar_types::{BLOCK_BYTES, ChunkIndex, LayerExtent, LayerId, LayerPlace};
 use ashlar_wire::LayerRun;

@@ -6,7 +6,7 @@
 //! Z3: whatever is in doubt is zeroed: where a question fails, and everywhere once the volume has migrated.
 
 use super::layers::{Placement, Unwritten};
-use super::request::{Part, PartOutput};
+use super::part::{Part, PartOutput};
 use ashlar_types::{BlockError, CHUNK_BYTES, ChunkIndex};
 use std::ops::Range;
 

@@ -4,7 +4,7 @@
 //! reads ask for: an OSD ends a connection for which it has too many answers, and would be asked for the same again.
 
 use super::ClientLimits;
-use super::request::Part;
+use super::part::Part;
 use ashlar_types::OpNumber;
 use std::collections::VecDeque;
 

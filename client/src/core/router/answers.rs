@@ -10,7 +10,7 @@ use crate::core::data::{
     DamagedReply, verified_difference, verified_extents, verified_extents_over, verified_read, verified_read_over,
 };
 use crate::core::layers::{open_layers, verified_layers};
-use crate::core::request::{Part, PartOutput, Wanted};
+use crate::core::part::{Part, PartOutput, Wanted};
 use ashlar_types::{BlockError, BlockRange, ChunkId, Epoch, OpNumber, OsdId, StackRevision, Tick};
 use ashlar_wire::{IoKind, IoReply, IoStatus, LayersReply};
 use bytes::Bytes;

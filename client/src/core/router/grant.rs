@@ -4,7 +4,7 @@
 use super::Router;
 use crate::core::ClientAction;
 use crate::core::link::LinkState;
-use crate::core::request::{Part, Wanted};
+use crate::core::part::{Part, Wanted};
 use ashlar_types::capability::Capability;
 use ashlar_types::control::BaseLayer;
 use ashlar_types::{LayerId, OpNumber, StackRevision, Tick};

@@ -7,7 +7,7 @@ use super::Router;
 use crate::core::ClientAction;
 use crate::core::lane::{Gate, LaneId};
 use crate::core::link::LinkState;
-use crate::core::request::{Part, Sent, Wanted};
+use crate::core::part::{Part, Sent, Wanted};
 use ashlar_types::view::place_chunk;
 use ashlar_types::{ChunkId, Crc, Duration, Epoch, OpId, OpNumber, OsdId, PgId, Tick};
 use ashlar_wire::{IoKind, IoRequest, LayersRequest, Message, OverRequest};

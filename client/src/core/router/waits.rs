@@ -2,7 +2,7 @@
 
 use super::Router;
 use crate::core::link::LinkState;
-use crate::core::request::Part;
+use crate::core::part::Part;
 use ashlar_types::{PgId, Wait};
 
 impl Router {
