@@ -1,0 +1,31 @@
+//! Refusals of the metadata service.
+
+use crate::records::Condition;
+use crate::{Epoch, PgId};
+use serde::{Deserialize, Serialize};
+
+/// Why the metadata service refused. The texts are for people and name what to do.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum ControlError {
+    #[error("{what} {name:?} does not exist")]
+    NotFound { what: String, name: String },
+    #[error("{what} {name:?} exists already")]
+    Exists { what: String, name: String },
+    #[error("{0}")]
+    Invalid(String),
+    #[error("volume {name:?} is attached to {holder}; detach it there, or take it over with `volume attach --force`")]
+    Attached { name: String, holder: String },
+    #[error("the volume is being taken over: waiting for {waiting_for}")]
+    Fencing { waiting_for: String },
+    #[error("{pg} is at {current}, not {request}")]
+    WrongEpoch { pg: PgId, request: Epoch, current: Epoch },
+    #[error("not the leader; ask {leader:?}")]
+    NotLeader { leader: Option<String> },
+    #[error("the request was not decided in time; it may still take effect")]
+    Undecided,
+    #[error("the metadata service has too many requests waiting; try again")]
+    Busy,
+    /// What a change of records was based on is not so: read again.
+    #[error("{0}")]
+    Conflict(Condition),
+}

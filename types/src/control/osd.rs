@@ -1,0 +1,64 @@
+//! What OSDs say to the metadata service: how they fare, and which changes of a PG they ask for.
+
+use crate::perf::PerfReport;
+use crate::{BootId, LayerId, OsdId, Revision};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OsdHeartbeat {
+    pub osd: OsdId,
+    pub boot: BootId,
+    /// Processes whose connections broke or who don't answer: starts detection, proves nothing.
+    pub suspects: Vec<(OsdId, BootId)>,
+    /// In a box, since it would make every request larger.
+    pub usage: Box<OsdUsage>,
+    /// Of the view that `usage` is by.
+    pub view: Revision,
+    /// Blocks of layers that have changed since they were last told to this leader; 0 of one that is gone. Seldom more often than each second.
+    pub layers: Vec<(LayerId, u64)>,
+    /// Histograms that have changed since they were last told to this leader. Seldom more often than each second; nothing of an idle OSD.
+    pub perf: PerfReport,
+}
+
+/// Bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OsdUsage {
+    pub total: u64,
+    pub used: u64,
+    /// Blocks found damaged and repaired since the process started.
+    pub repaired_blocks: u64,
+    /// Blocks found damaged that no copy could repair.
+    pub lost_blocks: u64,
+    /// What writes may take now.
+    pub free: u64,
+    /// What volumes that have their size reserved may still take. More than is free: the reservation isn't kept.
+    pub unfilled: u64,
+    /// Of what is used: superblocks and log,
+    pub fixed: u64,
+    /// index,
+    pub index: u64,
+    /// and data of layers. The rest is about to be free, or undecided.
+    pub data: u64,
+    /// Of what is free: what a wipe under way has not looked at yet.
+    pub wipe_left: u64,
+    /// Of what volumes that wipe as they free have given up: what is not wiped yet, about.
+    pub unwiped: u64,
+    /// Of the same: what was overwritten and could not be read back.
+    pub wipe_unverified: u64,
+    /// Of the erasure-coded PGs that this OSD leads: what was written and is not in stripes yet,
+    pub overlay: u64,
+    /// and how much that may be before writes wait.
+    pub overlay_max: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum PgChange {
+    /// Out of `in_sync` (R2: refused for the last one).
+    Remove(OsdId),
+    /// A caught-up joining member into `in_sync`.
+    Add(OsdId),
+    /// Same members, next epoch: the version numbers of a chunk are used up, or undecided writes must be settled.
+    NextEpoch,
+    /// The primary cannot go on (it is damaged); another in-sync member takes over, or it stays if it is the last.
+    Resign,
+}

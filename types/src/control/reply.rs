@@ -1,0 +1,76 @@
+//! What the metadata service answers to a request that it has not refused.
+
+use super::{
+    AttachGrant, AttachmentInfo, BinInfo, MdsNode, ServiceStatus, SnapshotGroupInfo, SnapshotInfo, SpaceReport,
+    VolumeInfo,
+};
+use crate::audit::AuditPage;
+use crate::capability::KeyRing;
+use crate::daemon::{GatewayInfo, LevelReport};
+use crate::job::{JobInfo, JobWork};
+use crate::layout::MovePlan;
+use crate::perf::OsdPerf;
+use crate::records::RecordsDelta;
+use crate::recovery::RecoveryStatus;
+use crate::view::{ClusterView, PoolInfo};
+use crate::wipe::WipeInfo;
+use crate::{ClusterId, JobId, LayerId, OsdId, PgId, Revision, SessionId, VolumeId};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ControlReply {
+    Done {
+        revision: Revision,
+    },
+    Pool(PoolInfo),
+    Pools(Vec<PoolInfo>),
+    Volume(VolumeInfo),
+    Volumes(Vec<VolumeInfo>),
+    Snapshot(SnapshotInfo),
+    Snapshots(Vec<SnapshotInfo>),
+    SnapshotGroup(SnapshotGroupInfo),
+    SnapshotGroups(Vec<SnapshotGroupInfo>),
+    Bin(Vec<BinInfo>),
+    Wipes(Vec<WipeInfo>),
+    Attachment(AttachmentInfo),
+    Attachments(Vec<AttachmentInfo>),
+    Opened(AttachGrant),
+    CapabilityKeys(KeyRing),
+    OsdCreated {
+        osd: OsdId,
+        cluster: ClusterId,
+    },
+    View(Box<ClusterView>),
+    Status(ServiceStatus),
+    /// The number of the last wish, and the PGs that the request was for.
+    Scrub {
+        number: u64,
+        pgs: Vec<PgId>,
+    },
+    /// Of the OSDs that the leader has heard, each with what it has told.
+    Perf(Vec<OsdPerf>),
+    Space(SpaceReport),
+    Job(Box<JobInfo>),
+    Jobs(Vec<JobInfo>),
+    /// `None`: there is none to be had.
+    JobTaken(Option<(JobId, SessionId)>),
+    JobWork(Box<JobWork>),
+    RecordsChanged {
+        /// That the records have which were put.
+        revision: Revision,
+        /// What the command was answered.
+        reply: Option<Box<ControlReply>>,
+    },
+    Records(RecordsDelta),
+    MovePlan(Box<MovePlan>),
+    MdsNodes(Vec<MdsNode>),
+    Levels(LevelReport),
+    Audit(AuditPage),
+    MdsBackup(Vec<u8>),
+    Gateways(Vec<GatewayInfo>),
+    Recovery(RecoveryStatus),
+    /// `None`: the layer is retired.
+    LayerVolumes(Vec<(LayerId, Option<VolumeId>)>),
+    /// The gateway's last report; empty if it has made none lately.
+    Clients(Vec<u8>),
+}
