@@ -1,4 +1,4 @@
-//! The body of each kind of message: which fields, in which order. The order here is the format; the order in message.rs means nothing.
+//! The body of each kind of message: which fields, in which order. The order here is the format; the order in message/ means nothing.
 //! Tags of choices are numbered by hand and never used twice (W3). Payloads are not part of a body; what a body says about its
 //! payload is checked here, except for a client's request: the core answers that with `Invalid`.
 

@@ -1,0 +1,75 @@
+//! Before a primary serves an epoch: the members promise it and report, and what was undecided is decided (R3, R4).
+
+use super::Outcome;
+use ashlar_types::view::{Fences, PgConfig};
+use ashlar_types::{ChunkId, Epoch, PgId, Version};
+
+/// R3, R4: a new primary, or the same one in a new epoch, asks every in-sync member to promise its epoch and to report.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Promise {
+    pub config: PgConfig,
+    /// Chunks of which the primary has undecided writes: the member reports these too.
+    pub undecided: Vec<ChunkId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PromiseReply {
+    pub pg: PgId,
+    pub epoch: Epoch,
+    pub outcome: Outcome,
+    /// With `Outcome::Ok`.
+    pub report: Option<Report>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct Report {
+    /// Its log was damaged: it cannot tell what it had beyond (R4).
+    pub damaged: bool,
+    /// Every chunk with undecided writes, and those that the primary named.
+    pub chunks: Vec<ReportedChunk>,
+    /// What it refuses; the primary takes the highest of all.
+    pub fences: Fences,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReportedChunk {
+    pub chunk: ChunkId,
+    pub committed: Version,
+    /// In the order of their chain.
+    pub undecided: Vec<ReportedWrite>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReportedWrite {
+    pub version: Version,
+    pub prev: Version,
+    /// Whether its data is known to be good. After a crash, data beyond the last known flush may fail its CRC (*suspect*).
+    pub data_good: bool,
+}
+
+/// R4: what becomes of the undecided writes. Durable at every in-sync member before the primary is active.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decide {
+    pub pg: PgId,
+    pub epoch: Epoch,
+    pub decisions: Vec<Decision>,
+    pub fences: Fences,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decision {
+    pub chunk: ChunkId,
+    /// The chunk's newest version from now on; what lies beyond is rolled back.
+    pub keep: Version,
+    /// What is prepared up to here is committed; less than `keep` while fewer than `min_size` members are in sync (R12).
+    pub commit: Version,
+    /// Versions that are rolled back at any member.
+    pub rolled_back: Vec<Version>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decided {
+    pub pg: PgId,
+    pub epoch: Epoch,
+    pub outcome: Outcome,
+}

@@ -1,0 +1,122 @@
+//! A replicated write, from the primary to the members: prepared at each, and then committed (R1, R9).
+
+use super::Outcome;
+use crate::coded::Coded;
+use ashlar_types::{
+    AttachmentId, BlockRange, ChunkId, Crc, Epoch, Generation, LayerId, OpId, OpNumber, PgId, Version, VolumeId,
+};
+use bytes::Bytes;
+
+/// What a replicated write does to its chunk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Whole blocks; the payload has `range.bytes()` bytes.
+    Write {
+        range: BlockRange,
+        crcs: Vec<Crc>,
+    },
+    Zero {
+        range: BlockRange,
+    },
+    /// Takes over what the chunk of a frozen layer below has of the blocks that this one never had written, and drops that chunk. No byte
+    /// that a client reads changes, and none is copied.
+    Merge {
+        from: LayerId,
+        /// The version of the chunk below, of which nothing is undecided: who has another is not in the same history (R9).
+        at: Version,
+    },
+    /// In an erasure-coded PG, whatever isn't one of the others at this member.
+    Coded(Box<Coded>),
+}
+
+impl Change {
+    pub fn range(&self) -> BlockRange {
+        match self {
+            Change::Write { range, .. } | Change::Zero { range } => *range,
+            Change::Merge { .. } => BlockRange::WHOLE,
+            Change::Coded(coded) => coded.range,
+        }
+    }
+
+    /// The checksums of the blocks of its payload.
+    pub fn local_crcs(&self) -> impl Iterator<Item = Crc> {
+        let (plain, coded) = match self {
+            Change::Write { crcs, .. } => (&crcs[..], None),
+            Change::Coded(coded) => (&[][..], Some(coded)),
+            Change::Zero { .. } | Change::Merge { .. } => (&[][..], None),
+        };
+        plain.iter().copied().chain(coded.into_iter().flat_map(|coded| coded.local_crcs()))
+    }
+
+    /// How many blocks its payload has.
+    pub fn local_blocks(&self) -> usize {
+        match self {
+            Change::Write { range, .. } => range.count().into(),
+            Change::Coded(coded) => coded.local_crcs().count(),
+            Change::Zero { .. } | Change::Merge { .. } => 0,
+        }
+    }
+
+    pub fn is_destage(&self) -> bool {
+        matches!(self, Change::Coded(coded) if coded.is_destage)
+    }
+
+    /// Whether it only moves data: no client asked for it, and none reads anything else afterwards.
+    pub fn is_transparent(&self) -> bool {
+        self.is_merge() || self.is_destage()
+    }
+
+    pub fn is_merge(&self) -> bool {
+        matches!(self, Change::Merge { .. })
+    }
+}
+
+/// Everything about a replicated write but its data. It is what a member logs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WriteMeta {
+    pub chunk: ChunkId,
+    pub version: Version,
+    /// The version before it of this chunk (R9).
+    pub prev: Version,
+    pub op: OpId,
+    pub lowest_unanswered: OpNumber,
+    pub volume: VolumeId,
+    pub attachment: AttachmentId,
+    pub generation: Generation,
+    pub change: Change,
+}
+
+impl WriteMeta {
+    /// The chunk that a merge takes over.
+    pub fn merged_chunk(&self) -> Option<ChunkId> {
+        match &self.change {
+            Change::Merge { from, .. } => Some(ChunkId { layer: *from, ..self.chunk }),
+            Change::Write { .. } | Change::Zero { .. } | Change::Coded(_) => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Prepare {
+    pub pg: PgId,
+    pub epoch: Epoch,
+    pub write: WriteMeta,
+    pub payload: Bytes,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Prepared {
+    pub pg: PgId,
+    pub epoch: Epoch,
+    pub chunk: ChunkId,
+    pub version: Version,
+    pub outcome: Outcome,
+}
+
+/// These versions, and all before them of their chunks, are committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Commit {
+    pub pg: PgId,
+    pub epoch: Epoch,
+    pub committed: Vec<(ChunkId, Version)>,
+}
