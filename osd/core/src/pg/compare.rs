@@ -1,5 +1,5 @@
 //! Compare-and-write: a write within one block that is done if the block holds there what the client expects.
-//! Q1: the block is read and compared when the write's turn has come and its blocks are taken (W2 in primary.rs), so nothing comes between the two.
+//! Q1: the block is read and compared when the write's turn has come and its blocks are taken (W2 in primary/order.rs), so nothing comes between the two.
 //! Q2: who is told of a difference has read. That takes leases, as with any read (R5), and a request that is still served.
 //! Q3: a client that heard of a difference must not find its write done later. It may have sent a second copy of the request over the same
 //! connection, or a third; those are answered as the first one was. Copies of other epochs and on older connections count for nothing (R3, R10), and the client

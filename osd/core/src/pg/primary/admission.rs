@@ -1,0 +1,213 @@
+//! Which requests a primary takes: capability, epoch, floor, retry id and checksums are judged before anything is queued.
+//!
+//! W3: at most one entry of `ops` for a retry id, from admission to the answer; a repeated request only moves the answer (R10).
+
+use super::{AnswerTo, Primary, Queued, refusal};
+use crate::ConnId;
+use crate::env::Env;
+use crate::net::{Below, Peer};
+use crate::perf::Stopwatch;
+use crate::pg::floor::FloorOp;
+use crate::pg::layers::Form;
+use crate::pg::over::{self, SentBase};
+use crate::pg::{Pg, Role, compare};
+use crate::policy::{Bug, Policy};
+use ashlar_types::{AttachmentId, BLOCK_BYTES, BlockRange, CHUNK_BYTES, StackRevision};
+use ashlar_wire::{IoKind, IoRequest, IoStatus};
+
+/// Requests that one PG holds at a time; more are answered `Retry`.
+pub(super) const OPS_MAX: usize = 8192;
+
+impl Pg {
+    /// The entrance for clients: checks what can be checked at once, then queues or starts.
+    pub(crate) fn on_request<P: Policy>(&mut self, conn: ConnId, mut request: IoRequest, form: Form, env: &mut Env<P>) {
+        let epoch = self.config.epoch;
+        let is_layers = matches!(form, Form::Layers);
+        let base = if let Form::Over(base) = form { Some(base) } else { None };
+        let is_over = base.is_some();
+        let base = over::split(&mut request, base.unwrap_or_default());
+        let is_right = !is_layers || request.kind == IoKind::Extents;
+        let judged = if is_right {
+            self.judge_request(conn, &request, is_layers, base.as_ref(), env)
+        } else {
+            Err(IoStatus::Invalid)
+        };
+        let below = match judged {
+            Ok(below) => below,
+            Err(status) => {
+                // A write that came into the layer before it was frozen is there: written again into the next one, it would be there twice.
+                let is_stale_write = status == IoStatus::StaleStack && request.kind.is_write();
+                if is_stale_write && self.is_repeated(conn, &request, env) {
+                    return;
+                }
+                // `StaleStack` promises that it was not done, and retry ids are dropped with their layer.
+                let is_retired =
+                    || env.store.pg(self.id).is_some_and(|s| s.fences.retired.contains(request.chunk.layer));
+                let status = if is_stale_write && is_retired() { IoStatus::LayerGone } else { status };
+                env.reply(conn, refusal(request.op, status, epoch));
+                return;
+            }
+        };
+        let Some(range) = BlockRange::covering(request.offset, request.len) else { return };
+        let over = is_over.then(|| base.unwrap_or_default().into_blocks());
+        let queued = Queued { conn, request, range, below, over, is_layers, watch: Stopwatch::start(env.now) };
+        if queued.is_write() && self.is_repeated(conn, &queued.request, env) {
+            return;
+        }
+        if queued.request.kind == IoKind::CompareAndWrite && compare::is_told_again(conn, &queued.request, env) {
+            return;
+        }
+        let Some(primary) = self.primary() else { return };
+        if primary.moves_answer(&queued) {
+            return;
+        }
+        let waiting = primary.chunks.get(&queued.request.chunk).map_or(0, |c| c.queue.len());
+        if primary.ops.len() >= OPS_MAX || primary.reads.len() + primary.unleased.len() + waiting >= OPS_MAX {
+            env.reply(conn, refusal(queued.request.op, IoStatus::Retry, epoch));
+            return;
+        }
+        if queued.is_write() {
+            primary.ops.insert(queued.request.op, AnswerTo::new(conn, &queued.request));
+        }
+        let chunk = queued.request.chunk;
+        primary.chunks.entry(chunk).or_default().queue.push_back(queued);
+        self.start_queued(chunk, env);
+    }
+
+    /// Fencing comes first (design.md §7), then epochs, then the request itself. Gives the layers below the one it names.
+    fn judge_request<P: Policy>(
+        &self,
+        conn: ConnId,
+        request: &IoRequest,
+        is_layers: bool,
+        base: Option<&SentBase>,
+        env: &Env<P>,
+    ) -> Result<Below, IoStatus> {
+        let Some(Peer::Client(client)) = env.net.peer(conn) else { return Err(IoStatus::Invalid) };
+        let hello = &client.hello;
+        let is_capable = hello.session == request.op.session
+            && hello.volume == request.volume
+            && client.is_in_scope(self.id.pool, is_layers)
+            && hello.attachment == request.attachment
+            && hello.generation == request.generation
+            && (hello.read_only || hello.attachment != AttachmentId::FROZEN)
+            && !(hello.read_only && request.kind.is_write());
+        let is_aligned = request.offset.is_multiple_of(BLOCK_BYTES) && request.len.is_multiple_of(BLOCK_BYTES);
+        let is_whole = request.offset.checked_add(request.len).is_some_and(|end| end <= CHUNK_BYTES)
+            && request.len > 0
+            && (request.kind != IoKind::Fill || is_aligned)
+            && (request.kind != IoKind::CompareAndWrite || compare::is_in_one_block(request));
+        let carries = request.kind.payload_bytes(request.len);
+        let base = base.filter(|base| base.fits()).ok_or(IoStatus::Invalid)?;
+        if !is_capable || !is_whole || request.chunk.is_shards() || request.payload.len() != carries {
+            return Err(IoStatus::Invalid);
+        }
+        // Without the layers below it a block would read as zeroes.
+        let stack = client.stack(request.stack_revision).filter(|stack| stack.top == request.chunk.layer);
+        let Some(stack) = stack else { return Err(IoStatus::Invalid) };
+        if request.epoch != self.config.epoch || !self.is_active() {
+            return Err(IoStatus::WrongEpoch);
+        }
+        if crate::splitting::is_misplaced(env, request) {
+            return Err(IoStatus::Invalid);
+        }
+        self.judge_standing(request, env)?;
+        if self.is_stranded() {
+            // What can't be decoded now may be when another member has joined.
+            return Err(IoStatus::Retry);
+        }
+        if !stack.is_proven {
+            // N5 in net/signed.rs: an honest client has a newer stack, whose barrier is on its way here.
+            return Err(IoStatus::Retry);
+        }
+        if let Some(state) = env.store.pg(self.id) {
+            let lowest = state.sessions.get(&request.op.session).map(|s| s.lowest_unanswered);
+            if lowest.is_some_and(|lowest| request.op.number < lowest) {
+                return Err(IoStatus::StaleOp);
+            }
+        }
+        if (request.kind.carries_data() && !crate::pg::write::fragments_match(request)) || !base.is_undamaged() {
+            return Err(IoStatus::BadChecksum);
+        }
+        Ok(stack.below.clone())
+    }
+
+    /// Design.md §7: by what is durable, and by what is about to be.
+    pub(in crate::pg) fn judge_floors<P: Policy>(&self, request: &IoRequest, env: &Env<P>) -> Result<(), IoStatus> {
+        let Role::Active(primary) = &self.role else { return Err(IoStatus::WrongEpoch) };
+        let fences = env.store.pg(self.id).map(|s| &s.fences);
+        if fences.is_some_and(|f| f.gone.contains(request.volume)) {
+            // An attachment may go on in another pool: the metadata service knows.
+            return Err(if request.attachment == AttachmentId::FROZEN {
+                IoStatus::Fenced
+            } else {
+                IoStatus::LayerGone
+            });
+        }
+        let durable = fences.and_then(|f| f.floors.get(&request.volume));
+        let coming = primary.floors.values().filter(|f| f.volume() == request.volume);
+        durable
+            .into_iter()
+            .chain(coming.clone().map(FloorOp::floor))
+            .try_for_each(|floor| judge_floor::<P>(floor, request))?;
+        // L2: a new stack is served when nobody can write or read by the old one any more.
+        let passed = durable.map_or(StackRevision::FIRST, |f| f.stack_revision.max(StackRevision::FIRST));
+        let is_coming = coming.into_iter().any(|f| f.is_raising(request.stack_revision));
+        if request.stack_revision > passed || is_coming { Err(IoStatus::Retry) } else { Ok(()) }
+    }
+
+    /// R10: a request that was done is answered again; one that is under way is answered on the newer connection.
+    fn is_repeated<P: Policy>(&mut self, conn: ConnId, request: &IoRequest, env: &mut Env<P>) -> bool {
+        let (pg, op) = (self.id, request.op);
+        let done = env.store.pg(pg).and_then(|s| s.sessions.get(&op.session)).and_then(|s| {
+            let (chunk, version) = s.writes.get(&op.number)?;
+            if P::has(Bug::ForgottenRetryId) && s.writes.keys().rev().take(2).all(|n| *n != op.number) {
+                return None;
+            }
+            Some(*version <= env.store.versions(pg, *chunk).committed)
+        });
+        let epoch = self.config.epoch;
+        let Some(primary) = self.primary() else { return true };
+        match done {
+            Some(true) => {
+                primary.ops.remove(&op);
+                env.reply(conn, refusal(op, IoStatus::Ok, epoch));
+                true
+            }
+            Some(false) => {
+                primary.ops.insert(op, AnswerTo::new(conn, request));
+                true
+            }
+            None => match primary.ops.get_mut(&op) {
+                Some(to) => {
+                    to.conn = conn;
+                    true
+                }
+                None => false,
+            },
+        }
+    }
+}
+
+impl Primary {
+    /// A read that is repeated while it waits is answered once, on the newer connection.
+    fn moves_answer(&mut self, repeated: &Queued) -> bool {
+        let in_chunk = self.chunks.get_mut(&repeated.request.chunk).into_iter().flat_map(|c| &mut c.queue);
+        let waiting = in_chunk.chain(&mut self.unleased).find(|q| q.request.op == repeated.request.op);
+        waiting.map(|q| q.conn = repeated.conn).is_some()
+    }
+}
+
+pub(in crate::pg) fn judge_floor<P: Policy>(
+    floor: &ashlar_types::view::Floor,
+    request: &IoRequest,
+) -> Result<(), IoStatus> {
+    if floor.fences(request.attachment, request.generation) {
+        return Err(IoStatus::Fenced);
+    }
+    let is_let_pass = P::has(Bug::StaleStackRead) && request.kind == IoKind::Read;
+    if request.stack_revision < floor.stack_revision && !is_let_pass {
+        return Err(IoStatus::StaleStack);
+    }
+    Ok(())
+}

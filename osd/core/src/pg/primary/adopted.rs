@@ -1,0 +1,63 @@
+//! Writes that activation has kept and could not commit (A3 in activation.rs, R12). They are the front of their chunks' chains in the new
+//! epoch, and their data is read from the disk for the members that join.
+
+use super::InFlight;
+use crate::env::Env;
+use crate::pg::{Pending, Pg};
+use crate::policy::Policy;
+use crate::store::api::ReadKind;
+use ashlar_types::Tick;
+use ashlar_wire::{Change, WriteMeta};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+
+impl Pg {
+    /// A3, R12: what was kept but not committed waits for more members; whoever has it already is not awaited again.
+    pub(super) fn adopt_undecided<P: Policy>(&mut self, env: &mut Env<P>) {
+        let now = env.now;
+        let undecided: Vec<WriteMeta> = env.store.prepared(self.id).map(|p| p.write.clone()).collect();
+        assert!(undecided.is_empty() || self.scheme.is_none(), "EC1: min_size is k, so {} has decided all", self.id);
+        let Some(primary) = self.primary() else { return };
+        let epoch = primary.epoch;
+        for write in &undecided {
+            let in_flight = InFlight {
+                write: write.clone(),
+                payload: Bytes::new(),
+                is_loaded: !matches!(write.change, Change::Write { .. }),
+                waiting: BTreeSet::new(),
+                since: now,
+                answered: now,
+                unread: None,
+                telling: 0,
+                watch: None,
+                sent: env.perf.when_sent(now),
+                spread: None,
+            };
+            primary.chunks.entry(write.chunk).or_default().chain.push_back(in_flight);
+        }
+        for WriteMeta { chunk, version, change, .. } in undecided {
+            if matches!(change, Change::Write { .. }) {
+                let pending = Pending::AdoptedData { epoch, chunk, version };
+                env.read(self.id, chunk, change.range(), ReadKind::Prepared(version), pending);
+            }
+        }
+    }
+
+    /// Nobody can be brought back without the data of such a write, so it is read until the disk gives it.
+    pub(super) fn reread_adopted<P: Policy>(&mut self, env: &mut Env<P>) {
+        let now = env.now;
+        let Some(primary) = self.primary() else { return };
+        let epoch = primary.epoch;
+        let mut due = Vec::new();
+        for in_flight in primary.chunks.values_mut().flat_map(|c| &mut c.chain) {
+            if let Some((tries, _)) = in_flight.unread.filter(|(_, at)| *at <= now) {
+                in_flight.unread = Some((tries, Tick(u64::MAX)));
+                due.push((in_flight.write.chunk, in_flight.write.version, in_flight.write.change.range()));
+            }
+        }
+        for (chunk, version, range) in due {
+            let pending = Pending::AdoptedData { epoch, chunk, version };
+            env.read(self.id, chunk, range, ReadKind::Prepared(version), pending);
+        }
+    }
+}

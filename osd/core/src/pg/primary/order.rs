@@ -1,0 +1,71 @@
+//! When an admitted request begins: it waits in the queue of its chunk while something overlaps it, or the chunk holds writes back.
+//!
+//! W2: requests to one chunk whose blocks overlap take effect in the order in which they were admitted.
+
+use super::{ChunkOps, Queued};
+use crate::env::Env;
+use crate::pg::Pg;
+use crate::policy::Policy;
+use ashlar_types::ChunkId;
+use std::collections::VecDeque;
+
+impl Pg {
+    /// W2: starts every queued request of a chunk that nothing before it stands in the way of.
+    pub(in crate::pg) fn start_queued<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
+        let Some(primary) = self.primary() else { return };
+        primary.to_start.push(chunk);
+        if std::mem::replace(&mut primary.is_starting, true) {
+            return;
+        }
+        while let Some(chunk) = self.primary().and_then(|p| p.to_start.pop()) {
+            self.start_chunk(chunk, env);
+        }
+        if let Some(primary) = self.primary() {
+            primary.is_starting = false;
+        }
+    }
+
+    fn start_chunk<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
+        let code = self.scheme.as_ref().map(|scheme| scheme.code());
+        let Some(primary) = self.primary() else { return };
+        let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
+        let mut kept: VecDeque<Queued> = VecDeque::new();
+        let mut ready = Vec::new();
+        for queued in std::mem::take(&mut ops.queue) {
+            let is_behind = kept.iter().any(|k| k.range.overlaps(queued.range) && (k.is_write() || queued.is_write()));
+            let mut is_throttled = |code| primary.destage.throttles(&queued, code, env.overlay_blocks_max);
+            let is_held = queued.is_write() && (ops.holds_writes() || code.is_some_and(&mut is_throttled));
+            if is_behind || is_held || ops.is_busy(queued.range, queued.is_write()) {
+                kept.push_back(queued);
+                continue;
+            }
+            if queued.is_write() {
+                ops.begun.push((queued.request.op, queued.range));
+            }
+            ready.push(queued);
+        }
+        ops.queue = kept;
+        for queued in ready {
+            if queued.is_write() {
+                self.begin_write(queued, env);
+            } else {
+                self.begin_read(queued, env);
+            }
+        }
+        if self.primary().and_then(|p| p.chunks.get(&chunk)).is_some_and(|ops| ops.is_held_for_merge) {
+            self.begin_held_merge(env);
+        }
+        if self.primary().and_then(|p| p.chunks.get(&chunk)).is_some_and(|ops| ops.is_held_for_destage) {
+            self.go_on_destaging(env);
+        }
+        self.forget_idle_chunk(chunk);
+    }
+
+    pub(in crate::pg) fn forget_idle_chunk(&mut self, chunk: ChunkId) {
+        if let Some(primary) = self.primary()
+            && primary.chunks.get(&chunk).is_some_and(ChunkOps::is_idle)
+        {
+            primary.chunks.remove(&chunk);
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Members that keep a primary waiting: for a write, a lease, credit or a floor. The primary never goes on without one that is in sync by
+//! itself; it asks the metadata service for a new configuration (R2).
+
+use super::InFlight;
+use crate::env::Env;
+use crate::pg::Pg;
+use crate::pg::merge::MERGE_PATIENCE;
+use crate::policy::Policy;
+use ashlar_types::control::PgChange;
+use ashlar_types::{Duration, OsdId};
+use std::collections::BTreeSet;
+
+/// How long a write may wait for a member before the member's removal is asked for.
+pub(in crate::pg) const MEMBER_PATIENCE: Duration = Duration::from_millis(1500);
+
+impl Pg {
+    /// R2: a member that leaves writes unanswered is taken out by the metadata service, and awaited until then.
+    pub(super) fn lose_patience_with_members<P: Policy>(&mut self, env: &mut Env<P>) {
+        let (now, me) = (env.now, env.me());
+        let in_sync = self.config.in_sync.clone();
+        let first = self.primary().and_then(|p| p.uncredited.front()).map(|p| (p.request.chunk, p.change.clone()));
+        let first_cost = first.map_or(0, |(chunk, change)| self.cost_of(chunk, &change, env));
+        let Some(primary) = self.primary() else { return };
+        let mut late: BTreeSet<OsdId> = BTreeSet::new();
+        for ops in primary.chunks.values() {
+            let patience = |w: &InFlight| if w.write.change.is_merge() { MERGE_PATIENCE } else { MEMBER_PATIENCE };
+            for in_flight in ops.chain.iter().filter(|w| w.since + patience(w) <= now) {
+                late.extend(in_flight.waiting.iter().copied().filter(|m| *m != me));
+            }
+        }
+        if primary.awaits_leases() && primary.unleased_since + MEMBER_PATIENCE <= now {
+            let awaited = in_sync.iter().chain(&primary.pending_add);
+            late.extend(
+                awaited.copied().filter(|m| *m != me && primary.leases.get(m).is_none_or(|until| *until <= now)),
+            );
+        }
+        if primary.uncredited_since + MEMBER_PATIENCE <= now
+            && let Some(first) = primary.uncredited.front()
+        {
+            let blocks = first_cost;
+            let joining = primary.joins.iter().filter(|(_, j)| j.covers(first.request.chunk)).map(|(m, _)| m);
+            let is_short = |m: &OsdId| primary.credit.get(m).is_none_or(|l| l.granted - l.used < blocks);
+            late.extend(in_sync.iter().chain(joining).copied().filter(|m| *m != me && is_short(m)));
+        }
+        let late_floor = primary.floors.values().flat_map(|f| f.late(now)).filter(|m| *m != me);
+        late.extend(late_floor);
+        if !late.is_empty() {
+            self.give_up_on(late, env);
+        }
+    }
+
+    fn give_up_on<P: Policy>(&mut self, late: BTreeSet<OsdId>, env: &mut Env<P>) {
+        let (pg, epoch) = (self.id, self.config.epoch);
+        for member in &late {
+            env.want_link(pg, *member);
+        }
+        let lost: Vec<OsdId> = self.config.in_sync.iter().copied().filter(|m| late.contains(m)).collect();
+        if let Some(change) = self.without(&lost, env) {
+            env.ask(pg, epoch, change);
+            return;
+        }
+        for member in late {
+            if self.primary().is_some_and(|p| p.pending_add.contains(&member)) {
+                // J3
+                env.ask(pg, epoch, PgChange::NextEpoch);
+                return;
+            }
+            self.lose_joiner(member, env);
+        }
+    }
+
+    /// What to ask for when these in-sync members do not answer: to go on without the first of them; or, where too few would be left and
+    /// the metadata service takes the others for up, that one of them leads, for the trouble may be on this side.
+    pub(in crate::pg) fn without<P: Policy>(&self, lost: &[OsdId], env: &Env<P>) -> Option<PgChange> {
+        let first = lost.first()?;
+        let left = self.config.in_sync.len() - lost.len();
+        let are_up = lost.iter().all(|m| env.view.osds.get(m).is_some_and(|o| o.up));
+        if left < usize::from(self.config.min_size) && lost.len() > 1 && are_up {
+            return Some(PgChange::Resign);
+        }
+        Some(PgChange::Remove(*first))
+    }
+}
