@@ -1,6 +1,9 @@
 //! Moments for people.
 
-/// Like 2026-11-27 08:30:00 UTC. By the proleptic Gregorian calendar, for any number.
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+
+/// Like 2026-11-27 08:30:00 UTC. By the proleptic Gregorian calendar, for any number: jiff ends with the year 9999.
 pub fn utc(unix: u64) -> String {
     let (days, second) = (unix / 86_400, unix % 86_400);
     let (year, month, day) = date(days);
@@ -9,13 +12,8 @@ pub fn utc(unix: u64) -> String {
 
 /// Seconds since 1970 of a moment as OpenStack writes it: 2026-11-27T08:30:00.000000.
 pub fn parse_utc(text: &str) -> Option<u64> {
-    let parts = text.get(..19)?.split(['-', 'T', ':']);
-    let numbers: Vec<u64> = parts.map(|part| part.parse().ok()).collect::<Option<_>>()?;
-    let [year @ 1970..=9999, month @ 1..=12, day @ 1..=31, hour, minute, second] = numbers[..] else { return None };
-    // From March on, as in `date`.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1 - 719_468;
-    Some(days * 86_400 + hour * 3600 + minute * 60 + second)
+    let moment: DateTime = text.get(..19)?.parse().ok()?;
+    u64::try_from(Offset::UTC.to_timestamp(moment).ok()?.as_second()).ok()
 }
 
 /// Of days since 1970-01-01. Years begin in March here, so that the day that leap years add is their last; 400 of them have 146,097 days.
