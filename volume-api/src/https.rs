@@ -1,4 +1,4 @@
-//! How requests to other services of a cloud are carried, over http or https.
+//! How requests to other services of a cloud are carried, over http or https; and those of the command line to this one.
 
 use hyper::body::Body;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
@@ -13,7 +13,8 @@ use std::time::Duration;
 
 const IDLE_MAX: Duration = Duration::from_secs(4);
 
-pub(crate) type Http<B> = Client<HttpsConnector<HttpConnector>, B>;
+pub type Connector = HttpsConnector<HttpConnector>;
+pub(crate) type Http<B> = Client<Connector, B>;
 
 /// For requests to `url`. Trusts whom the machine trusts.
 pub(crate) fn client<B>(url: &str) -> io::Result<Http<B>>
@@ -27,24 +28,25 @@ where
         .build(connector(url)?))
 }
 
-pub(crate) fn connector(url: &str) -> io::Result<HttpsConnector<HttpConnector>> {
-    let tls = HttpsConnectorBuilder::new();
-    let tls = match url.starts_with("https:") {
-        true => tls.with_provider_and_native_roots(provider())?,
+/// For requests to `url`. Trusts whom the machine trusts.
+pub fn connector(url: &str) -> io::Result<Connector> {
+    if !url.starts_with("https:") {
         // A machine without certificates of authorities can still ask by http.
-        false => tls.with_tls_config(trusts_nobody()?),
-    };
+        return connector_trusting(RootCertStore::empty());
+    }
+    let tls = HttpsConnectorBuilder::new().with_provider_and_native_roots(provider())?;
     Ok(tls.https_or_http().enable_http1().build())
+}
+
+/// Trusts these authorities and no others.
+pub fn connector_trusting(roots: RootCertStore) -> io::Result<Connector> {
+    let config = ClientConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions();
+    let config = config.map_err(io::Error::other)?.with_root_certificates(roots).with_no_client_auth();
+    Ok(HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1().build())
 }
 
 // It has no post-quantum key exchange. The one that does is a C library that takes minutes to compile.
 #[expect(deprecated)]
-fn provider() -> CryptoProvider {
+pub fn provider() -> CryptoProvider {
     ring::default_provider()
-}
-
-fn trusts_nobody() -> io::Result<ClientConfig> {
-    let config = ClientConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions();
-    let config = config.map_err(io::Error::other)?;
-    Ok(config.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
 }

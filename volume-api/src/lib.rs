@@ -7,7 +7,7 @@
 pub mod core;
 pub mod glance;
 pub mod http;
-mod https;
+pub mod https;
 pub mod keystone;
 pub mod nova;
 pub mod service;

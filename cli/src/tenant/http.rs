@@ -1,20 +1,17 @@
 //! JSON to and from one service, over http or https. Redirections are not followed: they would carry secrets elsewhere.
 
 use super::TenantError;
+use ashlar_volume_api::https::{self, Connector};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Method, Request, StatusCode, Uri};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use rustls::crypto::CryptoProvider;
+use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use std::error::Error;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Longer than the API waits for the metadata service, so that its own explanation arrives.
@@ -25,7 +22,7 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 pub struct Http {
     pub url: String,
-    client: Client<HttpsConnector<HttpConnector>, String>,
+    client: Client<Connector, String>,
 }
 
 pub struct Answer {
@@ -91,15 +88,12 @@ impl Http {
     }
 }
 
-fn connector(scheme: &str, authorities: Option<&str>) -> io::Result<HttpsConnector<HttpConnector>> {
-    let tls = HttpsConnectorBuilder::new();
-    let tls = match (scheme, authorities) {
-        // A machine without certificates of authorities can still ask by http.
-        ("http", _) => tls.with_tls_config(trusting(RootCertStore::empty())?),
-        (_, Some(path)) => tls.with_tls_config(trusting(read_roots(path)?)?),
-        (_, None) => tls.with_provider_and_native_roots(provider())?,
-    };
-    Ok(tls.https_or_http().enable_http1().build())
+fn connector(scheme: &str, authorities: Option<&str>) -> io::Result<Connector> {
+    match (scheme, authorities) {
+        ("http", _) => https::connector("http:"),
+        (_, Some(path)) => https::connector_trusting(read_roots(path)?),
+        (_, None) => https::connector("https:"),
+    }
 }
 
 fn read_roots(path: &str) -> io::Result<RootCertStore> {
@@ -108,15 +102,4 @@ fn read_roots(path: &str) -> io::Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     let (added, _) = roots.add_parsable_certificates(certificates.map_err(io::Error::other)?);
     if added == 0 { Err(io::Error::other("it holds none")) } else { Ok(roots) }
-}
-
-fn trusting(roots: RootCertStore) -> io::Result<ClientConfig> {
-    let config = ClientConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions();
-    Ok(config.map_err(io::Error::other)?.with_root_certificates(roots).with_no_client_auth())
-}
-
-// It has no post-quantum key exchange. The one that does is a C library that takes minutes to compile.
-#[expect(deprecated)]
-pub fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
 }

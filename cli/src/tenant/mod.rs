@@ -11,8 +11,8 @@ mod snapshot;
 mod volume;
 mod way;
 
+pub use ashlar_volume_api::https::provider as tls_provider;
 pub use error::TenantError;
-pub use http::provider as tls_provider;
 pub use way::is_chosen;
 
 use crate::args::Command;
