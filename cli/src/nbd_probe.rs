@@ -79,6 +79,20 @@ pub async fn requires_tls(address: &str, patience: Duration) -> bool {
     ask_within(address, "", patience).await.is_err_and(|error| error.is_tls_required())
 }
 
+/// The same of a server that may be restarting: it is asked until it answers.
+pub async fn wait_whether_tls(address: &str, patience: Duration) -> Result<bool, ProbeError> {
+    let begin = Instant::now();
+    loop {
+        match ask_within(address, "", patience.saturating_sub(begin.elapsed())).await {
+            Ok(()) => return Ok(false),
+            Err(refusal @ ProbeError::Refused { .. }) => return Ok(refusal.is_tls_required()),
+            Err(error) if error.may_pass(begin.elapsed()) && begin.elapsed() + PAUSE < patience => {}
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
 /// Asks once.
 pub async fn ask_within(address: &str, export: &str, patience: Duration) -> Result<(), ProbeError> {
     timeout(patience, ask(address, export)).await.unwrap_or(Err(ProbeError::Patience { waited: patience, last: None }))
@@ -148,8 +162,9 @@ mod tests {
             greeting.extend(IHAVEOPT.to_be_bytes());
             greeting.extend(3u16.to_be_bytes());
             stream.write_all(&greeting).await.expect("connected");
-            let mut request = [0; 4 + 16 + 4 + 1 + 2];
-            stream.read_exact(&mut request).await.expect("an option for an export with a name of one letter");
+            stream.read_exact(&mut [0; 4 + 8 + 4]).await.expect("flags, and an option");
+            let mut data = vec![0; stream.read_u32().await.expect("its length") as usize];
+            stream.read_exact(&mut data).await.expect("its data");
             let mut answer = REPLY_MAGIC.to_be_bytes().to_vec();
             answer.extend(NBD_OPT_INFO.to_be_bytes());
             answer.extend(reply.to_be_bytes());
@@ -186,6 +201,23 @@ mod tests {
     fn who_waits_in_vain_is_told_what_for() {
         let late = wait(NBD_REP_ERR_POLICY, "waiting for pg.1.0 (no primary)").expect_err("never served");
         assert_eq!(late.to_string(), "not within 200ms: waiting for pg.1.0 (no primary)");
+    }
+
+    #[test]
+    fn a_gateway_that_restarts_is_not_taken_for_one_without_tls() {
+        let learned = run(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+            let address = listener.local_addr().expect("bound").to_string();
+            let restart = async {
+                drop(listener.accept().await.expect("a client"));
+                serve(listener, NBD_REP_ERR_TLS_REQD, "").await;
+            };
+            tokio::select! {
+                () = restart => unreachable!("it serves for ever"),
+                learned = wait_whether_tls(&address, Duration::from_secs(90)) => learned,
+            }
+        });
+        assert!(learned.expect("answered"));
     }
 
     #[test]

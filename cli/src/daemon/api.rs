@@ -39,7 +39,13 @@ struct AsClient;
 
 impl NbdProbe for AsClient {
     fn requires_tls<'a>(&'a self, address: &'a str) -> ProbeFuture<'a> {
-        Box::pin(nbd_probe::requires_tls(address, PROBE_PATIENCE))
+        Box::pin(async move {
+            // The hosts may reach what this one doesn't, so that is no reason to refuse them.
+            nbd_probe::wait_whether_tls(address, PROBE_PATIENCE).await.unwrap_or_else(|error| {
+                tracing::warn!(address, %error, "the gateway does not say whether it requires TLS; the host is told that it doesn't");
+                false
+            })
+        })
     }
 }
 
