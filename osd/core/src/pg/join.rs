@@ -17,7 +17,7 @@ use crate::env::Env;
 use crate::policy::{Bug, Policy};
 use ashlar_types::control::{ControlRequest, PgChange};
 use ashlar_types::scrub::ScrubTarget;
-use ashlar_types::{BootId, ChunkId, Duration, Epoch, OsdId, Tick, Version};
+use ashlar_types::{BootId, ChunkId, Duration, Epoch, OsdId, PgId, Tick, Version};
 use ashlar_wire::{JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed};
 use bytes::Bytes;
 use push::Reading;
@@ -283,12 +283,12 @@ impl Pg {
             }
             let Some(primary) = self.primary() else { return };
             let Some(join) = primary.joins.get_mut(&member) else { continue };
-            let is_wished = || env.view.scrubs.get(&pg).and_then(|scrub| scrub.wish).is_some_and(|wish| wish.deep);
-            if join.unreadable.has_sent_placeholders() && !is_wished() {
-                // U4
-                if join.unreadable.asks_for_scrub(env.now) {
-                    env.control(ControlRequest::ScrubStart { target: ScrubTarget::Pgs(vec![pg]), deep: true });
-                }
+            let is_wished = is_deep_scrub_wished(pg, env);
+            // U4
+            if !is_wished && join.unreadable.asks_for_scrub(env.now) {
+                env.control(ControlRequest::ScrubStart { target: ScrubTarget::Pgs(vec![pg]), deep: true });
+            }
+            if !is_wished && join.unreadable.has_sent_placeholders() {
                 continue;
             }
             // A write kept from an older epoch may have been acknowledged there: the member must have it before it is proposed (R1).
@@ -392,4 +392,8 @@ impl Pg {
         env.release_push_slots(1);
         self.drive_joins(env);
     }
+}
+
+fn is_deep_scrub_wished<P: Policy>(pg: PgId, env: &Env<P>) -> bool {
+    env.view.scrubs.get(&pg).and_then(|scrub| scrub.wish).is_some_and(|wish| wish.deep)
 }

@@ -6,7 +6,7 @@
 //! U2: who has the damaged block keeps it while it is a member, and repairs the placeholder if it can ever read it again. So a PG that has all its
 //!     copies, and only moves, gives up on nothing: its old members would drop theirs.
 //! U3: a join gives up on few blocks only. More are no bad sectors but a disk that fails as a whole, and copies of that must not count as copies.
-//! U4: a member with placeholders is proposed only when a deep scrub is wished for. That repairs what can be read by then, and tells the operator of the rest.
+//! U4: placeholders are sent, and their member is proposed, only while a deep scrub is wished for. That repairs what can be read by then, and tells the operator of the rest.
 //! U5: in a PG that is salvaged neither U2 nor U3 holds a member back. While it is stranded the one that lacks the least goes first, and only when none is
 //!     down: with its shards the others lack less.
 
@@ -107,7 +107,7 @@ impl Unreadable {
 
     /// U4: whether to ask now.
     pub(super) fn asks_for_scrub(&mut self, now: Tick) -> bool {
-        let is_due = self.scrub_ask_at <= now;
+        let is_due = self.scrub_ask_at <= now && (self.sent > 0 || !self.chunks.is_empty());
         if is_due {
             self.scrub_ask_at = now + SCRUB_ASK_AGAIN;
         }

@@ -15,6 +15,12 @@ fn is_proposed(node: &Node, member: u32) -> bool {
     node.controls.iter().any(|c| matches!(c, ControlRequest::PgChange { change, .. } if *change == add))
 }
 
+/// As the metadata service does when it is asked; no placeholder is sent before.
+pub fn wish_for_a_deep_scrub(node: &mut Node) {
+    let wish = Some(ScrubWish { number: 1, deep: true });
+    node.change_view(|view| _ = view.scrubs.insert(PG, PgScrub { wish, last: None, last_deep: None }));
+}
+
 /// Where the only copy of a block with this data is.
 fn place_of(node: &Node, tag: u8) -> u64 {
     let places = node.find_on_disk(tag);
@@ -38,6 +44,7 @@ fn chunks_that_cannot_be_read_do_not_keep_the_others_from_a_joiner() {
     let said = node.warnings.iter().filter(|w| w.contains("cannot join")).count();
     assert_eq!(said, 3, "once for each chunk: {:?}", node.warnings);
     assert_eq!(node.osd.usage().lost_blocks, 3);
+    wish_for_a_deep_scrub(&mut node);
     node.pass(15_000);
     assert!(!is_proposed(&node, 8));
     assert_eq!(node.osd.usage().lost_blocks, 3, "counted once");
@@ -69,9 +76,9 @@ fn a_member_joins_without_a_block_that_nobody_can_read_and_a_scrub_is_asked_for(
     node.pass(30_000);
     let asked = node.controls.iter().filter(|c| matches!(c, ControlRequest::ScrubStart { deep: true, .. })).count();
     assert!(asked > 1 && !is_proposed(&node, 9), "it asks until the view has the wish");
-    let wish = Some(ScrubWish { number: 1, deep: true });
-    node.change_view(|view| _ = view.scrubs.insert(PG, PgScrub { wish, last: None, last_deep: None }));
-    node.pass(1000);
+    assert_eq!(node.pushed_to(9), [], "a successor would know of no placeholder");
+    wish_for_a_deep_scrub(&mut node);
+    node.pass(7000);
     assert!(is_proposed(&node, 9));
     let pushed = node.sent.iter().find_map(|(_, m)| if let Message::Push(push) = m { Some(push) } else { None });
     let lost = placeholder(Crc::of(&[101; 4096]));
@@ -83,6 +90,7 @@ fn a_pg_that_has_all_its_copies_does_not_move_without_a_block() {
     let mut node = with_a_bad_block(&[7], Box::new(|_, _| None));
     let pool = PoolInfo { id: PG.pool, name: "p".parse().expect("a name"), replicas: 1, min_size: 1, pg_count: 1 };
     node.change_view(|view| _ = view.pools.insert(PG.pool, pool));
+    wish_for_a_deep_scrub(&mut node);
     node.pass(60_000);
     assert_eq!(node.pushed_to(9), []);
 }
@@ -90,6 +98,7 @@ fn a_pg_that_has_all_its_copies_does_not_move_without_a_block() {
 #[test]
 fn nobody_joins_without_a_block_that_a_silent_member_may_have() {
     let mut node = with_a_bad_block(&[7, 8], Box::new(|_, m| matches!(m, Message::FetchRequest(_)).then(Vec::new)));
+    wish_for_a_deep_scrub(&mut node);
     node.pass(60_000);
     assert_eq!((node.pushed_to(9), is_proposed(&node, 9)), (vec![], false));
 }
@@ -103,6 +112,7 @@ fn nobody_joins_a_disk_that_cannot_be_read_at_all() {
     }
     node.find_on_disk(100).into_iter().for_each(|at| node.disk.make_unreadable(at));
     node.lead(2, &[7, 8], &[7], 1);
+    wish_for_a_deep_scrub(&mut node);
     node.pass(60_000);
     assert_eq!((node.pushed_to(8), is_proposed(&node, 8)), (vec![], false));
 }

@@ -228,6 +228,7 @@ fn a_merge_that_is_undecided_over_a_lost_block_does_not_keep_a_member_from_joini
     node.disk.make_unreadable(at);
     node.script = Box::new(|_, _| None);
     node.lead(2, &[7, 8], &[7], 2);
+    crate::joins::wish_for_a_deep_scrub(&mut node);
     node.pass(30_000);
     assert_eq!(node.pushed_to(8), [in_layer(1), in_layer(2)]);
 }

@@ -1,6 +1,6 @@
 //! One chunk for one joining member: what it lacks is read, or made of other members' shards, and sent as one push (J1, J2).
 
-use super::{Join, Sent};
+use super::{Join, Sent, is_deep_scrub_wished};
 use crate::env::Env;
 use crate::format::placeholder::placeholder;
 use crate::pg::coded::runs_of;
@@ -158,11 +158,14 @@ impl Pg {
         }
     }
 
-    /// U1 to U3, U5
+    /// U1 to U5
     fn may_give_up<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, lacking: usize, env: &Env<P>) -> bool {
         let (is_salvaged, is_stranded) = (self.is_salvaged(), self.is_stranded());
         let has_all_copies = |pool: &PoolInfo| self.config.in_sync.len() >= pool.replicas.into();
         if !is_salvaged && env.view.pools.get(&self.id.pool).is_some_and(has_all_copies) {
+            return false;
+        }
+        if !is_deep_scrub_wished(self.id, env) {
             return false;
         }
         let joining: Vec<OsdId> = self.config.joining().collect();
