@@ -35,6 +35,8 @@ pub struct Ceph {
 pub struct Shape {
     pub osds: usize,
     pub osd_bytes: u64,
+    /// Its disks are written once before, as ours are.
+    pub prefills: bool,
     pub volume_bytes: u64,
     pub seconds: u64,
 }
@@ -71,6 +73,7 @@ pub fn measure(sandbox: &Sandbox, scripts: &Path, parent: &Path, shape: &Shape) 
     progress::say("Ceph: starting a cluster");
     let mut up = script(UP);
     up.arg(&state).arg(&disks).args([(shape.osd_bytes / MIB).to_string(), shape.osds.to_string()]);
+    default_env(&mut up, "PREFILL", if shape.prefills { "1" } else { "0" });
     sandbox.run(&mut up)?;
     progress::say("Ceph: six jobs, after writing an image");
     let mut bench = script(BENCH);

@@ -5,6 +5,7 @@ use crate::disks::{Disk, Disks};
 use crate::error::BenchError;
 use crate::process::{self, Daemon, Handle};
 use crate::sandbox::Sandbox;
+use crate::settings::Settings;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,6 +28,22 @@ impl Cluster {
     /// `ashlar up` on these disks.
     pub fn up(sandbox: &Sandbox, ashlar: &Path, disks: &Disks) -> Result<Cluster, BenchError> {
         Cluster::up_with(sandbox, ashlar, disks, &[])
+    }
+
+    /// With disks in RAM that have their memory ([`Disks::prefill`]). Formatting discards a disk, so they get it afterwards, while nothing runs.
+    pub fn up_for_rates(
+        sandbox: &Sandbox,
+        settings: &Settings,
+        disks: &Disks,
+        options: &[String],
+    ) -> Result<Cluster, BenchError> {
+        let cluster = Cluster::up_with(sandbox, &settings.ashlar, disks, options)?;
+        if !settings.prefills() {
+            return Ok(cluster);
+        }
+        cluster.down()?;
+        disks.prefill()?;
+        Cluster::up_with(sandbox, &settings.ashlar, disks, options)
     }
 
     pub fn up_with(sandbox: &Sandbox, ashlar: &Path, disks: &Disks, options: &[String]) -> Result<Cluster, BenchError> {

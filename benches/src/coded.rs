@@ -90,7 +90,7 @@ fn filled(sandbox: &Sandbox, settings: &Settings, code: Option<Code>) -> Result<
     let disks = Disks::make(sandbox, settings.medium, &settings.file_parent, osds, settings.osd_bytes, RAW_UNUSED)?;
     let options: Vec<String> = code.map(|code| format!("--ec={code}")).into_iter().collect();
     println!("\n== {osds} OSDs on {} {}", disks.description, options.concat());
-    let cluster = Cluster::up_with(sandbox, &settings.ashlar, &disks, &options)?;
+    let cluster = Cluster::up_for_rates(sandbox, settings, &disks, &options)?;
     let mut library = measure::make_volume(&cluster, "bench", settings.volume_bytes)?;
     measure::fill(&mut library, false)?;
     Ok((cluster, library))

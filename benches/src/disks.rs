@@ -2,9 +2,11 @@
 
 use crate::error::BenchError;
 use crate::sandbox::Sandbox;
+use crate::{accounting, progress};
 use clap::ValueEnum;
 use rustix::fs::FallocateFlags;
 use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -62,7 +64,7 @@ impl Disks {
             Ok(Disk { path: device, loop_name })
         };
         let raw = make("raw".to_owned(), raw_bytes)?;
-        let osds = (1..=osds).map(|n| make(format!("disk.{n}"), osd_bytes)).collect::<Result<_, _>>()?;
+        let osds = (1..=osds).map(|n| make(disk_name(n), osd_bytes)).collect::<Result<_, _>>()?;
         let description = match (medium, with_loops) {
             (Medium::Ram, true) => "loop devices (direct I/O) over files in RAM",
             (Medium::Ram, false) => "files in RAM",
@@ -70,6 +72,35 @@ impl Disks {
         };
         Ok(Disks { description: description.to_owned(), osds, raw, folder })
     }
+
+    /// Writes the files in RAM of OSDs that are stopped with what they hold, as the raw device is before it is measured. Otherwise each first write to a place makes the kernel, and the host
+    /// of a virtual machine, find and zero a page, which no disk does. Where memory is short it is only their beginnings, which stores use first.
+    pub fn prefill(&self) -> Result<(), BenchError> {
+        let room = rustix::fs::statvfs(&self.folder)
+            .map_err(|errno| BenchError::file("look at", &self.folder)(errno.into()))?;
+        let free = (room.f_bavail * room.f_frsize).min(accounting::available_memory().unwrap_or(0));
+        let mib_max = (free / 3 * 2 / self.osds.len().max(1) as u64) >> 20;
+        let mut piece = vec![0; 1 << 20];
+        progress::say("writing the disks once");
+        for name in (1..=self.osds.len()).map(disk_name) {
+            let path = self.folder.join(&name);
+            let mut fill = || {
+                let file = File::options().read(true).write(true).open(&path)?;
+                let mib = mib_max.min(file.metadata()?.len() >> 20);
+                for at in (0..mib).map(|nth| nth << 20) {
+                    file.read_exact_at(&mut piece, at)?;
+                    file.write_all_at(&piece, at)?;
+                }
+                Ok(mib)
+            };
+            println!("{name}: {} MiB are written before", fill().map_err(BenchError::file("write", &path))?);
+        }
+        Ok(())
+    }
+}
+
+fn disk_name(osd: usize) -> String {
+    format!("disk.{osd}")
 }
 
 /// What a loop device has done since it was set up.

@@ -40,7 +40,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, wanted: &Wanted) -> Result<Ve
         Disks::make(sandbox, settings.medium, &settings.file_parent, measure::COPIES, settings.osd_bytes, bytes)?;
     println!("\n== three OSDs, three copies, on {}; load {}", disks.description, accounting::load_average());
     let mut rows = if wanted.raw { measure::raw(sandbox, &disks.raw, bytes, time)? } else { Vec::new() };
-    let cluster = Cluster::up(sandbox, &settings.ashlar, &disks)?;
+    let cluster = Cluster::up_for_rates(sandbox, settings, &disks, &[])?;
     let mut library = measure::make_volume(&cluster, "bench", bytes)?;
     measure::fill(&mut library, wanted.verify)?;
     let idle = measure::idle(&cluster, time.min(Duration::from_secs(5)));
@@ -77,6 +77,7 @@ fn vs_ceph(sandbox: &Sandbox, settings: &Settings) -> Result<Option<Ceph>, Bench
     let shape = ceph::Shape {
         osds: measure::COPIES,
         osd_bytes: settings.osd_bytes,
+        prefills: settings.prefills(),
         volume_bytes: settings.volume_bytes,
         seconds: settings.seconds,
     };

@@ -172,6 +172,7 @@ fn settings(sandbox: &Sandbox, common: &Common) -> Result<Settings, BenchError> 
         medium: common.medium.unwrap_or(Medium::Ram),
         file_parent: common.file_parent.clone().unwrap_or_else(std::env::temp_dir),
         osd_bytes: common.osd_size,
+        is_sparse: common.sparse,
         volume_bytes: common.volume_size,
         seconds: common.seconds,
         ceph_scripts,

@@ -83,7 +83,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, shape: &Shape) -> Result<Verd
     let disks =
         Disks::make(sandbox, settings.medium, &settings.file_parent, COPIES, shape.osd_bytes, measure::RAW_UNUSED)?;
     println!("\n== scaling, on {}", disks.description);
-    let cluster = Cluster::up(sandbox, &settings.ashlar, &disks)?;
+    let cluster = Cluster::up_for_rates(sandbox, settings, &disks, &[])?;
     let sets: BTreeSet<usize> = shape.clients.iter().chain(&shape.volumes).copied().collect();
     for count in sets {
         fill_set(&cluster, shape, count)?;

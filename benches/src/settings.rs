@@ -46,6 +46,9 @@ pub struct Common {
     /// Size of each OSD's disk
     #[arg(long, global = true, value_name = "SIZE", value_parser = size, default_value = "5GiB")]
     pub osd_size: u64,
+    /// Leave disks in RAM empty, so that the kernel's getting memory for them is measured too
+    #[arg(long, global = true)]
+    pub sparse: bool,
     /// Size of the volume
     #[arg(long, global = true, value_name = "SIZE", value_parser = size, default_value = "2GiB")]
     pub volume_size: u64,
@@ -229,10 +232,19 @@ pub struct Settings {
     pub medium: Medium,
     pub file_parent: PathBuf,
     pub osd_bytes: u64,
+    /// Disks in RAM are not written before rates are measured on them.
+    pub is_sparse: bool,
     pub volume_bytes: u64,
     pub seconds: u64,
     /// The scripts that bring up Ceph, if it is to be measured too.
     pub ceph_scripts: Option<PathBuf>,
+}
+
+impl Settings {
+    /// See [`crate::disks::Disks::prefill`].
+    pub fn prefills(&self) -> bool {
+        self.medium == Medium::Ram && !self.is_sparse
+    }
 }
 
 fn size(text: &str) -> Result<u64, String> {
