@@ -27,6 +27,7 @@ impl ClusterState {
         }
         if !accept_data_loss {
             self.check_not_last(osd)?;
+            self.check_not_last_resort(osd)?;
         }
         let without = |osds: &[OsdId]| osds.iter().copied().filter(|other| *other != osd).collect::<Vec<_>>();
         let (mut changes, mut damaged) = (Vec::new(), BTreeSet::<PoolId>::new());
@@ -63,14 +64,32 @@ impl ClusterState {
     /// Says what it would cost to insist.
     fn refusal_for(&self, osd: OsdId, undecodable: &[PgId]) -> ControlError {
         let upgrade = if self.level() < Level::FOUR { "`ashlar upgrade finish` and then " } else { "" };
+        let is_last = undecodable.iter().any(|pg| self.pgs[pg].value.in_sync == [osd]);
+        let worse =
+            if is_last { "; where it was the last in sync, they may give older data or zeroes instead" } else { "" };
         invalid(format!(
             "{osd} has shards without which {} erasure-coded placement groups can't be decoded; start it, and nothing is lost. If its disk \
              is gone for good, {upgrade}`ashlar osd remove {} --force --accept-data-loss` goes on with the shards that are left: in {}, \
-             reads of what they don't give will fail",
+             reads of what they don't give will fail{worse}",
             undecodable.len(),
             osd.0,
             self.part_of_pools(undecodable)
         ))
+    }
+
+    /// Outdated shards are worth nothing until a PG has too few others.
+    fn check_not_last_resort(&self, osd: OsdId) -> Result<(), ControlError> {
+        let waiting: Vec<PgId> = self.pgs.of_member(osd).filter(|c| self.waits_for_shards(c)).map(|c| c.pg).collect();
+        if waiting.is_empty() || self.level() < Level::FOUR {
+            return Ok(());
+        }
+        Err(invalid(format!(
+            "{osd} has outdated shards of {} erasure-coded placement groups that have too few others up; start it. If its disk is gone for \
+             good, `ashlar osd remove {} --force --accept-data-loss` gives them up: {} then depends on the others alone",
+            waiting.len(),
+            osd.0,
+            self.part_of_pools(&waiting)
+        )))
     }
 
     fn part_of_pools(&self, pgs: &[PgId]) -> String {

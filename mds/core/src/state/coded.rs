@@ -102,6 +102,12 @@ impl ClusterState {
         })
     }
 
+    /// Whether a move would take a member out of a PG that is salvaged before it has joined with what it has.
+    pub(super) fn drops_last_resort(&self, next: &PgMove) -> bool {
+        let is_joining = |osd: OsdId| self.is_up(osd) && !self.pgs[&next.pg].value.is_in_sync(osd);
+        self.coding(next.pg).is_some_and(|coding| coding.is_salvaged) && next.from.is_some_and(is_joining)
+    }
+
     /// C2: forgets the positions of those that are no members any more.
     pub(super) fn trim_coding(&mut self, pg: PgId, members: &[OsdId]) {
         if let Some(mut coding) = self.coding(pg).cloned() {

@@ -70,7 +70,8 @@ impl ClusterState {
         };
         let pgs = pools.iter().map(|pool| (*pool, self.copies(*pool, is_busy))).collect();
         let (moves, _) = self.plan(&sites, &mut disks, pgs, limits);
-        steering.moves.into_iter().chain(moves).map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
+        let moves = steering.moves.into_iter().chain(moves).filter(|next| !self.drops_last_resort(next));
+        moves.map(|next| (next, self.pgs[&next.pg].value.epoch)).collect()
     }
 
     /// The members of the PGs of a pool that is about to be made, the primary first.

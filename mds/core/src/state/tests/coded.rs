@@ -213,3 +213,35 @@ fn a_member_that_is_down_is_not_replaced_while_its_outdated_shards_may_be_the_la
     while cluster.begin_moves() > 0 {}
     assert_eq!(cluster.pg(0).members, [members[0], members[2]]);
 }
+
+#[test]
+fn outdated_shards_that_may_be_the_last_are_given_up_only_by_who_accepts_the_loss() {
+    let mut cluster = Cluster::with_coded_pool(3, "2+1");
+    (1..=2).for_each(|osd| cluster.down(osd));
+    assert!(refusal(cluster.abandon(1, false)).contains("outdated shards"));
+    cluster.abandon(2, true).expect("accepted");
+    assert!(refusal(cluster.abandon(1, false)).contains("outdated shards"));
+    cluster.abandon(1, true).expect("accepted");
+}
+
+#[test]
+fn an_outdated_member_that_is_to_be_emptied_joins_first() {
+    let mut cluster = Cluster::with_coded_pool(6, "2+1");
+    let members = cluster.pg(0).members;
+    members[..2].iter().for_each(|osd| cluster.down(osd.0));
+    cluster.register(members[0].0, 21).expect("registered");
+    cluster.abandon(members[1].0, true).expect("accepted");
+    cluster.say(members[0].0, OsdChange::Out(true)).expect("there");
+    while cluster.begin_moves() > 0 {
+        for index in cluster.indexes() {
+            // The first PG's outdated member alone never gets in sync.
+            let config = cluster.pg(index);
+            if let Some(joiner) = config.joining().find(|osd| index > 0 || *osd != members[0]) {
+                cluster.change(index, config.primary.expect("up"), PgChange::Add(joiner)).expect("the primary says so");
+            }
+        }
+    }
+    assert!(cluster.pg(0).is_member(members[0]), "{:?}", cluster.pg(0));
+    cluster.settle();
+    assert_eq!(cluster.copies_on(members[0].0), 0);
+}
