@@ -36,7 +36,8 @@ impl ClusterState {
                     holders.retain(|osd| before.is_member(*osd));
                     let found = holders.clone();
                     holders.retain(|osd| self.successor(pg, *osd).is_none_or(|next| !found.contains(&next)));
-                    if holders.len() < self.in_sync_min(pg.pool) {
+                    let is_salvaged = self.coding(pg).is_some_and(|coding| coding.is_salvaged);
+                    if holders.len() < if is_salvaged { 1 } else { self.in_sync_min(pg.pool) } {
                         return Err(RestoreError::Undecodable(pg));
                     }
                 }
