@@ -350,7 +350,7 @@ impl Pg {
     pub(crate) fn on_pushed<P: Policy>(&mut self, member: OsdId, answer: &Pushed, env: &mut Env<P>) {
         let Pushed { epoch, join: number, chunk, to, outcome, .. } = *answer;
         let newest = env.store.versions(self.id, chunk).newest;
-        let (now, is_stranded) = (env.now, self.is_stranded());
+        let (now, is_salvaged) = (env.now, self.is_salvaged());
         let Some(join) = self.join_of(member, epoch, number) else { return };
         join.heard = now;
         let Some(sent) = join.sent.get(&chunk).copied().filter(|sent| sent.to == to) else { return };
@@ -359,8 +359,8 @@ impl Pg {
         match outcome {
             Outcome::Ok => {}
             _ if is_planted => {}
-            // A stranded PG could not give it its shards again.
-            Outcome::NoSpace if sent.from != Version::NONE && !is_stranded => {
+            // A PG that is salvaged may be unable to give it its shards again.
+            Outcome::NoSpace if sent.from != Version::NONE && !is_salvaged => {
                 // What it has of the chunk takes the room: it drops that first (R8: missing), then takes the chunk from nothing.
                 self.forget_sent_after(member, chunk, env);
                 self.send_drop(member, chunk, sent.from, env);

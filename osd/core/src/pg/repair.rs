@@ -93,7 +93,10 @@ impl Pg {
         }
         if self.scheme.is_some() && !matches!(waiting, Some(Waiting::Nobody)) {
             // All members were asked already (coded/read.rs).
-            outcome.bad.iter().for_each(|block| self.count_lost(outcome.chunk, *block, env));
+            // Of one that is salvaged they may be thousands in a row.
+            let told = if self.is_salvaged() { outcome.bad.len().min(1) } else { outcome.bad.len() };
+            outcome.bad[..told].iter().for_each(|block| self.count_lost(outcome.chunk, *block, env));
+            env.lost_blocks += (outcome.bad.len() - told) as u64;
             return self.fail_waiting(waiting, IoStatus::Medium, env);
         }
         let room = if self.is_salvaged() { SALVAGED_MAX.saturating_sub(self.repairs.blocks.len()) } else { usize::MAX };
