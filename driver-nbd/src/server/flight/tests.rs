@@ -1,0 +1,136 @@
+use super::*;
+use crate::protocol::{Context as Meta, ContextIds};
+use crate::server::accounts::Accounts;
+use std::sync::Arc;
+use std::task::Context;
+
+const MIB: usize = 1 << 20;
+
+fn read(len: usize) -> Request {
+    Request { cookie: 0, command: Command::Read { whole: false }, offset: 0, len: len as u64 }
+}
+
+/// So many connections of an export that has so many bytes to share.
+fn flights(count: usize, bytes: usize) -> Vec<Flight> {
+    let accounts = Arc::new(Accounts::new(count, bytes, bytes));
+    (0..count).map(|_| Flight::new(256, 64 * MIB, accounts.seat("disk").expect("one for each"))).collect()
+}
+
+/// The slot, if there is room now.
+fn reserve_for(flight: &Flight, request: Request) -> Option<Reserved<'_>> {
+    match pin!(flight.reserve(request)).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(reserved) => Some(reserved),
+        Poll::Pending => None,
+    }
+}
+
+fn reserve(flight: &Flight, len: usize) -> Option<Reserved<'_>> {
+    reserve_for(flight, read(len))
+}
+
+#[test]
+fn a_long_request_is_charged_to_the_pool_also_where_it_is_the_first() {
+    let flights = flights(100, 64 * MIB);
+    let mut reserved: Vec<Reserved> = flights.iter().filter_map(|flight| reserve(flight, 32 * MIB)).collect();
+    assert_eq!(reserved.len(), 2);
+    assert!(reserve(&flights[50], MIB).is_some(), "its own is left to each");
+    reserved.pop();
+    assert!(reserve(&flights[70], 32 * MIB).is_some());
+}
+
+#[test]
+fn block_status_is_kept_no_longer_than_its_reply_and_charged() {
+    let flight = flights(1, MIB).remove(0);
+    let contexts = ContextIds::all(&[Meta::Allocation]);
+    let status = |one, len: u32| Request {
+        cookie: 0,
+        command: Command::BlockStatus { one, contexts, by_layers: false },
+        offset: 0,
+        len: len.into(),
+    };
+    let reserve = |request| reserve_for(&flight, request).map(Reserved::keep);
+    let small = [(status(true, u32::MAX), 1), (status(false, 8192), 3)];
+    let small = small.map(|(request, kept)| (reserve(request).expect("room for a few bytes"), kept));
+    let slots: Vec<u32> = std::iter::from_fn(|| reserve(status(false, u32::MAX))).collect();
+    assert_eq!(slots.len(), 3, "of half a MiB each: one beside the small ones, two of the pool's");
+    for (slot, kept) in slots.into_iter().map(|slot| (slot, DESCRIPTORS_MAX)).chain(small) {
+        let extents = vec![Extent { len: 1, allocated: true, zero: false }; 65_536];
+        flight.complete(u64::from(slot), Ok(BlockReply::Extents(extents)));
+        match &flight.state().ready.last().expect("completed").1 {
+            Outcome::Device(Ok(BlockReply::Extents(extents))) => {
+                assert_eq!((extents.len(), extents.capacity()), (kept, kept));
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn the_pool_is_given_to_who_waited_longest_and_back_by_who_gives_up() {
+    let flights = flights(4, 8 * MIB);
+    let left = || flights[0].seat.left();
+    let context = &mut Context::from_waker(Waker::noop());
+    let first = reserve(&flights[0], 6 * MIB).expect("there is room");
+    {
+        let mut long = pin!(flights[1].reserve(read(8 * MIB)));
+        let mut short = pin!(flights[2].reserve(read(2 * MIB)));
+        assert!(long.as_mut().poll(context).is_pending());
+        assert!(short.as_mut().poll(context).is_pending(), "O1: no overtaking, though there are 2 MiB");
+        drop(first);
+        let Poll::Ready(reserved) = long.as_mut().poll(context) else { panic!("it waited longest") };
+        assert!(short.as_mut().poll(context).is_pending());
+        assert_eq!(left(), 0);
+        drop(reserved);
+    }
+    assert_eq!(left(), 8 * MIB);
+    let all = reserve(&flights[3], 32 * MIB).expect("longer than what is shared: takes all of it");
+    assert_eq!(left(), 0);
+    drop(all);
+    assert_eq!(left(), 8 * MIB);
+}
+
+#[test]
+fn what_a_gone_connection_has_at_the_device_is_given_back_answer_by_answer() {
+    let flight = Arc::new(flights(1, 8 * MIB).remove(0));
+    let slots: Vec<u32> = (0..4).map(|_| reserve(&flight, 2 * MIB).expect("there is room").keep()).collect();
+    assert_eq!(flight.seat.left(), 0);
+    let done = || Ok(BlockReply::Data(Vec::new()));
+    flight.complete(u64::from(slots[2]), done());
+    flight.writer_is_gone();
+    assert_eq!(flight.seat.left(), 2 * MIB, "a reply that was not written");
+    flight.complete(u64::from(slots[0]), done());
+    assert_eq!(flight.seat.left(), 4 * MIB);
+    assert!(flight.state().ready.is_empty());
+    let accounts = flight.seat.accounts();
+    assert!(accounts.seat("disk").is_none(), "A1: two are at the device");
+    drop(flight);
+    assert!(accounts.seat("disk").is_some());
+}
+
+#[test]
+fn an_export_takes_its_part_and_leaves_the_rest() {
+    let accounts = Arc::new(Accounts::new(2, 4 * MIB, 6 * MIB));
+    let flight = |export| Flight::new(256, 64 * MIB, accounts.seat(export).expect("a seat"));
+    let [stuck, too, other] = [flight("stuck"), flight("stuck"), flight("other")];
+    assert!(accounts.seat("stuck").is_none());
+    let first = reserve(&stuck, 2 * MIB).expect("of its part");
+    let second = reserve(&too, 2 * MIB).expect("of its part");
+    assert!(reserve(&too, 2 * MIB).is_none());
+    let rest = reserve(&other, 2 * MIB).expect("not all of it is stuck's");
+    assert!(reserve(&other, 2 * MIB).is_none(), "no more is shared");
+    assert_eq!(other.seat.left(), 2 * MIB, "who waits holds nothing");
+    drop([first, second, rest]);
+    assert_eq!((stuck.seat.left(), other.seat.left()), (4 * MIB, 4 * MIB));
+}
+
+#[test]
+fn who_waits_for_the_pool_goes_on_when_its_own_is_free_again() {
+    let [flight, other] = <[Flight; 2]>::try_from(flights(2, MIB)).expect("two");
+    let _taken = reserve(&other, 2 * MIB).expect("takes what is shared");
+    let own = reserve(&flight, MIB).expect("its own");
+    let mut waiting = pin!(flight.reserve(read(4096)));
+    let context = &mut Context::from_waker(Waker::noop());
+    assert!(waiting.as_mut().poll(context).is_pending());
+    drop(own);
+    assert!(waiting.as_mut().poll(context).is_ready());
+}
