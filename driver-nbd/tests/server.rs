@@ -323,14 +323,14 @@ fn what_others_have_under_way_leaves_each_connection_its_own() {
     fourth.send(&read(1, MIB as u32));
     until("its own", || device.waiting() == 9 + 4 + 1);
     drop(greedy);
-    until("there is room for the long one", || device.release() == 0 && third.has_reply());
-    assert_eq!(third.reply(), (0, 1));
-    third.receive(8 << 20);
     for cookie in 0..20 {
-        until("the next reply", || device.release() > 0 || other.has_reply());
+        until("the next reply", || device.release() == 0 && other.has_reply());
         assert_eq!(other.reply(), (0, cookie));
         other.receive(MIB as usize / 4);
     }
+    until("there is room for the long one", || device.release() == 0 && third.has_reply());
+    assert_eq!(third.reply(), (0, 1));
+    third.receive(8 << 20);
 }
 
 #[test]

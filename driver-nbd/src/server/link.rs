@@ -1,10 +1,19 @@
 //! A connection's two directions, whatever carries them: TCP, a Unix socket, or TLS over either.
 
 use super::export::{Origin, Peer};
-use std::io;
+use socket2::SockRef;
+use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, OwnedFd};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, tcp, unix};
+
+/// What the kernel keeps of a new connection's replies that it can't send yet; else it takes 4 MiB (`tcp_wmem`) for a client that reads
+/// nothing. A Unix socket takes about 200 KiB by itself.
+const UNSENT_BYTES_FIRST: u32 = 128 << 10;
+/// After so many the kernel keeps what it likes: that saves wake-ups, and bridges the time in which this thread serves others.
+const SHORT_QUEUE_BYTES: usize = 8 << 20;
 
 pub(super) type Inlet = Box<dyn AsyncRead + Send + Unpin>;
 
@@ -22,7 +31,9 @@ pub(super) struct Link {
 impl Link {
     pub fn tcp(stream: TcpStream) -> io::Result<Link> {
         let peer = Peer { origin: Origin::Tcp(stream.peer_addr()?), tls: None };
-        let (read, write) = stream.into_split();
+        SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_FIRST)?;
+        let (read, half) = stream.into_split();
+        let write = TcpOutlet { half, short_queue_bytes_left: SHORT_QUEUE_BYTES };
         Ok(Link { read: Box::new(read), write: Box::new(write), peer })
     }
 
@@ -41,10 +52,55 @@ impl Link {
     }
 }
 
-impl Outlet for tcp::OwnedWriteHalf {
+/// Lifts [`UNSENT_BYTES_FIRST`] by itself, since nobody reaches the socket through TLS.
+struct TcpOutlet {
+    half: tcp::OwnedWriteHalf,
+    short_queue_bytes_left: usize,
+}
+
+impl TcpOutlet {
+    fn on_written(&mut self, count: usize) -> io::Result<usize> {
+        if (1..=count).contains(&self.short_queue_bytes_left) {
+            // Zero stands for the system's setting.
+            SockRef::from(self.half.as_ref()).set_tcp_notsent_lowat(0)?;
+        }
+        self.short_queue_bytes_left = self.short_queue_bytes_left.saturating_sub(count);
+        Ok(count)
+    }
+}
+
+impl AsyncWrite for TcpOutlet {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let count = ready!(Pin::new(&mut self.half).poll_write(context, bytes))?;
+        Poll::Ready(self.on_written(count))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let count = ready!(Pin::new(&mut self.half).poll_write_vectored(context, slices))?;
+        Poll::Ready(self.on_written(count))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.half.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.half).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.half).poll_shutdown(context)
+    }
+}
+
+impl Outlet for TcpOutlet {
     fn into_socket(self: Box<Self>) -> io::Result<OwnedFd> {
-        let socket = (*self).as_ref().as_fd().try_clone_to_owned()?;
-        self.forget(); // dropped, it would shut its direction down
+        let socket = self.half.as_ref().as_fd().try_clone_to_owned()?;
+        self.half.forget(); // dropped, it would shut its direction down
         Ok(socket)
     }
 }
@@ -54,5 +110,27 @@ impl Outlet for unix::OwnedWriteHalf {
         let socket = (*self).as_ref().as_fd().try_clone_to_owned()?;
         self.forget();
         Ok(socket)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::TcpListener;
+
+    #[tokio::test]
+    async fn the_kernel_keeps_little_unsent_until_the_client_has_taken_much() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("it listens");
+        let (stream, _) = listener.accept().await.expect("connected");
+        let socket = stream.as_fd().try_clone_to_owned().expect("a descriptor");
+        let unsent_max = || SockRef::from(&socket).tcp_notsent_lowat().expect("Linux");
+        tokio::spawn(async move { tokio::io::copy(&mut client, &mut tokio::io::sink()).await });
+        let mut link = Link::tcp(stream).expect("connected");
+        link.write.write_all(&vec![1; SHORT_QUEUE_BYTES - 1]).await.expect("it reads");
+        assert_eq!(unsent_max(), UNSENT_BYTES_FIRST);
+        assert_eq!(link.write.write_vectored(&[IoSlice::new(&[1])]).await.expect("it reads"), 1);
+        assert_eq!(unsent_max(), 0);
     }
 }

@@ -11,9 +11,9 @@ use ashlar_types::{BlockDevice, BlockError, BlockOp, BlockRequest, Completions};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// What the kernel's buffers take of a client that reads nothing, with room to spare (Linux: 4 MiB of `tcp_wmem`). Only what is written
+/// What the kernel's buffers take of a client that reads nothing, with room to spare (link.rs keeps ours short). Only what is written
 /// beyond this widens the window, byte for byte: it doubles with each round trip.
-const BUFFERED_BYTES: u64 = 6 << 20;
+const BUFFERED_BYTES: u64 = 1 << 20;
 
 pub(super) struct Window {
     device: Arc<dyn BlockDevice>,

@@ -58,8 +58,8 @@ fn reads_are_begun_as_the_client_shows_that_it_takes_replies() {
     assert_eq!(device.submitted(), ["read"]);
     let mut answered = 0;
     while answered < 40 {
-        // The window has grown by all but the first 6 MiB.
-        let expected = (answered.max(6) - 5).min(40 - answered);
+        // The window has grown by all but the first MiB.
+        let expected = answered.max(1).min(40 - answered);
         until("the window is full", || device.waiting() == expected);
         for _ in 0..device.release() {
             assert_eq!(client.reply(), (0, answered as u64));
