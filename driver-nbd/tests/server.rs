@@ -4,6 +4,8 @@
 mod fairness;
 #[path = "server/handover.rs"]
 mod handover;
+#[path = "server/slices.rs"]
+mod slices;
 mod support;
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_driver_nbd::{Limits, Listen, Server};

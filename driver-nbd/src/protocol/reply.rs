@@ -45,8 +45,8 @@ impl ReplyStyle {
         self.headers != Headers::Simple && request.command == Command::Read { whole: false }
     }
 
-    /// What stands before the `len` bytes at `offset` of a successful read. All its bytes are in hand, so that the chunk that
-    /// ends with the request may be the final one.
+    /// What stands before the `len` bytes at `offset` of a successful read. Chunks go in order, so that the one that
+    /// ends with the request is the final one.
     pub fn data_header(&self, request: &Request, offset: u64, len: u32, out: &mut BytesMut) {
         if self.headers == Headers::Simple {
             return simple(0, request.cookie, out);

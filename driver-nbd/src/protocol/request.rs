@@ -42,7 +42,7 @@ pub struct Request {
 }
 
 impl Request {
-    pub(super) fn ends_with(&self, offset: u64, len: u32) -> bool {
+    pub(crate) fn ends_with(&self, offset: u64, len: u32) -> bool {
         offset + u64::from(len) == self.offset + self.len
     }
 }

@@ -216,7 +216,7 @@ pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, esta
     tracing::debug!(volume = %name, %peer, "NBD client connected");
     let flight = Arc::new(Flight::new(limits.requests_max, limits.payload_bytes_max, seat));
     let device = export.device();
-    let window = Arc::new(Window::new(device.clone(), flight.clone(), limits.read_bytes_first));
+    let window = Arc::new(Window::new(device.clone(), flight.clone(), style.clone(), limits.read_bytes_first));
     let reader = Reader {
         socket: link.read,
         session,

@@ -3,13 +3,14 @@
 //! F1: a slot belongs to one request from `reserve` to the writer's release; its index is the request's tag.
 //! F2: at most `requests_max` slots are taken, and `bytes <= bytes_max` unless a single request is longer than that.
 //!     Who finds no room waits, and so reads no further: the client's own socket holds it back.
-//! F3: a slot completes once. Once the writer is gone, that frees it.
+//! F3: a slot completes once, if it is read in slices with the last. Once the writer is gone, that frees it.
 //! F4: `own <= OWN_BYTES`, whatever others have under way. All that goes beyond is taken from what connections share;
 //!     who finds that empty waits until others give something back (O2), or until the request is one of its own.
 //!
 //! One lock per connection, held for a push or a swap; completions come from any thread and never wait for the client.
 
 use super::accounts::Seat;
+use super::slices::Slice;
 use crate::protocol::spec::{BLOCK_SIZE_PREFERRED, DESCRIPTORS_MAX, PAYLOAD_BYTES_MAX};
 use crate::protocol::{Command, Failure, Request};
 use ashlar_types::{BlockError, BlockReply, Completions, Extent, LayerExtent};
@@ -19,17 +20,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
-/// How a request ended.
+/// How a request ended, or a slice of it.
 #[derive(Debug)]
 pub(super) enum Outcome {
     Device(Result<BlockReply, BlockError>),
     Refused(Failure),
+    Slice(Slice),
+}
+
+impl Outcome {
+    fn ends(&self, request: &Request) -> bool {
+        match self {
+            Outcome::Slice(slice) => request.ends_with(slice.offset, slice.len),
+            Outcome::Device(_) | Outcome::Refused(_) => true,
+        }
+    }
 }
 
 /// A request that awaits its reply being written.
 #[derive(Debug)]
 pub(super) struct Finished {
-    slot: u32,
+    /// To be freed when it is written; none while further slices follow.
+    slot: Option<u32>,
     pub request: Request,
     pub outcome: Outcome,
 }
@@ -200,7 +212,8 @@ impl Flight {
             }
             let State { slots, ready, .. } = &mut *state;
             for (slot, outcome) in ready.drain(..) {
-                let Slot::Completed(entry) = slots[slot as usize] else { unreachable!("F3") };
+                let (Slot::Taken(entry) | Slot::Completed(entry)) = slots[slot as usize] else { unreachable!("F3") };
+                let slot = outcome.ends(&entry.request).then_some(slot);
                 batch.push(Finished { slot, request: entry.request, outcome });
             }
             Poll::Ready(())
@@ -214,8 +227,8 @@ impl Flight {
         }
         let reader = {
             let mut state = self.state();
-            for finished in batch.iter() {
-                state.release(finished.slot, &self.seat);
+            for slot in batch.iter().filter_map(|finished| finished.slot) {
+                state.release(slot, &self.seat);
             }
             state.reader.take()
         };
@@ -240,17 +253,19 @@ impl Flight {
         drop(unwritten);
     }
 
-    /// The request has ended; its reply may be written.
+    /// The request has ended, or a slice of it; its reply may be written.
     pub fn finish(&self, slot: u32, outcome: Outcome) {
         let writer = {
             let mut state = self.state();
             let Some(Slot::Taken(entry)) = state.slots.get(slot as usize).copied() else {
                 panic!("F3: a device completed request {slot}, which it does not have");
             };
-            if state.writer_is_gone {
-                return state.release(slot, &self.seat);
+            match (state.writer_is_gone, outcome.ends(&entry.request)) {
+                (true, true) => return state.release(slot, &self.seat),
+                (true, false) => return,
+                (false, true) => state.slots[slot as usize] = Slot::Completed(entry),
+                (false, false) => {}
             }
-            state.slots[slot as usize] = Slot::Completed(entry);
             state.ready.push((slot, outcome));
             state.writer.take()
         };

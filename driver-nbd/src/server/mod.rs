@@ -18,6 +18,7 @@ mod pace;
 mod pool;
 mod reader;
 mod registry;
+mod slices;
 mod tls;
 mod window;
 mod writer;
@@ -56,8 +57,8 @@ pub struct Limits {
     /// Payload bytes of a connection's requests under way, read or written; a single request may exceed it.
     /// Default 64 MiB.
     pub payload_bytes_max: usize,
-    /// Of those, bytes of reads that are begun for a connection that has not yet shown that it takes replies; a single read may exceed
-    /// it. Default 1 MiB.
+    /// Of those, bytes of reads that are begun for a connection that has not yet shown that it takes replies. A longer read is
+    /// fetched in slices; if its reply must be in one piece, it is begun alone. Default 1 MiB.
     pub read_bytes_first: usize,
     /// Payload bytes of all connections together, beyond the first MiB of each, which nobody can take from it. Default 1 GiB.
     pub payload_bytes_shared: usize,

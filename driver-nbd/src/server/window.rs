@@ -5,8 +5,14 @@
 //! W2: only reads are held back. A write that waited for the client might be done long after that has given the connection up and
 //!     written something newer over another. Reads of what it changes are begun before it, whatever the window says.
 //! W3: the reader goes on meanwhile, so a client that sends all its requests before it reads a reply is not stuck.
+//! W4: a read that is longer than the whole window is begun a window's length at a time, if its reply may have several chunks. The window
+//!     doubles meanwhile, so the device sees a few requests more in a connection's life. Any other is fetched whole: after the head of its reply
+//!     an error could be told only by closing the connection.
 
-use crate::protocol::{Command, Request};
+use super::flight::{Finished, Flight, Outcome};
+use super::slices::Slices;
+use crate::protocol::spec::BLOCK_SIZE_PREFERRED;
+use crate::protocol::{Command, ReplyStyle, Request};
 use ashlar_types::{BlockDevice, BlockError, BlockOp, BlockRequest, Completions};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,8 +23,10 @@ const BUFFERED_BYTES: u64 = 1 << 20;
 
 pub(super) struct Window {
     device: Arc<dyn BlockDevice>,
-    /// The connection's flight, as the device knows it.
+    flight: Arc<Flight>,
+    /// The same, as the device knows it.
     completions: Arc<dyn Completions>,
+    style: ReplyStyle,
     first_bytes: u64,
     /// Held while the device is given a request (W2), which never blocks.
     state: Mutex<State>,
@@ -33,21 +41,29 @@ struct State {
     is_closed: bool,
 }
 
-#[derive(Clone, Copy)]
+/// A read, or what is not yet begun of it.
 struct Held {
     slot: u32,
     offset: u64,
     len: u32,
+    may_fragment: bool,
+    /// If some of it is begun.
+    slices: Option<Arc<Slices>>,
 }
 
-/// The data that the client is sent for it.
-pub(super) fn reply_bytes(request: &Request) -> u64 {
-    if matches!(request.command, Command::Read { .. }) { request.len } else { 0 }
+/// How much of the window it has.
+pub(super) fn read_bytes(finished: &Finished) -> u64 {
+    match (&finished.outcome, finished.request.command) {
+        (Outcome::Slice(slice), _) => slice.len.into(),
+        (Outcome::Device(_), Command::Read { .. }) => finished.request.len,
+        _ => 0,
+    }
 }
 
 impl Window {
-    pub fn new(device: Arc<dyn BlockDevice>, completions: Arc<dyn Completions>, first_bytes: usize) -> Window {
-        Window { device, completions, first_bytes: first_bytes as u64, state: Mutex::default() }
+    pub fn new(device: Arc<dyn BlockDevice>, flight: Arc<Flight>, style: ReplyStyle, first_bytes: usize) -> Window {
+        let (completions, first_bytes) = (flight.clone(), first_bytes as u64);
+        Window { device, flight, completions, style, first_bytes, state: Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -58,7 +74,8 @@ impl Window {
         let mut state = self.state();
         match (request.command, &op) {
             (Command::Read { .. }, &BlockOp::Read { offset, len }) => {
-                state.held.push_back(Held { slot, offset, len });
+                let may_fragment = self.style.may_fragment(request);
+                state.held.push_back(Held { slot, offset, len, may_fragment, slices: None });
                 return self.go_on(&mut state);
             }
             (Command::Write | Command::Trim | Command::WriteZeroes { .. }, _) if !state.held.is_empty() => {
@@ -67,7 +84,7 @@ impl Window {
                 };
                 let (before, held): (VecDeque<Held>, _) = state.held.drain(..).partition(overlaps);
                 state.held = held;
-                before.into_iter().for_each(|read| self.begin(&mut state, read));
+                before.iter().for_each(|read| self.begin(&mut state, read, read.len));
             }
             _ => {}
         }
@@ -86,7 +103,11 @@ impl Window {
 
     /// Reads that wait for the client.
     pub fn held(&self) -> usize {
-        self.state().held.len()
+        self.state()
+            .held
+            .iter()
+            .filter(|read| !read.slices.as_ref().is_some_and(|slices| slices.is_at_device()))
+            .count()
     }
 
     /// Nobody writes replies any more. What is held is never read.
@@ -98,21 +119,58 @@ impl Window {
 
     fn go_on(&self, state: &mut State) {
         let window = self.first_bytes.saturating_add(state.written_bytes.saturating_sub(BUFFERED_BYTES));
-        while let Some(&read) = state.held.front() {
-            if state.is_closed {
-                // Nobody hears it; it frees the slot.
-                self.completions.complete(read.slot.into(), Err(BlockError::ShuttingDown));
-            } else if state.begun_bytes == 0 || state.begun_bytes + u64::from(read.len) <= window {
-                self.begin(state, read);
+        while let Some(mut read) = state.held.pop_front() {
+            if state.is_closed || read.slices.as_ref().is_some_and(|slices| slices.has_failed()) {
+                self.give_up(state, &read);
+            } else if state.begun_bytes + u64::from(read.len) <= window {
+                self.begin(state, &read, read.len);
+            } else if state.begun_bytes > 0 {
+                return state.held.push_front(read);
+            } else if let Some(len) = read.slice_len(window) {
+                read.slices.get_or_insert_with(|| Arc::new(Slices::new(self.flight.clone(), read.slot)));
+                self.begin(state, &read, len);
+                return state.held.push_front(Held {
+                    offset: read.offset + u64::from(len),
+                    len: read.len - len,
+                    ..read
+                });
             } else {
-                return;
+                self.begin(state, &read, read.len);
             }
-            state.held.pop_front();
         }
     }
 
-    fn begin(&self, state: &mut State, Held { slot, offset, len }: Held) {
+    /// The first `len` bytes of it.
+    fn begin(&self, state: &mut State, read: &Held, len: u32) {
         state.begun_bytes += u64::from(len);
-        self.device.submit(BlockRequest { tag: slot.into(), op: BlockOp::Read { offset, len } }, &self.completions);
+        let op = BlockOp::Read { offset: read.offset, len };
+        match &read.slices {
+            None => self.device.submit(BlockRequest { tag: read.slot.into(), op }, &self.completions),
+            Some(slices) => {
+                slices.expect(read.offset, len);
+                self.device.submit(BlockRequest { tag: read.offset, op }, &(slices.clone() as Arc<dyn Completions>));
+            }
+        }
+    }
+
+    /// Frees its slot. Nobody hears this error: there is no writer, or an earlier one is told (L2).
+    fn give_up(&self, state: &mut State, read: &Held) {
+        state.begun_bytes += u64::from(read.len);
+        match &read.slices {
+            None => self.completions.complete(read.slot.into(), Err(BlockError::ShuttingDown)),
+            Some(slices) => {
+                slices.expect(read.offset, read.len);
+                slices.complete(read.offset, Err(BlockError::ShuttingDown));
+            }
+        }
+    }
+}
+
+impl Held {
+    /// Where to cut it, if at all (W4): between two blocks, so that none is torn by a write or lost as a hole.
+    fn slice_len(&self, window: u64) -> Option<u32> {
+        let block = u64::from(BLOCK_SIZE_PREFERRED);
+        let end = self.offset.saturating_add(window.max(block)) / block * block;
+        u32::try_from(end - self.offset).ok().filter(|len| self.may_fragment && *len < self.len)
     }
 }

@@ -3,7 +3,8 @@
 use super::flight::{Finished, Flight, Outcome};
 use super::pace::Pace;
 use super::reader::Ended;
-use super::window::{Window, reply_bytes};
+use super::slices::Slice;
+use super::window::{Window, read_bytes};
 use crate::protocol::{Command, Failure, ReplyStyle, Request, Run, find_runs};
 use ashlar_types::BlockReply;
 use bytes::{Bytes, BytesMut};
@@ -48,8 +49,7 @@ pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
         if batch.is_empty() {
             return Ok(());
         }
-        let of_device = batch.iter().filter(|finished| matches!(finished.outcome, Outcome::Device(_)));
-        let read_bytes = of_device.map(|finished| reply_bytes(&finished.request)).sum();
+        let read_bytes = batch.iter().map(read_bytes).sum();
         for finished in &mut batch {
             outgoing.push(style, finished);
         }
@@ -83,13 +83,22 @@ impl Outgoing {
                 style.failure(&request, &Failure::from_device(&error, request.command), &mut self.heads);
             }
             Outcome::Device(Ok(reply)) => self.push_success(style, &request, reply),
+            Outcome::Slice(Slice { offset, len, data }) => match data {
+                Ok(data) => self.push_data(style, &request, offset..offset + u64::from(len), data),
+                Err(error) if request.ends_with(offset, len) => {
+                    style.failure(&request, &Failure::from_device(&error, request.command), &mut self.heads);
+                }
+                Err(_) => {} // L2
+            },
         }
         self.place_heads();
     }
 
     fn push_success(&mut self, style: &ReplyStyle, request: &Request, reply: BlockReply) {
         match (request.command, reply) {
-            (Command::Read { .. }, BlockReply::Data(data)) => self.push_data(style, request, data),
+            (Command::Read { .. }, BlockReply::Data(data)) => {
+                self.push_data(style, request, request.offset..request.offset + request.len, data)
+            }
             (Command::BlockStatus { .. }, BlockReply::Extents(extents)) => {
                 style.block_status(request, &extents, &mut self.heads);
             }
@@ -104,16 +113,16 @@ impl Outgoing {
         }
     }
 
-    fn push_data(&mut self, style: &ReplyStyle, request: &Request, data: Vec<Bytes>) {
+    fn push_data(&mut self, style: &ReplyStyle, request: &Request, range: Range<u64>, data: Vec<Bytes>) {
         let len: usize = data.iter().map(Bytes::len).sum();
-        assert_eq!(len as u64, request.len, "a device answers a read with exactly the bytes asked for");
+        assert_eq!(len as u64, range.end - range.start, "a device answers a read with exactly the bytes asked for");
         let mut runs = std::mem::take(&mut self.runs);
         if style.may_fragment(request) {
-            find_runs(request.offset, &data, &mut runs);
+            find_runs(range.start, &data, &mut runs);
         } else {
             runs.push(Run { len: u32::try_from(len).expect("a read has at most 32 MiB"), is_hole: false });
         }
-        let (mut offset, mut data, mut piece) = (request.offset, data.into_iter(), Bytes::new());
+        let (mut offset, mut data, mut piece) = (range.start, data.into_iter(), Bytes::new());
         for Run { len, is_hole } in runs.drain(..) {
             match is_hole {
                 true => style.hole(request, offset, len, &mut self.heads),

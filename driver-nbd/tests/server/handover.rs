@@ -96,6 +96,36 @@ fn clients_that_hold_a_hand_over_up_are_closed_and_one_that_waits_for_its_device
 }
 
 #[test]
+fn a_read_in_slices_is_answered_before_its_connection_is_handed_over() {
+    let mut running = Running::new(Limits { handover_time: FOR_EVER, shutdown_grace: FOR_EVER, ..Limits::default() });
+    let device = running.add("disk", 4 * MIB, false, Completing::WhenReleased);
+    let mut client = Raw::open_structured(&running, "disk");
+    client.send(&request(0, NBD_CMD_READ, 1, 0, 4 << 20));
+    until("a slice is at the device", || device.waiting() == 1);
+    let handing = begin(&running);
+    until("the old server is done", || device.release() == 0 && handing.is_finished());
+    assert_eq!([(); 3].map(|()| client.chunk().1), [false, false, true]);
+    assert_eq!(finish(&mut running, handing), 1);
+}
+
+#[test]
+fn a_client_whose_slice_is_at_the_device_does_not_hold_a_hand_over_up() {
+    let limits = Limits { handover_time: Duration::from_millis(50), shutdown_grace: FOR_EVER, ..Limits::default() };
+    let running = Running::new(limits);
+    let device = running.add("disk", 2 * MIB, false, Completing::WhenReleased);
+    let (mut client, mut halting) = (Raw::open_structured(&running, "disk"), Raw::open(&running, "disk"));
+    client.send(&request(0, NBD_CMD_READ, 1, 0, 2 << 20));
+    until("a slice is at the device", || device.waiting() == 1);
+    halting.send(&[request(0, 99, 1, 0, 0), request(0, NBD_CMD_WRITE, 2, 0, 8)].concat());
+    assert_eq!(halting.reply(), (NBD_EINVAL, 1));
+    let handing = begin(&running);
+    assert!(halting.is_closed(), "the clients' time is over");
+    until("the other one is left", || running.server.connections() == 1);
+    assert!(!client.has_reply(), "nor an end");
+    until("the old server is done", || device.release() == 0 && handing.is_finished());
+}
+
+#[test]
 fn a_device_that_does_not_answer_ends_its_connections_and_not_the_hand_over() {
     let mut running = Running::new(Limits { shutdown_grace: Duration::from_millis(50), ..Limits::default() });
     let device = running.add("disk", MIB, false, Completing::WhenReleased);

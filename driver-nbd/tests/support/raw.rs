@@ -1,4 +1,4 @@
-//! A client that may do anything: it writes and reads bytes, and knows simple replies.
+//! A client that may do anything: it writes and reads bytes, and knows simple replies and chunks.
 
 use super::Running;
 use ashlar_driver_nbd::protocol::spec::*;
@@ -45,6 +45,15 @@ impl Raw {
         raw
     }
 
+    /// The same with structured replies.
+    pub fn open_structured(running: &Running, name: &str) -> Raw {
+        let mut raw = Raw::connect(running);
+        raw.send(&3u32.to_be_bytes());
+        raw.send(&[option(NBD_OPT_STRUCTURED_REPLY, &[]), option(NBD_OPT_EXPORT_NAME, name.as_bytes())].concat());
+        raw.receive(18 + 20 + 10);
+        raw
+    }
+
     pub fn send(&mut self, bytes: &[u8]) {
         self.socket.write_all(bytes).expect("the server reads");
     }
@@ -61,6 +70,15 @@ impl Raw {
         assert_eq!(bytes[..4], NBD_SIMPLE_REPLY_MAGIC.to_be_bytes());
         let error = u32::from_be_bytes(bytes[4..8].try_into().expect("four bytes"));
         (error, u64::from_be_bytes(bytes[8..].try_into().expect("eight bytes")))
+    }
+
+    /// A chunk's type, whether it is the final one, and its payload.
+    pub fn chunk(&mut self) -> (u16, bool, Vec<u8>) {
+        let head = self.receive(20);
+        assert_eq!(head[..4], NBD_STRUCTURED_REPLY_MAGIC.to_be_bytes());
+        let [flags, kind] = [4, 6].map(|at| u16::from_be_bytes([head[at], head[at + 1]]));
+        let len = u32::from_be_bytes(head[16..].try_into().expect("four bytes"));
+        (kind, flags == NBD_REPLY_FLAG_DONE, self.receive(len as usize))
     }
 
     /// Whether something is here to be received.
