@@ -3,13 +3,18 @@
 //! A1: a seat is taken from the opening of an export until the device has answered all that was asked of it, which may be
 //!     after the connection's end. So what is still at a device counts, whatever became of its clients.
 //! A2: bytes are taken from the export's part first, then from what all share; whoever has both waits for nothing (O2).
+//! A3: trust is taken before those, so who waits for it keeps no memory from anybody.
 
 use super::pool::Pool;
+use crate::protocol::spec::PAYLOAD_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Seats beyond an export's own, for those to whom a connection has given way that has not yet given its seat back.
 const SEATS_LENT_MAX: usize = 64;
+/// Of an export's long reads that can't be sliced, for clients that have not shown that they take replies (F5). Two of the longest, so that one
+/// client that pauses holds nobody up.
+const TRUST_BYTES: usize = 2 * PAYLOAD_BYTES_MAX as usize;
 
 #[derive(Debug)]
 pub(super) struct Accounts {
@@ -24,6 +29,7 @@ pub(super) struct Accounts {
 struct Account {
     seats: usize,
     part: Arc<Pool>,
+    trust: Arc<Pool>,
 }
 
 /// One connection's; given back when dropped.
@@ -32,6 +38,7 @@ pub(super) struct Seat {
     accounts: Arc<Accounts>,
     export: String,
     part: Arc<Pool>,
+    trust: Arc<Pool>,
 }
 
 impl Accounts {
@@ -56,10 +63,12 @@ impl Accounts {
         if taken >= self.seats_max && (taken - self.seats_max >= SEATS_LENT_MAX || !make_room()) {
             return None;
         }
-        let new = || Account { seats: 0, part: Arc::new(Pool::new(self.bytes_max)) };
+        let new =
+            || Account { seats: 0, part: Arc::new(Pool::new(self.bytes_max)), trust: Arc::new(Pool::new(TRUST_BYTES)) };
         let account = accounts.entry(export.to_owned()).or_insert_with(new);
         account.seats += 1;
-        Some(Seat { accounts: self.clone(), export: export.to_owned(), part: account.part.clone() })
+        let (part, trust) = (account.part.clone(), account.trust.clone());
+        Some(Seat { accounts: self.clone(), export: export.to_owned(), part, trust })
     }
 }
 
@@ -78,6 +87,10 @@ impl Seat {
     pub fn give_back(&self, bytes: usize) {
         self.accounts.shared.give_back(bytes);
         self.part.give_back(bytes);
+    }
+
+    pub fn trust(&self) -> &Pool {
+        &self.trust
     }
 
     #[cfg(test)]

@@ -60,6 +60,7 @@ pub(super) struct Established {
     session: Session,
     input: BytesMut,
     style: ReplyStyle,
+    is_adopted: bool,
 }
 
 impl Established {
@@ -67,7 +68,7 @@ impl Established {
         let offer = offer(&*export, Vec::new());
         let (seat, session) = (shared.accounts.seat(&offer.name), Session::resume(parked.style.clone(), &offer));
         let seat = seat.ok_or_else(|| export_is_full(shared, &offer.name))?;
-        Ok(Established { export, seat, session, input: parked.input[..].into(), style: parked.style })
+        Ok(Established { export, seat, session, input: parked.input[..].into(), style: parked.style, is_adopted: true })
     }
 }
 
@@ -91,7 +92,8 @@ impl Haggling<'_> {
         loop {
             match self.options(&mut link).await {
                 Ok(Haggled::Go(export, seat, style)) => {
-                    return Some((link, Established { export, seat, session: self.session, input: self.input, style }));
+                    let Haggling { session, input, .. } = self;
+                    return Some((link, Established { export, seat, session, input, style, is_adopted: false }));
                 }
                 Ok(Haggled::StartTls) => {
                     let tls = tls.as_ref().expect("the session starts TLS only where it is required");
@@ -211,10 +213,14 @@ fn export_is_full(shared: &Shared, name: &str) -> OpenError {
 
 /// The transmission phase.
 pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, established: Established) {
-    let Established { export, seat, session, input, style } = established;
+    let Established { export, seat, session, input, style, is_adopted } = established;
     let (name, peer, limits) = (export.name(), link.peer.clone(), &shared.limits);
     tracing::debug!(volume = %name, %peer, "NBD client connected");
     let flight = Arc::new(Flight::new(limits.requests_max, limits.payload_bytes_max, seat));
+    if is_adopted {
+        // It has taken all that it was owed (T1), and a restart must not put a guest behind newcomers.
+        flight.on_replies_taken();
+    }
     let device = export.device();
     let window = Arc::new(Window::new(device.clone(), flight.clone(), style.clone(), limits.read_bytes_first));
     let reader = Reader {

@@ -6,6 +6,8 @@
 //! F3: a slot completes once, if it is read in slices with the last. Once the writer is gone, that frees it.
 //! F4: `own <= OWN_BYTES`, whatever others have under way. All that goes beyond is taken from what connections share;
 //!     who finds that empty waits until others give something back (O2), or until the request is one of its own.
+//! F5: a read beyond `OWN_BYTES` whose reply must be in one piece is fetched whole before the client can show that it takes it. Until it has
+//!     shown that, it needs trust for such a read, of which its export has little. One is enough: the window begins them in turn (W1).
 //!
 //! One lock per connection, held for a push or a swap; completions come from any thread and never wait for the client.
 
@@ -18,7 +20,7 @@ use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
-use std::task::{Poll, Waker};
+use std::task::{Poll, Waker, ready};
 
 /// How a request ended, or a slice of it.
 #[derive(Debug)]
@@ -66,6 +68,10 @@ struct State {
     /// Payload bytes of taken slots: the connection's own, and the pool's.
     own: usize,
     pooled: usize,
+    /// Of the export's trust (F5), and the read that it was taken for: the next that was reserved.
+    trusted: usize,
+    trusted_slot: Option<u32>,
+    takes_replies: bool,
     /// Completed, in that order.
     ready: Vec<(u32, Outcome)>,
     reader_is_done: bool,
@@ -159,6 +165,38 @@ impl Flight {
             }
         })
         .await
+    }
+
+    /// Before a read that can't be sliced is reserved (F5). Only the reader calls this.
+    pub async fn gain_trust(&self, request: &Request) {
+        let bytes = memory_bytes(request);
+        if bytes <= OWN_BYTES {
+            return;
+        }
+        let mut trust = pin!(self.seat.trust().acquire(bytes));
+        poll_fn(|context| {
+            let mut state = self.state();
+            if !state.takes_replies && state.trusted == 0 {
+                state.reader = Some(context.waker().clone());
+                ready!(trust.as_mut().poll(context)).forget();
+                state.trusted = bytes;
+            }
+            Poll::Ready(())
+        })
+        .await;
+    }
+
+    /// The client has taken more than the kernel's buffers do: it needs no trust from now on.
+    pub fn on_replies_taken(&self) {
+        let reader = {
+            let mut state = self.state();
+            state.takes_replies = true;
+            state.give_trust_back(&self.seat);
+            state.reader.take()
+        };
+        if let Some(reader) = reader {
+            reader.wake();
+        }
     }
 
     fn extents_max(&self, slot: u32) -> usize {
@@ -297,6 +335,9 @@ impl State {
         });
         assert!(matches!(self.slots[slot as usize], Slot::Free), "F1");
         self.slots[slot as usize] = Slot::Taken(entry);
+        if self.trusted > 0 {
+            self.trusted_slot.get_or_insert(slot);
+        }
         slot
     }
 
@@ -310,7 +351,16 @@ impl State {
                 seat.give_back(bytes);
             }
         }
+        // It may have failed, so that there was nothing to take.
+        if self.trusted_slot == Some(slot) {
+            self.give_trust_back(seat);
+        }
         self.free.push(slot);
+    }
+
+    fn give_trust_back(&mut self, seat: &Seat) {
+        self.trusted_slot = None;
+        seat.trust().give_back(std::mem::take(&mut self.trusted));
     }
 }
 
@@ -341,8 +391,9 @@ impl Drop for Reserved<'_> {
 impl Drop for Flight {
     /// The last requests of a connection that broke off end with it.
     fn drop(&mut self) {
-        let pooled = self.state().pooled;
-        self.seat.give_back(pooled);
+        let mut state = self.state();
+        self.seat.give_back(state.pooled);
+        state.give_trust_back(&self.seat);
     }
 }
 

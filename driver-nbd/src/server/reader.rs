@@ -161,7 +161,14 @@ impl<'a> Reader<'a> {
 
     async fn on_request(&mut self, request: Request) {
         let is_idle = request.command == Command::Cache && !self.export.caches_reads();
-        let reserved = self.reserve(if is_idle { Request { len: 0, ..request } } else { request }).await;
+        let (flight, is_whole_read) = (self.flight, self.window.is_whole_read(&request));
+        let reserving = async {
+            if is_whole_read {
+                flight.gain_trust(&request).await;
+            }
+            flight.reserve(if is_idle { Request { len: 0, ..request } } else { request }).await
+        };
+        let reserved = self.wait_for_room(reserving).await;
         let outcome = match request.command {
             _ if is_idle => Ok(()),
             // Nothing more is read meanwhile, so that requests behind it find the new size.
@@ -178,10 +185,15 @@ impl<'a> Reader<'a> {
     }
 
     async fn reserve(&mut self, request: Request) -> Reserved<'a> {
+        let flight = self.flight;
+        self.wait_for_room(flight.reserve(request)).await
+    }
+
+    async fn wait_for_room(&mut self, reserving: impl Future<Output = Reserved<'a>>) -> Reserved<'a> {
         if !std::mem::replace(&mut self.is_used, true) {
             self.place.on_used();
         }
-        let mut reserving = pin!(self.flight.reserve(request));
+        let mut reserving = pin!(reserving);
         match tokio::time::timeout(self.shared.limits.stall_time, &mut reserving).await {
             Ok(reserved) => reserved,
             Err(_) => {

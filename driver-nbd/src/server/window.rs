@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// What the kernel's buffers take of a client that reads nothing, with room to spare (link.rs keeps ours short). Only what is written
 /// beyond this widens the window, byte for byte: it doubles with each round trip.
-const BUFFERED_BYTES: u64 = 1 << 20;
+pub(super) const BUFFERED_BYTES: u64 = 1 << 20;
 
 pub(super) struct Window {
     device: Arc<dyn BlockDevice>,
@@ -68,6 +68,11 @@ impl Window {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("nobody panics with it")
+    }
+
+    /// Whether it is fetched at once, however long it is (W4).
+    pub fn is_whole_read(&self, request: &Request) -> bool {
+        matches!(request.command, Command::Read { .. }) && !self.style.may_fragment(request)
     }
 
     pub fn submit(&self, slot: u32, request: &Request, op: BlockOp) {

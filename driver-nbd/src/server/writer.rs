@@ -4,7 +4,7 @@ use super::flight::{Finished, Flight, Outcome};
 use super::pace::Pace;
 use super::reader::Ended;
 use super::slices::Slice;
-use super::window::{Window, read_bytes};
+use super::window::{BUFFERED_BYTES, Window, read_bytes};
 use crate::protocol::{Command, Failure, ReplyStyle, Request, Run, find_runs};
 use ashlar_types::BlockReply;
 use bytes::{Bytes, BytesMut};
@@ -67,6 +67,8 @@ struct Outgoing {
     heads_placed: usize,
     /// Kept only for its room.
     runs: Vec<Run>,
+    /// That the socket has ever taken.
+    sent_bytes: u64,
 }
 
 enum Piece {
@@ -176,6 +178,7 @@ impl Outgoing {
                 return Err(io::Error::from(io::ErrorKind::WriteZero).into());
             }
             pace.on_bytes(written);
+            self.on_sent(written as u64, flight);
             while written > 0 {
                 let left = self.bytes(&self.pieces[first]).len() - skip;
                 if written < left {
@@ -193,9 +196,18 @@ impl Outgoing {
         self.heads.clear();
         self.heads_placed = 0;
         if self.heads.capacity() > HEADS_KEPT_BYTES {
-            *self = Outgoing::default();
+            *self = Outgoing { sent_bytes: self.sent_bytes, ..Outgoing::default() };
         }
         Ok(())
+    }
+
+    /// Also in the middle of a reply, so that a client behind a slow link does not keep its trust for long.
+    fn on_sent(&mut self, count: u64, flight: &Flight) {
+        let before = self.sent_bytes;
+        self.sent_bytes = before.saturating_add(count);
+        if (before..self.sent_bytes).contains(&BUFFERED_BYTES) {
+            flight.on_replies_taken();
+        }
     }
 
     fn bytes<'a>(&'a self, piece: &'a Piece) -> &'a [u8] {

@@ -5,6 +5,9 @@ use crate::support::{MIB, Running};
 use ashlar_driver_nbd::Limits;
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_memory_disk::{Completing, until};
+use ashlar_types::BlockError;
+use rustix::net::sockopt::set_socket_recv_buffer_size;
+use std::time::Duration;
 
 fn assert_served(client: &mut Raw) {
     client.send(&request(0, NBD_CMD_FLUSH, 5, 0, 0));
@@ -101,5 +104,56 @@ fn what_is_held_back_for_a_client_that_has_gone_is_not_read_and_frees_its_memory
     for client in &mut others {
         client.send(&long);
         assert_eq!(client.reply(), (0, 1));
+    }
+}
+
+#[test]
+fn few_long_reads_are_fetched_whole_for_clients_that_have_taken_nothing_and_others_do_not_wait_for_them() {
+    let running = Running::new(Limits { stall_time: Duration::from_secs(3600), ..Limits::default() });
+    let device = running.add("disk", 32 * MIB, false, Completing::AtOnce);
+    running.add("other", 32 * MIB, false, Completing::AtOnce);
+    let assert_read = |client: &mut Raw, len: u32| {
+        client.send(&request(0, NBD_CMD_READ, 1, 0, len));
+        assert_eq!(client.reply(), (0, 1));
+        client.receive(len as usize);
+    };
+    // The refusal shows that the server has come to the read; and it proves nothing, however long the read that is refused.
+    let asking = [request(0, NBD_CMD_READ, 9, 32 * MIB, 2 << 20), request(0, NBD_CMD_READ, 1, 0, 32 << 20)].concat();
+    let mut deaf: Vec<Raw> = (0..10).map(|_| Raw::open(&running, "disk")).collect();
+    for client in &mut deaf {
+        // Else it is the kernel's choice how much it takes for a client that does not read.
+        set_socket_recv_buffer_size(&client.socket, 128 << 10).expect("a socket");
+        client.send(&asking);
+        assert_eq!(client.reply(), (NBD_EINVAL, 9));
+    }
+    let answered = |deaf: &mut [Raw]| deaf.iter_mut().map(Raw::has_reply).filter(|has| *has).count();
+    until("two are answered", || answered(&mut deaf) == 2);
+
+    assert_read(&mut Raw::open(&running, "other"), 32 << 20);
+    let mut guest = Raw::open(&running, "disk");
+    [1 << 20, 32 << 20].into_iter().for_each(|len| assert_read(&mut guest, len));
+    assert_eq!(device.submitted(), ["read"; 4]);
+
+    while !deaf.is_empty() {
+        until("the next one is answered", || answered(&mut deaf) > 0);
+        let next = deaf.iter_mut().position(Raw::has_reply).expect("it stays");
+        let mut client = deaf.remove(next);
+        // One that goes gives way as well as one that reads.
+        if deaf.len().is_multiple_of(2) {
+            assert_eq!(client.reply(), (0, 1));
+            client.receive(32 << 20);
+            guest = client;
+        }
+    }
+    assert_served(&mut guest);
+}
+
+#[test]
+fn a_long_read_that_fails_is_told_so_and_keeps_nobody_waiting() {
+    let running = Running::new(Limits::default());
+    running.add("disk", 32 * MIB, false, Completing::AtOnce).fail_with(Some(BlockError::Fenced));
+    for client in &mut [(); 4].map(|()| Raw::open(&running, "disk")) {
+        client.send(&request(0, NBD_CMD_READ, 1, 0, 32 << 20));
+        assert_eq!(client.reply(), (NBD_EIO, 1));
     }
 }
