@@ -54,6 +54,15 @@ pub(super) async fn serve(
     }
 }
 
+impl Shared {
+    /// Lets one handshake go on each time that the runtime has done its other work and looked at its sockets. So a request waits for one
+    /// option, however many clients send theirs at the same moment. Nobody waits for a client or an export with it.
+    async fn handshake_turn(&self) {
+        let _turn = self.turnstile.lock().await;
+        tokio::task::yield_now().await;
+    }
+}
+
 pub(super) struct Established {
     export: Arc<dyn Export>,
     seat: Seat,
@@ -117,6 +126,9 @@ impl Haggling<'_> {
     async fn options(&mut self, link: &mut Link) -> Result<Haggled, Ended> {
         loop {
             self.send(link).await?;
+            if !self.input.is_empty() {
+                self.shared.handshake_turn().await;
+            }
             if *self.shared.shutdown.borrow() {
                 self.session.on_shutdown();
             }

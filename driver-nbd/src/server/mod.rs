@@ -117,6 +117,8 @@ struct Shared {
     listeners: Mutex<Vec<Listener>>,
     /// Has a receiver for each connection that is in the handshake.
     handshakes: watch::Sender<()>,
+    /// See [`Shared::handshake_turn`].
+    turnstile: tokio::sync::Mutex<()>,
     /// Changes once, when connections are to be parked.
     park: watch::Sender<()>,
     parking: watch::Receiver<()>,
@@ -147,6 +149,7 @@ impl Server {
             shutdown: watch::Sender::new(false),
             listeners: Mutex::default(),
             handshakes: watch::Sender::new(()),
+            turnstile: tokio::sync::Mutex::default(),
             park,
             parking,
             parked: Mutex::default(),

@@ -1,12 +1,16 @@
 //! What a client gets that takes places or asks for data, and has no use for them.
 
 use crate::support::raw::{Raw, option, request};
-use crate::support::{MIB, Running};
+use crate::support::{MIB, Running, Shelf};
 use ashlar_driver_nbd::Limits;
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_memory_disk::{Completing, until};
-use ashlar_types::BlockError;
+use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo};
 use rustix::net::sockopt::set_socket_recv_buffer_size;
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Barrier, Weak};
 use std::time::Duration;
 
 fn assert_served(client: &mut Raw) {
@@ -156,4 +160,60 @@ fn a_long_read_that_fails_is_told_so_and_keeps_nobody_waiting() {
         client.send(&request(0, NBD_CMD_READ, 1, 0, 32 << 20));
         assert_eq!(client.reply(), (NBD_EIO, 1));
     }
+}
+
+/// Notes how many handshakes had come to their export when it was given its request.
+struct Witness {
+    shelf: Weak<Shelf>,
+    opened: AtomicUsize,
+}
+
+impl BlockDevice for Witness {
+    fn info(&self) -> DeviceInfo {
+        DeviceInfo { size: MIB, read_only: false, description: String::new() }
+    }
+
+    fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        let opened = self.shelf.upgrade().expect("it serves").slow_waits.load(Ordering::SeqCst);
+        self.opened.store(opened, Ordering::SeqCst);
+        completions.complete(request.tag, Ok(BlockReply::Done));
+    }
+}
+
+#[test]
+fn a_request_does_not_wait_for_all_handshakes_that_came_before_it() {
+    const CROWD: usize = 100;
+    const FOR_EVER: Duration = Duration::from_secs(3600);
+    let (handshake_time, handshake_silence) = (FOR_EVER, FOR_EVER);
+    let limits = Limits { handshake_time, handshake_silence, shutdown_grace: Duration::ZERO, ..Limits::default() };
+    let running = Running::with_threads(limits, 1);
+    let witness = Arc::new(Witness { shelf: Arc::downgrade(&running.shelf), opened: AtomicUsize::new(0) });
+    running.add_device("disk", witness.clone());
+    // On the Unix socket, where what is written has arrived.
+    let connect = |_| {
+        let mut socket = UnixStream::connect(&running.unix).expect("the server listens");
+        socket.read_exact(&mut [0; 18]).expect("a greeting");
+        socket
+    };
+    let choose = |name: &str| [&3u32.to_be_bytes()[..], &option(NBD_OPT_EXPORT_NAME, name.as_bytes())].concat();
+    let mut guest = connect(0);
+    guest.write_all(&choose("disk")).and_then(|()| guest.read_exact(&mut [0; 10])).expect("it is served");
+    let mut crowd: Vec<UnixStream> = (0..CROWD).map(connect).collect();
+
+    // The server's only thread stands still while they speak.
+    let barrier = Arc::new(Barrier::new(2));
+    let same = barrier.clone();
+    running.runtime.spawn(async move { [same.wait(), same.wait()] });
+    barrier.wait();
+    let (before, behind) = crowd.split_at_mut(CROWD - 1);
+    before.iter_mut().for_each(|socket| socket.write_all(&choose("slow")).expect("connected"));
+    guest.write_all(&request(0, NBD_CMD_FLUSH, 5, 0, 0)).expect("connected");
+    // The runtime begins with the last that it has heard of.
+    behind[0].write_all(&choose("slow")).expect("connected");
+    barrier.wait();
+
+    guest.read_exact(&mut [0; 16]).expect("a reply");
+    let opened = witness.opened.load(Ordering::SeqCst);
+    assert!(opened < CROWD / 2, "it has waited for {opened} handshakes");
+    until("all have their turn", || running.shelf.slow_waits.load(Ordering::SeqCst) == CROWD);
 }
