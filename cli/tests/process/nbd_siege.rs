@@ -6,7 +6,7 @@
 
 use crate::nbd_hostile::{raise_open_files_limit, resident_bytes};
 use crate::support::Cluster;
-use crate::support::nbd::{CMD_READ, CMD_WRITE, Nbd};
+use crate::support::nbd::{CMD_READ, CMD_WRITE, Nbd, OPT_STRUCTURED_REPLY};
 use std::io;
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ const VICTIMS: [&str; 4] = ["a", "b", "c", "d"];
 /// Makes one connection, to an address and an export.
 type Attack = fn(&str, &str) -> io::Result<TcpStream>;
 
-const SIEGES: [(&str, u32, Attack); 7] = [
+const SIEGES: [(&str, u32, Attack); 8] = [
     ("say nothing", 10_000, |address, _| TcpStream::connect(address)),
     ("open an export and idle", 10_000, |address, export| Ok(Nbd::connect(address, export)?.stream)),
     ("stall in a write of 32 MiB", 1000, |address, export| {
@@ -44,6 +44,11 @@ const SIEGES: [(&str, u32, Attack); 7] = [
         (0..256).try_for_each(|_| nbd.send(CMD_READ, 0, 0, MIB, &[]).map(drop))?;
         Ok(nbd.stream)
     }),
+    ("ask for 32 MiB in chunks and never read", 100, |address, export| {
+        let mut nbd = Nbd::connect_with(address, export, &[OPT_STRUCTURED_REPLY])?;
+        nbd.send(CMD_READ, 0, 0, 32 * MIB, &[])?;
+        Ok(nbd.stream)
+    }),
     ("ask for 32 MiB at once and never read", 100, |address, export| {
         let mut nbd = Nbd::connect(address, export)?;
         nbd.send(CMD_READ, 0, 0, 32 * MIB, &[])?;
@@ -51,8 +56,8 @@ const SIEGES: [(&str, u32, Attack); 7] = [
     }),
 ];
 
-/// In microseconds, of the reads until `is_done`.
-fn p99(steady: &mut Nbd, is_done: impl Fn() -> bool) -> f64 {
+/// In microseconds, of the reads until `is_done`. The p99 alone would hide a few long stalls, since no read is made during one.
+fn p99_and_worst(steady: &mut Nbd, is_done: impl Fn() -> bool) -> [f64; 2] {
     let mut times = Vec::new();
     while times.is_empty() || !is_done() {
         let began = Instant::now();
@@ -60,12 +65,12 @@ fn p99(steady: &mut Nbd, is_done: impl Fn() -> bool) -> f64 {
         times.push(began.elapsed());
     }
     times.sort_unstable();
-    times[times.len() * 99 / 100].as_secs_f64() * 1e6
+    [times.len() * 99 / 100, times.len() - 1].map(|rank| times[rank].as_secs_f64() * 1e6)
 }
 
 fn p99_of_a_phase(steady: &mut Nbd) -> f64 {
     let began = Instant::now();
-    p99(steady, || began.elapsed() > PHASE)
+    p99_and_worst(steady, || began.elapsed() > PHASE)[0]
 }
 
 /// Those that were not refused.
@@ -79,7 +84,7 @@ fn besiege(address: &str, count: u32, attack: Attack) -> Vec<TcpStream> {
 }
 
 #[test]
-#[ignore = "a measurement of a minute and a half"]
+#[ignore = "a measurement of two minutes"]
 fn a_steady_client_under_siege() {
     raise_open_files_limit();
     let cluster = Cluster::up(&[]);
@@ -90,20 +95,25 @@ fn a_steady_client_under_siege() {
         let mut nbd = Nbd::connect(&cluster.volume(name, "64MiB").address, name).expect("served");
         nbd.write(0, &vec![1; 32 * MIB as usize]).expect("connected").expect("written");
     }
-    println!("| clients that | tried | got in | p99 before, us | while they come | while they stay | gateway, MiB |");
-    println!("| --- | --- | --- | --- | --- | --- | --- |");
+    println!(
+        "| clients that | tried | got in | p99 before, us | while they come | worst, ms | while they stay | gateway, MiB |"
+    );
+    println!("| --- | --- | --- | --- | --- | --- | --- | --- |");
     let words = std::env::var("NBD_SIEGE").unwrap_or_default();
     for (what, count, attack) in
         SIEGES.into_iter().filter(|(what, ..)| words.split(',').any(|word| what.contains(word)))
     {
         let before = p99_of_a_phase(&mut steady);
-        let (coming, hostile) = std::thread::scope(|threads| {
+        let ([coming, worst], hostile) = std::thread::scope(|threads| {
             let siege = threads.spawn(|| besiege(&address, count, attack));
-            (p99(&mut steady, || siege.is_finished()) / before, siege.join().expect("it does not panic"))
+            (p99_and_worst(&mut steady, || siege.is_finished()), siege.join().expect("it does not panic"))
         });
+        let (coming, worst_ms) = (coming / before, worst / 1000.0);
         let staying = p99_of_a_phase(&mut steady) / before;
         let (got_in, mib) = (hostile.len(), resident_bytes(pid) >> 20);
-        println!("| {what} | {count} | {got_in} | {before:.0} | {coming:.2} x | {staying:.2} x | {mib} |");
+        println!(
+            "| {what} | {count} | {got_in} | {before:.0} | {coming:.2} x | {worst_ms:.0} | {staying:.2} x | {mib} |"
+        );
         drop(hostile);
         // Their ends are not part of the next one's quiet.
         std::thread::sleep(PHASE / 2);

@@ -10,6 +10,7 @@ const OPTION_REPLY: u64 = 0x0003_e889_0455_65a9;
 const REQUEST: u32 = 0x2560_9513;
 const SIMPLE_REPLY: u32 = 0x6744_6698;
 const OPT_GO: u32 = 7;
+pub const OPT_STRUCTURED_REPLY: u32 = 8;
 const REP_ACK: u32 = 1;
 
 pub const CMD_READ: u16 = 0;
@@ -35,11 +36,20 @@ pub type Answer = io::Result<Result<(), u32>>;
 
 impl Nbd {
     pub fn connect(address: &str, export: &str) -> io::Result<Nbd> {
+        Nbd::connect_with(address, export, &[])
+    }
+
+    /// After these options, which have no data. It knows only simple replies, whatever they settle.
+    pub fn connect_with(address: &str, export: &str, options: &[u32]) -> io::Result<Nbd> {
         let mut stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         // No test waits for ever; taking a volume over or finding a new primary takes seconds at most.
         stream.set_read_timeout(Some(Duration::from_secs(60)))?;
         greet(&mut stream)?;
+        for option in options {
+            send_option(&mut stream, *option, &[])?;
+            assert_eq!(read_option_reply(&mut stream)?.0, REP_ACK);
+        }
         let mut data = u32::try_from(export.len()).expect("short").to_be_bytes().to_vec();
         data.extend(export.as_bytes());
         data.extend(0u16.to_be_bytes());
