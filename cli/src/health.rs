@@ -188,10 +188,9 @@ fn salvage_problem(view: &ClusterView) -> Option<Problem> {
     (!salvaged.is_empty()).then(|| Problem {
         what: format!("more shards were lost than the code allows in {}", name_some(salvaged.into_iter())),
         means: "reads fail of the blocks that the shards which are left don't give; where no member in sync was left, they may be older or zeroes".into(),
-        what_to_do:
-            "write or discard those blocks, or restore the volumes from backups and delete them with their snapshots; \
-                     this ends when `ashlar scrub --deep --wait` finds nothing"
-                .into(),
+        what_to_do: "write or discard those blocks, or restore the volumes from backups and delete them with their \
+                     snapshots; this ends when `ashlar scrub --deep --wait` finds nothing"
+            .into(),
     })
 }
 

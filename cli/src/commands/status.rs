@@ -104,7 +104,9 @@ fn damage(service: &ServiceStatus) -> Vec<Problem> {
     lost.map(|(osd, usage)| Problem {
         what: format!("{osd} has {} damaged blocks that no copy could repair", usage.lost_blocks),
         means: "reads of these blocks fail".into(),
-        what_to_do: "restore them from a backup, and replace the disk".into(),
+        what_to_do: "restore them from a backup, and replace the disk unless they were lost with another one; \
+                     the count ends with a restart of the OSD"
+            .into(),
     })
     .collect()
 }
