@@ -9,6 +9,10 @@
 //! A5: in an erasure-coded PG "one" in A2 is `k`, and "the last" in A4 are the last `k` (EC4). Only a member that can tell leads them. Where fewer are
 //!     left, they decide all the same: no joining member could be given an undecided write.
 //!
+//! A6: below `min_size` the layers that a pending barrier retires go with the decisions, and a merge out of one is committed: it was, or the
+//!     layer would not be retired. An earlier primary may have dropped them at the members that have to join now, which take nothing of them
+//!     any more; and the barrier itself waits for undecided writes, which wait for those members.
+//!
 //! The floor plays no part in A2: a write that every in-sync member holds may have been acknowledged, to whomever
 //! (docs/decisions/020-floor-does-not-veto.md).
 
@@ -20,7 +24,7 @@ use crate::store::api::StoreOp;
 use ashlar_types::control::PgChange;
 use ashlar_types::view::Fences;
 use ashlar_types::{ChunkId, Duration, Epoch, IdSet, LayerId, OsdId, Tick, Version};
-use ashlar_wire::{Decide, Decision, Message, Outcome, Promise, PromiseReply, Report, ReportedChunk};
+use ashlar_wire::{Decide, Decision, Message, Outcome, Promise, PromiseReply, Report, ReportedChunk, WriteMeta};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a member that the metadata service takes for up may leave a promise or a decision unanswered before its removal is asked for.
@@ -211,13 +215,18 @@ impl Pg {
             self.drive_activation(env);
             return;
         }
-        let reports = std::mem::take(reports);
+        let mut reports = std::mem::take(reports);
         let is_enough = self.config.in_sync.len() >= usize::from(self.config.min_size)
             || is_stranded
             || P::has(Bug::MinSizeAtAdmissionOnly);
+        if !is_enough && let Some(mine) = reports.get_mut(&me) {
+            // A6. The view that has this epoch has every barrier that an earlier primary knew, unless it is passed.
+            let pending = env.view.barriers.iter().filter(|barrier| barrier.pgs.contains(&self.id));
+            pending.for_each(|barrier| mine.fences.retired.extend(&barrier.retire));
+        }
         let own_committed = |chunk| env.store.versions(self.id, chunk).committed;
         let verdict = reconcile(me, &reports, is_enough, in_sync_min.min(reports.len()), own_committed);
-        let decisions = match verdict {
+        let mut decisions = match verdict {
             Ok(decisions) => decisions,
             Err(lost) => {
                 // It lacks what it had acknowledged, and did not notice: as good as damaged (A4).
@@ -232,7 +241,9 @@ impl Pg {
             activation.stage = Stage::Stuck { change: PgChange::Remove(member) };
             return self.drive_activation(env);
         }
-        let decide = Decide { pg: self.id, epoch: self.config.epoch, decisions, fences: highest_fences(&reports) };
+        let fences = highest_fences(&reports);
+        commit_finished_merges(&mut decisions, env.store.prepared(self.id).map(|p| &p.write), &fences.retired);
+        let decide = Decide { pg: self.id, epoch: self.config.epoch, decisions, fences };
         let missing: BTreeSet<OsdId> = if P::has(Bug::SkipReconcile) {
             BTreeSet::from([me])
         } else {
@@ -322,6 +333,19 @@ fn next_kept(views: &[(OsdId, &ReportedChunk)], keep: Version, good_min: usize) 
         let copies: Vec<_> = views.iter().map(|(_, c)| c.undecided.iter().find(|w| w.version == *version)).collect();
         copies.iter().all(Option::is_some) && copies.iter().flatten().filter(|w| w.data_good).count() >= good_min
     })
+}
+
+/// A6
+fn commit_finished_merges<'a>(
+    decisions: &mut [Decision],
+    undecided: impl Iterator<Item = &'a WriteMeta>,
+    retired: &IdSet<LayerId>,
+) {
+    for merge in undecided.filter(|write| write.merged_chunk().is_some_and(|below| retired.contains(below.layer))) {
+        if let Some(decision) = decisions.iter_mut().find(|d| d.chunk == merge.chunk && merge.version <= d.keep) {
+            decision.commit = decision.commit.max(merge.version);
+        }
+    }
 }
 
 /// EC4: a member that has a write which is kept, and not its data. While it is in sync the stripe would have a shard less than it seems, and the next

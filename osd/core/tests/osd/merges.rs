@@ -232,3 +232,37 @@ fn a_merge_that_is_undecided_over_a_lost_block_does_not_keep_a_member_from_joini
     node.pass(30_000);
     assert_eq!(node.pushed_to(8), [in_layer(1), in_layer(2)]);
 }
+
+/// A6. Those who join have dropped the layer, and would refuse the chunk that the merge has to follow (J4).
+#[test]
+fn the_last_member_commits_a_merge_out_of_a_layer_that_is_being_retired() {
+    let mut node = stacked(&[7, 8], &[7, 8]);
+    node.script = Box::new(|_, m| is_merge(m).then(Vec::new));
+    node.want_merge(1, 1, 2);
+    node.pass(200);
+    node.raise_stack(3, IdSet::range(LayerId(1), LayerId(1)));
+    assert!(!node.has_passed(3), "the merge is undecided");
+    node.script = Box::new(|_, _| None);
+    node.lead(2, &[7, 8], &[7], 2);
+    node.pass(2000);
+    assert!(node.has_passed(3));
+    assert_eq!(node.pushed_to(8), [in_layer(2)]);
+    node.name_stack(3, &[2]);
+    holds_all(&mut node);
+}
+
+/// A6
+#[test]
+fn an_undecided_write_does_not_keep_the_last_member_from_dropping_its_layer() {
+    let mut node = stacked(&[7, 8], &[7, 8]);
+    node.script = Box::new(|_, m| matches!(m, Message::Prepare(_)).then(Vec::new));
+    node.ask(PG, in_layer(2), IoKind::Write, 0..1, 4);
+    node.pass(200);
+    node.raise_stack(3, IdSet::range(LayerId(2), LayerId(2)));
+    assert!(!node.has_passed(3), "the write is undecided");
+    node.script = Box::new(|_, _| None);
+    node.lead(2, &[7, 8], &[7], 2);
+    node.pass(2000);
+    assert!(node.has_passed(3));
+    assert_eq!(node.pushed_to(8), [in_layer(1)]);
+}
