@@ -33,9 +33,11 @@ fn a_lazy_volume_finds_its_space_on_disks_that_others_have_filled() {
     let shown = cluster.json(&["volume", "show", "lazy"]);
     assert_eq!((&shown["provision"], &shown["state"]), (&"lazy".into(), &"available".into()));
     assert!(shown["space"]["reserved"].as_u64() >= Some(raw_bytes(64 * MIB)), "{shown}");
-    let thin = cluster.volume("thin", "1GiB");
+    // As large as all disks together: six that hold shards can take a whole GiB.
+    let size = u64::from(usual_osds()) * 320 * MIB;
+    let thin = cluster.volume("thin", &size.to_string());
     let mut nbd = Nbd::connect(&thin.address, "thin").expect("served");
-    assert_eq!(write(&mut nbd, 0, 1024 * MIB, 1), Err(ENOSPC));
+    assert_eq!(write(&mut nbd, 0, size, 1), Err(ENOSPC));
     let lazy = cluster.attach(&["lazy"]);
     let mut nbd = Nbd::connect(&lazy.address, "lazy").expect("served");
     for number in 1..=3 {
