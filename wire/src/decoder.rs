@@ -1,6 +1,7 @@
 //! Decoder: a stream of bytes becomes messages whose payloads are slices of the buffer they were received into.
 //! D1: the buffer begins with a frame, at a multiple of 512 in memory; so every payload is aligned. D2: only the part of a frame
-//! that straddles the end of a buffer is moved. D3: memory grows with what has arrived, not with what a header promises.
+//! that straddles the end of a buffer is moved. D3: memory grows with what has arrived, not with what a header promises:
+//! that is believed up to the longest frame that has come whole.
 //! Does no I/O: the shell receives into `buffer`, then calls `next` until it has nothing more.
 
 use crate::error::FrameError;
@@ -33,6 +34,8 @@ pub struct Decoder {
     received_max: usize,
     /// Bytes in the buffer when it was handed out.
     len_before: usize,
+    /// Of the frames that have come whole, in bytes.
+    longest_frame: usize,
     spent: Vec<BytesMut>,
 }
 
@@ -47,6 +50,7 @@ impl Decoder {
             size: BUFFER_BYTES_MIN,
             received_max: 0,
             len_before: 0,
+            longest_frame: 0,
             spent: Vec::new(),
         }
     }
@@ -92,6 +96,12 @@ impl Decoder {
         self.header = None;
         let frame = self.buffer.split_to(header.frame_bytes()).freeze();
         self.len_before = self.buffer.len();
+        self.longest_frame = self.longest_frame.max(frame.len());
+        if frame.len() > BUFFER_BYTES_MAX {
+            // Another such frame is likely, and all that comes with its header has to be moved into a buffer that holds it.
+            (self.size, self.received_max) = (BUFFER_BYTES_MIN, 0);
+            self.spent.clear();
+        }
         debug_assert!((frame.as_ptr() as usize).is_multiple_of(FRAME_ALIGN), "D1");
         let message = header.read_message(frame)?;
         self.is_greeted = true;
@@ -134,9 +144,10 @@ impl Decoder {
         if fits {
             return;
         }
-        // D3: at most four times what has arrived.
+        // D3. The same payload may come with a slightly longer head.
+        let believed = (held * 4).max(self.longest_frame + ROOM_BYTES_MIN);
         let whole = held + missing.max(ROOM_BYTES_MIN);
-        let wanted = whole.min(self.size.max(held * 4)).max(held + ROOM_BYTES_MIN);
+        let wanted = whole.min(self.size.max(believed)).max(held + ROOM_BYTES_MIN);
         let is_worth_moving = wanted >= whole || wanted >= 2 * self.buffer.capacity();
         if room >= ROOM_BYTES_MIN && !is_worth_moving {
             return;

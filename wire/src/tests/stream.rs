@@ -1,6 +1,7 @@
 use super::sample::{Rng, message};
 use super::{CLUSTER, decode_all, frame_of};
 use crate::{Decoder, FRAME_ALIGN, Kind, MAX_PAYLOAD_BYTES, Message};
+use ashlar_types::{BLOCK_BYTES, Crc};
 
 fn payload_of(message: &Message) -> Option<&bytes::Bytes> {
     match message {
@@ -95,4 +96,31 @@ fn memory_follows_what_arrived_not_what_was_promised() {
     }
     let so_far = decoder.pending_bytes();
     assert_eq!(decode_all(&mut decoder, &large[so_far..], usize::MAX).expect("the rest").len(), 1);
+}
+
+/// As a shell that receives all that there is room for. Gives how many messages came, and how many bytes were moved from one buffer to another.
+fn moved_while_receiving(decoder: &mut Decoder, mut rest: &[u8]) -> (usize, usize) {
+    let (mut messages, mut moved, mut end) = (0, 0, std::ptr::null());
+    while !rest.is_empty() {
+        let buffer = decoder.buffer();
+        moved += if buffer.as_ptr_range().end == end { 0 } else { buffer.len() };
+        let (now, later) = rest.split_at((buffer.capacity() - buffer.len()).min(rest.len()));
+        buffer.extend_from_slice(now);
+        (rest, end) = (later, buffer.as_ptr_range().end);
+        messages += std::iter::from_fn(|| decoder.next().expect("good frames")).count();
+    }
+    (messages, moved)
+}
+
+#[test]
+fn long_frames_are_received_where_they_stay() {
+    let Message::IoReply(mut reply) = message(Kind::IoReply, &mut Rng::new(16)) else { unreachable!("as asked for") };
+    for bytes in [256 << 10, 1 << 20, MAX_PAYLOAD_BYTES] {
+        (reply.blocks, reply.payload) = (vec![Some(Crc(7)); bytes / BLOCK_BYTES as usize], vec![7; bytes].into());
+        let frame = frame_of(&Message::IoReply(reply.clone()));
+        let mut decoder = Decoder::new(CLUSTER);
+        assert_eq!(moved_while_receiving(&mut decoder, &frame.repeat(2)).0, 2);
+        let (messages, moved) = moved_while_receiving(&mut decoder, &frame.repeat(8));
+        assert!(messages == 8 && moved <= 8 * (24 << 10), "{messages} frames of {bytes} bytes: {moved} were moved");
+    }
 }
