@@ -11,7 +11,7 @@ use crate::lease::LEASE;
 use crate::perf::{Job, Lap};
 use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
-use ashlar_types::{Duration, Epoch, OsdId, Tick, aligned_payload};
+use ashlar_types::{BLOCK_BYTES, Duration, Epoch, OsdId, Tick, aligned_payload};
 use ashlar_wire::{IoKind, IoReply, IoStatus, Message, OverReply};
 use bytes::Bytes;
 
@@ -186,7 +186,8 @@ impl Pg {
 
     fn answer_read<P: Policy>(&mut self, queued: &Queued, outcome: ReadOutcome, env: &mut Env<P>) {
         let blocks: Vec<_> = outcome.states.iter().map(|s| s.crc).collect();
-        let payload = if queued.request.kind == IoKind::Read { join_pieces(outcome.data) } else { Bytes::new() };
+        let is_read = queued.request.kind == IoKind::Read;
+        let payload = if is_read { join_blocks(outcome.data, outcome.run) } else { Bytes::new() };
         let reply = IoReply { op: queued.request.op, status: IoStatus::Ok, epoch: self.config.epoch, blocks, payload };
         let unwritten = if queued.over.is_some() { over::unwritten(queued.range, &outcome.states) } else { vec![] };
         let message = match unwritten.is_empty() {
@@ -201,6 +202,13 @@ impl Pg {
     }
 }
 
+/// The `data` of a read, one block behind the other. Where these are the very bytes of its `run`, each checked, nothing is copied.
+pub(super) fn join_blocks(blocks: Vec<Bytes>, run: Bytes) -> Bytes {
+    let present = blocks.iter().filter(|block| !block.is_empty()).map(|block| block.as_ptr_range());
+    let is_run = present.eq(run.chunks(BLOCK_BYTES as usize).map(<[u8]>::as_ptr_range));
+    if is_run { run } else { join_pieces(blocks) }
+}
+
 /// One behind the other; a single one that isn't empty isn't copied.
 pub(super) fn join_pieces(pieces: Vec<Bytes>) -> Bytes {
     let mut present: Vec<Bytes> = pieces.into_iter().filter(|p| !p.is_empty()).collect();
@@ -210,4 +218,31 @@ pub(super) fn join_pieces(pieces: Vec<Bytes>) -> Bytes {
     let mut joined = aligned_payload(present.iter().map(Bytes::len).sum());
     present.iter().for_each(|piece| joined.extend_from_slice(piece));
     joined.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BLOCK: usize = BLOCK_BYTES as usize;
+
+    fn run_of_three() -> (Bytes, [Bytes; 3]) {
+        let run = Bytes::from([[1; BLOCK], [2; BLOCK], [3; BLOCK]].concat());
+        (run.clone(), [0, 1, 2].map(|nth| run.slice(nth * BLOCK..(nth + 1) * BLOCK)))
+    }
+
+    #[test]
+    fn blocks_that_were_read_in_one_piece_are_not_copied() {
+        let (run, [a, b, c]) = run_of_three();
+        assert_eq!(join_blocks(vec![a, Bytes::new(), b, c], run.clone()).as_ptr_range(), run.as_ptr_range());
+    }
+
+    #[test]
+    fn a_block_that_was_replaced_or_left_out_is_not_taken_from_the_run() {
+        let (run, [a, b, c]) = run_of_three();
+        let other = Bytes::from(vec![9; BLOCK]);
+        for blocks in [vec![a.clone(), other, c.clone()], vec![a.clone(), b.clone()], vec![a, c, b], vec![]] {
+            assert!(join_blocks(blocks.clone(), run.clone()) == blocks.concat());
+        }
+    }
 }

@@ -71,6 +71,9 @@ impl StackRead {
         };
         let from = usize::from(outcome.range.first().0 - found.range.first().0);
         let depth = u16::try_from(self.looked_at).expect("a stack has few layers");
+        if outcome.run.len() > found.run.len() {
+            found.run = outcome.run;
+        }
         let mut data = outcome.data.into_iter();
         for (at, state) in (from..).zip(outcome.states) {
             let block = data.next();

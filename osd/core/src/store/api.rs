@@ -145,6 +145,8 @@ pub struct ReadOutcome {
     pub states: Vec<BlockState>,
     /// `ReadKind::Data`: one per block of the range: its 4096 bytes if present and good, else empty. Slices of what was read, not copies.
     pub data: Vec<Bytes>,
+    /// The longest run of several blocks that was read in one piece, unchecked. `data` may be all of it, and need not be put together then.
+    pub run: Bytes,
     /// Present blocks whose medium or CRC failed, in order (`Data`, `Verify`). With every kind also blocks whose state was lost with a damaged
     /// index page: their entry in `states` is `BlockState::default()` and says nothing. A `Repair` or a write makes such a block good
     /// again; a `Join` drops its chunk, so that it is pushed whole.

@@ -99,6 +99,7 @@ impl Reads {
             committed: Version::NONE,
             states: Vec::new(),
             data: Vec::new(),
+            run: Bytes::new(),
             bad: Vec::new(),
             remote: Vec::new(),
         };
@@ -225,6 +226,10 @@ impl Reads {
                 Some(good) => op.outcome.data[at] = good,
                 None => op.outcome.bad.push(BlockIndex(op.outcome.range.first().0 + first + i)),
             }
+        }
+        let is_longest = |bytes: &Bytes| count > 1 && !op.outcome.data.is_empty() && bytes.len() > op.outcome.run.len();
+        if let Some(bytes) = bytes.filter(is_longest) {
+            op.outcome.run = bytes;
         }
         self.finish_when_done(cx, number);
     }

@@ -11,7 +11,7 @@ use super::{Scheme, runs_of};
 use crate::ConnId;
 use crate::env::{DigestRead, Env};
 use crate::erasure::ZERO_SHARD;
-use crate::pg::read::join_pieces;
+use crate::pg::read::join_blocks;
 use crate::pg::repair::Waiting;
 use crate::pg::{Pending, Pg, promised};
 use crate::policy::Policy;
@@ -277,7 +277,7 @@ impl Pg {
         if !outcome.bad.is_empty() && !request.is_for_repair {
             self.repair_for(Waiting::Nobody, &outcome, env);
         }
-        let ReadOutcome { mut states, data, bad, .. } = outcome;
+        let ReadOutcome { mut states, data, run, bad, .. } = outcome;
         for (state, _) in states.iter_mut().zip(&data).filter(|(state, data)| state.crc.is_some() && data.is_empty()) {
             *state = BlockState::default();
         }
@@ -286,7 +286,8 @@ impl Pg {
         };
         let promised = promised(env, self.id);
         let outcome = if request.epoch < promised { Outcome::WrongEpoch { promised } } else { Outcome::Ok };
-        env.reply(conn, Message::ShardReply(ShardReply { request, outcome, states, bad, payload: join_pieces(data) }));
+        let payload = join_blocks(data, run);
+        env.reply(conn, Message::ShardReply(ShardReply { request, outcome, states, bad, payload }));
     }
 
     pub(crate) fn on_shard_reply<P: Policy>(&mut self, from: OsdId, reply: ShardReply, env: &mut Env<P>) {
