@@ -112,13 +112,17 @@ impl Directory {
         self.leaves.values()
     }
 
+    /// The leaf of a chunk with its key, in one search: each request looks its chunk up several times.
+    fn keyed_leaf(&self, chunk: ChunkId) -> Option<(&ChunkId, &Leaf)> {
+        self.leaves.range(..=chunk).next_back().or_else(|| self.leaves.first_key_value())
+    }
+
     fn leaf_key(&self, chunk: ChunkId) -> Option<ChunkId> {
-        let before = self.leaves.range(..=chunk).next_back();
-        before.or_else(|| self.leaves.first_key_value()).map(|(key, _)| *key)
+        self.keyed_leaf(chunk).map(|(key, _)| *key)
     }
 
     pub(super) fn leaf_of(&self, chunk: ChunkId) -> Option<&Leaf> {
-        self.leaf_key(chunk).and_then(|key| self.leaves.get(&key))
+        self.keyed_leaf(chunk).map(|(_, leaf)| leaf)
     }
 
     /// The leaf of a chunk, for a checkpoint to set what it has written.
