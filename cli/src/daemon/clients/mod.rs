@@ -10,6 +10,7 @@ use ashlar_wire_control::ControlClient;
 use ledger::Ledger;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
 const REPORT_PATIENCE: Duration = Duration::from_secs(2);
@@ -22,6 +23,8 @@ pub struct Clients {
     accounts: Accounts,
     /// Those that may have requests under way. The others, of which there may be thousands, cost a sample nothing.
     busy: Accounts,
+    /// One has come among them. While there is none, nothing wakes the gateway for samples.
+    got_busy: Arc<Notify>,
 }
 
 type Accounts = Arc<Mutex<Vec<Weak<Account>>>>;
@@ -31,7 +34,7 @@ pub struct Meter {
     account: Arc<Account>,
     /// The same, as devices know it.
     completions: Arc<dyn Completions>,
-    busy: Accounts,
+    clients: Clients,
 }
 
 struct Account {
@@ -57,7 +60,7 @@ impl Clients {
         let state = Mutex::new(State { ledger: Ledger::new(Instant::now()), device: None, is_busy: false });
         let account = Arc::new(Account { who, state });
         lock(&self.accounts).push(Arc::downgrade(&account));
-        Meter { completions: account.clone(), account, busy: self.busy.clone() }
+        Meter { completions: account.clone(), account, clients: self.clone() }
     }
 
     /// For a client that has one device as long as it stays.
@@ -78,6 +81,9 @@ impl Clients {
 
     async fn sample(&self) {
         loop {
+            while lock(&self.busy).is_empty() {
+                self.got_busy.notified().await;
+            }
             tokio::time::sleep(SAMPLE_PERIOD).await;
             self.sample_at(Instant::now());
         }
@@ -127,7 +133,8 @@ impl Meter {
         let was_busy = std::mem::replace(&mut state.is_busy, true);
         drop(state);
         if !was_busy {
-            lock(&self.busy).push(Arc::downgrade(&self.account));
+            lock(&self.clients.busy).push(Arc::downgrade(&self.account));
+            self.clients.got_busy.notify_one();
         }
         device.submit(BlockRequest { tag, op: request.op }, &self.completions);
     }
