@@ -1,10 +1,12 @@
 //! Read leases, the granter's side (R5): what this OSD has promised to primaries, and until when it must not promise a newer epoch to others.
 //! L1: a grant runs longer by this OSD's clock than its lease does by the holder's, for any drift the failure model allows.
 //! L2: a grant is to one process (boot); the metadata service's word that a newer boot runs ends it.
+//! L3: who names an epoch in a request serves no older one of that PG ever again, so that ends its grants for those, however late it arrives.
+//!     A primary that hears of its successor gives its leases back in this way (docs/decisions/064-leases-are-given-back.md).
 //! The holder's side is in `pg::read`.
 
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, Duration, OsdId, PgId, Tick};
+use ashlar_types::{BootId, Duration, Epoch, OsdId, PgId, Tick};
 use std::collections::BTreeMap;
 
 /// How long a lease lasts by the holder's clock, counted from when it asked.
@@ -16,6 +18,7 @@ pub(crate) const GRANT: Duration = Duration::from_millis(240);
 struct Grant {
     holder: OsdId,
     boot: BootId,
+    epoch: Epoch,
     until: Tick,
 }
 
@@ -31,10 +34,18 @@ impl Grants {
         Grants { started_until: started + GRANT, by_pg: BTreeMap::new() }
     }
 
-    pub(crate) fn grant(&mut self, pg: PgId, holder: OsdId, boot: BootId, now: Tick) {
+    pub(crate) fn grant(&mut self, pg: PgId, epoch: Epoch, (holder, boot): (OsdId, BootId), now: Tick) {
         let grants = self.by_pg.entry(pg).or_default();
         grants.retain(|g| g.until > now && !(g.holder == holder && g.boot == boot));
-        grants.push(Grant { holder, boot, until: now + GRANT });
+        grants.push(Grant { holder, boot, epoch, until: now + GRANT });
+    }
+
+    /// L3. Returns whether a grant has ended.
+    pub(crate) fn end_before(&mut self, pg: PgId, epoch: Epoch, holder: (OsdId, BootId)) -> bool {
+        let Some(grants) = self.by_pg.get_mut(&pg) else { return false };
+        let count = grants.len();
+        grants.retain(|g| (g.holder, g.boot) != holder || g.epoch >= epoch);
+        grants.len() < count
     }
 
     /// The holders may still read the child's chunks as the parent's.
@@ -81,7 +92,7 @@ mod tests {
         let (pg, view) = (PgId::default(), view_with(OLD.0, OLD.1));
         let mut grants = Grants::new(Tick(0));
         let now = Tick(1_000_000);
-        grants.grant(pg, OLD.0, OLD.1, now);
+        grants.grant(pg, Epoch(1), OLD, now);
         assert_eq!(grants.withheld_until(pg, NEW, now, &view), Some(now + GRANT));
         assert_eq!(grants.withheld_until(pg, NEW, now + GRANT, &view), None);
         assert_eq!(grants.withheld_until(pg, OLD, now, &view), None, "the holder itself may go on at once");
@@ -91,8 +102,20 @@ mod tests {
     fn a_newer_boot_of_the_holder_ends_its_grant() {
         let mut grants = Grants::new(Tick(0));
         let (pg, now) = (PgId::default(), Tick(1_000_000));
-        grants.grant(pg, OLD.0, OLD.1, now);
+        grants.grant(pg, Epoch(1), OLD, now);
         assert_eq!(grants.withheld_until(pg, NEW, now, &view_with(OLD.0, BootId(12))), None);
+    }
+
+    #[test]
+    fn only_the_holder_gives_a_lease_back_and_only_one_of_an_older_epoch() {
+        let (pg, now, view) = (PgId::default(), Tick(1_000_000), view_with(OLD.0, OLD.1));
+        let mut grants = Grants::new(Tick(0));
+        grants.grant(pg, Epoch(3), OLD, now);
+        assert!(!grants.end_before(pg, Epoch(3), OLD), "it gave back what it had before it led again");
+        assert!(!grants.end_before(pg, Epoch(4), NEW));
+        assert_eq!(grants.withheld_until(pg, NEW, now, &view), Some(now + GRANT));
+        assert!(grants.end_before(pg, Epoch(4), OLD));
+        assert_eq!(grants.withheld_until(pg, NEW, now, &view), None);
     }
 
     #[test]

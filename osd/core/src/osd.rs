@@ -526,8 +526,12 @@ impl<P: Policy> Osd<P> {
         }
         let mut granted = Vec::with_capacity(request.pgs.len());
         for (pg, epoch) in request.pgs {
-            if self.pgs.get(&pg).is_some_and(|p| p.may_grant(holder, epoch, &self.env)) {
-                self.env.grants.grant(pg, holder, boot, self.env.now);
+            let Some(group) = self.pgs.get_mut(&pg) else { continue };
+            if self.env.grants.end_before(pg, epoch, (holder, boot)) {
+                group.on_lease_given_back(&mut self.env);
+            }
+            if group.may_grant(holder, epoch, &self.env) {
+                self.env.grants.grant(pg, epoch, (holder, boot), self.env.now);
                 granted.push((pg, epoch));
             }
         }

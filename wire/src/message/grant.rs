@@ -2,7 +2,8 @@
 
 use ashlar_types::{Epoch, PgId, Tick};
 
-/// R5. Asked by a primary for the PGs it serves, of one other OSD.
+/// R5. Asked by a primary for the PGs it serves, of one other OSD. It ends what the asker was granted for older epochs, so a primary that was
+/// replaced gives its leases back by naming its successor's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseRequest {
     /// The asker's clock; handed back, so that the lease counts from the time of asking.

@@ -197,6 +197,14 @@ impl Pg {
         }
     }
 
+    /// L3 in lease.rs: a promise that is withheld is judged anew.
+    pub(crate) fn on_lease_given_back<P: Policy>(&mut self, env: &mut Env<P>) {
+        if let Some(withheld) = &mut self.withheld {
+            withheld.until = env.now;
+            self.retry_withheld(env);
+        }
+    }
+
     /// As primary: waits for what this OSD itself has granted to its predecessor. Returns whether the promise must wait.
     pub(super) fn withhold_own<P: Policy>(&mut self, promise: Promise, env: &mut Env<P>) -> bool {
         // A predecessor that is cut off from the view goes on asking for leases, and each one granted would put the promise off again.
@@ -518,6 +526,10 @@ impl Pg {
 
     /// R5: whether this OSD may grant `holder` a lease of this PG in this epoch.
     pub(crate) fn may_grant<P: Policy>(&self, holder: OsdId, epoch: Epoch, env: &Env<P>) -> bool {
-        epoch == promised(env, self.id) && epoch >= self.wanted && env.view.osds.contains_key(&holder)
+        let is_giving_back = self.config.epoch == epoch && self.config.primary != Some(holder);
+        !is_giving_back
+            && epoch == promised(env, self.id)
+            && epoch >= self.wanted
+            && env.view.osds.contains_key(&holder)
     }
 }

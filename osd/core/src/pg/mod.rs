@@ -267,6 +267,7 @@ impl Pg {
         let Some(newer) = env.view.pgs.get(&self.id).cloned() else { return };
         let begins = newer.epoch > self.config.epoch || matches!(self.role, Role::Follower);
         if newer.epoch > self.config.epoch {
+            self.give_leases_back(&newer, env);
             self.leave_role(env);
             self.config = newer;
             if !self.config.is_member(env.me()) {

@@ -7,13 +7,15 @@ use super::repair::Waiting;
 use super::stack::StackRead;
 use super::{Pending, Pg};
 use crate::env::Env;
-use crate::lease::LEASE;
+use crate::lease::{GRANT, LEASE};
 use crate::perf::{Job, Lap};
 use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
+use ashlar_types::view::PgConfig;
 use ashlar_types::{BLOCK_BYTES, Duration, Epoch, OsdId, Tick, aligned_payload};
 use ashlar_wire::{IoKind, IoReply, IoStatus, Message, OverReply};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 /// An unanswered request for a lease is repeated after this time.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
@@ -90,6 +92,16 @@ impl Pg {
         primary.lease_asked.insert(member, now);
         env.want_link(pg, member);
         env.ask_lease(member, pg, epoch);
+    }
+
+    /// L3 in lease.rs. The caller leaves the role for good: the view has `newer`.
+    pub(super) fn give_leases_back<P: Policy>(&mut self, newer: &PgConfig, env: &mut Env<P>) {
+        let (pg, me) = (self.id, env.me());
+        let Some(primary) = self.primary().filter(|_| newer.primary != Some(me)) else { return };
+        // A grant outlasts its lease, and one that was asked for may be on its way.
+        let held = primary.leases.iter().filter(|(_, until)| env.now < **until + GRANT);
+        let lessors: BTreeSet<OsdId> = held.chain(&primary.lease_asked).map(|(member, _)| *member).collect();
+        lessors.into_iter().for_each(|member| env.ask_lease(member, pg, newer.epoch));
     }
 
     pub(super) fn retry_unleased<P: Policy>(&mut self, env: &mut Env<P>) {
