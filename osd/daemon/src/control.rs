@@ -10,6 +10,7 @@ use crate::shell::{DataPort, Shared, ToControl, ToData};
 use crate::space_outbox::SpaceOutbox;
 use ashlar_osd_core::SpaceNews;
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat};
+use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, ClusterId, OsdId, Revision};
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use std::collections::BTreeMap;
@@ -31,6 +32,8 @@ const MISSED_BEATS: u32 = 5;
 const REQUEST_LIMIT: Duration = Duration::from_secs(3);
 /// How long an orderly end waits for the metadata service to know of it.
 const STOPPING_LIMIT: Duration = Duration::from_secs(2);
+/// How long it waits for the view that follows from that.
+const HANDOVER_LIMIT: Duration = Duration::from_millis(200);
 const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 /// Requests and connections under way.
 const TASKS_MAX: usize = 256;
@@ -141,8 +144,12 @@ impl Control {
                 _ = stop.wait_for(|stop| *stop) => break Ending::Shutdown,
             }
         };
-        if alive.is_some() && !matches!(ending, Ending::Refused(_)) {
-            self.say_goodbye().await;
+        if let Some(heartbeats) = alive.filter(|_| !matches!(ending, Ending::Refused(_))) {
+            heartbeats.abort();
+            if self.say_goodbye().await && matches!(ending, Ending::Shutdown) {
+                // Without it the successors wait for the leases to run out, which takes no longer.
+                let _ = tokio::time::timeout(HANDOVER_LIMIT, self.hand_over(&mut views)).await;
+            }
         }
         match ending {
             Ending::Shutdown | Ending::DataThreadEnded => Ok(()),
@@ -312,13 +319,25 @@ impl Control {
         }
     }
 
-    /// Tells the metadata service that this process ends, so that nobody waits for its silence.
-    async fn say_goodbye(&self) {
+    /// Tells the metadata service that this process ends, so that nobody waits for its silence. Returns whether it knows.
+    async fn say_goodbye(&self) -> bool {
         let Identity { osd, boot, .. } = self.identity;
         let request = ControlRequest::OsdStopping { osd, boot };
-        match self.client.request_within(request, STOPPING_LIMIT).await {
+        let told = self.client.request_within(request, STOPPING_LIMIT).await;
+        match &told {
             Ok(_) => tracing::info!(osd = osd.0, %boot, "stopping"),
             Err(error) => tracing::info!(osd = osd.0, %boot, %error, "stopping; the metadata service was not told"),
+        }
+        told.is_ok()
+    }
+
+    /// Shows the core the view in which others lead its PGs, so that it gives its leases back and sends its clients on.
+    async fn hand_over(&self, views: &mut mpsc::Receiver<ClusterView>) {
+        while let Some(view) = views.recv().await {
+            let is_down = view.osds.get(&self.identity.osd).is_some_and(|info| !info.up);
+            if !self.port.send(ToData::View(Box::new(view))) || is_down {
+                return;
+            }
         }
     }
 }
