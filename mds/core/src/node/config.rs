@@ -31,7 +31,7 @@ pub struct NodeConfig {
     pub osd_suspect_grace: Duration,
     /// A worker of a job that was not heard for this long has the job taken away, if somebody else has time for it. 10 s: it tells each second.
     pub worker_silence_max: Duration,
-    /// Primaries go back to where placement put them, some at a time, after nothing has changed for this long. 20 s: it costs
+    /// Primaries go back to where placement put them, some at a time, after no PG has changed for this long. 20 s: it costs
     /// their PGs an activation, so not while anything is being recovered.
     pub rebalance_after: Duration,
     /// An OSD that is down for longer is to hold nothing: its copies are made anew on others. 10 minutes: a machine has started again by then. 0: never.

@@ -38,8 +38,10 @@ pub(super) struct Detector {
     /// The time for which this node has led and run (F1).
     ran: Tick,
     osds: BTreeMap<OsdId, Heard>,
-    /// The view's revision when it last changed, and since when it is that.
+    /// The revision at which a PG has changed last, and since when it is that.
     quiet: Option<(Revision, Tick)>,
+    /// So many primaries were out of place before some were sent back just now.
+    out_of_place: Option<usize>,
     /// When verdicts on reservations were last proposed.
     verdicts: BTreeMap<(VolumeId, Revision), Tick>,
     /// When workers of jobs were heard last, or first missed.
@@ -148,20 +150,28 @@ impl Detector {
         (heard.usage.is_some() && state.is_present(osd, heard.boot)).then_some((heard.at, osd))
     }
 
-    /// Called after [`Detector::check`]. Gives a command once the cluster has been quiet for long and primaries are not where
-    /// they were meant to be. An eighth at a time, so that only so many PGs activate at once.
+    /// Called after [`Detector::check`]. Gives a command once no PG has changed for long and primaries are not where
+    /// they were meant to be. An eighth at a time, so that only so many PGs activate at once. Snapshots and the like don't count: a cloud has no
+    /// pause between them.
     pub(super) fn rebalance(&mut self, state: &ClusterState, config: &NodeConfig) -> Option<Command> {
         const PGS_AT_ONCE_MIN: usize = 8;
-        let (revision, now) = (state.view_revision(), self.ran);
+        const BETWEEN_ROUNDS: Duration = Duration::from_millis(1000);
+        let (revision, now) = (state.pgs_revision(), self.ran);
         let (_, since) = *self.quiet.insert(match self.quiet {
             Some((seen, since)) if seen == revision => (seen, since),
             _ => (revision, now),
         });
-        if now - since < config.rebalance_after {
+        let is_due = now - since >= config.rebalance_after;
+        let before = self.out_of_place.take_if(|_| is_due || now - since >= BETWEEN_ROUNDS);
+        if !is_due && before.is_none() {
             return None;
         }
-        self.quiet = None;
         let mut pgs: Vec<_> = state.out_of_place().collect();
+        // Primaries that hand over again at once must not be sent back each second.
+        if !is_due && before <= Some(pgs.len()) {
+            return None;
+        }
+        (self.quiet, self.out_of_place) = (None, Some(pgs.len()));
         pgs.truncate((pgs.len() / 8).max(PGS_AT_ONCE_MIN));
         (!pgs.is_empty()).then_some(Command::Rebalance { pgs })
     }

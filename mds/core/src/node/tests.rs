@@ -9,6 +9,7 @@ use raft::eraftpb::MessageType;
 use std::collections::BTreeMap;
 
 mod levels;
+mod primaries;
 
 fn config() -> NodeConfig {
     let peers: BTreeMap<_, _> = (1..=3).map(|id| (MdsId(id), format!("host{id}:7400"))).collect();

@@ -6,7 +6,7 @@ use super::layout::lead_evenly;
 use super::{ClusterState, Outcome, Revised, invalid, not_found};
 use ashlar_types::control::{ControlError, PgChange};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{BootId, Epoch, OsdId, PgId, PoolId};
+use ashlar_types::{BootId, Epoch, OsdId, PgId, PoolId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Changes that are asked for end this many epochs before the last, so that failures can still be answered for years.
@@ -158,6 +158,11 @@ impl ClusterState {
             let wanted = Wanted { members, ..Wanted::of(&self.pgs[&pg].value, in_sync) };
             self.reconfigure(pg, wanted);
         }
+    }
+
+    /// When the configuration of any PG has changed last.
+    pub(crate) fn pgs_revision(&self) -> Revision {
+        self.pgs.modified()
     }
 
     /// PGs whose members are all in sync but whose primary is not the one that placement meant, with their epochs. Restarts

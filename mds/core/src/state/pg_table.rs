@@ -45,6 +45,11 @@ impl PgTable {
         self.configs.insert(pg, config);
     }
 
+    /// Of the last change of any.
+    pub(super) fn modified(&self) -> Revision {
+        self.by_revision.last().map_or(Revision(0), |(revision, _)| *revision)
+    }
+
     pub(super) fn roles(&self, osd: OsdId) -> Roles {
         self.roles.get(&osd).copied().unwrap_or_default()
     }
