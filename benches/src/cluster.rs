@@ -3,6 +3,7 @@
 use crate::accounting::resident;
 use crate::disks::{Disk, Disks};
 use crate::error::BenchError;
+use crate::library;
 use crate::process::{self, Daemon, Handle};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
@@ -43,7 +44,9 @@ impl Cluster {
         }
         cluster.down()?;
         disks.prefill()?;
-        Cluster::up_with(sandbox, &settings.ashlar, disks, options)
+        let cluster = Cluster::up_with(sandbox, &settings.ashlar, disks, options)?;
+        library::wait_for_usual_primaries(cluster.mds())?;
+        Ok(cluster)
     }
 
     pub fn up_with(sandbox: &Sandbox, ashlar: &Path, disks: &Disks, options: &[String]) -> Result<Cluster, BenchError> {

@@ -145,6 +145,29 @@ pub fn create_volumes(mds: &[String], names: Vec<String>, bytes: u64) -> Result<
     })
 }
 
+/// After a restart the OSD that came last leads nothing, until the metadata service gives it its share back.
+pub fn wait_for_usual_primaries(mds: &[String]) -> Result<(), BenchError> {
+    const PATIENCE: Duration = Duration::from_secs(120);
+    let runtime = control_runtime()?;
+    let control = runtime.block_on(async { ControlClient::of_user(mds.iter().cloned()) })?;
+    let begin = Instant::now();
+    while begin.elapsed() < PATIENCE {
+        let view = runtime.block_on(view_of(&control))?;
+        if view.pgs.values().all(|pg| pg.primary == pg.members.first().copied()) {
+            return Ok(());
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    Err(BenchError::Late { what: "getting primaries back to their places".to_owned(), waited: PATIENCE })
+}
+
+async fn view_of(control: &ControlClient) -> Result<ClusterView, BenchError> {
+    match control.request(ControlRequest::ViewSince { revision: ashlar_types::Revision(0) }).await? {
+        ControlReply::View(view) => Ok(*view),
+        other => Err(BenchError::Wrong(format!("the metadata service answered {other:?} instead of a view"))),
+    }
+}
+
 /// What a client has of a cluster, or is about to have, for who takes it away when the client can't.
 #[derive(Clone, Debug)]
 pub struct Attachments {
@@ -245,11 +268,7 @@ pub struct Watcher {
 
 impl Watcher {
     pub fn view(&self) -> Result<ClusterView, BenchError> {
-        let request = ControlRequest::ViewSince { revision: ashlar_types::Revision(0) };
-        match self.runtime.block_on(self.control.request(request))? {
-            ControlReply::View(view) => Ok(*view),
-            other => Err(BenchError::Wrong(format!("the metadata service answered {other:?} instead of a view"))),
-        }
+        self.runtime.block_on(view_of(&self.control))
     }
 
     /// Bytes used and bytes in all, of each OSD that has told.
