@@ -46,7 +46,7 @@ pub struct Common {
     /// Size of each OSD's disk
     #[arg(long, global = true, value_name = "SIZE", value_parser = size, default_value = "5GiB")]
     pub osd_size: u64,
-    /// Leave disks in RAM empty, so that the kernel's getting memory for them is measured too
+    /// In `jobs`, `coded` and `scaling` leave disks in RAM empty, as the others do, so that the kernel's getting memory for them is measured too
     #[arg(long, global = true)]
     pub sparse: bool,
     /// Size of the volume
