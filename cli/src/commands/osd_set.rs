@@ -118,19 +118,27 @@ pub async fn remove(
         true => ControlRequest::OsdAbandon { osd: id, accept_data_loss },
         false => ControlRequest::OsdRemove { osd: id },
     };
+    let give_up = async || {
+        control.ask(request.clone()).await?;
+        // Where it has to wait for another OSD that is down, only its outdated copies were given up. Asked again, the service says so.
+        if accept_data_loss && placement::copies_on(&control.view().await?, id) > 0 {
+            control.ask(request.clone()).await?;
+        }
+        Ok::<(), CliError>(())
+    };
     let Some(layout) = folder_of(place, id)? else {
-        control.ask(request).await?;
+        give_up().await?;
         let text = format!("{id} is no longer of this cluster; its disk can be used for something else");
         return Ok(Output::new(text, json!({ "osd": id.0, "removed": true })));
     };
     let lock = process::lock_folder(&layout.lock_file(), layout.root(), FOLDER_PATIENCE)?;
     if copies > 0 {
         // It is down already, and a refusal must leave it able to start.
-        control.ask(request).await?;
+        give_up().await?;
         stop(control, &layout, id).await?;
     } else {
         stop(control, &layout, id).await?;
-        control.ask(request).await?;
+        give_up().await?;
     }
     let disk = forget(&layout, id)?;
     drop(lock);

@@ -31,9 +31,12 @@ impl ClusterState {
         }
         let without = |osds: &[OsdId]| osds.iter().copied().filter(|other| *other != osd).collect::<Vec<_>>();
         let (mut changes, mut damaged) = (Vec::new(), BTreeSet::<PoolId>::new());
-        for config in self.pgs.of_member(osd) {
+        for config in &self.pgs.of_member(osd).cloned().collect::<Vec<_>>() {
             if config.in_sync == [osd] {
-                let heir = self.heir(config)?;
+                let heir = match self.heir(config) {
+                    Ok(heir) => heir,
+                    Err(refusal) => return self.disinherit(osd).ok_or(refusal)?,
+                };
                 damaged.insert(config.pg.pool);
                 changes.push((config.pg, vec![heir], vec![heir]));
             } else {
@@ -54,6 +57,20 @@ impl ClusterState {
             self.raise_floor(volume, |_| {});
         }
         self.osd_remove(osd)
+    }
+
+    /// An OSD that is lost has to wait for an heir that is down, and may in turn be the heir that that one waits for. So it ceases to be anybody's,
+    /// and stays. `None`: it is nobody's.
+    fn disinherit(&mut self, osd: OsdId) -> Option<Outcome> {
+        let is_heir = |config: &&PgConfig| matches!(config.in_sync[..], [last] if last != osd && !self.is_up(last));
+        let without = |config: &PgConfig| {
+            (config.pg, config.members.iter().copied().filter(|other| *other != osd).collect(), config.in_sync.clone())
+        };
+        let changes: Vec<_> = self.pgs.of_member(osd).filter(is_heir).map(without).collect();
+        (!changes.is_empty() && self.level() >= Level::FOUR).then(|| {
+            self.pgs_set_members(changes);
+            self.done()
+        })
     }
 
     fn undecodable_without(&self, osd: OsdId) -> Vec<PgId> {

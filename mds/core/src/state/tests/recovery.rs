@@ -135,3 +135,22 @@ fn the_last_copy_is_given_up_only_knowingly_and_for_the_next_newest() {
     cluster.settle();
     assert_eq!(cluster.pg(0).in_sync.len(), 2);
 }
+
+#[test]
+fn two_lost_osds_that_would_inherit_from_each_other_are_removed_when_both_were_given_up() {
+    let mut cluster = Cluster::with_volume(3, 3);
+    cluster.down(3);
+    for index in 0..2 {
+        let (last, other) = (OsdId(index + 1), OsdId(2 - index));
+        cluster.change(index, other, PgChange::Remove(other)).expect("a member may leave");
+        assert_eq!(cluster.pg(index).in_sync, [last]);
+    }
+    (1..=2).for_each(|osd| cluster.down(osd));
+    cluster.register(3, 23).expect("back");
+    cluster.abandon(1, true).expect("its outdated copies are given up");
+    assert!(refusal(cluster.abandon(1, true)).contains("osd.2 has the newest other copy"));
+    assert!(cluster.pg(0).in_sync == [OsdId(1)] && cluster.pg(0).is_member(OsdId(2)), "osd.2 may only be switched off");
+    cluster.abandon(2, true).expect("accepted");
+    cluster.abandon(1, true).expect("accepted");
+    assert!(cluster.state.pgs.values().all(|pg| pg.value.primary == Some(OsdId(3))));
+}
