@@ -56,6 +56,10 @@ impl ClusterState {
         for volume in volumes {
             self.raise_floor(volume, |_| {});
         }
+        // And it would push layers that are gone to members that have retired them, which take nothing of them.
+        if self.level() >= Level::FOUR {
+            damaged.into_iter().for_each(|pool| self.retire_the_dead(pool));
+        }
         self.osd_remove(osd)
     }
 

@@ -5,7 +5,7 @@
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome};
 use ashlar_types::view::{Barrier, Floor};
-use ashlar_types::{BootId, IdSet, PgId, VolumeId};
+use ashlar_types::{BootId, IdSet, LayerId, PgId, PoolId, VolumeId};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -20,14 +20,29 @@ impl ClusterState {
         let (pool, pg_count) = (record.pool, pool.value.info.pg_count);
         let id = self.next.barrier;
         self.next.barrier += 1;
-        if let Some(replaced) = record.barrier.replace(id) {
-            self.barriers.remove(&replaced);
-        }
+        let replaced = record.barrier.replace(id).and_then(|replaced| self.barriers.remove(&replaced));
         let floor = record.floor.clone();
         let gone = if floor.closed { self.ids_gone_with(volume) } else { IdSet::default() };
-        let retire = self.retired_ids(&self.volumes[&volume]);
+        let mut retire = self.retired_ids(&self.volumes[&volume]);
+        replaced.into_iter().for_each(|replaced| retire.extend(&replaced.retire));
         let pgs = (0..pg_count).map(|index| PgId { pool, index }).collect();
         self.barriers.insert(id, Barrier { id, volume, floor, gone, retire, pgs });
+    }
+
+    /// For PGs that have missed barriers which are passed. Each volume of the pool has a pending one: together these retire all ids that no layer of
+    /// the pool has, each the gaps below its own layers, so that none grows with the pool.
+    pub(super) fn retire_the_dead(&mut self, pool: PoolId) {
+        let of_pool = self.layers.iter().map(|(id, layer)| (id.0, &self.volumes[&layer.volume]));
+        let mut living: Vec<_> = of_pool.filter(|(_, v)| v.pool == pool).map(|(id, v)| (id, v.barrier)).collect();
+        living.extend(living.last().map(|(_, barrier)| (self.next.layer, *barrier)));
+        let mut first = 1;
+        for (id, barrier) in living {
+            let barrier = barrier.and_then(|id| self.barriers.get_mut(&id)).expect("the caller has raised it");
+            if first < id {
+                barrier.retire.insert(LayerId(first), LayerId(id - 1));
+            }
+            first = id + 1;
+        }
     }
 
     /// The ids that no volume of the pool has or will have once `volume` is gone, as far as they lie beside its own.

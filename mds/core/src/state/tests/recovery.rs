@@ -154,3 +154,28 @@ fn two_lost_osds_that_would_inherit_from_each_other_are_removed_when_both_were_g
     cluster.abandon(1, true).expect("accepted");
     assert!(cluster.state.pgs.values().all(|pg| pg.value.primary == Some(OsdId(3))));
 }
+
+#[test]
+fn an_heir_is_told_of_all_layers_that_went_while_it_was_away() {
+    let mut cluster = Cluster::with_pool(3, 3);
+    let volumes = ["a", "b", "c", "d"];
+    volumes.iter().for_each(|volume| _ = cluster.volume(volume, 1 << 30).expect("made"));
+    (1..=2).for_each(|osd| cluster.down(osd));
+    for volume in ["a", "d"] {
+        cluster.ask(ControlRequest::VolumeDelete { name: name(volume), with_snapshots: false }).expect("there");
+    }
+    cluster.pass_barriers();
+    cluster.down(3);
+    cluster.register(2, 22).expect("back");
+    cluster.abandon(3, true).expect("accepted");
+    let retired = |cluster: &Cluster| {
+        let is_retired = |id: &u64| cluster.state.barriers.values().any(|b| b.retire.contains(LayerId(*id)));
+        (1..=5).filter(is_retired).collect::<Vec<_>>()
+    };
+    assert_eq!(retired(&cluster), [1, 4]);
+    cluster.register(1, 21).expect("back");
+    cluster.settle();
+    let snapshot = ControlRequest::SnapshotCreate { volume: name("c"), name: name("s"), taken_at: 0, thin: false };
+    cluster.ask(snapshot).expect("taken");
+    assert_eq!(retired(&cluster), [1, 4], "also by a barrier that takes the place of that one");
+}
