@@ -9,7 +9,12 @@ use std::fmt;
 pub struct Crc(pub u32);
 
 impl Crc {
+    /// Every block goes through this wherever it arrives, so it takes the library that is faster here: docs/decisions/065-checksums-of-blocks.md.
     pub fn of(bytes: &[u8]) -> Crc {
+        #[cfg(target_arch = "x86_64")]
+        if is_x86_feature_detected!("vpclmulqdq") && is_x86_feature_detected!("avx512vl") {
+            return Crc(crc_fast::crc32_iscsi(bytes));
+        }
         Crc(crc32c::crc32c(bytes))
     }
 
@@ -39,5 +44,17 @@ mod tests {
     fn known_answer_of_rfc_3720_appendix_b4() {
         assert_eq!(Crc::of(&[0u8; 32]), Crc(0x8a91_36aa));
         assert_eq!(Crc::of(b"1234").append(b"56789"), Crc(0xe306_9283));
+    }
+
+    /// Each has code of its own for short inputs, for unaligned beginnings, and for what is left at the end.
+    #[test]
+    fn both_libraries_agree_at_every_length_and_alignment() {
+        let bytes: Vec<u8> = (0..9000u32).map(|nth| (nth.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
+        for first in 0..=64 {
+            for len in (0..1100).chain(4000..4200).chain([8192]) {
+                let part = &bytes[first..first + len];
+                assert_eq!(crc_fast::crc32_iscsi(part), crc32c::crc32c(part), "{len} bytes from {first}");
+            }
+        }
     }
 }
