@@ -128,7 +128,9 @@ impl World {
                     self.phase_until = self.now + STORES_LOOK;
                     return Ok(());
                 }
-                if !is_idle && self.now < self.stores_until {
+                // One disk or another may be busy all that time, and a checkpoint run at the end of it. A leak outlasts that too.
+                let is_mid_checkpoint = || self.now < self.stores_until + STORES_TIME && self.check_space().is_err();
+                if !is_idle && (self.now < self.stores_until || is_mid_checkpoint()) {
                     self.phase_until = self.now + STORES_LOOK;
                     return Ok(());
                 }
