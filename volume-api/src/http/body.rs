@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
+use serde_path_to_error::Segment;
 
 /// The body of a request, read into a `T` whose `Deserialize` knows what is allowed. Everything else is a 400 that says what is wrong.
 #[derive(Clone, Debug)]
@@ -31,10 +32,24 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
             StatusCode::PAYLOAD_TOO_LARGE => Fault::new(413, "Request is too large."),
             _ => Fault::bad_request("The body of the request did not arrive whole."),
         })?;
-        match serde_json::from_slice(&bytes) {
-            Ok(body) => Ok(Body(body)),
-            Err(error) => Err(Fault::bad_request(format!("Invalid input: {error}."))),
-        }
+        let mut json = serde_json::Deserializer::from_slice(&bytes);
+        let body = serde_path_to_error::deserialize(&mut json).map_err(refusal)?;
+        json.end().map_err(|error| Fault::bad_request(format!("Invalid input: {error}.")))?;
+        Ok(Body(body))
+    }
+}
+
+/// Begins as Cinder's refusals by its schemas do, with the innermost field: scripts look for that.
+pub(super) fn refusal(error: serde_path_to_error::Error<serde_json::Error>) -> Fault {
+    let field = error.path().iter().rev().find_map(|segment| match segment {
+        Segment::Map { key } => Some(key),
+        _ => None,
+    });
+    let why = error.inner();
+    match field.filter(|_| why.is_data()) {
+        // Bounded: a key may be as long as a body.
+        Some(field) => Fault::bad_request(format!("Invalid input for field/attribute {field:.255}. {why}.")),
+        None => Fault::bad_request(format!("Invalid input: {why}.")),
     }
 }
 

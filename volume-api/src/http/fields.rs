@@ -21,16 +21,21 @@ impl<'de> Deserialize<'de> for Flag {
     }
 }
 
-/// `10`, and `"10"`.
+/// Of a volume, in GiB and at least 1: `10`, and `"10"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ToSchema)]
-pub struct Count(pub u64);
+pub struct Size(pub u64);
 
-impl<'de> Deserialize<'de> for Count {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Count, D::Error> {
+impl<'de> Deserialize<'de> for Size {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Size, D::Error> {
         let value = Value::deserialize(deserializer)?;
         let digits = value.as_str().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
-        let number = value.as_u64().or_else(|| digits?.parse().ok());
-        number.map(Count).ok_or_else(|| D::Error::invalid_value(unexpected(&value), &"a whole number"))
+        let too_small = |number| D::Error::custom(format!("Value: {number}. {number} is less than the minimum of 1"));
+        match (value.as_u64().or_else(|| digits?.parse().ok()), value.as_i64()) {
+            (Some(0), _) => Err(too_small(0)),
+            (Some(size), _) => Ok(Size(size)),
+            (None, Some(negative)) => Err(too_small(negative)),
+            (None, None) => Err(D::Error::invalid_value(unexpected(&value), &"a whole number")),
+        }
     }
 }
 
@@ -39,7 +44,10 @@ fn unexpected(value: &Value) -> Unexpected<'_> {
     match value {
         Value::Null => Unexpected::Unit,
         Value::Bool(flag) => Unexpected::Bool(*flag),
-        Value::Number(number) => number.as_f64().map_or(Unexpected::Other("number"), Unexpected::Float),
+        Value::Number(number) => {
+            let known = number.as_i64().map(Unexpected::Signed).or(number.as_f64().map(Unexpected::Float));
+            known.unwrap_or(Unexpected::Other("number"))
+        }
         Value::String(text) if text.len() <= 100 => Unexpected::Str(text),
         Value::String(_) => Unexpected::Other("long text"),
         Value::Array(_) => Unexpected::Seq,
@@ -57,10 +65,10 @@ mod tests {
         let flag = |value: Value| serde_json::from_value::<Flag>(value).ok().map(|flag| flag.0);
         assert_eq!([flag(json!(true)), flag(json!("True")), flag(json!("no"))], [Some(true), Some(true), Some(false)]);
         assert_eq!([flag(json!(1)), flag(json!("maybe")), flag(json!(null))], [None; 3]);
-        let count = |value: Value| serde_json::from_value::<Count>(value).ok().map(|count| count.0);
-        assert_eq!([count(json!(7)), count(json!("7"))], [Some(7), Some(7)]);
-        for wrong in [json!(-1), json!("-1"), json!(1.5), json!(""), json!("+1"), json!(null), json!([1])] {
-            assert_eq!(count(wrong.clone()), None, "{wrong}");
+        let size = |value: Value| serde_json::from_value::<Size>(value).ok().map(|size| size.0);
+        assert_eq!([size(json!(7)), size(json!("7"))], [Some(7), Some(7)]);
+        for wrong in [json!(0), json!(-1), json!("-1"), json!(1.5), json!(""), json!("+1"), json!(null), json!([1])] {
+            assert_eq!(size(wrong.clone()), None, "{wrong}");
         }
     }
 }

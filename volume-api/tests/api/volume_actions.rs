@@ -140,3 +140,21 @@ async fn a_volume_is_reverted_to_its_newest_snapshot_only() {
     let refusal = cloud.expect(400, MEMBER, &act, revert(&new)).await;
     assert!(refusal["badRequest"]["message"].as_str().expect("text").contains("size"), "{refusal}");
 }
+
+#[tokio::test]
+async fn a_refusal_names_the_field_that_is_wrong() {
+    let cloud = Cloud::new();
+    let (_, act) = volume(&cloud).await;
+    let create = "POST /v3/volumes";
+    for (what, body, beginning) in [
+        (create, json!({"volume": {"size": 0}}), "size. Value: 0. 0 is less than the minimum of 1"),
+        (create, json!({"volume": {"size": 1, "name": 7}}), "name. "),
+        (create, json!({"volume": {"size": 1, "metadata": {"purpose": []}}}), "purpose. "),
+        (&act, json!({"os-extend": {"new_size": -1}}), "new_size. Value: -1. -1 is less than the minimum of 1"),
+        (&act, json!({"os-set_bootable": {"bootable": "maybe"}}), "bootable. "),
+    ] {
+        let refusal = cloud.expect(400, MEMBER, what, body).await;
+        let message = refusal["badRequest"]["message"].as_str().expect("a text");
+        assert!(message.starts_with(&format!("Invalid input for field/attribute {beginning}")), "{message}");
+    }
+}

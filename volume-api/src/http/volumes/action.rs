@@ -7,6 +7,7 @@ mod image_metadata;
 mod placing;
 mod size;
 
+use super::super::body::refusal;
 use super::super::{Body, Call};
 use super::image::token;
 use crate::core::Fault;
@@ -69,7 +70,7 @@ pub(in crate::http) fn single(body: Map<String, Value>) -> Result<(String, Value
 }
 
 pub(in crate::http) fn read<T: DeserializeOwned>(content: Value) -> Result<T, Fault> {
-    serde_json::from_value(content).map_err(|error| Fault::bad_request(format!("Invalid input: {error}.")))
+    serde_path_to_error::deserialize(content).map_err(refusal)
 }
 
 pub(in crate::http) fn no_such_action(name: &str) -> Fault {

@@ -7,7 +7,7 @@ use crate::core::scheduler::{Hints, Pool};
 use crate::core::volume::{self, Beginning, CreateVolume, Source, Volume};
 use crate::core::{Draft, Fault, Microversion};
 use crate::http::backups::restore_new;
-use crate::http::fields::{Count, Flag};
+use crate::http::fields::{Flag, Size};
 use crate::http::{Body, Call, Written};
 use crate::service::ChangeError;
 use axum::http::{HeaderMap, StatusCode};
@@ -37,7 +37,7 @@ struct CreateBody {
     description: Option<String>,
     display_description: Option<String>,
     /// GiB. Not needed where there is a source: then the volume is as large.
-    size: Option<Count>,
+    size: Option<Size>,
     metadata: Option<BTreeMap<String, String>>,
     availability_zone: Option<String>,
     /// By id or name.

@@ -3,7 +3,7 @@
 use crate::core::compute::{self, Event};
 use crate::core::volume::{self, Extend, Grow, Status};
 use crate::core::{Fault, Microversion};
-use crate::http::fields::{Count, Flag};
+use crate::http::fields::{Flag, Size};
 use crate::http::{Call, NoContent};
 use crate::service::ChangeError;
 use axum::response::{IntoResponse, Response};
@@ -15,7 +15,7 @@ use uuid::Uuid;
 #[serde(deny_unknown_fields)]
 pub(super) struct ExtendBody {
     /// GiB.
-    new_size: Count,
+    new_size: Size,
 }
 
 pub(super) async fn extend(call: &Call, id: &str, body: ExtendBody) -> Result<Response, Fault> {
