@@ -19,6 +19,9 @@ key_repository = $folder/credential
 [identity]
 # The least there is: tests make hundreds of users.
 password_hash_rounds = 4
+[cache]
+# Clouds give it memcached. Without a cache each request takes it half a second; with one worker its own memory does.
+backend = dogpile.cache.memory_pickle
 CONF
     local manage=("$bin/keystone-manage" --config-file "$folder/keystone.conf") me
     me=(--keystone-user "$(id -un)" --keystone-group "$(id -gn)")
