@@ -22,23 +22,34 @@ PATIENCE_SECONDS = 60
 SDK = openstack.connect()
 
 
-def run(shell, command, who):
-    """What a command prints. Fails with what it says on stderr."""
-    who = [f"--os-{key.replace('_', '-')}={value}" for key, value in (who or {}).items()]
+def capture(shell, words):
+    """The exit status, stdout and stderr."""
     out, err = io.StringIO(), io.StringIO()
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
         try:
-            code = shell(['--os-volume-api-version', LATEST, *who, *shlex.split(command)])
+            code = shell(words)
+        except SystemExit as end:
+            code = end.code
         except Exception as error:
             code = error
-    assert not code, f'{command}: {code} {err.getvalue()}'
-    return out.getvalue()
+    return code, out.getvalue(), err.getvalue()
+
+
+def run(shell, command, who):
+    """What a command prints. Fails with what it says on stderr."""
+    who = [f"--os-{key.replace('_', '-')}={value}" for key, value in (who or {}).items()]
+    code, out, err = capture(shell, ['--os-volume-api-version', LATEST, *who, *shlex.split(command)])
+    assert not code, f'{command}: {code} {err}'
+    return out
 
 
 def osc(command, who=None):
     # Within a process it goes on as who it was first.
-    shell = process if who else lambda words: openstack_shell.OpenStackShell().run(words)
-    return run(shell, command, who)
+    return run(process if who else in_process, command, who)
+
+
+def in_process(words):
+    return openstack_shell.OpenStackShell().run(words)
 
 
 def process(words):
@@ -108,9 +119,9 @@ def qemu_io(volume_id, command):
         assert done.returncode == 0 and 'verification failed' not in said, f'{command}: {said}'
 
 
-def other_project():
+def other_project(name='somebody'):
     """How somebody else signs in, who is there from the first call on."""
-    name, password = 'somebody', 'else'
+    password = 'else'
     if SDK.identity.find_project(name) is None:
         project = SDK.identity.create_project(name=name, domain_id='default')
         user = SDK.identity.create_user(name=name, domain_id='default', password=password)
