@@ -11,6 +11,7 @@ mod fence;
 mod identity;
 mod keys;
 mod pools;
+mod readings;
 mod repository;
 mod snapshots;
 mod tasks;
@@ -32,15 +33,10 @@ use crate::nova::Nova;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::{ClusterId, Revision};
 use ashlar_wire_control::ControlClientError;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex as StdMutex, PoisonError, RwLock, RwLockReadGuard};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{Mutex, Notify};
 use uuid::Uuid;
-
-/// A question to the metadata service costs as much as everything else of a request. So it waits for so many turns of its thread, in which others arrive that
-/// share it: with four clients that takes a third less processor time than one turn, and a single client doesn't notice.
-const TURNS: usize = 4;
 
 /// What an instance has besides its way to the metadata service. What takes a part that it doesn't have is refused.
 #[derive(Default)]
@@ -78,12 +74,7 @@ pub struct Service {
     place: Option<String>,
     began_at: Time,
     state: RwLock<State>,
-    /// Readings of the records, numbered as they begin; one at a time.
-    readings_begun: AtomicU64,
-    reading_done: AtomicU64,
-    reading: Mutex<()>,
-    /// When the last one began.
-    read_at: StdMutex<Option<Instant>>,
+    readings: readings::Readings,
     /// Held while a change is computed and sent: changes of one instance don't compete with each other. Has the number of the last.
     changing: Mutex<u64>,
     tasks_changed: Notify,
@@ -121,10 +112,7 @@ impl Service {
             place,
             began_at: Service::now(),
             state: RwLock::new(State::new()),
-            readings_begun: AtomicU64::new(0),
-            reading_done: AtomicU64::new(0),
-            reading: Mutex::new(()),
-            read_at: StdMutex::new(None),
+            readings: readings::Readings::default(),
             changing: Mutex::new(0),
             tasks_changed: Notify::new(),
             pace,
@@ -186,77 +174,14 @@ impl Service {
         Time(i64::try_from(since.as_micros()).unwrap_or(i64::MAX))
     }
 
-    /// What `look` finds in the state as it is now (V1).
-    pub async fn read<T>(&self, look: impl FnOnce(&State) -> T) -> Result<T, Fault> {
-        self.refresh().await?;
-        Ok(look(&self.state()))
-    }
-
     /// The state as it is known here: with all changes of this instance, and perhaps without the newest of others.
     pub fn look<T>(&self, look: impl FnOnce(&State) -> T) -> T {
         look(&self.state())
     }
 
-    /// The same in a state that was the newest `age` ago at most: for what may be known a moment later.
-    pub async fn read_lately<T>(&self, age: Duration, look: impl FnOnce(&State) -> T) -> Result<T, Fault> {
-        let read_at = *self.read_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if read_at.is_none_or(|at| at.elapsed() > age) {
-            self.refresh().await?;
-        }
-        Ok(look(&self.state()))
-    }
-
     fn state(&self) -> RwLockReadGuard<'_, State> {
         // Whoever panicked while he changed it has ended the process, or left a whole record: each is put at once.
         self.state.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns when a reading has ended that began after the call. One serves all that wait.
-    async fn refresh(&self) -> Result<(), Fault> {
-        let begun_before = self.readings_begun.load(Ordering::SeqCst);
-        let _alone = self.reading.lock().await;
-        if self.reading_done.load(Ordering::SeqCst) > begun_before {
-            return Ok(());
-        }
-        for _ in 0..TURNS {
-            tokio::task::yield_now().await;
-        }
-        let number = 1 + self.readings_begun.fetch_add(1, Ordering::SeqCst);
-        let began_at = Instant::now();
-        self.catch_up().await.map_err(|error| unreachable(&error))?;
-        self.reading_done.store(number, Ordering::SeqCst);
-        *self.read_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(began_at);
-        Ok(())
-    }
-
-    async fn catch_up(&self) -> Result<(), ControlClientError> {
-        loop {
-            let question = {
-                let state = self.state();
-                ControlRequest::RecordsSince { revision: state.revision(), whole_at: state.whole_at() }
-            };
-            let reply = self.cluster.request(question).await?;
-            let ControlReply::Records(delta) = reply else {
-                unreachable!("the control client gives each request its own kind of answer")
-            };
-            let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
-            if delta.whole {
-                state.clear();
-            }
-            for key in &delta.gone {
-                state.remove(key.as_str());
-            }
-            for record in &delta.records {
-                if let Err(error) = state.put(record.key.as_str(), &record.value) {
-                    tracing::error!(key = record.key.as_str(), %error, "a record is not readable and left out");
-                }
-            }
-            state.advance(delta.revision);
-            state.begun_at(delta.whole_at);
-            if !delta.more {
-                return Ok(());
-            }
-        }
     }
 }
 

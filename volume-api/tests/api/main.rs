@@ -17,6 +17,7 @@ mod offices;
 mod policies;
 mod qos_specs;
 mod quotas;
+mod readings;
 mod secrets;
 mod services;
 mod snapshots;

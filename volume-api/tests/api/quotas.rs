@@ -1,3 +1,4 @@
+use crate::support::dice::Dice;
 use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER, TestCluster};
 use ashlar_types::control::ControlRequest;
 use ashlar_volume_api::core::quota::{self, Counter, Resource};
@@ -7,7 +8,6 @@ use ashlar_volume_api::service::{Cluster, ClusterFuture, Service};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use uuid::Uuid;
 
 const OWN: &str = "/v3/os-quota-sets/aa01";
@@ -124,7 +124,7 @@ async fn limits_tell_what_there_may_be_and_is() {
 /// the project has more than it may.
 struct Links {
     cluster: Arc<TestCluster>,
-    random: AtomicU64,
+    dice: Dice,
     observer: Arc<Service>,
 }
 
@@ -132,20 +132,6 @@ const VOLUMES_MAX: u64 = 3;
 const GIGABYTES_MAX: u64 = 7;
 
 impl Links {
-    /// SplitMix64.
-    fn draw(&self, below: u64) -> u64 {
-        let state = self.random.fetch_add(0x9E37_79B9_7F4A_7C15, Ordering::Relaxed);
-        let mixed = (state ^ (state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (mixed ^ (mixed >> 31)) % below
-    }
-
-    async fn wait(&self) {
-        for _ in 0..self.draw(6) {
-            tokio::task::yield_now().await;
-        }
-    }
-
     async fn check(&self) {
         let used = |resource| self.observer.read(move |state| state.used("aa01", &Counter::of(resource)));
         assert!(used(Resource::Volumes).await.expect("an answer") <= VOLUMES_MAX);
@@ -156,13 +142,13 @@ impl Links {
 impl Cluster for Links {
     fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
         Box::pin(async move {
-            self.wait().await;
+            self.dice.wait(6).await;
             let is_change = matches!(request, ControlRequest::RecordsChange(_));
             let answer = self.cluster.ask(request);
             if is_change {
                 self.check().await;
             }
-            self.wait().await;
+            self.dice.wait(6).await;
             answer.map_err(Into::into)
         })
     }
@@ -174,8 +160,8 @@ async fn use_up(links: Arc<Links>, service: Arc<Service>) -> u64 {
     let pools = service.pools().await.expect("pools");
     let mut made = 0;
     for _ in 0..4 {
-        let request = CreateVolume { size: Some(1 + links.draw(4)), ..CreateVolume::default() };
-        let id = Uuid::from_u128(u128::from(links.draw(u64::MAX)));
+        let request = CreateVolume { size: Some(1 + links.dice.draw(4)), ..CreateVolume::default() };
+        let id = Uuid::from_u128(u128::from(links.dice.draw(u64::MAX)));
         match service.change(|draft| volume::create(draft, &caller, id, &request, &pools)).await {
             Ok(_) => made += 1,
             Err(error) => {
@@ -183,7 +169,7 @@ async fn use_up(links: Arc<Links>, service: Arc<Service>) -> u64 {
                 continue;
             }
         }
-        if links.draw(2) == 0 {
+        if links.dice.draw(2) == 0 {
             let name = id.to_string();
             let delete =
                 service.change(|draft| volume::delete(draft, &caller, &name, Delete::default(), InCluster::Yes, id));
@@ -201,7 +187,7 @@ async fn no_interleaving_of_two_instances_overruns_a_quota() {
         let observer = Service::new(cluster.clone());
         let limits = BTreeMap::from([("volumes".into(), 3), ("gigabytes".into(), 7)]);
         observer.change(|draft| quota::set(draft, "aa01", &limits)).await.expect("limits");
-        let links = Arc::new(Links { cluster, random: AtomicU64::new(seed), observer: observer.clone() });
+        let links = Arc::new(Links { cluster, dice: Dice::new(seed), observer: observer.clone() });
         let instances = [Service::new(links.clone()), Service::new(links.clone())];
         let users = (0..4).map(|user| tokio::spawn(use_up(links.clone(), instances[user % 2].clone())));
         let mut left = 0;

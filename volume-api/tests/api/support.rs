@@ -1,6 +1,7 @@
 //! A cluster of one metadata node without its Raft, three OSDs that always obey, a gateway that does jobs at once, and clients with tokens that say who
 //! they are.
 
+pub mod dice;
 pub mod disks;
 pub mod glance;
 pub mod nova;
