@@ -1,5 +1,6 @@
 //! The thread that owns the node and its disk. Everybody else talks to it by messages.
 //! All events that wait are stepped through before the disk is written, so one flush serves them all.
+//! One question is asked so often, and is so little work, that its caller steps an idle node himself: see [`NodeHandle::take_at_once`].
 
 use crate::MdsError;
 use crate::access::{self, Refusal};
@@ -17,6 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 use std::collections::{BTreeSet, HashMap};
 use std::io::Read;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::{oneshot, watch};
 
@@ -66,16 +68,33 @@ impl Published {
 pub(crate) struct NodeHandle {
     inputs: SyncSender<Input>,
     published: watch::Receiver<Published>,
+    driver: Weak<Mutex<Driver>>,
 }
 
 impl NodeHandle {
     pub(crate) async fn request(&self, caller: Caller, request: ControlRequest) -> Answer {
         let (answer, answered) = oneshot::channel();
-        match self.inputs.try_send(Input::Request { caller, request, answer }) {
+        let left = self.take_at_once(Input::Request { caller, request, answer });
+        match left.map_or(Ok(()), |input| self.inputs.try_send(input)) {
             Ok(()) => answered.await.unwrap_or(Ok(Err(ControlError::Undecided))),
             Err(TrySendError::Full(_)) => Ok(Err(ControlError::Busy)),
             Err(TrySendError::Disconnected(_)) => Ok(Err(ControlError::NotLeader { leader: None })),
         }
+    }
+
+    /// Gives back what has to go to the thread. The volume API asks what is new before each of its answers, and waking the thread and being woken by it takes
+    /// longer than that read, which is of one page at most and writes nothing. Nothing else is done here, not a tick either: a step that takes seconds, as
+    /// one with a snapshot may, would keep the network's thread from answering pings (docs/decisions/068).
+    fn take_at_once(&self, input: Input) -> Option<Input> {
+        if matches!(input, Input::Request { request: ControlRequest::RecordsSince { .. }, .. })
+            && let Some(driver) = self.driver.upgrade()
+            && let Ok(mut driver) = driver.try_lock()
+            && driver.is_idle()
+        {
+            driver.take(input);
+            return None;
+        }
+        Some(input)
     }
 
     pub(crate) fn admit<'a>(&self, caller: &'a Caller) -> Result<Option<&'a Identity>, Denial> {
@@ -117,9 +136,8 @@ pub(crate) fn start(
     let revocations = (node.state().applied(), Revocations::of(node.state()));
     let (publish, published) = watch::channel(Published::of(&node, revocations.1.clone()));
     let (ended, done) = oneshot::channel();
-    let thread = NodeThread {
+    let driver = Driver {
         node,
-        store,
         raft_out,
         publish,
         revocations,
@@ -132,18 +150,57 @@ pub(crate) fn start(
         unsynced: Vec::new(),
         failed: None,
     };
+    let driver = Arc::new(Mutex::new(driver));
+    let handle = NodeHandle { inputs, published, driver: Arc::downgrade(&driver) };
     std::thread::Builder::new().name("mds-node".into()).spawn(move || {
-        let result = thread.run(entropy, &receiver);
+        let result = run(driver, store, entropy, &receiver);
         // Closed before its end is told, so that whoever hears of it can open the folder.
         drop(receiver);
         let _ = ended.send(result);
     })?;
-    Ok((NodeHandle { inputs, published }, done))
+    Ok((handle, done))
 }
 
-struct NodeThread {
+/// Holds the lock except while it waits for an input.
+fn run(
+    shared: Arc<Mutex<Driver>>,
+    mut store: Store,
+    entropy: Secret,
+    inputs: &Receiver<Input>,
+) -> Result<(), MdsError> {
+    let lock = || shared.lock().map_err(|_| MdsError::Panicked);
+    let mut driver = lock()?;
+    driver.step(NodeEvent::Timer);
+    driver.step(NodeEvent::Entropy(entropy));
+    loop {
+        driver.tell_time();
+        driver.sync(&mut store)?;
+        if let Some(error) = driver.failed.take() {
+            return Err(error);
+        }
+        driver.tell();
+        driver.answer_rotations();
+        let wait = std::time::Duration::from_micros((driver.timer - now()).as_micros());
+        drop(driver);
+        let first = inputs.recv_timeout(wait);
+        driver = lock()?;
+        match first {
+            Ok(Input::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            Ok(input) => driver.take(input),
+            Err(RecvTimeoutError::Timeout) => driver.step(NodeEvent::Timer),
+        }
+        for input in inputs.try_iter().take(BATCH_MAX) {
+            if matches!(input, Input::Stop) {
+                return Ok(());
+            }
+            driver.take(input);
+        }
+    }
+}
+
+/// Turns inputs into the node's events, and carries out its actions.
+struct Driver {
     node: MetadataNode,
-    store: Store,
     raft_out: Outgoing,
     publish: watch::Sender<Published>,
     /// As of this index of the log.
@@ -161,31 +218,10 @@ struct NodeThread {
     failed: Option<MdsError>,
 }
 
-impl NodeThread {
-    fn run(mut self, entropy: Secret, inputs: &Receiver<Input>) -> Result<(), MdsError> {
-        self.step(NodeEvent::Timer);
-        self.step(NodeEvent::Entropy(entropy));
-        loop {
-            self.tell_time();
-            self.sync()?;
-            if let Some(error) = self.failed.take() {
-                return Err(error);
-            }
-            self.tell();
-            self.answer_rotations();
-            let wait = std::time::Duration::from_micros((self.timer - now()).as_micros());
-            match inputs.recv_timeout(wait) {
-                Ok(Input::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
-                Ok(input) => self.take(input),
-                Err(RecvTimeoutError::Timeout) => self.step(NodeEvent::Timer),
-            }
-            for input in inputs.try_iter().take(BATCH_MAX) {
-                if matches!(input, Input::Stop) {
-                    return Ok(());
-                }
-                self.take(input);
-            }
-        }
+impl Driver {
+    /// All is written and no tick is due. Should one fall due within the next step, the thread wakes for it just then, and writes what it leaves.
+    fn is_idle(&self) -> bool {
+        self.unsynced.is_empty() && now() < self.timer
     }
 
     fn take(&mut self, input: Input) {
@@ -314,10 +350,10 @@ impl NodeThread {
     }
 
     /// Writes until the node asks for nothing more: what it says once a write is durable may need another.
-    fn sync(&mut self) -> Result<(), MdsError> {
+    fn sync(&mut self, store: &mut Store) -> Result<(), MdsError> {
         while let Some(token) = self.unsynced.last().map(|p| p.token) {
             let persists = std::mem::take(&mut self.unsynced);
-            self.store.persist(persists)?;
+            store.persist(persists)?;
             self.step(NodeEvent::Persisted { token });
         }
         Ok(())

@@ -180,6 +180,34 @@ async fn three_nodes_survive_the_loss_of_any_and_catch_up() {
     daemons[1].stop().await;
 }
 
+/// An idle node is asked this on the network's thread, and a busy one on its own.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_is_new_has_every_answered_change_and_takes_a_majority() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut daemons = group(folder.path(), 3);
+    daemons.iter_mut().for_each(Daemon::start);
+    let client = client(&daemons);
+    let question = ControlRequest::RecordsSince { revision: Revision(0), whole_at: Revision(0) };
+    for number in 0..50 {
+        let put = vec![(RecordKey::new("test/number").expect("a good key"), vec![number])];
+        let change = ControlRequest::RecordsChange(Box::new(RecordsChange { put, ..RecordsChange::default() }));
+        let (changed, _) = tokio::join!(client.request(change), client.request(question.clone()));
+        let Ok(ControlReply::Records(new)) = client.request(question.clone()).await else { panic!("records") };
+        // An election may leave a change undecided.
+        assert!(changed.is_err() || new.records.iter().any(|record| record.value[..] == [number]), "{new:?}");
+    }
+    let Ok(ControlReply::Status(status)) = client.request(ControlRequest::ServiceStatus).await else {
+        panic!("a status")
+    };
+    let mut leader = daemons.remove(daemons.iter().position(|d| d.config.id == status.leader.0).expect("one leads"));
+    for follower in &mut daemons {
+        follower.stop().await;
+    }
+    let alone = client.request_within(question, Duration::from_secs(1)).await;
+    leader.stop().await;
+    assert!(alone.is_err(), "{alone:?}");
+}
+
 /// A change of state that makes the state no larger.
 fn register_gateway(victim: usize) -> ControlRequest {
     ControlRequest::RegisterGateway {
