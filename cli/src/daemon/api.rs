@@ -1,6 +1,6 @@
 //! `ashlar api`: serves the volume API, and works on its tasks.
 
-use super::{asked_to_end, runtime};
+use super::{asked_to_end, main_runtime};
 use crate::args::DaemonArgs;
 use crate::config::{ApiConfig, KeystoneConfig};
 use crate::control::Control;
@@ -52,7 +52,7 @@ impl NbdProbe for AsClient {
 pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
     // Else each corner of its memory that an instance touches counts as 2 MiB. Where the kernel can't, it works as well.
     let _ = disable_transparent_huge_pages(true);
-    super::run("api", args, |config: ApiConfig| runtime(threads())?.block_on(serve_api(config)))
+    super::run("api", args, |config: ApiConfig| main_runtime(threads())?.block_on(serve_api(config)))
 }
 
 /// Two are enough for thousands of requests a second, and leave the others to whoever works for those who ask.

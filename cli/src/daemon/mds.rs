@@ -1,6 +1,6 @@
 //! `ashlar mds --config FILE`.
 
-use super::{asked_to_end, runtime};
+use super::{asked_to_end, main_runtime};
 use crate::args::DaemonArgs;
 use crate::config::MdsConfig;
 use crate::error::CliError;
@@ -15,6 +15,6 @@ pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
             }
         };
         // One thread for the network beside the node's own: two would hand each message to each other.
-        Ok(runtime(1)?.block_on(ashlar_mds::run(config, shutdown))?)
+        Ok(main_runtime(1)?.block_on(ashlar_mds::run(config, shutdown))?)
     })
 }

@@ -76,6 +76,15 @@ fn runtime(threads: usize) -> Result<tokio::runtime::Runtime, CliError> {
         .map_err(|source| CliError::System { what: "cannot start threads", source })
 }
 
+/// The runtime of a daemon whose main thread only waits in it. If one thread is wanted it is that one, which spares each task the handing over.
+fn main_runtime(threads: usize) -> Result<tokio::runtime::Runtime, CliError> {
+    if threads > 1 {
+        return runtime(threads);
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|source| CliError::System { what: "cannot wait for the network", source })
+}
+
 /// Returns when the process is asked to end. A second signal ends it at once.
 pub async fn asked_to_end() -> Result<(), CliError> {
     let wrap = |source| CliError::System { what: "cannot wait for signals", source };
