@@ -74,8 +74,11 @@ pub(crate) struct NodeHandle {
 impl NodeHandle {
     pub(crate) async fn request(&self, caller: Caller, request: ControlRequest) -> Answer {
         let (answer, answered) = oneshot::channel();
-        let left = self.take_at_once(Input::Request { caller, request, answer });
-        match left.map_or(Ok(()), |input| self.inputs.try_send(input)) {
+        let taken = match self.take_at_once(Input::Request { caller, request, answer }) {
+            Some(input) => self.inputs.try_send(input),
+            None => Ok(()),
+        };
+        match taken {
             Ok(()) => answered.await.unwrap_or(Ok(Err(ControlError::Undecided))),
             Err(TrySendError::Full(_)) => Ok(Err(ControlError::Busy)),
             Err(TrySendError::Disconnected(_)) => Ok(Err(ControlError::NotLeader { leader: None })),
