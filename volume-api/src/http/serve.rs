@@ -9,6 +9,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
 use hyper_util::service::TowerToHyperService;
 use std::future::Future;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -19,6 +20,10 @@ use tower::ServiceExt;
 const HEAD_PATIENCE: Duration = Duration::from_secs(60);
 /// After a connection could not be taken: mostly for want of descriptors, which end with other connections.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Where a request comes from; among its extensions.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Peer(pub(super) IpAddr);
 
 #[derive(Clone, Copy, Debug)]
 pub struct ServeLimits {
@@ -42,8 +47,8 @@ pub async fn serve(listener: TcpListener, routes: Router, limits: ServeLimits, e
             next = next => next,
             () = &mut ended => break,
         };
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
+        let (stream, peer) = match accepted {
+            Ok((stream, address)) => (stream, Peer(address.ip())),
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be taken");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -52,7 +57,10 @@ pub async fn serve(listener: TcpListener, routes: Router, limits: ServeLimits, e
         };
         // Without it answers still arrive, only later.
         let _ = stream.set_nodelay(true);
-        let service = routes.clone().map_request(|request: Request<Incoming>| request.map(Body::new));
+        let service = routes.clone().map_request(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(peer);
+            request.map(Body::new)
+        });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(HEAD_PATIENCE);
         let connection = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));

@@ -2,8 +2,10 @@
 //! S1: passwords are hashed one after the other on a thread of their own, so that the memory for it is there once; more than a bounded number don't wait
 //! but are told to come again.
 //! S2: after some wrong passwords in a row a user is locked for a while. The count is each instance's own; the lock is in the records, for all.
+//! S3: an address from which too many fail is turned away before anything is hashed (throttle.rs).
 
 use super::Service;
+use super::throttle::Throttle;
 use crate::core::identity::access::{self, Access};
 use crate::core::identity::begin::{self, NewIds};
 use crate::core::identity::change::{self, Fields};
@@ -13,9 +15,10 @@ use crate::core::{Caller, Document, Fault, State, Time};
 use crate::http::{AuthFuture, Authenticate};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -38,6 +41,7 @@ pub struct Identity {
     /// To the thread that hashes, which ends with this.
     hashing: SyncSender<Hashing>,
     failures: Mutex<BTreeMap<String, u32>>,
+    throttle: Mutex<Throttle>,
 }
 
 impl std::fmt::Debug for Identity {
@@ -77,7 +81,7 @@ impl Identity {
     pub fn new(service: Arc<Service>, uri: String) -> Identity {
         let (hashing, waiting) = sync_channel::<Hashing>(HASHES_WAITING);
         std::thread::spawn(move || waiting.into_iter().for_each(|hashing| hashing()));
-        Identity { service, uri, hashing, failures: Mutex::default() }
+        Identity { service, uri, hashing, failures: Mutex::default(), throttle: Mutex::default() }
     }
 
     pub fn service(&self) -> &Arc<Service> {
@@ -139,6 +143,25 @@ impl Identity {
     /// Whose token it is, as things are now.
     pub async fn access(&self, token: &str) -> Result<Access, Fault> {
         self.service.read(|state| look_up(state, token)).await?.ok_or_else(Fault::unauthorized)
+    }
+
+    /// S3. `from`: `None` where it came by no network. `who`: as whom `attempt` tries, in the request's words.
+    pub async fn throttled<T>(
+        &self,
+        from: Option<IpAddr>,
+        who: &str,
+        attempt: impl Future<Output = Result<T, Fault>>,
+    ) -> Result<T, Fault> {
+        let Some(from) = from else { return attempt.await };
+        let throttle = || self.throttle.lock().unwrap_or_else(PoisonError::into_inner);
+        throttle().admit(Instant::now(), from, who)?;
+        let result = attempt.await;
+        match &result {
+            Ok(_) => throttle().on_success(from, who),
+            Err(Fault { code: 401, .. }) => throttle().on_failure(Instant::now(), from, who),
+            Err(_) => {}
+        }
+        result
     }
 
     /// A new token. 401 for whatever is wrong, without saying what.

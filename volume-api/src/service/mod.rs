@@ -15,6 +15,7 @@ mod readings;
 mod repository;
 mod snapshots;
 mod tasks;
+mod throttle;
 mod work;
 
 pub(crate) use change::Instance;

@@ -3,6 +3,7 @@
 mod attachments;
 mod backups;
 mod compute;
+mod connections;
 mod deaths;
 mod encryption;
 mod groups;

@@ -6,12 +6,13 @@ use crate::core::identity::change::Resource;
 use crate::core::identity::{CatalogService, Domain, Endpoint, Extra, Project, Region, Role, Scope, User, access};
 use crate::core::{Fault, State, Time};
 use crate::http::body::NoContent;
+use crate::http::serve::Peer;
 use crate::service::new_id;
 use axum::Router;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::routing::get;
-use axum::{Json, response::IntoResponse};
+use axum::{Extension, Json, response::IntoResponse};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -263,12 +264,14 @@ struct Passwords {
 /// Anybody's own, without a token: he proves that he knows the old one.
 async fn change_password(
     axum::extract::State(site): axum::extract::State<Site>,
+    peer: Option<Extension<Peer>>,
     Path(id): Path<String>,
     Sent(body): Sent<ChangePassword>,
 ) -> Result<NoContent, Refusal> {
     let user = site.identity.service().read(|state| state.get::<User>(&id).cloned()).await?;
     let user = user.ok_or_else(Fault::unauthorized)?;
-    site.identity.change_own_password(user, body.user.original_password, body.user.password).await?;
+    let attempt = site.identity.change_own_password(user, body.user.original_password, body.user.password);
+    site.identity.throttled(peer.map(|Extension(Peer(address))| address), &id, attempt).await?;
     Ok(NoContent(204))
 }
 

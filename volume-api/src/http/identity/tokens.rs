@@ -8,12 +8,13 @@ use crate::core::identity::{
 };
 use crate::core::{Fault, State};
 use crate::http::body::NoContent;
+use crate::http::serve::Peer;
 use crate::service::{Proof, Wanted};
 use axum::extract::{Query, State as Given};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -73,7 +74,7 @@ struct ByApplicationCredential {
     secret: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 struct DomainRef {
     id: Option<String>,
     name: Option<String>,
@@ -134,6 +135,13 @@ impl ByApplicationCredential {
 }
 
 impl Identity {
+    /// All names and ids that it gives, and no secret.
+    fn claimed(&self) -> String {
+        let user = |user: &UserRef| format!("{:?}", (&user.id, &user.name, &user.domain));
+        let credential = self.application_credential.as_ref().map(|by| (&by.id, &by.name, by.user.as_ref().map(user)));
+        format!("{:?}", (&self.methods, self.password.as_ref().map(|by| user(&by.user)), credential))
+    }
+
     fn proof(self, state: &State) -> Result<Proof, Fault> {
         let missing = |what: &str| Fault::bad_request(format!("Invalid input: identity.{what} is missing."));
         match self.methods.iter().map(String::as_str).collect::<Vec<_>>()[..] {
@@ -190,25 +198,24 @@ type Options = Query<BTreeMap<String, String>>;
 
 async fn sign_in(
     Given(site): Given<Site>,
+    peer: Option<Extension<Peer>>,
     Query(query): Options,
     headers: HeaderMap,
     Sent(body): Sent<SignIn>,
 ) -> Result<Response, Refusal> {
     let Auth { identity, scope } = body.auth;
+    let who = identity.claimed();
     let asked = site.identity.service().read(|state| {
         let wanted = wanted(scope.as_ref(), state);
         identity.proof(state).map(|proof| (proof, wanted))
     });
     let (proof, wanted) = asked.await??;
-    let wanted = match wanted {
-        Ok(wanted) => wanted,
-        // Who can't say who he is must not learn from the time it takes that there is no such project.
-        Err(fault) => {
-            site.identity.sign_in(proof, Wanted::Scope(Scope::Unscoped)).await?;
-            return Err(fault.into());
-        }
-    };
-    let (token, access) = site.identity.sign_in(proof, wanted).await?;
+    // A token can't be guessed, and costs no hash.
+    let from = peer.filter(|_| !matches!(proof, Proof::Token { .. })).map(|Extension(Peer(address))| address);
+    // Who can't say who he is must not learn from the time it takes that there is no such project.
+    let attempt = site.identity.sign_in(proof, wanted.as_ref().map_or(Wanted::Scope(Scope::Unscoped), Wanted::clone));
+    let (token, access) = site.identity.throttled(from, &who, attempt).await?;
+    wanted?;
     let host = site.host(&headers);
     let body = describe(&site, &access, (!query.contains_key("nocatalog")).then_some(&host)).await?;
     Ok(with_token(StatusCode::CREATED, &token, body))

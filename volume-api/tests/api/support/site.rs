@@ -14,7 +14,7 @@ use tower::ServiceExt;
 pub struct Site {
     pub cluster: Arc<TestCluster>,
     pub identity: Arc<Identity>,
-    routes: Router,
+    pub routes: Router,
 }
 
 pub struct Answer {
