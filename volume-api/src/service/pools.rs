@@ -23,6 +23,7 @@ pub(super) struct Report {
     /// Kept, so that only what has changed of the view is asked for.
     layout: Layout,
     codes: BTreeMap<ashlar_types::PoolId, ashlar_types::erasure::Code>,
+    hosts: BTreeMap<ashlar_types::OsdId, String>,
     revision: Revision,
 }
 
@@ -46,14 +47,19 @@ impl Service {
         };
         let mut codes = reported.as_ref().map(|report| report.codes.clone()).unwrap_or_default();
         codes.extend(view.codings.iter().map(|(pg, coding)| (pg.pool, coding.code)));
+        let mut hosts = reported.as_ref().map(|report| report.hosts.clone()).unwrap_or_default();
+        hosts.extend(view.osds.into_values().map(|osd| (osd.id, osd.host)));
         let layout = view.layout.or_else(|| Some(reported.take()?.layout)).unwrap_or_default();
         let spaces: BTreeMap<_, PoolSpace> = space.pools.into_iter().collect();
         // One that was made between the two questions is there next time.
         let pools = infos
             .iter()
-            .filter_map(|info| Some(Pool::new(info, codes.get(&info.id).copied(), spaces.get(&info.id)?, &layout)))
+            .filter_map(|info| {
+                Some(Pool::new(info, codes.get(&info.id).copied(), spaces.get(&info.id)?, &layout, &hosts))
+            })
             .collect::<Arc<[Pool]>>();
-        *reported = Some(Report { at: Instant::now(), pools: pools.clone(), layout, codes, revision: view.revision });
+        *reported =
+            Some(Report { at: Instant::now(), pools: pools.clone(), layout, codes, hosts, revision: view.revision });
         Ok(pools)
     }
 }

@@ -78,3 +78,28 @@ async fn a_volume_that_leaves_its_zone_says_so() {
         .await;
     assert_eq!(until_migration(&cloud, "success", id).await["availability_zone"], "east");
 }
+
+#[tokio::test]
+async fn hints_keep_volumes_on_the_same_hosts_or_apart() {
+    let cloud = two_zones();
+    let name = || "western".parse().expect("a name");
+    let scope = Scope { class: None, zone: "west".parse().ok() };
+    let pool = ControlRequest::PoolCreate { name: name(), replicas: 1, min_size: None, over_commit: None };
+    cloud.cluster.ask(pool).expect("made");
+    cloud.cluster.ask(ControlRequest::PoolSetScope { name: name(), scope }).expect("set");
+    let east = create(&cloud, json!({"size": 1, "availability_zone": "east"})).await;
+    assert_eq!(east["os-vol-host-attr:host"], "ashlar@local#local");
+    let everywhere = create(&cloud, json!({"size": 1, "availability_zone": "nova"})).await;
+    for (hint, other, host) in [
+        ("different_host", &east, json!("ashlar@western#western")),
+        ("same_host", &east, json!("ashlar@local#local")),
+        // Each other pool has a host of its pool.
+        ("different_host", &everywhere, Value::Null),
+    ] {
+        let body = json!({"volume": {"size": 1}, "OS-SCH-HNT:scheduler_hints": {hint: other["id"]}});
+        let made = cloud.expect(202, MEMBER, "POST /v3/volumes", body).await;
+        let status = if host.is_null() { "error" } else { "available" };
+        let made = cloud.until(status, "volumes", made["volume"]["id"].as_str().expect("an id")).await;
+        assert_eq!(made["os-vol-host-attr:host"], host, "{hint}");
+    }
+}

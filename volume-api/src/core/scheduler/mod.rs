@@ -9,13 +9,13 @@ pub use zone::{ZONE, zone, zones_of_pool};
 
 use super::volume_type::{Specs, VolumeType, provision};
 use super::{State, Volume, service};
-use ashlar_types::Name;
 use ashlar_types::control::{OverCommit, PoolSpace, Provision};
 use ashlar_types::erasure::Code;
-use ashlar_types::layout::{FailureDomain, Layout};
+use ashlar_types::layout::{FailureDomain, Layout, Out};
 use ashlar_types::view::PoolInfo;
+use ashlar_types::{Name, OsdId};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const GIB: u64 = 1 << 30;
 
@@ -30,6 +30,8 @@ pub struct Pool {
     pub over_commit: Option<OverCommit>,
     /// The availability zones that it serves; never empty.
     pub zones: Vec<String>,
+    /// On which it may keep data.
+    pub hosts: BTreeSet<String>,
     pub class: Option<Name>,
     pub failure_domain: FailureDomain,
     /// `None`: it is replicated.
@@ -37,8 +39,15 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// `code`: of an erasure-coded pool.
-    pub fn new(info: &PoolInfo, code: Option<Code>, space: &PoolSpace, layout: &Layout) -> Pool {
+    /// `code`: of an erasure-coded pool. `hosts`: of all OSDs.
+    pub fn new(
+        info: &PoolInfo,
+        code: Option<Code>,
+        space: &PoolSpace,
+        layout: &Layout,
+        hosts: &BTreeMap<OsdId, String>,
+    ) -> Pool {
+        let is_used = |osd: OsdId| layout.place(osd).out != Some(Out::Removed) && layout.admits(info.id, osd);
         let usable = |raw: u64| raw / u64::from(info.replicas).max(1) * u64::from(code.map_or(1, Code::data));
         let used = &space.used;
         let taken = [used.live, used.snapshots, used.shared, used.garbage, used.reserved];
@@ -51,6 +60,7 @@ impl Pool {
             over_commit: space.over_commit,
             code,
             zones: zones_of_pool(layout, info.id),
+            hosts: hosts.iter().filter(|(osd, _)| is_used(**osd)).map(|(_, host)| host.clone()).collect(),
             class: layout.scope(info.id).class,
             failure_domain: layout.domains.get(&info.id).copied().unwrap_or(FailureDomain::Host),
         }
@@ -115,14 +125,16 @@ pub struct Wish<'a> {
 
 /// `None`: nothing fits.
 pub fn choose<'p>(state: &State, pools: &'p [Pool], wish: &Wish<'_>) -> Option<&'p Pool> {
-    let fits = |pool: &&Pool| {
-        !service::is_disabled(state, &service::backend(pool.name.as_str()))
-            && has_room(pool, wish.size, provision(wish.volume_type))
-            && capability::satisfies(&pool.capabilities(), &wish.volume_type.extra_specs)
-            && is_where_hinted(state, pool, wish.hints)
-            && pool.zone_for(wish.volume_type, wish.zone).is_some()
-    };
-    pools.iter().filter(fits).max_by_key(|pool| weight(pool))
+    pools.iter().filter(|pool| fits(state, pools, pool, wish)).max_by_key(|pool| weight(pool))
+}
+
+/// `pools`: all, among which are those of the volumes that hints name.
+pub fn fits(state: &State, pools: &[Pool], pool: &Pool, wish: &Wish<'_>) -> bool {
+    !service::is_disabled(state, &service::backend(pool.name.as_str()))
+        && has_room(pool, wish.size, provision(wish.volume_type))
+        && capability::satisfies(&pool.capabilities(), &wish.volume_type.extra_specs)
+        && is_where_hinted(state, pools, pool, wish.hints)
+        && pool.zone_for(wish.volume_type, wish.zone).is_some()
 }
 
 /// Whether a volume that is in this pool may have a type there.
@@ -130,7 +142,7 @@ pub fn can_stay(state: &State, pools: &[Pool], pool: &str, volume_type: &VolumeT
     let own = pools.iter().find(|candidate| candidate.name.as_str() == pool);
     // It has its room already.
     let wish = Wish { volume_type, size: 0, hints: &Hints::default(), zone: None };
-    own.is_some_and(|own| choose(state, std::slice::from_ref(own), &wish).is_some())
+    own.is_some_and(|own| fits(state, pools, own, &wish))
 }
 
 /// Most of all free space, then least promised; names settle the rest.
@@ -144,10 +156,19 @@ fn has_room(pool: &Pool, size: u64, provision: Provision) -> bool {
     may_promise && (provision == Provision::Thin || size <= pool.free)
 }
 
-fn is_where_hinted(state: &State, pool: &Pool, hints: &Hints) -> bool {
-    let is_here = |id: &String| state.get::<Volume>(id).is_some_and(|volume| volume.pool == pool.name.as_str());
-    let same = &hints.same_host;
-    (same.is_empty() || same.iter().any(is_here)) && !hints.different_host.iter().any(is_here)
+/// A volume is spread over all hosts of its pool. So two fail together in pools on the same hosts, and apart only in pools that have no host in common.
+fn is_where_hinted(state: &State, pools: &[Pool], pool: &Pool, hints: &Hints) -> bool {
+    let pool_of = |id: &String| {
+        let volume = state.get::<Volume>(id)?;
+        pools.iter().find(|other| other.name.as_str() == volume.pool)
+    };
+    let is_with = hints.same_host.iter().filter_map(pool_of).any(|other| other.hosts == pool.hosts);
+    let is_apart = hints
+        .different_host
+        .iter()
+        .filter_map(pool_of)
+        .all(|other| other.name != pool.name && other.hosts.is_disjoint(&pool.hosts));
+    (hints.same_host.is_empty() || is_with) && is_apart
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ fn pool(name: &str, total: u64, free: u64, promised: u64, over_commit: Option<u3
         promised,
         over_commit: over_commit.map(OverCommit),
         zones: vec![ZONE.into()],
+        hosts: BTreeSet::new(),
         class: None,
         failure_domain: FailureDomain::Host,
         code: None,

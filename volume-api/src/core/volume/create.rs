@@ -71,7 +71,7 @@ pub fn create(
     let wish = Wish { volume_type, size: bytes, hints: &request.hints, zone };
     // What it shares with its source is read there: best beside it.
     let beside = origin.and_then(|origin| pools.iter().find(|pool| pool.name.as_str() == origin.volume.pool));
-    let beside = beside.and_then(|pool| scheduler::choose(state, std::slice::from_ref(pool), &wish));
+    let beside = beside.filter(|pool| scheduler::fits(state, pools, pool, &wish));
     let pool = beside.or_else(|| scheduler::choose(state, pools, &wish));
     let is_whole = match origin {
         None => request.image.is_none(),
