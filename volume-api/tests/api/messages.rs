@@ -2,7 +2,7 @@ use crate::support::{Cloud, MEMBER, READER, STRANGER};
 use serde_json::{Value, json};
 
 /// There is one pool, and it may not be there.
-async fn volume_without_a_pool(cloud: &Cloud) -> String {
+pub async fn volume_without_a_pool(cloud: &Cloud) -> String {
     let first = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1}})).await;
     let hints = json!({"different_host": first["volume"]["id"]});
     let body = json!({"volume": {"size": 1}, "OS-SCH-HNT:scheduler_hints": hints});

@@ -115,45 +115,80 @@ async fn each_action_lets_in_those_whom_its_policy_names() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// What has an id and belongs to a project, with a way to make it.
+/// What has an id and belongs to a project, with a way to make it; `VOLUME` is a new one each time.
 const OWNED: &[(&str, &str, &str)] = &[
     ("volumes", "volume", r#"{"size": 1}"#),
     ("snapshots", "snapshot", r#"{"volume_id": "VOLUME", "force": true}"#),
+    ("backups", "backup", r#"{"volume_id": "VOLUME"}"#),
+    ("attachments", "attachment", r#"{"volume_uuid": "VOLUME"}"#),
+    ("volume-transfers", "transfer", r#"{"volume_id": "VOLUME"}"#),
+    ("os-volume-transfer", "transfer", r#"{"volume_id": "VOLUME"}"#),
     ("groups", "group", r#"{"group_type": "t", "volume_types": ["__DEFAULT__"]}"#),
+    ("group_snapshots", "group_snapshot", r#"{"group_id": "GROUP"}"#),
 ];
+
+async fn make(cloud: &Cloud, kind: &str, key: &str, content: Value) -> String {
+    let made = cloud.call(MEMBER, &format!("POST /v3/{kind}"), json!({ key: content })).await;
+    made.body[key]["id"].as_str().unwrap_or_else(|| panic!("{kind}: {}", made.body)).to_owned()
+}
+
+/// One of each kind, with its id.
+async fn owned(cloud: &Cloud) -> Vec<(&'static str, String)> {
+    cloud.expect(202, ADMIN, "POST /v3/group_types", json!({"group_type": {"name": "t"}})).await;
+    cloud.expect(200, ADMIN, "PUT /v3/os-quota-sets/aa01", json!({"quota_set": {"volumes": -1}})).await;
+    let (mut all, mut group) = (Vec::new(), None::<String>);
+    for (kind, key, content) in OWNED {
+        let volume = make(cloud, "volumes", "volume", json!({"size": 1, "group_id": group})).await;
+        let content = content.replace("VOLUME", &volume).replace("GROUP", group.as_deref().unwrap_or_default());
+        let id = make(cloud, kind, key, serde_json::from_str(&content).expect("JSON")).await;
+        if *kind == "groups" {
+            group = Some(id.clone());
+        }
+        all.push((*kind, id));
+    }
+    cloud.until("error", "volumes", &crate::messages::volume_without_a_pool(cloud).await).await;
+    let told = cloud.expect(200, MEMBER, "GET /v3/messages", Value::Null).await;
+    all.push(("messages", told["messages"][0]["id"].as_str().expect("an id").to_owned()));
+    all
+}
 
 #[tokio::test]
 async fn what_belongs_to_another_project_is_there_for_administrators_and_the_auditor_only() {
-    let cloud = Cloud::new();
+    let (cloud, _folder) = cloud();
     let document = document(&cloud).await;
-    cloud.expect(202, ADMIN, "POST /v3/group_types", json!({"group_type": {"name": "t"}})).await;
-    let (mut volume, mut wrong) = (String::new(), Vec::new());
-    for (kind, key, content) in OWNED {
-        let content: Value = serde_json::from_str(&content.replace("VOLUME", &volume)).expect("JSON");
-        let made = cloud.expect(202, MEMBER, &format!("POST /v3/{kind}"), json!({ *key: content })).await;
-        let id = made[*key]["id"].as_str().expect("an id").to_owned();
+    let mut wrong = Vec::new();
+    for (kind, id) in owned(&cloud).await {
+        let of_routes =
+            routes().map(|(method, path, _, _, who)| (*method, *path, sample::body(&document, method, path), *who));
+        let of_actions = ACTIONS.iter().map(|(path, name, content, _, who)| {
+            let content: Value = serde_json::from_str(&content.replace("ID", NOTHING)).expect("JSON");
+            ("POST", *path, json!({ *name: content }), *who)
+        });
         let own = format!("/{kind}/{{}}");
-        for (method, path, _, _, who) in routes().filter(|(_, path, ..)| path.starts_with(&own)) {
-            if *who == Admin {
-                continue;
-            }
-            let body = sample::body(&document, method, path);
+        // A transfer is there to be accepted by another project, with its key.
+        let is_asked = |path: &str| path.starts_with(&own) && !path.ends_with("/accept");
+        for (method, path, body, who) in of_routes.chain(of_actions).filter(|(_, path, ..)| is_asked(path)) {
             let request = format!("{method} /v3{}", path.replacen("{}", &id, 1).replace("{}", "a"));
-            let is_whole = *method == "GET" && path.matches("{}").count() == 1;
-            let looks = if *who == Member { 403 } else { 200 };
+            let is_whole = method == "GET" && path.matches("{}").count() == 1 && who != Admin;
+            let changes = matches!(who, Member | Admin);
             for (token, code, is_asked) in [
-                (STRANGER, 404, true),
+                // What is for administrators is refused before anything is looked up.
+                (STRANGER, if who == Admin { 403 } else { 404 }, true),
                 (SECURITY_ADMINISTRATOR, 403, true),
-                (AUDITOR, looks, is_whole || *who == Member),
+                (AUDITOR, if changes { 403 } else { 200 }, is_whole || changes),
                 (SYSTEM_ADMINISTRATOR, 200, is_whole),
             ] {
-                if is_asked && cloud.call(token, &request, body.clone()).await.code != code {
-                    wrong.push(format!("{method} {path} as {token} is not answered with {code}"));
+                if !is_asked {
+                    continue;
+                }
+                let answer = cloud.call(token, &request, body.clone()).await;
+                if answer.code != code {
+                    wrong.push(format!(
+                        "{method} {path} {body} as {token}: {} {}, not {code}",
+                        answer.code, answer.body
+                    ));
                 }
             }
-        }
-        if *kind == "volumes" {
-            volume = id;
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
