@@ -2,6 +2,7 @@
 //! has a task, and a task always has a worker: the API instance that began it, or, when that has given no sign for a while, another one.
 //! K1: only the worker that the record names changes anything in a task's name; so one that was replaced while it slept does no harm.
 //! K2: each step may be done twice: a new worker begins with the first that isn't done.
+//! K3: a transitional status has a deadline. Its time is counted in signs of life: by nobody's date, and not while the cluster or all instances are down.
 
 use super::compute::Notice;
 use super::image::Asker;
@@ -21,6 +22,8 @@ pub struct Pace {
     pub silence_max: Duration,
     /// How often an instance looks for tasks that others have left.
     pub look_every: Duration,
+    /// K3: for a task that copies nothing.
+    pub patience: Duration,
 }
 
 impl Default for Pace {
@@ -29,6 +32,7 @@ impl Default for Pace {
             sign_every: Duration::from_secs(10),
             silence_max: Duration::from_secs(30),
             look_every: Duration::from_secs(2),
+            patience: Duration::from_secs(3600),
         }
     }
 }
@@ -41,6 +45,9 @@ pub struct Task {
     /// Rises with each sign of life and each new worker.
     pub signs: u64,
     pub began_at: Time,
+    /// K3: its documents say that it has failed, and it only clears away.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_overdue: bool,
 }
 
 /// What is to be done, and for which documents. Variants are added by the files that know what they mean.
@@ -153,7 +160,7 @@ pub enum Work {
 
 impl Task {
     pub fn new(id: Uuid, work: Work, worker: Uuid, now: Time) -> Task {
-        Task { id: id.to_string(), work, worker, signs: 0, began_at: now }
+        Task { id: id.to_string(), work, worker, signs: 0, began_at: now, is_overdue: false }
     }
 
     pub fn id(&self) -> &str {
@@ -163,6 +170,10 @@ impl Task {
     /// Alive, or taken over.
     pub fn signed(&self, worker: Uuid) -> Task {
         Task { worker, signs: self.signs + 1, ..self.clone() }
+    }
+
+    pub fn overdue(&self) -> Task {
+        Task { is_overdue: true, ..self.signed(self.worker) }
     }
 
     /// The task as its worker may change it (K1).

@@ -62,13 +62,37 @@ impl Held {
         ended.await?.map_err(|error| StepError::Again(error.to_string()))
     }
 
+    /// K3: then its documents have their status already, or that of another task by now.
+    pub fn is_overdue(&self, state: &State) -> bool {
+        state.get::<Task>(&self.id).is_some_and(|task| task.is_overdue)
+    }
+
+    /// From then on what it copies is of no use to anybody.
+    pub async fn until_overdue(&self) {
+        while !self.service.look(|state| self.is_overdue(state)) {
+            tokio::time::sleep(self.service.pace.look_every).await;
+        }
+    }
+
     async fn sign(&self) -> Result<(), StepError> {
+        let (next, tells) = (Uuid::new_v4(), self.service.compute_task());
         let signed = self.change(|draft| {
             let task: &Task = draft.find(&self.id)?;
+            if work::is_due(draft.state(), task, &self.service.pace) {
+                work::give_up(draft, task, next, tells);
+                return Ok(Some(task.work.clone()));
+            }
             draft.put(&task.signed(task.worker));
-            Ok(())
+            Ok(None)
         });
-        signed.await?.map_err(|error| StepError::Again(error.to_string()))
+        if let Some(work) = signed.await?.map_err(|error| StepError::Again(error.to_string()))? {
+            tracing::error!(
+                task = self.id,
+                ?work,
+                "a task has passed its deadline and failed; `ashlar health` may say why"
+            );
+        }
+        Ok(())
     }
 }
 

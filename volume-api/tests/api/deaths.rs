@@ -53,6 +53,7 @@ pub const HASTE: Pace = Pace {
     sign_every: Duration::from_millis(100),
     silence_max: Duration::from_millis(400),
     look_every: Duration::from_millis(10),
+    patience: Duration::from_secs(3600),
 };
 
 /// Where the instances serve that die.

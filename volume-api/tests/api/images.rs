@@ -355,6 +355,7 @@ async fn an_image_that_one_instance_was_reading_another_one_reads() {
         sign_every: Duration::from_millis(100),
         silence_max: Duration::from_millis(400),
         look_every: Duration::from_millis(10),
+        ..Pace::default()
     };
     let way = Arc::new(Way { cluster: cluster.clone(), is_dead: AtomicBool::new(false) });
     let first = Parts { pace, ..parts(&glance, disks.clone(), true).await };

@@ -4,6 +4,7 @@ mod attachments;
 mod backups;
 mod compute;
 mod connections;
+mod deadlines;
 mod deaths;
 mod encryption;
 mod groups;

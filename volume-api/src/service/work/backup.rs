@@ -9,8 +9,9 @@ pub(super) use delete::delete;
 pub(super) use restore::restore;
 
 use super::may_open_later;
+use crate::core::attachment::{self, Attachment};
 use crate::core::backup::manifest::ManifestError;
-use crate::core::backup::{self, Backup};
+use crate::core::backup::{self, Backup, Status};
 use crate::core::task::Task;
 use crate::core::{Draft, State, Volume, volume};
 use crate::service::ChangeError;
@@ -46,6 +47,8 @@ enum CopyError {
     Gone,
     #[error("it was deleted before it was whole")]
     Cancelled,
+    #[error("it has not ended in time")]
+    Overdue,
     #[error(transparent)]
     Step(#[from] StepError),
 }
@@ -126,8 +129,35 @@ pub(super) async fn take_back(held: &Held, name: DiskName, gateway: String) -> R
 }
 
 /// The volume is what it was, unless somebody has said something else meanwhile.
-fn leave(draft: &mut Draft<'_>, id: &str, from: volume::Status, to: volume::Status) {
+pub(super) fn leave(draft: &mut Draft<'_>, id: &str, from: volume::Status, to: volume::Status) {
     if let Some(volume) = draft.state().get::<Volume>(id).filter(|volume| volume.status == from) {
         draft.put(&Volume { status: to, updated_at: Some(draft.now()), ..(**volume).clone() });
+    }
+}
+
+/// Nothing is read from it for this backup any more. `was`: its status before.
+pub(super) fn release_volume(draft: &mut Draft<'_>, backup: &Backup, was: volume::Status) {
+    let is = match was {
+        // Whoever had it may have let go of it meanwhile.
+        volume::Status::InUse => {
+            let attachments = draft.state().of_parent::<Attachment>(&backup.volume_id);
+            attachment::status_of(attachments.map(|attachment| attachment.status))
+        }
+        other => other,
+    };
+    leave(draft, &backup.volume_id, volume::Status::BackingUp, is);
+}
+
+pub(super) fn release_restored(draft: &mut Draft<'_>, id: &str) {
+    if let Some(backup) = draft.state().get::<Backup>(id).filter(|backup| backup.status == Status::Restoring) {
+        draft.put(&Backup { status: Status::Available, updated_at: Some(draft.now()), ..(**backup).clone() });
+    }
+}
+
+/// It is too late for it, unless it has left the status `from` meanwhile.
+pub(super) fn fail(draft: &mut Draft<'_>, id: &str, from: Status) {
+    if let Some(backup) = draft.state().get::<Backup>(id).filter(|backup| backup.status == from) {
+        let (fail_reason, updated_at) = (Some(CopyError::Overdue.in_short()), Some(draft.now()));
+        draft.put(&Backup { status: Status::Error, fail_reason, updated_at, ..(**backup).clone() });
     }
 }

@@ -144,7 +144,7 @@ pub(super) async fn show(held: &Held, name: &Name) -> Result<Option<VolumeInfo>,
 }
 
 /// An administrator may have said something else in the meantime. `next`: the id of what follows, a task or a message.
-fn settle(draft: &mut Draft<'_>, id: &str, status: Status, next: Uuid) {
+pub(super) fn settle(draft: &mut Draft<'_>, id: &str, status: Status, next: Uuid) {
     let volume = draft.state().get::<Volume>(id);
     if let Some(volume) = volume.filter(|volume| volume.status == Status::Creating) {
         draft.put(&Volume { status, updated_at: Some(draft.now()), ..(**volume).clone() });

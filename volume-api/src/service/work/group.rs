@@ -40,35 +40,42 @@ async fn taken(held: &Held, name: &Name) -> Result<Option<Vec<Name>>, StepError>
 pub(super) async fn settle_snapshot(held: &Held, id: &str) -> Result<(), StepError> {
     let taken = taken(held, &group_snapshot::cluster_name(id)).await?.unwrap_or_default();
     held.end(|draft| {
-        let state = draft.state();
-        let Some(whole) = state.get::<GroupSnapshot>(id) else { return Ok(()) };
-        let mut status = Status::Available;
-        for part in whole.parts(state).filter(|part| part.status == snapshot::Status::Creating) {
-            let volume = state.get::<Volume>(&part.volume_id);
-            let is_taken = volume.is_some_and(|volume| taken.contains(&volume.cluster_name));
-            if !is_taken {
-                status = Status::Error;
-            }
-            let status = if is_taken { snapshot::Status::Available } else { snapshot::Status::Error };
-            draft.put(&Snapshot { status, updated_at: Some(draft.now()), ..(**part).clone() });
-        }
-        // An administrator may have said something else in the meantime.
-        if whole.status == Status::Creating {
-            draft.put(&GroupSnapshot { status, updated_at: Some(draft.now()), ..(**whole).clone() });
-        }
+        put_snapshot(draft, id, &taken);
         Ok(())
     })
     .await
 }
 
+/// `taken`: the volumes of the cluster that have their snapshot.
+pub(super) fn put_snapshot(draft: &mut Draft<'_>, id: &str, taken: &[Name]) {
+    let state = draft.state();
+    let Some(whole) = state.get::<GroupSnapshot>(id) else { return };
+    let mut status = Status::Available;
+    for part in whole.parts(state).filter(|part| part.status == snapshot::Status::Creating) {
+        let volume = state.get::<Volume>(&part.volume_id);
+        let is_taken = volume.is_some_and(|volume| taken.contains(&volume.cluster_name));
+        if !is_taken {
+            status = Status::Error;
+        }
+        let status = if is_taken { snapshot::Status::Available } else { snapshot::Status::Error };
+        draft.put(&Snapshot { status, updated_at: Some(draft.now()), ..(**part).clone() });
+    }
+    // An administrator may have said something else in the meantime.
+    if whole.status == Status::Creating {
+        draft.put(&GroupSnapshot { status, updated_at: Some(draft.now()), ..(**whole).clone() });
+    }
+}
+
 /// Of the snapshots that are only taken to be cloned.
-fn passing_name(group: &Group) -> Name {
-    Name::new(&format!("group-copy-{}", group.id)).expect("a UUID is letters, digits and '-'")
+fn passing_name(group: &str) -> Name {
+    Name::new(&format!("group-copy-{group}")).expect("a UUID is letters, digits and '-'")
 }
 
 /// Makes the volumes of a group: clones of what its source is at one instant.
 pub(super) async fn fill(held: &Held, id: &str, request: &str) -> Result<(), StepError> {
     let Some(group) = read(held, |state| state.get::<Group>(id).cloned()).await? else {
+        // It was deleted when it had failed for being late.
+        delete_passing(held, id).await?;
         return held.end(|_| Ok(())).await;
     };
     if group.source_group_id.is_some()
@@ -84,12 +91,19 @@ pub(super) async fn fill(held: &Held, id: &str, request: &str) -> Result<(), Ste
         }
     }
     forget_passing(held, &group).await?;
-    held.end(|draft| set_status(draft, id, Status::Available)).await
+    held.end(|draft| {
+        // Otherwise it was too late.
+        if draft.state().get::<Group>(id).is_some_and(|group| group.status == Status::Creating) {
+            set_status(draft, id, Status::Available);
+        }
+        Ok(())
+    })
+    .await
 }
 
 /// The reason if it can't be done.
 async fn freeze_sources(held: &Held, group: &Group) -> Result<Option<String>, StepError> {
-    let name = passing_name(group);
+    let name = passing_name(&group.id);
     let begun = held.change(|draft| {
         let state = draft.state();
         let sources = group.volumes(state).filter_map(|volume| volume.source_volume_id.as_deref());
@@ -110,6 +124,9 @@ async fn freeze_sources(held: &Held, group: &Group) -> Result<Option<String>, St
 fn clone_volume(draft: &mut Draft<'_>, group: &Group, id: &str) -> Result<(), Fault> {
     let state = draft.state();
     let new = state.find::<Volume>(id)?;
+    if new.status != volume::Status::Creating {
+        return Ok(());
+    }
     let source = match (&new.snapshot_id, &new.source_volume_id) {
         (Some(snapshot), _) => {
             let snapshot = state.find::<Snapshot>(snapshot)?;
@@ -118,7 +135,7 @@ fn clone_volume(draft: &mut Draft<'_>, group: &Group, id: &str) -> Result<(), Fa
         }
         (None, Some(source)) => {
             let volume = state.find::<Volume>(source)?;
-            DiskName { volume: volume.cluster_name.clone(), snapshot: Some(passing_name(group)) }
+            DiskName { volume: volume.cluster_name.clone(), snapshot: Some(passing_name(&group.id)) }
         }
         (None, None) => return Err(Fault::conflict(format!("volume {id} is not made from another one"))),
     };
@@ -129,9 +146,10 @@ fn clone_volume(draft: &mut Draft<'_>, group: &Group, id: &str) -> Result<(), Fa
 
 /// The clones keep what they need of them.
 async fn forget_passing(held: &Held, group: &Group) -> Result<(), StepError> {
-    if group.source_group_id.is_none() {
-        return Ok(());
-    }
+    if group.source_group_id.is_some() { delete_passing(held, &group.id).await } else { Ok(()) }
+}
+
+async fn delete_passing(held: &Held, group: &str) -> Result<(), StepError> {
     let deleted = held.change(|draft| {
         draft.command(ControlRequest::SnapshotGroupDelete { name: passing_name(group) });
         Ok(())
@@ -142,31 +160,32 @@ async fn forget_passing(held: &Held, group: &Group) -> Result<(), StepError> {
     }
 }
 
-/// What isn't made yet is an `error`, and so is the group.
 async fn give_up(held: &Held, group: &Group, request: &str, reason: &str) -> Result<(), StepError> {
     tracing::warn!(group = group.id, reason, "a group can't be made from its source");
     forget_passing(held, group).await?;
     held.end(|draft| {
-        let new = group.volumes(draft.state()).filter(|volume| volume.status == volume::Status::Creating);
-        for volume in new {
-            let mut failed =
-                Volume { status: volume::Status::Error, updated_at: Some(draft.now()), ..(**volume).clone() };
-            // The cluster has no such volume.
-            failed.pool.clear();
-            draft.put(&failed);
-            let to = To { project: &volume.project_id, request };
-            let event = (Action::CREATE_VOLUME, Detail::CREATE_FAILED);
-            message::add(
-                draft,
-                Uuid::try_parse(&volume.id).unwrap_or_default(),
-                to,
-                event,
-                (Subject::Volume, &volume.id),
-            );
-        }
-        set_status(draft, &group.id, Status::Error)
+        fail(draft, &group.id, request);
+        Ok(())
     })
     .await
+}
+
+/// What isn't made yet is an `error`, and so is the group.
+pub(super) fn fail(draft: &mut Draft<'_>, id: &str, request: &str) {
+    let Some(group) = draft.state().get::<Group>(id) else { return };
+    for volume in group.volumes(draft.state()).filter(|volume| volume.status == volume::Status::Creating) {
+        let mut failed = Volume { status: volume::Status::Error, updated_at: Some(draft.now()), ..(**volume).clone() };
+        // The cluster has no such volume.
+        failed.pool.clear();
+        draft.put(&failed);
+        let to = To { project: &volume.project_id, request };
+        let event = (Action::CREATE_VOLUME, Detail::CREATE_FAILED);
+        message::add(draft, Uuid::try_parse(&volume.id).unwrap_or_default(), to, event, (Subject::Volume, &volume.id));
+    }
+    // It may have failed before, and be on its way out.
+    if group.status != Status::Deleting {
+        set_status(draft, id, Status::Error);
+    }
 }
 
 /// Deletes the volumes of a group, and then the group. What the cluster won't delete stays, and says so.
@@ -204,18 +223,18 @@ pub(super) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
         let state = draft.state();
         let Some(group) = state.get::<Group>(id) else { return Ok(()) };
         if group.volumes(state).next().is_some() {
-            return set_status(draft, id, Status::ErrorDeleting);
+            set_status(draft, id, Status::ErrorDeleting);
+        } else {
+            draft.delete::<Group>(id);
         }
-        draft.delete::<Group>(id);
         Ok(())
     })
     .await
 }
 
 /// Of one that is still there.
-fn set_status(draft: &mut Draft<'_>, id: &str, status: Status) -> Result<(), Fault> {
+fn set_status(draft: &mut Draft<'_>, id: &str, status: Status) {
     if let Some(group) = draft.state().get::<Group>(id) {
         draft.put(&Group { status, updated_at: Some(draft.now()), ..(**group).clone() });
     }
-    Ok(())
 }

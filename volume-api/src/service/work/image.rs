@@ -32,6 +32,8 @@ enum CopyError {
     NoVolume,
     #[error("the disk in it has {disk} bytes, the volume {volume}")]
     TooLarge { disk: u64, volume: u64 },
+    #[error("it has not ended in time")]
+    Overdue,
     #[error(transparent)]
     Format(Fault),
     #[error("an earlier try has yet to end there")]

@@ -9,11 +9,14 @@ mod fill;
 mod group;
 mod image;
 mod migrate;
+mod overdue;
 mod qos;
 mod remove;
 mod retype;
 mod snapshot;
 mod volume;
+
+pub(super) use overdue::{give_up, is_due};
 
 use super::tasks::{Held, StepError};
 use crate::core::task::Work;

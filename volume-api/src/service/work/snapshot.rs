@@ -2,7 +2,7 @@
 
 use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::snapshot::{Snapshot, Status};
-use crate::core::{State, Volume};
+use crate::core::{Draft, State, Volume};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
 use ashlar_types::Name;
@@ -25,27 +25,27 @@ pub(super) async fn settle(held: &Held, id: &str) -> Result<(), StepError> {
     };
     let names = held.service.read(names).await.map_err(|fault| StepError::Again(fault.message))?;
     let Some((volume, name)) = names else { return held.end(|_| Ok(())).await };
-    let status = if is_available(held, &volume, &name).await? { Status::Available } else { Status::Error };
+    let is_taken = is_available(held, &volume, &name).await?;
     let told = Uuid::new_v4();
     held.end(|draft| {
-        let snapshot = draft.state().get::<Snapshot>(id);
-        // An administrator may have said something else in the meantime.
-        if let Some(snapshot) = snapshot.filter(|snapshot| snapshot.status == Status::Creating) {
-            draft.put(&Snapshot { status, updated_at: Some(draft.now()), ..(**snapshot).clone() });
-            if status == Status::Error {
-                let to = To { project: &snapshot.project_id, request: "" };
-                message::add(
-                    draft,
-                    told,
-                    to,
-                    (Action::CREATE_SNAPSHOT, Detail::SNAPSHOT_FAILED),
-                    (Subject::Snapshot, id),
-                );
-            }
-        }
+        put_settled(draft, id, is_taken, told);
         Ok(())
     })
     .await
+}
+
+/// An administrator may have said something else in the meantime. `told`: the id of a message.
+pub(super) fn put_settled(draft: &mut Draft<'_>, id: &str, is_taken: bool, told: Uuid) {
+    let Some(snapshot) = draft.state().get::<Snapshot>(id).filter(|snapshot| snapshot.status == Status::Creating)
+    else {
+        return;
+    };
+    let status = if is_taken { Status::Available } else { Status::Error };
+    draft.put(&Snapshot { status, updated_at: Some(draft.now()), ..(**snapshot).clone() });
+    if !is_taken {
+        let to = To { project: &snapshot.project_id, request: "" };
+        message::add(draft, told, to, (Action::CREATE_SNAPSHOT, Detail::SNAPSHOT_FAILED), (Subject::Snapshot, id));
+    }
 }
 
 /// Takes one that no user sees, if it isn't there yet.

@@ -1,8 +1,9 @@
 //! Makes backups: reads a snapshot of the volume, page by page. Of an incremental one it reads what has changed since an earlier backup, if the cluster
 //! still has what that was read from. A new worker begins from the beginning and finds what is kept already, so it only reads again.
 
-use super::{CopyError, REQUEST_BYTES, ask, find, leave, must_be_held, read, take_back, verdict, wait_for_turn};
-use crate::core::attachment::{self, Attachment};
+use super::{
+    CopyError, REQUEST_BYTES, ask, find, must_be_held, read, release_volume, take_back, verdict, wait_for_turn,
+};
 use crate::core::backup::changes::{Changes, Stack};
 use crate::core::backup::manifest::{
     Hash, Manifest, PAGE_HASHES, PIECE_BYTES, encode_page, page_len, pages, piece_len,
@@ -42,7 +43,10 @@ pub(in crate::service::work) async fn create(
     wait_for_turn(held).await?;
     let Some(backup) = find(held, id).await? else { return held.end(|_| Ok(())).await };
     let copied = match backup.status {
-        Status::Creating => copy_out(held, &backup).await,
+        Status::Creating => tokio::select! {
+            copied = copy_out(held, &backup) => copied,
+            () = held.until_overdue() => Err(CopyError::Overdue),
+        },
         _ => Err(CopyError::Cancelled),
     };
     let copied = verdict((id, "a backup failed"), copied)?;
@@ -311,15 +315,9 @@ async fn settle(
     loop {
         let ended = held.change(|draft| {
             draft.delete::<Task>(&held.id);
-            let volume_is = match volume_was {
-                // Whoever had it may have let go of it meanwhile.
-                volume::Status::InUse => {
-                    let attachments = draft.state().of_parent::<Attachment>(&backup.volume_id);
-                    attachment::status_of(attachments.map(|attachment| attachment.status))
-                }
-                other => other,
-            };
-            leave(draft, &backup.volume_id, volume::Status::BackingUp, volume_is);
+            if !held.is_overdue(draft.state()) {
+                release_volume(draft, backup, volume_was);
+            }
             put_ended(draft, &backup.id, copied, there);
             Ok(())
         });
@@ -343,7 +341,8 @@ fn put_ended(draft: &mut Draft<'_>, id: &str, copied: &Result<Whole, String>, th
             ended.object_count = whole.pieces;
             ended.base = Some(whole.base);
         }
-        Err(reason) => ended.fail_reason = Some(reason.clone()),
+        // One that was too late has said so.
+        Err(reason) => ended.fail_reason = ended.fail_reason.or_else(|| Some(reason.clone())),
     }
     // Otherwise somebody has deleted it, and that follows.
     if backup.status == Status::Creating {

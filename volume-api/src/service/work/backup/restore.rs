@@ -1,8 +1,10 @@
 //! Writes backups to volumes, each piece after its hash was found right. A new worker writes all of it again.
 
-use super::{CopyError, REQUEST_BYTES, TURN_POLL, find, must_be_held, read, take_back, verdict, wait_for_turn};
+use super::{
+    CopyError, REQUEST_BYTES, TURN_POLL, find, must_be_held, read, release_restored, take_back, verdict, wait_for_turn,
+};
 use crate::core::backup::manifest::{Hash, Manifest, ManifestError, PAGE_HASHES, PIECE_BYTES, piece_len};
-use crate::core::backup::{self, Backup, Status};
+use crate::core::backup::{self, Backup};
 use crate::core::{Draft, State, Volume, volume};
 use crate::service::repository::{Repository, Shelf};
 use crate::service::tasks::{Held, StepError};
@@ -19,6 +21,7 @@ pub(in crate::service::work) async fn restore(held: &Held, id: &str, volume_id: 
         (Some(backup), Some(name)) => tokio::select! {
             copied = copy_in(held, backup, name, &gateway) => copied,
             () = until_deleted(held, volume_id) => Err(CopyError::Gone),
+            () = held.until_overdue() => Err(CopyError::Overdue),
         },
         _ => Err(CopyError::Gone),
     };
@@ -32,8 +35,8 @@ pub(in crate::service::work) async fn restore(held: &Held, id: &str, volume_id: 
     }
     held.end(|draft| {
         leave(draft, id, volume_id, copied.is_ok(), &held.id);
-        if let Some(backup) = draft.state().get::<Backup>(id).filter(|backup| backup.status == Status::Restoring) {
-            draft.put(&Backup { status: Status::Available, updated_at: Some(draft.now()), ..(**backup).clone() });
+        if !held.is_overdue(draft.state()) {
+            release_restored(draft, id);
         }
         Ok(())
     })

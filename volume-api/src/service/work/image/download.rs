@@ -35,6 +35,7 @@ pub(in crate::service::work) async fn download(
             tokio::select! {
                 copied = try_often(held, || copy_in(held, &name, image, asker)) => copied,
                 () = until_deleted(held, id) => Err(CopyError::NoVolume),
+                () = held.until_overdue() => Err(CopyError::Overdue),
             }
         }
         false => Err(CopyError::NoVolume),
@@ -49,8 +50,10 @@ pub(in crate::service::work) async fn download(
     let outcome = if copied.is_ok() { Event::Reimaged } else { Event::ReimageFailed };
     let told = Uuid::new_v4();
     held.end(|draft| {
-        volume::end_download(draft, id, copied, asker, told);
-        compute::tell(draft, tells, outcome, id, &asker.request);
+        if !held.is_overdue(draft.state()) {
+            volume::end_download(draft, id, copied, asker, told);
+            compute::tell(draft, tells, outcome, id, &asker.request);
+        }
         Ok(())
     })
     .await

@@ -31,7 +31,10 @@ pub(in crate::service::work) async fn upload(
     };
     let snapshot = name_of_copy(&held.id);
     let source = DiskName { volume: volume.clone(), snapshot: Some(snapshot.clone()) };
-    let copied = try_often(held, || copy_out(held, (&volume, &snapshot), image, asker)).await;
+    let copied = tokio::select! {
+        copied = try_often(held, || copy_out(held, (&volume, &snapshot), image, asker)) => copied,
+        () = held.until_overdue() => Err(CopyError::Overdue),
+    };
     let copied = verdict(id, copied)?;
     if copied.is_err() {
         must_be_held(held).await?;
@@ -51,7 +54,9 @@ pub(in crate::service::work) async fn upload(
                 // Of an encrypted volume, for the image.
                 draft.delete::<Secret>(&held.id);
             }
-            volume::end_upload(draft, id, why, asker, told);
+            if !held.is_overdue(draft.state()) {
+                volume::end_upload(draft, id, why, asker, told);
+            }
             Ok(())
         });
         match ended.await? {
