@@ -9,12 +9,15 @@ import shlex
 import subprocess
 import sys
 import time
+import uuid
 
 # Before they are loaded: what they log then would make a handler that shows everything from there on.
 logging.getLogger().addHandler(logging.NullHandler())
 
 import openstack  # noqa: E402
 from cinderclient import shell as cinder_shell  # noqa: E402
+from keystoneauth1 import service_token, session  # noqa: E402
+from keystoneauth1.identity import v3  # noqa: E402
 from openstackclient import shell as openstack_shell  # noqa: E402
 
 LATEST = '3.71'
@@ -97,10 +100,14 @@ def attached(volume_id):
     connector = {'host': 'host1', 'ip': '127.0.0.1', 'platform': 'x86_64', 'os_type': 'linux', 'multipath': False}
     attachment = storage.create_attachment(volume_id, connector=connector)
     storage.complete_attachment(attachment)
+    yield nbd_url(attachment)
+    storage.delete_attachment(attachment)
+
+
+def nbd_url(attachment):
     to = attachment.connection_info
     assert to['driver_volume_type'] == 'nbd', to
-    yield f"nbd://{to['hosts'][0]}:{to['ports'][0]}/{to['name']}"
-    storage.delete_attachment(attachment)
+    return f"nbd://{to['hosts'][0]}:{to['ports'][0]}/{to['name']}"
 
 
 def write(volume_id, value):
@@ -117,6 +124,16 @@ def qemu_io(volume_id, command):
         done = subprocess.run(['qemu-io', '-f', 'raw', '-c', command, url], capture_output=True, text=True, check=False)
         said = done.stdout + done.stderr
         assert done.returncode == 0 and 'verification failed' not in said, f'{command}: {said}'
+
+
+def session_of_nova(test):
+    """It sends the user's token, and its own beside it."""
+    name, password = f'nova-{uuid.uuid4()}', 'compute'
+    user = SDK.identity.create_user(name=name, domain_id='default', password=password)
+    test.addCleanup(SDK.identity.delete_user, user)
+    SDK.identity.assign_project_role_to_user(SDK.current_project_id, user, SDK.identity.find_role('service'))
+    own = v3.Password(os.environ['OS_AUTH_URL'], user_id=user.id, password=password, project_id=SDK.current_project_id)
+    return session.Session(auth=service_token.ServiceTokenAuthWrapper(SDK.session.auth, own))
 
 
 def other_project(name='somebody'):

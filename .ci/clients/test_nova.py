@@ -1,23 +1,10 @@
 """What Nova asks through python-cinderclient (nova/volume/cinder.py), with its microversions and the fields that it reads."""
 
-import os
 import unittest
 import uuid
 
-from clients import SDK, until
+from clients import SDK, session_of_nova, until
 from cinderclient import client, exceptions
-from keystoneauth1 import service_token, session
-from keystoneauth1.identity import v3
-
-
-def session_of_nova(test):
-    """It sends the user's token, and its own beside it."""
-    name, password = f'nova-{uuid.uuid4()}', 'compute'
-    user = SDK.identity.create_user(name=name, domain_id='default', password=password)
-    test.addCleanup(SDK.identity.delete_user, user)
-    SDK.identity.assign_project_role_to_user(SDK.current_project_id, user, SDK.identity.find_role('service'))
-    own = v3.Password(os.environ['OS_AUTH_URL'], user_id=user.id, password=password, project_id=SDK.current_project_id)
-    return session.Session(auth=service_token.ServiceTokenAuthWrapper(SDK.session.auth, own))
 
 
 class Nova(unittest.TestCase):
