@@ -121,6 +121,8 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::SwitchBeforeDurable => &[Aim::PowerLoss, Aim::SecondFailure],
         Plant::GcTooEarly | Plant::ParityFromMixedGenerations => &[Aim::Gentle, Aim::Joiner],
         Plant::OverlayDroppedAtEpochChange => &[Aim::SecondFailure],
+        Plant::MemberReadsPastPrepared => &[Aim::Gentle, Aim::BreakConnections],
+        Plant::NoMemberLease => &[Aim::IsolatePrimary],
         Plant::InsyncBelowK => &[Aim::BelowMinSize],
         Plant::ScratchKept => &[Aim::DiskModes],
         Plant::UnfencedMove => &[Aim::Moves],

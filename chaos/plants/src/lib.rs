@@ -70,6 +70,8 @@ plants! {
         GcTooEarly, "gc-too-early";
         OverlayDroppedAtEpochChange, "overlay-dropped-at-epoch-change";
         ParityFromMixedGenerations, "parity-from-mixed-generations";
+        MemberReadsPastPrepared, "member-reads-past-prepared";
+        NoMemberLease, "no-member-lease";
     }
     between {
         ScratchKept, "scratch-kept";
@@ -115,6 +117,8 @@ impl Plant {
                 | P::OverlayDroppedAtEpochChange
                 | P::ParityFromMixedGenerations
                 | P::InsyncBelowK
+                | P::MemberReadsPastPrepared
+                | P::NoMemberLease
         )
     }
 }

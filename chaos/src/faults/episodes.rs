@@ -64,6 +64,12 @@ impl Faults {
     }
 
     fn at_primary(&mut self, world: &mut World, config: &PgConfig, primary: OsdId) -> Instant {
+        // In an erasure-coded PG other members hold leases too.
+        let is_about_leases = matches!(self.aim(), Aim::IsolatePrimary | Aim::RestartGrantor);
+        let primary = match world.shape.code {
+            Some(_) if is_about_leases => self.rng.choose(&config.in_sync).copied().unwrap_or(primary),
+            _ => primary,
+        };
         match self.aim() {
             Aim::IsolatePrimary => self.isolate(world, config, primary),
             Aim::PausedPrimary => self.paused_primary(world, config, primary),

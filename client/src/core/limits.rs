@@ -11,7 +11,11 @@ pub struct ClientLimits {
     pub read_bytes_max: u64,
     /// A part without an answer for this long is sent again; doubled each time, up to sixteen times this.
     pub answer_timeout: Duration,
-    /// An OSD that lets that time pass, and answers no hello for this much longer, is reported as unreachable.
+    /// A read that the member which keeps its block has not answered for this long goes to the primary.
+    pub keeper_timeout: Duration,
+    /// Then, and if it says that it serves no reads, it gets none of that PG for this long.
+    pub keeper_pause: Duration,
+    /// An OSD that lets `answer_timeout` pass, and answers no hello for this much longer, is reported as unreachable.
     pub greeting_grace: Duration,
     /// A connection that isn't open and greeted by then is given up.
     pub connect_timeout: Duration,
@@ -41,6 +45,8 @@ impl Default for ClientLimits {
             // Fills 25 Gbit/s over 5 ms.
             read_bytes_max: 16 << 20,
             answer_timeout: Duration::from_millis(1000),
+            keeper_timeout: Duration::from_millis(300),
+            keeper_pause: Duration::from_millis(5000),
             greeting_grace: Duration::from_millis(500),
             connect_timeout: Duration::from_millis(1000),
             reconnect_min: Duration::from_millis(5),

@@ -42,6 +42,8 @@ pub(super) struct Part {
     pub(super) has_lost_answer: bool,
     /// And the PG could not say any more whether it was.
     pub(super) is_in_doubt: bool,
+    /// From now on it goes to the primary (router/keepers.rs).
+    pub(super) has_tried_keeper: bool,
     pub(super) timeouts: u32,
     pub(super) damaged: u32,
 }
@@ -95,6 +97,8 @@ pub(super) struct Sent {
     pub(super) epoch: Epoch,
     pub(super) at: Tick,
     pub(super) deadline: Tick,
+    /// `osd` is not the primary.
+    pub(super) is_to_keeper: bool,
 }
 
 /// What a part that was done gives its request.

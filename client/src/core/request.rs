@@ -128,6 +128,7 @@ impl Request {
             guess: None,
             has_lost_answer: false,
             is_in_doubt: false,
+            has_tried_keeper: false,
             timeouts,
             damaged,
         }

@@ -1,6 +1,6 @@
 //! Brings each part to the primary of its PG and its answer back, whatever happens on the way: one number for each part, sent
 //! again under the same number until it is answered (R10). Here are its state and its timer. A part leaves in `send`, over one of the
-//! `links`, and ends in `answers`; `view` and `grant` take in what the metadata service says.
+//! `links`, and ends in `answers`; `view` and `grant` take in what the metadata service says. Some reads try a short cut first (`keepers`).
 //!
 //! T1: a part waits in the lane of its PG, or is sent, or waits for its base; one of them. T2: a part that is answered is out of the window, so it
 //! can't be sent again. T3 is in links.rs, T4 in send.rs.
@@ -8,6 +8,7 @@
 mod answers;
 mod change_over;
 mod grant;
+mod keepers;
 mod links;
 mod reach;
 mod send;
@@ -53,6 +54,7 @@ pub(super) struct Router {
     osds: BTreeMap<OsdId, OsdInfo>,
     /// Of the volume's pool, by index.
     configs: BTreeMap<u32, PgConfig>,
+    keepers: keepers::Keepers,
     lanes: BTreeMap<LaneId, Lane>,
     links: BTreeMap<OsdId, Link>,
     reach: reach::Reach,
@@ -95,6 +97,7 @@ impl Router {
             pg_count: None,
             osds: BTreeMap::new(),
             configs: BTreeMap::new(),
+            keepers: keepers::Keepers::default(),
             lanes: BTreeMap::new(),
             links: BTreeMap::new(),
             reach: reach::Reach::default(),

@@ -2,6 +2,7 @@
 
 mod base;
 mod fake;
+mod keepers;
 mod layers;
 mod migration;
 mod model;

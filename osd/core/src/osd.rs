@@ -530,8 +530,8 @@ impl<P: Policy> Osd<P> {
             if self.env.grants.end_before(pg, epoch, (holder, boot)) {
                 group.on_lease_given_back(&mut self.env);
             }
-            if group.may_grant(holder, epoch, &self.env) {
-                self.env.grants.grant(pg, epoch, (holder, boot), self.env.now);
+            if let Some(lessee) = group.may_grant(holder, epoch, &self.env) {
+                self.env.grants.grant(pg, epoch, (holder, boot), lessee, self.env.now);
                 granted.push((pg, epoch));
             }
         }

@@ -58,6 +58,10 @@ pub enum Bug {
     OverlayDroppedAtEpochChange,
     /// EC2: a destage leaves the parity of the generation before.
     ParityFromMixedGenerations,
+    /// MR1: a member answers a read although a write to the block is prepared.
+    MemberReadsPastPrepared,
+    /// MR2: a member answers reads without leases.
+    NoMemberLease,
 }
 
 /// Which bugs a core has. The answers stay the same for as long as the core lives.

@@ -37,6 +37,10 @@ impl Router {
             IoStatus::Ok | IoStatus::OkBusy => self.on_done(now, number, &reply, unwritten, actions),
             IoStatus::Fenced => Some(Verdict::Fenced),
             _ if !current => None,
+            status if part.sent.is_some_and(|sent| sent.is_to_keeper) => {
+                self.turn_to_primary(now, number, status == IoStatus::WrongEpoch, actions);
+                None
+            }
             IoStatus::StaleStack | IoStatus::LayerGone => {
                 let part = self.window.get_mut(number)?;
                 part.is_in_doubt |= std::mem::take(&mut part.has_lost_answer) && reply.status == IoStatus::LayerGone;

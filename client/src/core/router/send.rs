@@ -93,7 +93,9 @@ impl Router {
         }
     }
 
-    fn send(&mut self, now: Tick, number: OpNumber, osd: OsdId, epoch: Epoch, actions: &mut Vec<ClientAction>) {
+    fn send(&mut self, now: Tick, number: OpNumber, primary: OsdId, epoch: Epoch, actions: &mut Vec<ClientAction>) {
+        let keeper = self.way_to_keeper(now, number, actions);
+        let (osd, is_to_keeper) = (keeper.unwrap_or(primary), keeper.is_some());
         let lowest_unanswered = self.window.lowest();
         let newest = self.stacks.newest();
         let part = self.window.get_mut(number).expect("T1: what waits is unanswered");
@@ -106,8 +108,9 @@ impl Router {
         }
         assert!(part.sent.is_none(), "T1: a part that waits isn't sent");
         let patience = Duration(self.limits.answer_timeout.0 << part.timeouts.min(4));
-        let deadline = now + patience;
-        part.sent = Some(Sent { osd, epoch, at: now, deadline });
+        let deadline = now + if is_to_keeper { self.limits.keeper_timeout } else { patience };
+        part.sent = Some(Sent { osd, epoch, at: now, deadline, is_to_keeper });
+        part.has_tried_keeper = true;
         let mut request = IoRequest {
             op: OpId { session: self.grant.session, number },
             lowest_unanswered,
@@ -172,6 +175,10 @@ impl Router {
             self.wake_by(at);
         }
         for (number, sent) in &overdue {
+            if sent.is_to_keeper {
+                self.turn_to_primary(now, *number, true, actions);
+                continue;
+            }
             if let Some(part) = self.window.get_mut(*number) {
                 part.timeouts += 1;
             }

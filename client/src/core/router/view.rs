@@ -29,6 +29,9 @@ impl Router {
         if let Some(pool) = view.pools.get(&self.grant.pool) {
             self.resize_pool(pool.pg_count);
         }
+        for (pg, coding) in view.codings.iter().filter(|(pg, _)| pg.pool == self.grant.pool) {
+            self.keepers.on_coding(pg.index, coding);
+        }
         for (pg, config) in &view.pgs {
             if pg.pool != self.grant.pool {
                 continue;
@@ -39,6 +42,7 @@ impl Router {
                 continue;
             }
             self.configs.insert(pg.index, config.clone());
+            self.keepers.on_epoch(pg.index);
             for writes in [false, true] {
                 if let Some(lane) = self.lanes.get_mut(&LaneId { pg: pg.index, writes }) {
                     lane.reconfigured(known.is_none());

@@ -6,6 +6,7 @@ use crate::ConnId;
 use crate::env::Env;
 use crate::format::log_record::pushed_crcs;
 use crate::format::placeholder::is_as_pushed;
+use crate::lease::Lessee;
 use crate::pace::Receipt;
 use crate::perf::{Job, Lap, Stopwatch};
 use crate::policy::{Bug, Policy};
@@ -154,6 +155,10 @@ impl Pg {
             env.store.versions(self.id, *chunk).committed < *version
                 && env.store.prepared_of(self.id, *chunk).any(|p| p.write.version == *version)
         });
+        let has_merge = |chunk| env.store.prepared_of(self.id, chunk).any(|p| p.write.change.is_merge());
+        if self.scheme.is_some() && known.iter().any(|(chunk, _)| has_merge(*chunk)) {
+            self.member_reads.on_merged();
+        }
         if !known.is_empty() {
             env.store.commit(self.id, &known);
         }
@@ -186,7 +191,7 @@ impl Pg {
 
     fn withheld_until<P: Policy>(&self, promise: &Promise, env: &Env<P>) -> Option<ashlar_types::Tick> {
         let primary = (promise.config.primary?, promise.config.primary_boot);
-        env.grants.withheld_until(self.id, primary, env.now, &env.view)
+        env.grants.withheld_until(self.id, primary, &promise.config.in_sync, env.now, &env.view)
     }
 
     pub(super) fn retry_withheld<P: Policy>(&mut self, env: &mut Env<P>) {
@@ -323,6 +328,7 @@ impl Pg {
         }
         // Last, since it drops the chunks of layers that others know to be retired.
         self.raise_own_fences(&decide.fences, env);
+        self.note_activated(decide.epoch);
         // A promise that stands already changes nothing; its completion says that all before it is durable.
         env.store(self.id, StoreOp::Promise { pg: self.id, epoch: decide.epoch }, done);
     }
@@ -386,7 +392,7 @@ impl Pg {
             // R5: a former in-sync member may have granted leases. It is out of `in_sync` now, but an older primary may not know.
             let holder = env.net.peer(conn).cloned();
             let Some(crate::net::Peer::Osd { id, boot }) = holder else { return };
-            if env.grants.withheld_until(pg, (id, boot), env.now, &env.view).is_some() {
+            if env.grants.withheld_until(pg, (id, boot), &[], env.now, &env.view).is_some() {
                 env.reply(conn, refuse(Outcome::NotYet));
                 return;
             }
@@ -524,12 +530,14 @@ impl Pg {
         }
     }
 
-    /// R5: whether this OSD may grant `holder` a lease of this PG in this epoch.
-    pub(crate) fn may_grant<P: Policy>(&self, holder: OsdId, epoch: Epoch, env: &Env<P>) -> bool {
+    /// R5: as what this OSD may grant `holder` a lease of this PG in this epoch, if at all.
+    pub(crate) fn may_grant<P: Policy>(&self, holder: OsdId, epoch: Epoch, env: &Env<P>) -> Option<Lessee> {
+        let lessee = if self.member_reads.is_reader(holder, epoch) { Lessee::Member } else { Lessee::Primary };
         let is_giving_back = self.config.epoch == epoch && self.config.primary != Some(holder);
-        !is_giving_back
+        let may = (lessee == Lessee::Member || !is_giving_back)
             && epoch == promised(env, self.id)
             && epoch >= self.wanted
-            && env.view.osds.contains_key(&holder)
+            && env.view.osds.contains_key(&holder);
+        may.then_some(lessee)
     }
 }

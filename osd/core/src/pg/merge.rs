@@ -355,7 +355,9 @@ impl Pg {
 
     /// M4
     fn is_given_up<P: Policy>(&self, layer: LayerId, env: &Env<P>) -> bool {
-        self.is_retiring(layer, env) || env.view.merges.iter().any(|merge| merge.from == layer)
+        let is_retired = || env.store.pg(self.id).is_some_and(|s| s.fences.retired.contains(layer));
+        let is_dropped = if self.is_active() { self.is_retiring(layer, env) } else { is_retired() };
+        is_dropped || env.view.merges.iter().any(|merge| merge.from == layer)
     }
 
     /// Whether its chunks are dropped, or about to be.

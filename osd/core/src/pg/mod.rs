@@ -37,7 +37,7 @@ use ashlar_types::control::PgChange;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BlockIndex, ChunkId, Crc, Epoch, OpId, OsdId, PgId, Version};
 use ashlar_wire::{FetchRequest, IoStatus, Message, Outcome, Promise, ShardRequest};
-use coded::{Gathers, Scheme};
+use coded::{Gathers, MemberReads, Scheme};
 pub(crate) use layers::Form;
 use primary::Primary;
 pub(crate) use primary::refusal;
@@ -98,6 +98,8 @@ pub(crate) enum Pending {
     ClientRead {
         epoch: Epoch,
     },
+    /// A client's read at a member.
+    MemberRead,
     /// Old contents of the blocks that a write covers only partly.
     Merge {
         epoch: Epoch,
@@ -195,6 +197,7 @@ pub(crate) struct Pg {
     /// `None`: it is replicated, or the view has not told of it yet.
     scheme: Option<Arc<Scheme>>,
     gathers: Gathers,
+    member_reads: MemberReads,
 }
 
 impl Pg {
@@ -212,6 +215,7 @@ impl Pg {
             repairs: Repairs::default(),
             scheme: None,
             gathers: Gathers::default(),
+            member_reads: MemberReads::default(),
         }
     }
 
@@ -268,6 +272,7 @@ impl Pg {
         let begins = newer.epoch > self.config.epoch || matches!(self.role, Role::Follower);
         if newer.epoch > self.config.epoch {
             self.give_leases_back(&newer, env);
+            self.give_member_leases_back(&newer, env);
             self.leave_role(env);
             self.config = newer;
             if !self.config.is_member(env.me()) {
@@ -301,6 +306,7 @@ impl Pg {
             primary.refuse_all(self.id, env);
         }
         self.gathers = Gathers::default();
+        self.refuse_member_reads(env);
         let epoch = self.config.epoch;
         for read in self.repairs.take_waiting() {
             env.reply(read.conn, refusal(read.request.op, IoStatus::Retry, epoch));
@@ -318,7 +324,7 @@ impl Pg {
     /// A link to `osd` is ready: what was sent on an older one may be lost.
     pub(crate) fn on_link_ready<P: Policy>(&mut self, osd: OsdId, env: &mut Env<P>) {
         match &self.role {
-            Role::Follower => {}
+            Role::Follower => self.ask_member_lease_again(osd, env),
             Role::Activating(_) => self.resend_activation(osd, env),
             Role::Active(_) => self.resend_to(osd, env),
         }
@@ -340,7 +346,7 @@ impl Pg {
     pub(crate) fn on_timer<P: Policy>(&mut self, env: &mut Env<P>) {
         self.retry_withheld(env);
         match &self.role {
-            Role::Follower => {}
+            Role::Follower => self.drive_member_reads(env),
             Role::Activating(_) => self.drive_activation(env),
             Role::Active(_) => self.on_primary_timer(env),
         }
@@ -381,6 +387,7 @@ impl Pg {
             Pending::Repaired { chunk, block } => self.on_repaired(chunk, block, env),
             Pending::Nothing
             | Pending::ClientRead { .. }
+            | Pending::MemberRead
             | Pending::Merge { .. }
             | Pending::AdoptedData { .. }
             | Pending::PushStates { .. }
@@ -411,6 +418,7 @@ impl Pg {
         let Some(outcome) = self.look_below(token, &pending, outcome, env) else { return };
         match pending {
             Pending::ClientRead { epoch } => self.on_client_read(token, epoch, outcome, env),
+            Pending::MemberRead => self.on_member_read(token, outcome, env),
             Pending::Merge { epoch, chunk, op } => self.on_merge_read(token, epoch, chunk, op, outcome, env),
             Pending::AdoptedData { epoch, chunk, version } => self.on_adopted_data(epoch, chunk, version, outcome, env),
             Pending::PushStates { epoch, member, join } => {

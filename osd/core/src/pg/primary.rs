@@ -435,8 +435,10 @@ impl Pg {
         epoch: Epoch,
         env: &mut Env<P>,
     ) {
-        let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         let until = grant.asked_at + crate::lease::LEASE;
+        let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else {
+            return self.on_member_lease(from, epoch, until, env);
+        };
         let lease = primary.leases.entry(from).or_default();
         *lease = (*lease).max(until);
         primary.lease_asked.remove(&from);

@@ -196,7 +196,7 @@ impl Pg {
         }
     }
 
-    fn answer_read<P: Policy>(&mut self, queued: &Queued, outcome: ReadOutcome, env: &mut Env<P>) {
+    pub(super) fn answer_read<P: Policy>(&mut self, queued: &Queued, outcome: ReadOutcome, env: &mut Env<P>) {
         let blocks: Vec<_> = outcome.states.iter().map(|s| s.crc).collect();
         let is_read = queued.request.kind == IoKind::Read;
         let payload = if is_read { join_blocks(outcome.data, outcome.run) } else { Bytes::new() };

@@ -327,7 +327,7 @@ impl Pg {
         env: &mut Env<P>,
     ) {
         let (pg, epoch, me, now) = (self.id, self.config.epoch, env.me(), env.now);
-        let (chunk, version, spread) = (write.chunk, write.version, self.spread(me, write.chunk, shards));
+        let (chunk, version, spread) = (write.chunk, write.version, self.spread(me, &write, shards));
         let (in_sync, joiners) = self.participants(chunk, !P::has(Bug::WriteOnMissingChunk));
         let mut waiting: BTreeSet<OsdId> = in_sync.iter().copied().collect();
         if !P::has(Bug::JoinerNotAwaited) {

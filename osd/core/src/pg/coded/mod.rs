@@ -10,10 +10,11 @@
 //! EC4: a write that is undecided is kept only if `k` members have it good, and a member that has it torn leaves `in_sync` (`activation`).
 //!
 //! `spread`: who gets what of a write. `gather`: fetching and decoding, for reads (`read`) and for joins, repairs and scrubs (`rebuild`).
-//! `overlay`: what waits for a destage. `plan`: which rows that takes. `destage`: doing it.
+//! `member_read`: reads that don't pass the primary. `overlay`: what waits for a destage. `plan`: which rows that takes. `destage`: doing it.
 
 mod destage;
 mod gather;
+mod member_read;
 mod overlay;
 mod plan;
 mod read;
@@ -22,6 +23,7 @@ mod spread;
 
 pub(super) use destage::Destage;
 pub(super) use gather::Gathers;
+pub(super) use member_read::MemberReads;
 pub(super) use spread::{Shards, Spread, cost_of};
 
 use super::Pg;

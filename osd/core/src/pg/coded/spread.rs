@@ -8,7 +8,7 @@ use crate::pg::read::join_pieces;
 use crate::policy::Policy;
 use crate::store::Store;
 use ashlar_types::erasure::Row;
-use ashlar_types::{BLOCK_BYTES, BlockRange, ChunkId, Crc, OsdId, aligned_payload};
+use ashlar_types::{BLOCK_BYTES, BlockRange, Crc, OsdId, aligned_payload};
 use ashlar_wire::{Change, Coded, Content, Entry, WriteMeta};
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
@@ -143,15 +143,26 @@ impl Pg {
         proposal.change = Change::Coded(Box::new(coded));
     }
 
-    /// Chooses the holders: the primary and `m` more, other ones for each chunk. `None`: the PG is replicated.
-    pub(in crate::pg) fn spread(&self, me: OsdId, chunk: ChunkId, shards: Shards) -> Option<Box<Spread>> {
+    /// Chooses the holders: the primary and `m` more. First those to whom clients go for these blocks, then other ones for each chunk.
+    /// `None`: the PG is replicated.
+    pub(in crate::pg) fn spread(&self, me: OsdId, write: &WriteMeta, shards: Shards) -> Option<Box<Spread>> {
         let scheme = self.scheme.clone()?;
         let code = scheme.code();
         assert!(self.config.in_sync.len() >= code.data().into(), "EC1: {:?} of {code}", self.config);
         let others = self.config.in_sync.iter().copied().filter(|member| *member != me);
         let count = self.config.in_sync.len() - 1;
-        let bystanders = others.cycle().skip(chunk.index.0 as usize % count).take(count).skip(code.parity().into());
-        let bystanders: Vec<OsdId> = bystanders.collect();
+        let mut bystanders: Vec<OsdId> =
+            others.cycle().skip(write.chunk.index.0 as usize % count).take(count).collect();
+        let bit = |block| 1u32 << code.locate(block).1;
+        let kept: u32 = match &write.change {
+            Change::Write { range, .. } => range.iter().fold(0, |kept, block| kept | bit(block)),
+            Change::Coded(coded) => {
+                coded.blocks.iter().filter(|e| e.content.is_overlay()).fold(0, |kept, e| kept | bit(e.at))
+            }
+            Change::Zero { .. } | Change::Merge { .. } => 0,
+        };
+        bystanders.sort_by_key(|member| scheme.position(*member).is_none_or(|position| kept >> position & 1 == 0));
+        bystanders.drain(..count.min(code.parity().into()));
         assert!(bystanders.len() < code.data().into(), "EC1: {:?} of {code}", self.config);
         Some(Box::new(Spread { scheme, bystanders, shards }))
     }

@@ -51,6 +51,9 @@ impl Pg {
         let Some(range) = BlockRange::covering(request.offset, request.len) else { return };
         let over = is_over.then(|| base.unwrap_or_default().into_blocks());
         let queued = Queued { conn, request, range, below, over, is_layers, watch: Stopwatch::start(env.now) };
+        if !self.is_active() {
+            return self.begin_member_read(queued, env);
+        }
         if queued.is_write() && self.is_repeated(conn, &queued.request, env) {
             return;
         }
@@ -105,7 +108,7 @@ impl Pg {
         // Without the layers below it a block would read as zeroes.
         let stack = client.stack(request.stack_revision).filter(|stack| stack.top == request.chunk.layer);
         let Some(stack) = stack else { return Err(IoStatus::Invalid) };
-        if request.epoch != self.config.epoch || !self.is_active() {
+        if request.epoch != self.config.epoch || !(self.is_active() || self.serves_as_member(request, env)) {
             return Err(IoStatus::WrongEpoch);
         }
         if crate::splitting::is_misplaced(env, request) {
@@ -134,7 +137,11 @@ impl Pg {
 
     /// Design.md §7: by what is durable, and by what is about to be.
     pub(in crate::pg) fn judge_floors<P: Policy>(&self, request: &IoRequest, env: &Env<P>) -> Result<(), IoStatus> {
-        let Role::Active(primary) = &self.role else { return Err(IoStatus::WrongEpoch) };
+        let coming = match &self.role {
+            Role::Active(primary) => Some(&primary.floors),
+            _ if self.serves_as_member(request, env) => None,
+            _ => return Err(IoStatus::WrongEpoch),
+        };
         let fences = env.store.pg(self.id).map(|s| &s.fences);
         if fences.is_some_and(|f| f.gone.contains(request.volume)) {
             // An attachment may go on in another pool: the metadata service knows.
@@ -145,7 +152,7 @@ impl Pg {
             });
         }
         let durable = fences.and_then(|f| f.floors.get(&request.volume));
-        let coming = primary.floors.values().filter(|f| f.volume() == request.volume);
+        let coming = coming.into_iter().flat_map(|floors| floors.values()).filter(|f| f.volume() == request.volume);
         durable
             .into_iter()
             .chain(coming.clone().map(FloorOp::floor))
