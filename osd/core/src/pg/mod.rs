@@ -142,6 +142,10 @@ pub(crate) enum Pending {
         conn: Option<ConnId>,
         request: ShardRequest,
     },
+    /// The index of a chunk whose overlay a new primary counts.
+    Census {
+        epoch: Epoch,
+    },
     /// The index or the data of what is destaged.
     Destage {
         epoch: Epoch,
@@ -395,6 +399,7 @@ impl Pg {
             | Pending::Check
             | Pending::Fetch { .. }
             | Pending::Shards { .. }
+            | Pending::Census { .. }
             | Pending::Destage { .. }
             | Pending::Digest(_) => {}
         }
@@ -430,6 +435,7 @@ impl Pg {
             Pending::Fetch { conn, request } => self.answer_fetch(conn, request, outcome, env),
             Pending::Digest(digest) => self.on_digest_read(&digest, outcome, env),
             Pending::Shards { conn, request } => self.on_shards_read(conn, request, outcome, env),
+            Pending::Census { epoch } => self.on_counted(epoch, &outcome, env),
             Pending::Destage { epoch } => self.on_destage_read(token, epoch, outcome, env),
             _ => unreachable!("only reads end here"),
         }

@@ -42,7 +42,9 @@ const UNREADABLE_AGAIN: Duration = Duration::from_millis(2000);
 
 #[derive(Debug, Default)]
 pub(in crate::pg) struct Destage {
-    overlay: Overlay,
+    pub(super) overlay: Overlay,
+    /// See `census`.
+    pub(super) uncounted: Vec<ChunkId>,
     round: Option<Round>,
     /// How many have begun.
     rounds: u64,
@@ -115,16 +117,8 @@ impl Destage {
 }
 
 impl Pg {
-    fn destage(&mut self) -> Option<&mut Destage> {
+    pub(super) fn destage(&mut self) -> Option<&mut Destage> {
         self.primary().map(|primary| &mut primary.destage)
-    }
-
-    /// A new primary takes up what its predecessors have left.
-    pub(in crate::pg) fn begin_destage<P: Policy>(&mut self, env: &mut Env<P>) {
-        let (pg, is_coded) = (self.id, self.scheme.is_some());
-        let Some(destage) = self.destage().filter(|_| is_coded) else { return };
-        env.store.unclean_chunks(pg).for_each(|chunk| destage.overlay.schedule(chunk, env.now));
-        self.drive_destage(env);
     }
 
     /// A client's write is about to be numbered.

@@ -10,8 +10,9 @@
 //! EC4: a write that is undecided is kept only if `k` members have it good, and a member that has it torn leaves `in_sync` (`activation`).
 //!
 //! `spread`: who gets what of a write. `gather`: fetching and decoding, for reads (`read`) and for joins, repairs and scrubs (`rebuild`).
-//! `member_read`: reads that don't pass the primary. `overlay`: what waits for a destage. `plan`: which rows that takes. `destage`: doing it.
+//! `member_read`: reads that don't pass the primary. `overlay`: what waits for a destage, of which `census` tells a new primary. `plan`: which rows that takes. `destage`: doing it.
 
+mod census;
 mod destage;
 mod gather;
 mod member_read;

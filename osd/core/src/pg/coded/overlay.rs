@@ -1,5 +1,5 @@
 //! The primary's account of its PG's overlay: which chunks have something to destage, how much, and which is next. It lives in memory only. A new primary
-//! knows from the store which chunks are not clean, and learns how much they hold when it looks at each.
+//! knows from the store which chunks are not clean, and counts what they hold (`census`).
 
 use ashlar_types::erasure::Row;
 use ashlar_types::{BLOCKS_PER_CHUNK, BlockIndex, ChunkId, Tick};
