@@ -1,6 +1,7 @@
 //! When recovery may push the next chunk: as fast as it goes while no client is at work, otherwise as far as clients' latency allows (`perf/slack.rs`).
 //! C1: PGs with fewer copies go first. C2: a PG below `min_size` is not paced, since its clients wait for the recovery itself.
 //! C3: however clients fare, recovery gets [`BYTES_PER_SECOND_MIN`] in each direction, so it ends.
+//! C4: cold chunks are destaged out of the same slack, and no slower than one round in [`DESTAGE_EVERY`], which the PGs get in the order of their asking.
 //! A receiver paces its senders by answering late, since each has only so many pushes under way. Why: docs/decisions/059-pacing-recovery.md.
 
 use crate::ConnId;
@@ -26,6 +27,8 @@ const OWED_MAX: Duration = Duration::from_millis(1000);
 /// Well within a primary's patience with a joining member.
 const HOLD_MAX: Duration = Duration::from_millis(2000);
 const HELD_MAX: usize = 1024;
+/// A round takes up to 1 MiB.
+const DESTAGE_EVERY: Duration = Duration::from_millis(50);
 
 /// How badly a PG needs another copy; the least is the worst off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,6 +62,8 @@ pub(crate) struct Pace {
     /// Apart, or what comes in only for balance would use up the turns of a PG that lacks a copy.
     sent: LeastRate,
     received: LeastRate,
+    /// C4: the last time that a PG was promised.
+    destage_booked: Tick,
 }
 
 /// C3.
@@ -100,6 +105,17 @@ impl Pace {
 
     pub(crate) fn charge(&mut self, bytes: usize, now: Tick) {
         self.sent.charge(bytes, now);
+    }
+
+    /// C4: whether clients can bear one more round beside those that are `running`.
+    pub(crate) fn may_destage(running: usize, slack: &Slack, now: Tick) -> bool {
+        idle_at(slack, now) <= now || (!slack.is_used_up() && (running < PUSHES_BESIDE_CLIENTS || slack.is_ample()))
+    }
+
+    /// C4: when the PG that asks may begin a round however they fare.
+    pub(crate) fn book_destage(&mut self, now: Tick) -> Tick {
+        self.destage_booked = self.destage_booked.max(now) + DESTAGE_EVERY;
+        self.destage_booked
     }
 
     pub(crate) fn hold(&mut self, receipt: Receipt, need: Need, now: Tick) {

@@ -78,7 +78,7 @@ impl Perf {
         self.has_io = true;
     }
 
-    /// The turn that began at `now` works on a push.
+    /// The turn that began at `now` works on a push, or on a destage.
     pub(crate) fn on_push(&mut self, now: Tick) {
         self.slack.on_push(now);
         self.push_turn = Some(self.when_sent(now));

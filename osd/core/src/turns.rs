@@ -5,13 +5,18 @@ use std::collections::VecDeque;
 
 #[derive(Debug)]
 pub(crate) struct Turns {
+    count: usize,
     free: usize,
     waiting: VecDeque<PgId>,
 }
 
 impl Turns {
     pub(crate) fn new(count: usize) -> Turns {
-        Turns { free: count, waiting: VecDeque::new() }
+        Turns { count, free: count, waiting: VecDeque::new() }
+    }
+
+    pub(crate) fn taken(&self) -> usize {
+        self.count - self.free
     }
 
     /// Who gets none has a place in the queue until it gets one, or leaves.

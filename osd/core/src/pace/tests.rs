@@ -95,3 +95,19 @@ fn the_pg_with_the_fewest_copies_gets_the_next_slot() {
     let order: Vec<PgId> = std::iter::from_fn(|| pace.next_waiter(&slack, now)).collect();
     assert_eq!(order, [pg(2), pg(1), pg(0)]);
 }
+
+#[test]
+fn destaging_gives_way_to_clients_that_it_has_harmed_and_goes_on_when_they_leave() {
+    let (mut slack, now) = (Slack::default(), Tick(10_000_000));
+    slack.on_served(crate::perf::Job::Read, 100, now);
+    assert_eq!([1, 2].map(|running| Pace::may_destage(running, &slack, now)), [true, false]);
+    slack.on_push(now);
+    slack.on_served(crate::perf::Job::Read, 5000, now);
+    assert!(!Pace::may_destage(0, &slack, now));
+    assert!(Pace::may_destage(7, &slack, now + IDLE_AFTER));
+    let mut pace = Pace::default();
+    assert_eq!(
+        [pace.book_destage(now), pace.book_destage(now)],
+        [now + DESTAGE_EVERY, now + DESTAGE_EVERY + DESTAGE_EVERY]
+    );
+}

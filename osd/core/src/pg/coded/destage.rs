@@ -1,5 +1,5 @@
-//! The primary turns dirty rows into new generations of their stripes, one round at a time in each PG: chunks that have gone cold, with rests while
-//! clients work; the fullest, without rests, when the overlay is half full. Writes that would add to a full overlay wait.
+//! The primary turns dirty rows into new generations of their stripes, one round at a time in each PG: chunks that have gone cold, at the pace of
+//! recovery (C4 in pace.rs); the fullest, at once, when the overlay is half full. Writes that would add to a full overlay wait.
 //!
 //! D1: from before the chunk's index is read until the round's record is in its chain, nothing else is under way on it. So the record holds exactly what
 //!     the chunk holds, and changes nothing that anybody reads: reads don't wait for it, and it may be of a frozen layer.
@@ -11,6 +11,7 @@ use super::plan::{self, Index, Plan, Source};
 use super::runs_of;
 use super::spread::{Encoder, Shards, cost_of};
 use crate::env::Env;
+use crate::pace::Pace;
 use crate::pg::credit::DestageCredit;
 use crate::pg::merge::NO_OP;
 use crate::pg::primary::{ChunkOps, Queued};
@@ -25,9 +26,6 @@ use ashlar_wire::{Change, Coded, Content, Entry, IoKind, WriteMeta};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Between two cold chunks it rests so many times as long as the last took, while clients wait for small things.
-const REST_FACTOR: u64 = 4;
-const REST_MAX: Duration = Duration::from_millis(1000);
 /// A chunk that a push, a merge or a scrub has is looked at again after this time.
 const BUSY_AGAIN: Duration = Duration::from_millis(50);
 /// So long a round waits for credit. A member that doesn't answer is taken out by the writes that waited.
@@ -48,7 +46,8 @@ pub(in crate::pg) struct Destage {
     round: Option<Round>,
     /// How many have begun.
     rounds: u64,
-    rest_until: Tick,
+    /// C4: when it may begin a round whatever that does to clients.
+    booked: Option<Tick>,
     wake_at: Tick,
     /// Chunks with writes that wait for room in the overlay.
     throttled: BTreeSet<ChunkId>,
@@ -171,7 +170,7 @@ impl Pg {
     }
 
     /// Else when to look again, if ever.
-    fn next_to_destage<P: Policy>(&mut self, env: &Env<P>) -> Result<ChunkId, Option<Tick>> {
+    fn next_to_destage<P: Policy>(&mut self, env: &mut Env<P>) -> Result<ChunkId, Option<Tick>> {
         let now = env.now;
         loop {
             let primary = self.primary().ok_or(None)?;
@@ -183,10 +182,15 @@ impl Pg {
             let chunk = if destage.overlay.movable_blocks() > env.overlay_blocks_max / 2 {
                 let due = destage.overlay.coldest(now).ok().filter(|_| destage.rounds.is_multiple_of(DUE_EVERY));
                 due.or_else(|| destage.overlay.fullest(is_free)).ok_or(Some(now + BUSY_AGAIN))?
-            } else if destage.rest_until > now && !destage.overlay.is_empty() {
-                return Err(Some(destage.rest_until));
             } else {
-                destage.overlay.coldest(now)?
+                let coldest = destage.overlay.coldest(now)?;
+                if !Pace::may_destage(env.destage_turns.taken(), &env.perf.slack, now) {
+                    let booked = *destage.booked.get_or_insert_with(|| env.pace.book_destage(now));
+                    if now < booked {
+                        return Err(Some(booked.min(now + BUSY_AGAIN)));
+                    }
+                }
+                coldest
             };
             if !is_free(chunk) {
                 destage.overlay.schedule(chunk, now + BUSY_AGAIN);
@@ -215,6 +219,8 @@ impl Pg {
         primary.chunks.entry(chunk).or_default().is_held_for_destage = true;
         let (since, stage, awaited, read) = (env.now, Stage::Draining, BTreeSet::new(), Vec::new());
         primary.destage.rounds += 1;
+        primary.destage.booked.take_if(|booked| *booked <= env.now);
+        env.perf.on_push(env.now);
         primary.destage.round =
             Some(Round { chunk, lower, has_turn: lower.is_none(), since, stage, awaited, read, has_unreadable: false });
         self.go_on_destaging(env);
@@ -386,6 +392,7 @@ impl Pg {
         let (lowest_unanswered, volume, attachment, generation) = Default::default();
         let write =
             WriteMeta { chunk, version, prev, op: NO_OP, lowest_unanswered, volume, attachment, generation, change };
+        env.perf.on_push(env.now);
         self.prepare_everywhere(write, Bytes::new(), shards, None, env);
         self.start_queued(chunk, env);
         self.admit_throttled(env);
@@ -417,7 +424,7 @@ impl Pg {
     fn end_round<P: Policy>(&mut self, is_done: bool, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
         let Some(primary) = self.primary() else { return };
-        let Some(Round { chunk, lower, has_turn, since, .. }) = primary.destage.round.take() else { return };
+        let Some(Round { chunk, lower, has_turn, .. }) = primary.destage.round.take() else { return };
         if has_turn {
             env.destage_turns.release().into_iter().for_each(|next| env.wake(next, now));
         }
@@ -427,10 +434,7 @@ impl Pg {
                 primary.destage.mergeable = Some([chunk, lower].map(|c| (c, env.store.versions(pg, c).committed)));
             }
             Some(_) => self.put_off_merge(env),
-            None => {
-                let rest = Duration::from_micros((now - since).as_micros() * REST_FACTOR).min(REST_MAX);
-                primary.destage.rest_until = if env.is_busy() { now + rest } else { now };
-            }
+            None => {}
         }
         self.begin_held_merge(env);
         self.start_queued(chunk, env);
