@@ -1,6 +1,7 @@
 //! The primary's account of its PG's overlay: which chunks have something to destage, how much, and which is next. It lives in memory only. A new primary
 //! knows from the store which chunks are not clean, and counts what they hold (`census`).
 
+use super::plan::Order;
 use ashlar_types::erasure::Row;
 use ashlar_types::{BLOCKS_PER_CHUNK, BlockIndex, ChunkId, Tick};
 use ashlar_wire::Change;
@@ -116,9 +117,10 @@ impl Overlay {
         self.change(chunk, |dirty| blocks.for_each(|(block, is_overlay)| dirty.set(block, is_overlay)));
     }
 
-    /// Where the chunk's next destage begins: behind the last, so that rows that can't be read hold up no others.
-    pub(super) fn next_row(&self, chunk: ChunkId) -> Row {
-        Row(self.chunks.get(&chunk).map_or(0, |dirty| dirty.next_row))
+    /// Of the chunk's next destage.
+    pub(super) fn order(&self, chunk: ChunkId) -> Order {
+        let stuck = self.chunks.get(&chunk).filter(|dirty| dirty.is_stuck);
+        stuck.map_or(Order::Fullest, |dirty| Order::From(Row(dirty.next_row)))
     }
 
     pub(super) fn go_on_behind(&mut self, chunk: ChunkId, row: Row) {

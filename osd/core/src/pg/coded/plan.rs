@@ -8,6 +8,7 @@ use crate::store::api::ReadOutcome;
 use ashlar_types::erasure::{Code, Row};
 use ashlar_types::{BlockIndex, ChunkId, Version};
 use ashlar_wire::Content;
+use std::cmp::Reverse;
 
 /// Blocks of the rows of one round: writes to the chunk wait while they are read.
 const ROUND_BLOCKS: usize = 256;
@@ -82,8 +83,17 @@ fn rows(code: Code) -> impl Iterator<Item = Row> {
     (0..code.rows_per_chunk()).map(Row)
 }
 
-/// Dirty rows, from `first` on and round the end. Those without data go first and alone: they need no space, so discards work on a full disk.
-pub(super) fn destage(code: Code, index: &Index, first: Row) -> Plan {
+/// Which dirty rows go first where a round can't take them all.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Order {
+    /// Those with the most in the overlay: they free the most and read the least, and the others may still fill.
+    Fullest,
+    /// From this one on and round the end, so that rows that can't be read hold up no others.
+    From(Row),
+}
+
+/// Dirty rows. Those without data go first and alone: they need no space, so discards work on a full disk.
+pub(super) fn destage(code: Code, index: &Index, order: Order) -> Plan {
     let plan = |row| {
         let source = |content: Content| content.crc().map_or(Source::Nothing, |_| Source::Data(index.chunk));
         let sources = index.row(code, row).iter().map(|(_, content)| source(*content));
@@ -96,7 +106,11 @@ pub(super) fn destage(code: Code, index: &Index, first: Row) -> Plan {
     }
     let most = ROUND_BLOCKS / usize::from(code.data());
     let is_all = filled.len() <= most;
-    filled.sort_by_key(|plan| (plan.row < first, plan.row));
+    let overlay_of = |row| index.row(code, row).iter().filter(|(_, content)| content.is_overlay()).count();
+    match order {
+        Order::Fullest => filled.sort_by_key(|plan| Reverse(overlay_of(plan.row))),
+        Order::From(first) => filled.sort_by_key(|plan| plan.row < first),
+    }
     filled.truncate(most);
     filled.sort_by_key(|plan| plan.row);
     Plan { rows: filled, is_all }
@@ -156,20 +170,26 @@ mod tests {
 
     #[test]
     fn rows_with_an_overlay_or_with_data_that_was_zeroed_are_destaged() {
-        let plan = destage(code(), &index(1, "SS* So* o. Sz* zz .."), Row(0));
+        let plan = destage(code(), &index(1, "SS* So* o. Sz* zz .."), Order::Fullest);
         assert_eq!((planned(&plan), plan.is_all), (vec![1, 2, 3], true));
     }
 
     #[test]
     fn rows_that_need_no_space_go_first_and_alone() {
-        let plan = destage(code(), &index(1, "oo zz* So*"), Row(0));
+        let plan = destage(code(), &index(1, "oo zz* So*"), Order::Fullest);
         assert_eq!((planned(&plan), plan.is_all), (vec![1], false));
     }
 
     #[test]
     fn a_round_is_bounded_and_begins_where_the_last_ended() {
-        let plan = destage(code(), &index(1, &["oo"; 200].join(" ")), Row(190));
+        let plan = destage(code(), &index(1, &["oo"; 200].join(" ")), Order::From(Row(190)));
         assert_eq!((planned(&plan), plan.is_all), ((0..118).chain(190..200).collect(), false));
+    }
+
+    #[test]
+    fn full_rows_go_before_those_that_must_be_read() {
+        let plan = destage(code(), &index(1, &[["So*"; 100], ["oo"; 100]].concat().join(" ")), Order::Fullest);
+        assert_eq!(planned(&plan), (0..28).chain(100..200).collect::<Vec<_>>());
     }
 
     #[test]
