@@ -310,7 +310,7 @@ impl Pg {
         overlay.recount(chunk, of(chunk).contents().map(|(block, _, content)| (block, content.is_overlay())));
         let mut plan = match round.lower {
             Some(lower) => plan::pull_up(code, &index(chunk), &index(lower)),
-            None => plan::destage(code, &index(chunk), overlay.order(chunk)),
+            None => plan::destage(code, &index(chunk), &overlay.misfits(chunk), overlay.order(chunk)),
         };
         if round.lower.is_some() && plan.rows.is_empty() {
             return self.end_round(true, env);

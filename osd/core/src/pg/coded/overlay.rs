@@ -26,6 +26,8 @@ struct Dirty {
     queued_at: Tick,
     is_stuck: bool,
     next_row: u16,
+    /// Rows whose shards a scrub has found not to fit together.
+    misfits: BTreeSet<Row>,
 }
 
 impl Dirty {
@@ -106,6 +108,11 @@ impl Overlay {
                 Change::Zero { range } => range.iter().for_each(|block| dirty.set(block, false)),
                 Change::Merge { .. } => {}
             }
+            if let Change::Coded(coded) = change
+                && !dirty.misfits.is_empty()
+            {
+                coded.shards.iter().for_each(|shard| _ = dirty.misfits.remove(&Row(shard.at.0)));
+            }
             dirty.is_stuck &= !change.is_destage();
             // Writes must not put off the next try for ever: they don't wait for a chunk that is stuck.
             dirty.due_at = if dirty.is_stuck { dirty.due_at } else { cold_at };
@@ -115,6 +122,18 @@ impl Overlay {
     /// What the index says is in the overlay.
     pub(super) fn recount(&mut self, chunk: ChunkId, blocks: impl Iterator<Item = (BlockIndex, bool)>) {
         self.change(chunk, |dirty| blocks.for_each(|(block, is_overlay)| dirty.set(block, is_overlay)));
+    }
+
+    /// The row is to get a new generation although nothing of it has changed.
+    pub(super) fn add_misfit(&mut self, chunk: ChunkId, row: Row, now: Tick) {
+        self.change(chunk, |dirty| {
+            dirty.misfits.insert(row);
+            dirty.due_at = now;
+        });
+    }
+
+    pub(super) fn misfits(&self, chunk: ChunkId) -> BTreeSet<Row> {
+        self.chunks.get(&chunk).map(|dirty| dirty.misfits.clone()).unwrap_or_default()
     }
 
     /// Of the chunk's next destage.

@@ -9,6 +9,7 @@ use ashlar_types::erasure::{Code, Row};
 use ashlar_types::{BlockIndex, ChunkId, Version};
 use ashlar_wire::Content;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 /// Blocks of the rows of one round: writes to the chunk wait while they are read.
 const ROUND_BLOCKS: usize = 256;
@@ -92,14 +93,14 @@ pub(super) enum Order {
     From(Row),
 }
 
-/// Dirty rows. Those without data go first and alone: they need no space, so discards work on a full disk.
-pub(super) fn destage(code: Code, index: &Index, order: Order) -> Plan {
+/// Dirty rows, and `misfits`. Those without data go first and alone: they need no space, so discards work on a full disk.
+pub(super) fn destage(code: Code, index: &Index, misfits: &BTreeSet<Row>, order: Order) -> Plan {
     let plan = |row| {
         let source = |content: Content| content.crc().map_or(Source::Nothing, |_| Source::Data(index.chunk));
         let sources = index.row(code, row).iter().map(|(_, content)| source(*content));
         RowPlan { row, blocks: code.blocks_of(row).iter().zip(sources).collect() }
     };
-    let dirty = rows(code).filter(|row| index.is_dirty(code, *row)).map(plan);
+    let dirty = rows(code).filter(|row| index.is_dirty(code, *row) || misfits.contains(row)).map(plan);
     let (mut filled, empty): (Vec<RowPlan>, Vec<RowPlan>) = dirty.partition(RowPlan::has_data);
     if !empty.is_empty() {
         return Plan { rows: empty, is_all: filled.is_empty() };
@@ -170,25 +171,30 @@ mod tests {
 
     #[test]
     fn rows_with_an_overlay_or_with_data_that_was_zeroed_are_destaged() {
-        let plan = destage(code(), &index(1, "SS* So* o. Sz* zz .."), Order::Fullest);
+        let plan = destage(code(), &index(1, "SS* So* o. Sz* zz .."), &BTreeSet::new(), Order::Fullest);
         assert_eq!((planned(&plan), plan.is_all), (vec![1, 2, 3], true));
     }
 
     #[test]
     fn rows_that_need_no_space_go_first_and_alone() {
-        let plan = destage(code(), &index(1, "oo zz* So*"), Order::Fullest);
+        let plan = destage(code(), &index(1, "oo zz* So*"), &BTreeSet::new(), Order::Fullest);
         assert_eq!((planned(&plan), plan.is_all), (vec![1], false));
     }
 
     #[test]
     fn a_round_is_bounded_and_begins_where_the_last_ended() {
-        let plan = destage(code(), &index(1, &["oo"; 200].join(" ")), Order::From(Row(190)));
+        let plan = destage(code(), &index(1, &["oo"; 200].join(" ")), &BTreeSet::new(), Order::From(Row(190)));
         assert_eq!((planned(&plan), plan.is_all), ((0..118).chain(190..200).collect(), false));
     }
 
     #[test]
     fn full_rows_go_before_those_that_must_be_read() {
-        let plan = destage(code(), &index(1, &[["So*"; 100], ["oo"; 100]].concat().join(" ")), Order::Fullest);
+        let plan = destage(
+            code(),
+            &index(1, &[["So*"; 100], ["oo"; 100]].concat().join(" ")),
+            &BTreeSet::new(),
+            Order::Fullest,
+        );
         assert_eq!(planned(&plan), (0..28).chain(100..200).collect::<Vec<_>>());
     }
 

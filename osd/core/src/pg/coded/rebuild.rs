@@ -137,10 +137,16 @@ impl Pg {
             (is_unchanged && stripe.shards.iter().any(|shard| shard.state == Arrival::Other))
                 || (good >= gather.scheme.code().data().into() && !stripe.decode(&gather.scheme).is_some_and(agree))
         };
-        if let Some((Row(row), stripe)) = gather.stripes.iter().find(|(_, stripe)| is_wrong(stripe)) {
-            let text =
-                format!("the shards of row {row} of {} at {} don't fit together", gather.chunk, stripe.generation);
-            self.note_wrong_stripe(gather.chunk, text);
+        for (row, stripe) in gather.stripes.iter().filter(|(_, stripe)| is_wrong(stripe)) {
+            let (chunk, generation) = (gather.chunk, stripe.generation);
+            let text = format!(
+                "the shards of row {} of {chunk} at {generation} don't fit together; it is encoded anew",
+                row.0
+            );
+            self.note_wrong_stripe(chunk, text);
+            // A destage takes only blocks that have the index's checksum (EC3), whichever shard is the wrong one.
+            self.destage().into_iter().for_each(|destage| destage.overlay.add_misfit(chunk, *row, env.now));
+            env.wake(self.id, env.now);
         }
         self.answer_digest(read, entry, env);
     }
