@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::error::BenchError;
 use crate::figures::{Figure, Subject};
-use crate::layers::merge::{Merged, WRITES_ABOVE, merge};
+use crate::layers::merge::{Merged, merge};
 use crate::library::Library;
 use crate::measure::{self, COPIES, Kind, RAW_UNUSED, READ_1M, READ_QD1, READ_QD32, WRITE_1M, WRITE_QD1, WRITE_QD32};
 use crate::progress;
@@ -42,7 +42,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     let (destaged, destaging) = destage(&cluster)?;
     // What destaging has replaced is free at the next checkpoint.
     std::thread::sleep(measure::CALM);
-    let space = taken(&cluster)? / settings.volume_bytes as f64;
+    let space = sum_of_osds(&cluster, &["data", "index"])? / settings.volume_bytes as f64;
     let in_order = Kind { name: "4k write QD32 in order", random: false, ..WRITE_QD32 };
     let in_order = job(&cluster, &mut library, &in_order, time, &code.to_string())?;
     let (dense, destaging_dense) = destage(&cluster)?;
@@ -71,13 +71,15 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
             usage.osds * 1e3 / mib
         );
     }
-    let [moved, shared] = merges.each_ref().map(|merged| merged.merge.device_bytes.map_or(f64::NAN, |b| b as f64));
-    println!(
-        "a layer of {} MiB was merged: the disks wrote {:.1} MiB where all rows moved whole, and {:.1} MiB where about {WRITES_ABOVE} were encoded anew",
-        MERGED_BYTES >> 20,
-        moved / MIB,
-        shared / MIB,
-    );
+    for (merged, recoded) in &merges {
+        let rows = (MERGED_BYTES / u64::from(BLOCK_BYTES)).div_ceil(code.data().into());
+        let written = merged.merge.device_bytes.map_or(f64::NAN, |bytes| bytes as f64) / MIB;
+        let shards = recoded * f64::from(u32::from(code.shards()) * BLOCK_BYTES) / MIB;
+        println!(
+            "a layer of {rows} rows was merged: the disks wrote {shards:.1} MiB for the {recoded} that were encoded anew, and {:.1} MiB beside",
+            written - shards
+        );
+    }
     Ok(Verdict {
         bars: Vec::new(),
         figures,
@@ -123,17 +125,19 @@ fn destage(cluster: &Cluster) -> Result<(f64, Usage), BenchError> {
 }
 
 /// Deletes a snapshot under writes of whole rows, and one under writes of single blocks, whose rows both layers then have something of.
-fn merges(cluster: &Cluster, code: Code) -> Result<[Merged; 2], BenchError> {
-    let under =
-        |volume, blocks: u8| merge(cluster, volume, MERGED_BYTES, u32::from(blocks) * BLOCK_BYTES, measure::CALM);
+/// With each, how many rows were encoded anew: the OSDs start anew just before the deletion.
+fn merges(cluster: &Cluster, code: Code) -> Result<[(Merged, f64); 2], BenchError> {
+    let under = |volume, blocks: u8| -> Result<_, BenchError> {
+        let merged = merge(cluster, volume, MERGED_BYTES, u32::from(blocks) * BLOCK_BYTES, measure::CALM)?;
+        Ok((merged, sum_of_osds(cluster, &["recoded_rows"])?))
+    };
     Ok([under("whole-rows", code.data())?, under("shared-rows", 1)?])
 }
 
-/// Bytes of all disks that hold data or its index.
-fn taken(cluster: &Cluster) -> Result<f64, BenchError> {
+fn sum_of_osds(cluster: &Cluster, parts: &[&str]) -> Result<f64, BenchError> {
     let status = cluster.ashlar(&["status"])?;
     let spaces = status["osds"].as_array().into_iter().flatten().map(|osd| &osd["space"]);
-    Ok(spaces.flat_map(|space| [&space["data"], &space["index"]]).map(|part| part.as_f64().unwrap_or(f64::NAN)).sum())
+    Ok(spaces.flat_map(|space| parts.iter().map(|part| space[*part].as_f64().unwrap_or(f64::NAN))).sum())
 }
 
 fn read_degraded(cluster: &Cluster, library: &mut Library, time: Duration) -> Result<Row, BenchError> {

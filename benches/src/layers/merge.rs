@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 const PAUSE: Duration = Duration::from_millis(20);
 /// To each of the layers above, so that they are not empty.
-pub const WRITES_ABOVE: u64 = 256;
+const WRITES_ABOVE: u64 = 256;
 
 /// The deletion of a snapshot that holds a whole volume.
 #[derive(Debug, Serialize)]
@@ -49,7 +49,7 @@ pub(super) fn run(sandbox: &Sandbox, settings: &Settings, shape: &Shape) -> Resu
     Ok(Found { figures: figures.into_iter().collect(), details })
 }
 
-/// On a new volume; the layers above the one that goes have [`WRITES_ABOVE`] writes of `request_bytes` each. `settle`: until the disks are quiet.
+/// On a new volume; the layers above the one that goes have a few writes of `request_bytes` each. `settle`: until the disks are quiet.
 pub fn merge(
     cluster: &Cluster,
     volume: &str,

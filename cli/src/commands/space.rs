@@ -76,6 +76,8 @@ pub fn osd_json(usage: &OsdUsage) -> Value {
         "garbage": usage.used.saturating_sub(parts),
         "overlay": usage.overlay,
         "overlay_max": usage.overlay_max,
+        "overlay_full_pgs": usage.overlay_full_pgs,
+        "recoded_rows": usage.recoded_rows,
         "unwiped": usage.unwiped,
         "wipe_unverified": usage.wipe_unverified,
     })

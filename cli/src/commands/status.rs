@@ -17,7 +17,7 @@ use ashlar_types::job::{JobInfo, JobState};
 use ashlar_types::recovery::MoveJob;
 use ashlar_types::view::ClusterView;
 use ashlar_types::wipe::{WipeInfo, WipeState};
-use ashlar_types::{Level, PoolId, format_bytes};
+use ashlar_types::{Level, OsdId, PoolId, format_bytes};
 use ashlar_wire_control::ControlClientError;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -199,9 +199,20 @@ fn overlay(facts: &Facts) -> (u64, u64) {
     up.fold((0, 0), |(bytes, most), (_, usage)| (bytes + usage.overlay, most + usage.overlay_max))
 }
 
+/// OSDs that lead PGs whose part of it is full, and how many.
+fn full_overlays(facts: &Facts) -> Vec<(OsdId, u64)> {
+    let up = facts.service.usage.iter().filter(|(osd, _)| facts.view.osds.get(osd).is_some_and(|osd| osd.up));
+    up.map(|(osd, usage)| (*osd, usage.overlay_full_pgs)).filter(|(_, pgs)| *pgs > 0).collect()
+}
+
 fn describe_overlay(facts: &Facts) -> String {
     let (bytes, most) = overlay(facts);
-    let pressed = if bytes > most / 2 { "; small writes go as fast as it is destaged" } else { "" };
+    let full = full_overlays(facts);
+    let leaders: Vec<String> = full.iter().map(|(osd, _)| osd.to_string()).collect();
+    let pressed = match full.iter().map(|(_, pgs)| pgs).sum::<u64>() {
+        0 => String::new(),
+        pgs => format!("; small writes wait for destaging in {pgs} of the PGs of {}", leaders.join(", ")),
+    };
     format!("{} of at most {} is not erasure-coded yet{pressed}", format_bytes(bytes), format_bytes(most))
 }
 
@@ -235,6 +246,7 @@ fn for_programs(facts: &Facts) -> Value {
             json!({ "id": barrier.id, "volume": barrier.volume.0, "waits_for": waits_for })
         })
         .collect();
+    let full_pgs: u64 = full_overlays(facts).iter().map(|(_, pgs)| pgs).sum();
     json!({
         "cluster": view.cluster.to_string(),
         "revision": view.revision.0,
@@ -245,7 +257,7 @@ fn for_programs(facts: &Facts) -> Value {
         "gateways": facts.gateways.as_ref().map(|all| all.iter().map(gateway_json).collect::<Vec<_>>()),
         "pools": view.pools.values().map(|pool| pool_json(pool, view)).collect::<Vec<_>>(),
         "pgs": facts.pgs,
-        "overlay": (!view.codings.is_empty()).then(|| overlay(facts)).map(|(bytes, most)| json!({ "bytes": bytes, "max": most })),
+        "overlay": (!view.codings.is_empty()).then(|| overlay(facts)).map(|(bytes, most)| json!({ "bytes": bytes, "max": most, "full_pgs": full_pgs })),
         "moving": balance::moving_json(&facts.moving),
         "volumes": facts.volumes.len(),
         "volumes_kept": facts.service.volumes_kept,

@@ -57,6 +57,7 @@ pub(crate) struct Env<P: Policy> {
     pub actions: Vec<Action>,
     pub repaired_blocks: u64,
     pub lost_blocks: u64,
+    pub recoded_rows: u64,
     /// When a client last asked for something.
     pub client_at: Tick,
     /// The same of what is small, and no fill: of somebody who feels it when he waits behind a large write.
@@ -127,6 +128,7 @@ impl<P: Policy> Env<P> {
             actions: Vec::new(),
             repaired_blocks: 0,
             lost_blocks: 0,
+            recoded_rows: 0,
             client_at: Tick(0),
             small_at: None,
             digests: Digests::default(),

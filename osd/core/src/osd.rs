@@ -633,6 +633,8 @@ impl<P: Policy> Osd<P> {
         OsdUsage {
             overlay: bytes(overlays.clone().sum()),
             overlay_max: bytes(overlays.count() as u64 * self.env.overlay_blocks_max),
+            overlay_full_pgs: self.pgs.values().filter(|pg| pg.has_lately_throttled(self.env.now)).count() as u64,
+            recoded_rows: self.env.recoded_rows,
             total: bytes(space.total),
             used: bytes(space.used),
             free: bytes(self.env.credit.available(space.free)),

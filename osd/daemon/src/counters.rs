@@ -66,6 +66,10 @@ counters! {
     /// Of the erasure-coded PGs that it leads: what is not in stripes yet, and how much that may be.
     usage_overlay_bytes
     usage_overlay_max_bytes
+    /// How many of them have lately held back a write.
+    usage_overlay_full_pgs
+    /// Rows that both layers of a merge had something of.
+    recoded_rows_total
     repaired_blocks_total
     lost_blocks_total
 }
@@ -92,6 +96,8 @@ impl Counters {
             wipe_unverified: self.usage_wipe_unverified_bytes.load(Relaxed),
             overlay: self.usage_overlay_bytes.load(Relaxed),
             overlay_max: self.usage_overlay_max_bytes.load(Relaxed),
+            overlay_full_pgs: self.usage_overlay_full_pgs.load(Relaxed),
+            recoded_rows: self.recoded_rows_total.load(Relaxed),
         }
     }
 
@@ -110,5 +116,7 @@ impl Counters {
         self.usage_wipe_unverified_bytes.store(usage.wipe_unverified, Relaxed);
         self.usage_overlay_bytes.store(usage.overlay, Relaxed);
         self.usage_overlay_max_bytes.store(usage.overlay_max, Relaxed);
+        self.usage_overlay_full_pgs.store(usage.overlay_full_pgs, Relaxed);
+        self.recoded_rows_total.store(usage.recoded_rows, Relaxed);
     }
 }

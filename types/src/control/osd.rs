@@ -49,6 +49,10 @@ pub struct OsdUsage {
     pub overlay: u64,
     /// and how much that may be before writes wait.
     pub overlay_max: u64,
+    /// How many of them have lately held back a write: each has its own part of that.
+    pub overlay_full_pgs: u64,
+    /// Rows that were encoded anew for merges since the process started, because both layers had something of them.
+    pub recoded_rows: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -333,6 +333,8 @@ fn requests_come_back_the_same() {
         wipe_unverified: 12,
         overlay: 13,
         overlay_max: 14,
+        overlay_full_pgs: 15,
+        recoded_rows: 16,
     });
     let suspects = vec![(OsdId(1), BOOT), (OsdId(2), BootId(1))];
     let mut requests = vec![

@@ -266,6 +266,10 @@ impl Pg {
         self.scheme.as_ref().map(|_| primary.destage.overlay_blocks())
     }
 
+    pub(crate) fn has_lately_throttled(&self, now: ashlar_types::Tick) -> bool {
+        matches!(&self.role, Role::Active(primary) if primary.destage.has_lately_throttled(now))
+    }
+
     pub(crate) fn is_destaged(&self) -> bool {
         !matches!(&self.role, Role::Active(primary) if !primary.destage.is_done())
     }

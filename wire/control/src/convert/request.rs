@@ -656,6 +656,8 @@ impl From<OsdUsage> for proto::OsdUsage {
             wipe_unverified: usage.wipe_unverified,
             overlay: usage.overlay,
             overlay_max: usage.overlay_max,
+            overlay_full_pgs: usage.overlay_full_pgs,
+            recoded_rows: usage.recoded_rows,
         }
     }
 }
@@ -677,6 +679,8 @@ impl From<proto::OsdUsage> for OsdUsage {
             wipe_unverified: usage.wipe_unverified,
             overlay: usage.overlay,
             overlay_max: usage.overlay_max,
+            overlay_full_pgs: usage.overlay_full_pgs,
+            recoded_rows: usage.recoded_rows,
         }
     }
 }

@@ -34,6 +34,8 @@ const CREDIT_PATIENCE: Duration = Duration::from_millis(500);
 const DUE_EVERY: u64 = 4;
 /// A round that takes longer waits for a member that is away. It gives its turn back, or a few such PGs would stop all others of the OSD.
 const TURN_MAX: Duration = Duration::from_millis(3000);
+/// At the bound writes wait and go on many times in a second, which heartbeats would sample at random.
+const LATELY: Duration = Duration::from_millis(2000);
 /// D3
 const FULL_AGAIN: Duration = Duration::from_millis(500);
 const UNREADABLE_AGAIN: Duration = Duration::from_millis(2000);
@@ -51,6 +53,7 @@ pub(in crate::pg) struct Destage {
     wake_at: Tick,
     /// Chunks with writes that wait for room in the overlay.
     throttled: BTreeSet<ChunkId>,
+    throttled_at: Option<Tick>,
     /// An upper and a lower chunk at the versions at which they were found to share no row.
     mergeable: Option<[(ChunkId, Version); 2]>,
 }
@@ -100,8 +103,12 @@ impl Destage {
         self.round.as_ref().is_some_and(|round| round.has_turn)
     }
 
+    pub(in crate::pg) fn has_lately_throttled(&self, now: Tick) -> bool {
+        !self.throttled.is_empty() || (!self.is_done() && self.throttled_at.is_some_and(|at| now < at + LATELY))
+    }
+
     /// Whether a write has to wait for room in an overlay of at most `blocks_max`. Its chunk is looked at again when there is some.
-    pub(in crate::pg) fn throttles(&mut self, write: &Queued, code: Code, blocks_max: u64) -> bool {
+    pub(in crate::pg) fn throttles(&mut self, write: &Queued, code: Code, blocks_max: u64, now: Tick) -> bool {
         let request = &write.request;
         let is_striped = || {
             let blocks = code.rows_within(write.range).map(|row| u32::from(code.blocks_of(row).count())).sum::<u32>();
@@ -110,6 +117,7 @@ impl Destage {
         let waits = self.overlay.movable_blocks() >= blocks_max && request.kind != IoKind::Zero && !is_striped();
         if waits {
             self.throttled.insert(request.chunk);
+            self.throttled_at = Some(now);
         }
         waits
     }
@@ -387,6 +395,7 @@ impl Pg {
         let ops = primary.chunks.entry(chunk).or_default();
         assert!(ops.is_held_for_destage && ops.has_no_writes(), "D1: {chunk} was written during its destage");
         ops.is_held_for_destage = false;
+        env.recoded_rows += round.lower.map_or(0, |_| coded.shards.len() as u64);
         let change = Change::Coded(coded);
         primary.destage.overlay.on_write(chunk, &change, env.now);
         let (lowest_unanswered, volume, attachment, generation) = Default::default();

@@ -33,7 +33,7 @@ impl Pg {
         let mut ready = Vec::new();
         for queued in std::mem::take(&mut ops.queue) {
             let is_behind = kept.iter().any(|k| k.range.overlaps(queued.range) && (k.is_write() || queued.is_write()));
-            let mut is_throttled = |code| primary.destage.throttles(&queued, code, env.overlay_blocks_max);
+            let mut is_throttled = |code| primary.destage.throttles(&queued, code, env.overlay_blocks_max, env.now);
             let is_held = queued.is_write() && (ops.holds_writes() || code.is_some_and(&mut is_throttled));
             if is_behind || is_held || ops.is_busy(queued.range, queued.is_write()) {
                 kept.push_back(queued);
