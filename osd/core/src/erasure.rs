@@ -66,7 +66,15 @@ mod tests {
     /// A Vandermonde matrix made systematic, over the polynomial 0x11d: what each data shard adds to each shard of parity.
     #[test]
     fn parity_is_what_disks_in_the_field_hold() {
-        let known: [(&str, &[&[u8]]); 2] = [("2+1", &[&[3, 2]]), ("4+2", &[&[27, 28, 18, 20], &[28, 27, 20, 18]])];
+        // By Lagrange's formula, without the library.
+        let widest: &[&[u8]] = &[
+            &[33, 181, 246, 133, 223, 2, 183, 135, 62, 221, 74, 164, 141, 218, 97, 48],
+            &[181, 33, 133, 246, 2, 223, 135, 183, 221, 62, 164, 74, 218, 141, 48, 97],
+            &[246, 133, 33, 181, 183, 135, 223, 2, 74, 164, 62, 221, 97, 48, 141, 218],
+            &[133, 246, 181, 33, 135, 183, 2, 223, 164, 74, 221, 62, 48, 97, 218, 141],
+        ];
+        let known: [(&str, &[&[u8]]); 3] =
+            [("2+1", &[&[3, 2]]), ("4+2", &[&[27, 28, 18, 20], &[28, 27, 20, 18]]), ("16+4", widest)];
         for (code, rows) in known {
             let codec = Codec::new(code.parse().expect("a code"));
             let k = usize::from(codec.code.data());
