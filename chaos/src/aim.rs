@@ -61,6 +61,7 @@ aims! {
     Cluster, "cluster", 0, "three metadata nodes and nine OSDs on six hosts in three racks: hosts and racks are lost or cut off, Raft is partitioned, disks fail, OSDs come and go";
     LostBlocks, "lost-blocks", 0, "for a while nobody can read some of the data, and members have to join without it, while they or their primaries fail";
     LostShards, "lost-shards", 0, "an erasure-coded pool loses a disk while other members are away; the operator accepts the loss, and members fail while it is salvaged";
+    Stripes, "stripes", 0, "an erasure-coded pool has a crash, a power loss or the loss of a member at a given step of a destage, a write of whole rows or a recovery";
     Migrations, "migrations", 0, "volumes migrate between two pools and back, while their gateways are paused, cut off or crash, answers are lost, and OSDs and workers fail";
 }
 
@@ -118,7 +119,7 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::ReplacedNotWiped => &[Aim::Gentle],
         Plant::LatePrepareAfterReport => &[Aim::PausedPrimary],
         Plant::DamagedTailVetoes => &[Aim::DamagedTail],
-        Plant::SwitchBeforeDurable => &[Aim::PowerLoss, Aim::SecondFailure],
+        Plant::SwitchBeforeDurable => &[Aim::PowerLoss, Aim::SecondFailure, Aim::Stripes],
         Plant::GcTooEarly | Plant::ParityFromMixedGenerations => &[Aim::Gentle, Aim::Joiner],
         Plant::OverlayDroppedAtEpochChange => &[Aim::SecondFailure],
         Plant::MemberReadsPastPrepared => &[Aim::Gentle, Aim::BreakConnections],

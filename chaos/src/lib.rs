@@ -17,3 +17,4 @@ mod world;
 pub use aim::{Aim, aims_for};
 pub use plant::Plant;
 pub use run::{Options, Reason, SeedReport, Summary, find_plant, run, run_seed};
+pub use world::steps::Ambush;

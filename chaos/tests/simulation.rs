@@ -1,6 +1,6 @@
 //! The honest cluster survives a few seeds of everything, and a seed means always the same.
 
-use ashlar_chaos::{Aim, Options, run, run_seed};
+use ashlar_chaos::{Aim, Ambush, Options, run, run_seed};
 
 /// Enough to notice that something is broken; `ashlar chaos sim --seeds 2000` looks properly.
 const SEEDS: u64 = 40;
@@ -36,6 +36,20 @@ fn a_coded_pool_that_lost_too_many_shards_is_salvaged_and_never_lies() {
     });
     assert!(summary.failures.is_empty(), "{}", summary.failures[0]);
     assert!(salvaged > 0 && placeholders > 0, "{salvaged} PGs were salvaged, with {placeholders} placeholders");
+}
+
+#[test]
+fn stripes_survive_each_kind_of_fault_at_each_step_of_their_making() {
+    const AT_A_TIME: u64 = 10;
+    let (options, mut came) = (Options { aim: Some(Aim::Stripes), ..Options::default() }, 0);
+    for first in (0..500).step_by(AT_A_TIME as usize) {
+        let summary = run(first, AT_A_TIME, options, 2, |report| came |= report.stats.ambushes);
+        assert!(summary.failures.is_empty(), "{}", summary.failures[0]);
+        if came == Ambush::ALL {
+            return println!("all came in {} seeds", first + AT_A_TIME);
+        }
+    }
+    panic!("some never came: {:b}", !came & Ambush::ALL);
 }
 
 #[test]

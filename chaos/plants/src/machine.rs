@@ -13,6 +13,8 @@ pub trait OsdMachine: std::fmt::Debug {
     /// Nothing is under way on its disk.
     fn is_disk_idle(&self) -> bool;
     fn is_destaged(&self) -> bool;
+    fn is_destaging(&self, pg: PgId) -> bool;
+    fn is_rebuilding(&self, pg: PgId) -> bool;
     fn space_news(&mut self) -> SpaceNews;
     /// PGs that it leads and serves.
     fn active_pgs(&self) -> Vec<(PgId, Epoch)>;
@@ -43,6 +45,14 @@ impl<P: Policy> OsdMachine for Osd<P> {
 
     fn is_destaged(&self) -> bool {
         Osd::is_destaged(self)
+    }
+
+    fn is_destaging(&self, pg: PgId) -> bool {
+        Osd::is_destaging(self, pg)
+    }
+
+    fn is_rebuilding(&self, pg: PgId) -> bool {
+        Osd::is_rebuilding(self, pg)
     }
 
     fn space_news(&mut self) -> SpaceNews {

@@ -15,6 +15,7 @@ mod placement;
 mod sizes;
 mod snapshots;
 mod splits;
+mod stripes;
 
 use crate::aim::Aim;
 use crate::clock::{Instant, MS};

@@ -14,11 +14,16 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::erasure::{Code, Coding, Row};
 use ashlar_types::layout::PoolSpec;
 use ashlar_types::{BlockRange, ChunkId, Crc, OsdId, PgId, Version};
-use ashlar_wire::Content;
+use ashlar_wire::{Change, Content, Message, Prepare};
 use std::collections::BTreeMap;
 
 /// Rows of three end a chunk with a short one.
 const CODES: [(u8, u8); 8] = [(2, 1), (2, 1), (2, 1), (4, 2), (4, 2), (3, 1), (3, 2), (2, 2)];
+
+/// Of a copy, so that the other seeds stay what they were.
+pub(super) fn aims_at_steps(rng: &Rng) -> bool {
+    rng.clone().fork(0x3d).permille(150)
+}
 
 /// Makes the seed's pool an erasure-coded one, on as many OSDs more as that takes.
 pub(super) fn draw(rng: &mut Rng, aim: Aim, shape: &mut Shape, workload: &mut WorkloadProfile) {
@@ -37,7 +42,10 @@ pub(super) fn draw(rng: &mut Rng, aim: Aim, shape: &mut Shape, workload: &mut Wo
         shape.disk_bytes = shape.disk_bytes.min(64 << 20);
         workload.add_places(rng.between(4, 12), rng);
     }
-    if rng.permille(500) {
+    if aim == Aim::Stripes {
+        shape.destage_after = shape.destage_after.min(5 * MS);
+    }
+    if rng.permille(500) || aim == Aim::Stripes {
         workload.filling_permille = rng.between(5, 40);
     }
 }
@@ -70,6 +78,19 @@ impl World {
             let positions = members.into_iter().zip(0..).collect();
             view.codings.insert(config.pg, Coding { code, positions, is_salvaged: false });
         }
+    }
+
+    /// As if the primary's memory had failed while it encoded.
+    pub(super) fn spoil_parity(&mut self, to: OsdId, message: &mut Message) {
+        let Message::Prepare(Prepare { pg, write, payload, .. }) = message else { return };
+        let is_parity = self.truth.codings.get(pg).is_some_and(|coding| coding.positions[&to] >= coding.code.data());
+        let Change::Coded(coded) = &mut write.change else { return };
+        let Some(last) = coded.shards.last_mut().filter(|_| is_parity && !coded.is_destage) else { return };
+        let mut bytes = payload.to_vec();
+        let at = bytes.len() - ZERO_SHARD.len();
+        bytes[at] ^= 1;
+        last.content = Content::Here(Crc::of(&bytes[at..]));
+        (*payload, self.spoils_parity) = (bytes.into(), false);
     }
 
     pub(super) fn undestaged(&self) -> Option<String> {
@@ -142,11 +163,22 @@ fn check_row(
             return Err(format!("shard {position} is not {content:?}"));
         }
     }
-    for subset in (0..1u32 << whole.len()).filter(|subset| subset.count_ones() == u32::from(code.data())) {
+    // 16+4 has 4,845 of them.
+    let stride = if code.shards() > 8 { usize::from(code.data()).pow(3) / 8 + 1 } else { 1 };
+    let subsets = subsets(code.shards(), code.data()).into_iter().skip(usize::from(row.0) % stride).step_by(stride);
+    for subset in subsets {
         let given = whole.iter().enumerate().map(|(at, shard)| (subset >> at & 1 == 1).then_some(&shard[..]));
         if codec.complete(given).as_ref() != Some(&whole) {
             return Err(format!("the shards {subset:b} don't give the others"));
         }
     }
     Ok(())
+}
+
+/// Each choice of `k` out of `n`, as bits.
+fn subsets(n: u8, k: u8) -> Vec<u32> {
+    match k {
+        0 => vec![0],
+        _ => (k - 1..n).flat_map(|top| subsets(top, k - 1).into_iter().map(move |rest| rest | 1 << top)).collect(),
+    }
 }

@@ -1,6 +1,8 @@
 //! One fault at a time under a writer with one request under way, judged by simulated time: how long it stalls, whether the cluster comes to rest,
 //! what recovery costs. Each drill ends like any seed, with all its checks.
 
+mod coded;
+
 use super::{Happening, Phase, World};
 use crate::aim::Aim;
 use crate::clock::{Instant, MS, SECOND};

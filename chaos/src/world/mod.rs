@@ -32,6 +32,7 @@ mod shares;
 mod shrink;
 mod sizes;
 mod splits;
+pub mod steps;
 mod trace;
 mod verify;
 mod wipe_freed;
@@ -146,6 +147,9 @@ pub struct World {
     /// Space was made on full disks.
     is_freed: bool,
     loss: lost_shards::Loss,
+    steps: steps::Steps,
+    /// The next parity that is sent is wrong, with a checksum that fits it.
+    spoils_parity: bool,
 }
 
 /// How large a cluster the seed has drawn.
@@ -204,6 +208,9 @@ pub struct Stats {
     pub placeholders: u64,
     /// PGs that went on with too few shards.
     pub salvaged: u64,
+    /// A bit for each kind of blow at each step that has come (`steps`).
+    pub ambushes: u64,
+    pub shard_requests: u64,
     pub registers: u64,
     pub unknown: u64,
     /// Two runs of one seed give the same number.
@@ -219,6 +226,8 @@ impl World {
     fn shaped(seed: u64, options: Options, change: impl FnOnce(&mut Shape, &mut WorkloadProfile)) -> World {
         let mut rng = Rng::new(seed);
         let aim = options.aim.unwrap_or_else(|| draw_aim(&mut rng, options.plant.or(options.aim_as_if)));
+        let is_free = options.is_coded && options.aim.is_none();
+        let aim = if is_free && coded::aims_at_steps(&rng) { crate::aim::Aim::Stripes } else { aim };
         let mut shape = Shape::draw(&mut rng, aim);
         let mut workload = WorkloadProfile::draw(&mut rng);
         if aim == crate::aim::Aim::FullDisk {
@@ -228,7 +237,7 @@ impl World {
         if matches!(aim, crate::aim::Aim::Splits | crate::aim::Aim::Cluster) && !shape.has_lazy {
             workload.spread(&mut rng);
         }
-        let is_coded = options.is_coded || aim == crate::aim::Aim::LostShards;
+        let is_coded = options.is_coded || matches!(aim, crate::aim::Aim::LostShards | crate::aim::Aim::Stripes);
         if is_coded || options.plant.or(options.aim_as_if).is_some_and(Plant::needs_code) {
             coded::draw(&mut rng, aim, &mut shape, &mut workload);
         }
@@ -274,6 +283,8 @@ impl World {
             damaged: BTreeSet::new(),
             is_freed: false,
             loss: lost_shards::Loss::default(),
+            steps: steps::Steps::default(),
+            spoils_parity: false,
             scrubs: scrub::Scrubs::new(rng.fork(3), aim),
             rng,
         };

@@ -307,13 +307,18 @@ impl World {
                 self.check_reply(osd, conn.0, &message);
                 self.stats.pushes_answered += u64::from(matches!(message, Message::Pushed(_)));
                 self.net.send_on_conn(self.now, conn.0, &message);
+                self.spring_ambush(osd, &message);
             }
             Action::Close(conn) => self.net.close(self.now, conn.0),
             Action::Link { osd: peer, boot, .. } => {
                 self.osds.get_mut(&osd).expect("it has just acted").linked.insert(peer, boot);
                 self.net.open(self.now, me, peer);
             }
-            Action::LinkSend(peer, message) => {
+            Action::LinkSend(peer, mut message) => {
+                if self.spoils_parity {
+                    self.spoil_parity(peer, &mut message);
+                }
+                self.stats.shard_requests += u64::from(matches!(message, Message::ShardRequest(_)));
                 self.trace(|| format!("{osd} -> {peer} {}", brief(&message)));
                 self.note_link_send(&message);
                 if let Message::Push(push) | Message::CodedPush(ashlar_wire::CodedPush { push, .. }) = &message {
@@ -321,6 +326,7 @@ impl World {
                     self.stats.placeholders += super::lost_blocks::placeholders_in(&message);
                 }
                 self.net.send_on_link(self.now, me, peer, &message);
+                self.spring_ambush(osd, &message);
             }
             Action::Control(number, request) => {
                 self.trace(|| format!("{osd} -> mds: {request:?}"));

@@ -681,6 +681,16 @@ impl<P: Policy> Osd<P> {
         self.pgs.values().all(Pg::is_destaged)
     }
 
+    /// For the simulator's aim: whether a round of the PG is under way,
+    pub fn is_destaging(&self, pg: PgId) -> bool {
+        self.pgs.get(&pg).is_some_and(Pg::is_destaging)
+    }
+
+    /// and whether shards are made for a member that joins it.
+    pub fn is_rebuilding(&self, pg: PgId) -> bool {
+        self.pgs.get(&pg).is_some_and(Pg::is_rebuilding)
+    }
+
     pub fn is_mounted(&self) -> bool {
         self.env.mounted
     }

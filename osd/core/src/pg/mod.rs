@@ -270,6 +270,10 @@ impl Pg {
         matches!(&self.role, Role::Active(primary) if primary.destage.has_lately_throttled(now))
     }
 
+    pub(crate) fn is_destaging(&self) -> bool {
+        matches!(&self.role, Role::Active(primary) if primary.destage.is_running())
+    }
+
     pub(crate) fn is_destaged(&self) -> bool {
         !matches!(&self.role, Role::Active(primary) if !primary.destage.is_done())
     }

@@ -33,6 +33,10 @@ impl Pg {
         self.begin_gather(token, gather, env);
     }
 
+    pub(crate) fn is_rebuilding(&self) -> bool {
+        self.gathers.active.values().any(|gather| matches!(gather.goal, Goal::Push { .. }))
+    }
+
     pub(super) fn finish_shards<P: Policy>(
         &mut self,
         token: Token,
