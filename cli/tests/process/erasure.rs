@@ -5,6 +5,8 @@ use crate::support::history::{BLOCK, content};
 use crate::support::nbd::{CMD_WRITE_ZEROES, Nbd};
 use crate::support::tools::wait_until;
 use ashlar_osd_core::erasure::Codec;
+use ashlar_types::erasure::Code;
+use serde_json::Value;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
@@ -55,24 +57,42 @@ impl Cluster {
         });
     }
 
-    /// Damages this shard, on whichever disk it is; says of which OSD.
-    fn rot(&self, osds: u32, shard: &[u8]) -> u32 {
-        let mut piece = vec![0; MIB as usize];
+    /// Damages these shards, on whichever disks they are; says of which OSD each.
+    fn rot_all(&self, osds: u32, shards: &[Vec<u8>]) -> Vec<u32> {
+        let (mut piece, mut found) = (vec![0; MIB as usize], vec![None; shards.len()]);
         for osd in 1..=osds {
             let path = self.dir().join(format!("osd.{osd}/disk"));
             let disk = std::fs::File::options().read(true).write(true).open(path).expect("ours");
             let mut at = 0;
             while let Ok(next) = rustix::fs::seek(&disk, rustix::fs::SeekFrom::Data(at)) {
                 let len = disk.read_at(&mut piece, next).expect("within the disk");
-                if let Some(nth) = piece[..len].chunks(BLOCK).position(|block| block == shard) {
-                    disk.write_all_at(b"rotten", next + (nth * BLOCK) as u64 + 99).expect("within the disk");
-                    disk.sync_all().expect("written");
-                    return osd;
+                for (nth, block) in piece[..len].chunks(BLOCK).enumerate() {
+                    if let Some(shard) = shards.iter().position(|shard| shard == block) {
+                        disk.write_all_at(b"rotten", next + (nth * BLOCK) as u64 + 99).expect("within the disk");
+                        found[shard] = Some(osd);
+                    }
                 }
                 at = next + len as u64;
             }
+            disk.sync_all().expect("written");
         }
-        panic!("no disk has the shard");
+        found.into_iter().map(|osd| osd.expect("a disk has the shard")).collect()
+    }
+
+    fn recoded_rows(&self) -> u64 {
+        let status = self.status();
+        status["osds"].as_array().expect("a list").iter().filter_map(|osd| osd["space"]["recoded_rows"].as_u64()).sum()
+    }
+
+    fn wait_until_merged(&self, volume: &str) {
+        wait_until("the layers are not merged", PATIENCE, || {
+            let shown = self.json(&["volume", "show", volume]);
+            if ["layers", "merges"].map(|list| shown[list].as_array().map_or(0, Vec::len)) == [1, 0] {
+                Ok(())
+            } else {
+                Err(shown.to_string())
+            }
+        });
     }
 }
 
@@ -95,32 +115,70 @@ fn cold_data_takes_half_as_much_again_and_survives_the_loss_of_any_m_osds() {
     cluster.fsck_all();
 }
 
-#[test]
-fn m_rotten_shards_are_repaired_and_one_more_costs_just_the_blocks_that_are_hit() {
-    let cluster = Cluster::up(&["--ec", "2+1", "--osd-size", "512MiB"]);
+/// Each row has another choice of shards damaged: any `m` of them, or any `m + 1`.
+fn rot_any(code: &str) {
+    let cluster = Cluster::up(&["--ec", code, "--osd-size", "128MiB"]);
     let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
-    // With one number for all, the parity of one row would be the data of another.
-    let data = |block: u64| content(block, 1 << block);
-    assert_eq!(nbd.write(0, &(0..8).flat_map(data).collect::<Vec<u8>>()).expect("connected"), Ok(()));
-    let parity = |first: u64| {
-        let mut parity = vec![0; BLOCK];
-        Codec::new("2+1".parse().expect("a code")).encode(&[&data(first), &data(first + 1)], &mut [&mut parity]);
-        parity
+    let code: Code = code.parse().expect("a code");
+    let (k, m) = (u64::from(code.data()), u32::from(code.parity()));
+    let choices = |count| (0..1u32 << code.shards()).filter(move |bits| bits.count_ones() == count);
+    let choices: Vec<u32> = choices(m).chain(choices(m + 1)).collect();
+    // No two shards are alike, as the parity of regular data would be.
+    let data = |block: u64| content(block, (block + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23));
+    let all = 0..choices.len() as u64 * k;
+    assert_eq!(nbd.write(0, &all.clone().flat_map(data).collect::<Vec<u8>>()).expect("connected"), Ok(()));
+    let rot = |count| {
+        let mut shards = Vec::new();
+        for (row, bits) in (0..).zip(&choices).filter(|(_, bits)| bits.count_ones() == count) {
+            let stripe = stripe(code, (row * k..(row + 1) * k).map(data).collect());
+            shards.extend((0..).zip(stripe).filter(|(position, _)| bits >> position & 1 == 1).map(|(_, shard)| shard));
+        }
+        cluster.rot_all(code.shards().into(), &shards).len()
     };
-    cluster.rot(3, &data(1));
-    assert!(read(&mut nbd, 1) == Ok(data(1)));
-    // Nobody reads parity but a scrub.
-    cluster.rot(3, &parity(2));
-    cluster.ok(&["scrub", "--deep", "--wait"]);
+    let scrub = || -> Value {
+        serde_json::from_str(&cluster.run(&["scrub", "--deep", "--wait", "--json"]).stdout).expect("a report")
+    };
+
+    // A scrub finds and mends them, parity too, which nobody else reads.
+    let damaged = rot(m);
+    let report = scrub();
+    assert_eq!((&report["repaired_blocks"], &report["unrepaired_blocks"]), (&damaged.into(), &0.into()), "{report}");
     assert!(cluster.logs().contains("the shard of row 1 of"), "the repair is told");
-    for shard in [data(0), data(3), data(5), parity(4)] {
-        cluster.rot(3, &shard);
+
+    rot(m);
+    rot(m + 1);
+    let is_lost = |block: &u64| {
+        let bits = choices[(block / k) as usize];
+        bits.count_ones() > m && bits >> (block % k) & 1 == 1
+    };
+    for block in all.clone() {
+        assert!(read(&mut nbd, block) == if is_lost(&block) { Err(EIO) } else { Ok(data(block)) }, "block {block}");
     }
-    for block in 0..8 {
-        assert!(read(&mut nbd, block) == if block == 5 { Err(EIO) } else { Ok(data(block)) }, "block {block}");
+    all.clone().filter(is_lost).for_each(|block| assert_eq!(write(&mut nbd, block..block + 1, 2), Ok(())));
+    cluster.wait_for_data(choices.len() as u64 * u64::from(code.shards()) * BLOCK as u64);
+    let report = scrub();
+    assert_eq!((&report["unrepaired_blocks"], &report["mismatches"]), (&0.into(), &0.into()), "{report}");
+    for block in all {
+        assert!(read(&mut nbd, block) == Ok(if is_lost(&block) { content(block, 2) } else { data(block) }));
     }
-    assert_eq!(write(&mut nbd, 5..6, 2), Ok(()));
-    assert!(read(&mut nbd, 5) == Ok(content(5, 2)));
+}
+
+fn stripe(code: Code, mut shards: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    let mut parity = vec![vec![0; BLOCK]; code.parity().into()];
+    let data: Vec<&[u8]> = shards.iter().map(Vec::as_slice).collect();
+    Codec::new(code).encode(&data, &mut parity.iter_mut().map(Vec::as_mut_slice).collect::<Vec<_>>());
+    shards.append(&mut parity);
+    shards
+}
+
+#[test]
+fn any_rotten_shard_of_2_plus_1_is_repaired_and_two_cost_just_the_blocks_that_are_hit() {
+    rot_any("2+1");
+}
+
+#[test]
+fn any_two_rotten_shards_of_4_plus_2_are_repaired_and_three_cost_just_the_blocks_that_are_hit() {
+    rot_any("4+2");
 }
 
 #[test]
@@ -129,7 +187,7 @@ fn a_lost_disk_is_made_anew_although_a_row_cannot_be_decoded() {
     let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
     let data = |block: u64| content(block, 1 << block);
     assert_eq!(nbd.write(0, &(0..8).flat_map(data).collect::<Vec<u8>>()).expect("connected"), Ok(()));
-    let [lost, other] = [4, 5].map(|block| cluster.rot(4, &data(block)).to_string());
+    let [lost, other] = [4, 5].map(|block| cluster.rot_all(4, &[data(block)])[0].to_string());
     cluster.ok(&["osd", "kill", &lost]);
     cluster.ok(&["osd", "out", &lost]);
     wait_until("the damage is not told", PATIENCE, || {
@@ -187,25 +245,80 @@ fn an_outdated_member_saves_all_but_what_it_missed_when_a_second_disk_is_lost() 
     assert!(lost.into_iter().all(|block| read(&mut nbd, block) == Ok(content(block, 3))));
 }
 
-#[test]
-fn a_full_pool_refuses_writes_and_takes_them_again_after_a_discard() {
-    let cluster = Cluster::up(&["--ec", "2+1", "--osd-size", "128MiB"]);
+fn fill_and_delete(code: &str) {
+    let cluster = Cluster::up(&["--ec", code, "--osd-size", "128MiB"]);
     let mut nbd = Nbd::connect(&cluster.volume("v", "1GiB").address, "v").expect("served");
+    let mut other = Nbd::connect(&cluster.volume("other", "64MiB").address, "other").expect("served");
+    write_mixed(&mut other, 8, 1);
+    cluster.ok(&["snapshot", "create", "other@s"]);
+    (0..64).step_by(5).for_each(|block| assert_eq!(write(&mut other, block..block + 1, 7), Ok(())));
     let mut full_at = 0;
     while write(&mut nbd, full_at..full_at + BLOCKS_PER_MIB, 1).is_ok() {
         full_at += BLOCKS_PER_MIB;
     }
     assert_eq!(write(&mut nbd, full_at..full_at + 16 * BLOCKS_PER_MIB, 1), Err(ENOSPC));
-    // More than the overlay of their PG holds: each is taken or refused, none waits for ever.
-    for block in (0..1024).step_by(2) {
-        assert!(matches!(write(&mut nbd, block..block + 1, 2), Ok(()) | Err(ENOSPC)));
-    }
+    // Far more than the overlay of their PG holds, and than is left: each is taken or refused, none waits for ever.
+    let first = full_at.next_multiple_of(1024) + 8192;
+    let mut answers = (first..first + 64 * BLOCKS_PER_MIB).step_by(4).map(|at| write(&mut nbd, at..at + 1, 2));
+    assert_eq!(answers.find(Result::is_err), Some(Err(ENOSPC)));
+    assert!(answers.take(256).all(|answer| matches!(answer, Ok(()) | Err(ENOSPC))));
+
+    // Its rows that both layers share need room to be encoded anew.
+    cluster.ok(&["snapshot", "delete", "other@s"]);
+    cluster.wait_until_merged("other");
+    assert!(read(&mut other, 5) == Ok(content(5, 7)) && read(&mut other, 6) == Ok(content(6, 1)));
     nbd.send(CMD_WRITE_ZEROES, 0, 0, 32 * MIB as u32, &[]).expect("connected");
     assert_eq!(nbd.receive().expect("connected").1, 0);
     wait_until("no space has come back", PATIENCE, || {
         write(&mut nbd, full_at..full_at + 8 * BLOCKS_PER_MIB, 1).map_err(|error| error.to_string())
     });
     assert!(read(&mut nbd, full_at - 1) == Ok(content(full_at - 1, 1)));
+    while write(&mut nbd, full_at..full_at + BLOCKS_PER_MIB, 1).is_ok() {
+        full_at += BLOCKS_PER_MIB;
+    }
+    drop(nbd);
+    cluster.ok(&["volume", "detach", "v"]);
+    cluster.ok(&["volume", "delete", "v"]);
+    cluster.wait_for_data(12 * MIB);
+}
+
+#[test]
+fn a_full_pool_of_2_plus_1_refuses_writes_and_deletes_work() {
+    fill_and_delete("2+1");
+}
+
+#[test]
+fn a_full_pool_of_4_plus_2_refuses_writes_and_deletes_work() {
+    fill_and_delete("4+2");
+}
+
+#[test]
+fn a_merge_encodes_anew_only_the_rows_that_both_layers_share() {
+    let cluster = Cluster::up(&["--ec", "2+1", "--osd-size", "128MiB"]);
+    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    assert_eq!(write(&mut nbd, 0..BLOCKS_PER_MIB, 1), Ok(()));
+    cluster.ok(&["snapshot", "create", "v@s"]);
+    // Ten rows whole, and a half of three others.
+    [0..20, 31..32, 40..41, 77..78].into_iter().for_each(|range| assert_eq!(write(&mut nbd, range, 2), Ok(())));
+    cluster.ok(&["snapshot", "delete", "v@s"]);
+    cluster.wait_until_merged("v");
+    // Heartbeats from before the snapshot have the same sum of data.
+    wait_until("no row is told", PATIENCE, || if cluster.recoded_rows() > 0 { Ok(()) } else { Err(String::new()) });
+    cluster.wait_for_data(3 * MIB / 2);
+    assert_eq!(cluster.recoded_rows(), 3);
+    assert!(cluster.ok(&["status"]).contains("overlay  0B of at most 4MiB is not erasure-coded yet\n"));
+}
+
+#[test]
+fn a_volume_gets_another_code_by_migrating() {
+    let cluster = Cluster::up(&["--osds", "4", "--ec", "2+1", "--osd-size", "256MiB"]);
+    cluster.ok(&["pool", "create", "wide", "--ec", "3+1"]);
+    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    write_mixed(&mut nbd, 3, 1);
+    cluster.ok(&["volume", "migrate", "v", "--pool", "wide"]);
+    cluster.wait_for_data(4 * MIB);
+    cluster.ok(&["osd", "kill", "2"]);
+    assert_mixed(&mut nbd, 3, 1);
 }
 
 #[test]
