@@ -1,6 +1,7 @@
 //! The bin through the programs that people use: in, out again with everything, and emptied by hand and by the clock.
 
 use crate::support::Cluster;
+use crate::support::cluster::raw_bytes;
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
 use serde_json::{Value, json};
@@ -85,7 +86,7 @@ fn the_bin_is_emptied_by_hand_and_by_the_clock() {
         let listed = cluster.json(&["bin", "list"]);
         if names(&listed) == ["a"] { Ok(()) } else { Err(listed.to_string()) }
     });
-    wait_for_space(&cluster, before + 3 * 16 * MIB + 8 * MIB);
+    wait_for_space(&cluster, before + raw_bytes(16 * MIB) + 8 * MIB);
     for how in [&["bin", "purge", "--expired"][..], &["bin", "purge", "--expired", "--secure"]] {
         assert_eq!(cluster.ok(how).trim_end(), "nothing to purge");
     }

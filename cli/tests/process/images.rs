@@ -1,6 +1,7 @@
 //! Disk images become volumes and volumes become disk images; QEMU's own tools say whether they hold the same.
 
 use crate::support::Cluster;
+use crate::support::cluster::raw_bytes;
 use crate::support::tools::{missing, run_ok, wait_until};
 use std::fs::File;
 use std::io::Write;
@@ -133,7 +134,7 @@ fn an_import_that_was_killed_goes_on() {
     // What was written is known to the cluster at once.
     wait_until("half of it is written", Duration::from_secs(30), || {
         let used = cluster.used_bytes();
-        if used > 3 * 3 * MIB { Ok(()) } else { Err(format!("{used} bytes")) }
+        if used > raw_bytes(3 * MIB) { Ok(()) } else { Err(format!("{used} bytes")) }
     });
     import.kill().expect("ours");
     import.wait().expect("ours");

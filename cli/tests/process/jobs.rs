@@ -1,7 +1,7 @@
 //! Jobs on a real cluster: clones that are flattened and volumes that are zeroed, while they are used and while daemons die.
 
 use crate::support::Cluster;
-use crate::support::cluster::{Export, kill, raw_bytes};
+use crate::support::cluster::{Export, kill, pool_code, raw_bytes, usual_osds};
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
 use serde_json::Value;
@@ -261,16 +261,18 @@ fn an_eager_volume_is_written_whole_and_reads_as_zeroes() {
 #[test]
 fn a_flatten_that_finds_no_room_waits_for_it() {
     let cluster = Cluster::up(&["--osd-size", "256MiB"]);
-    let golden = cluster.volume("golden", "96MiB");
+    // Of each disk they take 96 and 64 MiB.
+    let [golden_mib, filler_mib] = [96, 64].map(|mib| mib * pool_code().map_or(1, |code| u64::from(code.data())));
+    let golden = cluster.volume("golden", &format!("{golden_mib}MiB"));
     let mut nbd = connect(&golden);
-    (0..96).for_each(|mib| write(&mut nbd, mib * MIB, 5, MIB));
+    (0..golden_mib).for_each(|mib| write(&mut nbd, mib * MIB, 5, MIB));
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "golden"]);
     cluster.ok(&["snapshot", "create", "golden@base"]);
     cluster.ok(&["volume", "clone", "golden@base", "clone"]);
-    let filler = cluster.volume("filler", "64MiB");
+    let filler = cluster.volume("filler", &format!("{filler_mib}MiB"));
     let mut nbd = connect(&filler);
-    (0..64).for_each(|mib| write(&mut nbd, mib * MIB, 6, MIB));
+    (0..filler_mib).for_each(|mib| write(&mut nbd, mib * MIB, 6, MIB));
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "filler"]);
     cluster.ok(&["volume", "flatten", "clone", "--no-wait"]);
@@ -286,7 +288,7 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
     wait_for_jobs(&cluster);
     assert!(origin(&cluster, "clone").is_null());
     let mut nbd = connect(&cluster.attach(&["clone"]));
-    (0..96).for_each(|mib| assert_eq!(numbers(&mut nbd, mib * MIB, MIB), [5]));
+    (0..golden_mib).for_each(|mib| assert_eq!(numbers(&mut nbd, mib * MIB, MIB), [5]));
 }
 
 #[test]
@@ -300,7 +302,11 @@ fn shrinking_a_volume_while_it_is_zeroed_leaves_nothing_behind_its_end() {
     wait_for_jobs(&cluster);
     wait_until("what lay behind its end stays", PATIENCE, || {
         let more = cluster.used_bytes().saturating_sub(before);
-        if more <= 3 * 5 * MIB { Ok(()) } else { Err(format!("{more} bytes more than before")) }
+        if more <= raw_bytes(4 * MIB) + u64::from(usual_osds()) * MIB {
+            Ok(())
+        } else {
+            Err(format!("{more} bytes more than before"))
+        }
     });
     assert_eq!(cluster.json(&["volume", "show", "v"])["size"], 4 * MIB);
 }

@@ -1,7 +1,7 @@
 //! Disk modes through the programs that people use: what is left of what was written, and when; and who is in snapshot groups.
 
 use crate::support::Cluster;
-use crate::support::cluster::{Daemons, Export, binary, free_port, kill};
+use crate::support::cluster::{Daemons, Export, binary, free_port, kill, pool_code};
 use crate::support::nbd::Nbd;
 use crate::support::run;
 use crate::support::tools::wait_until;
@@ -58,8 +58,8 @@ fn wait_for(cluster: &Cluster, what: &str, volume: &str, wanted: impl Fn(&Value)
 fn what_is_written_to_a_nonpersistent_disk_outlives_every_process_and_goes_when_it_is_detached() {
     let cluster = Cluster::up(&[]);
     written(&cluster);
-    // Of all three OSDs, which tell it one after the other.
-    let live = PLACES.len() * 4096 * 3;
+    // Of all OSDs, which tell it one after the other. A block that is alone in its row has all the parity to itself.
+    let live = PLACES.len() * 4096 * pool_code().map_or(3, |code| usize::from(code.parity()) + 1);
     wait_for(&cluster, "what was written is counted", "v", |shown| shown["space"]["live"] == live);
     let said = cluster.ok(&["volume", "set", "v", "--disk-mode", NONPERSISTENT]);
     assert_eq!(said.trim_end(), "volume v is thin and independent-nonpersistent now and has 64MiB");

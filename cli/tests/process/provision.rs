@@ -1,7 +1,7 @@
 //! When volumes get their space, what pools may promise, and where space is said to be.
 
 use crate::support::Cluster;
-use crate::support::cluster::{raw_bytes, usual_osds};
+use crate::support::cluster::{pool_code, raw_bytes, usual_osds};
 use crate::support::nbd::{CMD_TRIM, ENOSPC, Nbd};
 use crate::support::tools::wait_until;
 use serde_json::Value;
@@ -153,7 +153,8 @@ fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
     let text = cluster.ok(&[&clones[..], &["3", "--name-template", "c-%d"]].concat());
     assert!(text.contains("3 volumes cloned") && text.contains("all of it reserved"), "{text}");
     assert!((1..=3).all(|nth| provision(&format!("c-{nth}")) == "lazy"));
-    let line = cluster.fails(&[&clones[..], &["40", "--name-template", "d-%d"]].concat());
+    let too_many = (40 * pool_code().map_or(1, |code| u32::from(code.data()))).to_string();
+    let line = cluster.fails(&[&clones[..], &[&too_many, "--name-template", "d-%d"]].concat());
     assert!(line.contains("no clone is made: there is no room to reserve for volume d-"), "{line}");
     let volumes = |cluster: &Cluster| cluster.json(&["volume", "list"]).as_array().map_or(0, Vec::len);
     wait_until("some clones are left", Duration::from_secs(30), || match volumes(&cluster) {
@@ -178,7 +179,7 @@ fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
         assert_eq!(provision(name), how);
     }
     wait_for(&cluster, "not all is written", "j", |space| space["live"].as_u64() == Some(raw_bytes(8 * MIB)));
-    let line = cluster.fails(&["volume", "import", image, "k", "--size", "1GiB", "--provision", "lazy"]);
+    let line = cluster.fails(&["volume", "import", image, "k", "--size", "2GiB", "--provision", "lazy"]);
     assert!(line.contains("no room to reserve for volume k"), "{line}");
     assert!(cluster.fails(&["volume", "show", "k"]).contains("does not exist"), "nothing is left of it");
     let line = cluster.fails(&[

@@ -1,6 +1,7 @@
 //! `ashlar scrub` on real disks: it reads everything, finds what is damaged, has it repaired, and outlives every process.
 
 use crate::support::Cluster;
+use crate::support::cluster::usual_osds;
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
 use serde_json::Value;
@@ -62,7 +63,10 @@ fn a_deep_scrub_compares_every_chunk_and_status_remembers_it() {
     let status = cluster.wait_healthy();
     assert_eq!(status["scrub"]["to_go"], 0, "{status}");
     let of_pgs = status["scrub"]["pgs"].as_array().expect("a list");
-    assert!(of_pgs.iter().all(|pg| pg["last_deep"]["copies"] == 3 && pg["last_deep"]["ended_at"] != 0), "{status}");
+    assert!(
+        of_pgs.iter().all(|pg| pg["last_deep"]["copies"] == usual_osds() && pg["last_deep"]["ended_at"] != 0),
+        "{status}"
+    );
     assert!(cluster.ok(&["status"]).contains("deep: all within"));
     let light = cluster.json(&["scrub", "--pool", "default", "--wait"]);
     assert_eq!((&light["chunks"], &light["deep"]), (&Value::from(CHUNKS), &Value::from(false)), "{light}");

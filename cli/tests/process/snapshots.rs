@@ -1,7 +1,7 @@
 //! Snapshots through the programs that people use: what they hold, reverting, deleting, and what goes wrong.
 
 use crate::support::Cluster;
-use crate::support::cluster::{Export, raw_bytes};
+use crate::support::cluster::{Export, raw_bytes, usual_osds};
 use crate::support::nbd::{CMD_WRITE_ZEROES, EPERM, Nbd};
 use crate::support::tools::wait_until;
 use std::time::Duration;
@@ -276,8 +276,8 @@ fn snapshots_are_deleted_in_any_order_and_their_space_comes_back() {
         }
         wait_until_merged(&cluster, 1);
         assert_holds_its_own(&volume, "v", 4);
-        // 4 places, and 4 times 64 blocks, on each OSD.
-        let most = empty + 3 * (4 + 4 * 64 + 48) * u64::from(BLOCK);
+        // 4 times 64 blocks, and at most 4 places on each OSD.
+        let most = empty + raw_bytes(4 * 64 * u64::from(BLOCK)) + u64::from(usual_osds()) * (4 + 48) * u64::from(BLOCK);
         wait_until("the space comes back", Duration::from_secs(60), || {
             let used = cluster.used_bytes();
             if used <= most { Ok(()) } else { Err(format!("{used} bytes are used, {empty} were, {most} may be")) }
