@@ -13,7 +13,9 @@ pub struct ClientLimits {
     pub answer_timeout: Duration,
     /// A read that the member which keeps its block has not answered for this long goes to the primary.
     pub keeper_timeout: Duration,
-    /// Then, and if it says that it serves no reads, it gets none of that PG for this long.
+    /// Then it gets no such reads for this long,
+    pub late_keeper_pause: Duration,
+    /// and if it says that it serves none of a PG, none of that one for this long.
     pub keeper_pause: Duration,
     /// An OSD that lets `answer_timeout` pass, and answers no hello for this much longer, is reported as unreachable.
     pub greeting_grace: Duration,
@@ -46,7 +48,8 @@ impl Default for ClientLimits {
             read_bytes_max: 16 << 20,
             answer_timeout: Duration::from_millis(1000),
             keeper_timeout: Duration::from_millis(300),
-            keeper_pause: Duration::from_millis(5000),
+            late_keeper_pause: Duration::from_millis(10_000),
+            keeper_pause: Duration::from_millis(1000),
             greeting_grace: Duration::from_millis(500),
             connect_timeout: Duration::from_millis(1000),
             reconnect_min: Duration::from_millis(5),

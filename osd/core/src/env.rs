@@ -53,6 +53,8 @@ pub(crate) struct Env<P: Policy> {
     pub view: ClusterView,
     pub net: Net,
     pub grants: Grants,
+    /// OSDs that have let a member wait for a lease in vain, and granted none since: they are cut off, or of an older program.
+    pub ungranting: BTreeSet<OsdId>,
     pub credit: CreditLedger,
     pub actions: Vec<Action>,
     pub repaired_blocks: u64,
@@ -124,6 +126,7 @@ impl<P: Policy> Env<P> {
             view: ClusterView::default(),
             net: Net::new(config.store.osd, config.boot, config.store.cluster),
             grants: Grants::new(now),
+            ungranting: BTreeSet::new(),
             credit: CreditLedger::default(),
             actions: Vec::new(),
             repaired_blocks: 0,

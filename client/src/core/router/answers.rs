@@ -38,7 +38,7 @@ impl Router {
             IoStatus::Fenced => Some(Verdict::Fenced),
             _ if !current => None,
             status if part.sent.is_some_and(|sent| sent.is_to_keeper) => {
-                self.turn_to_primary(now, number, status == IoStatus::WrongEpoch, actions);
+                self.turn_to_primary(now, number, Some(status), actions);
                 None
             }
             IoStatus::StaleStack | IoStatus::LayerGone => {

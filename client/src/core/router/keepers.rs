@@ -6,15 +6,17 @@ use crate::core::ClientAction;
 use crate::core::part::Part;
 use ashlar_types::erasure::Coding;
 use ashlar_types::{AttachmentId, BlockRange, OpNumber, OsdId, Tick};
-use ashlar_wire::IoKind;
+use ashlar_wire::{IoKind, IoStatus};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(super) struct Keepers {
     /// Of the volume's pool, by the PG's index.
     codings: BTreeMap<u32, Coding>,
-    /// Members of PGs that don't serve reads or are late, and until when they are left alone.
-    avoided: BTreeMap<(u32, OsdId), Tick>,
+    /// Members of PGs that serve no reads, and until when they are left alone.
+    refusing: BTreeMap<(u32, OsdId), Tick>,
+    /// The same of OSDs that were late: that is their disk or the way to them, which each PG would find out anew.
+    late: BTreeMap<OsdId, Tick>,
 }
 
 impl Keepers {
@@ -24,7 +26,7 @@ impl Keepers {
 
     /// What was found of its members in the epoch before says nothing any more.
     pub(super) fn on_epoch(&mut self, pg: u32) {
-        self.avoided.retain(|(of, _), _| *of != pg);
+        self.refusing.retain(|(of, _), _| *of != pg);
     }
 }
 
@@ -47,25 +49,32 @@ impl Router {
         let range = BlockRange::covering(part.offset, part.len).filter(|range| may && range.count() == 1)?;
         let (config, (_, position)) = (self.configs.get(&pg)?, coding.code.locate(range.first()));
         let keeper = config.in_sync.iter().copied().find(|member| coding.positions.get(member) == Some(&position))?;
-        let is_avoided = self.keepers.avoided.get(&(pg, keeper)).is_some_and(|until| now < *until);
+        let is_avoided = self
+            .keepers
+            .refusing
+            .get(&(pg, keeper))
+            .max(self.keepers.late.get(&keeper))
+            .is_some_and(|until| now < *until);
         let is_up = self.osds.get(&keeper).is_some_and(|info| info.up);
         (config.primary != Some(keeper) && is_up && !is_avoided).then_some(keeper)
     }
 
-    /// A part that was sent to a keeper goes to the primary. `is_in_vain`: others would fare no better.
+    /// A part that was sent to a keeper goes to the primary. `refusal`: `None` if it got no answer in time.
     pub(super) fn turn_to_primary(
         &mut self,
         now: Tick,
         number: OpNumber,
-        is_in_vain: bool,
+        refusal: Option<IoStatus>,
         actions: &mut Vec<ClientAction>,
     ) {
         let Some((pg, sent)) = self.window.get(number).and_then(|part| Some((part.lane.pg, part.sent?))) else {
             return;
         };
-        if is_in_vain {
-            self.keepers.avoided.insert((pg, sent.osd), now + self.limits.keeper_pause);
-        }
+        match refusal {
+            None => self.keepers.late.insert(sent.osd, now + self.limits.late_keeper_pause),
+            Some(IoStatus::WrongEpoch) => self.keepers.refusing.insert((pg, sent.osd), now + self.limits.keeper_pause),
+            Some(_) => None,
+        };
         let lane = self.unsend(number);
         self.pump(now, lane, actions);
     }

@@ -176,7 +176,7 @@ impl Router {
         }
         for (number, sent) in &overdue {
             if sent.is_to_keeper {
-                self.turn_to_primary(now, *number, true, actions);
+                self.turn_to_primary(now, *number, None, actions);
                 continue;
             }
             if let Some(part) = self.window.get_mut(*number) {

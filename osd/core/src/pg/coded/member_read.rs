@@ -104,6 +104,9 @@ impl Pg {
             return self.fail_read(&queued, IoStatus::Retry, env);
         }
         self.renew_member_leases(env);
+        if self.lacking_lessors(env).any(|member| env.ungranting.contains(&member)) {
+            return self.fail_read(&queued, IoStatus::WrongEpoch, env);
+        }
         queued.watch.go(Lap::Store, &env.perf, env.now);
         let token = env.read(self.id, chunk, range, ReadKind::Data, Pending::MemberRead);
         let sought = Sought::Entry { is_expected: false };
@@ -188,8 +191,14 @@ impl Pg {
     }
 
     fn has_member_leases<P: Policy>(&self, env: &Env<P>) -> bool {
-        let is_held = |member| self.member_reads.leases.get(member).is_some_and(|until| env.now < *until);
-        P::has(Bug::NoMemberLease) || self.config.in_sync.iter().all(|member| *member == env.me() || is_held(member))
+        self.lacking_lessors(env).next().is_none()
+    }
+
+    fn lacking_lessors<P: Policy>(&self, env: &Env<P>) -> impl Iterator<Item = OsdId> {
+        let (me, now) = (env.me(), env.now);
+        let is_held = move |member: &OsdId| self.member_reads.leases.get(member).is_some_and(|until| now < *until);
+        let is_lacking = move |member: &OsdId| *member != me && !is_held(member) && !P::has(Bug::NoMemberLease);
+        self.config.in_sync.iter().copied().filter(is_lacking)
     }
 
     /// Asks at half their life, so that readers don't wait.
@@ -215,6 +224,7 @@ impl Pg {
         if !self.member_reads.is_reader(env.me(), epoch) {
             return;
         }
+        env.ungranting.remove(&from);
         let lease = self.member_reads.leases.entry(from).or_default();
         *lease = (*lease).max(until);
         if self.has_member_leases(env) {
@@ -239,6 +249,8 @@ impl Pg {
         if env.now < self.member_reads.unleased_since + LEASE_PATIENCE {
             return self.renew_member_leases(env);
         }
+        let lacking: Vec<OsdId> = self.lacking_lessors(env).collect();
+        env.ungranting.extend(lacking);
         // By this refusal clients know that the next read would fare no better.
         for (queued, _) in std::mem::take(&mut self.member_reads.unleased) {
             self.fail_read(&queued, IoStatus::WrongEpoch, env);
