@@ -185,6 +185,8 @@ impl Router {
     fn restart(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) {
         let Some(mut part) = self.window.settle(number) else { return };
         let lane = self.lanes.entry(part.lane).or_default();
+        // A late answer may find it waiting to be sent again.
+        lane.waiting.remove(&number);
         lane.answered(number);
         let id = part.lane;
         if let Some(stale) = part.stack.take().filter(|stale| *stale == self.stacks.newest())
