@@ -61,6 +61,7 @@ impl Pg {
         self.preparing.insert((chunk, version), (conn, attempt));
         let mut watch = Stopwatch::start(env.now);
         watch.go(Lap::Store, &env.perf, env.now);
+        let watch = (!write.change.is_destage()).then_some(watch);
         let pending = Pending::MemberPrepare { epoch, chunk, version, attempt, watch };
         env.store(pg, StoreOp::Prepare { pg, write, payload }, pending);
     }
@@ -130,7 +131,7 @@ impl Pg {
         chunk: ChunkId,
         version: Version,
         attempt: u64,
-        mut watch: Stopwatch,
+        watch: Option<Stopwatch>,
         env: &mut Env<P>,
     ) {
         // The same version may have been rolled back by a join and prepared again: only the last attempt's end counts.
@@ -140,8 +141,10 @@ impl Pg {
         {
             let answer = Prepared { pg: self.id, epoch, chunk, version, outcome: Outcome::Ok };
             env.reply(conn, Message::Prepared(answer));
-            watch.come(Lap::Answer, &env.perf, env.now);
-            env.perf.finish(Job::Member, watch);
+            if let Some(mut watch) = watch {
+                watch.come(Lap::Answer, &env.perf, env.now);
+                env.perf.finish(Job::Member, watch);
+            }
         }
     }
 

@@ -62,7 +62,8 @@ pub(crate) enum Pending {
         chunk: ChunkId,
         version: Version,
         attempt: u64,
-        watch: Stopwatch,
+        /// `None`: no client waits for it.
+        watch: Option<Stopwatch>,
     },
     /// A member's answer that may go once the operation is durable.
     Answer {

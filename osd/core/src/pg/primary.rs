@@ -403,6 +403,7 @@ impl Pg {
         self.ask_leases(env);
         self.drive_scrub(env);
         self.drive_merges(env);
+        self.drive_census(env);
         self.drive_destage(env);
         self.keep_timer(env);
     }

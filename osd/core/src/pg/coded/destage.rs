@@ -6,6 +6,7 @@
 //! D2: the record is an ordinary write (EC2). The overlay and the old shards are freed when it commits, by each member's store.
 //! D3: a round that fails gives the chunk free, and is tried again later.
 
+use super::census::Census;
 use super::overlay::Overlay;
 use super::plan::{self, Index, Plan, Source};
 use super::runs_of;
@@ -43,8 +44,7 @@ const UNREADABLE_AGAIN: Duration = Duration::from_millis(2000);
 #[derive(Debug, Default)]
 pub(in crate::pg) struct Destage {
     pub(super) overlay: Overlay,
-    /// See `census`.
-    pub(super) uncounted: Vec<ChunkId>,
+    pub(super) census: Census,
     round: Option<Round>,
     /// How many have begun.
     rounds: u64,
@@ -64,6 +64,8 @@ struct Round {
     /// The chunk that is to be merged into it; such a round is the merge's and takes no turn of its own.
     lower: Option<ChunkId>,
     has_turn: bool,
+    /// C4. What the others do to clients recovery must not pay for: they don't give way.
+    is_paced: bool,
     since: Tick,
     stage: Stage,
     awaited: BTreeSet<Token>,
@@ -228,9 +230,21 @@ impl Pg {
         let (since, stage, awaited, read) = (env.now, Stage::Draining, BTreeSet::new(), Vec::new());
         primary.destage.rounds += 1;
         primary.destage.booked.take_if(|booked| *booked <= env.now);
-        env.perf.on_push(env.now);
-        primary.destage.round =
-            Some(Round { chunk, lower, has_turn: lower.is_none(), since, stage, awaited, read, has_unreadable: false });
+        let is_paced = lower.is_none() && primary.destage.overlay.movable_blocks() <= env.overlay_blocks_max / 2;
+        if is_paced {
+            env.perf.on_push(env.now);
+        }
+        primary.destage.round = Some(Round {
+            chunk,
+            lower,
+            has_turn: lower.is_none(),
+            is_paced,
+            since,
+            stage,
+            awaited,
+            read,
+            has_unreadable: false,
+        });
         self.go_on_destaging(env);
     }
 
@@ -324,7 +338,7 @@ impl Pg {
             return self.end_round(true, env);
         }
         plant::<P>(&mut plan, of(chunk));
-        plan.rows.last().into_iter().for_each(|last| overlay.go_on_behind(chunk, last.row));
+        plan.rows.last().into_iter().for_each(|last| overlay.on_planned(chunk, last.row));
         let mut reads = Vec::new();
         for from in std::iter::once(chunk).chain(round.lower) {
             let blocks =
@@ -401,7 +415,9 @@ impl Pg {
         let (lowest_unanswered, volume, attachment, generation) = Default::default();
         let write =
             WriteMeta { chunk, version, prev, op: NO_OP, lowest_unanswered, volume, attachment, generation, change };
-        env.perf.on_push(env.now);
+        if round.is_paced {
+            env.perf.on_push(env.now);
+        }
         self.prepare_everywhere(write, Bytes::new(), shards, None, env);
         self.start_queued(chunk, env);
         self.admit_throttled(env);

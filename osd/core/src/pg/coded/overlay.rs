@@ -7,6 +7,9 @@ use ashlar_types::{BLOCKS_PER_CHUNK, BlockIndex, ChunkId, Tick};
 use ashlar_wire::Change;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// One of so many rounds of a chunk takes its rows in turn: the emptiest hold what was discarded or overwritten, and must not wait for ever.
+const IN_TURN_EVERY: u64 = 4;
+
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
     chunks: BTreeMap<ChunkId, Dirty>,
@@ -25,7 +28,9 @@ struct Dirty {
     due_at: Tick,
     queued_at: Tick,
     is_stuck: bool,
+    /// Where the next round begins that takes rows in turn, and how many were planned.
     next_row: u16,
+    rounds: u64,
     /// Rows whose shards a scrub has found not to fit together.
     misfits: BTreeSet<Row>,
 }
@@ -98,7 +103,13 @@ impl Overlay {
 
     /// A write has been proposed; unless another comes, the chunk is due at `cold_at`.
     pub(super) fn on_write(&mut self, chunk: ChunkId, change: &Change, cold_at: Tick) {
-        if matches!(change, Change::Coded(coded) if coded.leaves_clean) {
+        if let Change::Coded(coded) = change
+            && let Some(dirty) = self.chunks.get_mut(&chunk).filter(|dirty| !dirty.misfits.is_empty())
+        {
+            coded.shards.iter().for_each(|shard| _ = dirty.misfits.remove(&Row(shard.at.0)));
+        }
+        // A misfit may have been found after the round was planned.
+        if matches!(change, Change::Coded(coded) if coded.leaves_clean) && self.misfits(chunk).is_empty() {
             return self.forget(chunk);
         }
         self.change(chunk, |dirty| {
@@ -108,14 +119,9 @@ impl Overlay {
                 Change::Zero { range } => range.iter().for_each(|block| dirty.set(block, false)),
                 Change::Merge { .. } => {}
             }
-            if let Change::Coded(coded) = change
-                && !dirty.misfits.is_empty()
-            {
-                coded.shards.iter().for_each(|shard| _ = dirty.misfits.remove(&Row(shard.at.0)));
-            }
             dirty.is_stuck &= !change.is_destage();
             // Writes must not put off the next try for ever: they don't wait for a chunk that is stuck.
-            dirty.due_at = if dirty.is_stuck { dirty.due_at } else { cold_at };
+            dirty.due_at = if dirty.is_stuck || !dirty.misfits.is_empty() { dirty.due_at } else { cold_at };
         });
     }
 
@@ -138,12 +144,17 @@ impl Overlay {
 
     /// Of the chunk's next destage.
     pub(super) fn order(&self, chunk: ChunkId) -> Order {
-        let stuck = self.chunks.get(&chunk).filter(|dirty| dirty.is_stuck);
-        stuck.map_or(Order::Fullest, |dirty| Order::From(Row(dirty.next_row)))
+        let is_in_turn = |dirty: &&Dirty| dirty.is_stuck || (dirty.rounds + 1).is_multiple_of(IN_TURN_EVERY);
+        self.chunks.get(&chunk).filter(is_in_turn).map_or(Order::Fullest, |dirty| Order::From(Row(dirty.next_row)))
     }
 
-    pub(super) fn go_on_behind(&mut self, chunk: ChunkId, row: Row) {
-        self.change(chunk, |dirty| dirty.next_row = row.0 + 1);
+    /// `last`: the highest of the rows that were taken.
+    pub(super) fn on_planned(&mut self, chunk: ChunkId, last: Row) {
+        let was_in_turn = matches!(self.order(chunk), Order::From(_));
+        self.change(chunk, |dirty| {
+            dirty.rounds += 1;
+            dirty.next_row = if was_in_turn { last.0 + 1 } else { dirty.next_row };
+        });
     }
 
     pub(super) fn forget(&mut self, chunk: ChunkId) {
