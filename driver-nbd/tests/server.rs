@@ -17,6 +17,7 @@ use support::raw::{Raw, option, request};
 use support::{MIB, Running};
 
 const DISC: u16 = NBD_CMD_DISC;
+const FOR_EVER: Duration = Duration::from_secs(3600);
 
 #[test]
 fn a_half_closed_client_gets_all_it_asked_for() {
@@ -309,8 +310,12 @@ fn shutdown_waits_neither_for_handshakes_nor_for_idle_clients() {
 
 #[test]
 fn what_others_have_under_way_leaves_each_connection_its_own() {
-    let running =
-        Running::new(Limits { payload_bytes_shared: 8 << 20, read_bytes_first: 64 << 20, ..Limits::default() });
+    let running = Running::new(Limits {
+        payload_bytes_shared: 8 << 20,
+        read_bytes_first: 64 << 20,
+        stall_time_wanted: FOR_EVER,
+        ..Limits::default()
+    });
     let device = running.add("disk", 8 * MIB, false, Completing::WhenReleased);
     let read = |cookie, len| request(0, NBD_CMD_READ, cookie, 0, len);
     let mut greedy = Raw::open(&running, "disk");
@@ -352,12 +357,14 @@ fn who_holds_shared_memory_and_does_not_go_on_is_closed_and_nobody_starves() {
     let mut stalled: Vec<Raw> = (0..3).map(|_| Raw::open(&running, "disk")).collect();
     for (client, kind) in stalled.iter_mut().zip([NBD_CMD_WRITE, NBD_CMD_READ, NBD_CMD_WRITE]) {
         client.send(&request(0, kind, 1, 0, long));
-        client.send(&[0; 27]); // and no more of a payload or of a further request
+        // And no more of a payload or of a further request.
+        client.send(if kind == NBD_CMD_WRITE { &[0; 64 << 10] } else { &[0; 27] });
     }
     let mut honest = Raw::open(&running, "disk");
     honest.send(&request(0, NBD_CMD_READ, 7, 0, long));
-    assert_eq!(honest.reply(), (0, 7), "those before it are gone");
+    assert_eq!(honest.reply(), (0, 7), "who was before it is gone");
     honest.receive(32 << 20);
+    until("so are those that it has overtaken", || running.server.connections() == 3);
     for client in &mut stalled {
         let mut rest = Vec::new();
         // A reset or an end, whichever its unread bytes make of it.

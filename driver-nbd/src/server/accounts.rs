@@ -3,9 +3,10 @@
 //! A1: a seat is taken from the opening of an export until the device has answered all that was asked of it, which may be
 //!     after the connection's end. So what is still at a device counts, whatever became of its clients.
 //! A2: bytes are taken from the export's part first, then from what all share; whoever has both waits for nothing (O2).
-//! A3: trust is taken before those, so who waits for it keeps no memory from anybody.
+//! A3: trust is taken before those, so who waits for it keeps no memory from anybody. Who has it goes first for them, so that
+//!     the wait for trust is not one for the whole queue.
 
-use super::pool::Pool;
+use super::pool::{Pool, Rank};
 use crate::protocol::spec::PAYLOAD_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -75,18 +76,23 @@ impl Accounts {
 impl Seat {
     /// Waits until there are `bytes`, and takes them. A request that is longer than the export's part takes all of it. Gives how
     /// much was taken.
-    pub async fn take(&self, bytes: usize) -> usize {
+    pub async fn take(&self, bytes: usize, rank: Rank) -> usize {
         let bytes = bytes.min(self.part.bytes());
-        let of_part = self.part.acquire(bytes).await;
-        let of_shared = self.accounts.shared.acquire(bytes).await;
-        of_part.forget();
-        of_shared.forget();
+        let of_part = self.part.acquire(bytes, rank).await;
+        let of_shared = self.accounts.shared.acquire(bytes, rank).await;
+        of_part.keep();
+        of_shared.keep();
         bytes
     }
 
     pub fn give_back(&self, bytes: usize) {
         self.accounts.shared.give_back(bytes);
         self.part.give_back(bytes);
+    }
+
+    /// Whether somebody waits for bytes such as it takes.
+    pub fn is_wanted(&self) -> bool {
+        self.part.is_wanted() || self.accounts.shared.is_wanted()
     }
 
     pub fn trust(&self) -> &Pool {

@@ -267,10 +267,10 @@ async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer
     let mut writer = JoinSet::new();
     writer.spawn({
         let side = WriterSide { flight: flight.clone(), window: window.clone() };
-        let (style, stall_time) = (style.clone(), shared.limits.stall_time);
+        let (style, limits) = (style.clone(), shared.limits.clone());
         async move {
             let side = side; // all of it, so that it is dropped with the task
-            write_replies(&side.flight, &style, stall_time, &mut write, |bytes| side.window.on_written(bytes)).await?;
+            write_replies(&side.flight, &style, &limits, &mut write, |bytes| side.window.on_written(bytes)).await?;
             Ok::<_, Ended>(write)
         }
     });

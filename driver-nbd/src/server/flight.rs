@@ -12,6 +12,8 @@
 //! One lock per connection, held for a push or a swap; completions come from any thread and never wait for the client.
 
 use super::accounts::Seat;
+use super::pace::Hold;
+use super::pool::Rank;
 use super::slices::Slice;
 use crate::protocol::spec::{BLOCK_SIZE_PREFERRED, DESCRIPTORS_MAX, PAYLOAD_BYTES_MAX};
 use crate::protocol::{Command, Failure, Request};
@@ -49,7 +51,7 @@ pub(super) struct Finished {
 }
 
 /// Payload bytes that a connection may have under way whatever the others have: a QD of 256 at 4 KiB.
-const OWN_BYTES: usize = 1 << 20;
+pub(super) const OWN_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct Flight {
@@ -141,7 +143,7 @@ impl Flight {
     /// Takes a slot, as soon as there is room (F2, F4). Only the reader calls this.
     pub async fn reserve(&self, request: Request) -> Reserved<'_> {
         let bytes = memory_bytes(&request);
-        let mut pooled = pin!(self.seat.take(bytes));
+        let mut pooled = pin!(self.seat.take(bytes, self.rank(bytes)));
         poll_fn(|context| {
             let mut state = self.state();
             let counted = if !state.has_room(bytes, self) {
@@ -156,7 +158,12 @@ impl Flight {
             match counted {
                 Poll::Ready(counted) => {
                     let slot = state.take(Entry { request, counted });
-                    Poll::Ready(Reserved { flight: self, slot, is_kept: false })
+                    Poll::Ready(Reserved {
+                        flight: self,
+                        slot,
+                        is_pooled: matches!(counted, Counted::Pooled(_)),
+                        is_kept: false,
+                    })
                 }
                 Poll::Pending => {
                     state.reader = Some(context.waker().clone());
@@ -167,18 +174,27 @@ impl Flight {
         .await
     }
 
+    /// Of the request that is reserved next (A3).
+    fn rank(&self, bytes: usize) -> Rank {
+        let has_trust = || {
+            let state = self.state();
+            state.trusted > 0 && state.trusted_slot.is_none()
+        };
+        if bytes > OWN_BYTES && has_trust() { Rank::First } else { Rank::Usual }
+    }
+
     /// Before a read that can't be sliced is reserved (F5). Only the reader calls this.
     pub async fn gain_trust(&self, request: &Request) {
         let bytes = memory_bytes(request);
         if bytes <= OWN_BYTES {
             return;
         }
-        let mut trust = pin!(self.seat.trust().acquire(bytes));
+        let mut trust = pin!(self.seat.trust().acquire(bytes, Rank::Usual));
         poll_fn(|context| {
             let mut state = self.state();
             if !state.takes_replies && state.trusted == 0 {
                 state.reader = Some(context.waker().clone());
-                ready!(trust.as_mut().poll(context)).forget();
+                ready!(trust.as_mut().poll(context)).keep();
                 state.trusted = bytes;
             }
             Poll::Ready(())
@@ -206,9 +222,16 @@ impl Flight {
         }
     }
 
-    /// Whether it has something that others may wait for.
-    pub fn holds_pooled(&self) -> bool {
-        self.state().pooled > 0
+    /// What stays taken while its replies are not.
+    pub fn hold(&self) -> Hold {
+        let state = self.state();
+        match state.pooled {
+            0 => Hold::Own,
+            _ if self.seat.is_wanted() || (state.trusted_slot.is_some() && self.seat.trust().is_wanted()) => {
+                Hold::Wanted
+            }
+            _ => Hold::Shared,
+        }
     }
 
     pub fn set_receiving(&self, is_receiving: bool) {
@@ -369,10 +392,20 @@ impl State {
 pub(super) struct Reserved<'a> {
     flight: &'a Flight,
     slot: u32,
+    is_pooled: bool,
     is_kept: bool,
 }
 
 impl Reserved<'_> {
+    /// What stays taken while its payload does not come. The connection's other requests go on without that.
+    pub fn hold(&self) -> Hold {
+        match self.is_pooled {
+            false => Hold::Own,
+            true if self.flight.seat.is_wanted() => Hold::Wanted,
+            true => Hold::Shared,
+        }
+    }
+
     /// The slot, which completes (F3).
     pub fn keep(mut self) -> u32 {
         self.is_kept = true;

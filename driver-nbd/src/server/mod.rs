@@ -4,7 +4,7 @@
 //! V2: memory per connection is bounded by [`Limits`], and so is the number of connections. What ended ones still have at a
 //!     device is bounded for each export.
 //! V3: a client waits for nobody but itself and the device, unless it has more than a MiB under way: then it may wait for
-//!     other clients, each of which must go on within [`Limits::stall_time`].
+//!     other clients, each of which must then go on within [`Limits::stall_time_wanted`].
 
 mod accounts;
 mod connection;
@@ -67,6 +67,8 @@ pub struct Limits {
     /// Who has some of those and sends nothing of a payload, or takes nothing of a reply, for this long is closed, so that it
     /// can't keep them from others. Default 30 s.
     pub stall_time: Duration,
+    /// The same while somebody waits for them. Default 2 s: a few retransmissions of TCP.
+    pub stall_time_wanted: Duration,
     /// At shutdown: whether further requests are refused with `NBD_ESHUTDOWN`. If not they stay unread, and a client that reconnects
     /// sends them to the next server. Default true.
     pub refuses_at_shutdown: bool,
@@ -92,6 +94,7 @@ impl Default for Limits {
             payload_bytes_shared: 1 << 30,
             payload_bytes_per_export: 256 << 20,
             stall_time: Duration::from_secs(30),
+            stall_time_wanted: Duration::from_secs(2),
             refuses_at_shutdown: true,
             shutdown_linger: Duration::from_millis(200),
             shutdown_grace: Duration::from_secs(10),

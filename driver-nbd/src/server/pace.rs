@@ -1,51 +1,100 @@
-//! How fast a client must go on that holds bytes of the pool, for which others wait.
+//! How fast a client must go on in the middle of a request or of its replies: the faster, the more it keeps from others.
+//!
+//! K1: only time in which the socket is waited for counts, never that of a device or of the pool.
+//! K2: it is counted in looks, each for no more than was planned: while this process does not run, it is not the client that is slow.
 
-use std::future::Future;
+use super::Limits;
+use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
-/// What has to pass in or out within the patience. So a client can't hold a longest payload for ever with a byte now and then,
+/// What has to pass in or out within [`Limits::stall_time`]. So a client can't hold a longest payload for ever with a byte now and then,
 /// and one behind a link of some Mbit/s is not cut off.
-const PROGRESS_BYTES: usize = 4 << 20;
+const SHARED_PROGRESS_BYTES: usize = 4 << 20;
+/// And within [`Limits::stall_time_wanted`]: about the same rate.
+const WANTED_PROGRESS_BYTES: usize = 256 << 10;
+/// In the shortest patience.
+const LOOKS: u32 = 4;
 
 /// The client received or sent too little for too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stalled;
 
-#[derive(Debug)]
-pub(super) struct Pace {
-    patience: Duration,
-    deadline: Instant,
-    bytes: usize,
+/// Which memory stays taken while the client does not go on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Hold {
+    Own,
+    Shared,
+    /// Shared, and somebody waits for it.
+    Wanted,
 }
 
-impl Pace {
-    pub fn new(patience: Duration) -> Pace {
-        Pace { patience, deadline: Instant::now() + patience, bytes: 0 }
+/// For one request, or one batch of replies.
+#[derive(Debug)]
+pub(super) struct Pace<'a> {
+    limits: &'a Limits,
+    shared: Stretch,
+    wanted: Stretch,
+}
+
+/// Since the client last came far enough.
+#[derive(Debug, Default)]
+struct Stretch {
+    bytes: usize,
+    waited: Duration,
+}
+
+impl Stretch {
+    fn on_bytes(&mut self, count: usize, enough: usize) {
+        self.bytes += count;
+        if self.bytes >= enough {
+            *self = Stretch::default();
+        }
+    }
+}
+
+impl<'a> Pace<'a> {
+    pub fn new(limits: &'a Limits) -> Pace<'a> {
+        Pace { limits, shared: Stretch::default(), wanted: Stretch::default() }
     }
 
     /// So many bytes have passed.
     pub fn on_bytes(&mut self, count: usize) {
-        self.bytes += count;
-        if self.bytes >= PROGRESS_BYTES {
-            *self = Pace::new(self.patience);
+        self.shared.on_bytes(count, SHARED_PROGRESS_BYTES);
+        self.wanted.on_bytes(count, WANTED_PROGRESS_BYTES);
+    }
+
+    /// Waits for the client. One that is ready costs no look at the clock.
+    pub async fn keep<T>(&mut self, transfer: impl Future<Output = T>, hold: impl Fn() -> Hold) -> Result<T, Stalled> {
+        let mut transfer = pin!(transfer);
+        if let Poll::Ready(result) = poll_fn(|context| Poll::Ready(transfer.as_mut().poll(context))).await {
+            return Ok(result);
+        }
+        let mut silence = Duration::ZERO;
+        loop {
+            let (look, began) = (self.next_look(hold(), silence)?, Instant::now());
+            let result = timeout(look, &mut transfer).await;
+            let waited = began.elapsed().min(look);
+            for total in [&mut silence, &mut self.shared.waited, &mut self.wanted.waited] {
+                *total += waited;
+            }
+            if let Ok(result) = result {
+                return Ok(result);
+            }
         }
     }
 
-    /// Waits for the client, without end while nobody needs what it holds.
-    pub async fn keep<T>(
-        &mut self,
-        transfer: impl Future<Output = T>,
-        is_needed: impl Fn() -> bool,
-    ) -> Result<T, Stalled> {
-        let mut transfer = pin!(transfer);
-        loop {
-            match timeout_at(self.deadline, &mut transfer).await {
-                Ok(result) => return Ok(result),
-                Err(_) if is_needed() => return Err(Stalled),
-                Err(_) => *self = Pace::new(self.patience),
-            }
+    fn next_look(&self, hold: Hold, silence: Duration) -> Result<Duration, Stalled> {
+        let Limits { stall_time, stall_time_wanted, .. } = *self.limits;
+        let shortest = stall_time.min(stall_time_wanted);
+        match hold {
+            // Ever more rarely: there may be thousands.
+            Hold::Own => Ok(shortest.max(silence) / LOOKS),
+            _ if self.shared.waited >= stall_time => Err(Stalled),
+            Hold::Wanted if self.wanted.waited >= stall_time_wanted => Err(Stalled),
+            Hold::Shared | Hold::Wanted => Ok(shortest / LOOKS),
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use super::Shared;
 use super::export::Export;
-use super::flight::{Flight, Outcome, Reserved};
+use super::flight::{Flight, OWN_BYTES, Outcome, Reserved};
 use super::link::Inlet;
-use super::pace::{Pace, Stalled};
+use super::pace::{Hold, Pace, Stalled};
 use super::registry::Place;
 use super::window::Window;
 use crate::protocol::spec::{EXTENDED_REQUEST_BYTES, PAYLOAD_BYTES_MAX};
@@ -138,8 +138,11 @@ impl<'a> Reader<'a> {
                 Event::Payload(request) => {
                     *read_ahead =
                         if request.len >= LARGE_PAYLOAD_BYTES { EXTENDED_REQUEST_BYTES } else { READ_AHEAD_BYTES };
+                    if request.len > OWN_BYTES as u64 {
+                        self.receive_beginning().await?;
+                    }
                     let reserved = self.reserve(request).await;
-                    let data = self.receive(request.len as usize).await?;
+                    let data = self.receive(request.len as usize, &reserved).await?;
                     self.session.on_payload();
                     self.window.submit(reserved.keep(), &request, BlockOp::Write { offset: request.offset, data });
                 }
@@ -206,20 +209,33 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Of a long payload, before anything is taken for it: a header alone keeps nothing from anybody. No more than is read ahead anyway,
+    /// since it has to be copied.
+    async fn receive_beginning(&mut self) -> Result<(), Ended> {
+        let mut pace = Pace::new(&self.shared.limits);
+        while self.input.len() < READ_AHEAD_BYTES {
+            let missing = READ_AHEAD_BYTES - self.input.len();
+            if pace.keep(fill(&mut self.socket, &mut self.input, missing), || Hold::Own).await?? == 0 {
+                return Err(Ended::CutOff);
+            }
+        }
+        Ok(())
+    }
+
     /// A write's payload, straight into the buffer that goes to the device; only what was read ahead is copied.
-    async fn receive(&mut self, len: usize) -> Result<Bytes, Ended> {
+    async fn receive(&mut self, len: usize, reserved: &Reserved<'_>) -> Result<Bytes, Ended> {
         let mut payload = aligned_payload(len);
         let here = len.min(self.input.len());
         payload.extend_from_slice(&self.input[..here]);
         self.input.advance(here);
-        let mut pace = Pace::new(self.shared.limits.stall_time);
+        let mut pace = Pace::new(&self.shared.limits);
         let flight = self.flight;
         flight.set_receiving(true);
         while payload.len() < len {
             let missing = len - payload.len();
             let mut room = (&mut payload).limit(missing);
             let received = self.socket.read_buf(&mut room);
-            match pace.keep(received, || flight.holds_pooled()).await?? {
+            match pace.keep(received, || reserved.hold()).await?? {
                 0 => return Err(Ended::CutOff),
                 count => pace.on_bytes(count),
             }

@@ -1,5 +1,6 @@
 //! Replies: what is ready together leaves in one write, payloads by reference.
 
+use super::Limits;
 use super::flight::{Finished, Flight, Outcome};
 use super::pace::Pace;
 use super::reader::Ended;
@@ -11,7 +12,6 @@ use bytes::{Bytes, BytesMut};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 /// Pieces handed to one write call; more is only a further call.
@@ -38,7 +38,7 @@ impl Drop for WriterSide {
 pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
     flight: &Flight,
     style: &ReplyStyle,
-    stall_time: Duration,
+    limits: &Limits,
     socket: &mut W,
     on_written: impl Fn(u64),
 ) -> Result<(), Ended> {
@@ -53,7 +53,7 @@ pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
         for finished in &mut batch {
             outgoing.push(style, finished);
         }
-        outgoing.send(flight, Pace::new(stall_time), socket).await?;
+        outgoing.send(flight, Pace::new(limits), socket).await?;
         on_written(read_bytes);
     }
 }
@@ -160,7 +160,7 @@ impl Outgoing {
     async fn send<W: AsyncWrite + Unpin>(
         &mut self,
         flight: &Flight,
-        mut pace: Pace,
+        mut pace: Pace<'_>,
         socket: &mut W,
     ) -> Result<(), Ended> {
         let mut first = 0; // the piece that is not wholly written
@@ -173,7 +173,7 @@ impl Outgoing {
                 *slice = IoSlice::new(if count == 0 { &bytes[skip..] } else { bytes });
                 count += 1;
             }
-            let mut written = pace.keep(socket.write_vectored(&slices[..count]), || flight.holds_pooled()).await??;
+            let mut written = pace.keep(socket.write_vectored(&slices[..count]), || flight.hold()).await??;
             if written == 0 {
                 return Err(io::Error::from(io::ErrorKind::WriteZero).into());
             }
@@ -191,7 +191,7 @@ impl Outgoing {
             }
         }
         // What TLS has taken may still wait for the socket.
-        pace.keep(socket.flush(), || flight.holds_pooled()).await??;
+        pace.keep(socket.flush(), || flight.hold()).await??;
         self.pieces.clear();
         self.heads.clear();
         self.heads_placed = 0;
@@ -288,7 +288,7 @@ mod tests {
             let extent = ashlar_types::Extent { len: 5, allocated: true, zero: false };
             flight.complete(3, Ok(BlockReply::Extents(vec![extent])));
             flight.reader_is_done();
-            write_replies(&flight, &style, Duration::from_secs(30), &mut sink, drop).await.expect("the sink takes all");
+            write_replies(&flight, &style, &Limits::default(), &mut sink, drop).await.expect("the sink takes all");
         });
         sink
     }
@@ -302,8 +302,7 @@ mod tests {
         outgoing.heads.extend_from_slice(&[0; 1 << 20]);
         outgoing.pieces.push(Piece::Heads(0..1 << 20));
         runtime.block_on(async {
-            let pace = Pace::new(Duration::from_secs(30));
-            outgoing.send(&flight, pace, &mut sink).await.expect("the sink takes all");
+            outgoing.send(&flight, Pace::new(&Limits::default()), &mut sink).await.expect("the sink takes all");
         });
         assert!(sink.bytes.len() == 1 << 20 && outgoing.heads.capacity() <= HEADS_KEPT_BYTES);
     }

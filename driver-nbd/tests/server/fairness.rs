@@ -1,5 +1,6 @@
 //! What a client gets that takes places or asks for data, and has no use for them.
 
+use crate::FOR_EVER;
 use crate::support::raw::{Raw, option, request};
 use crate::support::{MIB, Running, Shelf};
 use ashlar_driver_nbd::Limits;
@@ -113,7 +114,7 @@ fn what_is_held_back_for_a_client_that_has_gone_is_not_read_and_frees_its_memory
 
 #[test]
 fn few_long_reads_are_fetched_whole_for_clients_that_have_taken_nothing_and_others_do_not_wait_for_them() {
-    let running = Running::new(Limits { stall_time: Duration::from_secs(3600), ..Limits::default() });
+    let running = Running::new(Limits { stall_time: FOR_EVER, stall_time_wanted: FOR_EVER, ..Limits::default() });
     let device = running.add("disk", 32 * MIB, false, Completing::AtOnce);
     running.add("other", 32 * MIB, false, Completing::AtOnce);
     let assert_read = |client: &mut Raw, len: u32| {
@@ -162,6 +163,71 @@ fn a_long_read_that_fails_is_told_so_and_keeps_nobody_waiting() {
     }
 }
 
+fn assert_long_write_and_read(client: &mut Raw) {
+    let data = vec![2; 4 << 20];
+    client.send(&[&request(0, NBD_CMD_WRITE, 1, 0, 4 << 20)[..], &data].concat());
+    assert_eq!(client.reply(), (0, 1));
+    client.send(&request(0, NBD_CMD_READ, 2, 0, 4 << 20));
+    assert_eq!(client.reply(), (0, 2));
+    assert!(client.receive(4 << 20) == data);
+}
+
+/// It has asked for 32 MiB, and the server has come to that: the refusal before it shows so.
+fn staller(mut client: Raw, kind: u16, payload_bytes: usize) -> Raw {
+    set_socket_recv_buffer_size(&client.socket, 128 << 10).expect("a socket");
+    client.send(&[request(0, 99, 9, 0, 0), request(0, kind, 1, 0, 32 << 20), vec![0; payload_bytes]].concat());
+    client.receive(4);
+    client
+}
+
+#[test]
+fn headers_of_long_writes_keep_nothing_from_anybody() {
+    let running = Running::new(Limits { stall_time: FOR_EVER, stall_time_wanted: FOR_EVER, ..Limits::default() });
+    running.add("disk", 32 * MIB, false, Completing::AtOnce);
+    let _stallers: Vec<Raw> = (0..100).map(|_| staller(Raw::open(&running, "disk"), NBD_CMD_WRITE, 512)).collect();
+    assert_long_write_and_read(&mut Raw::open(&running, "disk"));
+}
+
+#[test]
+fn a_long_request_does_not_wait_for_each_of_a_hundred_clients_that_stall() {
+    let running = Running::new(Limits::default());
+    running.add("disk", 32 * MIB, false, Completing::AtOnce);
+    // Zeroes would come as holes, which a client that reads nothing takes too.
+    assert_long_write_and_read(&mut Raw::open(&running, "disk"));
+    let stall = |number| match number % 5 {
+        0 => staller(Raw::open(&running, "disk"), NBD_CMD_READ, 0),
+        1 | 2 => staller(Raw::open_structured(&running, "disk"), NBD_CMD_READ, 0),
+        _ => staller(Raw::open(&running, "disk"), NBD_CMD_WRITE, 64 << 10),
+    };
+    let _stallers: Vec<Raw> = (0..100).map(stall).collect();
+    assert_long_write_and_read(&mut Raw::open(&running, "disk"));
+}
+
+#[test]
+fn who_holds_what_others_wait_for_is_closed_if_it_stalls_and_not_if_its_device_does() {
+    let stall_time_wanted = Duration::from_millis(20);
+    let running = Running::new(Limits {
+        payload_bytes_shared: 34 << 20,
+        stall_time: FOR_EVER,
+        stall_time_wanted,
+        shutdown_grace: Duration::ZERO,
+        ..Limits::default()
+    });
+    let device = running.add("disk", 32 * MIB, false, Completing::WhenReleased);
+    let [mut patient, mut waiting] = [(); 2].map(|()| Raw::open_structured(&running, "disk"));
+    patient.send(&request(0, NBD_CMD_READ, 1, 0, 2 << 20));
+    until("a slice is at the device", || device.waiting() == 1);
+    let mut stalled = Raw::open(&running, "disk");
+    // More than the kernel takes, so the server has taken the bytes for it.
+    stalled.send(&[request(0, NBD_CMD_WRITE, 1, 0, 32 << 20), vec![0; 31 << 20]].concat());
+    waiting.send(&request(0, NBD_CMD_READ, 1, 0, 2 << 20));
+    assert!(stalled.is_closed());
+    for is_final in [false, true] {
+        until("a chunk", || device.release() == 0 && patient.has_reply());
+        assert_eq!(patient.chunk().1, is_final);
+    }
+}
+
 /// Notes how many handshakes had come to their export when it was given its request.
 struct Witness {
     shelf: Weak<Shelf>,
@@ -183,7 +249,6 @@ impl BlockDevice for Witness {
 #[test]
 fn a_request_does_not_wait_for_all_handshakes_that_came_before_it() {
     const CROWD: usize = 100;
-    const FOR_EVER: Duration = Duration::from_secs(3600);
     let (handshake_time, handshake_silence) = (FOR_EVER, FOR_EVER);
     let limits = Limits { handshake_time, handshake_silence, shutdown_grace: Duration::ZERO, ..Limits::default() };
     let running = Running::with_threads(limits, 1);

@@ -66,7 +66,7 @@ fn block_status_is_kept_no_longer_than_its_reply_and_charged() {
 }
 
 #[test]
-fn the_pool_is_given_to_who_waited_longest_and_back_by_who_gives_up() {
+fn who_waited_longest_is_overtaken_by_its_own_length_at_most_and_who_gives_up_gives_back() {
     let flights = flights(4, 8 * MIB);
     let left = || flights[0].seat.left();
     let context = &mut Context::from_waker(Waker::noop());
@@ -75,7 +75,10 @@ fn the_pool_is_given_to_who_waited_longest_and_back_by_who_gives_up() {
         let mut long = pin!(flights[1].reserve(read(8 * MIB)));
         let mut short = pin!(flights[2].reserve(read(2 * MIB)));
         assert!(long.as_mut().poll(context).is_pending());
-        assert!(short.as_mut().poll(context).is_pending(), "O1: no overtaking, though there are 2 MiB");
+        for _ in 0..4 {
+            assert!(reserve(&flights[3], 2 * MIB).is_some(), "O3");
+        }
+        assert!(short.as_mut().poll(context).is_pending(), "O1: no more overtaking, though there are 2 MiB");
         drop(first);
         let Poll::Ready(reserved) = long.as_mut().poll(context) else { panic!("it waited longest") };
         assert!(short.as_mut().poll(context).is_pending());
@@ -87,6 +90,19 @@ fn the_pool_is_given_to_who_waited_longest_and_back_by_who_gives_up() {
     assert_eq!(left(), 0);
     drop(all);
     assert_eq!(left(), 8 * MIB);
+}
+
+#[test]
+fn a_newcomer_does_not_wait_for_a_whole_queue_of_requests_like_its_own() {
+    let flights = flights(20, 8 * MIB);
+    let context = &mut Context::from_waker(Waker::noop());
+    let first = reserve(&flights[0], 8 * MIB).expect("there is room");
+    let mut queue: Vec<_> = flights[1..].iter().map(|flight| Box::pin(flight.reserve(read(4 * MIB)))).collect();
+    assert!(queue.iter_mut().all(|waiter| waiter.as_mut().poll(context).is_pending()));
+    assert_eq!(first.hold(), Hold::Wanted);
+    drop(first);
+    let polled: Vec<_> = queue.iter_mut().map(|waiter| waiter.as_mut().poll(context)).collect();
+    assert_eq!((0..19).filter(|place| polled[*place].is_ready()).collect::<Vec<_>>(), [0, 18]);
 }
 
 #[test]
