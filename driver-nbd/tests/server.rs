@@ -372,7 +372,32 @@ fn who_holds_shared_memory_and_does_not_go_on_is_closed_and_nobody_starves() {
         assert!(rest.len() < 32 << 20, "closed, and not served");
     }
     small.send(&[0; 1 << 20]);
-    assert_eq!(small.reply(), (0, 1), "who takes nothing from others has all the time it wants");
+    assert_eq!(small.reply(), (0, 1), "who takes nothing from others has far more time");
+    idle.send(&request(0, NBD_CMD_FLUSH, 5, 0, 0));
+    assert_eq!(idle.reply(), (0, 5));
+}
+
+#[test]
+fn who_stops_in_the_middle_of_a_message_is_closed_at_last_and_who_is_idle_is_not() {
+    let running = Running::new(Limits { stall_time_own: Duration::from_millis(50), ..Limits::default() });
+    running.add("disk", 2 * MIB, false, Completing::AtOnce);
+    let held = running.add("held", MIB, false, Completing::WhenReleased);
+    let [mut idle, mut patient] = ["disk", "held"].map(|name| Raw::open(&running, name));
+    patient.send(&request(0, NBD_CMD_FLUSH, 1, 0, 0));
+    let write = |offset, len| [request(0, NBD_CMD_WRITE, 1, offset, len), vec![0; 100]].concat();
+    for part in [write(0, 4096)[..10].to_vec(), write(0, 4096), write(0, 2 << 20), write(2 * MIB, 4096)] {
+        let mut client = Raw::open(&running, "disk");
+        client.send(&part);
+        assert!(client.is_closed());
+    }
+    // On the Unix socket, which takes far less than a MiB.
+    let mut deaf = std::os::unix::net::UnixStream::connect(&running.unix).expect("the server listens");
+    let read = request(0, NBD_CMD_READ, 1, 0, MIB as u32);
+    deaf.write_all(&[&3u32.to_be_bytes()[..], &option(NBD_OPT_EXPORT_NAME, b"disk"), &read].concat()).expect("sent");
+    deaf.read_exact(&mut [0; 18]).expect("a greeting");
+    until("it is closed too", || running.server.connections() == 2);
+    until("the flush is at the device", || held.release() == 1);
+    assert_eq!(patient.reply(), (0, 1));
     idle.send(&request(0, NBD_CMD_FLUSH, 5, 0, 0));
     assert_eq!(idle.reply(), (0, 5));
 }

@@ -69,6 +69,9 @@ pub struct Limits {
     pub stall_time: Duration,
     /// The same while somebody waits for them. Default 2 s: a few retransmissions of TCP.
     pub stall_time_wanted: Duration,
+    /// The same for who has none of them: in the middle of a request, or with replies that the kernel does not take. Long, because
+    /// it may be a stopped process that can't connect again, and keeps a MiB at most. Default 15 minutes, after which TCP too gives up.
+    pub stall_time_own: Duration,
     /// At shutdown: whether further requests are refused with `NBD_ESHUTDOWN`. If not they stay unread, and a client that reconnects
     /// sends them to the next server. Default true.
     pub refuses_at_shutdown: bool,
@@ -95,6 +98,7 @@ impl Default for Limits {
             payload_bytes_per_export: 256 << 20,
             stall_time: Duration::from_secs(30),
             stall_time_wanted: Duration::from_secs(2),
+            stall_time_own: Duration::from_secs(15 * 60),
             refuses_at_shutdown: true,
             shutdown_linger: Duration::from_millis(200),
             shutdown_grace: Duration::from_secs(10),

@@ -87,11 +87,12 @@ impl<'a> Pace<'a> {
     }
 
     fn next_look(&self, hold: Hold, silence: Duration) -> Result<Duration, Stalled> {
-        let Limits { stall_time, stall_time_wanted, .. } = *self.limits;
-        let shortest = stall_time.min(stall_time_wanted);
+        let Limits { stall_time, stall_time_wanted, stall_time_own, .. } = *self.limits;
+        let shortest = stall_time.min(stall_time_wanted).min(stall_time_own);
         match hold {
+            _ if silence >= stall_time_own => Err(Stalled),
             // Ever more rarely: there may be thousands.
-            Hold::Own => Ok(shortest.max(silence) / LOOKS),
+            Hold::Own => Ok((shortest.max(silence) / LOOKS).min(stall_time_own - silence)),
             _ if self.shared.waited >= stall_time => Err(Stalled),
             Hold::Wanted if self.wanted.waited >= stall_time_wanted => Err(Stalled),
             Hold::Shared | Hold::Wanted => Ok(shortest / LOOKS),

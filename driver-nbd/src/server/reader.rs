@@ -37,7 +37,7 @@ pub(super) enum Ended {
     Violation(#[from] Violation),
     #[error(transparent)]
     Socket(#[from] io::Error),
-    #[error("the client held memory that others may need, and went on too slowly")]
+    #[error("the client went on too slowly with a request, or with taking its replies")]
     Stalled,
     #[error("the server shut down")]
     Shutdown,
@@ -92,7 +92,14 @@ impl<'a> Reader<'a> {
             }
             let may_park = self.session.is_between_requests();
             let woken = {
-                let mut read = pin!(fill(&mut self.socket, &mut self.input, read_ahead));
+                let is_idle = may_park && self.input.is_empty();
+                let mut read = pin!(async {
+                    let read = fill(&mut self.socket, &mut self.input, read_ahead);
+                    if is_idle {
+                        return Ok(read.await?);
+                    }
+                    Ok(Pace::new(&shared.limits).keep(read, || Hold::Own).await??)
+                });
                 poll_fn(|context| {
                     if let Poll::Ready(result) = read.as_mut().poll(context) {
                         return Poll::Ready(Woken::Read(result));
@@ -110,7 +117,7 @@ impl<'a> Reader<'a> {
                 Woken::Read(Ok(0)) if self.input.is_empty() => return Ended::Closed,
                 Woken::Read(Ok(0)) => return Ended::CutOff,
                 Woken::Read(Ok(_)) => {}
-                Woken::Read(Err(error)) => return Ended::Socket(error),
+                Woken::Read(Err(ended)) => return ended,
                 Woken::Parking => return Ended::Parked,
                 Woken::Shutdown if shutting_down || !shared.limits.refuses_at_shutdown => return Ended::Shutdown,
                 Woken::Shutdown => {
@@ -246,7 +253,7 @@ impl<'a> Reader<'a> {
 }
 
 enum Woken {
-    Read(io::Result<usize>),
+    Read(Result<usize, Ended>),
     Parking,
     Shutdown,
 }
