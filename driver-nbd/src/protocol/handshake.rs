@@ -124,6 +124,13 @@ enum Purpose {
     MetaContext { option: u32, queries: Queries },
 }
 
+impl Purpose {
+    /// Whether the transmission phase follows, if the export is there.
+    fn is_final(&self) -> bool {
+        matches!(self, Purpose::ExportName | Purpose::Info { option: NBD_OPT_GO, .. })
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Handshake {
     stage: Stage,
@@ -377,7 +384,7 @@ impl Handshake {
         let selected = self.agreed.selected.iter().find(|(of, _)| *of == name);
         let contexts = selected.map(|(_, contexts)| contexts.clone()).unwrap_or_default();
         let style = ReplyStyle { headers: self.agreed.headers, contexts };
-        let flags = transmission_flags(offer, &style);
+        let flags = transmission_flags(offer, &style, purpose.is_final());
         match purpose {
             Purpose::ExportName => {
                 out.put_u64(offer.device.size);

@@ -7,8 +7,8 @@ use super::spec::*;
 use bytes::{BufMut, BytesMut};
 
 /// `NBD_FLAG_CAN_MULTI_CONN`: a flush covers what completed on any connection, and completed writes are seen by all;
-/// `BlockDevice` promises both.
-pub(super) fn transmission_flags(offer: &Offer, style: &ReplyStyle) -> u16 {
+/// `BlockDevice` promises both. `is_final`: the transmission phase follows.
+pub(super) fn transmission_flags(offer: &Offer, style: &ReplyStyle, is_final: bool) -> u16 {
     let read_only = offer.device.read_only;
     let flags = [
         (true, NBD_FLAG_HAS_FLAGS | NBD_FLAG_SEND_FLUSH | NBD_FLAG_SEND_FUA),
@@ -18,8 +18,9 @@ pub(super) fn transmission_flags(offer: &Offer, style: &ReplyStyle) -> u16 {
         (!read_only && offer.is_resizable, NBD_FLAG_SEND_RESIZE),
         // "MUST leave this flag clear if neither structured replies nor extended headers have been negotiated".
         (style.headers != Headers::Simple, NBD_FLAG_SEND_DF),
-        // "SHOULD NOT advertise this bit [..] if the client does not negotiate metacontexts".
-        (style.headers == Headers::Extended && !style.contexts.is_empty(), NBD_FLAG_BLOCK_STATUS_PAYLOAD),
+        // "SHOULD NOT advertise this bit [..] if the client does not negotiate metacontexts". Who only asks may still do so;
+        // qemu-nbd tells it too.
+        (style.headers == Headers::Extended && !(is_final && style.contexts.is_empty()), NBD_FLAG_BLOCK_STATUS_PAYLOAD),
     ];
     flags.into_iter().filter(|(holds, _)| *holds).fold(0, |all, (_, flags)| all | flags)
 }

@@ -20,6 +20,15 @@ fn transmitting() -> Session {
     session
 }
 
+#[test]
+fn who_only_asks_is_told_of_filters_before_it_has_selected_a_context() {
+    let (mut session, _) = haggling(3);
+    assert_eq!(opened(&mut session, NBD_OPT_INFO, &go(), &disk(false)).1[30..32], hex("0d6d"));
+    answered(&mut session, NBD_OPT_EXTENDED_HEADERS, &[]);
+    assert_eq!(opened(&mut session, NBD_OPT_INFO, &go(), &disk(false)).1[30..32], hex("1ded"));
+    assert_eq!(opened(&mut session, NBD_OPT_GO, &go(), &disk(false)).1[30..32], hex("0ded"));
+}
+
 fn extended(flags: u16, kind: u16, len: u64, payload: &[u8]) -> BytesMut {
     let head = hex(&format!("21e41c71 {flags:04x} {kind:04x} 0000000000c00c1e 0000000000000200 {len:016x}"));
     [&head, payload].concat()[..].into()
@@ -37,8 +46,8 @@ fn extended_headers_take_precedence_and_rule_the_old_ways_out() {
     assert_eq!(reply_types(&answered(&mut session, NBD_OPT_STRUCTURED_REPLY, &[])), [NBD_REP_ERR_EXT_HEADER_REQD]);
     assert_eq!(
         opened(&mut session, NBD_OPT_INFO, &go(), &disk(false)).1[30..32],
-        hex("0ded"),
-        "no contexts, no filters"
+        hex("1ded"),
+        "with DF, as with structured replies"
     );
     assert_eq!(session.on_bytes(&mut option(NBD_OPT_EXPORT_NAME, b"d"), &mut out), Err(Violation::ExportNameExtended));
     let compact = transmitting().on_bytes(&mut request(0, NBD_CMD_FLUSH, 0, 0), &mut out);
