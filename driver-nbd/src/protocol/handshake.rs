@@ -344,6 +344,10 @@ impl Handshake {
         Event::Open { name, with_snapshots }
     }
 
+    pub fn is_choosing(&self) -> bool {
+        matches!(&self.stage, Stage::Opening { purpose, .. } if purpose.is_final())
+    }
+
     /// The answer to [`Event::List`]: names and descriptions.
     pub fn on_exports<'a>(
         &mut self,

@@ -115,6 +115,11 @@ impl Session {
         }
     }
 
+    /// After [`Event::Open`]: whether the client wants to use the export, and does not only ask about it.
+    pub fn is_choosing(&self) -> bool {
+        matches!(&self.state, State::Handshake(handshake) if handshake.is_choosing())
+    }
+
     /// The answer to [`Event::Open`]. When it returns how replies look, the transmission phase has begun.
     pub fn on_opened(
         &mut self,

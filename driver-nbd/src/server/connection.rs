@@ -146,7 +146,7 @@ impl Haggling<'_> {
                     self.place.keep();
                     let found = self.open(name, with_snapshots, &link.peer).await;
                     let offer = found.as_ref().map(|(_, _, offer)| offer).map_err(OpenError::clone);
-                    if let (Some(style), Ok((export, seat, offer))) =
+                    if let (Some(style), Ok((export, Some(seat), offer))) =
                         (self.session.on_opened(offer, &mut self.out)?, found)
                     {
                         self.place.establish(Party::new(&offer.name, link.peer.origin));
@@ -173,12 +173,13 @@ impl Haggling<'_> {
         }
     }
 
+    /// With a seat only for who chooses the export: a question must not cost another its connection.
     async fn open(
         &mut self,
         name: String,
         with_snapshots: bool,
         peer: &Peer,
-    ) -> Result<(Arc<dyn Export>, Seat, Offer), OpenError> {
+    ) -> Result<(Arc<dyn Export>, Option<Seat>, Offer), OpenError> {
         let export = match self.opened.take() {
             Some((known, export)) if known == name => export,
             _ => self.shared.exports.open(&name, peer).await?,
@@ -186,6 +187,9 @@ impl Haggling<'_> {
         self.opened = Some((name, export.clone()));
         let snapshots = if with_snapshots { export.snapshots().await? } else { Vec::new() };
         let offer = offer(&*export, snapshots);
+        if !self.session.is_choosing() {
+            return Ok((export, None, offer));
+        }
         let party = Party::new(&offer.name, peer.origin);
         let seat = self.shared.accounts.seat_or(&offer.name, || self.place.make_room_at_export(&party));
         let seat = seat.ok_or_else(|| export_is_full(self.shared, &offer.name))?;
@@ -193,7 +197,7 @@ impl Haggling<'_> {
             let most = self.shared.limits.connections_max;
             return Err(OpenError::Busy(format!("the server has {most} connections, and may have no more")));
         }
-        Ok((export, seat, offer))
+        Ok((export, Some(seat), offer))
     }
 
     async fn receive(&mut self, link: &mut Link) -> Result<(), Ended> {

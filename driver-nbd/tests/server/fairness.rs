@@ -56,6 +56,21 @@ fn connections_that_were_never_used_keep_nobody_from_their_own_export() {
 }
 
 #[test]
+fn a_question_about_a_full_export_is_answered_and_takes_nobodys_place() {
+    let running = Running::new(Limits { connections_per_export_max: 20, ..Limits::default() });
+    running.add("disk", MIB, false, Completing::AtOnce);
+    let mut unused: Vec<Raw> = (0..20).map(|_| Raw::open(&running, "disk")).collect();
+    let mut asker = Raw::connect(&running);
+    asker.send(&3u32.to_be_bytes());
+    asker.receive(18);
+    asker.send(&option(NBD_OPT_INFO, b"\0\0\0\x04disk\0\0"));
+    assert_eq!(asker.receive(32 + 20)[44..48], NBD_REP_ACK.to_be_bytes());
+    asker.send(&option(NBD_OPT_LIST_META_CONTEXT, b"\0\0\0\x04disk\0\0\0\0"));
+    assert_eq!(asker.receive(20)[12..16], NBD_REP_META_CONTEXT.to_be_bytes());
+    unused.iter_mut().for_each(assert_served);
+}
+
+#[test]
 fn reads_are_begun_as_the_client_shows_that_it_takes_replies() {
     let running = Running::new(Limits::default());
     let device = running.add("disk", MIB, false, Completing::WhenReleased);
