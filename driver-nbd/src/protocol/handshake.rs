@@ -63,6 +63,8 @@ impl OpenError {
     fn reply_type(&self) -> u32 {
         match self {
             OpenError::Unknown(_) => NBD_REP_ERR_UNKNOWN,
+            // `NBD_REP_ERR_UNKNOWN` is "not available" by the letter, but libnbd makes ENOENT of it, and `volume attach` gives up at it.
+            // QEMU connects again after either.
             OpenError::Busy(_) | OpenError::Forbidden(_) | OpenError::Unavailable(_) => NBD_REP_ERR_POLICY,
             OpenError::ShuttingDown => NBD_REP_ERR_SHUTDOWN,
         }
