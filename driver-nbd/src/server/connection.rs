@@ -274,7 +274,7 @@ async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer
         let (style, limits) = (style.clone(), shared.limits.clone());
         async move {
             let side = side; // all of it, so that it is dropped with the task
-            write_replies(&side.flight, &style, &limits, &mut write, |bytes| side.window.on_written(bytes)).await?;
+            write_replies(&side.flight, &style, &limits, &mut write, |reads| side.window.on_written(reads)).await?;
             Ok::<_, Ended>(write)
         }
     });

@@ -8,10 +8,11 @@
 //! W4: a read that is longer than the whole window is begun a window's length at a time, if its reply may have several chunks. The window
 //!     doubles meanwhile, so the device sees a few requests more in a connection's life. Any other is fetched whole: after the head of its reply
 //!     an error could be told only by closing the connection.
+//! W5: a range to be cached is a read like these, but its reply has no data, and so widens nothing.
 
 use super::flight::{Finished, Flight, Outcome};
 use super::slices::Slices;
-use crate::protocol::spec::BLOCK_SIZE_PREFERRED;
+use crate::protocol::spec::{BLOCK_SIZE_PREFERRED, PAYLOAD_BYTES_MAX};
 use crate::protocol::{Command, ReplyStyle, Request};
 use ashlar_types::{BlockDevice, BlockError, BlockOp, BlockRequest, Completions};
 use std::collections::VecDeque;
@@ -51,12 +52,27 @@ struct Held {
     slices: Option<Arc<Slices>>,
 }
 
-/// How much of the window it has.
-pub(super) fn read_bytes(finished: &Finished) -> u64 {
-    match (&finished.outcome, finished.request.command) {
-        (Outcome::Slice(slice), _) => slice.len.into(),
-        (Outcome::Device(_), Command::Read { .. }) => finished.request.len,
-        _ => 0,
+/// How much of the window some replies have.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Answered {
+    read_bytes: u64,
+    cached_bytes: u64,
+}
+
+impl Answered {
+    pub fn of(batch: &[Finished]) -> Answered {
+        let mut answered = Answered::default();
+        for Finished { request, outcome, .. } in batch {
+            match (outcome, request.command) {
+                (Outcome::Slice(slice), _) => answered.read_bytes += u64::from(slice.len),
+                (Outcome::Device(_), Command::Read { .. }) => answered.read_bytes += request.len,
+                (Outcome::Device(_), Command::Cache) => {
+                    answered.cached_bytes += request.len.min(PAYLOAD_BYTES_MAX.into())
+                }
+                _ => {}
+            }
+        }
+        answered
     }
 }
 
@@ -78,8 +94,8 @@ impl Window {
     pub fn submit(&self, slot: u32, request: &Request, op: BlockOp) {
         let mut state = self.state();
         match (request.command, &op) {
-            (Command::Read { .. }, &BlockOp::Read { offset, len }) => {
-                let may_fragment = self.style.may_fragment(request);
+            (command, &BlockOp::Read { offset, len }) => {
+                let may_fragment = command != Command::Cache && self.style.may_fragment(request);
                 state.held.push_back(Held { slot, offset, len, may_fragment, slices: None });
                 return self.go_on(&mut state);
             }
@@ -96,12 +112,12 @@ impl Window {
         self.device.submit(BlockRequest { tag: slot.into(), op }, &self.completions);
     }
 
-    /// Replies to reads of so many bytes are written.
-    pub fn on_written(&self, bytes: u64) {
+    pub fn on_written(&self, Answered { read_bytes, cached_bytes }: Answered) {
+        let bytes = read_bytes + cached_bytes;
         if bytes > 0 {
             let mut state = self.state();
             state.begun_bytes = state.begun_bytes.checked_sub(bytes).expect("W1: what is answered was begun");
-            state.written_bytes = state.written_bytes.saturating_add(bytes);
+            state.written_bytes = state.written_bytes.saturating_add(read_bytes);
             self.go_on(&mut state);
         }
     }

@@ -5,7 +5,7 @@ use super::flight::{Finished, Flight, Outcome};
 use super::pace::Pace;
 use super::reader::Ended;
 use super::slices::Slice;
-use super::window::{BUFFERED_BYTES, Window, read_bytes};
+use super::window::{Answered, BUFFERED_BYTES, Window};
 use crate::protocol::{Command, Failure, ReplyStyle, Request, Run, find_runs};
 use ashlar_types::BlockReply;
 use bytes::{Bytes, BytesMut};
@@ -40,7 +40,7 @@ pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
     style: &ReplyStyle,
     limits: &Limits,
     socket: &mut W,
-    on_written: impl Fn(u64),
+    on_written: impl Fn(Answered),
 ) -> Result<(), Ended> {
     let mut batch = Vec::new();
     let mut outgoing = Outgoing::default();
@@ -49,12 +49,12 @@ pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
         if batch.is_empty() {
             return Ok(());
         }
-        let read_bytes = batch.iter().map(read_bytes).sum();
+        let answered = Answered::of(&batch);
         for finished in &mut batch {
             outgoing.push(style, finished);
         }
         outgoing.send(flight, Pace::new(limits), socket).await?;
-        on_written(read_bytes);
+        on_written(answered);
     }
 }
 

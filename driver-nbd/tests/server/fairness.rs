@@ -93,6 +93,23 @@ fn reads_are_begun_as_the_client_shows_that_it_takes_replies() {
 }
 
 #[test]
+fn ranges_to_be_cached_wait_like_reads_and_show_nothing_of_the_client() {
+    let running = Running::new(Limits::default());
+    let device = running.add("cached", 64 * MIB, false, Completing::WhenReleased);
+    let mut client = Raw::open(&running, "cached");
+    client.send(&request(0, NBD_CMD_CACHE, 0, 0, 64 << 20));
+    (1..5).for_each(|cookie| client.send(&request(0, NBD_CMD_CACHE, cookie, 0, MIB as u32)));
+    for cookie in 0..5 {
+        until("one is at the device", || device.waiting() > 0);
+        client.send(&request(0, 99, 9, 0, 0));
+        assert_eq!(client.reply(), (NBD_EINVAL, 9));
+        assert_eq!(device.waiting(), 1);
+        device.release();
+        assert_eq!(client.reply(), (0, cookie));
+    }
+}
+
+#[test]
 fn a_write_is_never_held_back_and_overtakes_no_read_of_its_bytes() {
     let running = Running::new(Limits::default());
     let device = running.add("disk", 4 * MIB, false, Completing::WhenReleased);
