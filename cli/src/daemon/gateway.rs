@@ -211,6 +211,10 @@ async fn serve(
     };
     drop(door);
     let began = SystemTime::now();
+    if wish.is_some() {
+        // Before any guest is paused, also of the other protocols.
+        server.prepare_hand_over().await;
+    }
     let nbd = async {
         if wish.is_none() {
             server.shutdown().await;

@@ -12,7 +12,7 @@
 //! One lock per connection, held for a push or a swap; completions come from any thread and never wait for the client.
 
 use super::accounts::Seat;
-use super::pace::Hold;
+use super::pace::{Halts, Hold};
 use super::pool::Rank;
 use super::slices::Slice;
 use crate::protocol::spec::{BLOCK_SIZE_PREFERRED, DESCRIPTORS_MAX, PAYLOAD_BYTES_MAX};
@@ -61,6 +61,8 @@ pub(super) struct Flight {
     state: Mutex<State>,
     /// One of the taken slots waits for its payload, and so is not at the device.
     is_receiving: AtomicBool,
+    pub reader_halts: Halts,
+    pub writer_halts: Halts,
 }
 
 #[derive(Debug, Default)]
@@ -133,6 +135,8 @@ impl Flight {
             seat,
             state: Mutex::default(),
             is_receiving: AtomicBool::new(false),
+            reader_halts: Halts::default(),
+            writer_halts: Halts::default(),
         }
     }
 

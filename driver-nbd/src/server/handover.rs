@@ -2,8 +2,9 @@
 //!
 //! T1: a connection is parked between two requests, when all that was taken from it is answered and written. So no request
 //!     is with both servers, and none with neither.
-//! T2: clients delay it by [`Limits::handover_time`](super::Limits) at most, devices by the grace of a shutdown. A connection that is not
+//! T2: clients delay it by [`Limits::handover_time`](super::Limits) twice at most, devices by the grace of a shutdown. A connection that is not
 //!     parked by then is closed, as by a crash.
+//! T3: who is stuck in a message when it begins is waited for while the others are served. Only who stops later keeps them waiting.
 
 use super::crowd::Party;
 use super::export::Peer;
@@ -15,10 +16,13 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::timeout;
 
 /// A client's time is counted in so many looks rather than by the clock: while this process does not run, it is not the client that is slow.
 const LOOKS: u32 = 50;
+/// Between two looks whether a client has gone on, which the hand-over waits for.
+const LOOK_MAX: Duration = Duration::from_millis(20);
 
 /// All that a server has in the kernel.
 #[derive(Debug, Default)]
@@ -52,19 +56,32 @@ pub enum AdoptError {
 }
 
 impl Server {
+    /// The part of [`Server::hand_over`] in which established clients are still served (T3), for a caller that has others to pause with them.
+    /// Nobody is accepted from now on.
+    pub async fn prepare_hand_over(&self) {
+        let shared = &*self.shared;
+        if *shared.preparing.borrow() {
+            return;
+        }
+        // First, so that who is closed comes back to the successor, whose barrier is behind what it has left at the device.
+        for listener in shared.take_listeners() {
+            listener.accepting.abort();
+            // After this it starts no further handshake.
+            let _ = listener.accepting.await;
+            shared.resting.lock().expect("nobody panics with it").push(listener.socket);
+        }
+        shared.preparing.send_replace(true);
+        // Who is not done by then is closed when the others are parked.
+        let _ = timeout(shared.limits.handover_time, shared.handshakes.closed()).await;
+        shared.preparing.closed().await;
+    }
+
     /// Ends the server without its clients noticing more than a pause. New ones wait in the listeners' backlogs. TLS sessions get what
     /// they are owed and are closed.
     pub async fn hand_over(&self) -> Handover {
         let Shared { limits, registry, .. } = &*self.shared;
-        let mut listeners = Vec::new();
-        for listener in self.shared.take_listeners() {
-            listener.accepting.abort();
-            // After this it starts no further handshake.
-            let _ = listener.accepting.await;
-            listeners.push(listener.socket);
-        }
-        // Meanwhile the others are served. Who is not done by then is closed.
-        let _ = timeout(limits.handover_time, self.shared.handshakes.closed()).await;
+        self.prepare_hand_over().await;
+        let listeners = std::mem::take(&mut *self.shared.resting.lock().expect("nobody panics with it"));
         self.shared.park.send_replace(());
         if timeout(limits.shutdown_grace, registry.wait_until_empty()).await.is_err() {
             tracing::warn!(
@@ -102,11 +119,31 @@ impl Shared {
 
     /// Resolves when the connection's client has used up its time (T2).
     pub(super) async fn held_up(&self, flight: &Flight, window: &Window) {
+        if self.is_stuck(flight).await {
+            return;
+        }
         self.parking().await;
         let mut looks = 0;
         while looks < LOOKS {
             tokio::time::sleep(self.limits.handover_time / LOOKS).await;
             looks += u32::from(!flight.waits_for_device(window.held()));
         }
+    }
+
+    /// Once a hand-over is prepared: whether a message in which the client has halted does not end in time (T3).
+    async fn is_stuck(&self, flight: &Flight) -> bool {
+        let mut preparing = self.preparing.subscribe();
+        // It fails only without the sender, which is in `self`.
+        let _ = preparing.wait_for(|is_preparing| *is_preparing).await;
+        let halts = [&flight.reader_halts, &flight.writer_halts].map(|halts| (halts, halts.current()));
+        let (look, mut waited) = ((self.limits.handover_time / LOOKS).min(LOOK_MAX), Duration::ZERO);
+        while halts.iter().any(|(halts, first)| first.is_some() && halts.current() == *first) {
+            if waited >= self.limits.handover_time {
+                return true;
+            }
+            tokio::time::sleep(look).await;
+            waited += look;
+        }
+        false
     }
 }

@@ -79,8 +79,8 @@ pub struct Limits {
     pub shutdown_linger: Duration,
     /// At shutdown: how long requests under way may take. Default 10 s.
     pub shutdown_grace: Duration,
-    /// At a hand-over: how long handshakes may take to end, and then each client to send the rest of a request and to take
-    /// its replies. Default 1 s.
+    /// At a hand-over: how long handshakes may take to end, and each client to send the rest of a request and to take
+    /// its replies; once while the others are served, and once more when they are parked. Default 1 s.
     pub handover_time: Duration,
 }
 
@@ -126,6 +126,10 @@ struct Shared {
     handshakes: watch::Sender<()>,
     /// See [`Shared::handshake_turn`].
     turnstile: tokio::sync::Mutex<()>,
+    /// True once a hand-over is prepared. Has a receiver for each established connection that may yet be found stuck.
+    preparing: watch::Sender<bool>,
+    /// Of listeners that accept no more.
+    resting: Mutex<Vec<OwnedFd>>,
     /// Changes once, when connections are to be parked.
     park: watch::Sender<()>,
     parking: watch::Receiver<()>,
@@ -157,6 +161,8 @@ impl Server {
             listeners: Mutex::default(),
             handshakes: watch::Sender::new(()),
             turnstile: tokio::sync::Mutex::default(),
+            preparing: watch::Sender::new(false),
+            resting: Mutex::default(),
             park,
             parking,
             parked: Mutex::default(),

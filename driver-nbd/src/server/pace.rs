@@ -6,6 +6,7 @@
 use super::Limits;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -31,10 +32,23 @@ pub(super) enum Hold {
     Wanted,
 }
 
+/// Tells whether one direction of a connection has had to wait for the client in the message that it is in. Odd: it has.
+#[derive(Debug, Default)]
+pub(super) struct Halts(AtomicU64);
+
+impl Halts {
+    /// The same number until that message has passed.
+    pub fn current(&self) -> Option<u64> {
+        Some(self.0.load(Ordering::Relaxed)).filter(|number| number % 2 == 1)
+    }
+}
+
 /// For one request, or one batch of replies.
 #[derive(Debug)]
 pub(super) struct Pace<'a> {
     limits: &'a Limits,
+    halts: &'a Halts,
+    has_halted: bool,
     shared: Stretch,
     wanted: Stretch,
 }
@@ -56,8 +70,8 @@ impl Stretch {
 }
 
 impl<'a> Pace<'a> {
-    pub fn new(limits: &'a Limits) -> Pace<'a> {
-        Pace { limits, shared: Stretch::default(), wanted: Stretch::default() }
+    pub fn new(limits: &'a Limits, halts: &'a Halts) -> Pace<'a> {
+        Pace { limits, halts, has_halted: false, shared: Stretch::default(), wanted: Stretch::default() }
     }
 
     /// So many bytes have passed.
@@ -71,6 +85,9 @@ impl<'a> Pace<'a> {
         let mut transfer = pin!(transfer);
         if let Poll::Ready(result) = poll_fn(|context| Poll::Ready(transfer.as_mut().poll(context))).await {
             return Ok(result);
+        }
+        if !std::mem::replace(&mut self.has_halted, true) {
+            self.halts.0.fetch_add(1, Ordering::Relaxed);
         }
         let mut silence = Duration::ZERO;
         loop {
@@ -96,6 +113,14 @@ impl<'a> Pace<'a> {
             _ if self.shared.waited >= stall_time => Err(Stalled),
             Hold::Wanted if self.wanted.waited >= stall_time_wanted => Err(Stalled),
             Hold::Shared | Hold::Wanted => Ok(shortest / LOOKS),
+        }
+    }
+}
+
+impl Drop for Pace<'_> {
+    fn drop(&mut self) {
+        if self.has_halted {
+            self.halts.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 }

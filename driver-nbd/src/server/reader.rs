@@ -4,7 +4,7 @@ use super::Shared;
 use super::export::Export;
 use super::flight::{Flight, OWN_BYTES, Outcome, Reserved};
 use super::link::Inlet;
-use super::pace::{Hold, Pace, Stalled};
+use super::pace::{Halts, Hold, Pace, Stalled};
 use super::registry::Place;
 use super::window::Window;
 use crate::protocol::spec::{EXTENDED_REQUEST_BYTES, PAYLOAD_BYTES_MAX};
@@ -98,7 +98,10 @@ impl<'a> Reader<'a> {
                     if is_idle {
                         return Ok(read.await?);
                     }
-                    Ok(Pace::new(&shared.limits).keep(read, || Hold::Own).await??)
+                    // Half a header is handed over as it is, so nobody need know of it.
+                    let untold = Halts::default();
+                    let halts = if may_park { &untold } else { &self.flight.reader_halts };
+                    Ok(Pace::new(&shared.limits, halts).keep(read, || Hold::Own).await??)
                 });
                 poll_fn(|context| {
                     if let Poll::Ready(result) = read.as_mut().poll(context) {
@@ -219,7 +222,7 @@ impl<'a> Reader<'a> {
     /// Of a long payload, before anything is taken for it: a header alone keeps nothing from anybody. No more than is read ahead anyway,
     /// since it has to be copied.
     async fn receive_beginning(&mut self) -> Result<(), Ended> {
-        let mut pace = Pace::new(&self.shared.limits);
+        let mut pace = Pace::new(&self.shared.limits, &self.flight.reader_halts);
         while self.input.len() < READ_AHEAD_BYTES {
             let missing = READ_AHEAD_BYTES - self.input.len();
             if pace.keep(fill(&mut self.socket, &mut self.input, missing), || Hold::Own).await?? == 0 {
@@ -235,7 +238,7 @@ impl<'a> Reader<'a> {
         let here = len.min(self.input.len());
         payload.extend_from_slice(&self.input[..here]);
         self.input.advance(here);
-        let mut pace = Pace::new(&self.shared.limits);
+        let mut pace = Pace::new(&self.shared.limits, &self.flight.reader_halts);
         let flight = self.flight;
         flight.set_receiving(true);
         while payload.len() < len {

@@ -53,7 +53,7 @@ pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
         for finished in &mut batch {
             outgoing.push(style, finished);
         }
-        outgoing.send(flight, Pace::new(limits), socket).await?;
+        outgoing.send(flight, Pace::new(limits, &flight.writer_halts), socket).await?;
         on_written(answered);
     }
 }
@@ -302,7 +302,10 @@ mod tests {
         outgoing.heads.extend_from_slice(&[0; 1 << 20]);
         outgoing.pieces.push(Piece::Heads(0..1 << 20));
         runtime.block_on(async {
-            outgoing.send(&flight, Pace::new(&Limits::default()), &mut sink).await.expect("the sink takes all");
+            outgoing
+                .send(&flight, Pace::new(&Limits::default(), &flight.writer_halts), &mut sink)
+                .await
+                .expect("the sink takes all");
         });
         assert!(sink.bytes.len() == 1 << 20 && outgoing.heads.capacity() <= HEADS_KEPT_BYTES);
     }

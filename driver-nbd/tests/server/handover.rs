@@ -1,5 +1,6 @@
 //! One server leaves its clients to another.
 
+use crate::FOR_EVER;
 use crate::support::raw::{Raw, request};
 use crate::support::{MIB, Running};
 use ashlar_driver_nbd::protocol::spec::*;
@@ -7,8 +8,6 @@ use ashlar_driver_nbd::{Exports, Handover, Limits, Listen, Server};
 use ashlar_memory_disk::{Completing, until};
 use std::time::Duration;
 use tokio::task::JoinHandle;
-
-const FOR_EVER: Duration = Duration::from_secs(3600);
 
 fn begin(running: &Running) -> JoinHandle<Handover> {
     let server = running.server.clone();
@@ -43,6 +42,7 @@ fn wherever_a_hand_over_cuts_the_stream_each_request_is_done_and_answered_once()
         let mut running = Running::new(limits.clone());
         let device = running.add("disk", MIB, false, Completing::WhenReleased);
         let mut client = Raw::open(&running, "disk");
+        running.runtime.block_on(running.server.prepare_hand_over());
         client.send(&stream[..cut]);
         until("a write is at the device", || device.waiting() > 0);
         let handing = begin(&running);
@@ -96,6 +96,30 @@ fn clients_that_hold_a_hand_over_up_are_closed_and_one_that_waits_for_its_device
 }
 
 #[test]
+fn others_are_served_while_a_hand_over_waits_for_a_client_that_was_stuck_before() {
+    let mut running = Running::new(Limits { handover_time: FOR_EVER, shutdown_grace: FOR_EVER, ..Limits::default() });
+    running.add("disk", MIB, false, Completing::AtOnce);
+    let write = [request(0, NBD_CMD_WRITE, 2, 0, 8), vec![0; 8]].concat();
+    let [mut in_header, mut in_payload] = [10, 30].map(|cut| {
+        let mut client = Raw::open(&running, "disk");
+        client.send(&[&request(0, 99, 1, 0, 0), &write[..cut]].concat());
+        assert_eq!(client.reply(), (NBD_EINVAL, 1));
+        client
+    });
+    let mut guest = Raw::open(&running, "disk");
+    let handing = begin(&running);
+    for cookie in 0..200 {
+        guest.send(&request(0, NBD_CMD_FLUSH, cookie, 0, 0));
+        assert_eq!(guest.reply(), (0, cookie));
+    }
+    in_payload.send(&write[30..]);
+    until("half a header is not waited for", || handing.is_finished());
+    assert_eq!(finish(&mut running, handing), 3);
+    in_header.send(&write[10..]);
+    assert_eq!([in_header.reply(), in_payload.reply()], [(0, 2); 2]);
+}
+
+#[test]
 fn a_read_in_slices_is_answered_before_its_connection_is_handed_over() {
     let mut running = Running::new(Limits { handover_time: FOR_EVER, shutdown_grace: FOR_EVER, ..Limits::default() });
     let device = running.add("disk", 4 * MIB, false, Completing::WhenReleased);
@@ -114,6 +138,7 @@ fn a_client_whose_slice_is_at_the_device_does_not_hold_a_hand_over_up() {
     let running = Running::new(limits);
     let device = running.add("disk", 2 * MIB, false, Completing::WhenReleased);
     let (mut client, mut halting) = (Raw::open_structured(&running, "disk"), Raw::open(&running, "disk"));
+    running.runtime.block_on(running.server.prepare_hand_over());
     client.send(&request(0, NBD_CMD_READ, 1, 0, 2 << 20));
     until("a slice is at the device", || device.waiting() == 1);
     halting.send(&[request(0, 99, 1, 0, 0), request(0, NBD_CMD_WRITE, 2, 0, 8)].concat());
