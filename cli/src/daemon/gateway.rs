@@ -4,6 +4,7 @@
 mod clearances;
 mod exports;
 mod fd_store;
+mod in_use;
 mod parcel;
 pub mod restart;
 
@@ -23,6 +24,7 @@ use ashlar_types::{BootId, Level};
 use ashlar_wire_control::ControlClient;
 use clearances::Clearances;
 use exports::Volumes;
+use in_use::InUse;
 use parcel::Parcel;
 use restart::Door;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -121,7 +123,13 @@ async fn serve(
     };
     let clients = super::clients::Clients::default();
     let clearances = Clearances::new(control.clone(), config.name.clone());
-    let volumes = Volumes { gateway: gateway.clone(), clients: clients.clone(), clearances: clearances.clone() };
+    let in_use = InUse::new(gateway.clone(), control.clone());
+    let volumes = Volumes {
+        gateway: gateway.clone(),
+        clients: clients.clone(),
+        clearances: clearances.clone(),
+        in_use: in_use.clone(),
+    };
     let server = Server::new(Arc::new(volumes.clone()), limits);
     let mut vhost = super::vhost::Sockets::new(
         gateway.clone(),
@@ -207,6 +215,7 @@ async fn serve(
         () = heartbeats(&config, &control) => None,
         wish = asked_to_restart => Some(wish),
         () = clearances.follow(config.iscsi.is_some()) => None,
+        () = in_use.follow() => None,
         ended = &mut ended => ended.map(|()| None)?,
     };
     drop(door);

@@ -1,7 +1,7 @@
 //! What an export offers beside its blocks, and to whom: ids, changes since snapshots, resizing, access lists, TLS.
 
 use crate::nbd_beside_iscsi::{available_volume, cloud};
-use crate::support::nbd::{EINVAL, EPERM, Nbd};
+use crate::support::nbd::{EINVAL, ENOSPC, EPERM, Nbd};
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, missing, run, run_ok};
 use serde_json::{Value, json};
@@ -91,6 +91,24 @@ fn exports_have_ids_tell_their_changes_and_follow_their_policy() {
     let list = nbdinfo(&["--list", &format!("nbd://{}", volume.address)]);
     assert!(list.contains("export=\"c\"") && !list.contains("export=\"v\""), "{list}");
     nbdinfo(&["--size", &volume.unix_uri]);
+}
+
+#[test]
+fn a_client_that_stays_connected_gets_the_space_and_the_limits_of_a_volume_that_has_grown() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let mut nbd = Nbd::connect(&cluster.volume("v", "8MiB").address, "v").expect("served");
+    assert_eq!(nbd.write(8 * MIB, &[1; 512]).expect("connected"), Err(ENOSPC));
+    cluster.ok(&["volume", "extend", "v", "--size", "16MiB"]);
+    assert_eq!(nbd.write(8 * MIB, &[1; 512]).expect("connected"), Ok(()));
+    assert_eq!(nbd.read(16 * MIB, 512).expect("connected"), Err(EINVAL));
+
+    cluster.ok(&["volume", "create", "scaled", "--size", "1GiB"]);
+    cluster.ok(&["qos", "set", "scaled", "write_bytes_sec_per_gb=1"]);
+    let mut nbd = Nbd::connect(&cluster.attach(&["scaled"]).address, "scaled").expect("served");
+    // A debt of more than eight minutes at this size, and of half a second at the next.
+    nbd.write(0, &[1; 512]).expect("connected").expect("written");
+    cluster.ok(&["volume", "extend", "scaled", "--size", "1TiB"]);
+    nbd.write(0, &[2; 512]).expect("answered").expect("written");
 }
 
 #[test]

@@ -42,6 +42,12 @@ pub trait Export: Send + Sync {
 
     fn snapshots(&self) -> ExportFuture<'_, Vec<Snapshot>>;
 
+    /// A request lies behind the end that is known. Afterwards the device has the size that it had been given before this, as far as that
+    /// can be found out soon. Nothing to do for a device that always knows.
+    fn learn_size(&self) -> Later<'_, ()> {
+        Box::pin(async {})
+    }
+
     fn is_resizable(&self) -> bool;
 
     /// When it succeeds, the device has the size.

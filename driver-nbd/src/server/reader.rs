@@ -140,7 +140,10 @@ impl<'a> Reader<'a> {
             }
             match self.session.on_bytes(&mut self.input, &mut nothing)? {
                 Event::Incomplete => return Ok(()),
-                Event::Size => self.session.on_size(self.device.info().size),
+                Event::Size => {
+                    self.export.learn_size().await;
+                    self.session.on_size(self.device.info().size);
+                }
                 Event::Request(request) => {
                     *read_ahead = READ_AHEAD_BYTES;
                     self.on_request(request).await;

@@ -1,6 +1,7 @@
 //! The volumes attached to this gateway, as NBD sees them: under which names, for whom, and what it may ask beside their blocks.
 
 use super::clearances::{Clearance, Clearances};
+use super::in_use::InUse;
 use crate::clients::Who;
 use crate::daemon::clients::Clients;
 use ashlar_client::{Gateway, OpenError, OpenVolume};
@@ -25,6 +26,7 @@ pub struct Volumes {
     pub gateway: Gateway,
     pub clients: Clients,
     pub clearances: Clearances,
+    pub in_use: InUse,
 }
 
 impl Exports for Volumes {
@@ -79,7 +81,9 @@ impl Volumes {
         let (export, tls) = (volume.name().to_string(), peer.tls.is_some());
         let device =
             self.clients.metered(Who { export, protocol: "nbd".into(), peer: peer.to_string(), tls }, volume.clone());
-        Ok(Arc::new(Served { gateway: self.gateway.clone(), volume, device, peer: peer.clone(), clearance }))
+        self.in_use.add(&volume);
+        let (gateway, in_use) = (self.gateway.clone(), self.in_use.clone());
+        Ok(Arc::new(Served { gateway, in_use, volume, device, peer: peer.clone(), clearance }))
     }
 
     /// `NUMBER` or `NUMBER@SNAPSHOT`.
@@ -96,6 +100,7 @@ impl Volumes {
 
 struct Served {
     gateway: Gateway,
+    in_use: InUse,
     volume: Arc<OpenVolume>,
     /// The same, behind this connection's meter.
     device: Arc<dyn BlockDevice>,
@@ -127,6 +132,10 @@ impl Export for Served {
             let found = found.map_err(late)?.map_err(unavailable)?;
             Ok(found.into_iter().map(|(name, layer)| Snapshot { name: name.into(), layer }).collect())
         })
+    }
+
+    fn learn_size(&self) -> Later<'_, ()> {
+        Box::pin(self.in_use.learn_size(&self.volume))
     }
 
     fn is_resizable(&self) -> bool {
