@@ -127,6 +127,7 @@ async fn serve(
     let volumes = Volumes {
         gateway: gateway.clone(),
         clients: clients.clone(),
+        gateway_name: config.name.clone(),
         clearances: clearances.clone(),
         in_use: in_use.clone(),
     };

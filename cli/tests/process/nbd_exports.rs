@@ -91,6 +91,20 @@ fn exports_have_ids_tell_their_changes_and_follow_their_policy() {
     let list = nbdinfo(&["--list", &format!("nbd://{}", volume.address)]);
     assert!(list.contains("export=\"c\"") && !list.contains("export=\"v\""), "{list}");
     nbdinfo(&["--size", &volume.unix_uri]);
+
+    cluster.ok(&["volume", "create", "secret", "--size", "8MiB"]);
+    let uri = cluster.attach(&["secret", "--allow", &user]).unix_uri;
+    let shown = || cluster.json(&["volume", "show", "secret"]);
+    let id = shown()["id"].take();
+    for is_opened in [false, true] {
+        for name in [format!("id:{id}"), format!("id:{id}@none"), format!("id:{id}@")] {
+            let refusal = Nbd::connect(&volume.address, &name).expect_err("not from there").to_string();
+            assert!(refusal.contains(&name) && !refusal.contains("secret"), "{refusal}");
+        }
+        Nbd::connect(&volume.address, "secret").expect_err("not from there");
+        assert_eq!(shown()["attachments"][0]["active"], is_opened, "only who is let in has it opened");
+        nbdinfo(&["--size", &uri]);
+    }
 }
 
 #[test]

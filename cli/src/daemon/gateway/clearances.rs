@@ -56,8 +56,8 @@ impl Clearances {
         iscsi_only::volumes(&self.control, &self.gateway_name).await.map_err(unavailable)
     }
 
-    /// C1. `None`: a snapshot, which is no target and needs none.
-    pub async fn get(&self, gateway: &Gateway, open: &OpenVolume) -> Result<Option<Clearance>, Refusal> {
+    /// C1. `None`: a snapshot, which is no target and needs none. `asked`: what a refusal calls it.
+    pub async fn get(&self, gateway: &Gateway, open: &OpenVolume, asked: &str) -> Result<Option<Clearance>, Refusal> {
         let (name, session, volume) = (open.name(), open.session(), open.id());
         if name.snapshot.is_some() {
             return Ok(None);
@@ -67,11 +67,11 @@ impl Clearances {
         }
         let cluster = gateway.cluster().id();
         if iscsi_only::ask(&self.control, cluster, volume, &self.gateway_name).await.map_err(unavailable)? {
-            return Err(Refusal::Forbidden(format!("{name} is attached over iSCSI, for certain initiators only")));
+            return Err(Refusal::Forbidden(format!("{asked} is attached over iSCSI, for certain initiators only")));
         }
         // A target goes together with its attachment, whose session works on until the barrier has passed.
         if !gateway.is_granted(name, session).await.map_err(|error| unavailable(error.into()))? {
-            return Err(Refusal::Busy(format!("{name} was detached or taken over just now")));
+            return Err(Refusal::Busy(format!("{asked} was detached or taken over just now")));
         }
         let new = || Cleared { volume, holders: watch::Sender::new(()), idle_looks: 0 };
         Ok(Some(Clearance(self.cleared().entry(session).or_insert_with(new).holders.subscribe())))

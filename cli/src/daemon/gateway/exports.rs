@@ -1,4 +1,5 @@
 //! The volumes attached to this gateway, as NBD sees them: under which names, for whom, and what it may ask beside their blocks.
+//! A refusal calls a volume as the client did: who tries ids must not learn the names that the list hides from it.
 
 use super::clearances::{Clearance, Clearances};
 use super::in_use::InUse;
@@ -11,7 +12,7 @@ use ashlar_driver_nbd::protocol::{Failure, Snapshot};
 use ashlar_driver_nbd::{Export, ExportEntry, ExportFuture, Exports, Later, Peer};
 use ashlar_types::control::{AttachmentInfo, ControlError};
 use ashlar_types::export::ExportPolicy;
-use ashlar_types::{BlockDevice, VolumeId};
+use ashlar_types::{BlockDevice, DiskName, VolumeId};
 use ashlar_wire_control::ControlClientError;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +21,13 @@ use std::time::Duration;
 const BY_ID: &str = "id:";
 /// Tools list all contexts when they only look at an export, and should get on while the metadata service is down.
 const SNAPSHOTS_PATIENCE: Duration = Duration::from_secs(5);
+/// For an access list before its volume is opened. Without an answer it is looked at afterwards only.
+const POLICY_PATIENCE: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub struct Volumes {
     pub gateway: Gateway,
+    pub gateway_name: String,
     pub clients: Clients,
     pub clearances: Clearances,
     pub in_use: InUse,
@@ -53,31 +57,25 @@ impl Exports for Volumes {
     fn open<'a>(&'a self, name: &'a str, peer: &'a Peer) -> ExportFuture<'a, Arc<dyn Export>> {
         Box::pin(async move {
             let volume = match name.strip_prefix(BY_ID) {
-                Some(rest) => self.open_by_id(rest).await?,
+                Some(rest) => self.open_by_id(rest, name, peer).await?,
                 None if name.is_empty() => {
                     return Err(Refusal::Unknown("there is no default export: name a volume".to_owned()));
                 }
-                None => self.gateway.open(name).await.map_err(|error| refusal(&error))?,
+                None => {
+                    self.check_unopened(name, name, peer).await?;
+                    self.gateway.open(name).await.map_err(|error| refusal(&error, error.to_string()))?
+                }
             };
-            self.export(volume, peer).await
+            self.export(volume, name, peer).await
         })
     }
 }
 
 impl Volumes {
-    pub async fn export(&self, volume: Arc<OpenVolume>, peer: &Peer) -> Result<Arc<dyn Export>, Refusal> {
-        let policy = volume.policy();
-        if is_for_vhost_user_alone(&policy) {
-            return Err(Refusal::Forbidden(format!(
-                "{} is attached over vhost-user, and has no access list",
-                volume.name()
-            )));
-        }
-        if !admits(&policy, peer) {
-            tracing::info!(volume = %volume.name(), %peer, "an NBD client is not on the access list");
-            return Err(Refusal::Forbidden(format!("{peer} is not on the access list of {}", volume.name())));
-        }
-        let clearance = self.clearances.get(&self.gateway, &volume).await?;
+    /// `asked`: what the client has called it.
+    pub async fn export(&self, volume: Arc<OpenVolume>, asked: &str, peer: &Peer) -> Result<Arc<dyn Export>, Refusal> {
+        check_access(&volume.policy(), volume.name(), asked, peer)?;
+        let clearance = self.clearances.get(&self.gateway, &volume, asked).await?;
         let (export, tls) = (volume.name().to_string(), peer.tls.is_some());
         let device =
             self.clients.metered(Who { export, protocol: "nbd".into(), peer: peer.to_string(), tls }, volume.clone());
@@ -86,13 +84,27 @@ impl Volumes {
         Ok(Arc::new(Served { gateway, in_use, volume, device, peer: peer.clone(), clearance }))
     }
 
+    /// An opening takes the attachment over and starts a session, which is not for anybody to bring about. One in use has that behind it.
+    async fn check_unopened(&self, name: &str, asked: &str, peer: &Peer) -> Result<(), Refusal> {
+        let Some(name) = name.parse::<DiskName>().ok().filter(|name| !self.in_use.has(name)) else { return Ok(()) };
+        let shown = tokio::time::timeout(POLICY_PATIENCE, self.in_use.show(&name.volume)).await.ok().flatten();
+        let mut attachments = shown.iter().flat_map(|volume| &volume.attachments);
+        let ours = attachments.find(|attachment| attachment.name == name && attachment.gateway == self.gateway_name);
+        ours.map_or(Ok(()), |attachment| check_access(&attachment.terms.policy, &name, asked, peer))
+    }
+
     /// `NUMBER` or `NUMBER@SNAPSHOT`.
-    async fn open_by_id(&self, text: &str) -> Result<Arc<OpenVolume>, Refusal> {
+    async fn open_by_id(&self, text: &str, asked: &str, peer: &Peer) -> Result<Arc<OpenVolume>, Refusal> {
         let (number, snapshot) = text.split_at(text.find('@').unwrap_or(text.len()));
         let unknown = || Refusal::Unknown(format!("no volume with the id {number:?} is attached to this gateway"));
         let id = VolumeId(number.parse().map_err(|_| unknown())?);
         let name = self.gateway.name_of(id).await.map_err(unavailable)?.ok_or_else(unknown)?;
-        let volume = self.gateway.open(&format!("{name}{snapshot}")).await.map_err(|error| refusal(&error))?;
+        let name = format!("{name}{snapshot}");
+        self.check_unopened(&name, asked, peer).await?;
+        let volume = self.gateway.open(&name).await.map_err(|error| {
+            tracing::debug!(volume = %name, %peer, %error, "not opened by its id");
+            refusal(&error, format!("{asked} {}", nameless(&error)))
+        })?;
         // The name may have gone to another volume meanwhile.
         if volume.id() == id { Ok(volume) } else { Err(unknown()) }
     }
@@ -184,12 +196,33 @@ fn admits(policy: &ExportPolicy, peer: &Peer) -> bool {
     !is_for_vhost_user_alone(policy) && peer.is_allowed(&policy.allow)
 }
 
+fn check_access(policy: &ExportPolicy, name: &DiskName, asked: &str, peer: &Peer) -> Result<(), Refusal> {
+    if is_for_vhost_user_alone(policy) {
+        return Err(Refusal::Forbidden(format!("{asked} is attached over vhost-user, and has no access list")));
+    }
+    if !admits(policy, peer) {
+        tracing::info!(volume = %name, %peer, "an NBD client is not on the access list");
+        return Err(Refusal::Forbidden(format!("{peer} is not on the access list of {asked}")));
+    }
+    Ok(())
+}
+
 fn unavailable(error: ControlClientError) -> Refusal {
     Refusal::Unavailable(error.to_string())
 }
 
-fn refusal(error: &OpenError) -> Refusal {
-    let text = error.to_string();
+/// The error's own text names the volume.
+fn nameless(error: &OpenError) -> &'static str {
+    match error {
+        OpenError::Name(_) | OpenError::NotAttached { .. } => "is not attached to this gateway",
+        OpenError::Fencing { .. } => "is still being taken over",
+        OpenError::Fenced { .. } => "was fenced here: it was taken over or deleted; attach it again to use it",
+        OpenError::Refused { .. } | OpenError::ShuttingDown => "can't be opened now",
+        OpenError::Control { .. } => "can't be opened: the metadata service does not answer",
+    }
+}
+
+fn refusal(error: &OpenError, text: String) -> Refusal {
     match error {
         OpenError::Name(_) | OpenError::NotAttached { .. } => Refusal::Unknown(text),
         OpenError::Fencing { .. } | OpenError::Fenced { .. } | OpenError::Refused { .. } => Refusal::Busy(text),

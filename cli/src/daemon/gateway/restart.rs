@@ -310,7 +310,7 @@ async fn adopt_of_volume(
     let mut count = 0;
     for (socket, parked) in all {
         let peer = parked.peer.clone();
-        let export = volumes.export(volume.clone(), &peer).await.map_err(Into::into);
+        let export = volumes.export(volume.clone(), &name, &peer).await.map_err(Into::into);
         match export.and_then(|export| server.adopt(socket, parked, export)) {
             Ok(()) => count += 1,
             Err(error) => tracing::warn!(volume = %name, %peer, %error, "an NBD connection is closed"),
