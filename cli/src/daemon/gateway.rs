@@ -6,6 +6,7 @@ mod exports;
 mod fd_store;
 mod in_use;
 mod parcel;
+mod pieces;
 pub mod restart;
 
 use super::iscsi::{self, Portal};

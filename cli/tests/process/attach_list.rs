@@ -1,7 +1,7 @@
 //! `ashlar attach list`, with a client of each protocol.
 
 use crate::support::cluster::{Daemons, freeze, kill, signal};
-use crate::support::nbd::Nbd;
+use crate::support::nbd::{CMD_WRITE_ZEROES, Nbd};
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, missing};
 use ashlar_guest::{Guest, Request};
@@ -73,6 +73,25 @@ fn clients_are_listed_with_their_traffic_and_with_what_their_slow_requests_wait_
     listed(&cluster, "a", |a| a["clients"] == json!([]) && a["clients_complete"] == true);
     kill(cluster.pid("gateway").expect("it runs"));
     listed(&cluster, "b", |b| b["clients"] == json!([]) && b["clients_complete"] == false);
+}
+
+#[test]
+fn long_zeroes_that_keep_their_space_wait_for_a_limit_themselves() {
+    const FLAG_NO_HOLE: u16 = 2;
+    const END: u32 = (32 << 20) + 512;
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let address = cluster.volume("v", "64MiB").address;
+    let connect = || Nbd::connect(&address, "v").expect("served");
+    connect().write(u64::from(END) - 1024, &[1; 1536]).expect("answered").expect("written");
+    cluster.ok(&["qos", "set", "v", "write_bytes_sec=1024"]);
+    // A new connection has the limit from its first request on.
+    let mut nbd = connect();
+    let cookie = nbd.send(CMD_WRITE_ZEROES, FLAG_NO_HOLE, 0, END, &[]).expect("connected");
+    listed(&cluster, "v", |v| v["clients"].to_string().contains("QoS limit"));
+    cluster.ok(&["qos", "clear", "v"]);
+    assert_eq!(nbd.receive().expect("answered"), (cookie, 0));
+    let around = nbd.read(u64::from(END) - 1024, 1536).expect("answered").expect("read");
+    assert_eq!(around, [[0; 512], [0; 512], [1; 512]].concat());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use super::clearances::{Clearance, Clearances};
 use super::in_use::InUse;
+use super::pieces::InPieces;
 use crate::clients::Who;
 use crate::daemon::clients::Clients;
 use ashlar_client::{Gateway, OpenError, OpenVolume};
@@ -77,8 +78,10 @@ impl Volumes {
         check_access(&volume.policy(), volume.name(), asked, peer)?;
         let clearance = self.clearances.get(&self.gateway, &volume, asked).await?;
         let (export, tls) = (volume.name().to_string(), peer.tls.is_some());
-        let device =
-            self.clients.metered(Who { export, protocol: "nbd".into(), peer: peer.to_string(), tls }, volume.clone());
+        let device = self.clients.metered(
+            Who { export, protocol: "nbd".into(), peer: peer.to_string(), tls },
+            Arc::new(InPieces(volume.clone())),
+        );
         self.in_use.add(&volume);
         let (gateway, in_use) = (self.gateway.clone(), self.in_use.clone());
         Ok(Arc::new(Served { gateway, in_use, volume, device, peer: peer.clone(), clearance }))
