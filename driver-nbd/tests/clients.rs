@@ -203,7 +203,7 @@ fn libnbd_finds_every_command_and_error_as_specified() {
     std::fs::write(&script, include_str!("conformance.py")).expect("a script");
     for structured in ["1", "0"] {
         for connection in [running.unix_uri("%s"), running.tcp_uri("%s")] {
-            let text = succeed(python, &[&script, &connection, structured]);
+            let text = succeed(python, &[&script, &connection, structured, "memory"]);
             assert!(text.contains("all as specified"), "{text}");
         }
     }

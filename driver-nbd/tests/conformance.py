@@ -1,10 +1,16 @@
 # Each command, flag and error through libnbd, with its own checks of requests switched off.
-# Arguments: a URI with %s for the export's name; 1 or 0 for structured replies.
+# Arguments: a URI with %s for the export's name; 1 or 0 for structured replies; "memory" or "gateway" for what
+# serves them. Of the exports, "disk" has 64 MiB, "frozen" is read-only and "busy" is refused.
 import errno
 import sys
 import nbd
 
 template, structured = sys.argv[1], sys.argv[2] == "1"
+# The descriptions in the list and by itself, and the status of zeroes that keep their space: a volume has them as data.
+listed, description, kept_zeroes = {
+    "memory": (["a disk in memory"] * 2, "a disk in memory", [(4096, 0), (8192, nbd.STATE_ZERO), (8192, 0)]),
+    "gateway": (["volume", "volume, read-only"], "Ashlar volume disk, 64MiB", [(20480, 0)]),
+}[sys.argv[3]]
 SIZE = 64 << 20
 
 
@@ -80,9 +86,7 @@ else:
 if structured:
     hole = nbd.STATE_HOLE | nbd.STATE_ZERO
     assert h.can_meta_context(nbd.CONTEXT_BASE_ALLOCATION)
-    assert extents(h, 40960, 0) == [
-        (4096, 0), (8192, hole), (4096, 0), (8192, nbd.STATE_ZERO), (8192, 0), (8192, hole)
-    ], extents(h, 40960, 0)
+    assert extents(h, 40960, 0) == [(4096, 0), (8192, hole), *kept_zeroes, (8192, hole)], extents(h, 40960, 0)
     assert extents(h, 40960, 4096, nbd.CMD_FLAG_REQ_ONE) == [(8192, hole)]
     assert extents(h, 100, 4090) == [(6, 0), (94, hole)]
     fails(errno.EINVAL, h.block_status, 4096, SIZE - 512, lambda *a: 0)
@@ -135,7 +139,7 @@ o.set_opt_mode(True)
 o.connect_uri(template % "disk")
 names = []
 o.opt_list(lambda name, description: names.append((name, description)) or 0)
-assert names == [("disk", "a disk in memory"), ("frozen", "a disk in memory")], names
+assert names == list(zip(["disk", "frozen"], listed)), names
 for queries, expected in [([], ["base:allocation", "qemu:allocation-depth"]), (["base:"], ["base:allocation"]),
                           (["qemu:"], ["qemu:allocation-depth"]), (["qemu:dirty-bitmap:x"], []),
                           (["x-other:thing", "base:allocation"], ["base:allocation"]), (["base:nothing"], [])]:
@@ -152,7 +156,7 @@ fails(errno.ENOTSUP, o.opt_go)  # what libnbd makes of NBD_REP_ERR_POLICY
 o.set_export_name("disk")
 o.set_full_info(True)
 o.opt_info()
-assert o.get_size() == SIZE and o.get_export_description() == "a disk in memory"
+assert o.get_size() == SIZE and o.get_export_description() == description, o.get_export_description()
 assert o.get_canonical_export_name() == "disk"
 assert [o.get_block_size(i) for i in range(3)] == [1, 4096, 32 << 20]
 o.opt_go()

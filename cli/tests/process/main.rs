@@ -40,6 +40,7 @@ mod modes;
 mod nbd_beside_iscsi;
 mod nbd_exports;
 mod nbd_hostile;
+mod nbd_protocol;
 mod nbd_restart;
 mod nbd_siege;
 mod perf;

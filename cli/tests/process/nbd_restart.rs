@@ -135,6 +135,10 @@ fn a_takeover_for_the_same_gateway_can_not_be_taken_for_the_step_of_a_restart() 
 
 pub fn stop_gateway(cluster: &Cluster, how: Signal) {
     signal(cluster.pid("gateway").expect("runs"), how);
+    await_gateways_end(cluster);
+}
+
+pub fn await_gateways_end(cluster: &Cluster) {
     until("the gateway has ended", || cluster.pid("gateway").is_none());
     // Its command line is gone a moment before its locks and sockets are.
     let pid_file = std::fs::File::open(cluster.dir().join("run/gateway.pid")).expect("it stays");
