@@ -13,7 +13,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The attachment of a volume, as soon as this holds of it.
-fn listed(cluster: &Cluster, volume: &str, mut holds: impl FnMut(&Value) -> bool) -> Value {
+pub fn listed(cluster: &Cluster, volume: &str, mut holds: impl FnMut(&Value) -> bool) -> Value {
     let mut attachment = Value::Null;
     wait_until("the list doesn't show it", PATIENCE, || {
         attachment = cluster.json(&["attach", "list", volume])[0].take();

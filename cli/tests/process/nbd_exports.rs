@@ -1,11 +1,17 @@
 //! What an export offers beside its blocks, and to whom: ids, changes since snapshots, resizing, access lists, TLS.
 
+use crate::attach_list::listed;
 use crate::nbd_beside_iscsi::{available_volume, cloud};
+use crate::nbd_protocol::reconfigure;
+use crate::support::cluster::Export;
 use crate::support::nbd::{EINVAL, ENOSPC, EPERM, Nbd};
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, missing, run, run_ok};
+use base64::Engine;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 use serde_json::{Value, json};
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
@@ -169,6 +175,68 @@ fn with_tls_only_clients_with_a_certificate_are_served_and_only_their_own_volume
         run_ok(Command::new("python3").args(["-c", include_str!("nbd_tls.py"), host, port, folder])).trim(),
         "as required"
     );
+    other_listeners_ask_for_what_they_are_configured_to(&cluster, &before, folder);
+}
+
+/// Another CA, and two clients of it.
+fn make_certificates(folder: &str) {
+    let write = |name: String, label: &str, der: &[u8]| {
+        let lines: String =
+            der.chunks(48).map(|bytes| base64::engine::general_purpose::STANDARD.encode(bytes) + "\n").collect();
+        let text = format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n");
+        std::fs::write(format!("{folder}/{name}.pem"), text).expect("ours");
+    };
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(DnType::CommonName, "another CA");
+    write("another-ca".to_owned(), "CERTIFICATE", params.self_signed(&key).expect("signed").der());
+    let issuer = Issuer::new(params, key);
+    for (name, last_year) in [("valid", 4000), ("expired", 2001)] {
+        let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
+        params.not_after = date_time_ymd(last_year, 1, 1);
+        let key = KeyPair::generate().expect("a key");
+        write(format!("{name}-cert"), "CERTIFICATE", params.signed_by(&key, &issuer).expect("signed").der());
+        write(format!("{name}-key"), "PRIVATE KEY", key.serialized_der());
+    }
+}
+
+fn other_listeners_ask_for_what_they_are_configured_to(cluster: &Cluster, export: &Export, folder: &str) {
+    let socket = cluster.dir().join("gateway/nbd.sock").display().to_string();
+    let outcome = |address: &str, certificate: Option<&str>| {
+        let own = certificate.iter().flat_map(|name| ["cert", "key"].map(|kind| format!("{folder}/{name}-{kind}.pem")));
+        let mut client = Command::new("python3");
+        client.args(["-c", include_str!("nbd_tls_client.py"), address, &format!("{folder}/ca-cert.pem")]).args(own);
+        let mut client = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs");
+        let said = BufReader::new(client.stdout.take().expect("piped")).lines().next().expect("a line").expect("text");
+        if said == "served" {
+            let is_it = |one: &Value| {
+                let peer = one["peer"].as_str().unwrap_or_default();
+                one["tls"] == true
+                    && peer.starts_with("user") == (address == socket)
+                    && peer.contains("valid") == certificate.is_some()
+            };
+            listed(cluster, "v", |v| v["clients"].as_array().is_some_and(|clients| clients.iter().any(is_it)));
+        }
+        assert!(client.wait().expect("our own child").success());
+        said
+    };
+    make_certificates(folder);
+    reconfigure(cluster, |config| {
+        config["nbd_tls"]["client_authority"] = format!("{folder}/another-ca.pem").into();
+        config["nbd_tls"].as_table_mut().expect("a table").insert("unix".into(), true.into());
+    });
+    for (certificate, expected) in
+        [(Some("valid"), "served"), (Some("expired"), "no TLS"), (Some("client"), "no TLS"), (None, "no TLS")]
+    {
+        assert_eq!(outcome(&export.address, certificate), expected, "{certificate:?}");
+    }
+    assert_eq!([Some("valid"), None].map(|certificate| outcome(&socket, certificate)), ["served", "no TLS"]);
+    assert!(!run(Command::new("nbdinfo").args(["--size", &export.unix_uri])).ok, "plain text on the socket");
+
+    reconfigure(cluster, |config| drop(config["nbd_tls"].as_table_mut().expect("a table").remove("client_authority")));
+    assert_eq!(outcome(&export.address, None), "served");
+    cluster.ok(&["volume", "access", "v", "--allow", "cert:valid"]);
+    assert_eq!(outcome(&export.address, Some("valid")), "refused", "a name that nobody has verified");
 }
 
 #[test]
