@@ -52,6 +52,9 @@ pub(super) struct Finished {
 
 /// Payload bytes that a connection may have under way whatever the others have: a QD of 256 at 4 KiB.
 pub(super) const OWN_BYTES: usize = 1 << 20;
+/// Who has been served so much of the pool's is at work, and not hurried when others wait: a copy may halt for seconds at its other end, and
+/// does not connect again.
+const AT_WORK_BYTES: usize = 8 << 20;
 
 #[derive(Debug)]
 pub(super) struct Flight {
@@ -76,6 +79,8 @@ struct State {
     trusted: usize,
     trusted_slot: Option<u32>,
     takes_replies: bool,
+    /// Of the pool's, in requests that have been answered.
+    served_bytes: usize,
     /// Completed, in that order.
     ready: Vec<(u32, Outcome)>,
     reader_is_done: bool,
@@ -229,12 +234,11 @@ impl Flight {
     /// What stays taken while its replies are not.
     pub fn hold(&self) -> Hold {
         let state = self.state();
+        let is_trust_wanted = state.trusted > 0 && self.seat.trust().is_wanted();
         match state.pooled {
+            _ if is_trust_wanted => Hold::Wanted,
             0 => Hold::Own,
-            _ if self.seat.is_wanted() || (state.trusted_slot.is_some() && self.seat.trust().is_wanted()) => {
-                Hold::Wanted
-            }
-            _ => Hold::Shared,
+            _ => state.hold_of_pooled(&self.seat),
         }
     }
 
@@ -293,7 +297,9 @@ impl Flight {
         let reader = {
             let mut state = self.state();
             for slot in batch.iter().filter_map(|finished| finished.slot) {
+                let before = state.pooled;
                 state.release(slot, &self.seat);
+                state.served_bytes = state.served_bytes.saturating_add(before - state.pooled);
             }
             state.reader.take()
         };
@@ -343,6 +349,10 @@ impl Flight {
 impl State {
     fn taken(&self) -> usize {
         self.slots.len() - self.free.len()
+    }
+
+    fn hold_of_pooled(&self, seat: &Seat) -> Hold {
+        if self.served_bytes < AT_WORK_BYTES && seat.is_wanted() { Hold::Wanted } else { Hold::Shared }
     }
 
     fn has_room(&self, bytes: usize, limits: &Flight) -> bool {
@@ -403,11 +413,7 @@ pub(super) struct Reserved<'a> {
 impl Reserved<'_> {
     /// What stays taken while its payload does not come. The connection's other requests go on without that.
     pub fn hold(&self) -> Hold {
-        match self.is_pooled {
-            false => Hold::Own,
-            true if self.flight.seat.is_wanted() => Hold::Wanted,
-            true => Hold::Shared,
-        }
+        if self.is_pooled { self.flight.state().hold_of_pooled(&self.flight.seat) } else { Hold::Own }
     }
 
     /// The slot, which completes (F3).

@@ -4,7 +4,7 @@
 //! V2: memory per connection is bounded by [`Limits`], and so is the number of connections. What ended ones still have at a
 //!     device is bounded for each export.
 //! V3: a client waits for nobody but itself and the device, unless it has more than a MiB under way: then it may wait for
-//!     other clients, each of which must then go on within [`Limits::stall_time_wanted`].
+//!     other clients, each of which must then go on within [`Limits::stall_time_wanted`], or within [`Limits::stall_time`] if it has been at work.
 
 mod accounts;
 mod connection;

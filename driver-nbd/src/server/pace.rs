@@ -108,8 +108,8 @@ impl<'a> Pace<'a> {
         let shortest = stall_time.min(stall_time_wanted).min(stall_time_own);
         match hold {
             _ if silence >= stall_time_own => Err(Stalled),
-            // Ever more rarely: there may be thousands.
-            Hold::Own => Ok((shortest.max(silence) / LOOKS).min(stall_time_own - silence)),
+            // More rarely, since there may be thousands; but the other direction may take of the pool meanwhile.
+            Hold::Own => Ok(silence.clamp(shortest / LOOKS, shortest).min(stall_time_own - silence)),
             _ if self.shared.waited >= stall_time => Err(Stalled),
             Hold::Wanted if self.wanted.waited >= stall_time_wanted => Err(Stalled),
             Hold::Shared | Hold::Wanted => Ok(shortest / LOOKS),

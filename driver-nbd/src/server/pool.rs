@@ -5,7 +5,7 @@
 //! O2: bytes are held by requests that are received, done or answered, never by one that waits for more: what a request
 //!     takes, it takes at once. So whoever holds some gives them back, if client and device go on; see `pace` for clients that
 //!     don't, `accounts` for devices.
-//! O3: until then the shortest request goes first, and of equal ones the newest. A client is found to stall only once it has its bytes: in
+//! O3: until then the shortest request goes first, by powers of two, and of equal ones the newest. A client is found to stall only once it has its bytes: in
 //!     the order of arrival, a newcomer would wait for that to be found of each in the queue.
 
 use std::cmp::Reverse;
@@ -107,7 +107,7 @@ impl State {
             self.left -= bytes;
         } else {
             self.waiting.insert(self.last_number, Waiter { rank, bytes, waker: None });
-            self.ranked.insert((rank, bytes, Reverse(self.last_number)));
+            self.ranked.insert((rank, bytes.next_power_of_two(), Reverse(self.last_number)));
             self.serve();
         }
         self.last_number
@@ -132,7 +132,7 @@ impl State {
 
     fn remove(&mut self, number: u64) -> Option<Waiter> {
         let waiter = self.waiting.remove(&number)?;
-        self.ranked.remove(&(waiter.rank, waiter.bytes, Reverse(number)));
+        self.ranked.remove(&(waiter.rank, waiter.bytes.next_power_of_two(), Reverse(number)));
         if self.waiting.first_key_value().is_none_or(|(oldest, _)| *oldest > number) {
             self.overtaken_bytes = 0;
         }

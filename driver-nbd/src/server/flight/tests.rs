@@ -150,3 +150,18 @@ fn who_waits_for_the_pool_goes_on_when_its_own_is_free_again() {
     drop(own);
     assert!(waiting.as_mut().poll(context).is_ready());
 }
+
+#[test]
+fn a_client_that_has_been_at_work_is_not_hurried_when_others_wait() {
+    let flights = flights(2, 8 * MIB);
+    let context = &mut Context::from_waker(Waker::noop());
+    let slot = reserve(&flights[0], 8 * MIB).expect("there is room").keep();
+    flights[0].finish(slot, Outcome::Device(Ok(ashlar_types::BlockReply::Done)));
+    let mut batch = Vec::new();
+    assert!(pin!(flights[0].next_batch(&mut batch)).poll(context).is_ready());
+    flights[0].free(&mut batch);
+    let second = reserve(&flights[0], 8 * MIB).expect("it has given them back");
+    let mut other = pin!(flights[1].reserve(read(4 * MIB)));
+    assert!(other.as_mut().poll(context).is_pending());
+    assert_eq!((second.hold(), flights[0].hold()), (Hold::Shared, Hold::Shared));
+}
