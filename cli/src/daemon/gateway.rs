@@ -222,6 +222,7 @@ async fn serve(
     };
     drop(door);
     let began = SystemTime::now();
+    gateway.lift_limits();
     if wish.is_some() {
         // Before any guest is paused, also of the other protocols.
         server.prepare_hand_over().await;
@@ -240,7 +241,6 @@ async fn serve(
         vhost.shutdown().await;
         Vec::new()
     };
-    gateway.lift_limits();
     let iscsi = async {
         if let Some(iscsi) = iscsi {
             iscsi.shutdown().await;
