@@ -23,7 +23,7 @@ const BY_ID: &str = "id:";
 /// Tools list all contexts when they only look at an export, and should get on while the metadata service is down.
 const SNAPSHOTS_PATIENCE: Duration = Duration::from_secs(5);
 /// For an access list before its volume is opened. Without an answer it is looked at afterwards only.
-const POLICY_PATIENCE: Duration = Duration::from_secs(1);
+const POLICY_PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub struct Volumes {

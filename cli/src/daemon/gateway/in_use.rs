@@ -16,6 +16,8 @@ use tokio::time::{Instant, timeout};
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Long enough for an election. The connection is not read meanwhile.
 const SIZE_PATIENCE: Duration = Duration::from_secs(5);
+/// Between two questions for one volume: a client may reach behind the end as often as it likes.
+const ASK_PAUSE: Duration = Duration::from_millis(20);
 /// Between two openings that have not brought the new size.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -75,6 +77,9 @@ impl InUse {
             let mut asked = asked.lock().await;
             if asked.is_some_and(|began| began > now) {
                 return;
+            }
+            if let Some(began) = *asked {
+                tokio::time::sleep_until(began + ASK_PAUSE).await;
             }
             let began = Instant::now();
             let has_grown = |shown: VolumeInfo| shown.first_id == open.id() && shown.size > open.info().size;
