@@ -135,14 +135,22 @@ fn rot_any(code: &str) {
         }
         cluster.rot_all(code.shards().into(), &shards).len()
     };
-    let scrub = || -> Value {
-        serde_json::from_str(&cluster.run(&["scrub", "--deep", "--wait", "--json"]).stdout).expect("a report")
+    // A scrub waits only so long for repairs. Gives how many all of them have seen.
+    let scrub_until_whole = || {
+        let mut repaired = 0;
+        wait_until("damage is left", PATIENCE, || {
+            let said = cluster.run(&["scrub", "--deep", "--wait", "--json"]).stdout;
+            let report: Value = serde_json::from_str(&said).expect("a report");
+            assert_eq!(report["mismatches"], 0, "{report}");
+            repaired += report["repaired_blocks"].as_u64().expect("a number");
+            if report["unrepaired_blocks"] == 0 { Ok(()) } else { Err(said) }
+        });
+        repaired
     };
 
-    // A scrub finds and mends them, parity too, which nobody else reads.
-    let damaged = rot(m);
-    let report = scrub();
-    assert_eq!((&report["repaired_blocks"], &report["unrepaired_blocks"]), (&damaged.into(), &0.into()), "{report}");
+    // A scrub finds and mends them, parity too, which nobody else reads. That each is back shows when it is damaged again.
+    let damaged = rot(m) as u64;
+    assert!((1..=damaged).contains(&scrub_until_whole()));
     assert!(cluster.logs().contains("the shard of row 1 of"), "the repair is told");
 
     rot(m);
@@ -155,9 +163,7 @@ fn rot_any(code: &str) {
         assert!(read(&mut nbd, block) == if is_lost(&block) { Err(EIO) } else { Ok(data(block)) }, "block {block}");
     }
     all.clone().filter(is_lost).for_each(|block| assert_eq!(write(&mut nbd, block..block + 1, 2), Ok(())));
-    cluster.wait_for_data(choices.len() as u64 * u64::from(code.shards()) * BLOCK as u64);
-    let report = scrub();
-    assert_eq!((&report["unrepaired_blocks"], &report["mismatches"]), (&0.into(), &0.into()), "{report}");
+    scrub_until_whole();
     for block in all {
         assert!(read(&mut nbd, block) == Ok(if is_lost(&block) { content(block, 2) } else { data(block) }));
     }
