@@ -4,7 +4,7 @@
 
 use super::Pg;
 use super::join::Join;
-use super::primary::{CreditLine, Proposal};
+use super::primary::Proposal;
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
 use crate::store::Store;
@@ -17,6 +17,45 @@ const CREDIT_AHEAD: u64 = 512;
 const CREDIT_AHEAD_PART: u64 = 64;
 /// A PG that has not written for so long gives its credit back.
 const CREDIT_IDLE: Duration = Duration::from_millis(1000);
+
+/// A request for so much asks for nothing. Answers keep the order of requests, so its answer ends those to all earlier ones.
+const MARK: u64 = 0;
+
+/// Credit that one member has given (design.md §4), in blocks of this epoch. C2: `granted` includes nothing that was given back.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CreditLine {
+    pub granted: u64,
+    pub used: u64,
+    wanted: u64,
+    /// Requests on this link that may still be answered.
+    unanswered: u32,
+    /// C2: answers that come before that to the [`MARK`] grant what has been given back since.
+    awaits_mark: bool,
+}
+
+impl CreditLine {
+    fn ask(&mut self, wanted_total: u64) {
+        self.wanted = wanted_total;
+        self.unanswered = self.unanswered.saturating_add(1);
+    }
+
+    /// Whether an answer counts.
+    fn hear(&mut self, wanted_total: u64) -> bool {
+        if wanted_total == MARK || self.awaits_mark {
+            self.awaits_mark &= wanted_total != MARK;
+            return false;
+        }
+        self.unanswered = self.unanswered.saturating_sub(1);
+        true
+    }
+
+    /// Gives up what is not used. Whether a [`MARK`] must follow the message that says so.
+    fn give_back(&mut self) -> bool {
+        self.granted = self.used;
+        self.awaits_mark = std::mem::take(&mut self.unanswered) > 0;
+        self.awaits_mark
+    }
+}
 
 /// Why a member has granted less than was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +104,7 @@ impl Pg {
             let (needed, wanted_total) = (line.used + blocks, line.used + blocks + ahead);
             suffices &= line.granted >= needed;
             if line.granted < needed && line.wanted < needed {
-                line.wanted = wanted_total;
+                line.ask(wanted_total);
                 env.send(pg, *member, Message::DestageRequest(ReservedRequest { pg, epoch, wanted_total }));
             }
         }
@@ -84,10 +123,13 @@ impl Pg {
     }
 
     pub(crate) fn on_destage_grant<P: Policy>(&mut self, from: OsdId, grant: &ReservedGrant, env: &mut Env<P>) {
-        if grant.granted_total < grant.wanted_total && grant.epoch == self.config.epoch {
+        if !self.hears_grant(from, grant.epoch, grant.wanted_total) {
+            return;
+        }
+        if grant.granted_total < grant.wanted_total {
             self.on_destage_refused(env);
         }
-        self.on_granted(from, grant.epoch, grant.granted_total, None, env);
+        self.on_granted(from, grant.granted_total, None, env);
     }
 
     /// Takes blocks out of the credit of every participant, or asks those for more whose credit doesn't suffice.
@@ -132,32 +174,35 @@ impl Pg {
     }
 
     pub(crate) fn on_credit_grant<P: Policy>(&mut self, from: OsdId, grant: &CreditGrant, env: &mut Env<P>) {
+        if !self.hears_grant(from, grant.epoch, grant.wanted_total) {
+            return;
+        }
         // Less than was asked: the member is full, as far as it can know. What is still short is refused.
         let is_full = grant.granted_total < grant.wanted_total;
-        self.on_granted(from, grant.epoch, grant.granted_total, is_full.then_some(Refused::Open), env);
+        self.on_granted(from, grant.granted_total, is_full.then_some(Refused::Open), env);
     }
 
     pub(crate) fn on_reserved_grant<P: Policy>(&mut self, from: OsdId, grant: &ReservedGrant, env: &mut Env<P>) {
+        if !self.hears_grant(from, grant.epoch, grant.wanted_total) {
+            return;
+        }
         let refused = match grant.granted_total < grant.wanted_total {
             true if grant.is_reclaiming => Some(Refused::ForNow),
             true => Some(Refused::Reserved),
             false => None,
         };
-        self.on_granted(from, grant.epoch, grant.granted_total, refused, env);
+        self.on_granted(from, grant.granted_total, refused, env);
     }
 
-    fn on_granted<P: Policy>(
-        &mut self,
-        from: OsdId,
-        epoch: Epoch,
-        granted_total: u64,
-        refused: Option<Refused>,
-        env: &mut Env<P>,
-    ) {
-        let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
-        if primary.joins.get(&from).is_some_and(Join::is_beginning) {
-            return;
-        }
+    /// Whether a member's answer is of the account that is kept with it now.
+    fn hears_grant(&mut self, from: OsdId, epoch: Epoch, wanted_total: u64) -> bool {
+        let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return false };
+        !primary.joins.get(&from).is_some_and(Join::is_beginning)
+            && primary.credit.entry(from).or_default().hear(wanted_total)
+    }
+
+    fn on_granted<P: Policy>(&mut self, from: OsdId, granted_total: u64, refused: Option<Refused>, env: &mut Env<P>) {
+        let Some(primary) = self.primary() else { return };
         let line = primary.credit.entry(from).or_default();
         line.granted = line.granted.max(granted_total);
         line.wanted = 0;
@@ -185,7 +230,7 @@ impl Pg {
         let line = primary.credit.entry(member).or_default();
         let wanted = line.used + blocks + queued.min(CREDIT_AHEAD) + ahead;
         if line.wanted < wanted {
-            line.wanted = wanted;
+            line.ask(wanted);
             let request = CreditRequest { pg, epoch, wanted_total: wanted, is_return: false };
             env.send(pg, member, Message::CreditRequest(request));
         }
@@ -217,8 +262,8 @@ impl Pg {
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(primary) = self.primary() else { return };
         let line = primary.credit.entry(member).or_default();
-        line.wanted = line.used + blocks;
-        let wanted_total = line.wanted;
+        let wanted_total = line.used + blocks;
+        line.ask(wanted_total);
         env.send(pg, member, Message::ReservedRequest(ReservedRequest { pg, epoch, wanted_total }));
     }
 
@@ -239,21 +284,20 @@ impl Pg {
             return;
         }
         let epoch = primary.epoch;
-        let idle: Vec<(OsdId, u64)> = primary
-            .credit
-            .iter_mut()
-            .filter(|(_, line)| line.wanted == 0 && line.granted > line.used)
-            .map(|(member, line)| {
-                line.granted = line.used;
-                (*member, line.used)
-            })
-            .collect();
-        for (member, wanted_total) in idle {
-            if member == me {
-                env.credit.give_back(pg, epoch, wanted_total);
-            } else {
-                let request = CreditRequest { pg, epoch, wanted_total, is_return: true };
-                env.net.send(member, Message::CreditRequest(request), env.now, &mut env.actions);
+        for (member, line) in primary.credit.iter_mut().filter(|(_, line)| line.wanted == 0 && line.granted > line.used)
+        {
+            let needs_mark = line.give_back();
+            if *member == me {
+                env.credit.give_back(pg, epoch, line.used);
+                continue;
+            }
+            let mut send = |wanted_total, is_return| {
+                let request = CreditRequest { pg, epoch, wanted_total, is_return };
+                env.net.send(*member, Message::CreditRequest(request), now, &mut env.actions);
+            };
+            send(line.used, true);
+            if needs_mark {
+                send(MARK, false);
             }
         }
     }
@@ -268,7 +312,7 @@ impl Pg {
     pub(super) fn resend_credit<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let (pg, epoch) = (self.id, self.config.epoch);
         if let Some(line) = self.primary().and_then(|p| p.credit.get_mut(&member)) {
-            line.wanted = 0;
+            *line = CreditLine { granted: line.granted, used: line.used, ..CreditLine::default() };
             // What it granted in an answer that was lost nobody would use or give back.
             let wanted_total = line.granted;
             let request = CreditRequest { pg, epoch, wanted_total, is_return: true };
@@ -338,4 +382,21 @@ impl Pg {
 
 fn credit_ahead(free: u64) -> u64 {
     CREDIT_AHEAD.min(free / CREDIT_AHEAD_PART)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grant_that_crosses_the_return_of_credit_does_not_count_though_the_same_is_asked_again() {
+        let mut line = CreditLine { granted: 10, used: 4, ..CreditLine::default() };
+        line.ask(20);
+        assert!(line.give_back());
+        line.ask(20);
+        assert!(!line.hear(20));
+        assert!(!line.hear(MARK));
+        assert!(line.hear(20));
+        assert!(!line.give_back(), "everything is answered");
+    }
 }

@@ -14,6 +14,7 @@ pub(super) use admission::judge_floor;
 pub(super) use patience::MEMBER_PATIENCE;
 
 use super::coded::{Destage, Shards, Spread};
+use super::credit::CreditLine;
 use super::floor::FloorOp;
 use super::join::Join;
 use super::merge::Merges;
@@ -89,14 +90,6 @@ pub(super) struct Told {
     pub telling: u64,
     pub chunk: ChunkId,
     pub version: Version,
-}
-
-/// Credit that one member has given (design.md §4), in blocks of this epoch.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct CreditLine {
-    pub granted: u64,
-    pub used: u64,
-    pub wanted: u64,
 }
 
 /// What is under way on one chunk.
