@@ -433,6 +433,7 @@ impl World {
             BlockError::Fenced => true,
             BlockError::OutOfRange => self.on_out_of_range(id, tag),
             BlockError::NoSpace => {
+                self.stats.refused_for_space += 1;
                 let is_lazy = self.clients.get(&id).is_some_and(|client| self.is_lazy(client.volume));
                 self.aim() == Some(Aim::FullDisk) && !is_lazy
             }

@@ -199,6 +199,7 @@ pub struct Stats {
     pub events: u64,
     pub requests: u64,
     pub answered: u64,
+    pub refused_for_space: u64,
     pub crashes: u64,
     pub epochs: u64,
     /// What recovery has sent, and how many of its chunks were acknowledged.

@@ -5,6 +5,7 @@ use crate::run::Reason;
 use crate::workload::WorkloadProfile;
 use ashlar_types::BLOCK_BYTES;
 use ashlar_types::erasure::Code;
+use ashlar_types::view::PgConfig;
 
 impl Drill {
     /// Small disks, and scattered blocks all over one chunk unless `change` says otherwise.
@@ -17,7 +18,7 @@ impl Drill {
             (shape.disk_bytes, shape.log_bytes, shape.index_cache_bytes) = (64 << 20, 4 << 20, 4 << 20);
             (shape.disk_write, shape.disk_flush, shape.late_timer_permille) = (60, 40, 0);
             (shape.deletes, shape.wipes, shape.wipes_freed, shape.has_other_pool) = (false, false, false, false);
-            (shape.load_time, shape.growth) = (5 * SECOND, None);
+            (shape.load_time, shape.growth, shape.has_lazy) = (5 * SECOND, None, false);
             (load.chunks, load.in_flight_max, load.pause, load.compares) = (1, 4, 10 * MS, None);
             (load.read_permille, load.partial_permille, load.zero_permille, load.wide_permille) = (300, 0, 0, 0);
             load.places = (0..u64::from(BLOCKS_PER_CHUNK) - 2).step_by(2).collect();
@@ -44,8 +45,8 @@ fn bound(world: &World) -> u64 {
 const IN_FLIGHT: usize = 32;
 
 /// Writes to 256 chunks, which come far faster than slow reads let them be destaged.
-fn pressed() -> Drill {
-    let mut drill = Drill::coded(Aim::Gentle, (2, 1), 20 * SECOND, |load| {
+fn pressed(aim: Aim) -> Drill {
+    let mut drill = Drill::coded(aim, (2, 1), 20 * SECOND, |load| {
         (load.chunks, load.in_flight_max, load.pause, load.read_permille) = (256, IN_FLIGHT, 20, 0);
         load.places =
             (0..256).flat_map(|chunk| (0..8).map(move |nth| chunk * u64::from(BLOCKS_PER_CHUNK) + 4 * nth)).collect();
@@ -57,7 +58,7 @@ fn pressed() -> Drill {
 
 #[test]
 fn small_writes_wait_at_the_overlays_bound_and_that_is_told() {
-    let mut drill = pressed();
+    let mut drill = pressed(Aim::Gentle);
     let (most, told) = (std::cell::Cell::new(0), std::cell::Cell::new(0));
     let end = drill.world.now + SECOND;
     drill.until("time passes", |world| {
@@ -74,8 +75,27 @@ fn small_writes_wait_at_the_overlays_bound_and_that_is_told() {
 }
 
 #[test]
+fn writes_that_wait_at_the_overlays_bound_of_a_full_pool_are_all_answered() {
+    let mut drill = pressed(Aim::FullDisk);
+    drill.world.phase_until += 60 * SECOND;
+    drill.world.slow_reads(0);
+    drill.load(20, 900);
+    drill.until("the pool is full", |world| world.stats.refused_for_space > 0);
+    drill.world.slow_reads(5 * SECOND);
+    drill.load(20, 0);
+    let before = drill.world.stats.refused_for_space;
+    drill.until("writes are held back and refused", |world| {
+        overlay(world).1 > 0 && world.stats.refused_for_space > before
+    });
+    drill.is_working = false;
+    drill.until("none waits any more", |world| world.stats.answered == world.stats.requests);
+    drill.is_working = true;
+    drill.end();
+}
+
+#[test]
 fn new_primaries_count_the_overlay_before_they_have_destaged_it() {
-    let mut drill = pressed();
+    let mut drill = pressed(Aim::Gentle);
     drill.pass(500 * MS);
     drill.is_working = false;
     drill.pass(2 * SECOND);
@@ -100,6 +120,29 @@ fn most_reads_of_one_block_need_no_other_member() {
     let before = drill.world.stats;
     drill.until("it reads", |world| world.stats.answered > before.answered + 500);
     assert_eq!(drill.world.stats.shard_requests, before.shard_requests);
+    drill.end();
+}
+
+#[test]
+fn a_member_that_gets_no_lease_keeps_one_read_waiting_and_refuses_the_others_at_once() {
+    let mut drill = Drill::coded(Aim::Gentle, (2, 1), 5 * MS, |load| load.in_flight_max = 1);
+    drill.until("the client works", |world| world.stats.answered > 10);
+    drill.load(MS, 1000);
+    drill.until("all is written", |world| world.stats.answered > 200);
+    drill.world.workload.read_permille = 1000;
+    drill.load(MS, 0);
+    drill.pass(200 * MS);
+    let has_data = |pg: &&PgConfig| drill.world.osds[&OsdId(1)].machine.iter().any(|m| !m.chunks(pg.pg).is_empty());
+    let pg = drill.world.truth.pgs.values().find(has_data).expect("the one chunk's").clone();
+    let others: Vec<_> = pg.in_sync.iter().filter(|member| Some(**member) != pg.primary).collect();
+    drill.world.cut_both(ProcId::Osd(*others[0]), ProcId::Osd(*others[1]), 5 * SECOND);
+    // The client tries a member again after a second.
+    let slow = drill.pass(4 * SECOND).into_iter().filter(|latency| *latency > 50 * MS).count();
+    assert!((1..=others.len()).contains(&slow), "{slow} reads have waited");
+    drill.pass(3 * SECOND);
+    let before = drill.world.stats.shard_requests;
+    drill.pass(SECOND);
+    assert_eq!(drill.world.stats.shard_requests, before, "members answer again");
     drill.end();
 }
 
