@@ -53,14 +53,16 @@ impl ByHand {
 
     /// What was written before is there; a snapshot is taken, and all of it overwritten.
     fn work(&self, round: &mut u8) {
-        let address = self.attach("v");
-        wait_until("the gateway does not serve", PATIENCE, || {
-            crate::support::nbd::Nbd::connect(&address, "v").map(drop).map_err(|error| error.to_string())
-        });
-        assert_holds(&address, "v", *round);
-        self.ok(&["snapshot", "create", &format!("v@{round}")]);
+        for volume in ["v", "coded"] {
+            let address = self.attach(volume);
+            wait_until("the gateway does not serve", PATIENCE, || {
+                crate::support::nbd::Nbd::connect(&address, volume).map(drop).map_err(|error| error.to_string())
+            });
+            assert_holds(&address, volume, *round);
+            self.ok(&["snapshot", "create", &format!("{volume}@{round}")]);
+            fill(&address, volume, *round + 1);
+        }
         *round += 1;
-        fill(&address, "v", *round);
     }
 }
 
@@ -71,6 +73,8 @@ fn programs_of_two_levels_work_together_until_the_upgrade_is_finished() {
     };
     let (mut cluster, new, mut round) = (ByHand::start_with(&old, 3), binary(), 0);
     cluster.ok(&["volume", "extend", "v", "--size", "256MiB"]);
+    cluster.ok(&["pool", "create", "cold", "--ec", "2+1"]);
+    cluster.ok(&["volume", "create", "coded", "--size", "256MiB", "--pool", "cold"]);
     for (daemons, program) in [(&DAEMONS[..4], &new), (&DAEMONS[..4], &old), (&DAEMONS[..6], &new)] {
         for name in daemons {
             cluster.exchange(name, program);
