@@ -3,34 +3,33 @@
 //!
 //! O1: nothing is served before the store is mounted; nothing at all is done after it has failed.
 
+mod clients;
+mod other_osds;
+mod wanted_scrub;
+
 use crate::env::Env;
 use crate::housekeeping::Housekeeping;
 use crate::keys::KeyFetch;
 use crate::leaving::Leaving;
 use crate::net::Peer;
-use crate::perf::{Job, Perf};
+use crate::perf::Perf;
 use crate::pg::{Form, Pg};
 use crate::policy::{Bug, Honest, Policy};
 use crate::shares::Shares;
-use crate::splitting::{self, Splitting};
+use crate::splitting::Splitting;
 use crate::store::Store;
 use crate::store::api::{StoreConfig, StoreEvent};
 use crate::wiping::Wiping;
 use crate::wiping_freed::WipingFreed;
 use crate::{Action, ConnId, Event};
-use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage};
-use ashlar_types::scrub::ScrubTarget;
+use ashlar_types::control::{ControlReply, OsdUsage};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BLOCK_BYTES, BootId, CHUNK_BYTES, Duration, Epoch, LayerId, OsdId, PgId, Revision, Tick};
-use ashlar_wire::{
-    IoKind, IoRequest, IoStatus, JoinChunks, JoinStart, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome,
-    OverRequest, Promise, PushedStripes, SignedHello, SignedStack,
-};
+use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, LayerId, PgId, Revision, Tick};
+use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
 use std::collections::BTreeMap;
+use wanted_scrub::WantedScrub;
 
 const ROUNDS_MAX: usize = 16;
-/// A request of fewer bytes takes so little time that one notices when it waits behind a large one.
-const SMALL_BYTES: u32 = 256 << 10;
 
 /// Layers that one heartbeat tells of.
 const LAYERS_TOLD_MAX: usize = 2048;
@@ -67,40 +66,6 @@ pub struct OsdConfig {
 
 impl OsdConfig {
     pub const SHARE_DEPTH_DEFAULT: usize = 16;
-}
-
-/// A scrub that the shell wants, until the metadata service has taken it down as wishes.
-#[derive(Debug, Default)]
-struct WantedScrub {
-    deep: Option<bool>,
-    ask_at: Tick,
-    /// The request that waits for its answer.
-    number: Option<u64>,
-}
-
-impl WantedScrub {
-    const ASK_AGAIN: Duration = Duration::from_millis(5000);
-
-    fn begin(&mut self, deep: bool, now: Tick) {
-        *self = WantedScrub { deep: Some(deep || self.deep == Some(true)), ask_at: now, number: None };
-    }
-
-    fn due(&self, now: Tick) -> Option<bool> {
-        self.deep.filter(|_| self.ask_at <= now)
-    }
-
-    /// Returns when it is asked for again, unless it is answered.
-    fn on_asked(&mut self, number: u64, now: Tick) -> Tick {
-        self.number = Some(number);
-        self.ask_at = now + Self::ASK_AGAIN;
-        self.ask_at
-    }
-
-    fn on_answer(&mut self, number: u64, is_done: bool) {
-        if is_done && self.number == Some(number) {
-            *self = WantedScrub::default();
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -347,16 +312,6 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    /// A PG that this OSD has not heard of yet is taken up with the configuration that the request names.
-    fn on_promise(&mut self, conn: ConnId, promise: Promise) {
-        let config = &promise.config;
-        if !splitting::may_promise(&self.env, config.pg, config.epoch) {
-            return self.splitting.defer(conn, promise);
-        }
-        let pg = self.pgs.entry(config.pg).or_insert_with(|| Pg::new(config.pg, config.clone(), self.env.damaged));
-        pg.on_promise(conn, promise, &mut self.env);
-    }
-
     /// A PG that this OSD has left is forgotten with the last of its chunks; what it promised stays in the store.
     fn leave_pgs(&mut self) {
         for pg in self.leaving.act(&mut self.env) {
@@ -398,209 +353,6 @@ impl<P: Policy> Osd<P> {
         }
     }
 
-    fn on_io_request(&mut self, conn: ConnId, request: IoRequest, form: Form) {
-        if self.shares.is_unused() {
-            return self.serve(conn, request, form);
-        }
-        // By its capability: the request itself is not judged yet, and could name another's volume.
-        let Some(Peer::Client(client)) = self.env.net.peer(conn) else { return };
-        let (volume, id) = (client.hello.volume, (conn, request.op));
-        let payload = u32::try_from(request.payload.len()).unwrap_or(u32::MAX);
-        let bytes = if request.kind == IoKind::Read { request.len.min(CHUNK_BYTES).max(payload) } else { payload };
-        if let Some((conn, request, form)) = self.shares.offer(self.env.now, volume, id, bytes, (conn, request, form)) {
-            self.serve(conn, request, form);
-        }
-    }
-
-    fn serve_by_shares(&mut self) {
-        self.shares.forget_closed(|conn| self.env.net.peer(conn).is_some());
-        while let Some((conn, request, form)) = self.shares.take(self.env.now) {
-            match self.env.net.peer(conn) {
-                Some(_) => self.serve(conn, request, form),
-                // N1: it is lost with its connection, and nobody will answer it.
-                None => self.shares.on_answered((conn, request.op)),
-            }
-        }
-    }
-
-    /// A connection keeps few stacks: a new one may displace the one that a waiting request names.
-    fn serve_before_stack(&mut self, conn: ConnId) {
-        let Some(Peer::Client(client)) = self.env.net.peer(conn) else { return };
-        let volume = client.hello.volume;
-        while let Some((conn, request, form)) = self.shares.take_early(volume) {
-            self.serve(conn, request, form);
-        }
-    }
-
-    /// Tells the shares which requests have left the PGs.
-    fn note_answers(&mut self) {
-        if !self.shares.is_serving() {
-            return;
-        }
-        for action in &self.env.actions {
-            match action {
-                Action::Send(conn, Message::IoReply(reply)) => self.shares.on_answered((*conn, reply.op)),
-                Action::Send(conn, Message::OverReply(over)) => self.shares.on_answered((*conn, over.reply.op)),
-                Action::Send(conn, Message::LayersReply(reply)) => self.shares.on_answered((*conn, reply.op)),
-                _ => {}
-            }
-        }
-    }
-
-    fn serve(&mut self, conn: ConnId, request: IoRequest, form: Form) {
-        let is_small = request.len < SMALL_BYTES && request.kind != IoKind::Fill && !matches!(form, Form::Layers);
-        self.env.client_asks(is_small);
-        self.env.perf.on_request(if request.kind.is_write() { Job::Write } else { Job::Read }, self.env.now);
-        match self.pgs.get_mut(&request.pg) {
-            Some(pg) => pg.on_request(conn, request, form, &mut self.env),
-            None => {
-                let refusal = crate::pg::refusal(request.op, IoStatus::WrongEpoch, Epoch(0));
-                self.env.reply(conn, refusal);
-            }
-        }
-    }
-
-    /// Requests of other OSDs.
-    fn on_peer_request(&mut self, conn: ConnId, from: (OsdId, BootId), message: Message) {
-        let pg = match &message {
-            Message::LeaseRequest(request) => {
-                let request = request.clone();
-                self.on_lease_request(conn, from, request);
-                return;
-            }
-            Message::Promise(m) => return self.on_promise(conn, m.clone()),
-            Message::Prepare(m) => m.pg,
-            Message::Commit(m) => m.pg,
-            Message::CreditRequest(m) => m.pg,
-            Message::ReservedRequest(m) => m.pg,
-            Message::Decide(m) => m.pg,
-            Message::RaiseFloor(m) => m.pg,
-            // A new member that the view has not reached: unanswered, its primary would wait for seconds.
-            Message::JoinStart(JoinStart { pg, epoch, join, after, .. }) if !self.pgs.contains_key(pg) => {
-                let (pg, epoch, join, after, outcome) = (*pg, *epoch, *join, *after, Outcome::NotYet);
-                let refusal = JoinChunks { pg, epoch, join, outcome, after, chunks: vec![], last: false };
-                return self.env.reply(conn, Message::JoinChunks(refusal));
-            }
-            Message::JoinStart(m) => m.pg,
-            Message::Push(m) => m.pg,
-            Message::FetchRequest(m) => m.pg,
-            Message::CodedPush(m) => m.push.pg,
-            Message::ShardRequest(m) => m.pg,
-            Message::DestageRequest(m) => m.pg,
-            Message::DigestRequest(m) => m.pg,
-            _ => {
-                self.env.actions.push(Action::Close(conn));
-                return;
-            }
-        };
-        // Unknown: the view is behind. The primary sends again when its patience ends or the link is made anew.
-        let Some(pg) = self.pgs.get_mut(&pg) else { return };
-        let env = &mut self.env;
-        let is_beginning = matches!(message, Message::JoinStart(_));
-        if !is_beginning && !pg.is_member(env.me()) {
-            // Of a primary that has not heard yet: it would leave something here that belongs to nobody (Q1).
-            return;
-        }
-        match message {
-            Message::Prepare(m) => pg.on_prepare(conn, m, env),
-            Message::Commit(m) => pg.on_commit(m, env),
-            Message::CreditRequest(m) => pg.on_credit_request(conn, m, env),
-            Message::ReservedRequest(m) => pg.on_reserved_request(conn, m, env),
-            Message::Decide(m) => pg.on_decide(conn, m, env),
-            Message::RaiseFloor(m) => pg.on_raise_floor(conn, m, env),
-            Message::JoinStart(m) => pg.on_join_start(conn, m, env),
-            Message::Push(m) => pg.on_push(conn, m, PushedStripes::default(), env),
-            Message::CodedPush(m) => pg.on_push(conn, m.push, m.stripes, env),
-            Message::ShardRequest(m) => pg.on_shard_request(conn, m, env),
-            Message::DestageRequest(m) => pg.on_destage_request(conn, m, env),
-            Message::FetchRequest(m) => pg.on_fetch(conn, m, env),
-            Message::DigestRequest(m) => pg.on_digest_request(conn, m, env),
-            _ => unreachable!("sorted out above"),
-        }
-    }
-
-    /// R5, L2: a lease is granted to the process that the view names, for the epochs that this OSD has promised.
-    fn on_lease_request(&mut self, conn: ConnId, (holder, boot): (OsdId, BootId), request: LeaseRequest) {
-        if self.env.view.osds.get(&holder).is_none_or(|info| info.boot != boot) {
-            return;
-        }
-        let mut granted = Vec::with_capacity(request.pgs.len());
-        for (pg, epoch) in request.pgs {
-            let Some(group) = self.pgs.get_mut(&pg) else { continue };
-            if self.env.grants.end_before(pg, epoch, (holder, boot)) {
-                group.on_lease_given_back(&mut self.env);
-            }
-            if let Some(lessee) = group.may_grant(holder, epoch, &self.env) {
-                self.env.grants.grant(pg, epoch, (holder, boot), lessee, self.env.now);
-                granted.push((pg, epoch));
-            }
-        }
-        let grant = LeaseGrant { asked_at: request.asked_at, pgs: granted };
-        self.env.reply(conn, Message::LeaseGrant(grant));
-    }
-
-    fn on_reply(&mut self, from: OsdId, message: Message) {
-        if let Message::HelloReply(reply) = &message {
-            if self.env.net.on_hello_reply(from, reply, self.env.now) {
-                for pg in self.pgs.values_mut() {
-                    pg.on_link_ready(from, &mut self.env);
-                }
-            }
-            return;
-        }
-        if !self.env.net.is_ready(from) {
-            return;
-        }
-        self.env.net.on_heard(from);
-        if let Message::LeaseGrant(grant) = &message {
-            for (pg, epoch) in &grant.pgs {
-                if let Some(pg) = self.pgs.get_mut(pg) {
-                    pg.on_lease_grant(from, grant, *epoch, &mut self.env);
-                }
-            }
-            return;
-        }
-        let pg = match &message {
-            Message::Prepared(m) => m.pg,
-            Message::CreditGrant(m) => m.pg,
-            Message::ReservedGrant(m) => m.pg,
-            Message::PromiseReply(m) => m.pg,
-            Message::Decided(m) => m.pg,
-            Message::FloorRaised(m) => m.pg,
-            Message::JoinChunks(m) => m.pg,
-            Message::Pushed(m) => m.pg,
-            Message::FetchReply(m) => m.pg,
-            Message::ShardReply(m) => m.request.pg,
-            Message::DestageGrant(m) => m.pg,
-            Message::DigestReply(m) => m.pg,
-            _ => return,
-        };
-        let Some(pg) = self.pgs.get_mut(&pg) else { return };
-        let env = &mut self.env;
-        match message {
-            Message::Prepared(m) => pg.on_prepared(from, &m, env),
-            Message::CreditGrant(m) => pg.on_credit_grant(from, &m, env),
-            Message::ReservedGrant(m) => pg.on_reserved_grant(from, &m, env),
-            Message::PromiseReply(m) => pg.on_promise_reply(from, m, env),
-            Message::Decided(m) => pg.on_decided(from, m.epoch, m.outcome, env),
-            Message::FloorRaised(m) => pg.on_floor_raised(from, m.epoch, m.barrier, m.outcome, env),
-            Message::JoinChunks(m) => pg.on_join_chunks(from, m, env),
-            Message::Pushed(m) => pg.on_pushed(from, &m, env),
-            Message::FetchReply(m) => pg.on_fetch_reply(from, m, env),
-            Message::ShardReply(m) => pg.on_shard_reply(from, m, env),
-            Message::DestageGrant(m) => pg.on_destage_grant(from, &m, env),
-            Message::DigestReply(m) => pg.on_digest_reply(from, m, env),
-            _ => unreachable!("sorted out above"),
-        }
-    }
-
-    fn on_link_down(&mut self, osd: OsdId) {
-        self.env.net.on_link_down(osd, self.env.now);
-        for pg in self.pgs.values_mut() {
-            pg.on_link_lost(osd, &mut self.env);
-        }
-    }
-
     /// Every PG has been brought back whole since damage was found (R4).
     fn forget_damage(&mut self) {
         let is_told = self.env.mounted && self.env.view.revision.0 > 0;
@@ -608,21 +360,6 @@ impl<P: Policy> Osd<P> {
             self.env.damaged = false;
             self.env.forget_damage();
         }
-    }
-
-    /// What this OSD leads is to be scrubbed again: wished for like an operator does, so that it survives this process and its leading.
-    fn ask_for_scrub(&mut self) {
-        let Some(deep) = self.wanted_scrub.due(self.env.now) else { return };
-        let is_wished = |pg: &PgId| self.env.view.scrubs.get(pg).and_then(|s| s.wish).is_some_and(|w| w.deep || !deep);
-        let pgs: Vec<PgId> = self.active_pgs().map(|(pg, _)| pg).filter(|pg| !is_wished(pg)).collect();
-        if pgs.is_empty() {
-            self.wanted_scrub = WantedScrub::default();
-            return;
-        }
-        let number = self.env.control(ControlRequest::ScrubStart { target: ScrubTarget::Pgs(pgs), deep });
-        let again = self.wanted_scrub.on_asked(number, self.env.now);
-        // No PG has this id: the timer only brings `poll` here again.
-        self.env.wake(PgId::default(), again);
     }
 
     /// For heartbeats.
