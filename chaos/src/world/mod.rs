@@ -28,6 +28,7 @@ mod planted;
 mod process;
 pub mod racks;
 mod scrub;
+mod shape;
 mod shares;
 mod shrink;
 mod sizes;
@@ -41,6 +42,7 @@ mod worker;
 pub use bad_disk::DiskFault;
 pub use client::ClientProcess;
 pub use process::{Input, Process, Purpose, Try, Withheld};
+pub use shape::Shape;
 
 use crate::check::{ClientNumber, History};
 use crate::clock::{Clock, Instant, MS, SECOND};
@@ -150,48 +152,6 @@ pub struct World {
     steps: steps::Steps,
     /// The next parity that is sent is wrong, with a checksum that fits it.
     spoils_parity: bool,
-}
-
-/// How large a cluster the seed has drawn.
-#[derive(Clone, Copy, Debug)]
-pub struct Shape {
-    pub mds_nodes: u64,
-    pub osds: u32,
-    /// Members of each PG.
-    pub replicas: u8,
-    /// `None`: the pool is replicated.
-    pub code: Option<ashlar_types::erasure::Code>,
-    pub destage_after: Instant,
-    pub volumes: u32,
-    /// Gateways that share each volume at the same time.
-    pub sharers: u32,
-    pub disk_bytes: u64,
-    pub log_bytes: u64,
-    pub index_cache_bytes: u64,
-    /// Chances in a thousand that an OSD handles several events before it is polled.
-    pub batch_permille: u64,
-    pub load_time: Instant,
-    /// Typical times of a disk's operations, in microseconds.
-    pub disk_write: u64,
-    pub disk_flush: u64,
-    /// Where it is given, the bytes of operations pass one after the other, at this rate.
-    pub disk_bytes_per_micro: Option<u64>,
-    /// Whether OSDs write few blocks through the disk's cache.
-    pub write_through: bool,
-    /// Chances in a thousand that a timer comes some milliseconds late; all come some microseconds late.
-    pub late_timer_permille: u64,
-    /// Whether the volumes are deleted in the end.
-    pub deletes: bool,
-    /// Whether that is done securely, and the same with volumes that come and go.
-    pub wipes: bool,
-    /// Whether all volumes wipe as they free.
-    pub wipes_freed: bool,
-    /// Whether the first volume has its space reserved, beside others that fill the disks.
-    pub has_lazy: bool,
-    /// Whether there is a second pool, to which volumes migrate.
-    pub has_other_pool: bool,
-    pub growth: Option<splits::Growth>,
-    pub racks: Option<racks::Racks>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -522,83 +482,6 @@ impl World {
     fn next_client_number(&mut self) -> ClientNumber {
         self.last_client_number += 1;
         ClientNumber(self.last_client_number)
-    }
-}
-
-impl Shape {
-    fn draw(rng: &mut Rng, aim: crate::aim::Aim) -> Shape {
-        use crate::aim::Aim;
-        let replicas = if rng.permille(850) { 3 } else { 2 };
-        let shared = match aim {
-            Aim::IsolatePrimary | Aim::RestartGrantor | Aim::LostBoot | Aim::Splits => 800,
-            Aim::Migrations => 600,
-            _ => 300,
-        };
-        let has_lazy = aim == Aim::FullDisk && rng.permille(600);
-        let mut shape = Shape {
-            has_lazy,
-            has_other_pool: false,
-            mds_nodes: if rng.permille(700) { 1 } else { 3 },
-            osds: u32::from(replicas) + u32::from(rng.permille(150)),
-            replicas,
-            volumes: match has_lazy {
-                true => 3,
-                false if rng.permille(800) => 1,
-                false => 2,
-            },
-            sharers: if !matches!(aim, Aim::TakeOver | Aim::DiskModes) && rng.permille(shared) { 2 } else { 1 },
-            disk_bytes: match aim {
-                // A lazy volume of 16 MiB, its headroom, and less than the others would like to have.
-                Aim::FullDisk if has_lazy => 40 << 20,
-                Aim::FullDisk => 24 << 20,
-                _ => 256 << 20,
-            },
-            log_bytes: *rng.choose(&[1 << 20, 4 << 20]).expect("not empty"),
-            index_cache_bytes: 4 << 20,
-            batch_permille: *rng.choose(&[0, 300, 900]).expect("not empty"),
-            load_time: rng.between(4, 15) * SECOND,
-            disk_write: *rng.choose(&[20, 60, 400]).expect("not empty"),
-            disk_flush: *rng.choose(&[40, 300, 3000]).expect("not empty"),
-            disk_bytes_per_micro: None,
-            write_through: rng.below(2) == 0,
-            late_timer_permille: *rng.choose(&[0, 5, 50]).expect("not empty"),
-            deletes: rng.permille(250),
-            wipes: false,
-            wipes_freed: false,
-            growth: None,
-            racks: None,
-            code: None,
-            destage_after: 0,
-        };
-        // Not drawn, so that seeds go on being what they were. These have more index than memory for it; 11 has volumes that wipe as they free.
-        if matches!(shape.load_time / SECOND, 4 | 7 | 10 | 11 | 13) {
-            shape.index_cache_bytes = 16 << 10;
-        }
-        if shape.deletes && (shape.load_time / SECOND).is_multiple_of(2) {
-            shape.wipes = true;
-            // All of it is read several times.
-            shape.disk_bytes = shape.disk_bytes.min(64 << 20);
-        }
-        // A wipe that has begun waits for a lost disk until an operator gives that up.
-        shape.wipes &= aim != Aim::LostShards;
-        wipe_freed::shape(&mut shape);
-        if aim == Aim::Shares {
-            shape.volumes = 2;
-        }
-        if matches!(aim, Aim::Placement | Aim::LostShards) {
-            shape.osds = u32::from(replicas) + 1 + u32::from(shape.disk_write == 60);
-        }
-        if aim == Aim::Splits {
-            shape.osds = u32::from(replicas) + u32::from(rng.permille(400));
-            shape.has_lazy = shape.volumes > 1;
-        }
-        if aim == Aim::Cluster {
-            (shape.mds_nodes, shape.osds, shape.replicas) = (racks::RACKS.into(), racks::OSDS, 3);
-            shape.racks = Some(racks::Racks::draw(rng));
-        }
-        shape.growth = splits::Growth::draw(rng, aim, &shape);
-        shape.has_other_pool = migrations::draw_has_other_pool(rng, aim, &shape);
-        shape
     }
 }
 
