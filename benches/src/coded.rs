@@ -1,4 +1,4 @@
-//! An erasure-coded pool beside a replicated one on disks of the same kind: the jobs, reads without a shard, destaging and space.
+//! An erasure-coded pool beside a replicated one and the raw device, on disks of the same kind: the jobs, reads without a shard, destaging and space.
 
 use crate::accept::Verdict;
 use crate::accounting::{Snapshot, Usage};
@@ -8,6 +8,7 @@ use crate::error::BenchError;
 use crate::figures::{Figure, Subject};
 use crate::layers::merge::{Merged, merge};
 use crate::library::Library;
+use crate::load::{Job, Until};
 use crate::measure::{self, COPIES, Kind, RAW_UNUSED, READ_1M, READ_QD1, READ_QD32, WRITE_1M, WRITE_QD1, WRITE_QD32};
 use crate::progress;
 use crate::report::{Row, table};
@@ -31,6 +32,9 @@ const MIB: f64 = (1 << 20) as f64;
 pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict, BenchError> {
     let keep = sandbox.len();
     let time = Duration::from_secs(settings.seconds);
+    let raw = raw(sandbox, settings, time)?;
+    sandbox.clean_to(keep);
+
     let (cluster, mut library) = filled(sandbox, settings, None)?;
     let replicated = jobs(&cluster, &mut library, time, "3 copies")?;
     library.detach()?;
@@ -46,23 +50,30 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     let in_order = Kind { name: "4k write QD32 in order", random: false, ..WRITE_QD32 };
     let in_order = job(&cluster, &mut library, &in_order, time, &code.to_string())?;
     let (dense, destaging_dense) = destage(&cluster)?;
+    let with_room = write_with_room(&cluster, &mut library, code)?;
+    destage(&cluster)?;
     let merges = merges(&cluster, code)?;
     let degraded = read_degraded(&cluster, &mut library, time)?;
     library.detach()?;
     cluster.down()?;
 
     let [_, read, _, write_1m, write_qd1, write_qd32] = &coded[..] else { unreachable!("one for each of JOBS") };
+    let beside_raw = |subject, row: &Row, kind: Kind, value: fn(&Row) -> f64| {
+        let raw = raw.iter().find(|raw| raw.job == kind.name);
+        Figure::new(subject, value(row), row.disturbance()).beside_raw(raw.map(value))
+    };
     let figures = vec![
-        Figure::new(Subject::CodedIopsWrite, write_qd32.iops, write_qd32.disturbance()),
-        Figure::new(Subject::CodedWallWrite, write_qd1.wall_us(), write_qd1.disturbance()),
-        Figure::new(Subject::CodedSpeedWrite, write_1m.mb_per_s, write_1m.disturbance()),
+        beside_raw(Subject::CodedIopsWrite, write_qd32, WRITE_QD32, |row| row.iops),
+        beside_raw(Subject::CodedWallWrite, write_qd1, measure::DURABLE, Row::wall_us),
+        beside_raw(Subject::CodedSpeedWrite, write_1m, WRITE_1M, |row| row.mb_per_s),
         Figure::new(Subject::CodedRead, 100.0 * read.iops / replicated[1].iops, read.disturbance()),
         Figure::new(Subject::CodedReadDegraded, 100.0 * degraded.iops / read.iops, degraded.disturbance()),
         Figure::new(Subject::CodedSpace, space / (f64::from(code.shards()) / f64::from(code.data())) * 1.5, 0.0),
         Figure::new(Subject::CodedDestage, destaging.osds * 1e3 / (destaged / MIB), destaging.others_cores),
         Figure::new(Subject::CodedEncode, encode_rate(code) / 1e9, 0.0),
     ];
-    let rows: Vec<Row> = replicated.into_iter().chain(coded).chain([in_order, degraded]).collect();
+    let rows: Vec<Row> =
+        raw.into_iter().chain(replicated).chain(coded).chain([in_order, with_room, degraded]).collect();
     print!("{}", table(&rows));
     for (what, bytes, usage) in [("scattered blocks", destaged, &destaging), ("whole rows", dense, &destaging_dense)] {
         let (mib, seconds) = (bytes / MIB, usage.seconds);
@@ -87,6 +98,12 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     })
 }
 
+/// One more disk of the kind that the OSDs get.
+fn raw(sandbox: &Sandbox, settings: &Settings, time: Duration) -> Result<Vec<Row>, BenchError> {
+    let disks = Disks::make(sandbox, settings.medium, &settings.file_parent, 0, 0, settings.volume_bytes)?;
+    measure::raw(sandbox, &disks.raw, settings.volume_bytes, time)
+}
+
 fn filled(sandbox: &Sandbox, settings: &Settings, code: Option<Code>) -> Result<(Cluster, Library), BenchError> {
     let osds = code.map_or(COPIES, |code| code.shards().into());
     let disks = Disks::make(sandbox, settings.medium, &settings.file_parent, osds, settings.osd_bytes, RAW_UNUSED)?;
@@ -107,6 +124,13 @@ fn job(cluster: &Cluster, library: &mut Library, kind: &Kind, time: Duration, po
     progress::say(&name);
     let job = kind.job(library.blocks(), time, false);
     measure::library_row(cluster, library, &name, job)
+}
+
+/// Into an empty overlay, and so few that no PG has to destage meanwhile.
+fn write_with_room(cluster: &Cluster, library: &mut Library, code: Code) -> Result<Row, BenchError> {
+    let requests = (sum_of_osds(cluster, &["overlay_max"])? / 4.0) as u64 / u64::from(BLOCK_BYTES);
+    let job = Job { until: Until::Requests(requests), ..WRITE_QD32.job(library.blocks(), Duration::ZERO, false) };
+    measure::library_row(cluster, library, &format!("4k write QD32 with room, {code}"), job)
 }
 
 /// Waits until the overlay is empty. Gives how many bytes it had, and what that took.
