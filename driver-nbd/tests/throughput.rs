@@ -1,19 +1,24 @@
 //! Figures, on demand: `cargo test --release -p ashlar-driver-nbd --test throughput -- --ignored --nocapture`.
 //! `FIO_ONLY=Unix,1M` chooses the jobs with all of these words.
+//!
+//! Each job is done by fio, and by a client that costs less than either server: fio alone may take all of a processor.
 
 mod support;
 use ashlar_driver_nbd::Limits;
+use ashlar_driver_nbd::protocol::spec::{NBD_CMD_READ, NBD_CMD_WRITE, NBD_OPT_EXPORT_NAME};
 use ashlar_memory_disk::{has, succeed};
 use ashlar_types::{BlockDevice, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo};
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use std::fs::File;
+use std::io::{BufReader, BufWriter, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use support::raw::{option, request};
 use support::{MIB, Running};
 
 /// The gateway's.
@@ -81,46 +86,123 @@ impl Drop for Nbdkit {
     }
 }
 
-/// One job: IOPS, and CPU microseconds for each request of the process `server`.
-fn measure(uri: &str, server: u32, [mode, block, depth]: [&str; 3]) -> [f64; 2] {
-    let seconds = std::env::var("FIO_SECONDS").unwrap_or_else(|_| "3".to_owned());
+/// As fio names them: what is done, the block size and the depth.
+type Job = [&'static str; 3];
+
+/// What a client did in a job.
+struct Done {
+    requests: f64,
+    iops: f64,
+    /// In per cent of one processor.
+    busy: f64,
+}
+
+fn seconds() -> u64 {
+    std::env::var("FIO_SECONDS").map_or(3, |seconds| seconds.parse().expect("a number"))
+}
+
+fn by_fio(uri: &str, [mode, block, depth]: Job) -> Done {
     let uri = format!("--uri={uri}");
     let (rw, bs) = (format!("--rw={mode}"), format!("--bs={block}"));
-    let (iodepth, runtime) = (format!("--iodepth={depth}"), format!("--runtime={seconds}"));
+    let (iodepth, runtime) = (format!("--iodepth={depth}"), format!("--runtime={}", seconds()));
     let fixed = ["--name=job", "--ioengine=nbd", "--size=64M", "--time_based", "--norandommap", "--minimal"];
-    let before = cpu_us(server);
     let text = succeed("fio", &[&fixed[..], &[&uri, &rw, &bs, &iodepth, &runtime]].concat());
-    let used = cpu_us(server) - before;
-    // fio's terse output, version 3: KiB and IOPS of reads at 5 and 7, of writes at 46 and 48 (fields from 0).
+    // fio's terse output, version 3: KiB and IOPS of reads at 5 and 7, of writes at 46 and 48, its processor time at 87 and 88 (fields from 0).
     let line = text.lines().find(|line| line.starts_with("3;")).expect("a terse line");
-    let fields: Vec<f64> = line.split(';').map(|field| field.parse().unwrap_or(0.0)).collect();
+    let fields: Vec<f64> = line.split(';').map(|field| field.trim_end_matches('%').parse().unwrap_or(0.0)).collect();
     let at = if mode.ends_with("read") { 5 } else { 46 };
-    let ios = fields[at] / if block == "4k" { 4.0 } else { 1024.0 };
-    [fields[at + 2], used / ios]
+    let requests = fields[at] / if block == "4k" { 4.0 } else { 1024.0 };
+    Done { requests, iops: fields[at + 2], busy: fields[87] + fields[88] }
+}
+
+fn by_lean_client(uri: &str, job: Job) -> Done {
+    match uri.strip_prefix("nbd+unix:///").and_then(|rest| rest.split_once("?socket=")) {
+        Some((export, path)) => keep_busy(&UnixStream::connect(path).expect("it listens"), export, job),
+        None => {
+            let (address, export) = uri["nbd://".len()..].split_once('/').expect("a path");
+            let socket = TcpStream::connect(address).expect("it listens");
+            socket.set_nodelay(true).expect("a socket");
+            keep_busy(&socket, export, job)
+        }
+    }
+}
+
+/// Sends a request for each reply; those for replies that came together go together.
+fn keep_busy(socket: impl Read + Write + Copy, export: &str, [mode, block, depth]: Job) -> Done {
+    let (len, depth) = (if block == "4k" { 4096 } else { MIB }, depth.parse::<u64>().expect("a number"));
+    let (kind, [sent, received]) = match mode.ends_with("read") {
+        true => (NBD_CMD_READ, [0, len as usize]),
+        false => (NBD_CMD_WRITE, [len as usize, 0]),
+    };
+    // Long payloads pass both buffers by.
+    let room = if block == "4k" { 256 << 10 } else { 64 };
+    let (mut input, mut output) = (BufReader::with_capacity(room, socket), BufWriter::with_capacity(room, socket));
+    let hello = [&3u32.to_be_bytes()[..], &option(NBD_OPT_EXPORT_NAME, export.as_bytes())].concat();
+    output.write_all(&hello).and_then(|()| output.flush()).expect("sent");
+    input.read_exact(&mut [0; 18 + 10]).expect("the export");
+    let (payload, mut reply) = (vec![CONTENTS; sent], vec![0; 16 + received]);
+    let (began, own_before, time) = (Instant::now(), own_cpu_us(), Duration::from_secs(seconds()));
+    let (mut asked, mut answered, mut is_over) = (0u64, 0, false);
+    while !is_over || answered < asked {
+        while !is_over && asked < answered + depth {
+            // A stride that is prime to the number of blocks visits all of them, and not in order.
+            let offset = asked * if mode.starts_with("rand") { 7919 } else { 1 } % (SIZE / len) * len;
+            output.write_all(&request(0, kind, asked, offset, len as u32)).expect("sent");
+            output.write_all(&payload).expect("sent");
+            asked += 1;
+        }
+        if input.buffer().len() < reply.len() {
+            output.flush().expect("sent");
+            is_over = began.elapsed() > time;
+        }
+        input.read_exact(&mut reply).expect("a reply");
+        assert_eq!(reply[4..8], [0; 4], "no error");
+        answered += 1;
+    }
+    let (requests, seconds) = (answered as f64, began.elapsed().as_secs_f64());
+    Done { requests, iops: requests / seconds, busy: (own_cpu_us() - own_before) / seconds / 1e4 }
+}
+
+/// Of this thread.
+fn own_cpu_us() -> f64 {
+    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
+    stat.split(' ').next().and_then(|ns| ns.parse::<f64>().ok()).expect("nanoseconds") / 1e3
+}
+
+type Client = fn(&str, Job) -> Done;
+
+/// One job: IOPS, CPU microseconds for each request of the process `server`, and how busy the client was.
+fn measure(client: Client, uri: &str, server: u32, job: Job) -> [f64; 3] {
+    let used = || cpu_us(server) - if server == std::process::id() { own_cpu_us() } else { 0.0 };
+    let before = used();
+    let done = client(uri, job);
+    [done.iops, (used() - before) / done.requests, done.busy]
 }
 
 /// Takes turns between ours and nbdkit, and prints the medians.
-fn compare(label: &str, ours: &str, (theirs, nbdkit): (&str, &Nbdkit), job: [&str; 3]) {
+fn compare(label: &str, ours: &str, (theirs, nbdkit): (&str, &Nbdkit), job: Job) {
     let words = std::env::var("FIO_ONLY").unwrap_or_default();
-    if !words.split(',').all(|word| label.contains(word) || job.contains(&word)) {
-        return;
+    for (name, client) in [("fio", by_fio as Client), ("lean", by_lean_client)] {
+        if !words.split(',').all(|word| label.contains(word) || job.contains(&word) || word == name) {
+            continue;
+        }
+        let turn = |_| [measure(client, ours, std::process::id(), job), measure(client, theirs, nbdkit.0.id(), job)];
+        let turns: [_; ROUNDS] = std::array::from_fn(turn);
+        let [[iops, peer_iops], [cpu, peer_cpu], [busy, _]] = [0, 1, 2].map(|figure| {
+            [0, 1].map(|server: usize| {
+                let mut values = turns.map(|turn| turn[server][figure]);
+                values.sort_by(f64::total_cmp);
+                values[ROUNDS / 2]
+            })
+        });
+        let [mode, block, depth] = job;
+        println!(
+            "{mode:>9} {block} QD{depth:<2} {label:<10} {name:<4} {iops:>7.0} IOPS, nbdkit {peer_iops:>6.0} ({:.2} x); \
+             server's CPU {cpu:>5.1} us, nbdkit {peer_cpu:>6.1} ({:.2} x); our client is {busy:.0} % busy",
+            iops / peer_iops,
+            cpu / peer_cpu
+        );
     }
-    let turn = |_| [measure(ours, std::process::id(), job), measure(theirs, nbdkit.0.id(), job)];
-    let turns: [_; ROUNDS] = std::array::from_fn(turn);
-    let [[iops, peer_iops], [cpu, peer_cpu]] = [0, 1].map(|figure| {
-        [0, 1].map(|server: usize| {
-            let mut values = turns.map(|turn| turn[server][figure]);
-            values.sort_by(f64::total_cmp);
-            values[ROUNDS / 2]
-        })
-    });
-    let [mode, block, depth] = job;
-    println!(
-        "{mode:>9} {block} QD{depth:<2} {label:<10} {iops:>6.0} IOPS, nbdkit {peer_iops:>6.0} ({:.2} x); \
-         server's CPU {cpu:>5.1} us, nbdkit {peer_cpu:>6.1} ({:.2} x)",
-        iops / peer_iops,
-        cpu / peer_cpu
-    );
 }
 
 #[test]
@@ -143,7 +225,7 @@ fn iops_beside_nbdkit() {
     let path = file.path().display().to_string();
     let on_file = Nbdkit::start(&["-U", &socket, "file", &path], || UnixStream::connect(&socket).is_ok());
     for job in [["randread", "4k", "32"], ["randwrite", "4k", "32"], ["read", "1M", "8"], ["write", "1M", "8"]] {
-        compare("null, TCP", &running.tcp_uri("null"), (&format!("nbd://{address}"), &null), job);
+        compare("null, TCP", &running.tcp_uri("null"), (&format!("nbd://{address}/"), &null), job);
         compare("file, Unix", &running.unix_uri("file"), (&format!("nbd+unix:///?socket={socket}"), &on_file), job);
     }
 }
