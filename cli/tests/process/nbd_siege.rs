@@ -1,26 +1,42 @@
 //! What hostile clients cost a steady one, and the gateway's memory. On demand, on a quiet machine:
-//! `cargo test --release -p ashlar --test process -- nbd_siege --ignored --nocapture`. `NBD_SIEGE=idle,never` chooses those with one of these words.
+//! `TMPDIR=/dev/shm benches/awake cargo test --release -p ashlar --test process -- nbd_siege --ignored --nocapture`. `NBD_SIEGE=idle,never` chooses those with one of these words.
 //!
 //! The steady client reads 4 KiB at a time from a volume of its own. It is timed before each siege, while the hostile connections arrive, and
 //! while they stay. They arrive at a fixed pace, so that on a small machine the figure is not the attacker's own use of the processors.
+//! A p99 is noisy, so each siege is repeated (`NBD_SIEGE_ROUNDS`), in turns with the others and with two that leave the gateway alone.
 
 use crate::nbd_hostile::{raise_open_files_limit, resident_bytes};
 use crate::support::Cluster;
 use crate::support::nbd::{CMD_READ, CMD_WRITE, Nbd, OPT_STRUCTURED_REPLY};
 use std::io;
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-/// Of each of the three; two of them are less than a silent client is given in the handshake.
-const PHASE: Duration = Duration::from_secs(4);
+/// Together less than a silent client is given in the handshake.
+const COMING: Duration = Duration::from_secs(4);
+const STAYING: Duration = Duration::from_secs(2);
+const ROUNDS: usize = 5;
 const MIB: u32 = 1 << 20;
 /// As many as it takes to use all that a gateway lets its exports have.
 const VICTIMS: [&str; 4] = ["a", "b", "c", "d"];
 
+/// A server that only accepts and closes: what a siege costs the steady client on this machine without any work of the gateway.
+static ELSEWHERE: LazyLock<SocketAddr> = LazyLock::new(|| {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("bound");
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    address
+});
+
 /// Makes one connection, to an address and an export.
 type Attack = fn(&str, &str) -> io::Result<TcpStream>;
 
-const SIEGES: [(&str, u32, Attack); 8] = [
+type Siege = (&'static str, u32, Attack);
+
+const SIEGES: [Siege; 10] = [
+    ("do not come", 100, |_, _| Err(io::ErrorKind::NotConnected.into())),
+    ("come to another server", 10_000, |_, _| TcpStream::connect(*ELSEWHERE)),
     ("say nothing", 10_000, |address, _| TcpStream::connect(address)),
     ("open an export and idle", 10_000, |address, export| Ok(Nbd::connect(address, export)?.stream)),
     ("stall in a write of 32 MiB", 1000, |address, export| {
@@ -70,21 +86,63 @@ fn p99_and_worst(steady: &mut Nbd, is_done: impl Fn() -> bool) -> [f64; 2] {
 
 fn p99_of_a_phase(steady: &mut Nbd) -> f64 {
     let began = Instant::now();
-    p99_and_worst(steady, || began.elapsed() > PHASE)[0]
+    p99_and_worst(steady, || began.elapsed() > STAYING)[0]
 }
 
 /// Those that were not refused.
 fn besiege(address: &str, count: u32, attack: Attack) -> Vec<TcpStream> {
     let began = Instant::now();
     let connect = |(number, export): (u32, &&str)| {
-        std::thread::sleep((PHASE * number / count).saturating_sub(began.elapsed()));
+        std::thread::sleep((COMING * number / count).saturating_sub(began.elapsed()));
         attack(address, export).ok()
     };
     (0..count).zip(VICTIMS.iter().cycle()).filter_map(connect).collect()
 }
 
+struct Round {
+    got_in: usize,
+    before_us: f64,
+    /// As multiples of `before_us`.
+    coming: f64,
+    staying: f64,
+    worst_us: f64,
+    gateway_bytes: u64,
+}
+
+fn round(steady: &mut Nbd, address: &str, gateway: i32, (_, count, attack): Siege) -> Round {
+    let before_us = p99_of_a_phase(steady);
+    let ([coming, worst_us], hostile) = std::thread::scope(|threads| {
+        let siege = threads.spawn(|| besiege(address, count, attack));
+        (p99_and_worst(steady, || siege.is_finished()), siege.join().expect("it does not panic"))
+    });
+    let (coming, staying) = (coming / before_us, p99_of_a_phase(steady) / before_us);
+    let (got_in, gateway_bytes) = (hostile.len(), resident_bytes(gateway));
+    drop(hostile);
+    // Their ends are not part of the next one's quiet.
+    std::thread::sleep(STAYING);
+    Round { got_in, before_us, coming, staying, worst_us, gateway_bytes }
+}
+
+fn table_row((what, count, _): Siege, rounds: &[Round]) -> String {
+    let spread = |figure: fn(&Round) -> f64| {
+        let mut values: Vec<f64> = rounds.iter().map(figure).collect();
+        values.sort_by(f64::total_cmp);
+        [values[values.len() / 2], values[0], values[values.len() - 1]]
+    };
+    let growth = |[median, least, most]: [f64; 3]| format!("{median:.2} ({least:.2} to {most:.2})");
+    format!(
+        "| {what} | {count} | {} | {:.0} | {} | {:.0} | {} | {} |",
+        spread(|round| round.got_in as f64)[0],
+        spread(|round| round.before_us)[0],
+        growth(spread(|round| round.coming)),
+        spread(|round| round.worst_us)[0] / 1000.0,
+        growth(spread(|round| round.staying)),
+        spread(|round| (round.gateway_bytes >> 20) as f64)[2],
+    )
+}
+
 #[test]
-#[ignore = "a measurement of two minutes"]
+#[ignore = "a measurement of eight minutes"]
 fn a_steady_client_under_siege() {
     raise_open_files_limit();
     let cluster = Cluster::up(&[]);
@@ -95,27 +153,15 @@ fn a_steady_client_under_siege() {
         let mut nbd = Nbd::connect(&cluster.volume(name, "64MiB").address, name).expect("served");
         nbd.write(0, &vec![1; 32 * MIB as usize]).expect("connected").expect("written");
     }
+    let words = std::env::var("NBD_SIEGE").unwrap_or_default();
+    let chosen = SIEGES.into_iter().filter(|(what, ..)| words.split(',').any(|word| what.contains(word)));
+    let mut sieges: Vec<(Siege, Vec<Round>)> = chosen.map(|siege| (siege, Vec::new())).collect();
+    for _ in 0..std::env::var("NBD_SIEGE_ROUNDS").map_or(ROUNDS, |rounds| rounds.parse().expect("a number")) {
+        sieges.iter_mut().for_each(|(siege, rounds)| rounds.push(round(&mut steady, &address, pid, *siege)));
+    }
     println!(
         "| clients that | tried | got in | p99 before, us | while they come | worst, ms | while they stay | gateway, MiB |"
     );
     println!("| --- | --- | --- | --- | --- | --- | --- | --- |");
-    let words = std::env::var("NBD_SIEGE").unwrap_or_default();
-    for (what, count, attack) in
-        SIEGES.into_iter().filter(|(what, ..)| words.split(',').any(|word| what.contains(word)))
-    {
-        let before = p99_of_a_phase(&mut steady);
-        let ([coming, worst], hostile) = std::thread::scope(|threads| {
-            let siege = threads.spawn(|| besiege(&address, count, attack));
-            (p99_and_worst(&mut steady, || siege.is_finished()), siege.join().expect("it does not panic"))
-        });
-        let (coming, worst_ms) = (coming / before, worst / 1000.0);
-        let staying = p99_of_a_phase(&mut steady) / before;
-        let (got_in, mib) = (hostile.len(), resident_bytes(pid) >> 20);
-        println!(
-            "| {what} | {count} | {got_in} | {before:.0} | {coming:.2} x | {worst_ms:.0} | {staying:.2} x | {mib} |"
-        );
-        drop(hostile);
-        // Their ends are not part of the next one's quiet.
-        std::thread::sleep(PHASE / 2);
-    }
+    sieges.iter().for_each(|(siege, rounds)| println!("{}", table_row(*siege, rounds)));
 }
