@@ -257,6 +257,13 @@ impl<P: Policy> Env<P> {
         self.store.read(token, pg, chunk, range, kind);
     }
 
+    /// The data of several runs of a chunk. `token` is a new one, or that of a read that has ended.
+    pub(crate) fn read_runs(&mut self, token: Token, pg: PgId, chunk: ChunkId, runs: &[BlockRange], pending: Pending) {
+        let older = self.tokens.insert(token, (pg, pending));
+        assert!(older.is_none(), "a token is of one read at a time");
+        self.store.read_runs(token, pg, chunk, runs);
+    }
+
     pub(crate) fn reply(&mut self, conn: ConnId, message: Message) {
         self.net.reply(conn, message, &mut self.actions);
     }

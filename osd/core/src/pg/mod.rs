@@ -138,10 +138,14 @@ pub(crate) enum Pending {
     },
     /// Scrub reads.
     Digest(DigestRead),
-    /// What another member gathers, or this one.
+    /// What another member gathers.
     Shards {
-        conn: Option<ConnId>,
+        conn: ConnId,
         request: ShardRequest,
+    },
+    /// This member's part of what it gathers itself.
+    OwnShards {
+        gather: Token,
     },
     /// The index of a chunk whose overlay a new primary counts.
     Census {
@@ -408,6 +412,7 @@ impl Pg {
             | Pending::Check
             | Pending::Fetch { .. }
             | Pending::Shards { .. }
+            | Pending::OwnShards { .. }
             | Pending::Census { .. }
             | Pending::Destage { .. }
             | Pending::Digest(_) => {}
@@ -444,6 +449,7 @@ impl Pg {
             Pending::Fetch { conn, request } => self.answer_fetch(conn, request, outcome, env),
             Pending::Digest(digest) => self.on_digest_read(&digest, outcome, env),
             Pending::Shards { conn, request } => self.on_shards_read(conn, request, outcome, env),
+            Pending::OwnShards { gather } => self.on_own_shards_read(gather, outcome, env),
             Pending::Census { epoch } => self.on_counted(epoch, &outcome, env),
             Pending::Destage { epoch } => self.on_destage_read(token, epoch, outcome, env),
             _ => unreachable!("only reads end here"),

@@ -153,9 +153,21 @@ pub struct ReadOutcome {
     pub bad: Vec<BlockIndex>,
     /// Erasure-coded: the blocks that have a checksum in `states` and whose data is not here, in order.
     pub remote: Vec<ashlar_wire::Entry>,
+    /// Of [`Store::read_runs`](super::Store::read_runs): what was asked for. The blocks between look as if never written. Else empty.
+    pub runs: Box<[BlockRange]>,
 }
 
 impl ReadOutcome {
+    pub(super) fn empty(chunk: ChunkId, range: BlockRange) -> ReadOutcome {
+        let (states, data, run, bad, remote, runs) = Default::default();
+        ReadOutcome { chunk, range, committed: Version::NONE, states, data, run, bad, remote, runs }
+    }
+
+    /// The parts of the range that were read, rising.
+    pub fn asked(&self) -> &[BlockRange] {
+        if self.runs.is_empty() { std::slice::from_ref(&self.range) } else { &self.runs }
+    }
+
     /// What the index says of a block of the range.
     pub fn state(&self, block: BlockIndex) -> BlockState {
         self.states[usize::from(block.0 - self.range.first().0)]

@@ -54,8 +54,8 @@ use crate::format::{BlockAddr, Identity, PAGE_BYTES};
 use crate::policy::{Bug, Honest, Policy};
 use crate::{Action, DiskOp, DiskResult, IoId};
 use api::{
-    Accounting, ChunkVersions, PgState, PreparedWrite, ReadKind, Space, StoreConfig, StoreError, StoreEvent, StoreOp,
-    Token,
+    Accounting, ChunkVersions, PgState, PreparedWrite, ReadKind, ReadOutcome, Space, StoreConfig, StoreError,
+    StoreEvent, StoreOp, Token,
 };
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, Crc, LayerId, PgId, Version};
 use ashlar_wire::{RetryId, WriteMeta};
@@ -248,6 +248,26 @@ impl<P: Policy> Store<P> {
 
     /// Reads committed state; answered by [`StoreEvent::Read`]. A chunk that is missing is read as never written.
     pub fn read(&mut self, token: Token, pg: PgId, chunk: ChunkId, range: BlockRange, kind: ReadKind) {
+        self.start_read(token, pg, ReadOutcome::empty(chunk, range), kind);
+    }
+
+    /// The data of several runs of a chunk, as one read from the first to the last.
+    ///
+    /// # Panics
+    /// If there are none, or they overlap or don't rise.
+    pub fn read_runs(&mut self, token: Token, pg: PgId, chunk: ChunkId, runs: &[BlockRange]) {
+        assert!(runs.is_sorted_by(|a, b| a.end() <= b.first().0), "the runs of a read rise");
+        let (first, last) = runs.first().zip(runs.last()).expect("something is read");
+        let range = BlockRange::new(first.first(), last.end() - first.first().0).expect("runs of one chunk");
+        self.start_read(
+            token,
+            pg,
+            ReadOutcome { runs: runs.into(), ..ReadOutcome::empty(chunk, range) },
+            ReadKind::Data,
+        );
+    }
+
+    fn start_read(&mut self, token: Token, pg: PgId, outcome: ReadOutcome, kind: ReadKind) {
         let identity = self.identity();
         if let Phase::Running(running) = &mut self.phase {
             let mut cx = ReadContext {
@@ -258,7 +278,7 @@ impl<P: Policy> Store<P> {
                 events: &mut self.events,
                 under_way: &running.log.under_way,
             };
-            running.reads.start(&mut cx, token, pg, chunk, range, kind);
+            running.reads.start(&mut cx, token, pg, outcome, kind);
         }
     }
 

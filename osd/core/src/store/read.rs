@@ -10,7 +10,7 @@ use crate::format::index_page::{IndexPage, PagePlace, Slot, slot_of};
 use crate::format::placeholder::is_placeholder;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
 use crate::{DiskOp, DiskResult};
-use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, PgId, Version};
+use ashlar_types::{BLOCK_BYTES, BlockIndex, ChunkId, Crc, PgId, Version};
 use ashlar_wire::{BlockState, Change, Content, Entry};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -89,20 +89,9 @@ impl Reads {
         cx: &mut ReadContext<'_>,
         token: Token,
         pg: PgId,
-        chunk: ChunkId,
-        range: BlockRange,
+        outcome: ReadOutcome,
         kind: ReadKind,
     ) {
-        let outcome = ReadOutcome {
-            chunk,
-            range,
-            committed: Version::NONE,
-            states: Vec::new(),
-            data: Vec::new(),
-            run: Bytes::new(),
-            bad: Vec::new(),
-            remote: Vec::new(),
-        };
         let number = self.next;
         self.next += 1;
         self.active.insert(number, ReadOp { token, pg, kind, outcome, pages: Vec::new(), outstanding: 0 });
@@ -253,11 +242,15 @@ fn committed_states(
     outcome: &mut ReadOutcome,
 ) -> Vec<Option<BlockAddr>> {
     let mut addrs = Vec::with_capacity(outcome.range.count().into());
+    outcome.states.reserve_exact(outcome.range.count().into());
+    let mut runs = outcome.runs.iter().peekable();
     for (quarter, first, blocks) in quarters(outcome.range) {
         let view = state.view(pg, outcome.chunk, quarter);
         let page = view.and_then(|v| pages.iter().find(|(addr, _)| *addr == v.page.addr()));
         for block in u16::from(first)..u16::from(first) + blocks {
-            let slot = match view {
+            let at = BlockIndex(outcome.range.first().0 + addrs.len() as u16);
+            runs.next_if(|run| run.end() == at.0);
+            let slot = match view.filter(|_| runs.peek().is_none_or(|run| run.contains(at))) {
                 None => Slot::Never,
                 Some(view) => view.get(block as u8).unwrap_or_else(|| match page {
                     None => Slot::Never,
@@ -265,7 +258,6 @@ fn committed_states(
                     Some((_, CachedPage::Damaged)) => Slot::Lost,
                 }),
             };
-            let at = BlockIndex(outcome.range.first().0 + addrs.len() as u16);
             if slot == Slot::Lost {
                 outcome.bad.push(at);
             }

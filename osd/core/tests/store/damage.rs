@@ -45,6 +45,21 @@ impl Bench {
         self.rig.run();
     }
 
+    /// Flips a bit of a block's data, wherever that is.
+    fn rot(&mut self, block: u16) {
+        let detail = inspect(&mut |at, len| self.rig.disk.read_now(at, len), InspectWhat::Chunk(CHUNK)).to_string();
+        let line =
+            detail.lines().find(|l| l.trim_start().starts_with(&format!("block {block} "))).expect("it is written");
+        let addr: u64 = line
+            .split("at block ")
+            .nth(1)
+            .and_then(|r| r.split(',').next())
+            .expect("a place")
+            .parse()
+            .expect("a number");
+        self.rig.disk.rot(addr * 4096 + 77, 1);
+    }
+
     /// Many records, until a checkpoint has been made.
     fn write_until_checkpoint(&mut self) {
         let before = self.rig.store.stats().checkpoints;
@@ -117,12 +132,7 @@ fn the_plant_hides_damage() {
 fn rotten_data_is_bad_and_can_be_repaired() {
     let mut bench = Bench::new(small());
     bench.write_until_checkpoint();
-    // Whatever block of data the first block of the chunk is in: rot them all but one bit each.
-    let detail = inspect(&mut |at, len| bench.rig.disk.read_now(at, len), InspectWhat::Chunk(CHUNK)).to_string();
-    let line = detail.lines().find(|l| l.trim_start().starts_with("block 0 ")).expect("it is written").to_owned();
-    let addr: u64 =
-        line.split("at block ").nth(1).and_then(|r| r.split(',').next()).expect("a place").parse().expect("a number");
-    bench.rig.disk.rot(addr * 4096 + 77, 1);
+    bench.rot(0);
     let range = BlockRange::new(BlockIndex(0), 2).expect("inside");
     let outcome = bench.rig.read(PG, CHUNK, range, ReadKind::Data);
     assert_eq!(outcome.bad, [BlockIndex(0)]);
@@ -136,6 +146,21 @@ fn rotten_data_is_bad_and_can_be_repaired() {
     check(&mut bench.rig, &bench.model, &|_, _, _, _| false).expect("as before");
     let mut rig = bench.rig.restarted(9);
     check(&mut rig, &bench.model, &|_, _, _, _| false).expect("as before");
+}
+
+#[test]
+fn a_read_of_runs_finds_damage_in_them_and_nothing_between_them() {
+    let mut bench = Bench::new(small());
+    (252..260).for_each(|block| bench.write(block, block.into()));
+    bench.rot(253);
+    bench.rot(257);
+    let runs = [(252, 1), (255, 2), (257, 1), (259, 1)]
+        .map(|(first, count)| BlockRange::new(BlockIndex(first), count).expect("inside"));
+    let outcome = bench.rig.read_runs(PG, CHUNK, &runs);
+    assert_eq!(outcome.bad, [BlockIndex(257)]);
+    assert!(outcome.data.concat() == contents(&[252, 255, 256, 259]));
+    let written = outcome.range.iter().filter(|block| outcome.state(*block) != Default::default());
+    assert!(written.eq(runs.iter().flat_map(|run| run.iter())));
 }
 
 #[test]

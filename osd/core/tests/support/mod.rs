@@ -190,6 +190,16 @@ impl<P: Policy> Rig<P> {
     pub fn read(&mut self, pg: PgId, chunk: ChunkId, range: BlockRange, kind: ReadKind) -> ReadOutcome {
         let token = self.token();
         self.store.read(token, pg, chunk, range, kind);
+        self.outcome_of(token, chunk)
+    }
+
+    pub fn read_runs(&mut self, pg: PgId, chunk: ChunkId, runs: &[BlockRange]) -> ReadOutcome {
+        let token = self.token();
+        self.store.read_runs(token, pg, chunk, runs);
+        self.outcome_of(token, chunk)
+    }
+
+    fn outcome_of(&mut self, token: Token, chunk: ChunkId) -> ReadOutcome {
         self.poll();
         loop {
             if let Some(outcome) = self.reads.remove(&token) {

@@ -250,6 +250,7 @@ impl Pg {
 
     /// What the round waits for may have come: the end of the chunk's writes, or credit.
     pub(in crate::pg) fn go_on_destaging<P: Policy>(&mut self, env: &mut Env<P>) {
+        let (pg, epoch) = (self.id, self.config.epoch);
         let Some(code) = self.scheme.as_ref().map(|scheme| scheme.code()) else { return };
         let Some(primary) = self.primary() else { return };
         let Some(round) = &mut primary.destage.round else { return };
@@ -258,8 +259,8 @@ impl Pg {
                 round.stage = Stage::Index;
                 let rows = BlockRange::new(BlockIndex(0), code.rows_per_chunk()).expect("fewer than blocks");
                 let parts = |chunk: ChunkId| [(chunk, BlockRange::WHOLE), (chunk.shards(), rows)];
-                let reads = std::iter::once(round.chunk).chain(round.lower).flat_map(parts).collect();
-                self.read_for_round(reads, ReadKind::States, env);
+                let read = |(part, range)| env.read(pg, part, range, ReadKind::States, Pending::Destage { epoch });
+                round.awaited = std::iter::once(round.chunk).chain(round.lower).flat_map(parts).map(read).collect();
             }
             Stage::Credit { coded, since, .. } => {
                 let is_again = *since < env.now;
@@ -274,16 +275,6 @@ impl Pg {
                 }
             }
             Stage::Draining | Stage::Index | Stage::Data(_) | Stage::Committing => {}
-        }
-    }
-
-    fn read_for_round<P: Policy>(&mut self, reads: Vec<(ChunkId, BlockRange)>, kind: ReadKind, env: &mut Env<P>) {
-        let (pg, epoch) = (self.id, self.config.epoch);
-        let Some(round) = self.destage().and_then(|destage| destage.round.as_mut()) else { return };
-        let read = |(chunk, range)| env.read(pg, chunk, range, kind, Pending::Destage { epoch });
-        round.awaited = reads.into_iter().map(read).collect();
-        if round.awaited.is_empty() {
-            self.on_round_read(env);
         }
     }
 
@@ -324,6 +315,7 @@ impl Pg {
     }
 
     fn plan_round<P: Policy>(&mut self, read: &[ReadOutcome], env: &mut Env<P>) {
+        let (pg, epoch) = (self.id, self.config.epoch);
         let Some(code) = self.scheme.as_ref().map(|scheme| scheme.code()) else { return };
         let Some(Destage { round: Some(round), overlay, .. }) = self.destage() else { return };
         let of = |part: ChunkId| read.iter().find(|outcome| outcome.chunk == part).expect("it was asked for");
@@ -339,14 +331,20 @@ impl Pg {
         }
         plant::<P>(&mut plan, of(chunk));
         plan.rows.last().into_iter().for_each(|last| overlay.on_planned(chunk, last.row));
-        let mut reads = Vec::new();
         for from in std::iter::once(chunk).chain(round.lower) {
             let blocks =
                 plan.rows.iter().flat_map(|row| &row.blocks).filter(|(_, source)| *source == Source::Data(from));
-            reads.extend(runs_of(blocks.map(|(block, _)| *block)).into_iter().map(|run| (from, run)));
+            let runs = runs_of(blocks.map(|(block, _)| *block));
+            if !runs.is_empty() {
+                let token = env.new_token();
+                env.read_runs(token, pg, from, &runs, Pending::Destage { epoch });
+                round.awaited.insert(token);
+            }
         }
         round.stage = Stage::Data(plan);
-        self.read_for_round(reads, ReadKind::Data, env);
+        if round.awaited.is_empty() {
+            self.on_round_read(env);
+        }
     }
 
     fn encode_round<P: Policy>(&mut self, mut plan: Plan, read: &[ReadOutcome], env: &mut Env<P>) {
@@ -356,7 +354,13 @@ impl Pg {
         let mut data: BTreeMap<BlockIndex, (Crc, &Bytes)> = BTreeMap::new();
         for outcome in read {
             let blocks = outcome.range.iter().zip(&outcome.states).zip(&outcome.data).filter(|(_, d)| !d.is_empty());
-            data.extend(blocks.filter_map(|((block, state), bytes)| Some((block, (state.crc?, bytes)))));
+            for (block, found) in blocks.filter_map(|((block, state), bytes)| Some((block, (state.crc?, bytes)))) {
+                assert!(
+                    data.insert(block, found).is_none(),
+                    "D1: {block:?} of {} was read from two layers",
+                    round.chunk
+                );
+            }
         }
         let planned = plan.rows.len();
         let is_there =

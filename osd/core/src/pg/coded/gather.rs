@@ -28,6 +28,9 @@ const PATIENCE: Duration = Duration::from_millis(200);
 /// and after this those again who have not answered: they may not have known the PG yet. Each time later, since they may only be busy.
 const ASK_AGAIN: Duration = Duration::from_millis(2000);
 
+/// Who is asked for a run of a chunk or of its shards.
+type Ask = (OsdId, ChunkId, BlockRange);
+
 #[derive(Debug, Default)]
 pub(in crate::pg) struct Gathers {
     pub(super) active: BTreeMap<Token, Gather>,
@@ -57,7 +60,7 @@ pub(super) struct Gather {
     pub chunk: ChunkId,
     pub stripes: BTreeMap<Row, Stripe>,
     pub copies: BTreeMap<BlockIndex, (BlockState, Option<Bytes>)>,
-    awaited: Vec<(OsdId, ChunkId, BlockRange)>,
+    awaited: Vec<Ask>,
     is_wide: bool,
     asked_at: Tick,
     repeats: u32,
@@ -142,27 +145,30 @@ impl Gather {
 
     fn is_enough(&self) -> bool {
         let k = self.scheme.code().data().into();
+        // At first each shard that is asked for is needed, which spares a look at all rows for each answer.
         !matches!(self.goal, Goal::Audit(_))
+            && (self.is_wide || !self.awaited.iter().any(|(_, part, _)| part.is_shards()))
             && self.stripes.values().all(|stripe| stripe.is_enough(k))
             && self.copies.values().all(|(_, data)| data.is_some())
     }
 
     /// Marks the shards that are to be asked for now, and gives them as runs for each member. `keepers`: by position.
-    fn choose(&mut self, keepers: &[Option<OsdId>], own: usize) -> Vec<(OsdId, ChunkId, BlockRange)> {
+    fn choose(&mut self, keepers: &[Option<OsdId>], own: usize) -> Vec<Ask> {
         let (k, is_audit) = (usize::from(self.scheme.code().data()), matches!(self.goal, Goal::Audit(_)));
         let mut rows: Vec<Vec<BlockIndex>> = vec![Vec::new(); keepers.len()];
+        let mut chosen = Vec::with_capacity(keepers.len());
         for (row, stripe) in self.stripes.iter_mut().filter(|(_, stripe)| is_audit || !stripe.is_enough(k)) {
             let is_wanted = |at: &usize| stripe.shards[*at].is_wanted;
             let positions = 0..keepers.len();
             let is_direct = positions.clone().filter(is_wanted).all(|at| keepers[at].is_some());
-            let mut chosen: Vec<usize> = positions.filter(|at| keepers[*at].is_some()).collect();
+            chosen.extend(positions.filter(|at| keepers[*at].is_some()));
             if !self.is_wide && is_direct {
                 chosen.retain(is_wanted);
             } else if !self.is_wide {
                 chosen.sort_by_key(|at| (!is_wanted(at), *at != own));
                 chosen.truncate(k);
             }
-            for at in chosen {
+            for at in chosen.drain(..) {
                 if stripe.shards[at].state == Arrival::NotAsked {
                     stripe.shards[at].state = Arrival::Asked;
                     rows[at].push(row.slot());
@@ -174,6 +180,15 @@ impl Gather {
         by_member
             .flat_map(|(member, rows)| runs_of(rows.into_iter()).into_iter().map(move |run| (member, part, run)))
             .collect()
+    }
+
+    /// An answer that comes a second time is passed over.
+    fn on_answer(&mut self, ask: Ask, blocks: impl Iterator<Item = (BlockState, Bytes)>, bad: &[BlockIndex]) {
+        let Some(nth) = self.awaited.iter().position(|awaited| *awaited == ask) else { return };
+        let (from, part, run) = self.awaited.swap_remove(nth);
+        for (at, found) in run.iter().zip(blocks) {
+            self.take(from, part, at, bad.binary_search(&at).is_err().then_some(found));
+        }
     }
 
     /// G1. `data` has passed the checksum in `state`, if there is one.
@@ -194,6 +209,7 @@ impl Gather {
             Some((state, _)) if state.stamp != stripe.generation => Arrival::Other,
             Some((state, _)) if shard.expected.is_some_and(|crc| crc != crc_of(state)) => Arrival::Other,
             Some((state, _)) if state.crc.is_none() => Arrival::Good(Bytes::from_static(&ZERO_SHARD)),
+            Some((_, data)) if data.is_empty() => Arrival::Other,
             Some((_, data)) => Arrival::Good(data),
         };
     }
@@ -212,7 +228,7 @@ impl Pg {
         self.keep_gather_timer(env);
     }
 
-    fn ask_keepers<P: Policy>(&mut self, token: Token, mut asks: Vec<(OsdId, ChunkId, BlockRange)>, env: &mut Env<P>) {
+    fn ask_keepers<P: Policy>(&mut self, token: Token, mut asks: Vec<Ask>, env: &mut Env<P>) {
         let me = env.me();
         let Some(gather) = self.gathers.active.get_mut(&token) else { return };
         let mut keepers = vec![None; gather.scheme.code().shards().into()];
@@ -222,24 +238,25 @@ impl Pg {
         }
         asks.extend(gather.choose(&keepers, gather.scheme.position(me).unwrap_or_default()));
         gather.awaited.extend(&asks);
+        let own: Vec<BlockRange> = asks.extract_if(.., |ask| ask.0 == me).map(|(.., run)| run).collect();
+        if !own.is_empty() {
+            let read = env.new_token();
+            env.read_runs(read, self.id, gather.chunk.shards(), &own, Pending::OwnShards { gather: token });
+        }
         self.send_asks(token, &asks, env);
         self.go_on_gathering(token, env);
     }
 
-    fn send_asks<P: Policy>(&mut self, token: Token, asks: &[(OsdId, ChunkId, BlockRange)], env: &mut Env<P>) {
-        let (pg, epoch, me) = (self.id, self.config.epoch, env.me());
-        if asks.iter().any(|(member, ..)| *member != me) {
+    fn send_asks<P: Policy>(&mut self, token: Token, asks: &[Ask], env: &mut Env<P>) {
+        let (pg, epoch) = (self.id, self.config.epoch);
+        if !asks.is_empty() {
             // G2
             self.tell_commits_now(env);
         }
         let is_for_repair = self.gathers.active.get(&token).is_some_and(|gather| matches!(gather.goal, Goal::Repair));
         for (member, chunk, range) in asks.iter().copied() {
             let request = ShardRequest { pg, epoch, question: token.0, chunk, range, is_for_repair };
-            if member == me {
-                env.read(pg, chunk, range, ReadKind::Data, Pending::Shards { conn: None, request });
-            } else {
-                env.send(pg, member, Message::ShardRequest(request));
-            }
+            env.send(pg, member, Message::ShardRequest(request));
         }
     }
 
@@ -264,12 +281,30 @@ impl Pg {
 
     /// Any member: another one wants what is kept here.
     pub(crate) fn on_shard_request<P: Policy>(&mut self, conn: ConnId, request: ShardRequest, env: &mut Env<P>) {
-        env.read(self.id, request.chunk, request.range, ReadKind::Data, Pending::Shards { conn: Some(conn), request });
+        env.read(self.id, request.chunk, request.range, ReadKind::Data, Pending::Shards { conn, request });
+    }
+
+    pub(in crate::pg) fn on_own_shards_read<P: Policy>(
+        &mut self,
+        token: Token,
+        outcome: ReadOutcome,
+        env: &mut Env<P>,
+    ) {
+        if !outcome.bad.is_empty() {
+            self.repair_for(Waiting::Nobody, &outcome, env);
+        }
+        let Some(gather) = self.gathers.active.get_mut(&token) else { return };
+        let found =
+            |at: BlockIndex| (outcome.state(at), outcome.data[usize::from(at.0 - outcome.range.first().0)].clone());
+        for run in outcome.asked() {
+            gather.on_answer((env.me(), outcome.chunk, *run), run.iter().map(found), &outcome.bad);
+        }
+        self.go_on_gathering(token, env);
     }
 
     pub(in crate::pg) fn on_shards_read<P: Policy>(
         &mut self,
-        conn: Option<ConnId>,
+        conn: ConnId,
         request: ShardRequest,
         outcome: ReadOutcome,
         env: &mut Env<P>,
@@ -281,9 +316,6 @@ impl Pg {
         for (state, _) in states.iter_mut().zip(&data).filter(|(state, data)| state.crc.is_some() && data.is_empty()) {
             *state = BlockState::default();
         }
-        let Some(conn) = conn else {
-            return self.on_kept(env.me(), &request, states.into_iter().zip(data), &bad, env);
-        };
         let promised = promised(env, self.id);
         let outcome = if request.epoch < promised { Outcome::WrongEpoch { promised } } else { Outcome::Ok };
         let payload = join_blocks(data, run);
@@ -304,24 +336,9 @@ impl Pg {
             env.net.reset(from, env.now);
             return env.want_link(self.id, from);
         }
-        self.on_kept(from, &request, blocks.into_iter(), &bad, env);
-    }
-
-    fn on_kept<P: Policy>(
-        &mut self,
-        from: OsdId,
-        request: &ShardRequest,
-        blocks: impl Iterator<Item = (BlockState, Bytes)>,
-        bad: &[BlockIndex],
-        env: &mut Env<P>,
-    ) {
-        let (token, ask) = (Token(request.question), (from, request.chunk, request.range));
+        let token = Token(request.question);
         let Some(gather) = self.gathers.active.get_mut(&token) else { return };
-        let Some(nth) = gather.awaited.iter().position(|awaited| *awaited == ask) else { return };
-        gather.awaited.swap_remove(nth);
-        for (at, found) in request.range.iter().zip(blocks) {
-            gather.take(from, request.chunk, at, bad.binary_search(&at).is_err().then_some(found));
-        }
+        gather.on_answer((from, request.chunk, request.range), blocks.into_iter(), &bad);
         self.go_on_gathering(token, env);
     }
 

@@ -8,7 +8,7 @@ use crate::env::Env;
 use crate::pg::repair::Waiting;
 use crate::pg::{Pending, Pg};
 use crate::policy::Policy;
-use crate::store::api::{ReadKind, ReadOutcome, Token};
+use crate::store::api::{ReadOutcome, Token};
 use ashlar_types::{BlockIndex, Version};
 use ashlar_wire::{BlockState, Content};
 
@@ -100,7 +100,7 @@ impl Pg {
         if !sought.is_empty() && tries + 1 < TRIES {
             let blocks = sought.into_iter().map(|block| (block, outcome.state(block).stamp)).collect();
             self.gathers.failures.insert(token, Failure { blocks, tries: tries + 1 });
-            return env.read_on(token, self.id, outcome.chunk, outcome.range, ReadKind::Data, pending);
+            return env.read_runs(token, self.id, outcome.chunk, outcome.asked(), pending);
         }
         outcome.bad.extend(sought);
         outcome.bad.sort_unstable();
