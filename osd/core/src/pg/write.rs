@@ -5,7 +5,7 @@ use super::coded::{self, Shards};
 use super::compare;
 use super::primary::{InFlight, Proposal, Queued, refusal};
 use super::stack::StackRead;
-use super::{Pending, Pg};
+use super::{Pending, Pg, Role};
 use crate::env::Env;
 use crate::perf::{Job, Lap, Stopwatch};
 use crate::policy::{Bug, Policy};
@@ -425,10 +425,8 @@ impl Pg {
             return;
         }
         let (pg, me) = (self.id, env.me());
-        let others: Vec<OsdId> = self.config.in_sync.iter().copied().filter(|m| *m != me).collect();
         let (mut answered, mut merged) = (Vec::new(), Vec::new());
-        let Some(primary) = self.primary() else { return };
-        let joining: Vec<OsdId> = primary.joins.keys().copied().collect();
+        let Role::Active(primary) = &mut self.role else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
         if ops.pinned > 0 {
             return;
@@ -442,8 +440,8 @@ impl Pg {
             answered.push((done.write.op, done.watch));
         }
         let Some(newest) = newest else { return };
-        for member in others.into_iter().chain(joining) {
-            primary.untold.entry(member).or_default().insert(chunk, newest);
+        for member in self.config.in_sync.iter().filter(|m| **m != me).chain(primary.joins.keys()) {
+            primary.untold.entry(*member).or_default().insert(chunk, newest);
         }
         primary.untold_since.get_or_insert(env.now);
         env.dirty.insert(pg);

@@ -179,7 +179,10 @@ impl PgMem {
         session.volume = session.volume.max(id.volume);
         if id.lowest_unanswered > session.lowest_unanswered {
             session.lowest_unanswered = id.lowest_unanswered;
-            session.writes = session.writes.split_off(&id.lowest_unanswered);
+            while let Some(answered) = session.writes.first_entry().filter(|first| *first.key() < id.lowest_unanswered)
+            {
+                answered.remove();
+            }
         }
         if id.op.number >= session.lowest_unanswered {
             session.writes.insert(id.op.number, (id.chunk, id.version));
