@@ -10,6 +10,7 @@ use crate::peers::Peers;
 use crate::perf::Perf;
 use crate::pg::Pending;
 use crate::policy::{Bug, Policy};
+use crate::renewals::Renewals;
 use crate::store::Store;
 use crate::store::api::{ReadKind, StoreOp, Token};
 use crate::turns::Turns;
@@ -73,7 +74,7 @@ pub(crate) struct Env<P: Policy> {
     timers: BTreeSet<(Tick, PgId)>,
     /// Barriers passed, to be told with the next poll.
     passed: BTreeMap<u64, BTreeSet<PgId>>,
-    leases_wanted: BTreeMap<OsdId, Vec<(PgId, Epoch)>>,
+    pub renewals: Renewals,
     pub(crate) dirty: BTreeSet<PgId>,
     /// Merges that a PG is done with, likewise.
     merged: BTreeMap<u64, BTreeSet<PgId>>,
@@ -142,7 +143,7 @@ impl<P: Policy> Env<P> {
             asked: BTreeMap::new(),
             timers: BTreeSet::new(),
             passed: BTreeMap::new(),
-            leases_wanted: BTreeMap::new(),
+            renewals: Renewals::default(),
             dirty: BTreeSet::new(),
             merged: BTreeMap::new(),
             merges: 0,
@@ -344,12 +345,12 @@ impl<P: Policy> Env<P> {
 
     /// R5, the holder's side: requests of one poll to one OSD leave in one message.
     pub(crate) fn ask_lease(&mut self, member: OsdId, pg: PgId, epoch: Epoch) {
-        self.leases_wanted.entry(member).or_default().push((pg, epoch));
+        self.renewals.ask(member, pg, epoch);
     }
 
     pub(crate) fn send_lease_requests(&mut self) {
         let asked_at = self.now;
-        for (member, pgs) in std::mem::take(&mut self.leases_wanted) {
+        for (member, pgs) in self.renewals.take_wanted() {
             let request = LeaseRequest { asked_at, pgs };
             self.net.send(member, Message::LeaseRequest(request), self.now, &mut self.actions);
         }

@@ -4,7 +4,7 @@
 //! L3: who names an epoch in a request serves no older one of that PG ever again, so that ends its grants for those, however late it arrives.
 //!     A primary that hears of its successor gives its leases back in this way (docs/decisions/064-leases-are-given-back.md).
 //! L4: a member that reads (pg/coded/member_read.rs) holds up only an epoch in which it isn't in sync: any other needs its own promise, which ends its reading.
-//! The holder's side is in `pg::read`.
+//! The holder's side is in `pg::read` and `renewals`.
 
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, Duration, Epoch, OsdId, PgId, Tick};
@@ -14,6 +14,10 @@ use std::collections::BTreeMap;
 pub(crate) const LEASE: Duration = Duration::from_millis(200);
 /// How long the granter keeps its word by its own clock, counted from when it granted: 1.2 times the lease (R5).
 pub(crate) const GRANT: Duration = Duration::from_millis(240);
+/// A PG asks the same OSD for a lease at most once in this time while it has no answer.
+pub(crate) const ASK_AGAIN: Duration = Duration::from_millis(50);
+/// A lease that is in use is renewed when so much is left of it, so that readers don't wait.
+pub(crate) const RENEW_BEFORE: Duration = Duration(LEASE.0 / 2);
 
 /// As what a lease is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

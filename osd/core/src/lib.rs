@@ -18,6 +18,7 @@ mod peers;
 mod perf;
 mod pg;
 mod policy;
+mod renewals;
 mod shares;
 mod splitting;
 mod turns;

@@ -177,6 +177,11 @@ impl<P: Policy> Osd<P> {
                 }
             }
             self.forget_damage();
+            for (pg, lessor) in self.env.renewals.call_company(self.env.now) {
+                if let Some(pg) = self.pgs.get_mut(&pg) {
+                    pg.renew_lease_in_company(lessor, &mut self.env);
+                }
+            }
             self.env.send_lease_requests();
             self.env.tell_passed_barriers();
             self.env.store.poll(&mut self.env.actions);

@@ -35,7 +35,7 @@ use crate::store::api::{ReadOutcome, Token};
 use activation::Activation;
 use ashlar_types::control::PgChange;
 use ashlar_types::view::PgConfig;
-use ashlar_types::{BlockIndex, ChunkId, Crc, Epoch, OpId, OsdId, PgId, Version};
+use ashlar_types::{BlockIndex, ChunkId, Crc, Epoch, OpId, OsdId, PgId, Tick, Version};
 use ashlar_wire::{FetchRequest, IoStatus, Message, Outcome, Promise, ShardRequest};
 use coded::{Gathers, MemberReads, Scheme};
 pub(crate) use layers::Form;
@@ -181,7 +181,7 @@ enum Role {
 /// A promise that must wait until a lease runs out (R5).
 #[derive(Debug)]
 struct Withheld {
-    until: ashlar_types::Tick,
+    until: Tick,
     conn: Option<ConnId>,
     promise: Promise,
 }
@@ -207,6 +207,8 @@ pub(crate) struct Pg {
     scheme: Option<Arc<Scheme>>,
     gathers: Gathers,
     member_reads: MemberReads,
+    /// When it last needed its leases.
+    read_at: Tick,
 }
 
 impl Pg {
@@ -225,6 +227,7 @@ impl Pg {
             scheme: None,
             gathers: Gathers::default(),
             member_reads: MemberReads::default(),
+            read_at: Tick(0),
         }
     }
 
@@ -271,7 +274,7 @@ impl Pg {
         self.scheme.as_ref().map(|_| primary.destage.overlay_blocks())
     }
 
-    pub(crate) fn has_lately_throttled(&self, now: ashlar_types::Tick) -> bool {
+    pub(crate) fn has_lately_throttled(&self, now: Tick) -> bool {
         matches!(&self.role, Role::Active(primary) if primary.destage.has_lately_throttled(now))
     }
 

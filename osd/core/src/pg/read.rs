@@ -7,18 +7,15 @@ use super::repair::Waiting;
 use super::stack::StackRead;
 use super::{Pending, Pg};
 use crate::env::Env;
-use crate::lease::{GRANT, LEASE};
+use crate::lease::{ASK_AGAIN, GRANT, RENEW_BEFORE};
 use crate::perf::{Job, Lap};
 use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{BLOCK_BYTES, Duration, Epoch, OsdId, Tick, aligned_payload};
+use ashlar_types::{BLOCK_BYTES, Epoch, OsdId, Tick, aligned_payload};
 use ashlar_wire::{IoKind, IoReply, IoStatus, Message, OverReply};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-
-/// An unanswered request for a lease is repeated after this time.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 impl Pg {
     pub(super) fn begin_read<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
@@ -71,15 +68,24 @@ impl Pg {
 
     /// Asks early for leases that are in use, so that readers don't wait.
     pub(super) fn renew_leases<P: Policy>(&mut self, env: &mut Env<P>) {
-        let half = Duration::from_micros(LEASE.as_micros() / 2);
-        let now = env.now;
-        let lessors: Vec<OsdId> = self.lessors(env.me()).collect();
-        for member in lessors {
-            let is_fresh =
-                |p: &mut super::primary::Primary| p.leases.get(&member).is_some_and(|until| now + half < *until);
-            if !self.primary().is_some_and(is_fresh) {
-                self.ask_lease(member, env);
-            }
+        self.read_at = env.now;
+        let by = env.now + RENEW_BEFORE;
+        self.renew_leases_if(|_, until| until <= by, env);
+    }
+
+    /// Another PG of this OSD asks `lessor`.
+    pub(crate) fn renew_lease_in_company<P: Policy>(&mut self, lessor: OsdId, env: &mut Env<P>) {
+        if env.now < self.read_at + RENEW_BEFORE {
+            self.renew_leases_if(|member, _| member == lessor, env);
+        }
+    }
+
+    /// `is_due`: by the lessor and the end of its lease; tick 0 if there is none.
+    fn renew_leases_if<P: Policy>(&mut self, is_due: impl Fn(OsdId, Tick) -> bool, env: &mut Env<P>) {
+        let super::Role::Active(primary) = &self.role else { return self.renew_member_leases(is_due, env) };
+        let due = self.lessors(env.me()).filter(|m| is_due(*m, primary.leases.get(m).copied().unwrap_or_default()));
+        for member in due.collect::<Vec<_>>() {
+            self.ask_lease(member, env);
         }
     }
 

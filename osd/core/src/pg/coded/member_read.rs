@@ -10,7 +10,7 @@
 //!      in time (M4): those who name no attachment are not served.
 
 use crate::env::Env;
-use crate::lease::{GRANT, LEASE};
+use crate::lease::{ASK_AGAIN, GRANT, LEASE};
 use crate::perf::{Job, Lap};
 use crate::pg::primary::Queued;
 use crate::pg::repair::Waiting;
@@ -25,9 +25,7 @@ use std::collections::BTreeMap;
 
 /// Reads that one PG holds at a time as a member.
 const READS_MAX: usize = 1024;
-/// An unanswered request for a lease is repeated after this time,
-const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// and reads wait so long for it.
+/// Reads wait so long for a lease.
 const LEASE_PATIENCE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -103,7 +101,7 @@ impl Pg {
         if is_full || self.may_be_outdated(chunk, range, env) {
             return self.fail_read(&queued, IoStatus::Retry, env);
         }
-        self.renew_member_leases(env);
+        self.renew_leases(env);
         if self.lacking_lessors(env).any(|member| env.ungranting.contains(&member)) {
             return self.fail_read(&queued, IoStatus::WrongEpoch, env);
         }
@@ -187,7 +185,7 @@ impl Pg {
         }
         queued.watch.come(Lap::Lease, &env.perf, env.now);
         self.member_reads.unleased.push((queued, outcome));
-        self.renew_member_leases(env);
+        self.renew_leases(env);
     }
 
     fn has_member_leases<P: Policy>(&self, env: &Env<P>) -> bool {
@@ -201,12 +199,18 @@ impl Pg {
         self.config.in_sync.iter().copied().filter(is_lacking)
     }
 
-    /// Asks at half their life, so that readers don't wait.
-    fn renew_member_leases<P: Policy>(&mut self, env: &mut Env<P>) {
+    pub(in crate::pg) fn renew_member_leases<P: Policy>(
+        &mut self,
+        is_due: impl Fn(OsdId, Tick) -> bool,
+        env: &mut Env<P>,
+    ) {
         let (reads, me, now) = (&mut self.member_reads, env.me(), env.now);
+        if !reads.is_reader(me, self.config.epoch) {
+            return;
+        }
         for member in self.config.in_sync.iter().copied().filter(|member| *member != me) {
-            let is_fresh = reads.leases.get(&member).is_some_and(|until| now + Duration(LEASE.0 / 2) < *until);
-            if !is_fresh && reads.asked.get(&member).is_none_or(|at| *at + ASK_AGAIN <= now) {
+            let until = reads.leases.get(&member).copied().unwrap_or_default();
+            if is_due(member, until) && reads.asked.get(&member).is_none_or(|at| *at + ASK_AGAIN <= now) {
                 reads.asked.insert(member, now);
                 env.want_link(self.id, member);
                 env.ask_lease(member, self.id, self.config.epoch);
@@ -247,7 +251,7 @@ impl Pg {
             return;
         }
         if env.now < self.member_reads.unleased_since + LEASE_PATIENCE {
-            return self.renew_member_leases(env);
+            return self.renew_leases(env);
         }
         let lacking: Vec<OsdId> = self.lacking_lessors(env).collect();
         env.ungranting.extend(lacking);
