@@ -1,9 +1,12 @@
 //! Debian's Ceph on disks of the same kind, brought up, measured and taken down by the scripts that the peers were measured with.
 
+use crate::disks::{Medium, RAM};
 use crate::error::BenchError;
+use crate::measure::COPIES;
 use crate::progress;
 use crate::report::{Cpu, Latency, Path as RowPath, Row};
 use crate::sandbox::Sandbox;
+use crate::settings::Settings;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -31,14 +34,11 @@ pub struct Ceph {
     pub osd_mib: Option<f64>,
 }
 
+/// Those that the scripts make, on three OSDs.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
-    pub osds: usize,
-    pub osd_bytes: u64,
-    /// Its disks are written once before, as ours are.
-    pub prefills: bool,
-    pub volume_bytes: u64,
-    pub seconds: u64,
+pub enum Pool {
+    ThreeCopies,
+    TwoPlusOne,
 }
 
 /// Whether [`measure`] can run here, to be known before anything else is measured.
@@ -64,28 +64,36 @@ pub fn check(scripts: &Path) -> Result<(), BenchError> {
     }
 }
 
-/// In a folder of its own in `parent`. Variables that the scripts know (`PRELOAD`, `MAXWAIT`) reach them.
-pub fn measure(sandbox: &Sandbox, scripts: &Path, parent: &Path, shape: &Shape) -> Result<Ceph, BenchError> {
-    let folder = sandbox.folder(parent)?;
+/// `None` unless it is asked for, and our disks are in RAM too. Variables that the scripts know (`PRELOAD`, `MAXWAIT`) reach them.
+pub fn measure(sandbox: &Sandbox, settings: &Settings, pool: Pool) -> Result<Option<Ceph>, BenchError> {
+    let Some(scripts) = settings.ceph_scripts.as_deref().filter(|_| settings.medium == Medium::Ram) else {
+        return Ok(None);
+    };
+    let folder = sandbox.folder(Path::new(RAM))?;
     sandbox.add_scripts(&folder)?;
     let (state, disks) = (folder.join("ceph"), folder.join("ceph-disks"));
     let script = |name: &str| Sandbox::script(&scripts.join(name), &folder);
     progress::say("Ceph: starting a cluster");
     let mut up = script(UP);
-    up.arg(&state).arg(&disks).args([(shape.osd_bytes / MIB).to_string(), shape.osds.to_string()]);
-    default_env(&mut up, "PREFILL", if shape.prefills { "1" } else { "0" });
+    up.arg(&state).arg(&disks).args([(settings.osd_bytes / MIB).to_string(), COPIES.to_string()]);
+    default_env(&mut up, "PREFILL", if settings.prefills() { "1" } else { "0" });
     sandbox.run(&mut up)?;
     progress::say("Ceph: six jobs, after writing an image");
     let mut bench = script(BENCH);
-    bench.arg(&state).arg("perf");
-    bench.env("RT", shape.seconds.to_string()).env("IMG_MIB", (shape.volume_bytes / MIB).to_string());
+    bench.arg(&state).arg(match pool {
+        Pool::ThreeCopies => "perf",
+        Pool::TwoPlusOne => "ec",
+    });
+    bench.env("RT", settings.seconds.to_string()).env("IMG_MIB", (settings.volume_bytes / MIB).to_string());
     // As ours are measured: at the usual priority, and whatever else goes on.
     default_env(&mut bench, "NICE", "0");
     default_env(&mut bench, "MAXWAIT", "0");
     let printed = sandbox.run(&mut bench)?;
     progress::say("Ceph: taking it down");
     sandbox.run(script(DOWN).arg(&state))?;
-    parse(&String::from_utf8_lossy(&printed)).map_err(|reason| BenchError::Output { command: BENCH.to_owned(), reason })
+    parse(&String::from_utf8_lossy(&printed))
+        .map(Some)
+        .map_err(|reason| BenchError::Output { command: BENCH.to_owned(), reason })
 }
 
 fn default_env(command: &mut Command, name: &str, value: &str) {

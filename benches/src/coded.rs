@@ -2,13 +2,13 @@
 
 use crate::accept::Verdict;
 use crate::accounting::{Snapshot, Usage};
+use crate::ceph;
 use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::error::BenchError;
 use crate::figures::{Figure, Subject};
 use crate::layers::merge::{Merged, merge};
 use crate::library::Library;
-use crate::load::{Job, Until};
 use crate::measure::{self, COPIES, Kind, RAW_UNUSED, READ_1M, READ_QD1, READ_QD32, WRITE_1M, WRITE_QD1, WRITE_QD32};
 use crate::progress;
 use crate::report::{Row, table};
@@ -30,6 +30,9 @@ const MERGED_BYTES: u64 = 128 << 20;
 const MIB: f64 = (1 << 20) as f64;
 
 pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict, BenchError> {
+    if settings.ceph_scripts.is_some() && (code.data(), code.parity()) != (2, 1) {
+        return Err(BenchError::Wrong(format!("--vs-ceph: its scripts make a pool of 2+1, and none of {code}")));
+    }
     let keep = sandbox.len();
     let time = Duration::from_secs(settings.seconds);
     let raw = raw(sandbox, settings, time)?;
@@ -50,22 +53,24 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     let in_order = Kind { name: "4k write QD32 in order", random: false, ..WRITE_QD32 };
     let in_order = job(&cluster, &mut library, &in_order, time, &code.to_string())?;
     let (dense, destaging_dense) = destage(&cluster)?;
-    let with_room = write_with_room(&cluster, &mut library, code)?;
-    destage(&cluster)?;
     let merges = merges(&cluster, code)?;
     let degraded = read_degraded(&cluster, &mut library, time)?;
     library.detach()?;
     cluster.down()?;
+    sandbox.clean_to(keep);
+    let ceph = ceph::measure(sandbox, settings, ceph::Pool::TwoPlusOne)?.map_or_else(Vec::new, |ceph| ceph.rows);
 
     let [_, read, _, write_1m, write_qd1, write_qd32] = &coded[..] else { unreachable!("one for each of JOBS") };
-    let beside_raw = |subject, row: &Row, kind: Kind, value: fn(&Row) -> f64| {
-        let raw = raw.iter().find(|raw| raw.job == kind.name);
-        Figure::new(subject, value(row), row.disturbance()).beside_raw(raw.map(value))
+    let beside_others = |subject, row: &Row, [of_raw, of_ceph]: [Kind; 2], value: fn(&Row) -> f64| {
+        let find = |rows: &[Row], kind: Kind| rows.iter().find(|row| row.job == kind.name).map(value);
+        Figure::new(subject, value(row), row.disturbance())
+            .beside_raw(find(&raw, of_raw))
+            .beside_ceph(find(&ceph, of_ceph))
     };
     let figures = vec![
-        beside_raw(Subject::CodedIopsWrite, write_qd32, WRITE_QD32, |row| row.iops),
-        beside_raw(Subject::CodedWallWrite, write_qd1, measure::DURABLE, Row::wall_us),
-        beside_raw(Subject::CodedSpeedWrite, write_1m, WRITE_1M, |row| row.mb_per_s),
+        beside_others(Subject::CodedIopsWrite, write_qd32, [WRITE_QD32; 2], |row| row.iops),
+        beside_others(Subject::CodedWallWrite, write_qd1, [measure::DURABLE, WRITE_QD1], Row::wall_us),
+        beside_others(Subject::CodedSpeedWrite, write_1m, [WRITE_1M; 2], |row| row.mb_per_s),
         Figure::new(Subject::CodedRead, 100.0 * read.iops / replicated[1].iops, read.disturbance()),
         Figure::new(Subject::CodedReadDegraded, 100.0 * degraded.iops / read.iops, degraded.disturbance()),
         Figure::new(Subject::CodedSpace, space / (f64::from(code.shards()) / f64::from(code.data())) * 1.5, 0.0),
@@ -73,7 +78,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
         Figure::new(Subject::CodedEncode, encode_rate(code) / 1e9, 0.0),
     ];
     let rows: Vec<Row> =
-        raw.into_iter().chain(replicated).chain(coded).chain([in_order, with_room, degraded]).collect();
+        raw.into_iter().chain(replicated).chain(coded).chain([in_order, degraded]).chain(ceph).collect();
     print!("{}", table(&rows));
     for (what, bytes, usage) in [("scattered blocks", destaged, &destaging), ("whole rows", dense, &destaging_dense)] {
         let (mib, seconds) = (bytes / MIB, usage.seconds);
@@ -124,13 +129,6 @@ fn job(cluster: &Cluster, library: &mut Library, kind: &Kind, time: Duration, po
     progress::say(&name);
     let job = kind.job(library.blocks(), time, false);
     measure::library_row(cluster, library, &name, job)
-}
-
-/// Into an empty overlay, and so few that no PG has to destage meanwhile.
-fn write_with_room(cluster: &Cluster, library: &mut Library, code: Code) -> Result<Row, BenchError> {
-    let requests = (sum_of_osds(cluster, &["overlay_max"])? / 4.0) as u64 / u64::from(BLOCK_BYTES);
-    let job = Job { until: Until::Requests(requests), ..WRITE_QD32.job(library.blocks(), Duration::ZERO, false) };
-    measure::library_row(cluster, library, &format!("4k write QD32 with room, {code}"), job)
 }
 
 /// Waits until the overlay is empty. Gives how many bytes it had, and what that took.

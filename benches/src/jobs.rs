@@ -2,9 +2,9 @@
 
 use crate::accept::Verdict;
 use crate::accounting;
-use crate::ceph::{self, Ceph};
+use crate::ceph;
 use crate::cluster::Cluster;
-use crate::disks::{Disks, Medium, RAM};
+use crate::disks::{Disks, Medium};
 use crate::error::BenchError;
 use crate::figures::{Figure, Subject};
 use crate::measure::{self, Idle};
@@ -54,7 +54,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, wanted: &Wanted) -> Result<Ve
     cluster.down()?;
     // Ceph's disks take the memory that ours have.
     sandbox.clean_to(keep);
-    let ceph = vs_ceph(sandbox, settings)?;
+    let ceph = ceph::measure(sandbox, settings, ceph::Pool::ThreeCopies)?;
     rows.extend(ceph.iter().flat_map(|ceph| ceph.rows.iter().cloned()));
     measure::compare(&mut rows);
     print(&rows, &idle, &memory);
@@ -67,21 +67,6 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, wanted: &Wanted) -> Result<Ve
         memory.iter().map(|(name, now, most)| json!({ "daemon": name, "bytes": now, "bytes_most": most })).collect();
     let details = json!({ "disks": disks.description, "rows": rows, "idle": idle, "memory": memory });
     Ok(Verdict { bars: Vec::new(), figures, details })
-}
-
-/// Beside disks in RAM, whatever ours are on otherwise.
-fn vs_ceph(sandbox: &Sandbox, settings: &Settings) -> Result<Option<Ceph>, BenchError> {
-    let Some(scripts) = settings.ceph_scripts.as_deref().filter(|_| settings.medium == Medium::Ram) else {
-        return Ok(None);
-    };
-    let shape = ceph::Shape {
-        osds: measure::COPIES,
-        osd_bytes: settings.osd_bytes,
-        prefills: settings.prefills(),
-        volume_bytes: settings.volume_bytes,
-        seconds: settings.seconds,
-    };
-    ceph::measure(sandbox, scripts, std::path::Path::new(RAM), &shape).map(Some)
 }
 
 fn print(rows: &[Row], idle: &Idle, memory: &Memory) {

@@ -31,7 +31,7 @@ pub struct Common {
     /// Where files on the disk come [default: the folder for temporary files]
     #[arg(long, global = true, value_name = "DIR")]
     pub file_parent: Option<PathBuf>,
-    /// Puts Debian's Ceph beside the jobs on disks in RAM: brings it up, measures it and takes it down, by the scripts in --peers
+    /// Puts Debian's Ceph beside `jobs` and `coded` on disks in RAM: brings it up, measures it and takes it down, by the scripts in --peers
     #[arg(long, global = true)]
     pub vs_ceph: bool,
     /// The folder with ceph-up.sh, ceph-bench.sh and ceph-down.sh
