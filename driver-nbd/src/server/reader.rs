@@ -266,7 +266,12 @@ enum Woken {
 
 /// Reads up to `len` bytes more.
 async fn fill(socket: &mut Inlet, input: &mut BytesMut, len: usize) -> io::Result<usize> {
-    input.reserve(len);
+    if !input.try_reclaim(len) {
+        // Growing would copy the unused room as well, and so give a client that has sent a few bytes all its pages.
+        let mut larger = BytesMut::with_capacity(input.len() + len + EXTENDED_REQUEST_BYTES);
+        larger.extend_from_slice(input);
+        *input = larger;
+    }
     match socket.read_buf(&mut input.limit(len)).await {
         // TLS that ends without a word. NBD's own framing tells whether something was cut off.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
