@@ -78,6 +78,13 @@ impl Nbdkit {
         assert!(looks.any(|_| listens()), "nbdkit {arguments:?} does not listen");
         nbdkit
     }
+
+    /// With its URI.
+    fn on_tcp(plugin: [&str; 2]) -> (String, Nbdkit) {
+        let address = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
+        let arguments = ["-i", "127.0.0.1", "-p", &address.port().to_string(), plugin[0], plugin[1]];
+        (format!("nbd://{address}/"), Nbdkit::start(&arguments, || TcpStream::connect(address).is_ok()))
+    }
 }
 
 impl Drop for Nbdkit {
@@ -205,6 +212,17 @@ fn compare(label: &str, ours: &str, (theirs, nbdkit): (&str, &Nbdkit), job: Job)
     }
 }
 
+/// MiB a second from one thread to another, of one buffer that stays in the cache: what this machine's TCP allows a server that copies.
+fn bare_tcp() -> f64 {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let mut sender = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
+    let (mut receiver, _) = listener.accept().expect("connected");
+    let (began, time, data) = (Instant::now(), Duration::from_secs(seconds()), vec![CONTENTS; MIB as usize]);
+    let mut room = data.clone();
+    std::thread::spawn(move || while began.elapsed() < time && sender.write_all(&data).is_ok() {});
+    std::iter::from_fn(|| receiver.read_exact(&mut room).ok()).count() as f64 / began.elapsed().as_secs_f64()
+}
+
 #[test]
 #[ignore = "a measurement of some minutes"]
 fn iops_beside_nbdkit() {
@@ -219,13 +237,15 @@ fn iops_beside_nbdkit() {
     running.add_device("null", Arc::new(Device::Null(vec![CONTENTS; MIB as usize].into())));
     running.add_device("file", Arc::new(Device::File(file.reopen().expect("it is there"))));
 
-    let address = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
-    let (port, socket) = (address.port().to_string(), running.path("nbdkit.sock"));
-    let null = Nbdkit::start(&["-i", "127.0.0.1", "-p", &port, "null", "64M"], || TcpStream::connect(address).is_ok());
-    let path = file.path().display().to_string();
+    let (path, socket) = (file.path().display().to_string(), running.path("nbdkit.sock"));
+    let [(null_uri, null), (file_uri, file_on_tcp)] = [["null", "64M"], ["file", &path]].map(Nbdkit::on_tcp);
     let on_file = Nbdkit::start(&["-U", &socket, "file", &path], || UnixStream::connect(&socket).is_ok());
     for job in [["randread", "4k", "32"], ["randwrite", "4k", "32"], ["read", "1M", "8"], ["write", "1M", "8"]] {
-        compare("null, TCP", &running.tcp_uri("null"), (&format!("nbd://{address}/"), &null), job);
+        compare("null, TCP", &running.tcp_uri("null"), (&null_uri, &null), job);
+        if job[1] == "1M" {
+            compare("file, TCP", &running.tcp_uri("file"), (&file_uri, &file_on_tcp), job);
+        }
         compare("file, Unix", &running.unix_uri("file"), (&format!("nbd+unix:///?socket={socket}"), &on_file), job);
     }
+    println!("no protocol, 1M, TCP: {:.0?} IOPS", [(); ROUNDS].map(|()| bare_tcp()));
 }
