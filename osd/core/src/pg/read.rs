@@ -12,7 +12,7 @@ use crate::perf::{Job, Lap};
 use crate::policy::{Bug, Policy};
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::view::PgConfig;
-use ashlar_types::{BLOCK_BYTES, Epoch, OsdId, Tick, aligned_payload};
+use ashlar_types::{BLOCK_BYTES, Epoch, OsdId, Tick, Version, aligned_payload};
 use ashlar_wire::{IoKind, IoReply, IoStatus, Message, OverReply};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -185,8 +185,9 @@ impl Pg {
             return;
         }
         let ReadOp { mut queued, depths } = read;
-        // L2: a layer below may have been dropped while it was read.
-        let standing = if queued.below.is_some() { self.judge_standing(&queued.request, env) } else { Ok(()) };
+        // L2: a layer may have been dropped while the read waited, for a lease or an index page. What it had then looks as if never written.
+        let rests_on_absence = queued.below.is_some() || outcome.states.iter().any(|s| s.stamp == Version::NONE);
+        let standing = if rests_on_absence { self.judge_standing(&queued.request, env) } else { Ok(()) };
         if let Err(status) = standing {
             self.fail_read(&queued, status, env);
             return;

@@ -1,7 +1,7 @@
 //! Reads and writes through a stack of layers, and what changes when the stack does (design.md §1.1, §7).
 
 use crate::support::MIB;
-use crate::support::node::{Node, PG, in_layer};
+use crate::support::node::{Node, PG, chunk, in_layer};
 use ashlar_osd_core::{DiskOp, Event};
 use ashlar_types::view::{Fences, Floor};
 use ashlar_types::{
@@ -215,6 +215,27 @@ fn layers_that_are_dropped_give_their_space_back_and_the_others_stay() {
     node.name_stack(3, &[3, 1]);
     assert_eq!(node.versions(in_layer(2)), Version::NONE);
     assert_eq!(node.read(in_layer(3), 0..8), [1, 1, 1, 1]);
+}
+
+#[test]
+fn a_read_whose_only_layer_is_dropped_while_it_waits_is_refused_and_not_given_zeroes() {
+    // More index pages than the cache holds.
+    const CHUNKS: u32 = 600;
+    let mut node = Node::new(64 * MIB);
+    node.lead(1, &[7], &[7], 1);
+    (0..CHUNKS).for_each(|index| assert_eq!(node.request(chunk(index), IoKind::Write, 0..2, 1), Some(IoStatus::Ok)));
+    let waiting = (0..CHUNKS).find_map(|index| {
+        let read = node.ask(PG, chunk(index), IoKind::Read, 0..2, 0);
+        let page = node.disk.pending().find(|(_, op)| matches!(op, DiskOp::Read { len: BLOCK_BYTES, .. }));
+        let late = page.map(|(io, _)| io).map(|io| (read, Event::Disk(io, node.disk.complete(io))));
+        node.settle();
+        late
+    });
+    let (read, page) = waiting.expect("some page has to be read");
+    node.delete_volume();
+    assert_eq!(node.answers.get(&read), None);
+    node.step(page);
+    assert_eq!(node.answers.get(&read), Some(&IoStatus::LayerGone));
 }
 
 #[test]
