@@ -19,7 +19,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &["ashlar-client"],
     ),
     ("ashlar-mds-core", &["ashlar-types", "ashlar-wire"], &[]),
-    ("ashlar-mds", &["ashlar-mds-core", "ashlar-trust", "ashlar-types", "ashlar-wire-control"], &[]),
+    ("ashlar-mds", &["ashlar-mds-core", "ashlar-trust", "ashlar-types", "ashlar-wire-control"], &["ashlar-powerloss"]),
     ("ashlar-client", &["ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &[]),
     ("ashlar-driver-nbd", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-driver-iscsi", &["ashlar-types"], &["ashlar-memory-disk"]),

@@ -43,6 +43,8 @@ pub enum Damage {
     Contents { key: Key },
     #[error("there is an unknown key {0:02x?}")]
     UnknownKey(Vec<u8>),
+    #[error("the write at byte {at} is not readable, and later ones follow")]
+    Log { at: usize },
 }
 
 impl Key {

@@ -4,16 +4,19 @@
 //! Bytes: format.rs.
 
 mod format;
+mod torn;
 
 use crate::config::Settings;
 use ashlar_mds_core::node::{DurableState, LogEntry, NodeConfig, Persist};
 use ashlar_mds_core::state::ClusterState;
 use ashlar_types::{ClusterId, MdsId};
 use format::{Damage, Identity, Key, Value};
-use rocksdb::{DB, DBRecoveryMode, Direction, IteratorMode, LogLevel, Options, WriteBatch, WriteOptions};
+use rocksdb::{DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode, LogLevel, Options, WriteBatch, WriteOptions};
+use rustix::fs::{FlockOperation, flock};
 use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use torn::Tail;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -112,15 +115,39 @@ fn open_db(path: &Path) -> Result<DB, StoreError> {
     let mut options = Options::default();
     options.create_if_missing(!has_db);
     options.set_paranoid_checks(true);
-    // A torn tail was never acknowledged; anything else that is wrong in the log is damage (M1).
+    // M1: the more lenient modes drop whatever follows damage.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+    // RocksDB refuses a manifest whose last record is torn. With this each change makes a new one, which is synced before it is used.
+    options.set_max_manifest_file_size(1);
     options.set_write_buffer_size(8 << 20);
     options.set_max_open_files(64);
     // RocksDB's own log file stays empty: Debian's build of it asserts when it cannot be written, so a full disk would end
     // the process before anybody is told why. What goes wrong is in the errors that it returns.
     options.set_log_level(LogLevel::Fatal);
     options.set_keep_log_file_num(2);
-    DB::open(&options, path).map_err(|source| StoreError::Open { path: path.to_owned(), source })
+    recover(&options, path)
+}
+
+/// Opens the database, without a last write that a power loss has torn: that was never acknowledged.
+fn recover(options: &Options, path: &Path) -> Result<DB, StoreError> {
+    let folder = |source| StoreError::Folder { path: path.to_owned(), source };
+    // No other process opens it between the look at its logs and the cut.
+    let turn = std::fs::File::open(path).map_err(folder)?;
+    flock(&turn, FlockOperation::LockExclusive).map_err(|errno| folder(errno.into()))?;
+    let logs = torn::logs_in(path).map_err(folder)?;
+    if let Some(log) = logs.iter().find(|log| log.tail == Tail::Damaged) {
+        return Err(StoreError::Damaged { path: log.path.clone(), source: Damage::Log { at: log.whole_bytes } });
+    }
+    let mut opened = DB::open(options, path);
+    // Only now is it known that no other process has it open.
+    if opened.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corruption)
+        && let Some(log) = logs.last().filter(|log| log.tail == Tail::Torn)
+    {
+        log.cut_tail().map_err(|source| StoreError::Folder { path: log.path.clone(), source })?;
+        tracing::warn!("dropped a torn write at byte {} of {}", log.whole_bytes, log.path.display());
+        opened = DB::open(options, path);
+    }
+    opened.map_err(|source| StoreError::Open { path: path.to_owned(), source })
 }
 
 pub(crate) struct Store {

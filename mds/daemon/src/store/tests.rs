@@ -1,5 +1,8 @@
 //! Folders: begun, opened again, foreign, damaged.
 
+mod logs;
+mod power;
+
 use super::*;
 use crate::MdsConfig;
 use crate::config::PeerConfig;
