@@ -21,7 +21,7 @@ use crate::format::log_record;
 use crate::format::moved::MovedBlock;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
 use crate::{DiskOp, DiskResult};
-use ashlar_types::{BlockIndex, ChunkId, Crc, PgId, Version};
+use ashlar_types::{BlockIndex, BlockRange, ChunkId, Crc, PgId, Version};
 use ashlar_wire::{Change, Content, WriteMeta};
 
 /// A prepare of a merge that waits for index pages, or for room.
@@ -109,7 +109,7 @@ impl WaitingMerge {
                 let block = BlockIndex((usize::from(quarter) * SLOTS + slot) as u16);
                 let above = upper_view.map_or(Slot::Never, |view| known(&view, upper_page.as_ref(), slot));
                 // What is prepared above stands before the merge in the chain: it hides the block as if it were committed.
-                let is_hidden = || state.pgs[&pg].writes_to(upper, block);
+                let is_hidden = || state.pgs[&pg].writes_to(upper, BlockRange::new(block, 1).expect("of a chunk"));
                 let lower = known(&lower_view, lower_page.as_ref(), slot);
                 if lower == Slot::Never || above.written().is_some() || (above == Slot::Never && is_hidden()) {
                     continue;
@@ -204,17 +204,22 @@ impl PgMem {
         Some(entry)
     }
 
-    /// Whether a prepared write of the chunk changes this block.
-    fn writes_to(&self, part: ChunkId, block: BlockIndex) -> bool {
-        let (chunk, place) = (part.owner(), MovedBlock::place(part, block));
+    /// Whether a prepared write of the chunk changes one of these blocks. The range of a merge or a destage has others too.
+    pub(super) fn writes_to(&self, part: ChunkId, blocks: BlockRange) -> bool {
+        let chunk = part.owner();
         let range = (chunk, Version::NONE)..=(chunk, Version::from_bits(u64::MAX));
         self.prepared.range(range).any(|(_, entry)| match &entry.public.write.change {
-            Change::Merge { .. } => entry.moved.binary_search_by_key(&place, |m| m.place).is_ok(),
+            Change::Merge { .. } => {
+                let first = MovedBlock::place(part, blocks.first());
+                let next = entry.moved.get(entry.moved.partition_point(|moved| moved.place < first));
+                next.is_some_and(|moved| moved.place - first < blocks.count())
+            }
             Change::Coded(coded) => {
                 let entries = if part.is_shards() { &coded.shards } else { &coded.blocks };
-                entries.binary_search_by_key(&block, |entry| entry.at).is_ok()
+                let next = entries.get(entries.partition_point(|entry| entry.at < blocks.first()));
+                next.is_some_and(|entry| blocks.contains(entry.at))
             }
-            change => !part.is_shards() && change.range().contains(block),
+            change => !part.is_shards() && change.range().overlaps(blocks),
         })
     }
 

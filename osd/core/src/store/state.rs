@@ -231,11 +231,12 @@ impl State {
         })
     }
 
-    /// Whether anything was ever written in a quarter, or is about to be by a prepared write.
+    /// Whether anything was ever written in a quarter, or is about to be by a prepared write. A commit must not change the answer: members
+    /// hear of it later than the primary, and all reckon a zero's credit by this (docs/decisions/015).
     fn is_touched(&self, pg: PgId, chunk: ChunkId, quarter: u8) -> bool {
         let slots = SLOTS as u16;
         let whole = BlockRange::new(BlockIndex(u16::from(quarter) * slots), slots).expect("a quarter of a chunk");
-        let is_prepared = |mem: &PgMem| mem.prepared_of(chunk).any(|p| p.write.change.range().overlaps(whole));
+        let is_prepared = |mem: &PgMem| mem.writes_to(chunk, whole);
         self.view(pg, chunk, quarter).is_some_and(|view| !view.is_empty()) || self.pgs.get(&pg).is_some_and(is_prepared)
     }
 

@@ -8,7 +8,7 @@ use ashlar_osd_core::Honest;
 use ashlar_osd_core::store::api::{ReadKind, StoreError, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, Epoch, LayerId, PgId, PoolId, Seq, Version};
-use ashlar_wire::{BlockState, PushedBlock};
+use ashlar_wire::{BlockState, Change, Coded, Content, Entry, PushedBlock};
 use bytes::Bytes;
 
 const PG: PgId = PgId { pool: PoolId(1), index: 0 };
@@ -34,6 +34,37 @@ fn write(
     model.apply(&Op { op: op.clone(), tags: vec![] });
     rig.submit(op);
     rig.run();
+}
+
+/// The credit of a zero is reckoned by it, at a primary that has committed and at members that have yet to.
+#[test]
+fn a_destage_or_a_merge_touches_the_same_quarters_before_and_after_its_commit() {
+    for is_merge in [false, true] {
+        let config = config(16 * MIB, MIB / 4, true);
+        let disk = formatted(&config);
+        let mut rig: Rig<Honest> = Rig::mount(config, disk, 1);
+        let (mut model, mut workload) = (Model::default(), Workload::new(1));
+        let (lower, upper) = (chunk(0), ChunkId { layer: LayerId(2), ..chunk(0) });
+        let ends = [255, 768].map(|block| BlockRange::new(BlockIndex(block), 1).expect("a block"));
+        ends.into_iter().for_each(|end| write(&mut rig, &mut model, &mut workload, lower, end, vec![1]));
+        let StoreOp::Prepare { mut write, .. } = workload.prepare_of(&model, PG, upper, ends[0], vec![1]).op else {
+            unreachable!("it prepares")
+        };
+        write.change = if is_merge {
+            Change::Merge { from: lower.layer, at: rig.store.versions(PG, lower).committed }
+        } else {
+            let blocks = ends.map(|end| Entry { at: end.first(), content: Content::Zero }).into();
+            let range = BlockRange::WHOLE;
+            Change::Coded(Box::new(Coded { range, blocks, shards: vec![], is_destage: true, leaves_clean: false }))
+        };
+        let commit = vec![(upper, write.version)];
+        let resolve = StoreOp::Resolve { pg: PG, commit, rollback: vec![], rolled_back: vec![] };
+        for op in [StoreOp::Prepare { pg: PG, write, payload: Bytes::new() }, resolve] {
+            rig.submit(op);
+            rig.run();
+            assert_eq!(rig.store.untouched_quarters(PG, upper, BlockRange::WHOLE), 2, "a merge: {is_merge}");
+        }
+    }
 }
 
 #[test]
