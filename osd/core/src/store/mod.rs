@@ -15,6 +15,7 @@ mod allocator;
 mod cache;
 mod change_pages;
 mod checkpoint;
+mod chunks_api;
 mod coded;
 mod counts;
 mod delta;
@@ -33,6 +34,7 @@ mod reserve;
 mod resolved;
 mod running;
 mod space;
+mod space_api;
 mod split;
 mod state;
 mod stats;
@@ -53,12 +55,8 @@ use crate::format::superblock::{LOG_AT, Superblock};
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
 use crate::policy::{Bug, Honest, Policy};
 use crate::{Action, DiskOp, DiskResult, IoId};
-use api::{
-    Accounting, ChunkVersions, PgState, PreparedWrite, ReadKind, ReadOutcome, Space, StoreConfig, StoreError,
-    StoreEvent, StoreOp, Token,
-};
+use api::{Accounting, ReadKind, ReadOutcome, StoreConfig, StoreError, StoreEvent, StoreOp, Token};
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, Crc, LayerId, PgId, Version};
-use ashlar_wire::{RetryId, WriteMeta};
 use bytes::Bytes;
 use cache::PageCache;
 use device::{Device, Purpose};
@@ -68,7 +66,7 @@ use read::ReadContext;
 use resolved::{Resolved, Stack};
 use running::Running;
 use state::State;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use wiped_layers::WipedLayers;
@@ -452,157 +450,6 @@ impl<P: Policy> Store<P> {
     /// Moves what has been reported to `events`.
     pub fn take_events(&mut self, events: &mut Vec<StoreEvent>) {
         events.extend(self.events.drain(..));
-    }
-
-    pub fn pg(&self, pg: PgId) -> Option<&PgState> {
-        self.state.pgs.get(&pg).map(|m| &m.state)
-    }
-
-    /// In order.
-    pub fn pgs(&self) -> impl Iterator<Item = PgId> {
-        self.state.pgs.keys().copied()
-    }
-
-    pub fn versions(&self, pg: PgId, chunk: ChunkId) -> ChunkVersions {
-        self.state.versions(pg, chunk)
-    }
-
-    /// All undecided writes of a PG, each chunk's in the order of their chain.
-    pub fn prepared(&self, pg: PgId) -> impl Iterator<Item = &PreparedWrite> {
-        self.state.pgs.get(&pg).into_iter().flat_map(|m| m.prepared.values().map(|p| &p.public))
-    }
-
-    pub fn prepared_of(&self, pg: PgId, chunk: ChunkId) -> impl Iterator<Item = &PreparedWrite> {
-        self.state.pgs.get(&pg).into_iter().flat_map(move |m| m.prepared_of(chunk))
-    }
-
-    /// Whether a merge can be prepared: both chunks are at the versions that it names, and of the one below nothing is undecided.
-    pub fn merge_fits(&self, pg: PgId, write: &WriteMeta) -> bool {
-        self.state.merge_fits(pg, write)
-    }
-
-    /// Whether a merge was submitted and has not taken effect yet.
-    pub fn awaits_merge(&self, pg: PgId, chunk: ChunkId, version: Version) -> bool {
-        match &self.phase {
-            Phase::Running(running) => running.merges.iter().any(|m| m.is_of(pg, chunk, version)),
-            Phase::New | Phase::Mounting(_) | Phase::Failed => false,
-        }
-    }
-
-    /// The smallest part of a range, by whole quarters of the chunk, outside of which no block has ever been written, discarded or pushed, nor
-    /// is about to be by a prepared write; `None`: there is none such in the range.
-    pub fn touched(&self, pg: PgId, chunk: ChunkId, range: BlockRange) -> Option<BlockRange> {
-        self.state.touched(pg, chunk, range)
-    }
-
-    /// Quarters of the range in which nothing was ever written: each gets an index page that stays if it is written now.
-    pub fn untouched_quarters(&self, pg: PgId, chunk: ChunkId, range: BlockRange) -> u64 {
-        self.state.untouched_quarters(pg, chunk, range)
-    }
-
-    /// How many index pages a change to these blocks makes due, at most: what a write costs beside its data.
-    pub fn pages_of(range: BlockRange) -> u64 {
-        state::quarters(range).count() as u64
-    }
-
-    /// In order of id, those behind `after`; at most `limit`.
-    pub fn chunks(&self, pg: PgId, after: Option<ChunkId>, limit: usize) -> Vec<(ChunkId, ChunkVersions)> {
-        let Some(mem) = self.state.pgs.get(&pg) else { return Vec::new() };
-        let chunks = mem.directory.iter_after(after).map(|e| e.chunk()).take_while(|chunk| !chunk.is_shards());
-        chunks.take(limit).map(|chunk| (chunk, mem.versions(chunk))).collect()
-    }
-
-    /// The chunks of an erasure-coded PG that may have something to destage (E1 in coded.rs).
-    pub fn unclean_chunks(&self, pg: PgId) -> impl Iterator<Item = ChunkId> {
-        let entries = self.state.pgs.get(&pg).into_iter().flat_map(|mem| mem.directory.iter());
-        let chunks = entries.take_while(|entry| !entry.chunk().is_shards());
-        chunks.filter(move |e| self.versions(pg, e.chunk().shards()).committed != e.committed).map(|e| e.chunk())
-    }
-
-    /// As [`Store::pages_of`], of a write to an erasure-coded chunk.
-    pub fn pages_of_coded(coded: &ashlar_wire::Coded) -> u64 {
-        coded::pages_of(coded) as u64
-    }
-
-    /// R10: the retry ids of a chunk's writes.
-    pub fn ids_of(&self, pg: PgId, chunk: ChunkId) -> Vec<RetryId> {
-        let Some(mem) = self.state.pgs.get(&pg) else { return Vec::new() };
-        let sessions = mem.state.sessions.iter();
-        let all = sessions.flat_map(|(id, s)| s.writes.iter().map(move |(number, at)| (*id, s, *number, *at)));
-        all.filter(|(.., at)| at.0 == chunk)
-            .map(|(id, s, number, at)| state::PgMem::retry_id(id, s, number, at))
-            .collect()
-    }
-
-    pub fn space(&self) -> Space {
-        match &self.phase {
-            Phase::Running(running) => running.space(&self.state),
-            Phase::New | Phase::Mounting(_) | Phase::Failed => Space::default(),
-        }
-    }
-
-    /// How much volumes with reserved space may have here in all, and the layers that they write to. Until it is told that is nothing.
-    pub fn set_reserved(&mut self, blocks: u64, layers: BTreeSet<LayerId>) {
-        self.state.set_reserved(blocks, layers);
-    }
-
-    /// Whether space is on its way back, of what was overwritten or dropped. Sees to it that it is: to be called by who lacks it.
-    pub fn reclaim(&mut self) -> bool {
-        match &mut self.phase {
-            Phase::Running(running) => running.reclaim(&mut self.state),
-            Phase::New | Phase::Mounting(_) | Phase::Failed => false,
-        }
-    }
-
-    /// Has a checkpoint give back what was overwritten or dropped, but for what that costs an index page for each block.
-    pub fn tidy(&mut self) {
-        if let Phase::Running(running) = &mut self.phase {
-            running.tidy(&mut self.state);
-        }
-    }
-
-    /// Whether something was written since the last checkpoint began that may have replaced something.
-    pub fn has_overwritten(&self) -> bool {
-        self.state.reclaimable > 0
-    }
-
-    /// Whether layers or much of one were given up, and nothing is going on that a checkpoint would be in the way of.
-    pub fn has_dropped(&self) -> bool {
-        match &self.phase {
-            Phase::Running(running) => running.has_dropped(&self.state),
-            Phase::New | Phase::Mounting(_) | Phase::Failed => false,
-        }
-    }
-
-    /// What the used space holds.
-    pub fn accounting(&self) -> Accounting {
-        match &self.phase {
-            Phase::Running(running) => running.accounting(&self.state),
-            Phase::New | Phase::Mounting(_) | Phase::Failed => Accounting::default(),
-        }
-    }
-
-    /// Blocks of data that a layer has here, over all PGs. Of those that were overwritten since the last checkpoint, both count.
-    pub fn layer_blocks(&self, layer: LayerId) -> u64 {
-        self.state.counts.of(layer)
-    }
-
-    /// Blocks of the layers of which that is another number than was told by this, at most `limit` of them; 0 of one that is gone.
-    pub fn take_changed_layers(&mut self, limit: usize) -> Vec<(LayerId, u64)> {
-        self.state.counts.take_changed(limit)
-    }
-
-    /// What [`Store::take_changed_layers`] gave was lost.
-    pub fn on_changed_layers_lost(&mut self, told: &[(LayerId, u64)]) {
-        self.state.counts.on_lost(told.iter().map(|(layer, _)| *layer));
-    }
-
-    /// Whether a discard may make so many index pages due without space for them: they replace others when the checkpoint ends.
-    pub fn has_reserve_for(&self, pages: u64) -> bool {
-        match &self.phase {
-            Phase::Running(running) => running.has_reserve_for(pages, &self.state),
-            Phase::New | Phase::Mounting(_) | Phase::Failed => false,
-        }
     }
 
     /// Nothing is under way and nothing waits; what was freed is free again.
