@@ -188,6 +188,27 @@ fn any_two_rotten_shards_of_4_plus_2_are_repaired_and_three_cost_just_the_blocks
 }
 
 #[test]
+fn rows_are_destaged_beside_one_that_cannot_be_decoded_and_that_one_when_it_is_written() {
+    let cluster = Cluster::up(&["--ec", "2+1", "--osd-size", "128MiB"]);
+    let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");
+    let data = |block: u64| content(block, 1 << block);
+    assert_eq!(nbd.write(0, &(0..8).flat_map(data).collect::<Vec<u8>>()).expect("connected"), Ok(()));
+    cluster.rot_all(3, &[data(4), data(5)]);
+    (0..8).step_by(2).for_each(|block| assert_eq!(write(&mut nbd, block..block + 1, 3), Ok(())));
+    wait_until("not just one block stays in the overlay", PATIENCE, || {
+        let overlay = &cluster.status()["overlay"];
+        if overlay["bytes"] == BLOCK { Ok(()) } else { Err(overlay.to_string()) }
+    });
+    let expected = |block: u64| if block % 2 == 1 && block != 5 { data(block) } else { content(block, 3) };
+    for block in 0..8 {
+        assert!(read(&mut nbd, block) == if block == 5 { Err(EIO) } else { Ok(expected(block)) }, "block {block}");
+    }
+    assert_eq!(write(&mut nbd, 5..6, 3), Ok(()));
+    cluster.wait_for_data(12 * BLOCK as u64);
+    (0..8).for_each(|block| assert!(read(&mut nbd, block) == Ok(expected(block)), "block {block}"));
+}
+
+#[test]
 fn a_lost_disk_is_made_anew_although_a_row_cannot_be_decoded() {
     let cluster = Cluster::up(&["--osds", "4", "--ec", "2+1", "--osd-size", "512MiB"]);
     let mut nbd = Nbd::connect(&cluster.volume("v", "64MiB").address, "v").expect("served");

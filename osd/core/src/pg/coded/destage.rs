@@ -355,11 +355,8 @@ impl Pg {
         for outcome in read {
             let blocks = outcome.range.iter().zip(&outcome.states).zip(&outcome.data).filter(|(_, d)| !d.is_empty());
             for (block, found) in blocks.filter_map(|((block, state), bytes)| Some((block, (state.crc?, bytes)))) {
-                assert!(
-                    data.insert(block, found).is_none(),
-                    "D1: {block:?} of {} was read from two layers",
-                    round.chunk
-                );
+                let earlier = data.insert(block, found);
+                assert!(earlier.is_none(), "D1: {block:?} of {} was read from two layers", round.chunk);
             }
         }
         let planned = plan.rows.len();
