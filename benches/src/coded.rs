@@ -2,6 +2,7 @@
 
 use crate::accept::Verdict;
 use crate::accounting::{Snapshot, Usage};
+use crate::bare;
 use crate::ceph;
 use crate::cluster::Cluster;
 use crate::disks::Disks;
@@ -36,6 +37,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     let keep = sandbox.len();
     let time = Duration::from_secs(settings.seconds);
     let raw = raw(sandbox, settings, time)?;
+    let bare = bare_writes(sandbox, settings, code, time)?;
     sandbox.clean_to(keep);
 
     let (cluster, mut library) = filled(sandbox, settings, None)?;
@@ -80,6 +82,9 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     let rows: Vec<Row> =
         raw.into_iter().chain(replicated).chain(coded).chain([in_order, degraded]).chain(ceph).collect();
     print!("{}", table(&rows));
+    for (members, us) in bare {
+        println!("a bare 4k write at QD1, only sockets and {members} disks: {us:.0} us");
+    }
     for (what, bytes, usage) in [("scattered blocks", destaged, &destaging), ("whole rows", dense, &destaging_dense)] {
         let (mib, seconds) = (bytes / MIB, usage.seconds);
         println!(
@@ -99,7 +104,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
     Ok(Verdict {
         bars: Vec::new(),
         figures,
-        details: json!({ "rows": rows, "destaging": destaging, "merges": merges }),
+        details: json!({ "rows": rows, "destaging": destaging, "merges": merges, "bare_write_us": bare }),
     })
 }
 
@@ -107,6 +112,18 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, code: Code) -> Result<Verdict
 fn raw(sandbox: &Sandbox, settings: &Settings, time: Duration) -> Result<Vec<Row>, BenchError> {
     let disks = Disks::make(sandbox, settings.medium, &settings.file_parent, 0, 0, settings.volume_bytes)?;
     measure::raw(sandbox, &disks.raw, settings.volume_bytes, time)
+}
+
+/// With all members, for whom our writes wait (decision 063), and with the holders of the overlay alone.
+fn bare_writes(
+    sandbox: &Sandbox,
+    settings: &Settings,
+    code: Code,
+    time: Duration,
+) -> Result<[(usize, f64); 2], BenchError> {
+    let [all, holders] = [code.shards(), code.parity() + 1].map(usize::from);
+    let disks = Disks::make(sandbox, settings.medium, &settings.file_parent, all, RAW_UNUSED, RAW_UNUSED)?.osds;
+    Ok([(all, bare::write_us(&disks, time)?), (holders, bare::write_us(&disks[..holders], time)?)])
 }
 
 fn filled(sandbox: &Sandbox, settings: &Settings, code: Option<Code>) -> Result<(Cluster, Library), BenchError> {

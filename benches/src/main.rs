@@ -15,6 +15,7 @@ mod accept;
 mod accounting;
 mod api;
 mod attachments;
+mod bare;
 mod ceph;
 mod cluster;
 mod coded;
