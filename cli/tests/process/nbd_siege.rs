@@ -4,10 +4,13 @@
 //! The steady client reads 4 KiB at a time from a volume of its own. It is timed before each siege, while the hostile connections arrive, and
 //! while they stay. They arrive at a fixed pace, so that on a small machine the figure is not the attacker's own use of the processors.
 //! A p99 is noisy, so each siege is repeated (`NBD_SIEGE_ROUNDS`), in turns with the others and with two that leave the gateway alone.
+//! With `NBD_SIEGE_APART` set, the attacker and the metadata service have one processor and all else has the others, as if they were on other hosts.
 
 use crate::nbd_hostile::{raise_open_files_limit, resident_bytes};
 use crate::support::Cluster;
 use crate::support::nbd::{CMD_READ, CMD_WRITE, Nbd, OPT_STRUCTURED_REPLY};
+use rustix::process::Pid;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::LazyLock;
@@ -28,6 +31,33 @@ static ELSEWHERE: LazyLock<SocketAddr> = LazyLock::new(|| {
     std::thread::spawn(move || listener.incoming().for_each(drop));
     address
 });
+
+struct Processors {
+    /// Of the gateway, the OSDs and the steady client.
+    near: CpuSet,
+    far: CpuSet,
+}
+
+static PROCESSORS: LazyLock<Processors> = LazyLock::new(|| {
+    let mut near = sched_getaffinity(None).expect("this thread's");
+    if std::env::var_os("NBD_SIEGE_APART").is_none() {
+        return Processors { near, far: near };
+    }
+    let (last, mut far) = ((0..CpuSet::MAX_CPU).rfind(|cpu| near.is_set(*cpu)).expect("one"), CpuSet::new());
+    near.unset(last);
+    far.set(last);
+    Processors { near, far }
+});
+
+fn placed_cluster() -> Cluster {
+    sched_setaffinity(None, &PROCESSORS.near).expect("a second processor");
+    let cluster = Cluster::up(&[]);
+    let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.pid("mds.1").expect("runs"))).expect("runs");
+    for thread in threads.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()) {
+        sched_setaffinity(Pid::from_raw(thread), &PROCESSORS.far).expect("a thread of ours");
+    }
+    cluster
+}
 
 /// Makes one connection, to an address and an export.
 type Attack = fn(&str, &str) -> io::Result<TcpStream>;
@@ -91,6 +121,7 @@ fn p99_of_a_phase(steady: &mut Nbd) -> f64 {
 
 /// Those that were not refused.
 fn besiege(address: &str, count: u32, attack: Attack) -> Vec<TcpStream> {
+    sched_setaffinity(None, &PROCESSORS.far).expect("this thread's");
     let began = Instant::now();
     let connect = |(number, export): (u32, &&str)| {
         std::thread::sleep((COMING * number / count).saturating_sub(began.elapsed()));
@@ -145,7 +176,7 @@ fn table_row((what, count, _): Siege, rounds: &[Round]) -> String {
 #[ignore = "a measurement of eight minutes"]
 fn a_steady_client_under_siege() {
     raise_open_files_limit();
-    let cluster = Cluster::up(&[]);
+    let cluster = placed_cluster();
     let (address, pid) = (cluster.volume("steady", "64MiB").address, cluster.pid("gateway").expect("runs"));
     let mut steady = Nbd::connect(&address, "steady").expect("served");
     steady.write(0, &[1; 4096]).expect("connected").expect("written");
