@@ -7,6 +7,8 @@ mod handover;
 #[path = "server/slices.rs"]
 mod slices;
 mod support;
+#[path = "server/tls.rs"]
+mod tls;
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_driver_nbd::{Limits, Listen, Server};
 use ashlar_memory_disk::{Completing, until};

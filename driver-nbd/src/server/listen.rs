@@ -143,6 +143,10 @@ async fn admit(shared: &Arc<Shared>, accepted: io::Result<io::Result<Link>>, tls
             tokio::time::sleep(ACCEPT_PAUSE).await;
         }
     }
+    // Accepted faster than handshakes are computed, newcomers would push each other out before any of them is through.
+    if let Some(tls) = tls {
+        tls.caught_up().await;
+    }
     // In a flood of connections, requests of the established ones wait for one of them and not for a batch.
     tokio::task::yield_now().await;
 }

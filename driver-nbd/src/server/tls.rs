@@ -1,4 +1,7 @@
 //! TLS 1.2 and 1.3 after `NBD_OPT_STARTTLS`, and the names in a client's certificate.
+//!
+//! Handshakes are computed on a thread of their own. Anybody can have a key exchanged and a signature made by sending a recorded ClientHello, and
+//! guests' requests must not wait for that.
 
 use super::export::Peer;
 use super::link::{Link, Outlet};
@@ -13,6 +16,9 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::io::{AsyncWrite, WriteHalf};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 /// RFC 4519, 2.3.
@@ -26,11 +32,33 @@ pub enum TlsError {
     Unusable { path: PathBuf, source: rustls::Error },
     #[error("clients can't be verified by {}", path.display())]
     Authority { path: PathBuf, source: VerifierBuilderError },
+    #[error("cannot start the thread for TLS handshakes")]
+    Thread(#[source] io::Error),
 }
 
 /// What a listener proves, and has its clients prove.
 #[derive(Clone, Debug)]
-pub struct TlsServer(Arc<ServerConfig>);
+pub struct TlsServer {
+    config: Arc<ServerConfig>,
+    thread: Arc<HandshakeThread>,
+}
+
+/// It has no reactor: sockets stay with the runtime that accepted them.
+#[derive(Debug)]
+struct HandshakeThread {
+    runtime: Handle,
+    /// Dropped, it ends the thread.
+    _alive: oneshot::Sender<()>,
+}
+
+impl HandshakeThread {
+    fn start() -> io::Result<HandshakeThread> {
+        let (runtime, (_alive, ended)) = (Builder::new_current_thread().build()?, oneshot::channel());
+        let thread = HandshakeThread { runtime: runtime.handle().clone(), _alive };
+        std::thread::Builder::new().name("nbd-handshakes".to_owned()).spawn(move || runtime.block_on(ended))?;
+        Ok(thread)
+    }
+}
 
 impl TlsServer {
     /// Of PEM files. With `client_authority`, each client needs a certificate that one of those in it has signed.
@@ -60,11 +88,22 @@ impl TlsServer {
         // No session is resumed, so that each connection proves a certificate that is valid now.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
-        Ok(TlsServer(Arc::new(config)))
+        let thread = HandshakeThread::start().map_err(TlsError::Thread)?;
+        Ok(TlsServer { config: Arc::new(config), thread: Arc::new(thread) })
+    }
+
+    /// Returns when what handshakes have to compute by now is done.
+    pub(super) async fn caught_up(&self) {
+        // It fails only without the thread, which `self` keeps.
+        let _ = self.thread.runtime.spawn(async {}).await;
     }
 
     pub(super) async fn accept(&self, link: Link) -> io::Result<Link> {
-        let stream = TlsAcceptor::from(self.0.clone()).accept(tokio::io::join(link.read, link.write)).await?;
+        let handshake = TlsAcceptor::from(self.config.clone()).accept(tokio::io::join(link.read, link.write));
+        // In a set, so that it ends when the connection is given up.
+        let mut running = JoinSet::new();
+        running.spawn_on(handshake, &self.thread.runtime);
+        let stream = running.join_next().await.expect("one was spawned")??;
         let names = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(names).unwrap_or_default();
         let (read, write) = tokio::io::split(stream);
         Ok(Link { read: Box::new(read), write: Box::new(write), peer: Peer { tls: Some(names), ..link.peer } })

@@ -3,7 +3,7 @@
 use super::Running;
 use ashlar_driver_nbd::protocol::spec::*;
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 pub struct Raw {
@@ -30,7 +30,11 @@ pub fn option(kind: u32, data: &[u8]) -> Vec<u8> {
 impl Raw {
     /// Connected, the greeting unread.
     pub fn connect(running: &Running) -> Raw {
-        let socket = TcpStream::connect(running.tcp).expect("the server listens");
+        Raw::connect_to(running.tcp)
+    }
+
+    pub fn connect_to(address: SocketAddr) -> Raw {
+        let socket = TcpStream::connect(address).expect("the server listens");
         // Far beyond what any test takes: a hang becomes a failure.
         socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out");
         Raw { socket }
