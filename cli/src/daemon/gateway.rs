@@ -44,6 +44,9 @@ const _: () = assert!(
     "a gateway ends by itself before `down` kills it"
 );
 
+/// Four times NBD's connections, for iSCSI, vhost-user and the copies of a hand-over. It takes the kernel 128 KiB.
+const DESCRIPTORS_EXPECTED: i32 = 16_384;
+
 const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
 /// Between two tries to reach the metadata service at the start.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -56,6 +59,7 @@ pub fn run(args: &DaemonArgs, take_over: &TakeOverArgs) -> Result<Output, CliErr
     let _ = disable_transparent_huge_pages(true);
     super::run("gateway", args, |config: GatewayConfig| {
         raise_open_files_limit();
+        grow_descriptor_table();
         let inherited = take_over.take_over.then(|| Parcel::unpack(std::io::stdin())).transpose();
         let inherited =
             inherited.map_err(|source| CliError::System { what: "cannot take connections over", source })?;
@@ -94,6 +98,16 @@ fn raise_open_files_limit() {
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
         tracing::warn!(%error, "the limit of open files stays as it is");
+    }
+}
+
+/// The kernel doubles the table whenever it is full, and in a process with threads waits for an RCU grace period then (`expand_fdtable`): 6 to 13 ms in
+/// which the thread that accepts serves no guest. So it gets its size before there are threads. It never shrinks.
+fn grow_descriptor_table() {
+    let allowed = getrlimit(Resource::Nofile).current.and_then(|limit| i32::try_from(limit).ok());
+    let last = allowed.unwrap_or(i32::MAX).min(DESCRIPTORS_EXPECTED) - 1;
+    if let Err(error) = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), last) {
+        tracing::debug!(%error, "the table of descriptors grows when it has to");
     }
 }
 

@@ -8,9 +8,13 @@ use std::time::Duration;
 
 /// Resident memory of a process, in bytes.
 pub fn resident_bytes(pid: i32) -> u64 {
+    status_of(pid, "VmRSS:") * 1024
+}
+
+fn status_of(pid: i32, key: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the process lives");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("proc(5)");
-    line.split_whitespace().nth(1).and_then(|kib| kib.parse::<u64>().ok()).expect("a number") * 1024
+    let line = status.lines().find(|line| line.starts_with(key)).expect("proc(5)");
+    line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).expect("a number")
 }
 
 /// A well-behaved client works, and the gateway is the process it was.
@@ -20,6 +24,15 @@ fn assert_undisturbed(cluster: &Cluster, address: &str, pid: i32) {
     assert!(nbd.read(8192, 4096).expect("connected").expect("read") == [3; 4096]);
     nbd.disconnect();
     assert_eq!(cluster.pid("gateway"), Some(pid), "{}", cluster.logs());
+}
+
+#[test]
+fn no_guest_waits_for_the_table_of_descriptors_to_grow() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let (address, pid) = (cluster.volume("v", "64MiB").address, cluster.pid("gateway").expect("runs"));
+    let before = status_of(pid, "FDSize:");
+    let _crowd: Vec<Nbd> = (0..300).map(|_| Nbd::connect(&address, "v").expect("served")).collect();
+    assert_eq!(status_of(pid, "FDSize:"), before);
 }
 
 #[test]
