@@ -249,6 +249,7 @@ pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, esta
         flight: &flight,
         place: &place,
         is_used: false,
+        turn_used: 0,
         shared: &shared,
     };
     let reason = tokio::select! {

@@ -23,6 +23,11 @@ const READ_AHEAD_BYTES: usize = 64 << 10;
 /// After a payload as long as this the next request's head is read alone, so that its payload, likely as long, is received
 /// where it belongs rather than copied there.
 const LARGE_PAYLOAD_BYTES: u64 = 32 << 10;
+/// Other connections get their turn after so many requests for which the socket was not waited for. The runtime alone would let reader and writer
+/// wake each other for milliseconds where requests are answered at once, as flushes and refusals are.
+const TURN_REQUESTS: usize = 64;
+/// So many bytes that are read ahead count as a request, since a refused payload has none.
+const TURN_BYTES_PER_REQUEST: usize = 8 << 10;
 
 /// Why a connection stopped being read.
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +74,8 @@ pub(super) struct Reader<'a> {
     pub place: &'a Place,
     /// Whether it has made a request.
     pub is_used: bool,
+    /// Of [`TURN_REQUESTS`].
+    pub turn_used: usize,
     pub shared: &'a Shared,
 }
 
@@ -107,6 +114,7 @@ impl<'a> Reader<'a> {
                     if let Poll::Ready(result) = read.as_mut().poll(context) {
                         return Poll::Ready(Woken::Read(result));
                     }
+                    self.turn_used = 0;
                     if may_park && parking.as_mut().poll(context).is_ready() {
                         return Poll::Ready(Woken::Parking);
                     }
@@ -119,7 +127,7 @@ impl<'a> Reader<'a> {
             match woken {
                 Woken::Read(Ok(0)) if self.input.is_empty() => return Ended::Closed,
                 Woken::Read(Ok(0)) => return Ended::CutOff,
-                Woken::Read(Ok(_)) => {}
+                Woken::Read(Ok(count)) => self.turn_used += count / TURN_BYTES_PER_REQUEST,
                 Woken::Read(Err(ended)) => return ended,
                 Woken::Parking => return Ended::Parked,
                 Woken::Shutdown if shutting_down || !shared.limits.refuses_at_shutdown => return Ended::Shutdown,
@@ -135,6 +143,11 @@ impl<'a> Reader<'a> {
     async fn on_input(&mut self, read_ahead: &mut usize) -> Result<(), Ended> {
         let mut nothing = BytesMut::new();
         loop {
+            if self.turn_used >= TURN_REQUESTS {
+                self.turn_used = 0;
+                tokio::task::yield_now().await;
+            }
+            self.turn_used += 1;
             if self.shared.is_parking() && self.session.is_between_requests() {
                 return Err(Ended::Parked);
             }

@@ -6,12 +6,12 @@ use crate::support::{MIB, Running, Shelf};
 use ashlar_driver_nbd::Limits;
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_memory_disk::{Completing, until};
-use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo};
+use ashlar_types::{BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo};
 use rustix::net::sockopt::set_socket_recv_buffer_size;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Barrier, Weak};
+use std::sync::{Arc, Barrier, OnceLock, Weak};
 use std::time::Duration;
 
 fn assert_served(client: &mut Raw) {
@@ -313,4 +313,46 @@ fn a_request_does_not_wait_for_all_handshakes_that_came_before_it() {
     let opened = witness.opened.load(Ordering::SeqCst);
     assert!(opened < CROWD / 2, "it has waited for {opened} handshakes");
     until("all have their turn", || running.shelf.slow_waits.load(Ordering::SeqCst) == CROWD);
+}
+
+/// At the first flush it has another client send a discard, and notes how many flushes come before that.
+struct Interleaver {
+    other: OnceLock<UnixStream>,
+    flushes: AtomicUsize,
+    before_discard: OnceLock<usize>,
+}
+
+impl BlockDevice for Interleaver {
+    fn info(&self) -> DeviceInfo {
+        DeviceInfo { size: MIB, read_only: false, description: String::new() }
+    }
+
+    fn submit(&self, asked: BlockRequest, completions: &Arc<dyn Completions>) {
+        match (asked.op, self.flushes.fetch_add(1, Ordering::SeqCst)) {
+            (BlockOp::Flush, 0) => self.other.wait().write_all(&request(0, NBD_CMD_TRIM, 5, 0, 1)).expect("connected"),
+            (BlockOp::Flush, _) => {}
+            (_, flushes) => self.before_discard.set(flushes).expect("the only one"),
+        }
+        completions.complete(asked.tag, Ok(BlockReply::Done));
+    }
+}
+
+#[test]
+fn a_request_does_not_wait_for_a_flood_of_those_that_are_answered_at_once() {
+    const FLOOD: usize = 1000;
+    let running = Running::with_threads(Limits::default(), 1);
+    let device = Arc::new(Interleaver { other: OnceLock::new(), flushes: 0.into(), before_discard: OnceLock::new() });
+    running.add_device("disk", device.clone());
+    // On the Unix socket, where what is written has arrived.
+    let [guest, mut flooder] = [(); 2].map(|()| {
+        let mut socket = UnixStream::connect(&running.unix).expect("the server listens");
+        let choice = [&3u32.to_be_bytes()[..], &option(NBD_OPT_EXPORT_NAME, b"disk")].concat();
+        socket.write_all(&choice).and_then(|()| socket.read_exact(&mut [0; 18 + 10])).expect("it is served");
+        socket
+    });
+    device.other.set(guest).expect("the only one");
+    flooder.write_all(&request(0, NBD_CMD_FLUSH, 5, 0, 0).repeat(FLOOD)).expect("connected");
+    until("the guest is served", || device.before_discard.get().is_some());
+    let flushes = *device.before_discard.wait();
+    assert!(flushes < FLOOD / 4, "it has waited for {flushes} flushes");
 }
