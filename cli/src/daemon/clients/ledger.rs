@@ -113,7 +113,11 @@ impl<T> Ledger<T> {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.free.len() == self.open.len()
+        self.under_way() == 0
+    }
+
+    pub fn under_way(&self) -> usize {
+        self.open.len() - self.free.len()
     }
 
     fn in_flight(&self) -> impl Iterator<Item = &Request> {
@@ -135,7 +139,7 @@ impl<T> Ledger<T> {
         Client {
             who,
             connected_seconds: now.saturating_duration_since(self.connected).as_secs(),
-            in_flight: self.open.len() - self.free.len(),
+            in_flight: self.under_way(),
             requests: self.requests,
             errors: self.errors,
             slow_requests: self.slow_requests,

@@ -16,6 +16,9 @@ const REPORT_PERIOD: Duration = Duration::from_secs(1);
 const REPORT_PATIENCE: Duration = Duration::from_secs(2);
 /// A request that is this old is asked about, this often: so each slow one is, at least once.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(SLOW_MS * 2 / 5);
+/// A sample looks at every request, on a thread that serves guests. More than these are sampled more rarely.
+const SAMPLED_PER_PERIOD: usize = 4096;
+const PERIODS_MAX: usize = 25;
 
 /// A handle; clones are the same. A client is listed until it has gone and its last request has completed.
 #[derive(Clone, Default)]
@@ -80,22 +83,25 @@ impl Clients {
     }
 
     async fn sample(&self) {
+        let mut pause = SAMPLE_PERIOD;
         loop {
             while lock(&self.busy).is_empty() {
                 self.got_busy.notified().await;
             }
-            tokio::time::sleep(SAMPLE_PERIOD).await;
-            self.sample_at(Instant::now());
+            tokio::time::sleep(pause).await;
+            pause = self.sample_at(Instant::now());
         }
     }
 
-    fn sample_at(&self, now: Instant) {
-        let mut busy = std::mem::take(&mut *lock(&self.busy));
+    /// Gives the time until the next one.
+    fn sample_at(&self, now: Instant) -> Duration {
+        let (mut busy, mut requests) = (std::mem::take(&mut *lock(&self.busy)), 0);
         busy.retain(|account| {
             let Some(account) = account.upgrade() else { return false };
             let mut state = lock(&account.state);
             let is_busy = !state.ledger.is_idle();
             state.is_busy = is_busy;
+            requests += state.ledger.under_way();
             let device = state.device.clone().filter(|_| state.ledger.has_older_than(now, SAMPLE_PERIOD));
             // The device may answer at once.
             drop(state);
@@ -103,6 +109,7 @@ impl Clients {
             is_busy
         });
         lock(&self.busy).append(&mut busy);
+        SAMPLE_PERIOD * requests.div_ceil(SAMPLED_PER_PERIOD).clamp(1, PERIODS_MAX) as u32
     }
 
     async fn report(&self, control: &ControlClient, gateway: &str) {
@@ -194,6 +201,18 @@ mod tests {
 
     impl Completions for Keeper {
         fn complete(&self, _: u64, _: Result<BlockReply, BlockError>) {}
+    }
+
+    #[test]
+    fn very_many_requests_are_sampled_more_rarely() {
+        let (clients, keeper) = (Clients::default(), Arc::new(Keeper::default()));
+        let device = clients.metered(Who::default(), keeper.clone());
+        let completions: Arc<dyn Completions> = keeper;
+        let pauses = [0, SAMPLED_PER_PERIOD, 1, PERIODS_MAX * SAMPLED_PER_PERIOD].map(|more| {
+            (0..more).for_each(|_| device.submit(BlockRequest { tag: 0, op: BlockOp::Flush }, &completions));
+            clients.sample_at(Instant::now()).as_millis()
+        });
+        assert_eq!(pauses, [40, 40, 80, 1000]);
     }
 
     #[test]
