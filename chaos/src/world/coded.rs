@@ -10,6 +10,7 @@ use crate::run::Reason;
 use crate::workload::WorkloadProfile;
 use ashlar_osd_core::erasure::{Codec, ZERO_SHARD};
 use ashlar_osd_core::store::api::{ReadKind, ReadOutcome};
+use ashlar_osd_core::store::survey::survey;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::erasure::{Code, Coding, Row};
 use ashlar_types::layout::PoolSpec;
@@ -112,6 +113,20 @@ impl World {
                 }
                 let index = stores.get_mut(&members[0]).expect("mounted").read(*pg, chunk, ReadKind::States)?;
                 check_chunk((*pg, chunk), coding.code, &codec, &index, &shards.into_values().collect::<Vec<_>>())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// X3 of a restore: at no moment does a disk rule out the position that it has in sync.
+    pub(super) fn check_positions(&self) -> Result<(), Reason> {
+        for (osd, host) in self.osds.iter().filter(|_| !self.truth.codings.is_empty()) {
+            let copies = survey(&mut |at, len| host.disk.read_now(at, len)).unwrap_or_default().pgs;
+            for (pg, coding) in self.truth.codings.iter().filter(|(pg, _)| self.truth.pgs[pg].is_in_sync(*osd)) {
+                let position = coding.positions[osd];
+                if copies.get(pg).is_some_and(|copy| copy.ruled_out.contains(coding.code.data(), position)) {
+                    return Err(Reason::Stores(format!("{osd}: a survey rules out its position {position} in {pg}")));
+                }
             }
         }
         Ok(())

@@ -113,6 +113,7 @@ impl World {
         match self.phase {
             Phase::Setup => Err(Reason::Setup(format!("no cluster after {} s", SETUP_TIME / SECOND))),
             Phase::Load => {
+                self.check_positions()?;
                 self.begin_heal();
                 Ok(())
             }

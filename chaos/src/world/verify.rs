@@ -148,7 +148,8 @@ impl World {
                 }
             }
         }
-        self.check_stripes(&mut stores)
+        self.check_stripes(&mut stores)?;
+        self.check_positions()
     }
 
     /// Every in-sync member refuses what every other does, and all that was deleted, in a few ranges.

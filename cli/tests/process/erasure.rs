@@ -29,14 +29,14 @@ fn read(nbd: &mut Nbd, block: u64) -> Result<Vec<u8>, u32> {
 }
 
 /// The first `mib` MiB are written whole, then every seventh block by itself.
-fn write_mixed(nbd: &mut Nbd, mib: u64, number: u64) {
+pub fn write_mixed(nbd: &mut Nbd, mib: u64, number: u64) {
     for first in (0..mib).map(|nth| nth * BLOCKS_PER_MIB) {
         assert_eq!(write(nbd, first..first + BLOCKS_PER_MIB, number), Ok(()));
     }
     (0..mib * BLOCKS_PER_MIB).step_by(7).for_each(|block| assert_eq!(write(nbd, block..block + 1, number + 1), Ok(())));
 }
 
-fn assert_mixed(nbd: &mut Nbd, mib: u64, number: u64) {
+pub fn assert_mixed(nbd: &mut Nbd, mib: u64, number: u64) {
     for first in (0..mib).map(|nth| nth * BLOCKS_PER_MIB) {
         let expected: Vec<u8> = (first..first + BLOCKS_PER_MIB)
             .flat_map(|block| content(block, number + u64::from(block % 7 == 0)))

@@ -1,5 +1,6 @@
 //! The metadata is lost, and comes back from a backup that the disks have left behind.
 
+use crate::erasure::{assert_mixed, write_mixed};
 use crate::support::Cluster;
 use crate::support::nbd::Nbd;
 use crate::support::tools::wait_until;
@@ -118,4 +119,45 @@ fn a_backup_from_before_the_cluster_grew_finds_split_pgs_on_new_osds() {
     fill(&address, "v", 3);
     cluster.wait_in_sync(PATIENCE);
     assert_holds(&address, "v", 3);
+}
+
+/// Of a code with `shards` in all, every OSD that the backup knows leaves once, and all but the last come back to the position of the next.
+fn restore_after_all_shards_have_moved(code: &str, shards: u32) -> String {
+    let cluster = Cluster::up(&["--ec", code]);
+    let (address, backup) = (cluster.volume("v", "32MiB").address, path(&cluster, "backup"));
+    let connect = || Nbd::connect(&address, "v").expect("served");
+    cluster.ok(&["mds", "backup", &backup]);
+    cluster.up_again(&["--osds", &(shards + 1).to_string()]);
+    for osd in 1..=shards {
+        cluster.ok(&["osd", "drain", &osd.to_string(), "--wait"]);
+        if osd < shards {
+            cluster.ok(&["osd", "in", &osd.to_string()]);
+        }
+    }
+    write_mixed(&mut connect(), 32, 1);
+    lose_metadata(&cluster);
+    let said = cluster.ok(&["mds", "restore", &backup]);
+    cluster.up_again(&[]);
+    assert_mixed(&mut connect(), 32, 1);
+    cluster.wait_in_sync(PATIENCE);
+    // It may find parities that have changed places, and mends them.
+    wait_until("a scrub finds something", PATIENCE, || match cluster.run(&["scrub", "--deep", "--wait"]) {
+        scrub if scrub.ok => Ok(()),
+        scrub => Err(scrub.stdout),
+    });
+    cluster.ok(&["osd", "kill", "1"]);
+    assert_mixed(&mut connect(), 32, 1);
+    said
+}
+
+#[test]
+fn all_shards_of_2_plus_1_are_found_where_they_have_moved_since_the_backup() {
+    let said = restore_after_all_shards_have_moved("2+1", 3);
+    assert!(!said.contains("made anew"), "{said}");
+}
+
+#[test]
+fn one_of_two_parities_that_has_moved_since_the_backup_is_made_anew() {
+    let said = restore_after_all_shards_have_moved("2+2", 4);
+    assert!(said.contains("made anew"), "{said}");
 }

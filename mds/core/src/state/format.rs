@@ -49,6 +49,8 @@ pub enum FormatError {
     Magic { what: &'static str },
     #[error("{what}: format version {found} is not known here; this program knows {known}. Use a newer one")]
     Version { what: &'static str, found: u16, known: u16 },
+    #[error("{what}: an older program has made it; make it again with this one")]
+    Outdated { what: &'static str },
     #[error("{what}: checksum {found:08x}, expected {expected:08x}")]
     Checksum { what: &'static str, expected: u32, found: u32 },
     #[error("{what}: checksum is right but the contents are not readable: {source}")]

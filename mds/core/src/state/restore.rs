@@ -4,6 +4,7 @@
 //! X2: what the disks show to be lost is reported, for the operator to accept.
 
 mod copies;
+mod positions;
 
 use super::format::{contents, open, seal};
 use super::{ClusterState, FormatError};
@@ -13,7 +14,7 @@ use ashlar_types::{CHUNK_BYTES, ClusterId, LayerId, Name, OsdId, PgId, VolumeId}
 use std::collections::{BTreeMap, BTreeSet};
 
 const SURVEY_MAGIC: [u8; 2] = *b"AV";
-const SURVEY_VERSION: u16 = 1;
+const SURVEY_VERSION: u16 = 2;
 /// X1: ids of volumes and layers that were given out and have left no trace on any disk.
 const IDS_SKIPPED: u64 = 1_000_000;
 /// X1: counters that nobody reads go on from the time of day, in steps that no cluster uses up in a second.
@@ -26,6 +27,8 @@ pub enum Finding {
     Unread(OsdId),
     #[error("no surveyed copy of {0} has all that the others have: the most complete one counts")]
     Incomplete(PgId),
+    #[error("shards of {0} have moved after the backup, and some can't be told apart: they are made anew")]
+    Unplaced(PgId),
     #[error("{0} layers on the disks were made after the backup: the volumes and the writes in them are lost")]
     UnknownLayers(usize),
     #[error("volume {0} was snapshotted or reverted after the backup: it goes back to that moment")]
@@ -40,7 +43,7 @@ pub enum Finding {
 
 impl Finding {
     pub fn is_loss(&self) -> bool {
-        !matches!(self, Finding::Deleted(_) | Finding::Extended(_))
+        !matches!(self, Finding::Deleted(_) | Finding::Extended(_) | Finding::Unplaced(_))
     }
 }
 
@@ -53,7 +56,7 @@ pub enum RestoreError {
     #[error("the backup is from before `ashlar upgrade finish`, and {0} has split off since; use a newer one")]
     Split(PgId),
     #[error(
-        "too few of the members that the backup knows of {0}, which is erasure-coded, have all of it; survey all OSDs, or use a backup from after its \
+        "too few shards of {0}, which is erasure-coded, are whole and of a known position; survey all OSDs, or use a backup from after its \
          shards last moved"
     )]
     Undecodable(PgId),
@@ -64,7 +67,11 @@ pub fn encode_survey(survey: &Survey) -> Vec<u8> {
 }
 
 pub fn decode_survey(bytes: &[u8]) -> Result<Survey, FormatError> {
-    contents("survey", open("survey", SURVEY_MAGIC, SURVEY_VERSION, bytes)?.1)
+    match open("survey", SURVEY_MAGIC, SURVEY_VERSION, bytes)? {
+        (SURVEY_VERSION, payload) => contents("survey", payload),
+        // X3: version 1 rules no position out.
+        _ => Err(FormatError::Outdated { what: "survey" }),
+    }
 }
 
 impl ClusterState {

@@ -1,9 +1,9 @@
 //! fsck: every invariant of a disk that is not mounted. Reads only.
 //! Nothing on disk says which blocks are free, so none can leak: what nothing names is free at the next mount.
 
-use super::offline::{Offline, ReadAt};
+use super::offline::{Offline, ReadAt, read_index_page};
 use super::state::State;
-use crate::format::index_page::{IndexPage, PagePlace, QUARTERS, SLOTS, Slot};
+use crate::format::index_page::{QUARTERS, SLOTS, Slot};
 use crate::format::superblock::{LOG_AT, Superblock};
 use crate::format::{BlockAddr, PAGE_BYTES};
 use ashlar_types::{BLOCK_BYTES, ChunkId, Crc, PgId, Version};
@@ -208,11 +208,7 @@ impl Checker<'_> {
             self.report.index_pages += 1;
             let addr = view.page.addr();
             self.own(addr, Owner::Structure("an index page"));
-            let place = PagePlace { chunk, quarter, checkpoint: view.page.checkpoint() };
-            let bytes = (self.read)(addr.byte_offset(), PAGE_BYTES as u32).map_err(|e| e.to_string());
-            let page =
-                bytes.and_then(|b| IndexPage::decode(&b, self.superblock.identity, place).map_err(|e| e.to_string()));
-            match page {
+            match read_index_page(self.read, self.superblock.identity, (chunk, quarter), view.page) {
                 Ok(page) => page_slots = Some(page.slots),
                 Err(why) => self.problem(format!("index page of quarter {quarter} of {chunk} ({pg}) at {addr}: {why}")),
             }

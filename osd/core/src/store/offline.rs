@@ -7,9 +7,11 @@ use super::replay::Replay;
 use super::state::State;
 use crate::format::change_page::ChangePage;
 use crate::format::checkpoint::{ChainPage, CheckpointBody};
-use crate::format::directory_page::DirectoryPage;
+use crate::format::directory_page::{DirectoryPage, PageRef};
+use crate::format::index_page::{IndexPage, PagePlace};
 use crate::format::superblock::{LOG_AT, SLOTS, Superblock};
 use crate::format::{BlockAddr, FormatError, Identity, PAGE_BYTES};
+use ashlar_types::ChunkId;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -17,6 +19,18 @@ use std::io;
 pub type ReadAt<'a> = &'a mut dyn FnMut(u64, u32) -> io::Result<Vec<u8>>;
 
 const LOG_READ_BYTES: u64 = 1 << 20;
+
+/// Of a chunk's quarter; or why it can't be had.
+pub(super) fn read_index_page(
+    read: ReadAt<'_>,
+    identity: Identity,
+    (chunk, quarter): (ChunkId, u8),
+    page: PageRef,
+) -> Result<IndexPage, String> {
+    let bytes = read(page.addr().byte_offset(), PAGE_BYTES as u32).map_err(|e| e.to_string())?;
+    IndexPage::decode(&bytes, identity, PagePlace { chunk, quarter, checkpoint: page.checkpoint() })
+        .map_err(|e| e.to_string())
+}
 
 /// What was found. Later parts are empty where an earlier one could not be read.
 pub(super) struct Offline {

@@ -1,7 +1,7 @@
 //! Who is in sync after a restore. The backup's word counts for a PG of which no disk has heard a later epoch. Otherwise members may have
 //! fallen behind or been exchanged, and only the versions of the chunks tell who has every acknowledged write.
 
-use super::{Finding, RestoreError};
+use super::{Finding, RestoreError, positions};
 use crate::state::{ClusterState, Revised};
 use ashlar_types::layout::Turnover;
 use ashlar_types::split::parent_of;
@@ -29,18 +29,9 @@ impl ClusterState {
             let mut config = PgConfig { epoch, primary: None, primary_boot: BootId(0), ..before.clone() };
             if promised > before.epoch || (split.contains(&pg) && !copies.is_empty()) {
                 let quorum = usize::from(before.min_size).saturating_sub(unread);
-                let (mut holders, is_complete) = self.holders(pg, copies, quorum);
+                let (mut holders, is_complete) = self.holders(pg, copies.clone(), quorum);
                 findings.extend((!is_complete).then_some(Finding::Incomplete(pg)));
-                if self.coding(pg).is_some() {
-                    // Which shards a newer member has, only the lost metadata knew.
-                    holders.retain(|osd| before.is_member(*osd));
-                    let found = holders.clone();
-                    holders.retain(|osd| self.successor(pg, *osd).is_none_or(|next| !found.contains(&next)));
-                    let is_salvaged = self.coding(pg).is_some_and(|coding| coding.is_salvaged);
-                    if holders.len() < if is_salvaged { 1 } else { self.in_sync_min(pg.pool) } {
-                        return Err(RestoreError::Undecodable(pg));
-                    }
-                }
+                findings.extend(self.restore_positions(pg, &copies, &mut holders)?);
                 let replicas = usize::from(self.pools[&pg.pool].value.info.replicas);
                 holders.truncate(replicas);
                 holders.sort_by_key(|osd| before.members.iter().position(|member| member == osd));
@@ -62,6 +53,28 @@ impl ClusterState {
             self.pgs.insert(pg, Revised { modified, value: config });
         }
         Ok(findings)
+    }
+
+    /// In an erasure-coded PG, keeps those `holders` whose position is found, and gives it to them.
+    fn restore_positions(
+        &mut self,
+        pg: PgId,
+        copies: &[Copy<'_>],
+        holders: &mut Vec<OsdId>,
+    ) -> Result<Option<Finding>, RestoreError> {
+        let Some(mut coding) = self.coding(pg).cloned() else { return Ok(None) };
+        let mut whole: Vec<_> =
+            copies.iter().filter(|(osd, _)| holders.contains(osd)).map(|(osd, copy)| (*osd, copy.ruled_out)).collect();
+        whole.sort_by_key(|(osd, _)| self.successor(pg, *osd).is_some());
+        let found = positions::find(&coding, &whole);
+        if found.len() < if coding.is_salvaged { 1 } else { self.in_sync_min(pg.pool) } {
+            return Err(RestoreError::Undecodable(pg));
+        }
+        let is_short = found.len() < holders.len().min(coding.code.shards().into());
+        holders.retain(|osd| found.contains_key(osd));
+        coding.positions.extend(found);
+        self.set_coding(pg, coding);
+        Ok(is_short.then_some(Finding::Unplaced(pg)))
     }
 
     /// Grows pools as far as any disk has. Returns both halves of each split.
