@@ -1,7 +1,13 @@
 //! Overlapping requests of one attachment take effect in the order of their arrival, unless both only read.
 //! A request waits for each earlier one that it conflicts with, running or waiting itself, so nobody is overtaken.
 
+mod line;
+
+use line::Line;
 use std::collections::BTreeMap;
+
+/// A request that waits for so many begins a [`Line`].
+const CROWD: u32 = 128;
 
 /// Requests that hold or await their range. A gateway's volume may have 1,000 connections with 256 requests each, so none of
 /// them may look at all the others.
@@ -11,6 +17,7 @@ pub(super) struct RangeLock {
     held: BTreeMap<u64, Held>,
     reads: Ranges,
     writes: Ranges,
+    line: Line,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,19 +69,37 @@ impl RangeLock {
         assert!(len > 0, "a request for nothing is answered at once");
         assert!(self.held.last_key_value().is_none_or(|(last, _)| *last < key), "keys rise in order of arrival");
         let new = Held { start, end: start + len, writes };
+        if !self.line.is_empty() && self.line.join(key, new) {
+            return 1;
+        }
+        let blockers = self.hold(key, new);
+        if blockers >= CROWD {
+            self.line.begin(key, new);
+        }
+        blockers
+    }
+
+    /// All that it overlaps are earlier, also when it comes out of the line (N1).
+    #[inline]
+    fn hold(&mut self, key: u64, new: Held) -> u32 {
         let blockers = self.conflicting(&new).count();
-        if writes { &mut self.writes } else { &mut self.reads }.insert(key, &new);
+        if new.writes { &mut self.writes } else { &mut self.reads }.insert(key, &new);
         self.held.insert(key, new);
         u32::try_from(blockers).expect("fewer requests than u32 counts")
     }
 
-    /// Ends a request; calls `released` with each later one that was waiting for it, in order of arrival.
-    pub(super) fn release(&mut self, key: u64, released: impl FnMut(u64)) {
+    /// Ends a request; calls `released` with each later one that was waiting for it, and the number of releases that this one awaits instead.
+    pub(super) fn release(&mut self, key: u64, mut released: impl FnMut(u64, u32)) {
         let ended = self.held.remove(&key).expect("only what was acquired is released");
         if ended.writes { &mut self.writes } else { &mut self.reads }.remove(key, &ended);
         let mut later: Vec<u64> = self.conflicting(&ended).filter(|later| *later > key).collect();
         later.sort_unstable();
-        later.into_iter().for_each(released);
+        later.into_iter().for_each(|later| released(later, 0));
+        if !self.line.is_empty() {
+            for (later, range) in self.line.leave(key) {
+                released(later, self.hold(later, range));
+            }
+        }
     }
 
     /// Keys of the requests that overlap this one, unless both only read.
@@ -98,9 +123,9 @@ mod tests {
         assert_eq!(lock.acquire(3, 11, 1, false), 1, "the later read waits for the waiting write");
         assert_eq!(lock.acquire(4, 0, 4, false), 0, "reads share");
         let mut released = Vec::new();
-        lock.release(1, |key| released.push(key));
+        lock.release(1, |key, _| released.push(key));
         assert_eq!(released, [2]);
-        lock.release(2, |key| released.push(key));
+        lock.release(2, |key, _| released.push(key));
         assert_eq!(released, [2, 3]);
     }
 
@@ -118,13 +143,61 @@ mod tests {
         held.iter().filter(|(other, range)| *other != key && conflicts(range)).map(|(other, _)| *other).collect()
     }
 
-    #[test]
-    fn finds_what_a_look_at_every_pair_finds() {
-        let mut seed = 1u64;
-        let mut dice = |bound: u64| {
+    fn dice(mut seed: u64) -> impl FnMut(u64) -> u64 {
+        move |bound| {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (seed >> 33) % bound
-        };
+        }
+    }
+
+    #[test]
+    fn in_a_crowd_nobody_overtakes_nobody_waits_without_an_overlap_and_all_end() {
+        for seed in 0..50 {
+            let (mut lock, mut dice, mut has_lined_up) = (RangeLock::default(), dice(seed), false);
+            let mut pending: BTreeMap<u64, (Held, u32)> = BTreeMap::new();
+            let mut keys = 0..1000;
+            while !(keys.is_empty() && pending.is_empty()) {
+                let coming = if keys.start == 0 || dice(500) == 0 { 300 } else { dice(2) as usize };
+                for key in keys.by_ref().take(coming) {
+                    let (start, longest) = (dice(200), [1, 8, 400][dice(3) as usize]);
+                    let new = Held { start, end: start + 1 + dice(longest), writes: dice(2) == 0 };
+                    pending.insert(key, (new, lock.acquire(key, start, new.end - start, new.writes)));
+                }
+                has_lined_up |= !lock.line.is_empty();
+                let mut running = Vec::new();
+                for (key, (own, blockers)) in &pending {
+                    let earlier = pending.range(..key).map(|(_, (other, _))| other);
+                    let mut overlapped = earlier.filter(|other| other.start < own.end && own.start < other.end);
+                    if *blockers == 0 {
+                        assert!(overlapped.all(|other| !other.writes && !own.writes), "seed {seed}: {key} overtakes");
+                        running.push(*key);
+                    } else {
+                        assert!(overlapped.next().is_some(), "seed {seed}: {key} waits for nobody");
+                    }
+                }
+                let Some(ended) = running.get(dice(running.len().max(1) as u64) as usize) else { continue };
+                pending.remove(ended);
+                lock.release(*ended, |later, instead| {
+                    let (_, blockers) = pending.get_mut(&later).expect("pending");
+                    *blockers = *blockers - 1 + instead;
+                });
+            }
+            assert!(lock.line.is_empty() && has_lined_up);
+        }
+    }
+
+    #[test]
+    fn ten_thousand_writes_that_all_overlap_wait_for_few_each() {
+        let (mut lock, mut waits) = (RangeLock::default(), 0);
+        (0..10_000).for_each(|key| assert!(lock.acquire(key, key, 1 << 20, true) <= CROWD));
+        assert_eq!(lock.acquire(10_000, 1 << 30, 1, true), 0, "one elsewhere passes");
+        (0..10_000).for_each(|key| lock.release(key, |_, _| waits += 1));
+        assert!(waits < 20_000, "{waits}");
+    }
+
+    #[test]
+    fn finds_what_a_look_at_every_pair_finds() {
+        let mut dice = dice(1);
         let mut lock = RangeLock::default();
         let mut held: Vec<(u64, Held)> = Vec::new();
         for key in 0..5000 {
@@ -140,12 +213,12 @@ mod tests {
                 let mut later = naive(&held, key, &ended);
                 later.retain(|other| *other > key);
                 let mut released = Vec::new();
-                lock.release(key, |key| released.push(key));
+                lock.release(key, |key, _| released.push(key));
                 assert_eq!(released, later);
             }
         }
         lock.acquire(5000, 0, u64::MAX, true);
-        lock.release(5000, |_| panic!("nobody came later"));
+        lock.release(5000, |_, _| panic!("nobody came later"));
     }
 
     #[test]

@@ -238,9 +238,9 @@ impl Requests {
             return Some(Finished { tag: request.tag, result: request.into_result() });
         }
         let (pending, ready) = (&mut self.pending, &mut self.ready);
-        self.lock.release(part.request, |later| {
+        self.lock.release(part.request, |later, instead| {
             let waiting = pending.get_mut(&later).expect("what holds a range is pending");
-            waiting.blockers -= 1;
+            waiting.blockers = waiting.blockers - 1 + instead;
             if waiting.blockers == 0 {
                 ready.push_back(later);
             }

@@ -270,6 +270,23 @@ fn overlapping_requests_take_turns_and_others_pass() {
 }
 
 #[test]
+fn a_write_behind_a_crowd_also_waits_for_one_beside_it() {
+    let mut rig = Rig::connected(MIB);
+    rig.submit(0, write(512, 512, 0));
+    let beside = rig.sent().pop().expect("sent");
+    (1..=200).for_each(|tag| rig.submit(tag.into(), write(0, 512, tag)));
+    rig.submit(201, write(0, 1024, 201));
+    for byte in 1..=200 {
+        let sent = rig.sent();
+        assert_eq!(sent.iter().map(|request| request.payload[0]).collect::<Vec<_>>(), [byte]);
+        rig.reply(0, ok(&sent[0]));
+    }
+    assert!(rig.sent().is_empty());
+    rig.reply(0, ok(&beside));
+    assert_eq!(rig.sent()[0].payload[0], 201);
+}
+
+#[test]
 fn damaged_answers_are_asked_again_then_a_medium_error() {
     let mut rig = Rig::connected(MIB);
     rig.submit(1, BlockOp::Read { offset: 0, len: 4096 });
