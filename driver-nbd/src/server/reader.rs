@@ -111,6 +111,12 @@ impl<'a> Reader<'a> {
                     Ok(Pace::new(&shared.limits, halts).keep(read, || Hold::Own).await??)
                 });
                 poll_fn(|context| {
+                    let mut shutdown: Pin<&mut dyn Future<Output = ()>> =
+                        if shutting_down { linger.as_mut() } else { shutdown.as_mut() };
+                    // A client may never let the socket run empty.
+                    if *shared.shutdown.borrow() && shutdown.as_mut().poll(context).is_ready() {
+                        return Poll::Ready(Woken::Shutdown);
+                    }
                     if let Poll::Ready(result) = read.as_mut().poll(context) {
                         return Poll::Ready(Woken::Read(result));
                     }
@@ -118,8 +124,6 @@ impl<'a> Reader<'a> {
                     if may_park && parking.as_mut().poll(context).is_ready() {
                         return Poll::Ready(Woken::Parking);
                     }
-                    let shutdown: Pin<&mut dyn Future<Output = ()>> =
-                        if shutting_down { linger.as_mut() } else { shutdown.as_mut() };
                     shutdown.poll(context).map(|()| Woken::Shutdown)
                 })
                 .await

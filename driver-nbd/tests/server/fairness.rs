@@ -315,6 +315,14 @@ fn a_request_does_not_wait_for_all_handshakes_that_came_before_it() {
     until("all have their turn", || running.shelf.slow_waits.load(Ordering::SeqCst) == CROWD);
 }
 
+/// The export "disk", on the Unix socket, where what is written has arrived.
+fn open_on_unix(running: &Running) -> UnixStream {
+    let mut socket = UnixStream::connect(&running.unix).expect("the server listens");
+    let choice = [&3u32.to_be_bytes()[..], &option(NBD_OPT_EXPORT_NAME, b"disk")].concat();
+    socket.write_all(&choice).and_then(|()| socket.read_exact(&mut [0; 18 + 10])).expect("it is served");
+    socket
+}
+
 /// At the first flush it has another client send a discard, and notes how many flushes come before that.
 struct Interleaver {
     other: OnceLock<UnixStream>,
@@ -343,16 +351,28 @@ fn a_request_does_not_wait_for_a_flood_of_those_that_are_answered_at_once() {
     let running = Running::with_threads(Limits::default(), 1);
     let device = Arc::new(Interleaver { other: OnceLock::new(), flushes: 0.into(), before_discard: OnceLock::new() });
     running.add_device("disk", device.clone());
-    // On the Unix socket, where what is written has arrived.
-    let [guest, mut flooder] = [(); 2].map(|()| {
-        let mut socket = UnixStream::connect(&running.unix).expect("the server listens");
-        let choice = [&3u32.to_be_bytes()[..], &option(NBD_OPT_EXPORT_NAME, b"disk")].concat();
-        socket.write_all(&choice).and_then(|()| socket.read_exact(&mut [0; 18 + 10])).expect("it is served");
-        socket
-    });
+    let [guest, mut flooder] = [(); 2].map(|()| open_on_unix(&running));
     device.other.set(guest).expect("the only one");
     flooder.write_all(&request(0, NBD_CMD_FLUSH, 5, 0, 0).repeat(FLOOD)).expect("connected");
     until("the guest is served", || device.before_discard.get().is_some());
     let flushes = *device.before_discard.wait();
     assert!(flushes < FLOOD / 4, "it has waited for {flushes} flushes");
+}
+
+#[test]
+fn a_client_that_never_pauses_is_not_read_on_after_a_shutdown() {
+    // Twice what is read ahead, and less than a Unix socket holds.
+    const FLOOD: usize = 5000;
+    let running = Running::new(Limits { refuses_at_shutdown: false, shutdown_grace: FOR_EVER, ..Limits::default() });
+    let device = running.add("disk", MIB, false, Completing::WhenReleased);
+    let mut client = open_on_unix(&running);
+    client.write_all(&request(0, NBD_CMD_FLUSH, 5, 0, 0).repeat(FLOOD)).expect("connected");
+    until("it has no more room", || device.waiting() == Limits::default().requests_max);
+    let server = running.server.clone();
+    running.runtime.spawn(async move { server.shutdown().await });
+    until("it shuts down", || !running.unix.exists());
+    let replies = std::thread::spawn(move || client.read_to_end(&mut Vec::new()).expect("closed in order") / 16);
+    until("the client is closed", || device.release() == 0 && replies.is_finished());
+    let answered = replies.join().expect("it has read all");
+    assert!(answered < FLOOD && answered == device.submitted().len(), "{answered} are answered");
 }
