@@ -118,8 +118,9 @@ fn check_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_asked_for: 
         }
         false => "add more, or use a smaller code; even --degraded-ok needs an OSD for each data shard",
     };
+    let within = if spec.scope == Default::default() { "" } else { " of the class and zone that are asked for" };
     Err(CliError::Conflict {
-        what: format!("{code} needs {need} {}, and the cluster has {have}; {way}", placement::plural(domain)),
+        what: format!("{code} needs {need} {}, and the cluster has {have}{within}; {way}", placement::plural(domain)),
     })
 }
 
