@@ -6,6 +6,7 @@ mod exports;
 mod fd_store;
 mod in_use;
 mod parcel;
+mod pause;
 mod pieces;
 pub mod restart;
 
@@ -237,37 +238,27 @@ async fn serve(
     drop(door);
     let began = SystemTime::now();
     gateway.lift_limits();
-    if wish.is_some() {
-        // Before any guest is paused, also of the other protocols.
-        server.prepare_hand_over().await;
-    }
-    let nbd = async {
-        if wish.is_none() {
-            server.shutdown().await;
-            return None;
-        }
-        Some(server.hand_over().await)
-    };
-    let vhost = async {
-        if wish.as_ref().is_some_and(|wish| wish.takes_vhost_user) {
-            return vhost.hand_over().await;
-        }
-        vhost.shutdown().await;
-        Vec::new()
-    };
     let iscsi = async {
         if let Some(iscsi) = iscsi {
             iscsi.shutdown().await;
         }
     };
-    let (nbd, (), vhost) = tokio::join!(nbd, iscsi, vhost);
-    let parcel = wish.zip(nbd).map(|(wish, nbd)| Parcel { asker: wish.asker, began, nbd, vhost });
-    gateway.shutdown().await;
+    let Some(wish) = wish else {
+        tokio::join!(server.shutdown(), iscsi, vhost.shutdown());
+        gateway.shutdown().await;
+        return Ok(None);
+    };
+    if !wish.takes_vhost_user {
+        vhost.shutdown().await;
+    }
+    let (nbd, vhost) = pause::all(&clients, &server, &mut vhost, iscsi).await;
+    // Nobody is left to hear of a request, and the successor's barrier comes after it as after a crash.
+    gateway.shutdown_within(Duration::ZERO).await;
     // A signal that came meanwhile must not be lost with this program.
     tokio::select! {
         biased;
-        ended = &mut ended, if parcel.is_some() => ended.map(|()| None),
-        () = std::future::ready(()) => Ok(parcel),
+        ended = &mut ended => ended.map(|()| None),
+        () = std::future::ready(()) => Ok(Some(Parcel { asker: wish.asker, began, nbd, vhost })),
     }
 }
 

@@ -196,15 +196,25 @@ impl Sockets {
 
     /// Ends like [`Sockets::shutdown`], but the front ends notice no more than a pause.
     pub async fn hand_over(&mut self) -> Vec<Left> {
+        let left = self.hand_over_some(|_| true).await;
+        // Those that were closed before are owed nothing that the others should wait for.
+        self.ending.shutdown().await;
+        left
+    }
+
+    /// The others are served on. The attachments must not be followed any more.
+    pub async fn hand_over_some(&mut self, is_chosen: impl Fn(&DiskName) -> bool) -> Vec<Left> {
+        let chosen: BTreeMap<Key, Served>;
+        (chosen, self.served) =
+            std::mem::take(&mut self.served).into_iter().partition(|((_, name), _)| is_chosen(name));
         let (patience, mut parking) = (Patience { front_end: FRONT_END_PATIENCE, device: self.grace }, JoinSet::new());
-        for ((volume, name), Served { export, disk, .. }) in std::mem::take(&mut self.served) {
+        for ((volume, name), Served { export, disk, .. }) in chosen {
             parking.spawn(async move {
                 let handover = export.hand_over(patience).await?;
                 let session = disk.last_user().filter(|_| handover.parked.has_front_end()).map(|user| user.session);
                 Some(Left { volume, name, session, handover })
             });
         }
-        self.shutdown().await;
         parking.join_all().await.into_iter().flatten().collect()
     }
 

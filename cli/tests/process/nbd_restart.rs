@@ -4,6 +4,7 @@ use crate::support::cluster::{Daemons, binary, freeze, signal};
 use crate::support::nbd::{CMD_WRITE, Nbd};
 use crate::support::tools::{Stop, wait_until};
 use crate::support::{Cluster, missing};
+use ashlar_guest::{Guest, Request};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::Signal;
 use std::collections::BTreeSet;
@@ -118,6 +119,36 @@ fn a_gateway_that_is_killed_in_the_midst_of_a_hand_over_has_only_crashed() {
     again.write(4096, &[3; 4096]).expect("connected").expect("written");
     assert_eq!(cluster.json(&["gateway", "restart"])[0]["connections"], 1);
     assert!(again.read(0, 8192).expect("connected") == Ok([[1; 4096], [3; 4096]].concat()));
+}
+
+#[test]
+fn other_volumes_are_served_while_a_restart_waits_for_slow_ones() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let [mut slow, mut other] =
+        ["slow", "other"].map(|name| Nbd::connect(&cluster.volume(name, "8MiB").address, name).expect("served"));
+    let [mut slow_guest, mut other_guest] = ["slow-guest", "other-guest"].map(|name| {
+        cluster.ok(&["volume", "create", name, "--size", "8MiB"]);
+        Guest::on(&crate::vhost::attach(&cluster, &[name]))
+    });
+    // Writes wait for the OSD, flushes don't: one that is answered shows that the write before it is taken.
+    let osd = cluster.pid("osd.1").expect("it runs");
+    freeze(osd);
+    let cookie = slow.send(CMD_WRITE, 0, 0, 4096, &[2; 4096]).expect("connected");
+    slow_guest.queues[0].submit(&Request::write(0, &[3; 4096]));
+    assert_eq!((slow.flush().expect("connected"), slow_guest.run(&Request::flush()).status), (Ok(()), 0));
+    let restarted = std::thread::scope(|threads| {
+        let restart = threads.spawn(|| cluster.json(&["gateway", "restart"]));
+        until("it waits for those two", || cluster.logs().contains(r#"{"slow", "slow-guest"}"#));
+        for _ in 0..20 {
+            assert_eq!((other.flush().expect("connected"), other_guest.run(&Request::flush()).status), (Ok(()), 0));
+        }
+        signal(osd, Signal::CONT);
+        restart.join().expect("it restarts")
+    });
+    assert_eq!([&restarted[0]["connections"], &restarted[0]["vhost_user_connections"]], [2, 2]);
+    assert_eq!((slow.receive().expect("connected"), slow_guest.queues[0].answer().status), ((cookie, 0), 0));
+    assert!(slow.read(0, 4096).expect("connected") == Ok(vec![2; 4096]));
+    assert!(slow_guest.run(&Request::read(0, 4096)).data == [3; 4096]);
 }
 
 /// A successor goes on with its connections if the generation is one further than before its opening.

@@ -141,6 +141,12 @@ impl Gateway {
         self.inner.slots().values().filter_map(|slot| slot.lock().volume.clone()).collect()
     }
 
+    /// Whether it has a session here that is not known to be fenced, with or without connections.
+    pub fn is_open(&self, name: &DiskName) -> bool {
+        let slots = self.inner.slots();
+        slots.get(name).is_some_and(|slot| slot.lock().volume.as_ref().is_some_and(|volume| !volume.is_fenced()))
+    }
+
     /// The attachments that this gateway may serve.
     pub async fn list(&self) -> Result<Vec<AttachmentInfo>, ControlClientError> {
         let request = ControlRequest::AttachmentList { gateway: Some(self.inner.holder.gateway.clone()) };
@@ -234,12 +240,14 @@ impl Gateway {
 
     /// Closes all volumes; nothing is opened any more.
     pub async fn shutdown(&self) {
+        self.shutdown_within(self.inner.options.close_patience).await;
+    }
+
+    /// The same, but requests under way fail after `patience`. Such a write may yet be done, until its session is fenced.
+    pub async fn shutdown_within(&self, patience: Duration) {
         self.inner.ending.store(true, Ordering::Release);
         let slots: Vec<Arc<Slot>> = self.inner.slots().values().cloned().collect();
-        let closing: Vec<_> = slots
-            .into_iter()
-            .map(|slot| tokio::spawn(close(slot, self.inner.options.close_patience, |_| true)))
-            .collect();
+        let closing: Vec<_> = slots.into_iter().map(|slot| tokio::spawn(close(slot, patience, |_| true))).collect();
         for task in closing {
             // It can only have been cancelled with the runtime.
             let _ = task.await;

@@ -44,7 +44,7 @@ pub(super) async fn serve(
     };
     let outcome = tokio::select! {
         outcome = timeout(shared.limits.handshake_time, handshake) => outcome,
-        () = shared.parking() => return,
+        () = shared.parking(None) => return,
     };
     drop(shaking);
     match outcome {
@@ -243,6 +243,7 @@ pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, esta
         socket: link.read,
         session,
         input,
+        name: &name,
         export,
         device,
         window: &window,
@@ -254,7 +255,7 @@ pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, esta
     };
     let reason = tokio::select! {
         reason = read_and_write(reader, link.write, link.peer, style) => reason,
-        () = shared.held_up(&flight, &window) => Ended::HeldUp,
+        () = shared.held_up(&name, &flight, &window) => Ended::HeldUp,
     };
     match reason {
         Ended::Violation(_) | Ended::Stalled | Ended::HeldUp | Ended::Revoked => {
@@ -313,7 +314,7 @@ async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer
         },
         _ => tokio::select! {
             () = close(Link { read, write, peer }) => {}
-            () = shared.parking() => {}
+            () = shared.parking(Some(&name)) => {}
         },
     }
     ended

@@ -61,6 +61,12 @@ impl Crowd {
         self.connections
     }
 
+    /// The ids of their connections.
+    pub fn of_exports(&self, exports: &BTreeSet<String>) -> impl Iterator<Item = u64> {
+        let parties = self.parties.iter().filter(|(party, _)| exports.contains(&*party.export));
+        parties.flat_map(|(_, members)| members.keys().copied())
+    }
+
     /// Whether somebody might give way.
     pub fn has_spare(&self) -> bool {
         !self.large.is_empty()

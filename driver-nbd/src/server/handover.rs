@@ -5,6 +5,7 @@
 //! T2: clients delay it by [`Limits::handover_time`](super::Limits) twice at most, devices by the grace of a shutdown. A connection that is not
 //!     parked by then is closed, as by a crash.
 //! T3: who is stuck in a message when it begins is waited for while the others are served. Only who stops later keeps them waiting.
+//! T4: so are the connections of exports that the caller knows to be slow: [`Server::park_exports`].
 
 use super::crowd::Party;
 use super::export::Peer;
@@ -13,6 +14,7 @@ use super::window::Window;
 use super::{Export, OpenError, Server, Shared, connection, link::Link};
 use crate::protocol::ReplyStyle;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -55,6 +57,19 @@ pub enum AdoptError {
     TooMany,
 }
 
+/// Whose connections are to be parked. It only grows.
+#[derive(Debug, Default)]
+pub(super) struct Parking {
+    is_all: bool,
+    exports: BTreeSet<String>,
+}
+
+impl Parking {
+    fn includes(&self, export: &str) -> bool {
+        self.is_all || self.exports.contains(export)
+    }
+}
+
 impl Server {
     /// The part of [`Server::hand_over`] in which established clients are still served (T3), for a caller that has others to pause with them.
     /// Nobody is accepted from now on.
@@ -76,13 +91,24 @@ impl Server {
         shared.preparing.closed().await;
     }
 
+    /// Parks the connections of these exports, by [`Export::name`], while the others are served (T4). [`Server::hand_over`] has to follow.
+    pub async fn park_exports(&self, exports: &BTreeSet<String>) {
+        let Shared { limits, registry, park, .. } = &*self.shared;
+        self.prepare_hand_over().await;
+        park.send_modify(|parking| parking.exports.extend(exports.iter().cloned()));
+        if timeout(limits.shutdown_grace, registry.wait_until_none_of(exports)).await.is_err() {
+            let connections = registry.abort_those_of(exports);
+            tracing::warn!(connections, "NBD connections are closed: their devices do not answer");
+        }
+    }
+
     /// Ends the server without its clients noticing more than a pause. New ones wait in the listeners' backlogs. TLS sessions get what
     /// they are owed and are closed.
     pub async fn hand_over(&self) -> Handover {
         let Shared { limits, registry, .. } = &*self.shared;
         self.prepare_hand_over().await;
         let listeners = std::mem::take(&mut *self.shared.resting.lock().expect("nobody panics with it"));
-        self.shared.park.send_replace(());
+        self.shared.park.send_modify(|parking| parking.is_all = true);
         if timeout(limits.shutdown_grace, registry.wait_until_empty()).await.is_err() {
             tracing::warn!(
                 connections = registry.connections(),
@@ -107,22 +133,23 @@ impl Server {
 }
 
 impl Shared {
-    /// Resolves once connections are to be parked.
-    pub(super) async fn parking(&self) {
+    /// Resolves once the export's connections are to be parked; without one, once all are.
+    pub(super) async fn parking(&self, export: Option<&str>) {
+        let is_due = |parking: &Parking| export.map_or(parking.is_all, |export| parking.includes(export));
         // It fails only without the sender, which is in `self`.
-        let _ = self.parking.clone().changed().await;
+        let _ = self.parking.clone().wait_for(is_due).await;
     }
 
-    pub(super) fn is_parking(&self) -> bool {
-        self.parking.has_changed().unwrap_or(false)
+    pub(super) fn is_parking(&self, export: &str) -> bool {
+        self.parking.has_changed().unwrap_or(false) && self.parking.borrow().includes(export)
     }
 
     /// Resolves when the connection's client has used up its time (T2).
-    pub(super) async fn held_up(&self, flight: &Flight, window: &Window) {
+    pub(super) async fn held_up(&self, export: &str, flight: &Flight, window: &Window) {
         if self.is_stuck(flight).await {
             return;
         }
-        self.parking().await;
+        self.parking(Some(export)).await;
         let mut looks = 0;
         while looks < LOOKS {
             tokio::time::sleep(self.limits.handover_time / LOOKS).await;

@@ -30,6 +30,7 @@ pub use listen::Listen;
 pub use tls::{TlsError, TlsServer};
 
 use accounts::Accounts;
+use handover::Parking;
 use listen::Listener;
 use registry::Registry;
 use std::os::fd::OwnedFd;
@@ -130,9 +131,9 @@ struct Shared {
     preparing: watch::Sender<bool>,
     /// Of listeners that accept no more.
     resting: Mutex<Vec<OwnedFd>>,
-    /// Changes once, when connections are to be parked.
-    park: watch::Sender<()>,
-    parking: watch::Receiver<()>,
+    park: watch::Sender<Parking>,
+    /// Never marks a change as seen, so that it tells without a lock that there has been none.
+    parking: watch::Receiver<Parking>,
     parked: Mutex<Vec<(OwnedFd, Parked)>>,
 }
 
@@ -147,7 +148,7 @@ impl std::fmt::Debug for Server {
 
 impl Server {
     pub fn new(exports: Arc<dyn Exports>, limits: Limits) -> Server {
-        let (park, parking) = watch::channel(());
+        let (park, parking) = watch::channel(Parking::default());
         let shared = Shared {
             exports,
             registry: Arc::new(Registry::new(limits.connections_max)),

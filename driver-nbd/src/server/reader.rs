@@ -67,6 +67,8 @@ pub(super) struct Reader<'a> {
     pub session: Session,
     /// Received and not yet understood.
     pub input: BytesMut,
+    /// [`Export::name`]
+    pub name: &'a str,
     pub export: Arc<dyn Export>,
     pub device: Arc<dyn BlockDevice>,
     pub flight: &'a Arc<Flight>,
@@ -89,7 +91,7 @@ impl<'a> Reader<'a> {
             let _ = shared.shutdown.subscribe().wait_for(|shutdown| *shutdown).await;
         });
         let mut linger = pin!(async { tokio::time::sleep(shared.limits.shutdown_linger).await });
-        let mut parking = pin!(shared.parking());
+        let mut parking = pin!(shared.parking(Some(self.name)));
         let mut shutting_down = false;
         let mut read_ahead = READ_AHEAD_BYTES;
         loop {
@@ -152,7 +154,7 @@ impl<'a> Reader<'a> {
                 tokio::task::yield_now().await;
             }
             self.turn_used += 1;
-            if self.shared.is_parking() && self.session.is_between_requests() {
+            if self.shared.is_parking(self.name) && self.session.is_between_requests() {
                 return Err(Ended::Parked);
             }
             match self.session.on_bytes(&mut self.input, &mut nothing)? {

@@ -13,8 +13,8 @@ const WAITING_MAX: usize = 64;
 pub(super) struct Registry {
     connections_max: usize,
     state: Mutex<State>,
-    /// Told when the last connection has ended.
-    emptied: Notify,
+    /// Told whenever a connection has ended.
+    ended: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ pub(super) struct Place {
 
 impl Registry {
     pub fn new(connections_max: usize) -> Registry {
-        Registry { connections_max, state: Mutex::default(), emptied: Notify::new() }
+        Registry { connections_max, state: Mutex::default(), ended: Notify::new() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -110,18 +110,31 @@ impl Registry {
         self.state().connections.values().for_each(|connection| connection.task.abort());
     }
 
+    /// Gives how many they were.
+    pub fn abort_those_of(&self, exports: &BTreeSet<String>) -> usize {
+        let state = self.state();
+        let ids: Vec<u64> = state.crowd.of_exports(exports).collect();
+        ids.iter().for_each(|id| state.connections[id].task.abort());
+        ids.len()
+    }
+
     /// Admits nobody from now on.
     pub async fn wait_until_empty(&self) {
+        self.state().closed = true;
+        self.wait_until(|state| state.connections.is_empty()).await;
+    }
+
+    pub async fn wait_until_none_of(&self, exports: &BTreeSet<String>) {
+        self.wait_until(|state| state.crowd.of_exports(exports).next().is_none()).await;
+    }
+
+    async fn wait_until(&self, holds: impl Fn(&State) -> bool) {
         loop {
-            let emptied = self.emptied.notified();
-            {
-                let mut state = self.state();
-                state.closed = true;
-                if state.connections.is_empty() {
-                    return;
-                }
+            let ended = self.ended.notified();
+            if holds(&self.state()) {
+                return;
             }
-            emptied.await;
+            ended.await;
         }
     }
 }
@@ -241,14 +254,8 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let empty = {
-            let mut state = self.registry.state();
-            state.end(self.id);
-            state.connections.is_empty()
-        };
-        if empty {
-            self.registry.emptied.notify_waiters();
-        }
+        self.registry.state().end(self.id);
+        self.registry.ended.notify_waiters();
     }
 }
 

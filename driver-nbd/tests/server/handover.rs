@@ -120,6 +120,42 @@ fn others_are_served_while_a_hand_over_waits_for_a_client_that_was_stuck_before(
 }
 
 #[test]
+fn others_are_served_while_a_slow_export_comes_to_rest_and_its_clients_go_on_with_the_successor() {
+    let mut running = Running::new(Limits { handover_time: FOR_EVER, shutdown_grace: FOR_EVER, ..Limits::default() });
+    let slow = running.add("held", MIB, false, Completing::WhenReleased);
+    running.add("quick", MIB, false, Completing::AtOnce);
+    let [mut waiting, mut idle, mut guest] = ["held", "held", "quick"].map(|name| Raw::open(&running, name));
+    waiting.send(&request(0, NBD_CMD_FLUSH, 1, 0, 0));
+    until("the flush is at the device", || slow.waiting() == 1);
+    let server = running.server.clone();
+    let parking = running.runtime.spawn(async move { server.park_exports(&["held".to_owned()].into()).await });
+    until("the idle one is parked", || running.server.connections() == 2);
+    idle.send(&request(0, NBD_CMD_FLUSH, 2, 0, 0));
+    guest.send(&request(0, NBD_CMD_FLUSH, 3, 0, 0));
+    assert_eq!((guest.reply(), parking.is_finished()), ((0, 3), false));
+    assert_eq!((slow.release(), waiting.reply()), (1, (0, 1)));
+    until("the export is at rest", || parking.is_finished());
+    let handing = begin(&running);
+    assert_eq!(finish(&mut running, handing), 3);
+    until("the successor has the request", || slow.release() == 1);
+    assert_eq!(idle.reply(), (0, 2));
+}
+
+#[test]
+fn an_export_that_does_not_come_to_rest_loses_its_connections_and_no_other_does() {
+    let running = Running::new(Limits { shutdown_grace: Duration::from_millis(50), ..Limits::default() });
+    let hung = running.add("hung", MIB, false, Completing::WhenReleased);
+    running.add("quick", MIB, false, Completing::AtOnce);
+    let [mut waiting, mut guest] = ["hung", "quick"].map(|name| Raw::open(&running, name));
+    waiting.send(&request(0, NBD_CMD_FLUSH, 1, 0, 0));
+    until("the flush is at the device", || hung.waiting() == 1);
+    running.runtime.block_on(running.server.park_exports(&["hung".to_owned()].into()));
+    assert!(waiting.is_closed());
+    guest.send(&request(0, NBD_CMD_FLUSH, 2, 0, 0));
+    assert_eq!(guest.reply(), (0, 2));
+}
+
+#[test]
 fn a_read_in_slices_is_answered_before_its_connection_is_handed_over() {
     let mut running = Running::new(Limits { handover_time: FOR_EVER, shutdown_grace: FOR_EVER, ..Limits::default() });
     let device = running.add("disk", 4 * MIB, false, Completing::WhenReleased);

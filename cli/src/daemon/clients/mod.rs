@@ -8,6 +8,7 @@ use ashlar_types::control::ControlRequest;
 use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo, Wait};
 use ashlar_wire_control::ControlClient;
 use ledger::Ledger;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -74,6 +75,12 @@ impl Clients {
     /// Samples and reports, until it is dropped.
     pub async fn work(&self, control: &ControlClient, gateway: &str) {
         tokio::join!(self.sample(), self.report(control, gateway));
+    }
+
+    /// The exports that have a request under way which began no later than this.
+    pub fn waiting_since(&self, then: Instant) -> BTreeSet<String> {
+        let waits = |account: &&Arc<Account>| lock(&account.state).ledger.has_older_than(then, Duration::ZERO);
+        self.all().iter().filter(waits).map(|account| account.who.export.clone()).collect()
     }
 
     fn all(&self) -> Vec<Arc<Account>> {
