@@ -87,9 +87,11 @@ impl Volumes {
         Ok(Arc::new(Served { gateway, in_use, volume, device, peer: peer.clone(), clearance }))
     }
 
-    /// An opening takes the attachment over and starts a session, which is not for anybody to bring about. One in use has that behind it.
+    /// An opening takes the attachment over and starts a session, which is not for anybody to bring about. One that is open has that behind it.
     async fn check_unopened(&self, name: &str, asked: &str, peer: &Peer) -> Result<(), Refusal> {
-        let Some(name) = name.parse::<DiskName>().ok().filter(|name| !self.in_use.has(name)) else { return Ok(()) };
+        let Some(name) = name.parse::<DiskName>().ok().filter(|name| !self.gateway.is_open(name)) else {
+            return Ok(());
+        };
         let shown = tokio::time::timeout(POLICY_PATIENCE, self.in_use.show(&name.volume)).await.ok().flatten();
         let mut attachments = shown.iter().flat_map(|volume| &volume.attachments);
         let ours = attachments.find(|attachment| attachment.name == name && attachment.gateway == self.gateway_name);

@@ -56,10 +56,6 @@ impl InUse {
         self.volumes().entry(open.name().clone()).or_default().all.push(Arc::downgrade(open));
     }
 
-    pub fn has(&self, name: &DiskName) -> bool {
-        self.volumes().get(name).and_then(Users::any).is_some()
-    }
-
     /// What the metadata service says of a volume, if it does.
     pub async fn show(&self, name: &Name) -> Option<VolumeInfo> {
         match self.control.request(ControlRequest::VolumeShow { name: name.clone() }).await {
