@@ -28,7 +28,7 @@ use clearances::Clearances;
 use exports::Volumes;
 use in_use::InUse;
 use parcel::Parcel;
-use restart::Door;
+use restart::{Door, Wish};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use rustix::thread::disable_transparent_huge_pages;
 use std::sync::Arc;
@@ -225,41 +225,52 @@ async fn serve(
         }
         Door::granted(door.as_ref(), args, &config, &control).await
     };
+    // As long as any guest is served, which is also for most of a restart.
+    let mut chores = Box::pin(async {
+        tokio::join!(
+            clients.work(&control, &config.name),
+            heartbeats(&config, &control),
+            clearances.follow(config.iscsi.is_some()),
+            in_use.follow()
+        )
+    });
     let wish = tokio::select! {
         () = gateway.work() => None,
         () = vhost.follow() => None,
-        () = clients.work(&control, &config.name) => None,
-        () = heartbeats(&config, &control) => None,
+        _ = &mut chores => None,
         wish = asked_to_restart => Some(wish),
-        () = clearances.follow(config.iscsi.is_some()) => None,
-        () = in_use.follow() => None,
         ended = &mut ended => ended.map(|()| None)?,
     };
     drop(door);
     let began = SystemTime::now();
     gateway.lift_limits();
-    let iscsi = async {
-        if let Some(iscsi) = iscsi {
+    let end_iscsi = || async {
+        if let Some(iscsi) = &iscsi {
             iscsi.shutdown().await;
         }
     };
-    let Some(wish) = wish else {
-        tokio::join!(server.shutdown(), iscsi, vhost.shutdown());
-        gateway.shutdown().await;
-        return Ok(None);
-    };
-    if !wish.takes_vhost_user {
-        vhost.shutdown().await;
+    if let Some(Wish { asker, takes_vhost_user }) = wish {
+        let packing = async {
+            if !takes_vhost_user {
+                vhost.shutdown().await;
+            }
+            let (nbd, vhost) = pause::all(&clients, &server, &mut vhost, end_iscsi()).await;
+            // Nobody is left to hear of a request, and the successor's barrier comes after it as after a crash.
+            gateway.shutdown_within(Duration::ZERO).await;
+            Parcel { asker, began, nbd, vhost }
+        };
+        tokio::select! {
+            // A signal must not be lost with this program.
+            biased;
+            ended = &mut ended => ended?,
+            parcel = packing => return Ok(Some(parcel)),
+            _ = &mut chores => {}
+        }
     }
-    let (nbd, vhost) = pause::all(&clients, &server, &mut vhost, iscsi).await;
-    // Nobody is left to hear of a request, and the successor's barrier comes after it as after a crash.
-    gateway.shutdown_within(Duration::ZERO).await;
-    // A signal that came meanwhile must not be lost with this program.
-    tokio::select! {
-        biased;
-        ended = &mut ended => ended.map(|()| None),
-        () = std::future::ready(()) => Ok(Some(Parcel { asker: wish.asker, began, nbd, vhost })),
-    }
+    drop(chores);
+    tokio::join!(server.shutdown(), end_iscsi(), vhost.shutdown());
+    gateway.shutdown().await;
+    Ok(None)
 }
 
 async fn heartbeats(config: &GatewayConfig, control: &ControlClient) {

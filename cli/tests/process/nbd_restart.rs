@@ -151,6 +151,25 @@ fn other_volumes_are_served_while_a_restart_waits_for_slow_ones() {
     assert!(slow_guest.run(&Request::read(0, 4096)).data == [3; 4096]);
 }
 
+#[test]
+fn a_gateway_that_is_stopped_while_a_restart_waits_answers_what_it_has_taken_and_ends() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let [mut slow, mut other] =
+        ["slow", "other"].map(|name| Nbd::connect(&cluster.volume(name, "8MiB").address, name).expect("served"));
+    let osd = cluster.pid("osd.1").expect("it runs");
+    freeze(osd);
+    let cookie = slow.send(CMD_WRITE, 0, 0, 4096, &[2; 4096]).expect("connected");
+    assert_eq!(slow.flush().expect("connected"), Ok(()), "so the write before it is taken");
+    let mut asker = cluster.command(&["gateway", "restart"]).stderr(Stdio::null()).spawn().expect("it runs");
+    until("the restart waits", || cluster.logs().contains(r#"{"slow"}"#));
+    signal(cluster.pid("gateway").expect("runs"), Signal::TERM);
+    assert!(other.receive().is_err(), "closed, before the restart has given the slow one up");
+    signal(osd, Signal::CONT);
+    assert_eq!(slow.receive().expect("connected"), (cookie, 0));
+    await_gateways_end(&cluster);
+    assert!(!asker.wait().expect("our own child").success());
+}
+
 /// A successor goes on with its connections if the generation is one further than before its opening.
 #[test]
 fn a_takeover_for_the_same_gateway_can_not_be_taken_for_the_step_of_a_restart() {

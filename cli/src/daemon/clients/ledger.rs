@@ -112,6 +112,14 @@ impl<T> Ledger<T> {
         !self.is_idle() && self.in_flight().any(|request| now >= request.began + age)
     }
 
+    /// Bytes of the requests in flight that began no later than this, if there are any.
+    pub fn backlog(&self, then: Instant) -> Option<u64> {
+        self.in_flight()
+            .filter(|request| request.began <= then)
+            .map(|request| request.bytes)
+            .reduce(u64::saturating_add)
+    }
+
     pub fn is_idle(&self) -> bool {
         self.under_way() == 0
     }

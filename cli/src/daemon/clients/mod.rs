@@ -8,7 +8,7 @@ use ashlar_types::control::ControlRequest;
 use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo, Wait};
 use ashlar_wire_control::ControlClient;
 use ledger::Ledger;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -77,10 +77,16 @@ impl Clients {
         tokio::join!(self.sample(), self.report(control, gateway));
     }
 
-    /// The exports that have a request under way which began no later than this.
-    pub fn waiting_since(&self, then: Instant) -> BTreeSet<String> {
-        let waits = |account: &&Arc<Account>| lock(&account.state).ledger.has_older_than(then, Duration::ZERO);
-        self.all().iter().filter(waits).map(|account| account.who.export.clone()).collect()
+    /// The exports that have requests under way which began no later than this, and the bytes of their ranges.
+    pub fn backlogs(&self, then: Instant) -> BTreeMap<String, u64> {
+        let mut backlogs = BTreeMap::<String, u64>::new();
+        for account in self.all() {
+            if let Some(bytes) = lock(&account.state).ledger.backlog(then) {
+                let sum = backlogs.entry(account.who.export.clone()).or_default();
+                *sum = sum.saturating_add(bytes);
+            }
+        }
+        backlogs
     }
 
     fn all(&self) -> Vec<Arc<Account>> {

@@ -4,12 +4,20 @@
 use crate::daemon::clients::Clients;
 use crate::daemon::vhost::{Left, Sockets};
 use ashlar_driver_nbd::{Handover, Server};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// A volume is slow if what it has under way takes longer: a quarter of the pause that a guest may see.
 const QUICK: Duration = Duration::from_millis(50);
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);
+/// Backlogs come to rest in one round unless one is so many times another.
+const ALIKE_RATIO: u64 = 8;
+/// What has less is not slow for its size, and counts as this.
+const LIGHT_BYTES: u64 = 1 << 20;
+/// Few, since the volumes of the first are waiting.
+const ROUNDS_MAX: usize = 4;
+/// None begins after this. One does after a round that has waited in vain: others may have met the same hung disk meanwhile.
+const ROUNDS_TIME: Duration = super::SHUTDOWN_GRACE.saturating_add(Duration::from_secs(1));
 
 /// `iscsi` ends those sessions, which can't be handed over.
 pub async fn all(
@@ -19,30 +27,71 @@ pub async fn all(
     iscsi: impl Future<Output = ()>,
 ) -> (Handover, Vec<Left>) {
     nbd.prepare_hand_over().await;
-    let (mut left, ()) = tokio::join!(slow_ones(clients, nbd, vhost), iscsi);
-    // That may have taken seconds, in which others have met the same hung disk. No more rounds, since the first are waiting.
-    left.extend(slow_ones(clients, nbd, vhost).await);
+    let (began, mut resting) = (Instant::now(), BTreeSet::new());
+    let (first, ()) = tokio::join!(round(clients, nbd, vhost, &mut resting), iscsi);
+    let mut left = first.unwrap_or_default();
+    for _ in (1..ROUNDS_MAX).take_while(|_| began.elapsed() < ROUNDS_TIME) {
+        let Some(more) = round(clients, nbd, vhost, &mut resting).await else { break };
+        left.extend(more);
+    }
     let (handover, rest) = tokio::join!(nbd.hand_over(), vhost.hand_over());
     left.extend(rest);
     (handover, left)
 }
 
-async fn slow_ones(clients: &Clients, nbd: &Server, vhost: &mut Sockets) -> Vec<Left> {
-    let slow = find_slow(clients).await;
-    if slow.is_empty() {
-        return Vec::new();
-    }
+/// `None`: no further volume is slow.
+async fn round(
+    clients: &Clients,
+    nbd: &Server,
+    vhost: &mut Sockets,
+    resting: &mut BTreeSet<String>,
+) -> Option<Vec<Left>> {
+    let slow = heaviest(find_slow(clients, resting).await)?;
     tracing::info!(volumes = ?slow, "the restart waits for requests of these first; the others are served meanwhile");
-    tokio::join!(vhost.hand_over_some(|name| slow.contains(&name.to_string())), nbd.park_exports(&slow)).0
+    let (left, ()) =
+        tokio::join!(vhost.hand_over_some(|name| slow.contains(&name.to_string())), nbd.park_exports(&slow));
+    resting.extend(slow);
+    Some(left)
 }
 
-async fn find_slow(clients: &Clients) -> BTreeSet<String> {
+/// With their backlogs in bytes. What a resting volume still has under way, nobody waits for.
+async fn find_slow(clients: &Clients, resting: &BTreeSet<String>) -> BTreeMap<String, u64> {
     let began = Instant::now();
     loop {
-        let waiting = clients.waiting_since(began);
-        if waiting.is_empty() || began.elapsed() >= QUICK {
-            return waiting;
+        let mut backlogs = clients.backlogs(began);
+        backlogs.retain(|name, _| !resting.contains(name));
+        if backlogs.is_empty() || began.elapsed() >= QUICK {
+            return backlogs;
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// The others may be slow only because these keep the OSDs busy, and would wait for them much longer than for themselves.
+fn heaviest(mut backlogs: BTreeMap<String, u64>) -> Option<BTreeSet<String>> {
+    let least = backlogs.values().max()? / ALIKE_RATIO;
+    backlogs.retain(|_, bytes| LIGHT_BYTES.max(*bytes) >= least);
+    Some(backlogs.into_keys().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn first_of(backlogs: &[(&str, u64)]) -> Vec<String> {
+        heaviest(backlogs.iter().map(|(name, bytes)| (name.to_string(), *bytes)).collect())
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    #[test]
+    fn a_volume_that_is_slow_beside_much_larger_backlogs_is_served_on() {
+        assert_eq!(first_of(&[("a", 4096), ("b", 1 << 30), ("c", 32 << 20), ("d", 1 << 29)]), ["b", "d"]);
+    }
+
+    #[test]
+    fn small_backlogs_come_to_rest_together() {
+        assert_eq!(first_of(&[("a", 0), ("b", 4096), ("c", 2 << 20)]), ["a", "b", "c"]);
     }
 }
