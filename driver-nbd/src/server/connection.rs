@@ -9,6 +9,7 @@ use super::link::{Link, Outlet};
 use super::reader::{Ended, Reader};
 use super::registry::Place;
 use super::tls::TlsServer;
+use super::turnstile::STEP_PATIENCE;
 use super::window::Window;
 use super::writer::{WriterSide, write_replies};
 use super::{OpenError, Shared};
@@ -48,18 +49,12 @@ pub(super) async fn serve(
     };
     drop(shaking);
     match outcome {
-        Ok(Some((link, established))) => transmit(shared, place, link, established).await,
+        Ok(Some((link, established))) => {
+            shared.turnstile.pass(STEP_PATIENCE).await;
+            transmit(shared, place, link, established).await;
+        }
         Ok(None) => {}
         Err(_) => tracing::debug!("an NBD handshake took too long"),
-    }
-}
-
-impl Shared {
-    /// Lets one handshake go on each time that the runtime has done its other work and looked at its sockets. So a request waits for one
-    /// option, however many clients send theirs at the same moment. Nobody waits for a client or an export with it.
-    async fn handshake_turn(&self) {
-        let _turn = self.turnstile.lock().await;
-        tokio::task::yield_now().await;
     }
 }
 
@@ -127,7 +122,7 @@ impl Haggling<'_> {
         loop {
             self.send(link).await?;
             if !self.input.is_empty() {
-                self.shared.handshake_turn().await;
+                self.shared.turnstile.pass(STEP_PATIENCE).await;
             }
             if *self.shared.shutdown.borrow() {
                 self.session.on_shutdown();
@@ -182,7 +177,11 @@ impl Haggling<'_> {
     ) -> Result<(Arc<dyn Export>, Option<Seat>, Offer), OpenError> {
         let export = match self.opened.take() {
             Some((known, export)) if known == name => export,
-            _ => self.shared.exports.open(&name, peer).await?,
+            _ => {
+                let export = self.shared.exports.open(&name, peer).await?;
+                self.shared.turnstile.pass(STEP_PATIENCE).await;
+                export
+            }
         };
         self.opened = Some((name, export.clone()));
         let snapshots = if with_snapshots { export.snapshots().await? } else { Vec::new() };
@@ -273,10 +272,15 @@ async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer
     let mut writer = JoinSet::new();
     writer.spawn({
         let side = WriterSide { flight: flight.clone(), window: window.clone() };
-        let (style, limits) = (style.clone(), shared.limits.clone());
+        let (style, limits, turnstile) = (style.clone(), shared.limits.clone(), shared.turnstile.clone());
         async move {
             let side = side; // all of it, so that it is dropped with the task
-            write_replies(&side.flight, &style, &limits, &mut write, |reads| side.window.on_written(reads)).await?;
+            let mut count_reply = turnstile.reply_counter();
+            let on_written = |reads| {
+                side.window.on_written(reads);
+                count_reply();
+            };
+            write_replies(&side.flight, &style, &limits, &mut write, on_written).await?;
             Ok::<_, Ended>(write)
         }
     });

@@ -20,6 +20,7 @@ mod reader;
 mod registry;
 mod slices;
 mod tls;
+mod turnstile;
 mod window;
 mod writer;
 
@@ -37,6 +38,7 @@ use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
+use turnstile::Turnstile;
 
 /// What clients may take. None of these changes while the server runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,8 +127,7 @@ struct Shared {
     listeners: Mutex<Vec<Listener>>,
     /// Has a receiver for each connection that is in the handshake.
     handshakes: watch::Sender<()>,
-    /// See [`Shared::handshake_turn`].
-    turnstile: tokio::sync::Mutex<()>,
+    turnstile: Arc<Turnstile>,
     /// True once a hand-over is prepared. Has a receiver for each established connection that may yet be found stuck.
     preparing: watch::Sender<bool>,
     /// Of listeners that accept no more.
@@ -161,7 +162,7 @@ impl Server {
             shutdown: watch::Sender::new(false),
             listeners: Mutex::default(),
             handshakes: watch::Sender::new(()),
-            turnstile: tokio::sync::Mutex::default(),
+            turnstile: Arc::default(),
             preparing: watch::Sender::new(false),
             resting: Mutex::default(),
             park,

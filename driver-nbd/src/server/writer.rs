@@ -40,7 +40,7 @@ pub(super) async fn write_replies<W: AsyncWrite + Unpin>(
     style: &ReplyStyle,
     limits: &Limits,
     socket: &mut W,
-    on_written: impl Fn(Answered),
+    mut on_written: impl FnMut(Answered),
 ) -> Result<(), Ended> {
     let mut batch = Vec::new();
     let mut outgoing = Outgoing::default();
