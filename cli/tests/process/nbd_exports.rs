@@ -114,6 +114,19 @@ fn exports_have_ids_tell_their_changes_and_follow_their_policy() {
 }
 
 #[test]
+fn who_is_not_on_the_access_list_does_not_keep_a_volume_open() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let address = cluster.volume("v", "8MiB").address;
+    let mut nbd = Nbd::connect(&address, "v").expect("served");
+    cluster.ok(&["volume", "access", "v", "--allow", "10.0.0.0/8"]);
+    nbd.receive().expect_err("closed, so the gateway knows the list");
+    wait_until("the volume is not closed", Duration::from_secs(60), || {
+        let refusal = Nbd::connect(&address, "v").expect_err("not from there").to_string();
+        cluster.logs().lines().any(|line| line.ends_with("closed volume=v")).then_some(()).ok_or(refusal)
+    });
+}
+
+#[test]
 fn a_client_that_stays_connected_gets_the_space_and_the_limits_of_a_volume_that_has_grown() {
     let cluster = Cluster::up(&["--osds", "1"]);
     let mut nbd = Nbd::connect(&cluster.volume("v", "8MiB").address, "v").expect("served");

@@ -141,10 +141,10 @@ impl Gateway {
         self.inner.slots().values().filter_map(|slot| slot.lock().volume.clone()).collect()
     }
 
-    /// Whether it has a session here that is not known to be fenced, with or without connections.
-    pub fn is_open(&self, name: &DiskName) -> bool {
-        let slots = self.inner.slots();
-        slots.get(name).is_some_and(|slot| slot.lock().volume.as_ref().is_some_and(|volume| !volume.is_fenced()))
+    /// The policy last heard of, if it has a session here that is not known to be fenced, with or without connections.
+    pub fn policy_if_open(&self, name: &DiskName) -> Option<ExportPolicy> {
+        let volume = self.inner.slots().get(name)?.lock().volume.clone()?;
+        (!volume.is_fenced()).then(|| volume.terms().borrow().policy.clone())
     }
 
     /// The attachments that this gateway may serve.

@@ -22,7 +22,7 @@ use std::time::Duration;
 const BY_ID: &str = "id:";
 /// Tools list all contexts when they only look at an export, and should get on while the metadata service is down.
 const SNAPSHOTS_PATIENCE: Duration = Duration::from_secs(5);
-/// For an access list before its volume is opened. Without an answer it is looked at afterwards only.
+/// For an access list before its volume is opened. Without an answer the last one known counts; without that, it is looked at afterwards only.
 const POLICY_PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
@@ -87,15 +87,19 @@ impl Volumes {
         Ok(Arc::new(Served { gateway, in_use, volume, device, peer: peer.clone(), clearance }))
     }
 
-    /// An opening takes the attachment over and starts a session, which is not for anybody to bring about. One that is open has that behind it.
+    /// An opening takes the attachment over and starts a session, or keeps one alive, which is not for anybody to bring about.
     async fn check_unopened(&self, name: &str, asked: &str, peer: &Peer) -> Result<(), Refusal> {
-        let Some(name) = name.parse::<DiskName>().ok().filter(|name| !self.gateway.is_open(name)) else {
+        let Ok(name) = name.parse::<DiskName>() else { return Ok(()) };
+        let known = self.gateway.policy_if_open(&name);
+        if known.as_ref().is_some_and(|policy| admits(policy, peer)) {
             return Ok(());
-        };
+        }
+        // It may have been put on the list just now.
         let shown = tokio::time::timeout(POLICY_PATIENCE, self.in_use.show(&name.volume)).await.ok().flatten();
         let mut attachments = shown.iter().flat_map(|volume| &volume.attachments);
         let ours = attachments.find(|attachment| attachment.name == name && attachment.gateway == self.gateway_name);
-        ours.map_or(Ok(()), |attachment| check_access(&attachment.terms.policy, &name, asked, peer))
+        let policy = if shown.is_some() { ours.map(|attachment| &attachment.terms.policy) } else { known.as_ref() };
+        policy.map_or(Ok(()), |policy| check_access(policy, &name, asked, peer))
     }
 
     /// `NUMBER` or `NUMBER@SNAPSHOT`.
