@@ -38,6 +38,9 @@ pub struct Sockets {
     /// Those of which the log has heard that they can't be served.
     failed: BTreeSet<Key>,
     ending: JoinSet<()>,
+    /// A hand-over keeps its work in these two, so that a shutdown can take its place at any time.
+    parking: JoinSet<Option<Left>>,
+    parked: Vec<Left>,
 }
 
 /// A socket on its way to the gateway's successor.
@@ -93,8 +96,8 @@ impl Sockets {
         nbd_socket: PathBuf,
         grace: Duration,
     ) -> Sockets {
-        let (served, failed, ending) = Default::default();
-        Sockets { gateway, control, clients, nbd_socket, grace, served, failed, ending }
+        let (served, failed, ending, parking, parked) = Default::default();
+        Sockets { gateway, control, clients, nbd_socket, grace, served, failed, ending, parking, parked }
     }
 
     /// Follows the attachments until it is dropped; the sockets stay. Nothing is concluded from a silence of the metadata service.
@@ -196,31 +199,42 @@ impl Sockets {
 
     /// Ends like [`Sockets::shutdown`], but the front ends notice no more than a pause.
     pub async fn hand_over(&mut self) -> Vec<Left> {
-        let left = self.hand_over_some(|_| true).await;
+        self.park(|_| true).await;
         // Those that were closed before are owed nothing that the others should wait for.
         self.ending.shutdown().await;
-        left
+        std::mem::take(&mut self.parked)
     }
 
-    /// The others are served on. The attachments must not be followed any more.
-    pub async fn hand_over_some(&mut self, is_chosen: impl Fn(&DiskName) -> bool) -> Vec<Left> {
+    /// The first part of [`Sockets::hand_over`], for some; the others are served on. The attachments must not be followed any more.
+    pub async fn park(&mut self, is_chosen: impl Fn(&DiskName) -> bool) {
         let chosen: BTreeMap<Key, Served>;
         (chosen, self.served) =
             std::mem::take(&mut self.served).into_iter().partition(|((_, name), _)| is_chosen(name));
-        let (patience, mut parking) = (Patience { front_end: FRONT_END_PATIENCE, device: self.grace }, JoinSet::new());
+        let patience = Patience { front_end: FRONT_END_PATIENCE, device: self.grace };
         for ((volume, name), Served { export, disk, .. }) in chosen {
-            parking.spawn(async move {
+            self.parking.spawn(async move {
                 let handover = export.hand_over(patience).await?;
                 let session = disk.last_user().filter(|_| handover.parked.has_front_end()).map(|user| user.session);
                 Some(Left { volume, name, session, handover })
             });
         }
-        parking.join_all().await.into_iter().flatten().collect()
+        self.finish_parking().await;
+    }
+
+    async fn finish_parking(&mut self) {
+        while let Some(left) = self.parking.join_next().await {
+            self.parked.extend(left.ok().flatten());
+        }
     }
 
     pub async fn shutdown(&mut self) {
         for served in std::mem::take(&mut self.served).into_values() {
             self.ending.spawn(served.export.shutdown(self.grace));
+        }
+        self.finish_parking().await;
+        for left in self.parked.drain(..) {
+            // While it is still listened on, no other process has replaced it. What is left behind, the next one does.
+            let _ = vhost_socket::path(&self.nbd_socket, left.volume, &left.name).map(std::fs::remove_file);
         }
         while self.ending.join_next().await.is_some() {}
     }

@@ -170,6 +170,52 @@ fn a_gateway_that_is_stopped_while_a_restart_waits_answers_what_it_has_taken_and
     assert!(!asker.wait().expect("our own child").success());
 }
 
+#[test]
+fn a_guest_that_a_restart_waits_for_is_answered_though_the_gateway_is_stopped() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let mut other = Nbd::connect(&cluster.volume("other", "8MiB").address, "other").expect("served");
+    cluster.ok(&["volume", "create", "slow", "--size", "8MiB"]);
+    let socket = crate::vhost::attach(&cluster, &["slow"]);
+    let (mut guest, osd) = (Guest::on(&socket), cluster.pid("osd.1").expect("it runs"));
+    freeze(osd);
+    guest.queues[0].submit(&Request::write(0, &[3; 4096]));
+    assert_eq!(guest.run(&Request::flush()).status, 0, "so the write before it is taken");
+    let mut asker = cluster.command(&["gateway", "restart"]).stderr(Stdio::null()).spawn().expect("it runs");
+    until("the restart waits", || cluster.logs().contains(r#"{"slow"}"#));
+    signal(cluster.pid("gateway").expect("runs"), Signal::TERM);
+    assert!(other.receive().is_err(), "so the stop has begun");
+    signal(osd, Signal::CONT);
+    assert_eq!(guest.queues[0].answer().status, 0);
+    await_gateways_end(&cluster);
+    assert!(!socket.exists());
+    asker.wait().expect("our own child");
+}
+
+#[test]
+fn a_volume_that_turns_slow_during_a_restart_gets_a_round_of_its_own() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let [mut first, mut later, mut other] = ["first", "later", "other"]
+        .map(|name| Nbd::connect(&cluster.volume(name, "8MiB").address, name).expect("served"));
+    let osd = cluster.pid("osd.1").expect("it runs");
+    let hang = |nbd: &mut Nbd| {
+        let cookie = nbd.send(CMD_WRITE, 0, 0, 4096, &[2; 4096]).expect("connected");
+        assert_eq!(nbd.flush().expect("connected"), Ok(()), "so the write before it is taken");
+        cookie
+    };
+    freeze(osd);
+    hang(&mut first);
+    let mut asker = cluster.command(&["gateway", "restart"]).stdout(Stdio::null()).spawn().expect("it runs");
+    until("the restart waits for the first", || cluster.logs().contains(r#"{"first"}"#));
+    let cookie = hang(&mut later);
+    assert!(first.receive().is_err(), "it is given up");
+    until("the restart waits for the later one", || cluster.logs().contains(r#"{"later"}"#));
+    assert_eq!(other.flush().expect("connected"), Ok(()));
+    signal(osd, Signal::CONT);
+    assert_eq!(later.receive().expect("connected"), (cookie, 0));
+    assert!(asker.wait().expect("our own child").success());
+    assert!(later.read(0, 4096).expect("connected") == Ok(vec![2; 4096]));
+}
+
 /// A successor goes on with its connections if the generation is one further than before its opening.
 #[test]
 fn a_takeover_for_the_same_gateway_can_not_be_taken_for_the_step_of_a_restart() {

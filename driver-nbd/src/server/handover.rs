@@ -2,8 +2,8 @@
 //!
 //! T1: a connection is parked between two requests, when all that was taken from it is answered and written. So no request
 //!     is with both servers, and none with neither.
-//! T2: clients delay it by [`Limits::handover_time`](super::Limits) twice at most, devices by the grace of a shutdown. A connection that is not
-//!     parked by then is closed, as by a crash.
+//! T2: clients delay it by [`Limits::handover_time`](super::Limits) while it is prepared and again at each parking, devices by the grace
+//!     of a shutdown at each parking. A connection that is not parked by then is closed, as by a crash.
 //! T3: who is stuck in a message when it begins is waited for while the others are served. Only who stops later keeps them waiting.
 //! T4: so are the connections of exports that the caller knows to be slow: [`Server::park_exports`].
 

@@ -28,30 +28,22 @@ pub async fn all(
 ) -> (Handover, Vec<Left>) {
     nbd.prepare_hand_over().await;
     let (began, mut resting) = (Instant::now(), BTreeSet::new());
-    let (first, ()) = tokio::join!(round(clients, nbd, vhost, &mut resting), iscsi);
-    let mut left = first.unwrap_or_default();
+    tokio::join!(round(clients, nbd, vhost, &mut resting), iscsi);
     for _ in (1..ROUNDS_MAX).take_while(|_| began.elapsed() < ROUNDS_TIME) {
-        let Some(more) = round(clients, nbd, vhost, &mut resting).await else { break };
-        left.extend(more);
+        if !round(clients, nbd, vhost, &mut resting).await {
+            break;
+        }
     }
-    let (handover, rest) = tokio::join!(nbd.hand_over(), vhost.hand_over());
-    left.extend(rest);
-    (handover, left)
+    tokio::join!(nbd.hand_over(), vhost.hand_over())
 }
 
-/// `None`: no further volume is slow.
-async fn round(
-    clients: &Clients,
-    nbd: &Server,
-    vhost: &mut Sockets,
-    resting: &mut BTreeSet<String>,
-) -> Option<Vec<Left>> {
-    let slow = heaviest(find_slow(clients, resting).await)?;
+/// Says whether any further volume was slow.
+async fn round(clients: &Clients, nbd: &Server, vhost: &mut Sockets, resting: &mut BTreeSet<String>) -> bool {
+    let Some(slow) = heaviest(find_slow(clients, resting).await) else { return false };
     tracing::info!(volumes = ?slow, "the restart waits for requests of these first; the others are served meanwhile");
-    let (left, ()) =
-        tokio::join!(vhost.hand_over_some(|name| slow.contains(&name.to_string())), nbd.park_exports(&slow));
+    tokio::join!(vhost.park(|name| slow.contains(&name.to_string())), nbd.park_exports(&slow));
     resting.extend(slow);
-    Some(left)
+    true
 }
 
 /// With their backlogs in bytes. What a resting volume still has under way, nobody waits for.
