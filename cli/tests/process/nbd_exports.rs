@@ -3,7 +3,7 @@
 use crate::attach_list::listed;
 use crate::nbd_beside_iscsi::{available_volume, cloud};
 use crate::nbd_protocol::reconfigure;
-use crate::support::cluster::Export;
+use crate::support::cluster::{Export, freeze, signal};
 use crate::support::nbd::{EINVAL, ENOSPC, EPERM, Nbd};
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, missing, run, run_ok};
@@ -124,6 +124,20 @@ fn who_is_not_on_the_access_list_does_not_keep_a_volume_open() {
         let refusal = Nbd::connect(&address, "v").expect_err("not from there").to_string();
         cluster.logs().lines().any(|line| line.ends_with("closed volume=v")).then_some(()).ok_or(refusal)
     });
+}
+
+#[test]
+fn a_stall_of_the_metadata_service_lets_no_stranger_open_a_volume() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
+    let address = cluster.attach(&["v", "--allow", "10.0.0.0/8"]).address;
+    let mds = cluster.pid("mds.1").expect("it runs");
+    freeze(mds);
+    let stranger = std::thread::spawn(move || Nbd::connect(&address, "v").is_err());
+    std::thread::sleep(Duration::from_secs(4));
+    signal(mds, rustix::process::Signal::CONT);
+    assert!(stranger.join().expect("it does not panic"));
+    assert_eq!(cluster.json(&["volume", "show", "v"])["attachments"][0]["active"], false);
 }
 
 #[test]

@@ -22,8 +22,9 @@ use std::time::Duration;
 const BY_ID: &str = "id:";
 /// Tools list all contexts when they only look at an export, and should get on while the metadata service is down.
 const SNAPSHOTS_PATIENCE: Duration = Duration::from_secs(5);
-/// For an access list before its volume is opened. Without an answer the last one known counts; without that, it is looked at afterwards only.
-const POLICY_PATIENCE: Duration = Duration::from_secs(3);
+/// For a newer access list of an open volume. Without an answer the one that is known counts.
+const POLICY_PATIENCE: Duration = Duration::from_secs(1);
+const NO_ANSWER: &str = "can't be opened: the metadata service does not answer";
 
 #[derive(Clone)]
 pub struct Volumes {
@@ -90,16 +91,26 @@ impl Volumes {
     /// An opening takes the attachment over and starts a session, or keeps one alive, which is not for anybody to bring about.
     async fn check_unopened(&self, name: &str, asked: &str, peer: &Peer) -> Result<(), Refusal> {
         let Ok(name) = name.parse::<DiskName>() else { return Ok(()) };
-        let known = self.gateway.policy_if_open(&name);
-        if known.as_ref().is_some_and(|policy| admits(policy, peer)) {
-            return Ok(());
-        }
-        // It may have been put on the list just now.
-        let shown = tokio::time::timeout(POLICY_PATIENCE, self.in_use.show(&name.volume)).await.ok().flatten();
-        let mut attachments = shown.iter().flat_map(|volume| &volume.attachments);
-        let ours = attachments.find(|attachment| attachment.name == name && attachment.gateway == self.gateway_name);
-        let policy = if shown.is_some() { ours.map(|attachment| &attachment.terms.policy) } else { known.as_ref() };
-        policy.map_or(Ok(()), |policy| check_access(policy, &name, asked, peer))
+        let policy = match self.gateway.policy_if_open(&name) {
+            Some(known) if admits(&known, peer) => return Ok(()),
+            // It may have been put on the list just now.
+            Some(known) => match tokio::time::timeout(POLICY_PATIENCE, self.ask_policy(&name)).await {
+                Ok(Ok(policy)) => policy,
+                Ok(Err(_)) | Err(_) => Some(known),
+            },
+            None => self.ask_policy(&name).await.map_err(|error| {
+                tracing::info!(volume = %name, %peer, %error, "not opened: its access list is not known");
+                Refusal::Unavailable(format!("{asked} {NO_ANSWER}"))
+            })?,
+        };
+        policy.map_or(Ok(()), |policy| check_access(&policy, &name, asked, peer))
+    }
+
+    /// `None`: it is not attached here, and an opening says why.
+    async fn ask_policy(&self, name: &DiskName) -> Result<Option<ExportPolicy>, ControlClientError> {
+        let mut attachments = self.in_use.show(&name.volume).await?.into_iter().flat_map(|volume| volume.attachments);
+        let ours = attachments.find(|attachment| attachment.name == *name && attachment.gateway == self.gateway_name);
+        Ok(ours.map(|attachment| attachment.terms.policy))
     }
 
     /// `NUMBER` or `NUMBER@SNAPSHOT`.
@@ -227,7 +238,7 @@ fn nameless(error: &OpenError) -> &'static str {
         OpenError::Fencing { .. } => "is still being taken over",
         OpenError::Fenced { .. } => "was fenced here: it was taken over or deleted; attach it again to use it",
         OpenError::Refused { .. } | OpenError::ShuttingDown => "can't be opened now",
-        OpenError::Control { .. } => "can't be opened: the metadata service does not answer",
+        OpenError::Control { .. } => NO_ANSWER,
     }
 }
 

@@ -3,10 +3,10 @@
 //! U2: unasked, the gateway puts one question a second at most, and only for volumes whose limits follow their size.
 
 use ashlar_client::{Gateway, OpenVolume};
-use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::qos::Limits;
 use ashlar_types::{BlockDevice, DiskName, Name};
-use ashlar_wire_control::ControlClient;
+use ashlar_wire_control::{ControlClient, ControlClientError};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -56,11 +56,12 @@ impl InUse {
         self.volumes().entry(open.name().clone()).or_default().all.push(Arc::downgrade(open));
     }
 
-    /// What the metadata service says of a volume, if it does.
-    pub async fn show(&self, name: &Name) -> Option<VolumeInfo> {
+    /// What the metadata service says of a volume, if there is one.
+    pub async fn show(&self, name: &Name) -> Result<Option<VolumeInfo>, ControlClientError> {
         match self.control.request(ControlRequest::VolumeShow { name: name.clone() }).await {
-            Ok(ControlReply::Volume(volume)) => Some(volume),
-            _ => None,
+            Ok(ControlReply::Volume(volume)) => Ok(Some(volume)),
+            Ok(_) | Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
@@ -80,7 +81,7 @@ impl InUse {
             let began = Instant::now();
             let has_grown = |shown: VolumeInfo| shown.first_id == open.id() && shown.size > open.info().size;
             let mut pause = Duration::ZERO;
-            while self.show(&name.volume).await.is_some_and(has_grown) && !open.is_fenced() {
+            while self.show(&name.volume).await.ok().flatten().is_some_and(has_grown) && !open.is_fenced() {
                 tokio::time::sleep(std::mem::replace(&mut pause, RETRY_PAUSE)).await;
                 // An open volume learns its size when it is opened once more.
                 drop(self.gateway.open(&name.to_string()).await);
