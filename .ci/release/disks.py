@@ -1,0 +1,86 @@
+"""Writes test data to volumes and remembers what each volume and snapshot must contain."""
+
+import errno
+import os
+import random
+
+from checks import eventually, require, require_same_bytes
+from cluster import Cluster
+from nbd_client import MIB, NbdClient
+
+KIB = 1 << 10
+CHUNK = 4 * MIB
+# Test data spans three chunks. The API's volumes are larger, and the rest of them must read as zeroes.
+SIZE = 9 * MIB
+SIZE_OPTION = ("--size", str(SIZE))
+
+
+def connect(cluster: Cluster, name: str) -> NbdClient:
+    """Retries, because a gateway that has just started may not know its attachments yet."""
+
+    def attempt() -> NbdClient:
+        try:
+            return NbdClient(cluster.nbd_port, name)
+        except ConnectionError as error:
+            raise AssertionError(f"the gateway does not serve {name}") from error
+
+    return eventually(attempt)
+
+
+def scribble(cluster: Cluster, volume: str, before: bytes, seed: str) -> bytes:
+    """Changes an attached volume that contains `before`, and returns its new contents."""
+    generator, contents = random.Random(seed), bytearray(before)
+    extents = [
+        (0, 256 * KIB),
+        # This write crosses a chunk boundary, and the next one covers only parts of blocks.
+        (CHUNK - 64 * KIB, 128 * KIB),
+        (generator.randrange(SIZE // KIB - 8) * KIB + 512, 5 * KIB),
+        *((generator.randrange(SIZE // (64 * KIB)) * 64 * KIB, 64 * KIB) for _ in range(6)),
+        (SIZE - 4 * KIB, 4 * KIB),
+    ]
+    with connect(cluster, volume) as disk:
+        for offset, length in extents:
+            data = generator.randbytes(length)
+            disk.write(offset, data)
+            contents[offset : offset + length] = data
+        # A discarded range must hide the data of the snapshots and parents below it.
+        offset, length = generator.randrange(8) * 32 * KIB, 32 * KIB
+        disk.trim(offset, length)
+        contents[offset : offset + length] = bytes(length)
+    return bytes(contents)
+
+
+def scribble_detached(cluster: Cluster, volume: str, before: bytes, seed: str) -> bytes:
+    cluster.json("volume", "attach", volume)
+    contents = scribble(cluster, volume, before, seed)
+    cluster.json("volume", "detach", volume)
+    return contents
+
+
+def require_served(cluster: Cluster, name: str, expected: bytes) -> None:
+    """Compares an attached volume or snapshot over NBD."""
+    with connect(cluster, name) as disk:
+        require_same_bytes(name, disk.read_all(), expected)
+
+
+def require_exported(cluster: Cluster, name: str, expected: bytes, size: int = SIZE) -> None:
+    """Compares a detached volume or a snapshot of `size` bytes. An export skips holes, so 1 GiB is cheap."""
+    image = cluster.home / "export.raw"
+    cluster.json("volume", "export", name, str(image))
+    require(image.stat().st_size == size, f"{name} has {image.stat().st_size} bytes instead of {size}")
+    with image.open("rb", buffering=0) as file:
+        require_same_bytes(name, file.read(len(expected)), expected)
+        while (offset := _skip_hole(file.fileno())) is not None:
+            data = file.read(MIB)
+            require_same_bytes(name, data, bytes(len(data)), offset)
+    image.unlink()
+
+
+def _skip_hole(descriptor: int) -> int | None:
+    """Seeks to the next data in a sparse file and returns its offset, or None if there is no more."""
+    try:
+        return os.lseek(descriptor, os.lseek(descriptor, 0, os.SEEK_CUR), os.SEEK_DATA)
+    except OSError as error:
+        if error.errno != errno.ENXIO:
+            raise
+        return None

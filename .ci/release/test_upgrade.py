@@ -1,0 +1,156 @@
+"""Today's binary takes over a cluster that the released binary created."""
+
+import unittest
+from contextlib import ExitStack
+
+import binaries
+from api_data import ApiData
+from block_data import EC_POOL, BlockData
+from checks import eventually, require, require_same_bytes
+from cluster import DAEMONS, METADATA_NODES, OSDS, temporary_cluster
+from disks import SIZE, SIZE_OPTION, require_exported, require_served, scribble
+from nbd_client import NbdClient
+from writer import Writer
+
+# The kinds alternate, so that each kind of daemon meets both versions of the others.
+UPGRADE_ORDER = ("mds.1", "osd.1", "mds.2", "gateway", "osd.2", "api", "osd.3", "mds.3", "osd.4")
+
+
+class ReleasedCluster:
+    """Holds a running cluster with everything that the released binary stored in it."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        cluster.create()
+        self.blocks = BlockData(cluster)
+        self.api = ApiData(cluster)
+        self.audit_export = str(cluster.home / "audit.jsonl")
+        cluster.json("audit", "export", self.audit_export)
+
+    def verify(self):
+        self.blocks.verify()
+        self.api.verify()
+        self.cluster.json("audit", "verify", self.audit_export)
+
+    def continue_working(self):
+        self.blocks.restore_from_bin()
+        self.blocks.overwrite()
+        self.api.extend_and_restore_backups()
+        self.cluster.json("scrub", "--deep", "--wait")
+
+
+class UpgradeTest(unittest.TestCase):
+    def setUp(self):
+        self.released, self.current = binaries.released(), binaries.current()
+        self.assertFalse(self.released.samefile(self.current), "ASHLAR_RELEASED and ASHLAR_PROGRAM are the same file")
+
+    def test_stopped_cluster_opens_and_its_metadata_backup_restores(self):
+        with temporary_cluster(self.released) as cluster:
+            stored = ReleasedCluster(cluster)
+            cluster.json("mds", "backup", "metadata.bak")
+            cluster.down()
+
+            cluster.install(self.current)
+            check_disks(cluster)
+            stored.api.verify_repository()
+            cluster.json("audit", "verify", stored.audit_export, "--offline")
+            cluster.up()
+            for daemon in DAEMONS:
+                cluster.require_running(daemon, self.current)
+            stored.verify()
+            cluster.down()
+
+            # This comes before anything is changed, because a restore refuses to lose newer volumes.
+            cluster.discard_metadata()
+            self.assertTrue(cluster.json("mds", "restore", "metadata.bak")["restored"])
+            cluster.up()
+            stored.verify()
+            finish_upgrade(cluster)
+            stored.continue_working()
+
+    def test_rolling_upgrade_loses_no_write(self):
+        self.assertCountEqual(UPGRADE_ORDER, DAEMONS)
+        with temporary_cluster(self.released) as cluster:
+            stored = ReleasedCluster(cluster)
+            snapshotted = create_attached(cluster, "snapshotted")
+            snapshots = {}
+            with ExitStack() as stack:
+                busy = create_attached(cluster, "busy")
+                writers = [stack.enter_context(Writer(cluster.nbd_port, *volume)) for volume in busy.items()]
+                cluster.install(self.current)
+                for step, daemon in enumerate(UPGRADE_ORDER):
+                    wait_for_writes(writers)
+                    upgrade(cluster, daemon, writers, stored.blocks)
+                    for index, other in enumerate(UPGRADE_ORDER):
+                        cluster.require_running(other, self.current if index <= step else self.released)
+                    # A snapshot is a metadata change and an OSD barrier, both between mixed versions.
+                    for volume, contents in snapshotted.items():
+                        snapshot = f"{volume}@step-{step}"
+                        cluster.json("snapshot", "create", snapshot)
+                        snapshots[snapshot] = contents
+                        snapshotted[volume] = scribble(cluster, volume, contents, snapshot)
+                self.assert_released_command_line_works(cluster)
+                finish_upgrade(cluster)
+                wait_for_writes(writers)
+
+            for writer in writers:
+                require_served(cluster, writer.volume, bytes(writer.contents))
+            for name, contents in snapshotted.items():
+                require_served(cluster, name, contents)
+            for name, contents in snapshots.items():
+                require_exported(cluster, name, contents)
+            stored.verify()
+            stored.continue_working()
+            cluster.down()
+            check_disks(cluster)
+
+    def assert_released_command_line_works(self, cluster):
+        """Older command lines are supported until the level is raised."""
+        result = binaries.run(self.released, ["volume", "list", "--cluster", str(cluster.directory)], cluster.home)
+        self.assertEqual(result.returncode, 0, result.stderr)
+        self.assertIn("replicated-clone", result.stdout)
+
+
+def create_attached(cluster, prefix):
+    """Creates a replicated and an erasure-coded volume, and returns their contents by name."""
+    contents = {}
+    for pool in ("default", EC_POOL):
+        volume = f"{prefix}-{pool}"
+        cluster.json("volume", "create", volume, *SIZE_OPTION, "--pool", pool)
+        cluster.json("volume", "attach", volume)
+        contents[volume] = scribble(cluster, volume, bytes(SIZE), volume)
+    return contents
+
+
+def wait_for_writes(writers):
+    for writer in writers:
+        writer.wait_for_writes()
+
+
+def upgrade(cluster, daemon, writers, blocks):
+    """Replaces one daemon as docs/upgrade.md describes."""
+    if daemon == "gateway":
+        # This connection is idle during the restart, so the old gateway must hand it over to the new one.
+        with NbdClient(cluster.nbd_port, "replicated") as disk:
+            disk.read(0, 4096)
+            cluster.json("gateway", "restart")
+            require_same_bytes("replicated", disk.read_all(), blocks.attached["replicated"])
+        return
+    cluster.stop(daemon)
+    # An OSD misses these writes, and has to recover them from OSDs of both versions.
+    wait_for_writes(writers)
+    cluster.up()
+    if daemon in METADATA_NODES:
+        eventually(lambda: cluster.json("mds", "transfer-leader", daemon))
+
+
+def finish_upgrade(cluster):
+    # The request is refused until the leader has a heartbeat from every daemon.
+    eventually(lambda: cluster.json("upgrade", "finish"))
+    status = cluster.json("upgrade", "status")
+    require(status["level"] == status["newest"], f"the level was not raised: {status}")
+
+
+def check_disks(cluster):
+    for osd in OSDS:
+        cluster.json("osd", "fsck", str(cluster.directory / osd / "disk"))
