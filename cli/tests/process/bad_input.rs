@@ -256,6 +256,7 @@ fn a_full_host_disk_is_said_and_nothing_is_lost() {
         return;
     }
     let cluster = Cluster::nothing();
+    cluster.keep_ports();
     let small = SmallDisk::mount(&cluster.dir().join("small"), "256m");
     let disk = small.0.join("disk");
     std::fs::File::create(&disk).and_then(|file| file.set_len(1 << 30)).expect("sparse");

@@ -2,6 +2,7 @@
 
 use crate::support::cluster::{Daemons, binary, free_port, kill, signal};
 use crate::support::nbd::{CMD_WRITE, Nbd};
+use crate::support::ports::reserve_usual_ports;
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, run};
 use rustix::process::Signal;
@@ -92,6 +93,7 @@ fn clusters_side_by_side_have_ports_of_their_own() {
 
 #[test]
 fn a_taken_port_is_replaced_by_a_free_one() {
+    reserve_usual_ports();
     let cluster = Cluster::up(&["--osds", "1"]);
     let volume = cluster.volume("v", "64MiB");
     write_pattern(&volume.address, "v");
@@ -118,6 +120,7 @@ fn squat(address: &str) -> TcpListener {
 
 #[test]
 fn a_metadata_node_is_not_moved_away_from_daemons_that_look_for_it() {
+    reserve_usual_ports();
     let cluster = Cluster::up(&["--osds", "1"]);
     let volume = cluster.volume("v", "64MiB");
     write_pattern(&volume.address, "v");
@@ -161,6 +164,7 @@ fn more_osds_are_added_and_contradictions_refused() {
 #[test]
 fn given_files_become_disks() {
     let cluster = Cluster::nothing();
+    cluster.keep_ports();
     let disks: Vec<String> = (0..3)
         .map(|n| {
             let path = cluster.dir().join(format!("disk-{n}"));

@@ -1,15 +1,16 @@
 //! A cluster of its own for one test.
 
+pub use super::ports::free_port;
+use super::ports::{free_ports, reserve_usual_ports};
 use super::tools::{Ran, run, wait_until};
 use ashlar_types::erasure::Code;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{PidfdFlags, pidfd_open, pidfd_send_signal};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::net::TcpStream;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -29,6 +30,9 @@ impl Cluster {
     pub fn up(options: &[&str]) -> Cluster {
         let cluster = Cluster::nothing();
         cluster.keep_ports();
+        if let Some(pair) = options.windows(2).find(|pair| pair[0] == "--gateways") {
+            (2..=pair[1].parse().expect("a number")).for_each(|number| cluster.keep_gateway_ports(number));
+        }
         cluster.up_again(options);
         cluster
     }
@@ -58,7 +62,26 @@ impl Cluster {
         std::fs::write(self.dir().join("cluster.toml"), text).expect("ours");
     }
 
+    fn keep_gateway_ports(&self, number: u8) {
+        let socket = self.dir().join(format!("gateway-{number}.sock"));
+        let mut file = std::fs::File::options().append(true).open(self.dir().join("cluster.toml")).expect("ours");
+        write!(
+            file,
+            "\n[[more_gateways]]\nname = \"gateway.{number}\"\nnbd = \"127.0.0.1:{}\"\nnbd_socket = \"{}\"\n\
+             iscsi = \"127.0.0.1:{}\"\n",
+            free_port(),
+            socket.display(),
+            free_port(),
+        )
+        .expect("ours");
+    }
+
     pub fn up_again(&self, options: &[&str]) -> Value {
+        // `up` searches from the usual ports for every address that cluster.toml lacks.
+        let known = std::fs::read_to_string(self.dir().join("cluster.toml")).unwrap_or_default();
+        if known.is_empty() || (options.contains(&"--gateways") && !known.contains("[[more_gateways]]")) {
+            reserve_usual_ports();
+        }
         let mut arguments = vec!["up"];
         let is_new = !self.dir().join("osd.1").exists();
         // Who asks for nothing but one OSD wants the smallest cluster that does.
@@ -246,24 +269,6 @@ pub struct Export {
 /// More than any test's cluster has OSDs.
 const OSD_PORTS: u16 = 8;
 
-/// Another one at each call, below those that the kernel gives to clients and above the usual ones.
-pub fn free_port() -> u16 {
-    free_ports(1)
-}
-
-/// The first of so many neighbours that no other test gets.
-fn free_ports(count: u16) -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let spread = (std::process::id() % 20) as u16 * 500;
-    loop {
-        let first = 20_000 + (spread + NEXT.fetch_add(count, Ordering::Relaxed)) % 10_000;
-        // Not by listening: a child that another test starts just then would hold the port until its exec.
-        if (first..first + count).all(|port| TcpStream::connect(("127.0.0.1", port)).is_err()) {
-            return first;
-        }
-    }
-}
-
 /// Daemons that a test has started by itself; killed when dropped.
 #[derive(Debug, Default)]
 pub struct Daemons(BTreeMap<String, Child>);
@@ -293,7 +298,7 @@ impl Drop for Daemons {
     }
 }
 
-/// `$ASHLAR_TEST_EC`, as `4+2`: new clusters get an erasure-coded pool instead of three copies. `.ci/coded` runs the tests so.
+/// `$ASHLAR_TEST_EC`, as `4+2`: new clusters get an erasure-coded pool instead of three copies. The `coded` steps of `./check` set it.
 pub fn pool_code() -> Option<Code> {
     std::env::var("ASHLAR_TEST_EC").ok().map(|code| code.parse().expect("$ASHLAR_TEST_EC is like 4+2"))
 }

@@ -3,6 +3,7 @@
 pub mod cluster;
 pub mod history;
 pub mod nbd;
+pub mod ports;
 pub mod rest;
 pub mod tools;
 
