@@ -2,7 +2,7 @@
 //! the top may depend on everything. A new edge is a decision: add it here in its own commit, and say why.
 
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 /// What each package may depend on, of this workspace. `dev` edges are for tests only.
@@ -38,13 +38,16 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-guest", &[], &[]),
     ("ashlar-hosts", &["ashlar-types"], &[]),
     ("ashlar-powerloss", &[], &[]),
+    (FEATURES, &[], &[]),
 ];
+
+/// The package that unifies features. It is a dev-dependency of all others.
+const FEATURES: &str = "ashlar-features";
 
 /// May depend on everything below; but only the command line may depend on the other two.
 const TOP: &[&str] = &["ashlar", "ashlar-chaos", "ashlar-benches"];
 
-#[test]
-fn dependencies_point_down_only() {
+fn workspace_packages() -> Vec<Value> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--no-deps", "--offline"])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
@@ -52,7 +55,12 @@ fn dependencies_point_down_only() {
         .expect("cargo runs, since it runs this test");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let packages = metadata["packages"].as_array().expect("packages");
+    metadata["packages"].as_array().expect("packages").clone()
+}
+
+#[test]
+fn dependencies_point_down_only() {
+    let packages = &workspace_packages();
     let allowed: BTreeMap<&str, (&[&str], &[&str])> =
         ALLOWED.iter().map(|(name, normal, dev)| (*name, (*normal, *dev))).collect();
     let ours: Vec<&str> = packages.iter().filter_map(|package| package["name"].as_str()).collect();
@@ -67,6 +75,7 @@ fn dependencies_point_down_only() {
             }
             let is_dev = dependency["kind"] == "dev";
             let is_allowed = match allowed.get(name) {
+                _ if on == FEATURES => is_dev,
                 Some((normal, dev)) => normal.contains(&on) || (is_dev && dev.contains(&on)),
                 None if TOP.contains(&name) => name == "ashlar" || !TOP.contains(&on) || is_dev,
                 None => false,
@@ -78,4 +87,33 @@ fn dependencies_point_down_only() {
         }
     }
     assert!(wrong.is_empty(), "edges that are not in {}: {wrong:#?}", file!());
+}
+
+/// The third-party crates that a package names, and each feature that it enables in them.
+fn third_party_features(package: &Value) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for dependency in package["dependencies"].as_array().expect("dependencies") {
+        if dependency["path"].is_null() {
+            let table = if dependency["kind"] == "build" { "build-dependencies" } else { "dependencies" };
+            let name = format!("[{table}] {} {}", dependency["name"], dependency["req"]);
+            let features = dependency["features"].as_array().expect("features");
+            found.extend(features.iter().map(|feature| format!("{name} with {feature}")));
+            found.insert(name);
+        }
+    }
+    found
+}
+
+#[test]
+fn the_tests_of_one_package_build_their_dependencies_as_the_workspace_does() {
+    let (unifier, others): (Vec<_>, Vec<_>) =
+        workspace_packages().into_iter().partition(|package| package["name"] == FEATURES);
+    for package in &others {
+        let dependencies = package["dependencies"].as_array().expect("dependencies");
+        assert!(dependencies.iter().any(|on| on["name"] == FEATURES), "{} lacks {FEATURES}", package["name"]);
+    }
+    let used: BTreeSet<String> = others.iter().flat_map(third_party_features).collect();
+    let listed = third_party_features(&unifier[0]);
+    let wrong: Vec<_> = used.symmetric_difference(&listed).collect();
+    assert!(wrong.is_empty(), "missing from .ci/features/Cargo.toml, or used by nothing else: {wrong:#?}");
 }
