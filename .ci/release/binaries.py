@@ -30,9 +30,11 @@ def run(
     binary: Path, arguments: Sequence[str], home: Path, variables: Mapping[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
     """Runs the binary in `home`. It inherits no variable that could point it at another cluster or cloud."""
+    # ./check recognises the daemons of a step by the second variable when it has to stop them.
+    inherited = {name: os.environ[name] for name in ("PATH", "ASHLAR_CHECK_STEP") if name in os.environ}
     return subprocess.run(
         [str(binary), *arguments],
-        env={"PATH": os.environ.get("PATH", os.defpath), "HOME": str(home), **(variables or {})},
+        env={**inherited, "HOME": str(home), **(variables or {})},
         cwd=home,
         stdin=subprocess.DEVNULL,
         capture_output=True,

@@ -57,7 +57,7 @@ enum CountError {
     Unknown { names: String },
 }
 
-const RENEW: &str = "cargo run --profile ci -p ashlar-benches --bin ashlar-instructions -- --renew";
+const RENEW: &str = "./check --exec ashlar-instructions --renew";
 
 impl CountError {
     fn file(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CountError {

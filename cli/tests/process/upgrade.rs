@@ -1,4 +1,4 @@
-//! The program of the level before and this one in one cluster, forth and back. `.ci/previous` builds the former; `./check` names it in
+//! The program of the level before and this one in one cluster, forth and back. `.ci/previous` builds the former and names it in
 //! `$ASHLAR_PREVIOUS`.
 
 use crate::production::ByHand;
@@ -69,7 +69,7 @@ impl ByHand {
 #[test]
 fn programs_of_two_levels_work_together_until_the_upgrade_is_finished() {
     let Some(old) = std::env::var_os("ASHLAR_PREVIOUS").map(PathBuf::from).filter(|path| path.exists()) else {
-        return skipped("upgrade", "$ASHLAR_PREVIOUS names no program; .ci/previous builds it");
+        return skipped("upgrade", "$ASHLAR_PREVIOUS names no program; `./check --only upgrade` builds it");
     };
     let (mut cluster, new, mut round) = (ByHand::start_with(&old, 3), binary(), 0);
     cluster.ok(&["volume", "extend", "v", "--size", "256MiB"]);

@@ -1,0 +1,1 @@
+"""The driver behind `./check`. `steps` lists what there is to run, and docs/testing.md explains the tiers."""

@@ -1,0 +1,91 @@
+"""Hashes of the files that a step depends on."""
+
+import hashlib
+import json
+import os
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+from .model import Files, Step
+
+BUILD_SETTINGS = ("Cargo.toml", "Cargo.lock", ".cargo/")
+NOT_SOURCES = ("tests/", "seeds/")
+"""Directories of a package that do not go into its library or binaries."""
+VARIABLES = ("RUSTFLAGS", "CARGO_PROFILE_", "CARGO_INCREMENTAL", "ASHLAR_TEST_")
+"""Prefixes of environment variables that change what is built or tested."""
+
+
+@dataclass(frozen=True)
+class Package:
+    directory: str
+    """Relative to the repository, with a trailing slash."""
+    dependencies: tuple[str, ...]
+    """The packages of the workspace that it needs outside its tests."""
+
+
+@dataclass(frozen=True)
+class Sources:
+    """The state of the repository and of the toolchain."""
+
+    files: dict[str, str]
+    """The hash of each file, by its path."""
+    packages: dict[str, Package]
+    toolchain: str
+
+    def closure(self, names: tuple[str, ...]) -> set[str]:
+        return {found for name in names for found in (name, *self.closure(self.packages[name].dependencies))}
+
+    def package_of(self, path: str) -> str | None:
+        """The package that the file is a source of. Packages are nested, so the longest directory wins."""
+        owners = [name for name, package in self.packages.items() if path.startswith(package.directory)]
+        owner = max(owners, key=lambda name: len(self.packages[name].directory), default=None)
+        if owner is None or path.removeprefix(self.packages[owner].directory).startswith(NOT_SOURCES):
+            return None
+        return owner
+
+    def hash_of(self, files: Files) -> str:
+        packages = self.closure(files.packages)
+        prefixes = files.paths + (BUILD_SETTINGS if packages else ())
+        chosen = [
+            item for item in self.files.items() if item[0].startswith(prefixes) or self.package_of(item[0]) in packages
+        ]
+        return digest(sorted(chosen))
+
+    def of_inputs(self, step: Step) -> str:
+        return digest((self.hash_of(step.inputs), step.command, step.environment, self.toolchain))
+
+    def of_watched(self, step: Step) -> str:
+        return self.hash_of(step.watches) if step.watches else self.of_inputs(step)
+
+
+def digest(value: object) -> str:
+    return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:24]
+
+
+def hash_files(tree: Path) -> dict[str, str]:
+    hashes = {}
+    for directory, children, names in os.walk(tree):
+        children[:] = [child for child in children if child not in (".git", "target", "__pycache__")]
+        for path in (Path(directory, name) for name in names):
+            if path.is_file():
+                hashes[str(path.relative_to(tree))] = hashlib.sha256(path.read_bytes()).hexdigest()
+    return hashes
+
+
+def read_packages(tree: Path) -> dict[str, Package]:
+    command = ["cargo", "metadata", "--no-deps", "--offline", "--format-version", "1"]
+    metadata = json.loads(subprocess.check_output(command, cwd=tree))
+    return {
+        package["name"]: Package(
+            f"{Path(package['manifest_path']).parent.relative_to(metadata['workspace_root'])}/",
+            tuple(on["name"] for on in package["dependencies"] if "path" in on and on["kind"] != "dev"),
+        )
+        for package in metadata["packages"]
+    }
+
+
+def read_sources(tree: Path) -> Sources:
+    compiler = subprocess.check_output(["rustc", "-vV"], cwd=tree, text=True)
+    variables = {name: value for name, value in os.environ.items() if name.startswith(VARIABLES)}
+    return Sources(hash_files(tree), read_packages(tree), digest((compiler, variables)))

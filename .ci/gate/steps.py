@@ -1,0 +1,331 @@
+"""Every step of `./check`. A new slow suite is one more entry in `heavy_steps` or `requested_steps`."""
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from .model import Files, Step, Tier
+
+CARGO = ("--locked", "--profile", "ci")
+
+PRODUCT = Files(packages=("ashlar",))
+SIMULATOR = Files(packages=("ashlar-chaos",))
+SIMULATOR_TESTS = SIMULATOR.plus("chaos/tests/", "chaos/seeds/")
+PROCESS_TESTS = Files(("ashlar", "ashlar-guest", "ashlar-hosts", "ashlar-powerloss"), ("cli/tests/",))
+OPENSTACK = PRODUCT.plus(".ci/openstack", ".ci/clients/")
+
+FORMATS_AND_PROTOCOLS = Files(
+    paths=(
+        "Cargo.lock",
+        "types/src/",
+        "wire/",
+        "osd/core/src/format",
+        "osd/core/src/store/",
+        "osd/core/golden/",
+        "mds/",
+    )
+)
+STORED_DATA_AND_INTERFACES = FORMATS_AND_PROTOCOLS.plus(
+    "cli/src/", "osd/daemon/src/config.rs", "volume-api/src/", ".ci/release/"
+)
+ERASURE_CODING = Files(paths=("osd/core/src/", "client/src/core/", "types/src/erasure"))
+REPLICATION = Files(
+    paths=(
+        "osd/core/src/pg/",
+        "osd/daemon/src/",
+        "mds/core/src/node/",
+        "mds/daemon/src/",
+        "client/src/",
+        "wire/control/src/client/",
+        "chaos/hosts/",
+        "cli/tests/partitions.rs",
+    )
+)
+VOLUME_API = Files(paths=("volume-api/src/", ".ci/openstack", ".ci/clients/"))
+
+PLANTS = "binary_id(ashlar-chaos::plants)"
+PARTITIONS = "binary_id(ashlar::partitions)"
+UPGRADE = "(binary_id(ashlar::process) & test(/^upgrade::/))"
+OWN_STEPS = f"{PLANTS} | {PARTITIONS} | {UPGRADE}"
+"""The tests that are too slow for the gate's queue and have a heavy step each."""
+
+# Whole modules, so that a new test runs on erasure-coded pools unless it is named below.
+CODED = (
+    "bin|clients|clone_data|clones|crash|damaged|differences|discards|golden|groups|images|iscsi|jobs|migrations",
+    "modes|provision|scrub|shrinks|snapshots|unattended|wipe_freed|wipes",
+)
+# The other tests of this module are about `up` and `down` themselves.
+CODED_LIFECYCLE = "lifecycle::(down_keeps_data|everything_killed)"
+NOT_CODED = (
+    # They check the messages of commands and write no block.
+    "::mistakes_with_",
+    # They kill the only OSD of their cluster.
+    "_that_cannot_be_finished_",
+    # It fills a pool with one file, which would have to be `k` times as long.
+    "images::what_cannot_be_imported",
+    # It creates a pool of three replicas and counts on three OSDs.
+    "provision::a_pool_promises",
+    # They damage a replica of a block, or have only one. erasure.rs does that with shards.
+    "scrub::a_damaged_block",
+    "scrub::damage_that_no_copy",
+)
+CODED_SAMPLE = f"^(crash|discards|clone_data)::|^{CODED_LIFECYCLE}"
+
+GATE_SEEDS = 200
+SIMULATOR_SLICES = 9
+
+
+@dataclass(frozen=True)
+class Numbers:
+    """How much the randomised steps do."""
+
+    seeds: int = 2000
+    first_seed: int = 0
+    rounds: int = 1
+
+
+def all_steps(numbers: Numbers, checkout: Path) -> list[Step]:
+    return [*gate_steps(numbers), *heavy_steps(numbers), *requested_steps(checkout)]
+
+
+def test_threads(per_core: float) -> str:
+    """Most tests wait for daemons and timers, so more of them run at once than there are cores."""
+    return f"--test-threads={min(8, max(2, int(per_core * len(os.sched_getaffinity(0)))))}"
+
+
+def nextest(numbers: Numbers, tests: str, per_core: float = 1, package: str | None = None) -> tuple[str, ...]:
+    profile = "long" if numbers.rounds > 1 else "default"
+    rounds = f"ASHLAR_TEST_ROUNDS={numbers.rounds}"
+    scope = ("--package", package) if package else ()
+    return ("env", rounds, ".ci/nextest", *scope, f"--profile={profile}", test_threads(per_core), "-E", tests)
+
+
+def package_step(numbers: Numbers, package: str, name_filter: str | None, only_unit: bool) -> Step:
+    """The edit cycle. Only a filter selects the tests that have a heavy step of their own."""
+    command = nextest(numbers, "all()" if name_filter else f"not ({OWN_STEPS})", per_core=2, package=package)
+    if only_unit:
+        # Cargo refuses `--lib` for a package without a library.
+        command += ("--bins",) if package == "ashlar" else ("--lib", "--bins")
+    if name_filter:
+        command += ("--", name_filter)
+    return Step(package, Tier.ON_REQUEST, "the tests of one crate", command, needs_build=False)
+
+
+def coded_tests(pattern: str) -> str:
+    return f"binary_id(ashlar::process) & test(/{pattern}/) & not test(/{'|'.join(NOT_CODED)}/)"
+
+
+def simulation(name: str, tier: Tier, group: str | None, seeds: range, *options: str) -> list[Step]:
+    """A step that runs these seeds, or none if there are none."""
+    step = Step(
+        name,
+        tier,
+        " ".join(("the simulator,", f"seeds {seeds.start} to {seeds.stop - 1}", *options)),
+        ("ashlar-chaos", "sim", *options, "--first-seed", str(seeds.start), "--seeds", str(len(seeds))),
+        {},
+        group,
+        SIMULATOR,
+        # Erasure-coded clusters have more OSDs.
+        seconds=round(len(seeds) * (1.2 if "--ec" in options else 0.4)),
+        is_deterministic=True,
+        is_background=True,
+    )
+    return [step] if seeds else []
+
+
+def seed_ranges(numbers: Numbers) -> tuple[range, range]:
+    """The seeds of the full tier, for replicated and for erasure-coded pools. The gate runs the first of each."""
+    first = numbers.first_seed
+    return range(first, first + numbers.seeds), range(first, first + numbers.seeds // 20 + 1)
+
+
+def gate_steps(numbers: Numbers) -> list[Step]:
+    seeds, coded_seeds = seed_ranges(numbers)
+    gate = Tier.GATE
+    return [
+        Step("install", Tier.SETUP, "packages and tools", (".ci/install",), needs_build=False),
+        Step("build", Tier.SETUP, "all binaries and tests", (".ci/nextest", "--build")),
+        Step("format", gate, "rustfmt", ("cargo", "fmt", "--all", "--", "--check"), needs_build=False),
+        Step("shellcheck", gate, "lints of shell scripts", (".ci/lint", "shell"), needs_build=False),
+        Step("python", gate, "ruff and mypy", (".ci/lint", "python"), needs_build=False),
+        Step(
+            "driver",
+            gate,
+            "the tests of ./check itself",
+            ("python3", "-B", "-m", "unittest", "discover", "-s", ".ci/gate", "-t", ".ci"),
+            needs_build=False,
+        ),
+        Step(
+            "clippy",
+            gate,
+            "lints of Rust",
+            ("cargo", "clippy", *CARGO, "--workspace", "--all-targets", "--", "-D", "warnings"),
+            is_background=True,
+            needs_build=False,
+        ),
+        Step(
+            "tests",
+            gate,
+            "unit, model, crash and process tests",
+            nextest(numbers, f"not (package(ashlar-chaos) | {OWN_STEPS})", per_core=2),
+        ),
+        Step(
+            "coded-sample",
+            gate,
+            "a few process tests on a 2+1 pool",
+            nextest(numbers, coded_tests(CODED_SAMPLE), per_core=1.5),
+            {"ASHLAR_TEST_EC": "2+1"},
+            inputs=PROCESS_TESTS,
+        ),
+        Step("flows", gate, "OpenStack's clients", (".ci/openstack", "--only", "flows"), inputs=OPENSTACK),
+        Step(
+            "simulator-tests",
+            gate,
+            "kept seeds, drills and the simulator's own tests",
+            nextest(numbers, f"package(ashlar-chaos) & not {PLANTS}"),
+            inputs=SIMULATOR_TESTS,
+            is_deterministic=True,
+            is_background=True,
+        ),
+        *simulation("simulator-0", gate, "simulator", seeds[:GATE_SEEDS]),
+        *simulation("simulator-ec-0", gate, "simulator", coded_seeds[: GATE_SEEDS // 20], "--ec"),
+        Step(
+            "instructions",
+            gate,
+            "instruction counts against their record",
+            ("ashlar-instructions",),
+            inputs=Files(packages=("ashlar-benches",)),
+            is_deterministic=True,
+            is_background=True,
+        ),
+    ]
+
+
+def simulator_slices(numbers: Numbers) -> list[Step]:
+    """The seeds beyond the gate's, in slices that are short enough to fit into its budget."""
+    seeds, coded_seeds = seed_ranges(numbers)
+    rest = seeds[GATE_SEEDS:]
+    steps = simulation("simulator-ec-1", Tier.HEAVY, "simulator", coded_seeds[GATE_SEEDS // 20 :], "--ec")
+    for index in range(SIMULATOR_SLICES):
+        start, stop = (len(rest) * edge // SIMULATOR_SLICES for edge in (index, index + 1))
+        steps += simulation(f"simulator-{index + 1}", Tier.HEAVY, "simulator", rest[start:stop])
+    return steps
+
+
+def coded_slices(numbers: Numbers) -> list[Step]:
+    tests = coded_tests(f"({'|'.join(CODED)})::|^{CODED_LIFECYCLE}")
+    return [
+        Step(
+            f"coded-{code}-{part}",
+            Tier.HEAVY,
+            f"process tests on a {code} pool, part {part} of {parts}",
+            (*nextest(numbers, tests, per_core), f"--partition=count:{part}/{parts}"),
+            {"ASHLAR_TEST_EC": code},
+            group="coded",
+            inputs=PROCESS_TESTS,
+            watches=ERASURE_CODING,
+            seconds=seconds,
+        )
+        for code, parts, per_core, seconds in (("2+1", 2, 1.5, 100), ("4+2", 3, 1, 130))
+        for part in range(1, parts + 1)
+    ]
+
+
+def heavy_steps(numbers: Numbers) -> list[Step]:
+    heavy = Tier.HEAVY
+    return [
+        Step(
+            "release",
+            heavy,
+            "the data and interfaces of the last release",
+            (".ci/release/run",),
+            inputs=PRODUCT.plus(".ci/release/", ".ci/old-binary"),
+            watches=STORED_DATA_AND_INTERFACES,
+            seconds=120,
+            first_seconds=180,
+            is_urgent=True,
+        ),
+        Step(
+            "upgrade",
+            heavy,
+            "a rolling upgrade from the previous level",
+            (".ci/previous", *nextest(numbers, UPGRADE)),
+            inputs=PROCESS_TESTS.plus(".ci/previous", ".ci/old-binary"),
+            watches=FORMATS_AND_PROTOCOLS.plus("cli/tests/process/upgrade.rs"),
+            seconds=60,
+            first_seconds=180,
+        ),
+        Step(
+            "plants",
+            heavy,
+            "the simulator finds each planted bug",
+            nextest(numbers, PLANTS),
+            inputs=SIMULATOR_TESTS,
+            seconds=60,
+            is_deterministic=True,
+            is_background=True,
+            is_urgent=True,
+        ),
+        *simulator_slices(numbers),
+        *coded_slices(numbers),
+        Step(
+            "partitions",
+            heavy,
+            "hosts in network namespaces are cut off and lost",
+            nextest(numbers, PARTITIONS),
+            inputs=PROCESS_TESTS,
+            watches=REPLICATION,
+            seconds=240,
+        ),
+        *(
+            Step(name, heavy, about, (".ci/openstack", "--only", name), {}, None, OPENSTACK, VOLUME_API, seconds)
+            for name, about, seconds in (
+                ("tempest", "OpenStack's API tests", 130),
+                ("schemathesis", "requests generated from the OpenAPI document", 135),
+            )
+        ),
+        Step(
+            "benchmarks",
+            heavy,
+            "a short run of the benchmarks that checks their data",
+            ("ashlar-bench", "--smoke"),
+            inputs=Files(packages=("ashlar", "ashlar-benches")),
+            watches=Files(paths=("benches/src/",)),
+            seconds=40,
+        ),
+        Step(
+            "documentation",
+            heavy,
+            "rustdoc and the examples in it",
+            (".ci/rustdoc",),
+            inputs=Files(("ashlar", "ashlar-benches", "ashlar-guest", "ashlar-memory-disk", "ashlar-powerloss")),
+            seconds=90,
+            first_seconds=90,
+        ),
+    ]
+
+
+def requested_steps(checkout: Path) -> list[Step]:
+    guest_script = checkout.parent / "shared/conformance/attach/guest-attach.sh"
+    guest_options = ("--script", str(guest_script)) if guest_script.exists() else ()
+    many_seeds = "binary_id(ashlar-osd-core::store) & test(over_many_seeds)"
+    scripts = (
+        (
+            "store-seeds",
+            "the store's tests with many seeds",
+            (*nextest(Numbers(rounds=2), many_seeds), "--run-ignored=only"),
+        ),
+        ("libvirt-xml", "the XML in the docs against libvirt's schema", (".ci/libvirt-xml",)),
+        ("fuse-fsx", "fsx on ext4 on nbdfuse, under faults", (".ci/fuse-fsx",)),
+        ("slow-shares", "weights and reservations on a slow disk", (".ci/slow-shares",)),
+        ("guest-attach", "a Linux guest in each way to attach", (".ci/guest-attach", *guest_options)),
+        ("guest-paths", "a Linux host with two iSCSI paths", (".ci/guest-paths",)),
+        ("client-suites", "the OpenStack clients' own tests", (".ci/openstack", "--only", "suites")),
+        ("keystone", "OpenStack's clients with a real Keystone", (".ci/openstack", "--keystone")),
+    )
+    steps = [Step(name, Tier.ON_REQUEST, about, command) for name, about, command in scripts]
+    for aim in ("cluster", "splits", "shares", "lost-blocks"):
+        steps += simulation(f"aim-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--aim", aim)
+    for aim in ("stripes", "isolate-primary", "joiner", "power-loss", "lost-blocks", "lost-shards"):
+        steps += simulation(f"aim-ec-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--ec", "--aim", aim)
+    return steps

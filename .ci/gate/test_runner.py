@@ -1,0 +1,99 @@
+"""Small shell commands as steps: their verdicts, their record, and what they leave behind."""
+
+import contextlib
+import io
+import os
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+from . import processes, report
+from .hashes import Sources
+from .model import Step, Tier, Verdict
+from .plan import Budget, Planner
+from .record import Record
+from .runner import RECORD_FILE, Runner
+from .workspace import Workspace
+
+JUNIT = """<testsuites><testsuite>
+<testcase classname="a" name="good"><system-out>NOTE renew the record</system-out></testcase>
+<testcase classname="a" name="bad"><failure/></testcase>
+<testcase classname="a" name="m::absent"><system-err>SKIPPED m::absent: fio is missing</system-err></testcase>
+</testsuite></testsuites>"""
+
+
+def step(name, script, **fields):
+    return Step(name, Tier.HEAVY, "", ("sh", "-c", script), **fields)
+
+
+class Running(unittest.TestCase):
+    def setUp(self):
+        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.enterContext(contextlib.redirect_stdout(io.TextIOWrapper(io.BytesIO())))
+        self.workspace = Workspace(directory / "checkout", directory / "cache")
+        self.workspace.checkout.mkdir()
+        self.enterContext(self.workspace.lock())
+        self.workspace.copy_in()
+
+    def run_steps(self, *steps, seconds=None, resumes=False):
+        record = Record.load(self.workspace.cache / RECORD_FILE)
+        self.runner = Runner(self.workspace, Planner(Sources({}, {}, ""), record, resumes))
+        self.runner.run_all(list(steps), seconds and Budget(self.runner.planner, time.monotonic() + seconds))
+        return {result.step.name: result.verdict for result in self.runner.results}
+
+    def test_a_resumed_run_repeats_only_what_failed_or_skipped_its_work(self):
+        steps = (
+            step("bad", "exit 1", is_background=True),
+            step("good", "true"),
+            step("absent", "echo 'SKIPPED: no guest'"),
+        )
+        first = {"bad": Verdict.FAILED, "good": Verdict.PASSED, "absent": Verdict.PASSED}
+        self.assertEqual(self.run_steps(*steps), first)
+        self.assertIn("SKIPPED in absent: no guest", report.summary(self.runner.results, [], 0))
+        self.assertEqual(self.run_steps(*steps, resumes=True), {**first, "good": Verdict.UNCHANGED})
+
+    def test_a_missing_program_fails_its_step(self):
+        self.assertEqual(self.run_steps(Step("a", Tier.GATE, "", ("no-such-program",))), {"a": Verdict.FAILED})
+
+    def test_a_step_that_outlasts_the_budget_is_stopped_and_stays_due(self):
+        slow = step("slow", "sleep 600")
+        self.assertEqual(self.run_steps(slow, seconds=2), {"slow": Verdict.LEFT_OUT})
+        self.assertTrue(self.runner.planner.is_due(slow))
+
+    def test_the_budget_hides_no_failure(self):
+        slow = step("slow", "echo '        FAIL [   1.000s] a b'; sleep 600")
+        self.assertEqual(self.run_steps(slow, seconds=3), {"slow": Verdict.FAILED})
+
+    def test_a_step_leaves_no_daemon_and_no_temporary_file(self):
+        self.run_steps(step("a", 'setsid sleep 600 & echo $! >pid; touch "$TMPDIR/file"; printf %s "$TMPDIR" >scratch'))
+        pid, scratch = ((self.workspace.tree / name).read_text().strip() for name in ("pid", "scratch"))
+        self.assertFalse(any(processes.variables_of(pid)))
+        self.assertFalse(Path(scratch).exists())
+
+    def test_the_copy_gets_a_new_time_exactly_where_the_contents_changed(self):
+        checkout, tree = self.workspace.checkout, self.workspace.tree
+        for name in ("same", "edited", "deleted"):
+            (checkout / name).write_text("1")
+        self.workspace.copy_in()
+        for name in ("same", "edited"):
+            os.utime(tree / name, (5, 5))
+        (checkout / "edited").write_text("2")
+        os.utime(checkout / "edited", (5, 5))
+        (checkout / "deleted").unlink()
+        self.workspace.copy_in()
+        self.assertEqual(
+            {path.name: path.stat().st_mtime > 5 for path in tree.iterdir()}, {"same": False, "edited": True}
+        )
+
+
+class Reading(unittest.TestCase):
+    def test_a_test_that_skips_itself_counts_as_skipped_and_keeps_its_reason(self):
+        tally = report.read_junit(JUNIT)
+        self.assertEqual((tally.passed, tally.failed, tally.failures), (1, 1, ["a bad"]))
+        self.assertEqual((tally.skips, tally.notes), (["a m::absent: fio is missing"], ["renew the record"]))
+
+    def test_ignored_tests_are_listed_with_their_reasons(self):
+        with tempfile.TemporaryDirectory() as directory:
+            Path(directory, "a.rs").write_text('#[test]\n#[ignore = "a measurement"]\nfn cost() {}\n')
+            self.assertEqual(report.ignored_tests(Path(directory), ["a.rs"]), ["a.rs cost: a measurement"])
