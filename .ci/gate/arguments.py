@@ -34,7 +34,7 @@ def parse(words: list[str]) -> argparse.Namespace:
     add("--unit", action="store_true", help="with -p: only the unit tests")
     add("--resume", action="store_true", help="skip every step that has passed on the same inputs")
     add("--force", action="store_true", help="run deterministic steps even if they have passed on the same inputs")
-    add("--budget", type=positive, metavar="MINUTES", help="the gate's time budget (default: 15, 22 or 60)")
+    add("--budget", type=positive, metavar="MINUTES", help="the gate's time budget (default: by what has changed)")
     add("--seeds", type=positive, metavar="N", help="seeds of the simulator in the full tier (default: 2000)")
     add("--first-seed", type=not_negative, metavar="S", help="the first of these seeds (default: 0)")
     add("--rounds", type=positive, metavar="R", help="repetitions of the randomised tests (default: 1)")

@@ -6,8 +6,8 @@ from .hashes import Sources, digest
 from .model import Step, Tier
 from .record import Record
 
-BUDGET_MINUTES = 15
-CORES_BUDGET_MINUTES = 22
+BUDGET_MINUTES = 17
+CORES_BUDGET_MINUTES = 25
 """After a change to the cores or below them, which rebuilds most packages and repeats the simulator's steps."""
 COLD_BUDGET_MINUTES = 60
 
@@ -57,7 +57,9 @@ class Planner:
         return self.record.of(step.name).watched != self.sources.of_watched(step)
 
     def estimate(self, step: Step) -> int:
-        return step.seconds + (0 if self.record.of(step.name).passed_at else step.first_seconds)
+        history = self.record.of(step.name)
+        # A step that was stopped needs clearly more than it had, or it would take the others' time in every gate.
+        return max(step.seconds + (0 if history.passed_at else step.first_seconds), round(1.5 * history.stopped_after))
 
     def queue(self, heavy: list[Step]) -> list[Step]:
         """The order in which the gate offers its remaining time: due steps first, and the longest unrun first."""

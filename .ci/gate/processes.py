@@ -71,7 +71,7 @@ def run(
             child.wait()
             kill_marked(scratch)
             # A step that failed may have left logs to look at.
-            if was_running or child.returncode == 0:
+            if was_running or child.returncode == 0 or not os.listdir(scratch):
                 remove(scratch)
 
 

@@ -16,6 +16,8 @@ class History:
     watched: str = ""
     """The hash of the watched code at the last pass."""
     passed_at: float = 0.0
+    stopped_after: float = 0.0
+    """For how many seconds the step had run when a budget stopped it. A pass resets this."""
 
 
 @dataclass

@@ -87,4 +87,6 @@ class Runner:
             record.add_pass(step.name, sources.of_inputs(step), sources.of_watched(step), time.time())
         elif result.verdict is Verdict.FAILED:
             record.add_failure(step.name, sources.of_inputs(step))
+        elif result.verdict is Verdict.LEFT_OUT and result.seconds and not processes.interrupted.is_set():
+            record.of(step.name).stopped_after = result.seconds
         record.save(self.workspace.cache / RECORD_FILE)

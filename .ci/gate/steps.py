@@ -126,7 +126,7 @@ def simulation(name: str, tier: Tier, group: str | None, seeds: range, *options:
         group,
         SIMULATOR,
         # Erasure-coded clusters have more OSDs.
-        seconds=round(len(seeds) * (1.2 if "--ec" in options else 0.4)),
+        seconds=round(len(seeds) * (0.6 if "--ec" in options else 0.3)),
         is_deterministic=True,
         is_background=True,
     )
@@ -241,8 +241,8 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             (".ci/release/run",),
             inputs=PRODUCT.plus(".ci/release/", ".ci/old-binary"),
             watches=STORED_DATA_AND_INTERFACES,
-            seconds=120,
-            first_seconds=180,
+            seconds=110,
+            first_seconds=130,
             is_urgent=True,
         ),
         Step(
@@ -253,7 +253,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             inputs=PROCESS_TESTS.plus(".ci/previous", ".ci/old-binary"),
             watches=FORMATS_AND_PROTOCOLS.plus("cli/tests/process/upgrade.rs"),
             seconds=60,
-            first_seconds=180,
+            first_seconds=130,
         ),
         Step(
             "plants",
@@ -291,7 +291,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             ("ashlar-bench", "--smoke"),
             inputs=Files(packages=("ashlar", "ashlar-benches")),
             watches=Files(paths=("benches/src/",)),
-            seconds=40,
+            seconds=100,
         ),
         Step(
             "documentation",

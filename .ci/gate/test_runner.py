@@ -60,6 +60,8 @@ class Running(unittest.TestCase):
         slow = step("slow", "sleep 600")
         self.assertEqual(self.run_steps(slow, seconds=2), {"slow": Verdict.LEFT_OUT})
         self.assertTrue(self.runner.planner.is_due(slow))
+        self.run_steps(slow, seconds=2)
+        self.assertRegex(self.runner.results[0].reason, r"it is due; it needs \d+ s")
 
     def test_the_budget_hides_no_failure(self):
         slow = step("slow", "echo '        FAIL [   1.000s] a b'; sleep 600")
