@@ -226,7 +226,7 @@ def coded_slices(numbers: Numbers) -> list[Step]:
             watches=ERASURE_CODING,
             seconds=seconds,
         )
-        for code, parts, per_core, seconds in (("2+1", 2, 1.5, 100), ("4+2", 3, 1, 130))
+        for code, parts, per_core, seconds in (("2+1", 2, 1.5, 150), ("4+2", 3, 1, 150))
         for part in range(1, parts + 1)
     ]
 
@@ -275,7 +275,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             nextest(numbers, PARTITIONS),
             inputs=PROCESS_TESTS,
             watches=REPLICATION,
-            seconds=240,
+            seconds=125,
         ),
         *(
             Step(name, heavy, about, (".ci/openstack", "--only", name), {}, None, OPENSTACK, VOLUME_API, seconds)
