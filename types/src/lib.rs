@@ -56,6 +56,6 @@ pub use ids::{
 pub use level::Level;
 pub use name::{Name, NameError};
 pub use payload::aligned_payload;
-pub use size::{SizeError, format_bytes, parse_size, size_text};
+pub use size::{SizeError, format_bytes, parse_bytes, parse_size, size_text};
 pub use time::{Duration, Tick};
 pub use version::{Epoch, Seq, Version};

@@ -2,7 +2,7 @@
 //! The table for people is in docs/qos.md.
 
 use super::{Limits, Qos, QosError, Rate, Share};
-use crate::parse_size;
+use crate::parse_bytes;
 
 /// Another product's name, ours, and how many of our units one of its units is.
 const ALIASES: [(&str, &str, u64); 10] = [
@@ -84,7 +84,7 @@ impl Setting {
         let field = Field::named(own).ok_or_else(|| QosError::Unknown(name.to_owned()))?;
         let is_bytes = field == Field::OperationBytes || (own.contains("_bytes_") && !own.ends_with("_length"));
         let number = value.trim().parse::<u64>().ok().map(|number| number.saturating_mul(unit));
-        let number = number.or_else(|| parse_size(value).ok().filter(|_| is_bytes));
+        let number = number.or_else(|| parse_bytes(value).ok().filter(|_| is_bytes));
         match number {
             None => Err(QosError::Unreadable { name: name.to_owned(), value: value.to_owned() }),
             Some(value) if value > field.max() => {
