@@ -49,9 +49,9 @@ pub struct VolumeSetArgs {
     /// Whether what it frees is overwritten, on every OSD, soon after
     #[arg(long, value_name = "on|off")]
     pub wipe_freed: Option<super::SwitchArg>,
-    /// The new size, not the difference
-    #[arg(long, value_parser = super::size, allow_hyphen_values = true)]
-    pub size: Option<u64>,
+    /// The new size, or +SIZE to add so much
+    #[arg(long, allow_hyphen_values = true)]
+    pub size: Option<super::NewSize>,
     /// It may become smaller, also while it is in use. Refused if there is data behind the new end, or if several gateways have it
     #[arg(long, requires = "size")]
     pub shrink: bool,

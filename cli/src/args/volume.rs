@@ -68,9 +68,9 @@ pub enum VolumeCommand {
     Extend {
         #[arg(value_parser = name)]
         name: Name,
-        /// The new size, not the difference
-        #[arg(long, value_parser = size, allow_hyphen_values = true)]
-        size: u64,
+        /// The new size, or +SIZE to add so much
+        #[arg(long, allow_hyphen_values = true)]
+        size: super::NewSize,
     },
     /// What a volume has changed since a snapshot of it, attached or not
     Diff(VolumeDiffArgs),

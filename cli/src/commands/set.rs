@@ -34,7 +34,7 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
     if let Some(mode) = mode.filter(|_| !is_last) {
         volume = mode::set(control, volume, mode, patience).await?;
     }
-    if let Some(size) = size {
+    if let Some(size) = size.map(|size| size.given(volume.size)) {
         volume = match size < volume.size {
             true if may_shrink && shrink::is_in_use(&volume) => {
                 let (now, job) = shrink::run(control, &volume, size, force, how).await?;

@@ -5,7 +5,7 @@ use super::{
     access, attach, bin, clone, detach, diff, export, flatten, import, job, migrate, mode, qos, reserve, set, snapshot,
     space, tree, wipe_freed,
 };
-use crate::args::VolumeCommand;
+use crate::args::{NewSize, VolumeCommand};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
@@ -92,6 +92,13 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Tree { name } => tree::run(control, name).await,
         VolumeCommand::Delete(args) => bin::delete(control, args).await,
         VolumeCommand::Extend { name, size } => {
+            let size = match size {
+                NewSize::Total(size) => size,
+                NewSize::More(_) => {
+                    let show = ControlRequest::VolumeShow { name: name.clone() };
+                    size.given(ask_volume(control, "volume show", show).await?.size)
+                }
+            };
             let volume = ask_volume(control, "volume extend", ControlRequest::VolumeExtend { name, size }).await?;
             let text = format!(
                 "volume {} has {} now; clients see it when they connect again",

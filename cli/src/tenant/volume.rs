@@ -2,7 +2,7 @@
 
 use super::resource::{GIB, Kind, PATIENCE, Resource};
 use super::{Session, TenantError, attach, snapshot};
-use crate::args::{CloneArgs, VolumeCommand, VolumeSetArgs};
+use crate::args::{CloneArgs, NewSize, VolumeCommand, VolumeSetArgs};
 use crate::commands::clone::stopped;
 use crate::error::CliError;
 use crate::output::{Output, Table};
@@ -131,9 +131,10 @@ async fn show(session: &Session, name: &Name) -> Result<Output, CliError> {
     Ok(Output::new(text, value))
 }
 
-async fn extend(session: &Session, name: &Name, size: u64, patience: Duration) -> Result<Output, CliError> {
-    let action = json!({ "os-extend": { "new_size": whole_gib(size)? } });
-    let volume = find(session, name).await?.act(session, &action, patience).await?;
+async fn extend(session: &Session, name: &Name, size: NewSize, patience: Duration) -> Result<Output, CliError> {
+    let volume = find(session, name).await?;
+    let action = json!({ "os-extend": { "new_size": whole_gib(size.given(volume.bytes()))? } });
+    let volume = volume.act(session, &action, patience).await?;
     let text = format!("volume {} has {} now", volume.label(), format_bytes(volume.bytes()));
     Ok(Output::new(text, volume_json(&volume)))
 }

@@ -108,7 +108,7 @@ fn a_tenant_keeps_data_in_volumes_within_the_projects_quota() {
     tenant.json("volume detach v");
 
     tenant.fails("volume clone v@s --count 3 --name-template c%d", "2 of 3 clones are made");
-    let clone = tenant.json("volume extend c1 --size 2GiB");
+    let clone = tenant.json("volume extend c1 --size +1Gi");
     assert_eq!((clone["size"].as_u64(), &clone["source_snapshot_id"]), (Some(2 << 30), &snapshot["id"]));
     let target = tenant.json("volume attach c2 --iscsi --initiator iqn.2026-01.org.example:a");
     assert_eq!(target["chap_user"], "iqn.2026-01.org.example:a");
