@@ -48,7 +48,7 @@ pub use pool::{PoolCommand, PoolCreateArgs, PoolSetArgs};
 pub use provision::{OverCommitArg, ProvisionArg, ReserveArgs, VolumeSetArgs};
 pub use qos::{QosCommand, QosTarget};
 pub use snapshot::{SnapshotArg, SnapshotCommand};
-pub use transfer::{ExportArgs, ImportArgs};
+pub use transfer::{ExportArgs, ExportFormat, ImportArgs};
 pub use upgrade::UpgradeCommand;
 pub use volume::{AccessArgs, AttachArgs, CloneArgs, VolumeCommand};
 pub use wipe::WipeCommand;

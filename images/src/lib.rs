@@ -1,4 +1,4 @@
-//! Disk images, raw and qcow2, from and to disks of a cluster: what the command line and the volume API have in common.
+//! Disk images, from and to disks of a cluster: what the command line and the volume API have in common.
 //! `source` reads images that nobody vouches for, `fill` writes one to a disk, `drain` reads a disk, `qcow2::Layout` makes a qcow2 image of what it reads.
 //! A thread reads the image, tasks move the pieces, with so many under way that the slower side is busy and memory stays bounded.
 
@@ -6,19 +6,20 @@
 
 mod drain;
 mod fill;
+mod identify;
 mod piece;
 mod qcow2;
 mod source;
 
 pub use drain::{Drain, drain};
 pub use fill::{Before, fill};
+pub use identify::{Compression, Layer};
 pub use piece::{Content, PIECE_BYTES, Piece, WINDOW, split_zeroes};
 pub use qcow2::Layout;
-pub use source::{Source, SourceError};
+pub use source::{Expect, Input, Options, Source, SourceError, Watch};
 
 use ashlar_types::BlockError;
 use std::fmt;
-use std::str::FromStr;
 use tokio::task::JoinError;
 
 /// About how much of a disk is asked at a time.
@@ -38,11 +39,15 @@ pub enum TransferError {
     Task(#[from] JoinError),
 }
 
-/// What files hold.
+/// The formats of disk images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImageFormat {
     Raw,
     Qcow2,
+    Vmdk,
+    Vhd,
+    Vhdx,
+    Vdi,
 }
 
 impl fmt::Display for ImageFormat {
@@ -50,17 +55,10 @@ impl fmt::Display for ImageFormat {
         f.write_str(match self {
             ImageFormat::Raw => "raw",
             ImageFormat::Qcow2 => "qcow2",
+            ImageFormat::Vmdk => "vmdk",
+            ImageFormat::Vhd => "vhd",
+            ImageFormat::Vhdx => "vhdx",
+            ImageFormat::Vdi => "vdi",
         })
-    }
-}
-
-impl FromStr for ImageFormat {
-    type Err = &'static str;
-    fn from_str(text: &str) -> Result<ImageFormat, &'static str> {
-        match text {
-            "raw" => Ok(ImageFormat::Raw),
-            "qcow2" => Ok(ImageFormat::Qcow2),
-            _ => Err("the formats are raw and qcow2"),
-        }
     }
 }

@@ -21,10 +21,22 @@ const L2_OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
 /// Of an entry of a second-level table.
 const COMPRESSED: u64 = 1 << 62;
 const SECTOR: u64 = 512;
+// The incompatible features.
+const DIRTY: u64 = 1 << 0;
+const CORRUPT: u64 = 1 << 1;
+const DATA_FILE: u64 = 1 << 2;
+const COMPRESSION_TYPE: u64 = 1 << 3;
+const EXTENDED_L2: u64 = 1 << 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     pub is_encrypted: bool,
+    pub has_backing: bool,
+    pub has_data_file: bool,
+    /// It uses a feature that the library lacks: zstd, extended L2 entries, or lazy reference counts that were left dirty.
+    pub needs_qemu: bool,
+    /// Of an entry of a second-level table.
+    entry_bytes: u64,
     /// Bytes.
     pub cluster: u64,
     l1_entries: u32,
@@ -55,14 +67,10 @@ impl Header {
             file.read_exact_at(&mut features, HEADER_BYTES as u64)?;
         }
         let features = u64::from_be_bytes(features);
-        for (bit, what) in
-            [(0, "the mark of a writer that did not end well"), (3, "another compression"), (4, "extended tables")]
-        {
-            if features >> bit & 1 == 1 {
-                return Err(HeaderError::Unsupported(what));
-            }
+        if features & !(DIRTY | CORRUPT | DATA_FILE | COMPRESSION_TYPE | EXTENDED_L2) != 0 {
+            return Err(HeaderError::Unsupported("a newer qcow2 feature"));
         }
-        if features >> 1 & 1 == 1 {
+        if features & CORRUPT != 0 {
             return Err(HeaderError::Damaged("it says so itself"));
         }
         let u32_at = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
@@ -72,6 +80,10 @@ impl Header {
         }
         let header = Header {
             is_encrypted: u32_at(32) != 0,
+            has_backing: bytes[8..16] != [0; 8],
+            has_data_file: features & DATA_FILE != 0,
+            needs_qemu: features & (DIRTY | COMPRESSION_TYPE | EXTENDED_L2) != 0,
+            entry_bytes: if features & EXTENDED_L2 != 0 { 16 } else { 8 },
             cluster: 1 << cluster_bits,
             l1_entries: u32_at(36),
             l1_offset: u64::from_be_bytes(bytes[40..48].try_into().expect("eight bytes")),
@@ -81,7 +93,9 @@ impl Header {
         }
         // A disk of many EiB of nothing takes as long to look through as one that has them.
         let size = u64::from_be_bytes(bytes[24..32].try_into().expect("eight bytes"));
-        let reaches = u128::from(header.l1_entries) * u128::from(header.cluster / 8) * u128::from(header.cluster);
+        let reaches = u128::from(header.l1_entries)
+            * u128::from(header.cluster / header.entry_bytes)
+            * u128::from(header.cluster);
         if u128::from(size) > reaches {
             return Err(HeaderError::Damaged("a table too small for the size of the disk"));
         }
@@ -107,7 +121,8 @@ impl Header {
             is_inside(offset, self.cluster)?;
             file.read_exact_at(&mut table, offset)?;
             let (entries, _) = table.as_chunks::<8>();
-            let entries = entries.iter().map(|entry| u64::from_be_bytes(*entry));
+            // The second half of an extended entry is a bitmap.
+            let entries = entries.iter().step_by(self.entry_bytes as usize / 8).map(|entry| u64::from_be_bytes(*entry));
             entries
                 .filter(|entry| entry & COMPRESSED != 0)
                 .try_for_each(|entry| is_inside(0, self.compressed_end(entry)))?;
@@ -124,7 +139,11 @@ impl Header {
     }
 
     /// Where the file ends at least if such a run of clusters is in it: of the last one only what was ever written need be there.
-    pub fn least_end(&self, offset: u64, len: u64) -> u64 {
+    /// That excuses neither a file that ends within a sector nor a subcluster, which is always written whole.
+    pub fn least_end(&self, offset: u64, len: u64, file_len: u64) -> u64 {
+        if self.entry_bytes > 8 || !file_len.is_multiple_of(SECTOR) {
+            return offset.saturating_add(len);
+        }
         offset + len.saturating_sub(1) / self.cluster * self.cluster + 1
     }
 }

@@ -1,20 +1,20 @@
 //! What `volume import` and `volume export` take.
 
-use super::{DiskModeArg, ProvisionArg, disk, name, size};
-use ashlar_images::ImageFormat;
-use ashlar_types::{DiskName, Name};
-use clap::Args;
+use super::{DiskModeArg, ProvisionArg, disk, name};
+use ashlar_images::{Expect, ImageFormat};
+use ashlar_types::{DiskName, Name, SECTOR_BYTES, parse_bytes};
+use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// A raw or qcow2 image or a block device; `-` is standard input, raw
+    /// A disk image, a block device, a pipe or an http(s) URL; `-` is standard input. It may be compressed with gzip, xz, lzma, zstd, bzip2 or lz4
     pub file: PathBuf,
     /// The volume, which is made
     #[arg(value_parser = name)]
     pub name: Name,
-    /// Of the volume [default: what the image has]; how much comes from standard input
-    #[arg(long, value_parser = size, allow_hyphen_values = true)]
+    /// The size of the volume, and the exact length of an uncompressed raw disk on standard input [default: the size of the disk in the image]
+    #[arg(long, value_parser = parse_bytes, allow_hyphen_values = true)]
     pub size: Option<u64>,
     /// [default: the pool `default`]
     #[arg(long, value_parser = name)]
@@ -25,9 +25,15 @@ pub struct ImportArgs {
     /// What becomes of what is written to it after the import, and whether snapshot groups take it along [default: dependent]
     #[arg(long, value_name = "MODE")]
     pub disk_mode: Option<DiskModeArg>,
-    /// raw or qcow2 [default: what the file looks like]
+    /// The format of the image, whatever its name says. `raw` imports the bytes as they are, without decompressing them [default: detected]
+    #[arg(long, ignore_case = true)]
+    pub format: Option<ImportFormat>,
+    /// Also read the backing files and VMDK extents that the image names. They can be any files of this host, so use it only for images that you trust
     #[arg(long)]
-    pub format: Option<ImageFormat>,
+    pub allow_backing: bool,
+    /// The disk to import from an OVA or a tar archive [default: its only disk]
+    #[arg(long, value_name = "NAME")]
+    pub member: Option<String>,
     /// Go on with an import that was interrupted: the volume is there; what it holds already is compared, and only the rest written
     #[arg(long)]
     pub resume: bool,
@@ -38,19 +44,61 @@ pub struct ExportArgs {
     /// VOLUME, attached to nobody, or VOLUME@SNAPSHOT
     #[arg(value_name = "VOLUME[@SNAPSHOT]", value_parser = disk)]
     pub disk: DiskName,
-    /// A file, which is made, or a block device; `-` is standard output
+    /// A file, which is made, a block device or a pipe; `-` is standard output
     pub file: PathBuf,
-    /// raw or qcow2 [default: qcow2 if the file's name ends so]
-    #[arg(long)]
-    pub format: Option<ImageFormat>,
+    /// The format of the image [default: qcow2 if the file's name ends so, otherwise raw]
+    #[arg(long, ignore_case = true)]
+    pub format: Option<ExportFormat>,
     /// Replace a file that is there
     #[arg(long)]
     pub force: bool,
 }
 
-impl ExportArgs {
-    pub fn format(&self) -> ImageFormat {
-        let is_qcow2 = self.file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("qcow2"));
-        self.format.unwrap_or(if is_qcow2 { ImageFormat::Qcow2 } else { ImageFormat::Raw })
+impl ImportArgs {
+    /// `--size`, rounded up to a sector.
+    pub fn volume_bytes(&self) -> Option<u64> {
+        self.size.map(|size| size.next_multiple_of(SECTOR_BYTES.into()))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ImportFormat {
+    Raw,
+    Qcow2,
+    Vmdk,
+    #[value(alias = "vpc")]
+    Vhd,
+    Vhdx,
+    Vdi,
+    #[value(alias = "tar")]
+    Ova,
+}
+
+impl From<ImportFormat> for Expect {
+    fn from(format: ImportFormat) -> Expect {
+        match format {
+            ImportFormat::Raw => Expect::Verbatim,
+            ImportFormat::Qcow2 => Expect::Format(ImageFormat::Qcow2),
+            ImportFormat::Vmdk => Expect::Format(ImageFormat::Vmdk),
+            ImportFormat::Vhd => Expect::Format(ImageFormat::Vhd),
+            ImportFormat::Vhdx => Expect::Format(ImageFormat::Vhdx),
+            ImportFormat::Vdi => Expect::Format(ImageFormat::Vdi),
+            ImportFormat::Ova => Expect::Archive,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ExportFormat {
+    Raw,
+    Qcow2,
+}
+
+impl From<ExportFormat> for ImageFormat {
+    fn from(format: ExportFormat) -> ImageFormat {
+        match format {
+            ExportFormat::Raw => ImageFormat::Raw,
+            ExportFormat::Qcow2 => ImageFormat::Qcow2,
+        }
     }
 }

@@ -1,14 +1,15 @@
 //! `ashlar volume export`: makes a file of a volume or a snapshot.
 
-use crate::args::ExportArgs;
+use crate::args::{ExportArgs, ExportFormat};
 use crate::control::Control;
 use crate::error::{CliError, reasons};
 use crate::output::{Output, note};
-use crate::transfer::{CopyError, Disk, Progress, Sink, SinkError, attach, interrupts};
-use ashlar_images::{Piece, WINDOW, drain};
+use crate::transfer::{CopyError, Disk, Progress, Sink, SinkError, attach, export_format, interrupts, is_stdout};
+use ashlar_images::{ImageFormat, Piece, TransferError, WINDOW, drain};
 use ashlar_types::control::AttachMode;
 use ashlar_types::format_bytes;
 use serde_json::json;
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
@@ -16,20 +17,24 @@ use tokio::task::spawn_blocking;
 
 /// How long an interrupted command waits for what it writes to.
 const WRITER_PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_BYTES: u64 = 1 << 30;
 
 pub async fn run(control: &Control, args: ExportArgs) -> Result<Output, CliError> {
-    let format = args.format();
-    let ExportArgs { disk: name, file, force, .. } = args;
+    let ExportArgs { disk: name, file, format, force } = args;
     let failed = |error: CopyError| CliError::Export { name: name.to_string(), reason: reasons(&error) };
+    let format = export_format(&file, format).map_err(|error| failed(error.into()))?;
     let mut interrupt = interrupts()?;
     let mode = if name.snapshot.is_some() { AttachMode::Shared } else { AttachMode::Exclusive };
     let disk =
         attach(control, &name, format!("{}-{}", Disk::gateway_name("export", &name), std::process::id()), mode, true)
             .await?;
     let mut progress = Progress::new(format!("exporting {name}"), disk.size());
-    let (to, size) = (file.clone(), disk.size());
-    let sink = spawn_blocking(move || Sink::create(&to, format, size, force)).await;
-    let copied = match sink.map_err(CopyError::from).and_then(|made| Ok(made?)) {
+    let size = disk.size();
+    let sink = tokio::select! {
+        sink = prepare(&disk, file.clone(), format, force) => sink,
+        _ = interrupt.recv() => Err(CopyError::Interrupted),
+    };
+    let copied = match sink {
         Ok(sink) => copy(&disk, sink, &mut interrupt, &mut progress).await,
         Err(error) => Err(error),
     };
@@ -37,13 +42,14 @@ pub async fn run(control: &Control, args: ExportArgs) -> Result<Output, CliError
     let detached = disk.detach().await;
     let data = copied.map_err(failed)?;
     detached?;
+    let format = ImageFormat::from(format);
     let seconds = progress.elapsed().as_secs_f64();
     let text = format!(
         "{name} exported as a {format} image: {}, {} of data, in {seconds:.1} s",
         format_bytes(size),
         format_bytes(data)
     );
-    if file.as_os_str() == "-" {
+    if is_stdout(&file) {
         // Standard output has the disk.
         note(&text);
         return Ok(Output::silent());
@@ -52,6 +58,19 @@ pub async fn run(control: &Control, args: ExportArgs) -> Result<Output, CliError
         "name": name.to_string(), "file": file, "size": size, "format": format.to_string(), "data_bytes": data, "seconds": seconds,
     });
     Ok(Output::new(text, value))
+}
+
+/// A device is overwritten in place, so every part of the disk has to answer before the first byte is written.
+async fn prepare(disk: &Disk, to: PathBuf, format: ExportFormat, force: bool) -> Result<Sink, CopyError> {
+    let size = disk.size();
+    let sink = spawn_blocking(move || Sink::create(&to, format, size, force)).await??;
+    let mut at = 0;
+    while sink.overwrites() && at < size {
+        let extents = disk.extents(at, (size - at).min(PROBE_BYTES)).await;
+        let extents = extents.map_err(|source| TransferError::Volume { offset: at, source })?;
+        at += extents.iter().map(|extent| extent.len).sum::<u64>();
+    }
+    Ok(sink)
 }
 
 /// Gives the bytes that are not surely zero.

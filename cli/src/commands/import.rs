@@ -6,13 +6,15 @@ use crate::args::{ImportArgs, JobArgs};
 use crate::control::Control;
 use crate::error::{CliError, reasons};
 use crate::output::Output;
-use crate::transfer::{CopyError, Disk, Progress, attach, interrupts};
-use ashlar_images::{Before, Source, TransferError, fill};
-use ashlar_types::control::{AttachMode, ControlReply, ControlRequest, DiskMode, Provision, VolumeInfo};
+use crate::transfer::{CopyError, Disk, Progress, attach, interrupts, open_source};
+use ashlar_images::{Before, TransferError, fill};
+use ashlar_types::control::{
+    AttachMode, ControlError, ControlReply, ControlRequest, DiskMode, Provision, VolumeInfo, VolumeState,
+};
 use ashlar_types::{BlockError, DiskName, Name, format_bytes};
+use ashlar_wire_control::ControlClientError;
 use serde_json::json;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 
 /// As long as a takeover may take.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -24,18 +26,27 @@ fn is_final(error: &CopyError) -> bool {
 }
 
 pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError> {
-    let ImportArgs { file, name, size: wanted, pool, provision, disk_mode, format, resume } = args;
-    let provision = provision.map(Provision::from);
+    let (name, pool, disk_mode, resume) = (args.name.clone(), args.pool.clone(), args.disk_mode, args.resume);
+    let provision = args.provision.map(Provision::from);
     mode::check(provision.unwrap_or_default(), disk_mode.map(Into::into).unwrap_or_default())?;
     let failed = |error: &CopyError, what_now: String| {
         let (name, reason) = (name.clone(), reasons(error));
         CliError::Import { name, reason, what_now }
     };
     let mut interrupt = interrupts()?;
-    let from = file;
-    let source = spawn_blocking(move || Source::open(&from, format, wanted)).await.map_err(TransferError::from);
-    let source = source.and_then(|opened| Ok(opened?)).map_err(|error| failed(&error.into(), String::new()))?;
-    let size = source.check_size(wanted).map_err(|error| failed(&TransferError::from(error).into(), String::new()))?;
+    if !resume {
+        check_name_is_free(control, &name).await?;
+    }
+    let source = tokio::select! {
+        // Ctrl-C also ends the program that feeds a pipe, and that end is not the image's.
+        biased;
+        _ = interrupt.recv() => Err(CopyError::Interrupted),
+        source = open_source(&args) => source,
+    };
+    let source = source.map_err(|error| failed(&error, String::new()))?;
+    let size = source
+        .check_size(args.volume_bytes())
+        .map_err(|error| failed(&TransferError::from(error).into(), String::new()))?;
     if resume {
         check_volume(control, &name, size, pool.as_ref()).await?;
     } else {
@@ -91,6 +102,18 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
     );
     let value = json!({ "name": name, "size": size, "format": format.to_string(), "written_bytes": written, "seconds": seconds });
     Ok(Output::new(text, value))
+}
+
+/// Spares a long download. Whatever else keeps the volume from being created is reported when that is tried.
+async fn check_name_is_free(control: &Control, name: &Name) -> Result<(), CliError> {
+    match control.ask(ControlRequest::VolumeShow { name: name.clone() }).await {
+        Ok(ControlReply::Volume(volume)) if matches!(volume.state, VolumeState::Available | VolumeState::Attached) => {
+            let exists = ControlError::Exists { what: "volume".to_owned(), name: name.to_string() };
+            Err(ControlClientError::Refused(exists).into())
+        }
+        Ok(_) | Err(CliError::Control(ControlClientError::Refused(_))) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// The zeroes of an eager volume are written behind the data, not below it.

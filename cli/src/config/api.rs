@@ -59,7 +59,7 @@ pub struct ApiConfig {
 pub struct GlanceConfig {
     /// `https://HOST:9292`. With a Keystone the API's own user needs the role `admin`, to read and write images of all projects.
     pub url: String,
-    /// A folder where qcow2 images lie while they are written to volumes, four at a time. Default `/var/tmp`.
+    /// The directory for temporary files of images that are not raw, four images at a time. Default `/var/tmp`.
     #[serde(default = "default_folder")]
     pub folder: PathBuf,
 }

@@ -2,10 +2,15 @@
 
 mod progress;
 mod sink;
+mod source;
+mod target;
+mod url;
 
 pub use ashlar_client::Disk;
 pub use progress::{Progress, StatusLine};
 pub use sink::{Sink, SinkError};
+pub use source::open_source;
+pub use target::{export_format, is_stdout};
 
 use crate::control::Control;
 use crate::error::CliError;
@@ -23,6 +28,10 @@ pub enum CopyError {
     Transfer(#[from] TransferError),
     #[error(transparent)]
     Sink(#[from] SinkError),
+    #[error(transparent)]
+    Url(#[from] url::UrlError),
+    #[error("standard input is a terminal; pipe an image into the command, or name a file")]
+    Terminal,
     #[error("interrupted")]
     Interrupted,
     #[error("our own bug")]

@@ -1,6 +1,8 @@
 //! Where exports go. A file has its name when it is whole and on the medium: until then it is called otherwise, and what fails leaves nothing.
 
-use ashlar_images::{Content, ImageFormat, Piece, split_zeroes};
+use super::target::Target;
+use crate::args::ExportFormat;
+use ashlar_images::{Content, Layer, Piece, split_zeroes};
 use imago::file::File as ImageFile;
 use imago::qcow2::Qcow2;
 use imago::{DenyImplicitOpenGate, FormatAccess, FormatCreateBuilder, Storage, StorageCreateOptions};
@@ -9,17 +11,30 @@ use rustix::io::Errno;
 use std::fs::File;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, FileTypeExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+
+static ZEROES: [u8; 64 << 10] = [0; 64 << 10];
 
 #[derive(Debug, thiserror::Error)]
 pub enum SinkError {
     #[error("{} is there already; --force replaces it", path.display())]
     Exists { path: PathBuf },
-    #[error("{} is neither a file nor a device", path.display())]
+    #[error("{} is not a file, a device or a pipe", path.display())]
     NoFile { path: PathBuf },
     #[error("only raw can go {to}")]
     StreamFormat { to: &'static str },
+    #[error(
+        "the name {} says {claimed}, and an export is raw or qcow2; convert that with `qemu-img convert`, or export to `-` and pipe it into a compressor",
+        path.display()
+    )]
+    Name { path: PathBuf, claimed: Layer },
+    #[error("{} has {room}, which is {missing} too little; nothing was written", path.display())]
+    TooSmall { path: PathBuf, room: String, missing: String },
+    #[error("{} is mounted or otherwise in use; nothing was written", path.display())]
+    Busy { path: PathBuf },
+    #[error("a disk is not written to a terminal; redirect the output, or name a file")]
+    Terminal,
     #[error("cannot write {}", path.display())]
     Write { path: PathBuf, source: io::Error },
 }
@@ -35,50 +50,42 @@ pub struct Sink {
 enum Kind {
     Raw(File),
     Qcow2(Box<FormatAccess<ImageFile>>),
-    Device(File),
-    /// Standard output.
-    Stream(Box<dyn Write + Send>),
+    /// A device, a pipe or standard output.
+    Stream(File),
 }
 
 impl Sink {
     /// For a disk of `size` bytes. `-` is standard output.
-    pub fn create(path: &Path, format: ImageFormat, size: u64, force: bool) -> Result<Sink, SinkError> {
-        let raw = |to, kind| match format {
-            ImageFormat::Qcow2 => Err(SinkError::StreamFormat { to }),
-            ImageFormat::Raw => Ok(Sink { path: path.to_owned(), kind, partial: None, replaces: false }),
-        };
-        if path.as_os_str() == "-" {
-            return raw("to standard output", Kind::Stream(Box::new(io::stdout())));
-        }
+    pub fn create(path: &Path, format: ExportFormat, size: u64, force: bool) -> Result<Sink, SinkError> {
         let failed = |source| SinkError::Write { path: path.to_owned(), source };
-        if let Ok(there) = std::fs::metadata(path) {
-            let kind = there.file_type();
-            if kind.is_block_device() || kind.is_char_device() {
-                let device = File::options().write(true).open(path).map_err(failed)?;
-                return raw("to a device", Kind::Device(device));
+        let (path, permissions) = match Target::open(path, format, size, force)? {
+            Target::File { path, replaces } => (path, replaces),
+            Target::Stream(out) => {
+                return Ok(Sink { path: path.to_owned(), kind: Kind::Stream(out), partial: None, replaces: false });
             }
-            if !kind.is_file() {
-                return Err(SinkError::NoFile { path: path.to_owned() });
-            }
-            if !force {
-                return Err(SinkError::Exists { path: path.to_owned() });
-            }
-        }
+        };
         let mut partial = path.as_os_str().to_owned();
         let unlike_any = RandomState::new().build_hasher().finish();
         partial.push(format!(".{unlike_any:016x}.partial"));
         let partial = PathBuf::from(partial);
         // Nobody else's: what is there is not opened.
-        let file = File::options().write(true).create_new(true).open(&partial).map_err(failed)?;
-        let mut sink =
-            Sink { path: path.to_owned(), kind: Kind::Raw(file), partial: Some(partial.clone()), replaces: force };
+        let mut options = File::options();
+        // The image that replaces a private file is private from its first byte on.
+        let mode = permissions.map_or(0o666, |permissions| (permissions.mode() & 0o777) | 0o600);
+        let file = options.write(true).create_new(true).mode(mode).open(&partial).map_err(failed)?;
+        let mut sink = Sink { path, kind: Kind::Raw(file), partial: Some(partial.clone()), replaces: force };
         sink.make(&partial, format, size).map_err(failed)?;
         Ok(sink)
     }
 
-    fn make(&mut self, partial: &Path, format: ImageFormat, size: u64) -> io::Result<()> {
+    /// Whether it is a block device, whose contents are lost with the first piece.
+    pub fn overwrites(&self) -> bool {
+        matches!(&self.kind, Kind::Stream(out) if out.metadata().is_ok_and(|found| found.file_type().is_block_device()))
+    }
+
+    fn make(&mut self, partial: &Path, format: ExportFormat, size: u64) -> io::Result<()> {
         match (&self.kind, format) {
-            (Kind::Raw(file), ImageFormat::Raw) => file.set_len(size),
+            (Kind::Raw(file), ExportFormat::Raw) => file.set_len(size),
             _ => {
                 let storage = ImageFile::create_open(StorageCreateOptions::new().filename(partial).overwrite(true))?;
                 let image = Qcow2::<ImageFile>::create_builder(storage).size(size);
@@ -97,7 +104,6 @@ impl Sink {
     fn write(&mut self, piece: Piece) -> io::Result<()> {
         match (&mut self.kind, piece.content) {
             (Kind::Raw(_) | Kind::Qcow2(_), Content::Zero(_)) => Ok(()),
-            (Kind::Device(out), content) => write_on(out, content),
             (Kind::Stream(out), content) => write_on(out, content),
             (Kind::Raw(file), Content::Data(data)) => {
                 for part in split_zeroes(piece.offset, &data) {
@@ -134,9 +140,12 @@ impl Sink {
                 image.flush()?;
                 image.sync()?;
             }
-            Kind::Device(out) if out.metadata()?.file_type().is_block_device() => out.sync_all()?,
-            Kind::Device(_) => {}
-            Kind::Stream(out) => out.flush()?,
+            Kind::Stream(out) => {
+                let kind = out.metadata()?.file_type();
+                if kind.is_block_device() || kind.is_file() {
+                    out.sync_all()?;
+                }
+            }
         }
         if let Some(partial) = &self.partial {
             let flags = if self.replaces { RenameFlags::empty() } else { RenameFlags::NOREPLACE };
@@ -156,7 +165,9 @@ impl Sink {
 /// Behind what was written before.
 fn write_on(out: &mut impl Write, content: Content) -> io::Result<()> {
     match content {
-        Content::Zero(len) => io::copy(&mut io::Read::take(io::repeat(0), len), out).map(drop),
+        Content::Zero(len) => (0..len).step_by(ZEROES.len()).try_for_each(|at| {
+            out.write_all(&ZEROES[..ZEROES.len().min(usize::try_from(len - at).unwrap_or(usize::MAX))])
+        }),
         Content::Data(data) => out.write_all(&data),
     }
 }
@@ -172,7 +183,7 @@ impl Drop for Sink {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ashlar_images::Source;
+    use ashlar_images::{Input, Options, Source};
     use bytes::Bytes;
 
     fn data(offset: u64, value: u8) -> Piece {
@@ -181,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_file_has_its_name_when_it_is_whole_and_reads_as_it_was_written() {
-        for format in [ImageFormat::Raw, ImageFormat::Qcow2] {
+        for format in [ExportFormat::Raw, ExportFormat::Qcow2] {
             let folder = tempfile::tempdir().expect("made");
             let path = folder.path().join("image");
             let mut sink = Sink::create(&path, format, 4 << 20, false).expect("made");
@@ -190,8 +201,9 @@ mod tests {
             assert!(!path.exists());
             sink.finish().expect("whole");
             assert!(matches!(Sink::create(&path, format, 512, false), Err(SinkError::Exists { .. })));
-            let source = Source::open(&path, None, None).expect("one of ours");
-            assert_eq!((source.format(), source.size()), (format, 4 << 20));
+            let source =
+                Source::open(Input::Path(path.clone()), &Options::new(folder.path().to_owned())).expect("one of ours");
+            assert_eq!((source.format(), source.size()), (format.into(), 4 << 20));
             let mut found = Vec::new();
             let mut take = |piece: Piece| {
                 if let Content::Data(data) = piece.content {
@@ -220,10 +232,10 @@ mod tests {
 
     #[test]
     fn a_device_that_is_full_is_an_error() {
-        let mut sink = Sink::create(Path::new("/dev/full"), ImageFormat::Raw, 1 << 20, false).expect("opened");
+        let mut sink = Sink::create(Path::new("/dev/full"), ExportFormat::Raw, 1 << 20, false).expect("opened");
         let error = sink.put(data(0, 1)).expect_err("full");
         assert!(std::error::Error::source(&error).is_some_and(|e| e.to_string().contains("No space")));
-        let error = Sink::create(Path::new("-"), ImageFormat::Qcow2, 512, false);
+        let error = Sink::create(Path::new("-"), ExportFormat::Qcow2, 512, false);
         assert!(matches!(error, Err(SinkError::StreamFormat { .. })));
     }
 }

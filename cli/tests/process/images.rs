@@ -13,12 +13,12 @@ use std::time::Duration;
 const MIB: u64 = 1 << 20;
 const TOOLS: [&str; 1] = ["qemu-img"];
 
-fn path(cluster: &Cluster, name: &str) -> String {
+pub fn path(cluster: &Cluster, name: &str) -> String {
     cluster.dir().join(name).to_str().expect("text").to_owned()
 }
 
 /// 40 MiB and some sectors: data at the beginning, across a chunk, and at the very end; holes between.
-fn image(cluster: &Cluster) -> String {
+pub fn image(cluster: &Cluster) -> String {
     let path = path(cluster, "disk.raw");
     let file = File::create(&path).expect("made");
     file.set_len(40 * MIB + 1024).expect("made longer");
@@ -34,7 +34,7 @@ fn qemu_img(arguments: &[&str]) {
 }
 
 /// What the volume has behind the end of the image is zero, which the comparison wants.
-fn assert_holds(cluster: &Cluster, name: &str, image: &str) {
+pub fn assert_holds(cluster: &Cluster, name: &str, image: &str) {
     let export = cluster.attach(&[name]);
     qemu_img(&["compare", "-f", "raw", "-F", "raw", image, &export.uri]);
     cluster.ok(&["volume", "detach", name]);
@@ -81,7 +81,7 @@ fn what_cannot_be_imported_leaves_nothing() {
     let whole = make("whole.qcow2", &["convert", "-f", "raw", "-O", "qcow2", &raw]);
     let packed = make("packed.qcow2", &["convert", "-c", "-f", "raw", "-O", "qcow2", &raw]);
     let above = make("above.qcow2", &["create", "-q", "-f", "qcow2", "-b", &whole, "-F", "qcow2"]);
-    let vmdk = make("disk.vmdk", &["convert", "-f", "raw", "-O", "vmdk", &raw]);
+    let vmdk = make("vmdk.qcow2", &["convert", "-f", "raw", "-O", "vmdk", &raw]);
     let halve = |from: &str, to: &str| {
         let to = path(&cluster, to);
         let len = std::fs::copy(from, &to).expect("copied");
@@ -100,7 +100,7 @@ fn what_cannot_be_imported_leaves_nothing() {
         assert!(line.contains(word), "{line}");
     }
     assert!(cluster.fails(&["volume", "import", &raw, "v", "--size", "1MiB"]).contains("--size is 1MiB"));
-    assert!(cluster.fails(&["volume", "import", "-", "v"]).contains("--size"));
+    assert!(cluster.fails(&["volume", "import", "-", "v"]).contains("standard input is empty"));
     assert!(cluster.fails(&["volume", "import", "-", "v", "--size", "1MiB"]).contains("ended after 0 of"));
     assert!(cluster.fails(&["volume", "import", &raw, "v", "--resume"]).contains("\"v\" does not exist"));
     // More than the pool has room for.

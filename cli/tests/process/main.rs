@@ -26,6 +26,7 @@ mod gateways;
 mod golden;
 mod groups;
 mod hosts;
+mod image_sources;
 mod images;
 mod iscsi;
 mod iscsi_discovery;

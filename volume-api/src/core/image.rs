@@ -1,6 +1,7 @@
 //! Images, as the image service tells them: what of them becomes a volume, and what a volume keeps of them.
 
 use super::Fault;
+use ashlar_images::ImageFormat;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -30,8 +31,6 @@ const OF_EACH_IMAGE: [&str; 13] = [
     "schema",
     "stores",
 ];
-/// Containers whose content isn't simply a disk.
-const PACKED: [&str; 3] = ["compressed", "docker", "ova"];
 
 /// Who has asked for what goes on in the background.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,14 +39,6 @@ pub struct Asker {
     pub project: String,
     /// For messages about what comes of it.
     pub request: String,
-}
-
-/// How the bytes of an image are to be understood.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
-    /// As they are.
-    Raw,
-    Qcow2,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -108,14 +99,21 @@ impl Image {
         self.format().map(drop)
     }
 
-    pub fn format(&self) -> Result<Format, Fault> {
-        if let Some(container) = self.container_format.as_deref().filter(|format| PACKED.contains(format)) {
-            return Err(self.unacceptable(&format!("container format {container} can't be read, bare can.")));
+    /// The format of the disk, inside the archive or the compression that the image may have.
+    pub fn format(&self) -> Result<ImageFormat, Fault> {
+        if self.container_format.as_deref() == Some("docker") {
+            return Err(self.unacceptable("container format docker holds no disk."));
         }
         match self.disk_format.as_deref().unwrap_or("none") {
-            "raw" | "iso" | "ami" => Ok(Format::Raw),
-            "qcow2" => Ok(Format::Qcow2),
-            other => Err(self.unacceptable(&format!("disk format {other} can't be read, raw, qcow2 and iso can."))),
+            "raw" | "iso" | "ami" => Ok(ImageFormat::Raw),
+            "qcow2" => Ok(ImageFormat::Qcow2),
+            "vmdk" => Ok(ImageFormat::Vmdk),
+            "vhd" => Ok(ImageFormat::Vhd),
+            "vhdx" => Ok(ImageFormat::Vhdx),
+            "vdi" => Ok(ImageFormat::Vdi),
+            other => Err(self.unacceptable(&format!(
+                "disk format {other} can't be read; raw, iso, qcow2, vmdk, vhd, vhdx and vdi can."
+            ))),
         }
     }
 
@@ -231,9 +229,10 @@ mod tests {
         assert!(refused(json!({}), 2).contains("Size of specified image 3GB"));
         assert!(refused(json!({}), 4).contains("minDisk size 5GB"));
         assert!(refused(json!({"min_disk": 0}), 3).contains("virtual size is 4GB"));
-        assert!(refused(json!({"disk_format": "vmdk"}), 5).contains("vmdk"));
-        assert!(refused(json!({"container_format": "ova"}), 5).contains("ova"));
-        assert_eq!(image(json!({"disk_format": "iso"})).format(), Ok(Format::Raw));
+        assert!(refused(json!({"disk_format": "ploop"}), 5).contains("ploop"));
+        assert!(refused(json!({"container_format": "docker"}), 5).contains("docker"));
+        assert_eq!(image(json!({"disk_format": "vmdk", "container_format": "ova"})).format(), Ok(ImageFormat::Vmdk));
+        assert_eq!(image(json!({"disk_format": "iso"})).format(), Ok(ImageFormat::Raw));
     }
 
     #[test]

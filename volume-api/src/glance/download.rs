@@ -50,12 +50,13 @@ impl Download {
         Download { frames, frame: Bytes::new(), wanted: image.size.unwrap_or(0), got: 0, hash: hash_of(image) }
     }
 
-    fn check(&mut self) -> Result<(), DownloadError> {
+    fn check(&self) -> Result<(), DownloadError> {
         if self.got != self.wanted {
             return Err(DownloadError::Length { wanted: self.wanted, got: self.got });
         }
-        let Some((algorithm, hash, expected)) = self.hash.take() else { return Ok(()) };
-        let is_right = hex(hash.finish().as_ref()).eq_ignore_ascii_case(&expected);
+        // Decompressors read again at the end, and must get the same answer.
+        let Some((algorithm, hash, expected)) = &self.hash else { return Ok(()) };
+        let is_right = hex(hash.clone().finish().as_ref()).eq_ignore_ascii_case(expected);
         if is_right { Ok(()) } else { Err(DownloadError::Hash { algorithm }) }
     }
 }

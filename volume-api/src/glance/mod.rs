@@ -3,6 +3,7 @@
 //! follows in the background: with a Keystone the API's own user does that, who may read and write all images; the built-in identity gives a new token for
 //! who has asked.
 //! G2: an image is taken for whole only if its length and its hash are what the image service knows of it.
+//! G3: any tenant can upload an image. It must have the format that it declares, and no file that it names is ever opened.
 
 mod client;
 mod download;
@@ -12,16 +13,13 @@ pub use client::{Glance, GlanceError, NewImage};
 pub use download::DownloadError;
 pub(crate) use upload::Upload;
 
-use crate::core::image::{Format, Image};
+use crate::core::image::Image;
 use crate::keystone::{self, KeystoneError, KeystoneOptions};
-use ashlar_images::{ImageFormat, Source, SourceError};
+use ashlar_images::{Expect, ImageFormat, Input, Options, SourceError};
 use download::Download;
-use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::task::{JoinError, spawn_blocking};
 
 /// Copied at a time by an instance, each with some tens of MiB in memory. More wait.
 const COPIES_MAX: usize = 4;
@@ -32,7 +30,7 @@ pub struct GlanceOptions {
     pub url: String,
     /// How the API's own user signs in (G1). It needs the role `admin`. `None`: the identity is the built-in one.
     pub user: Option<KeystoneOptions>,
-    /// Where a qcow2 image lies while it is read, which isn't possible from its beginning to its end. It has no name there, and is gone with the process.
+    /// The directory for temporary files of images that are not raw. They have no name, and are gone with the process.
     pub folder: PathBuf,
 }
 
@@ -55,18 +53,6 @@ pub struct Images {
     places: Semaphore,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    #[error(transparent)]
-    Glance(#[from] GlanceError),
-    #[error(transparent)]
-    Source(#[from] SourceError),
-    #[error("no room for the image while it is read")]
-    Folder(#[source] io::Error),
-    #[error("our own bug")]
-    Task(#[from] JoinError),
-}
-
 impl Images {
     pub fn new(options: GlanceOptions) -> Result<Images, SetUpError> {
         let GlanceOptions { url, user, folder } = options;
@@ -79,31 +65,20 @@ impl Images {
         self.places.acquire().await.expect("it is never closed")
     }
 
-    /// Its content, checked as it is read (G2). What Glance calls raw is taken as it is.
-    pub(crate) async fn open(&self, token: &str, image: &Image, format: Format) -> Result<Source, OpenError> {
-        let size = image.size.unwrap_or(0);
-        let download = Download::new(self.glance.download(token, &image.id).await?, image);
-        match format {
-            Format::Raw => Ok(Source::stream(Box::new(download), size, false)),
-            Format::Qcow2 => {
-                let folder = self.folder.clone();
-                spawn_blocking(move || open_qcow2(download, &folder)).await?
-            }
+    /// Its content, checked as it is read (G2).
+    pub(crate) async fn download(&self, token: &str, image: &Image) -> Result<Input, GlanceError> {
+        let from = Box::new(Download::new(self.glance.download(token, &image.id).await?, image));
+        Ok(Input::Stream { name: format!("image {}", image.id), from, length: image.size })
+    }
+
+    /// G3. `volume_bytes` bounds what is unpacked.
+    pub(crate) fn options(&self, format: ImageFormat, volume_bytes: u64) -> Options {
+        Options {
+            expect: Expect::Format(format),
+            volume_bytes: Some(volume_bytes),
+            ..Options::new(self.folder.clone())
         }
     }
-}
-
-/// Of an image that lies in a file without a name. What reads it has it open.
-fn open_qcow2(mut download: Download, folder: &Path) -> Result<Source, OpenError> {
-    let mut file: File = tempfile::tempfile_in(folder).map_err(OpenError::Folder)?;
-    io::copy(&mut download, &mut file).map_err(|source| match source.get_ref() {
-        Some(inner) if inner.is::<DownloadError>() => {
-            OpenError::Source(SourceError::Read { path: PathBuf::from("the image"), source })
-        }
-        _ => OpenError::Folder(source),
-    })?;
-    let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-    Ok(Source::open(&path, Some(ImageFormat::Qcow2), None)?)
 }
 
 /// Why an image that was on its way didn't arrive, if that is why it can't be read.

@@ -21,10 +21,10 @@ use tower::ServiceExt;
 
 const MIB: usize = 1 << 20;
 
-struct Site {
-    cloud: Cloud,
-    disks: Arc<MemoryDisks>,
-    glance: StandIn,
+pub struct Site {
+    pub cloud: Cloud,
+    pub disks: Arc<MemoryDisks>,
+    pub glance: StandIn,
 }
 
 pub async fn parts(glance: &StandIn, disks: Arc<MemoryDisks>, has_keystone: bool) -> Parts {
@@ -44,7 +44,7 @@ pub async fn parts(glance: &StandIn, disks: Arc<MemoryDisks>, has_keystone: bool
 }
 
 impl Site {
-    async fn new() -> Site {
+    pub async fn new() -> Site {
         let (cluster, glance) = (Arc::new(TestCluster::new()), StandIn::default());
         let disks = Arc::new(MemoryDisks::new(cluster.clone()));
         let parts = parts(&glance, disks.clone(), true).await;
@@ -52,7 +52,7 @@ impl Site {
     }
 
     /// Of whom the image may be seen.
-    async fn create(&self, volume: Value) -> String {
+    pub async fn create(&self, volume: Value) -> String {
         let made = self.cloud.expect(202, MEMBER, "POST /v3/volumes", json!({ "volume": volume })).await;
         assert_eq!((&made["volume"]["status"], &made["volume"]["bootable"]), (&json!("creating"), &json!("false")));
         made["volume"]["id"].as_str().expect("an id").to_owned()
@@ -78,7 +78,7 @@ impl Site {
         answer["os-volume_upload_image"].clone()
     }
 
-    async fn messages(&self) -> Vec<String> {
+    pub async fn messages(&self) -> Vec<String> {
         let list = self.cloud.expect(200, MEMBER, "GET /v3/messages", Value::Null).await;
         let events = list["messages"].as_array().expect("a list").iter().map(|message| message["event_id"].clone());
         events.map(|event| event.as_str().expect("text").to_owned()).collect()
@@ -86,7 +86,7 @@ impl Site {
 }
 
 /// 3 MiB: of each byte one.
-fn raw() -> Vec<u8> {
+pub fn raw() -> Vec<u8> {
     [vec![1; MIB], vec![0; MIB], vec![3; MIB]].concat()
 }
 

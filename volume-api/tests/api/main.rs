@@ -9,6 +9,7 @@ mod deaths;
 mod encryption;
 mod groups;
 mod identity;
+mod image_formats;
 mod images;
 mod keystone;
 mod manage;

@@ -10,12 +10,12 @@ pub(super) use upload::upload;
 use super::may_open_later;
 use crate::core::Fault;
 use crate::core::image::Asker;
-use crate::glance::{DownloadError, GlanceError, Images, OpenError, download_error};
+use crate::glance::{DownloadError, GlanceError, Images, download_error};
 use crate::keystone::AskError;
 use crate::service::tasks::{Held, StepError};
 use crate::service::{ChangeError, Disks};
 use ashlar_client::AttachError;
-use ashlar_images::TransferError;
+use ashlar_images::{ImageFormat, TransferError};
 use std::time::Duration;
 
 const TRIES: u32 = 6;
@@ -30,8 +30,8 @@ enum CopyError {
     NoImage,
     #[error("the cluster has no such volume")]
     NoVolume,
-    #[error("the disk in it has {disk} bytes, the volume {volume}")]
-    TooLarge { disk: u64, volume: u64 },
+    #[error("the image's format has been changed to {0}, which cannot be written")]
+    Unwritable(ImageFormat),
     #[error("it has not ended in time")]
     Overdue,
     #[error(transparent)]
@@ -49,8 +49,6 @@ enum CopyError {
     #[error(transparent)]
     Glance(#[from] GlanceError),
     #[error(transparent)]
-    Open(#[from] OpenError),
-    #[error(transparent)]
     Transfer(#[from] TransferError),
     #[error("the volume can't be opened: {0}")]
     Attach(#[from] AttachError),
@@ -62,8 +60,8 @@ impl CopyError {
     fn may_pass(&self) -> bool {
         match self {
             CopyError::Busy | CopyError::User(_) => true,
-            CopyError::Glance(error) | CopyError::Open(OpenError::Glance(error)) => error.may_pass(),
-            CopyError::Open(OpenError::Source(error)) | CopyError::Transfer(TransferError::Source(error)) => {
+            CopyError::Glance(error) => error.may_pass(),
+            CopyError::Transfer(TransferError::Source(error)) => {
                 matches!(download_error(error), Some(DownloadError::BrokenOff(_)))
             }
             _ => false,
@@ -100,7 +98,8 @@ fn verdict<T>(id: &str, copied: Result<T, CopyError>) -> Result<Result<T, CopyEr
         Err(CopyError::Step(error)) => Err(error),
         Err(CopyError::Attach(error)) if may_open_later(&error) => Err(StepError::Again(error.to_string())),
         Err(error) => {
-            tracing::warn!(volume = id, reason = %error, "an image can't be copied");
+            let cause = std::error::Error::source(&error).map(ToString::to_string);
+            tracing::warn!(volume = id, reason = %error, ?cause, "an image can't be copied");
             Ok(Err(error))
         }
     }

@@ -6,12 +6,12 @@ use crate::core::image::{Asker, Image};
 use crate::core::message::{Action, Detail};
 use crate::core::volume::{self, Status};
 use crate::core::{State, Volume};
-use crate::glance::{OpenError, download_error};
+use crate::glance::{Images, download_error};
 use crate::service::tasks::{Held, StepError};
 use crate::service::work::backup::{must_be_held, take_back};
 use crate::service::work::volume::is_made;
 use ashlar_client::Disk;
-use ashlar_images::{Before, Source, TransferError, fill};
+use ashlar_images::{Before, ImageFormat, Source, SourceError, TransferError, fill};
 use ashlar_types::Name;
 use std::time::Duration;
 use uuid::Uuid;
@@ -81,14 +81,21 @@ async fn say_that_it_begins(held: &Held, id: &str) -> Result<(), StepError> {
 fn event(error: &CopyError, is_new: bool) -> (Action, Detail) {
     let action = if is_new { Action::COPY_IMAGE_TO_VOLUME } else { Action::REIMAGE_VOLUME };
     let detail = match error {
-        CopyError::TooLarge { .. } => Detail::IMAGE_TOO_LARGE,
+        CopyError::Transfer(TransferError::Source(SourceError::TooSmall { .. } | SourceError::Long { .. })) => {
+            Detail::IMAGE_TOO_LARGE
+        }
         CopyError::Format(_) => Detail::IMAGE_FORMAT,
-        CopyError::Open(OpenError::Source(error)) if download_error(error).is_none() => Detail::IMAGE_FORMAT,
+        CopyError::Transfer(TransferError::Source(error)) if is_about_the_image(error) => Detail::IMAGE_FORMAT,
         CopyError::NoVolume => Detail::CREATE_FAILED,
         _ if is_new => Detail::UNKNOWN,
         _ => Detail::REIMAGE_FAILED,
     };
     (action, detail)
+}
+
+/// The other errors are the download's or this host's.
+fn is_about_the_image(error: &SourceError) -> bool {
+    download_error(error).is_none() && !matches!(error, SourceError::Scratch { .. } | SourceError::NoQemu { .. })
 }
 
 async fn copy_in(held: &Held, name: &Name, image: &str, asker: &Asker) -> Result<Image, CopyError> {
@@ -97,17 +104,15 @@ async fn copy_in(held: &Held, name: &Name, image: &str, asker: &Asker) -> Result
     let token = token(held, images, asker).await?;
     let image = images.glance.show(&token, image).await?.ok_or(CopyError::NoImage)?;
     let format = image.format().map_err(CopyError::Format)?;
-    let source = images.open(&token, &image, format).await?;
     let disk = disks.open(&name.clone().into(), &gateway(held)).await?;
-    let written = write(&disk, source).await;
+    let written = write(images, &token, &image, format, &disk).await;
     disk.detach().await.map_err(|error| StepError::Again(error.to_string()))?;
     written.map(|()| image)
 }
 
-async fn write(disk: &Disk, source: Source) -> Result<(), CopyError> {
-    if source.size() > disk.size() {
-        return Err(CopyError::TooLarge { disk: source.size(), volume: disk.size() });
-    }
+async fn write(images: &Images, token: &str, image: &Image, format: ImageFormat, disk: &Disk) -> Result<(), CopyError> {
+    let input = images.download(token, image).await?;
+    let source = Source::load(input, images.options(format, disk.size())).await?;
     let before = Before::of(disk).await.map_err(|source| TransferError::Volume { offset: 0, source })?;
     fill(disk, source, before, |_| {}).await?;
     Ok(())

@@ -2,7 +2,7 @@
 
 use super::{CopyError, gateway, parts, token, try_often, verdict};
 use crate::core::Volume;
-use crate::core::image::{Asker, Format};
+use crate::core::image::Asker;
 use crate::core::message::Detail;
 use crate::core::secret::Secret;
 use crate::core::task::Task;
@@ -13,7 +13,7 @@ use crate::service::tasks::{Held, StepError};
 use crate::service::work::backup::{must_be_held, take_back};
 use crate::service::work::snapshot::{is_available, take};
 use ashlar_client::Disk;
-use ashlar_images::{Layout, Piece, TransferError, WINDOW, drain};
+use ashlar_images::{ImageFormat, Layout, Piece, TransferError, WINDOW, drain};
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::{DiskName, Name};
 use tokio::sync::mpsc;
@@ -98,8 +98,11 @@ async fn copy_out(
 async fn send(images: &Images, token: &str, id: &str, disk: &Disk) -> Result<(), CopyError> {
     let image = images.glance.show(token, id).await?.ok_or(CopyError::NoImage)?;
     let layout = match image.format().map_err(CopyError::Format)? {
-        Format::Raw => None,
-        Format::Qcow2 => Some(Layout::of(disk).await.map_err(|source| TransferError::Volume { offset: 0, source })?),
+        ImageFormat::Raw => None,
+        ImageFormat::Qcow2 => {
+            Some(Layout::of(disk).await.map_err(|source| TransferError::Volume { offset: 0, source })?)
+        }
+        other => return Err(CopyError::Unwritable(other)),
     };
     let len = layout.as_ref().map_or(disk.size(), Layout::bytes);
     if image.status == "queued" {
