@@ -11,7 +11,8 @@ impl Microversion {
     pub const MIN: Microversion = Microversion(0);
     pub const MAX: Microversion = Microversion(71);
 
-    /// Of the header's value. Other services may stand in the same header, separated by commas.
+    /// Parses the header's value, a list of `SERVICE VERSION` separated by commas. As in Cinder, the first entry that contains
+    /// `volume` counts and the others are not checked: gophercloud names the service by its catalog type, `volumev3`.
     pub fn of_header(value: &str) -> Result<Microversion, Fault> {
         let malformed = || {
             Fault::bad_request(
@@ -20,21 +21,14 @@ impl Microversion {
                     + "' is of invalid format. Must be of format 'MajorNum.MinorNum'.",
             )
         };
-        let mut asked = None;
-        for part in value.split(',') {
-            let mut words = part.split_whitespace();
-            match (words.next(), words.next(), words.next()) {
-                (Some("volume"), Some(version), None) => asked = Some(version),
-                (Some(_), Some(_), None) => {}
-                _ => return Err(malformed()),
-            }
-        }
-        let asked = asked.ok_or_else(malformed)?;
+        let mut words =
+            value.split(',').find(|entry| entry.contains("volume")).ok_or_else(malformed)?.split_whitespace();
+        let (Some(_), Some(asked), None) = (words.next(), words.next(), words.next()) else { return Err(malformed()) };
         if asked == "latest" {
             return Ok(Microversion::MAX);
         }
         let (major, minor) = asked.split_once('.').ok_or_else(malformed)?;
-        let digits = |text: &str| !text.is_empty() && text.len() <= 5 && text.bytes().all(|b| b.is_ascii_digit());
+        let digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
         let leading_zero = |text: &str| text.len() > 1 && text.starts_with('0');
         if !digits(major) || !digits(minor) || leading_zero(major) || leading_zero(minor) || major == "0" {
             return Err(malformed());
@@ -44,7 +38,8 @@ impl Microversion {
             _ => Err(Fault::new(
                 406,
                 format!(
-                    "Version {asked} is not supported by the API. Minimum is {} and maximum is {}.",
+                    "Version {} is not supported by the API. Minimum is {} and maximum is {}.",
+                    shown(asked),
                     Microversion::MIN,
                     Microversion::MAX
                 ),
@@ -72,6 +67,11 @@ mod tests {
         assert_eq!(Microversion::of_header("volume 3.27"), Ok(Microversion(27)));
         assert_eq!(Microversion::of_header("volume latest"), Ok(Microversion::MAX));
         assert_eq!(Microversion::of_header("compute 2.1, volume 3.5"), Ok(Microversion(5)));
+        for value in
+            ["volumev3 3.42", " volume\t3.42 ", "volume 3.42,", "compute, volume 3.42", "volume 3.42, volume 3.1"]
+        {
+            assert_eq!(Microversion::of_header(value), Ok(Microversion(42)), "{value:?}");
+        }
     }
 
     #[test]
@@ -79,6 +79,7 @@ mod tests {
         let code = |value| Microversion::of_header(value).expect_err(value).code;
         assert_eq!(code("volume 3.99"), 406);
         assert_eq!(code("volume 2.0"), 406);
+        assert_eq!(code("volume 3.1000000"), 406);
         for malformed in
             ["", "volume", "volume 3", "volume 3.x", "volume 3.01", "volume 3.1 more", "compute 2.1", "3.1"]
         {

@@ -83,10 +83,10 @@ async fn enter(api: Arc<Api>, mut routes: Router, request: Request) -> Response 
 }
 
 fn version(headers: &HeaderMap) -> Result<Microversion, Fault> {
-    match headers.get(VERSION_HEADER) {
-        None => Ok(Microversion::MIN),
-        Some(value) => Microversion::of_header(value.to_str().unwrap_or_default()),
-    }
+    // A client may send one line for each service.
+    let lines: Vec<&str> =
+        headers.get_all(VERSION_HEADER).iter().map(|line| line.to_str().unwrap_or_default()).collect();
+    if lines.is_empty() { Ok(Microversion::MIN) } else { Microversion::of_header(&lines.join(",")) }
 }
 
 /// A 401 is not of this API's form but of the middleware's that checks tokens for every service of OpenStack.

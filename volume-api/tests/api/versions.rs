@@ -30,3 +30,14 @@ async fn a_version_that_never_was_is_refused() {
     let body = cloud.expect(406, MEMBER, "GET /v3/volumes 3.99", Value::Null).await;
     assert_eq!(body["computeFault"]["code"], 406);
 }
+
+#[tokio::test]
+async fn the_version_is_found_under_the_catalog_type_and_on_any_header_line() {
+    let cloud = Cloud::new();
+    let request = Request::builder().uri("/v3/volumes").header("x-auth-token", MEMBER);
+    let request =
+        request.header("openstack-api-version", "compute 2.1").header("openstack-api-version", "volumev3 3.42");
+    let answer = cloud.send(request.body(Body::empty()).expect("a request")).await;
+    assert_eq!(answer.code, 200);
+    assert_eq!(answer.headers["openstack-api-version"], "volume 3.42");
+}
