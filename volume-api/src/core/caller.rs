@@ -4,6 +4,7 @@
 //! `security_administrator` is nobody (docs/decisions/047-three-offices.md).
 
 use super::Fault;
+use super::access_rule::{self, AccessRule};
 use super::identity::offices::Office;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,9 +16,16 @@ pub struct Caller {
     pub is_system: bool,
     /// A second, valid token came with the request, of a service with the role `service`.
     pub has_service_token: bool,
+    /// The rules of the application credential that the token comes from, if it has any.
+    pub access_rules: Option<Vec<AccessRule>>,
 }
 
 impl Caller {
+    /// Whether the access rules allow this request. They do not limit what a service does on the caller's behalf.
+    pub fn may_request(&self, services: &[&str], method: &str, path: &str) -> bool {
+        self.has_service_token || access_rule::allow(self.access_rules.as_deref(), services, method, path)
+    }
+
     fn has(&self, role: &str) -> bool {
         self.roles.iter().any(|r| r.eq_ignore_ascii_case(role))
     }

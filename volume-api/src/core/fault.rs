@@ -23,6 +23,11 @@ impl Fault {
         Fault::new(401, "The request you have made requires authentication.")
     }
 
+    /// The code is keystonemiddleware's, which treats the token as invalid for this request.
+    pub fn outside_access_rules() -> Fault {
+        Fault::new(401, "The access rules of the application credential do not allow this request.")
+    }
+
     /// `rule`: the name of the policy, as `volume:create`.
     pub fn forbidden(rule: &str) -> Fault {
         Fault::new(403, format!("Policy doesn't allow {rule} to be performed."))

@@ -2,6 +2,7 @@
 //! A change is computed from a [`State`] into a [`Draft`], which takes effect whole and only on that very state, or is computed anew.
 //! So a quota is counted, never kept: nothing can drift, and two requests at the same moment can't both take the last place.
 
+pub mod access_rule;
 pub mod attachment;
 pub mod backup;
 pub mod caller;

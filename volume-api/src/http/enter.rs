@@ -3,7 +3,7 @@
 use super::Api;
 use super::call::{Call, Links};
 use crate::core::listing::Query;
-use crate::core::{Caller, Fault, Microversion};
+use crate::core::{Caller, Fault, Microversion, access_rule};
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
@@ -109,7 +109,11 @@ async fn call(api: &Arc<Api>, head: &mut Parts, id: &str, version: Microversion)
         _ => {
             let token = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
             let own = token("x-auth-token").ok_or_else(Fault::unauthorized)?;
-            api.authenticate.caller(own, token("x-service-token")).await?
+            let caller = api.authenticate.caller(own, token("x-service-token")).await?;
+            if !caller.may_request(access_rule::BLOCK_STORAGE, head.method.as_str(), &path) {
+                return Err(Fault::outside_access_rules());
+            }
+            caller
         }
     };
     let project = take_project(&mut head.uri);

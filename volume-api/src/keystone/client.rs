@@ -2,6 +2,7 @@
 
 use super::token::{Token, Wrapped};
 use super::{KeystoneError, KeystoneOptions};
+use crate::core::access_rule;
 use crate::https::{self, Http};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -85,6 +86,7 @@ impl Client {
                 .uri(format!("{}/auth/tokens{query}", self.options.url))
                 .header("x-auth-token", &own)
                 .header("x-subject-token", token)
+                .header(access_rule::SUPPORT_HEADER, "1")
                 .body(Full::default())?;
             let answer = send(&self.http, request).await?;
             match answer.status {

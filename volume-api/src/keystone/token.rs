@@ -1,6 +1,7 @@
 //! What Keystone says of a token: the part that matters here.
 
 use crate::core::Caller;
+use crate::core::access_rule::AccessRule;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use std::time::Duration;
@@ -21,6 +22,12 @@ pub(super) struct Token {
     roles: Vec<Role>,
     #[serde(deserialize_with = "time")]
     expires_at: jiff::Timestamp,
+    application_credential: Option<ApplicationCredential>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ApplicationCredential {
+    access_rules: Option<Vec<AccessRule>>,
 }
 
 fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<jiff::Timestamp, D::Error> {
@@ -52,6 +59,7 @@ impl Token {
             roles: roles.into_iter().map(|role| role.name).collect(),
             is_system: self.system.is_some(),
             has_service_token: false,
+            access_rules: self.application_credential.and_then(|credential| credential.access_rules),
         }
     }
 }

@@ -159,3 +159,34 @@ async fn malformed_requests_are_refused() {
     site.expect(404, &admin, "GET /groups", Value::Null).await;
     site.expect(401, "a.b.c", "GET /v3/volumes", Value::Null).await;
 }
+
+#[tokio::test]
+async fn the_built_in_identity_stores_and_enforces_access_rules() {
+    let site = Site::new().await;
+    let admin = site.admin().await;
+    let (user, _) = site.user(&admin, "u").await;
+    let token = site.sign_in("u", "secret", Value::Null).await.token.expect("signed in");
+    let create = format!("POST /users/{user}/application_credentials");
+    let rules = |method: &str| json!([{ "service": "block-storage", "method": method, "path": "/v3/volumes/**" }]);
+    let body = |rules: Value| json!({ "application_credential": { "name": "c", "access_rules": rules } });
+    site.expect(400, &token, &create, body(rules("get"))).await;
+    let made = site.expect(201, &token, &create, body(rules("GET"))).await["application_credential"].clone();
+    assert_eq!(made["access_rules"], rules("GET"));
+
+    let by = json!({ "id": made["id"], "secret": made["secret"] });
+    let identity = json!({ "methods": ["application_credential"], "application_credential": by });
+    let signed_in = site.send("", None, "POST /auth/tokens", json!({ "auth": { "identity": identity } })).await;
+    assert_eq!(signed_in.body["token"]["application_credential"]["access_rules"], rules("GET"));
+    let limited = signed_in.token.expect("signed in");
+    site.expect(200, &limited, "GET /v3/volumes/detail", Value::Null).await;
+    site.expect(401, &limited, "POST /v3/volumes", json!({ "volume": { "size": 1 } })).await;
+    site.expect(401, &limited, &format!("GET /users/{user}"), Value::Null).await;
+
+    // Another service learns of the token only if it promises to enforce the rules.
+    assert_eq!(site.send(&admin, Some(&limited), "GET /auth/tokens", Value::Null).await.code, 404);
+    let request = axum::http::Request::get("/identity/v3/auth/tokens").header("x-auth-token", &admin);
+    let request = request.header("x-subject-token", &limited).header("openstack-identity-access-rules", "1");
+    let request = request.body(axum::body::Body::empty()).expect("a request");
+    let response = tower::ServiceExt::oneshot(site.routes.clone(), request).await.expect("the router never fails");
+    assert_eq!(response.status().as_u16(), 200);
+}

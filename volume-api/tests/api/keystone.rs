@@ -1,8 +1,10 @@
 //! What is asked of a Keystone, and how often. The stand-in answers as Keystone does to these requests.
 
+use crate::support::{TestCluster, request};
 use ashlar_volume_api::core::Caller;
-use ashlar_volume_api::http::Authenticate;
+use ashlar_volume_api::http::{Api, Authenticate, app, key_manager_routes};
 use ashlar_volume_api::keystone::{Keystone, KeystoneOptions};
+use ashlar_volume_api::service::Service;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -14,6 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
+use tower::ServiceExt;
 
 #[derive(Default)]
 struct Counts {
@@ -45,6 +48,17 @@ async fn validate(State(counts): State<Arc<Counts>>, headers: HeaderMap) -> Resp
         (_, "good") => Json(token("member", 3600)).into_response(),
         (_, "brief") => Json(token("member", 1)).into_response(),
         (_, "nova") => Json(token("service", 3600)).into_response(),
+        (_, "limited") if headers.contains_key("openstack-identity-access-rules") => {
+            let mut body = token("member", 3600);
+            body["token"]["project"]["id"] = json!("ab");
+            body["token"]["application_credential"] = json!({ "id": "c", "access_rules": [
+                { "id": "1", "service": "block-storage", "method": "GET", "path": "/v3/volumes" },
+                { "id": "2", "service": "volumev3", "method": "GET", "path": "/v3/{project_id}/snapshots" },
+                { "id": "3", "service": "compute", "method": "GET", "path": "/**" },
+                { "id": "4", "service": "key-manager", "method": "GET", "path": "/v1/secrets" },
+            ] });
+            Json(body).into_response()
+        }
         _ => StatusCode::NOT_FOUND.into_response(),
     }
 }
@@ -132,4 +146,36 @@ async fn a_services_token_counts_only_with_the_role_of_one() {
     assert_eq!(has("nova").await, Ok(true));
     assert_eq!(has("good").await, Ok(false));
     assert_eq!(has("unknown").await.map_err(|fault| fault.code), Err(401));
+}
+
+#[tokio::test]
+async fn access_rules_limit_each_request_unless_a_service_sends_it() {
+    let (_, keystone, _server) = start().await;
+    let api = Api {
+        service: Service::new(Arc::new(TestCluster::new())),
+        authenticate: Arc::new(keystone),
+        gateway: String::new(),
+        iscsi_chap: false,
+        public_endpoint: None,
+    };
+    let routes = key_manager_routes(&api).merge(app(api));
+    for (what, service_token, code) in [
+        ("GET /v3/volumes?limit=1", None, 200),
+        ("GET /v3/ab/snapshots", None, 200),
+        ("GET /key-manager/v1/secrets", None, 200),
+        ("POST /v3/volumes", None, 401),
+        ("GET /v3/volumes/detail", None, 401),
+        ("GET /v3/ab/volumes", None, 401),
+        ("GET /key-manager/v1/secrets/1", None, 401),
+        ("GET /v3/backups", None, 401),
+        ("GET /v3/backups", Some("good"), 401),
+        ("GET /v3/backups", Some("nova"), 200),
+    ] {
+        let mut request = request("limited", what, &Value::Null);
+        if let Some(token) = service_token {
+            request.headers_mut().insert("x-service-token", token.parse().expect("a header value"));
+        }
+        let response = routes.clone().oneshot(request).await.expect("the router never fails");
+        assert_eq!(response.status().as_u16(), code, "{what} {service_token:?}");
+    }
 }

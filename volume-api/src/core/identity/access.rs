@@ -3,6 +3,7 @@
 use super::offices::Office;
 use super::token::Claims;
 use super::{ADMIN, ApplicationCredential, Assignment, Domain, Project, Role, Scope, User};
+use crate::core::access_rule::AccessRule;
 use crate::core::{Caller, Fault, State, Time};
 use std::sync::Arc;
 
@@ -12,6 +13,8 @@ pub struct Access {
     pub claims: Claims,
     pub user: Arc<User>,
     pub roles: Vec<Arc<Role>>,
+    /// The rules of its application credential, if that has any.
+    pub access_rules: Option<Vec<AccessRule>>,
 }
 
 /// `None`: it doesn't hold any more.
@@ -22,6 +25,7 @@ pub fn of(state: &State, claims: Claims, now: Time) -> Option<Access> {
         return None;
     }
     let mut roles = roles(state, &user.id, &claims.scope)?;
+    let mut access_rules = None;
     if let Some(id) = &claims.application_credential_id {
         let credential = state.get::<ApplicationCredential>(id)?;
         if credential.expires_at.is_some_and(|at| at <= now) {
@@ -29,10 +33,11 @@ pub fn of(state: &State, claims: Claims, now: Time) -> Option<Access> {
         }
         // Those that he has lost since, it has lost too.
         roles.retain(|role| credential.role_ids.contains(&role.id));
+        access_rules.clone_from(&credential.access_rules);
     }
     // A scope without a role is none.
     let is_scoped = claims.scope != Scope::Unscoped;
-    (!is_scoped || !roles.is_empty()).then_some(Access { claims, user, roles })
+    (!is_scoped || !roles.is_empty()).then_some(Access { claims, user, roles, access_rules })
 }
 
 /// `None`: there is no such place, or it is disabled.
@@ -78,6 +83,7 @@ impl Access {
             roles,
             is_system: self.claims.scope == Scope::System,
             has_service_token: false,
+            access_rules: self.access_rules.clone(),
         }
     }
 

@@ -11,6 +11,7 @@ pub mod offices;
 pub mod password;
 pub mod token;
 
+use super::access_rule::AccessRule;
 use super::{Document, State, Time};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -123,6 +124,9 @@ pub struct ApplicationCredential {
     pub expires_at: Option<Time>,
     /// It may make further ones.
     pub unrestricted: bool,
+    /// `None`: its tokens may send any request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_rules: Option<Vec<AccessRule>>,
 }
 
 /// What another service is reached at, for the catalog. This API's own entries need none.

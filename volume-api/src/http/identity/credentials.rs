@@ -2,6 +2,7 @@
 
 use super::resources::utc;
 use super::{Asker, Refusal, Sent, Site, list};
+use crate::core::access_rule::AccessRule;
 use crate::core::identity::{ApplicationCredential, Role, Scope};
 use crate::core::{Fault, State, Time};
 use crate::http::body::NoContent;
@@ -23,7 +24,7 @@ pub(super) fn routes() -> Router<Site> {
 
 fn view(state: &State, one: &ApplicationCredential, base: &str) -> Value {
     let roles = one.role_ids.iter().filter_map(|id| state.get::<Role>(id));
-    json!({
+    let mut view = json!({
         "id": one.id,
         "name": one.name,
         "description": one.description,
@@ -33,7 +34,11 @@ fn view(state: &State, one: &ApplicationCredential, base: &str) -> Value {
         "expires_at": one.expires_at.map(utc),
         "unrestricted": one.unrestricted,
         "links": { "self": format!("{base}/users/{}/application_credentials/{}", one.user_id, one.id) },
-    })
+    });
+    if let Some(rules) = &one.access_rules {
+        view["access_rules"] = json!(rules);
+    }
+    view
 }
 
 async fn all(
@@ -66,6 +71,8 @@ struct CreateBody {
     roles: Vec<RoleRef>,
     expires_at: Option<String>,
     unrestricted: Option<bool>,
+    /// Clients send an empty list for a credential without rules.
+    access_rules: Option<Vec<AccessRule>>,
 }
 
 #[derive(Deserialize)]
@@ -118,6 +125,7 @@ async fn create(
     if body.name.is_empty() || body.name.chars().count() > 255 {
         return Err(Fault::bad_request("Invalid input: name must have 1 to 255 characters.").into());
     }
+    body.access_rules.iter().flatten().try_for_each(AccessRule::check)?;
     let is_wanted = |role: &Role| body.roles.is_empty() || body.roles.iter().any(|wanted| wanted.is(role));
     let roles: Vec<&Arc<Role>> = access.roles.iter().filter(|role| is_wanted(role)).collect();
     if roles.is_empty() || body.roles.len() > roles.len() {
@@ -136,6 +144,7 @@ async fn create(
         role_ids: roles.iter().map(|role| role.id.clone()).collect(),
         expires_at: body.expires_at.as_deref().map(parse_time).transpose()?,
         unrestricted: body.unrestricted.unwrap_or(false),
+        access_rules: body.access_rules.clone().filter(|rules| !rules.is_empty()),
     };
     let made = asker.change(|draft| {
         let mut others = draft.state().of_parent::<ApplicationCredential>(&credential.user_id);

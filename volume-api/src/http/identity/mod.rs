@@ -12,7 +12,7 @@ use super::enter::host;
 use crate::core::identity::access::{self, Access};
 use crate::core::identity::change::Fields;
 use crate::core::identity::offices;
-use crate::core::{Draft, Fault};
+use crate::core::{Draft, Fault, access_rule};
 use crate::service::Identity;
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
@@ -132,6 +132,15 @@ impl FromRequestParts<Site> for Asker {
     async fn from_request_parts(parts: &mut Parts, site: &Site) -> Result<Asker, Refusal> {
         let token = parts.headers.get("x-auth-token").and_then(|value| value.to_str().ok());
         let access = site.identity.access(token.ok_or_else(Fault::unauthorized)?).await?;
+        // The router has removed the prefix. Rules written for a Keystone have only its `/v3`.
+        let (method, path) = (parts.method.as_str(), parts.uri.path());
+        let is_allowed = |prefix: &str| {
+            access_rule::allow(access.access_rules.as_deref(), &["identity"], method, &format!("{prefix}{path}"))
+        };
+        let is_validation = (method, path) == ("GET", "/auth/tokens");
+        if !is_validation && !is_allowed("/v3") && !is_allowed(IDENTITY_PATH) {
+            return Err(Fault::outside_access_rules().into());
+        }
         let base = format!("{}{IDENTITY_PATH}", site.host(&parts.headers));
         Ok(Asker { access, site: site.clone(), base })
     }

@@ -6,7 +6,7 @@ use crate::core::identity::access::Access;
 use crate::core::identity::{
     ApplicationCredential, DEFAULT_DOMAIN, Domain, Project, Scope, User, domain_by_name, project_by_name, user_by_name,
 };
-use crate::core::{Fault, State};
+use crate::core::{Fault, State, access_rule};
 use crate::http::body::NoContent;
 use crate::http::serve::Peer;
 use crate::service::{Proof, Wanted};
@@ -264,6 +264,9 @@ fn view(state: &State, access: &Access, host: Option<&str>) -> Value {
     {
         token["application_credential"] =
             json!({ "id": credential.id, "name": credential.name, "restricted": !credential.unrestricted });
+        if let Some(rules) = &credential.access_rules {
+            token["application_credential"]["access_rules"] = json!(rules);
+        }
     }
     if let Some(host) = host {
         token["catalog"] = catalog::of(state, &claims.scope, host).into();
@@ -289,6 +292,10 @@ async fn subject(asker: &Asker, headers: &HeaderMap) -> Result<(String, Access),
 
 async fn validate(asker: Asker, Query(query): Options, headers: HeaderMap) -> Result<Response, Refusal> {
     let (token, access) = subject(&asker, &headers).await?;
+    // A service that would ignore the rules must not accept the token.
+    if access.access_rules.is_some() && !headers.contains_key(access_rule::SUPPORT_HEADER) {
+        return Err(Fault::new(404, "Failed to validate token").into());
+    }
     let host = asker.site.host(&headers);
     let body = describe(&asker.site, &access, (!query.contains_key("nocatalog")).then_some(&host)).await?;
     Ok(with_token(StatusCode::OK, &token, body))

@@ -117,6 +117,12 @@ impl FromRequestParts<Site> for Asker {
         let own = token(HeaderName::from_static("x-auth-token")).ok_or_else(Fault::unauthorized)?;
         let service_token = token(HeaderName::from_static("x-service-token"));
         let caller = site.authenticate.caller(own, service_token).await?;
+        // The router has removed the prefix. Rules written for a Barbican have only its `/v1`.
+        let path = format!("/v1{}", parts.uri.path());
+        let is_allowed = |path: &str| caller.may_request(&["key-manager"], parts.method.as_str(), path);
+        if !is_allowed(&path) && !is_allowed(&format!("{KEY_MANAGER_PATH}{path}")) {
+            return Err(Fault::outside_access_rules().into());
+        }
         Ok(Asker { caller, service: site.service.clone(), base: site.base(&parts.headers) })
     }
 }
