@@ -1,7 +1,7 @@
 //! How requests to other services of a cloud are carried, over http or https; and those of the command line to this one.
 
 use hyper::body::Body;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -43,6 +43,14 @@ pub fn connector_trusting(roots: RootCertStore) -> io::Result<Connector> {
     let config = ClientConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions();
     let config = config.map_err(io::Error::other)?.with_root_certificates(roots).with_no_client_auth();
     Ok(HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1().build())
+}
+
+/// Trusts the machine's authorities. A machine that has none can still use http.
+pub fn machine_trust() -> io::Result<ClientConfig> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions();
+    let builder = builder.map_err(io::Error::other)?;
+    let trusting = builder.clone().with_native_roots();
+    Ok(trusting.unwrap_or_else(|_| builder.with_root_certificates(RootCertStore::empty())).with_no_client_auth())
 }
 
 // It has no post-quantum key exchange. The one that does is a C library that takes minutes to compile.

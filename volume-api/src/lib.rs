@@ -10,4 +10,5 @@ pub mod http;
 pub mod https;
 pub mod keystone;
 pub mod nova;
+pub mod proxy;
 pub mod service;

@@ -5,6 +5,7 @@ use crate::support::s3::{Bucket, KEY};
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster};
 use ashlar_types::control::ControlRequest;
 use ashlar_volume_api::core::task::Pace;
+use ashlar_volume_api::proxy::Proxies;
 use ashlar_volume_api::service::{Checked, Parts, Repository, RepositoryError, S3Options, Service, Wrong};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -428,7 +429,7 @@ async fn a_bucket_keeps_backups_as_a_folder_does() {
     };
     let repository = |key: &str| {
         std::fs::write(&credentials, format!("aws_access_key_id={key}\naws_secret_access_key=s\n")).expect("ours");
-        Repository::s3(&options).expect("right")
+        Repository::s3_through(&options, Proxies::default()).expect("right")
     };
     assert!(repository("stranger").volumes().await.is_err());
     let kept = Kept::at(repository(KEY), folder);

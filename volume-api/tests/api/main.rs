@@ -21,6 +21,7 @@ mod policies;
 mod qos_specs;
 mod quotas;
 mod readings;
+mod s3;
 mod secrets;
 mod services;
 mod snapshots;

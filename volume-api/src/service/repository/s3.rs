@@ -1,23 +1,27 @@
 //! Backups in a bucket of any server that speaks S3. Its secrets are only ever in headers' signatures; no error and no log has them.
 
+mod credentials;
+
 use super::Repository;
 use crate::https;
+use crate::proxy::{Proxies, ProxyConnector};
+use credentials::CredentialsFile;
 use http_body_util::{BodyStream, StreamBody};
+use hyper::header::PROXY_AUTHORIZATION;
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector as TcpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
+use object_store::ClientOptions;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,
     HttpService,
 };
 use object_store::prefix::PrefixStore;
-use object_store::{ClientOptions, StaticCredentialProvider};
 use serde::{Deserialize, Serialize};
 use std::future::Future;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +42,7 @@ pub struct S3Options {
     pub endpoint: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// With `aws_access_key_id = ...` and `aws_secret_access_key = ...`, as `~/.aws/credentials`.
+    /// With `aws_access_key_id = ...`, `aws_secret_access_key = ...` and optionally `aws_session_token = ...`, as `~/.aws/credentials`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_file: Option<PathBuf>,
 }
@@ -67,8 +71,14 @@ impl S3Options {
 impl Repository {
     /// Says nothing yet of whether the bucket is there.
     pub fn s3(options: &S3Options) -> Result<Repository, S3Error> {
+        Repository::s3_through(options, Proxies::from_env())
+    }
+
+    /// Like [`Repository::s3`], with these proxies instead of the environment's.
+    pub fn s3_through(options: &S3Options, proxies: Proxies) -> Result<Repository, S3Error> {
         let (bucket, prefix) = options.place()?;
-        let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_http_connector(Hyper);
+        let mut builder =
+            AmazonS3Builder::from_env().with_bucket_name(bucket).with_http_connector(Hyper(Arc::new(proxies)));
         if let Some(endpoint) = &options.endpoint {
             // Of the two that there are this one counts, which the environment may have, too.
             builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
@@ -77,9 +87,7 @@ impl Repository {
             builder = builder.with_region(region);
         }
         if let Some(path) = &options.credentials_file {
-            let (key_id, secret_key) = credentials(path)?;
-            let credential = AwsCredential { key_id, secret_key, token: None };
-            builder = builder.with_credentials(Arc::new(StaticCredentialProvider::new(credential)));
+            builder = builder.with_credentials(Arc::new(CredentialsFile::open(path)?));
         }
         let store = builder.build()?;
         Ok(Repository::over(match prefix {
@@ -89,43 +97,21 @@ impl Repository {
     }
 }
 
-/// Of the first profile.
-fn credentials(path: &Path) -> Result<(String, String), S3Error> {
-    let path = path.to_owned();
-    let text = match std::fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(source) => return Err(S3Error::Credentials { path, source }),
-    };
-    let value = |name: &str| {
-        let entries = text.lines().filter_map(|line| line.split_once('='));
-        entries.map(|(key, value)| (key.trim(), value.trim())).find(|(key, _)| *key == name).map(|(_, v)| v.to_owned())
-    };
-    match (value("aws_access_key_id"), value("aws_secret_access_key")) {
-        (Some(key), Some(secret)) => Ok((key, secret)),
-        _ => Err(S3Error::NoCredentials { path }),
-    }
-}
-
 /// The HTTP client that this program has anyway.
 #[derive(Debug)]
-struct Hyper;
+struct Hyper(Arc<Proxies>);
 
 impl HttpConnector for Hyper {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         let setup = |source: io::Error| object_store::Error::Generic { store: "S3", source: source.into() };
-        // Which of the two it is, each request says.
-        let connector = https::connector("https:").or_else(|_| https::connector("http:")).map_err(setup)?;
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .build(connector);
-        Ok(HttpClient::new(Connections { client, patience: PATIENCE }))
+        Ok(HttpClient::new(Connections::new(self.0.clone(), PATIENCE).map_err(setup)?))
     }
 }
 
 #[derive(Debug)]
 struct Connections {
-    client: Client<HttpsConnector<TcpConnector>, HttpRequestBody>,
+    client: Client<HttpsConnector<ProxyConnector>, HttpRequestBody>,
+    proxies: Arc<Proxies>,
     patience: Duration,
 }
 
@@ -134,7 +120,20 @@ struct Connections {
 struct Late(Duration);
 
 impl Connections {
-    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    fn new(proxies: Arc<Proxies>, patience: Duration) -> io::Result<Connections> {
+        let connector = ProxyConnector::with_tls(proxies.clone(), https::machine_trust()?);
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_MAX)
+            .build(connector);
+        Ok(Connections { client, proxies, patience })
+    }
+
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let authorization = self.proxies.authorization(request.uri());
+        if let Some(value) = authorization.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))? {
+            request.headers_mut().insert(PROXY_AUTHORIZATION, value);
+        }
         let patience = self.patience;
         let late = move || HttpError::new(HttpErrorKind::Timeout, Late(patience));
         let answer = tokio::time::timeout(patience, self.client.request(request)).await;
@@ -196,8 +195,7 @@ mod tests {
             connection.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf").await.expect("it listens");
             std::future::pending::<()>().await;
         };
-        let client = Client::builder(TokioExecutor::new()).build(https::connector("http:").expect("no roots"));
-        let connections = Connections { client, patience: Duration::from_millis(100) };
+        let connections = Connections::new(Arc::default(), Duration::from_millis(100)).expect("a client");
         let request = HttpRequest::new(HttpRequestBody::empty());
         let (mut head, body) = request.into_parts();
         head.uri = url.parse().expect("a URL");
@@ -209,16 +207,5 @@ mod tests {
             () = server => unreachable!("it never ends"),
             error = answer => assert_eq!(error.kind(), HttpErrorKind::Timeout),
         }
-    }
-
-    #[test]
-    fn credentials_are_read_as_the_tools_of_aws_write_them() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("credentials");
-        std::fs::write(&path, "[default]\naws_access_key_id = AK\naws_secret_access_key=a/b+c=\n").expect("ours");
-        assert_eq!(credentials(&path).expect("right"), ("AK".to_owned(), "a/b+c=".to_owned()));
-        std::fs::write(&path, "[default]\naws_secret_access_key = hidden\n").expect("ours");
-        let error = credentials(&path).expect_err("the key's id is missing").to_string();
-        assert!(!error.contains("hidden"), "{error}");
     }
 }
