@@ -147,6 +147,9 @@ pub enum Work {
     BackupRestore {
         backup: String,
         volume: String,
+        /// The volume was created for this restore.
+        #[serde(default)]
+        is_new: bool,
     },
     BackupDelete {
         backup: String,

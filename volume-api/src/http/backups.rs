@@ -8,8 +8,9 @@ use super::{Body, Call, NoContent};
 use crate::core::backup::{self, Backup, CreateBackup, UpdateBackup};
 use crate::core::volume::CreateVolume;
 use crate::core::{Fault, Microversion, Volume};
+use ashlar_types::records::RecordsChange;
 use axum::Json;
-use axum::extract::Path;
+use axum::extract::{DefaultBodyLimit, Path};
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -25,11 +26,14 @@ use view::{BackupView, BackupViews, Summaries, Summary, WrappedBackup, WrappedSu
 /// By the class of a driver clients know what has written a backup. They expect it among Cinder's.
 const SERVICE: &str = "cinder.backup.drivers.ashlar.AshlarBackupDriver";
 
+/// Every record that can be exported can be imported, though Base64 makes it a third larger.
+const IMPORT_BYTES_MAX: usize = 2 * RecordsChange::VALUE_BYTES_MAX;
+
 pub(super) fn routes() -> OpenApiRouter<()> {
     OpenApiRouter::new()
         .routes(routes!(list, create))
         .routes(routes!(detail))
-        .routes(routes!(import_record))
+        .merge(OpenApiRouter::new().routes(routes!(import_record)).layer(DefaultBodyLimit::max(IMPORT_BYTES_MAX)))
         .routes(routes!(show, update, delete))
         .routes(routes!(restore))
         .routes(routes!(export_record))
@@ -182,10 +186,12 @@ async fn remove(call: &Call, id: &str, force: bool) -> Result<NoContent, Fault> 
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Restore {
-    restore: RestoreBody,
+    /// Null is the same as an empty object.
+    #[serde(deserialize_with = "Option::deserialize")]
+    restore: Option<RestoreBody>,
 }
 
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct RestoreBody {
     /// Loses what it has. Without one a volume is made.
@@ -215,14 +221,14 @@ async fn restore(
 ) -> Result<(StatusCode, Json<Restoring>), Fault> {
     call.caller.must_be_member("backup:restore")?;
     must_be_there(&call)?;
-    let RestoreBody { volume_id, name } = body.restore;
+    let RestoreBody { volume_id, name } = body.restore.unwrap_or_default();
     let restored = match &volume_id {
         Some(volume) => {
             let task = Uuid::new_v4();
             call.change(|draft| backup::restore(draft, &call.caller, &id, volume, task)).await?.value
         }
         None => {
-            let name = name.or_else(|| Some(format!("restore_backup_{id}")));
+            let name = name.or_else(|| Some(format!("{}{id}", backup::PLACEHOLDER_NAME)));
             restore_new(&call, &id, &CreateVolume { name, ..CreateVolume::default() }).await?
         }
     };

@@ -1,3 +1,5 @@
+mod described;
+
 use crate::deaths::{HASTE, Mortal, PLACE, until_idle};
 use crate::snapshots::snapshot;
 use crate::support::disks::MemoryDisks;

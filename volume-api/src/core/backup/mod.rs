@@ -4,11 +4,13 @@
 //! B2: a snapshot that the cluster has for a backup alone is known here for as long as it is there: both change in one entry of the cluster's log.
 
 pub mod changes;
+mod describe;
 mod encryption;
 pub mod manifest;
 pub mod record;
 mod snapshot_of;
 
+pub use describe::{PLACEHOLDER_NAME, described};
 pub use encryption::key_after_restore;
 pub use record::{export, import};
 pub use snapshot_of::{Release, earlier, is_taken_for, keeps, name as snapshot_name, release, to_release};
@@ -18,7 +20,7 @@ use super::quota::{self, Resource, Use};
 use super::scheduler::Pool;
 use super::snapshot::{self, Snapshot};
 use super::task::{Task, Work};
-use super::volume::{self, Beginning, CreateVolume, check_metadata, check_text};
+use super::volume::{self, Beginning, Boot, CreateVolume, check_metadata, check_text};
 use super::volume_type::VolumeType;
 use super::{Caller, Document, Draft, Fault, State, Time, Volume, secret, service};
 use ashlar_types::SnapshotId;
@@ -73,6 +75,13 @@ pub struct Backup {
     /// That the volume had; one that is made of the backup gets it again.
     #[serde(default)]
     pub volume_metadata: BTreeMap<String, String>,
+    /// The volume's name and description. Backups of older versions have neither these nor `boot`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_name: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_description: Option<String>,
+    #[serde(default)]
+    pub boot: Boot,
     /// Of its copy of the volume's key, if that is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption_key_id: Option<String>,
@@ -195,6 +204,9 @@ pub fn create(draft: &mut Draft<'_>, caller: &Caller, id: Uuid, request: &Create
         availability_zone: request.availability_zone.clone(),
         metadata: request.metadata.clone(),
         volume_metadata: volume.metadata.clone(),
+        volume_name: volume.name.clone(),
+        volume_description: volume.description.clone(),
+        boot: Boot::of(volume, snapshot),
         encryption_key_id: None,
         volume_type_id: None,
         parent_id: parent.map(|parent| parent.id.clone()),
@@ -206,6 +218,7 @@ pub fn create(draft: &mut Draft<'_>, caller: &Caller, id: Uuid, request: &Create
         created_at: draft.now(),
         updated_at: None,
     };
+    describe::check_size(&backup)?;
     quota::admit(draft, &backup.project_id, &backup.uses())?;
     if let Some(key) = &volume.encryption_key_id {
         secret::copy_key(draft, key, &backup.holder(), None)?;
@@ -295,7 +308,7 @@ pub fn restore(draft: &mut Draft<'_>, caller: &Caller, id: &str, volume_id: &str
         )));
     }
     encryption::check_restore(draft, backup, volume)?;
-    begin_restore(draft, backup, (**volume).clone(), task)
+    begin_restore(draft, backup, (**volume).clone(), task, false)
 }
 
 /// Into a volume that is made for it as `request` says, and has the metadata of the volume that was backed up. The ids are of the volume and of what does it.
@@ -328,15 +341,21 @@ pub fn restore_new(
     if !volume.is_placed() {
         return Err(Fault::bad_request("Invalid volume: no pool has room for what is to be restored."));
     }
-    begin_restore(draft, backup, volume, task)
+    begin_restore(draft, backup, volume, task, true)
 }
 
-fn begin_restore(draft: &mut Draft<'_>, backup: &Backup, volume: Volume, task: Uuid) -> Result<Volume, Fault> {
+fn begin_restore(
+    draft: &mut Draft<'_>,
+    backup: &Backup,
+    volume: Volume,
+    task: Uuid,
+    is_new: bool,
+) -> Result<Volume, Fault> {
     service::must_make_backups(draft.state())?;
     let volume = Volume { status: volume::Status::RestoringBackup, ..volume };
     draft.put(&volume);
     draft.put(&Backup { status: Status::Restoring, ..backup.clone() });
-    draft.begin(task, Work::BackupRestore { backup: backup.id.clone(), volume: volume.id.clone() });
+    draft.begin(task, Work::BackupRestore { backup: backup.id.clone(), volume: volume.id.clone(), is_new });
     Ok(volume)
 }
 
@@ -436,7 +455,7 @@ mod tests {
     }
 
     fn restore(backup: &str) -> Work {
-        Work::BackupRestore { backup: backup.to_owned(), volume: "w".to_owned() }
+        Work::BackupRestore { backup: backup.to_owned(), volume: "w".to_owned(), is_new: false }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::{Group, Status, part_id, visible};
 use crate::core::group_snapshot::{self, GroupSnapshot};
 use crate::core::state::Document;
 use crate::core::task::Work;
-use crate::core::volume::{self, Volume, check_text};
+use crate::core::volume::{self, Boot, Volume, check_text};
 use crate::core::{Caller, Draft, Fault, State, quota, secret};
 use ashlar_types::Name;
 use std::collections::BTreeMap;
@@ -118,7 +118,14 @@ fn of_snapshot(state: &State, snapshot: &Arc<GroupSnapshot>) -> Result<Vec<Volum
     let mut copies = Vec::new();
     for part in snapshot.parts(state) {
         let volume = like(state.find::<Volume>(&part.volume_id)?);
-        copies.push(Volume { snapshot_id: Some(part.id.clone()), size: part.size, ..volume });
+        let Boot { is_bootable, image_metadata } = Boot::of(&volume, Some(part));
+        copies.push(Volume {
+            snapshot_id: Some(part.id.clone()),
+            size: part.size,
+            is_bootable,
+            image_metadata,
+            ..volume
+        });
     }
     match copies.is_empty() {
         true => Err(invalid("Group snapshot is empty. No group will be created.".to_owned())),

@@ -10,7 +10,7 @@ pub use status::Status;
 use super::listing::{Listed, Value};
 use super::quota::{self, Resource, Use};
 use super::task::{Task, Work};
-use super::volume::{self, InCluster, check_metadata, check_text};
+use super::volume::{self, Boot, InCluster, check_metadata, check_text};
 use super::{Caller, Document, Draft, Fault, State, Time, Volume, service};
 use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
@@ -42,6 +42,9 @@ pub struct Snapshot {
     /// As whoever copies it has told: `80%`.
     #[serde(default)]
     pub progress: Option<String>,
+    /// As the volume had it when the snapshot was taken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot: Option<Boot>,
     pub created_at: Time,
     #[serde(default)]
     pub updated_at: Option<Time>,
@@ -200,6 +203,7 @@ pub fn of_volume(volume: &Volume, id: Uuid, now: Time) -> Snapshot {
         group_snapshot_id: None,
         metadata: BTreeMap::new(),
         progress: None,
+        boot: Some(Boot::of(volume, None)),
         created_at: now,
         updated_at: None,
     }

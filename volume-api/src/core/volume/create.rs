@@ -2,7 +2,7 @@
 
 use super::encryption::give_key;
 use super::source::{Origin, name_of_copy};
-use super::{Beginning, Source, Status, Volume, check_metadata, check_text};
+use super::{Beginning, Boot, Source, Status, Volume, check_metadata, check_text};
 use crate::core::image::{Asker, Image};
 use crate::core::scheduler::{self, Hints, Pool, Wish};
 use crate::core::state::Document;
@@ -89,6 +89,7 @@ pub fn create(
         (None, Some(_)) => Beginning::of(image_key),
         (None, None) => request.beginning.clone(),
     };
+    let boot = origin.map(|origin| Boot::of(origin.volume, origin.snapshot)).unwrap_or_default();
     let mut volume = Volume {
         id: id.to_string(),
         project_id: caller.project_id.clone(),
@@ -102,9 +103,9 @@ pub fn create(
         availability_zone: pool.and_then(|pool| pool.zone_for(volume_type, zone)).map_or(zone_unplaced, str::to_owned),
         volume_type_id: Some(volume_type.id.clone()),
         metadata: request.metadata.clone(),
-        is_bootable: origin.is_some_and(|origin| origin.volume.is_bootable),
+        is_bootable: boot.is_bootable,
         is_read_only: None,
-        image_metadata: origin.map_or_else(BTreeMap::new, |origin| origin.volume.image_metadata.clone()),
+        image_metadata: boot.image_metadata,
         migration_status: None,
         former_type_id: None,
         is_multiattach: volume_type.is_multiattach(),

@@ -1,6 +1,6 @@
 //! What is only said of a volume, and changes nothing in the cluster.
 
-use super::{InCluster, Status, Volume, check_metadata, visible};
+use super::{InCluster, Status, Volume, check_metadata_keys, visible};
 use crate::core::attachment::{self, Attachment};
 use crate::core::{Caller, Draft, Fault};
 use std::collections::BTreeMap;
@@ -14,6 +14,9 @@ pub struct Reset {
     /// `Some(None)`: it isn't migrating.
     migration_status: Option<Option<String>>,
 }
+
+/// Cinder's limit. Image properties such as signatures are longer than other metadata may be.
+const IMAGE_VALUE_BYTES_MAX: usize = 65_535;
 
 const MIGRATION_STATUSES: [&str; 6] = ["migrating", "error", "success", "completing", "starting", "none"];
 
@@ -101,7 +104,12 @@ pub fn add_image_metadata(
     id: &str,
     added: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, Fault> {
-    check_metadata(added)?;
+    check_metadata_keys(added)?;
+    if added.values().any(|value| value.len() > IMAGE_VALUE_BYTES_MAX) {
+        return Err(Fault::bad_request(format!(
+            "Invalid input: a value of image metadata is longer than {IMAGE_VALUE_BYTES_MAX} bytes."
+        )));
+    }
     let mut all = BTreeMap::new();
     change(draft, caller, id, |volume| {
         volume.image_metadata.extend(added.clone());

@@ -1,6 +1,7 @@
 //! Volumes as the API knows them: whose they are, how they are called, what state they are in. The data is the cluster's volume `cluster_name`.
 //! A volume has a transitional status exactly as long as a task works on it (core/task.rs).
 
+mod boot;
 mod create;
 mod delete;
 mod encryption;
@@ -14,6 +15,7 @@ mod revert;
 mod source;
 mod status;
 
+pub use boot::Boot;
 pub use create::{CreateVolume, create};
 pub use delete::{Delete, InCluster, delete, remove};
 pub(super) use delete::{check as check_delete, forget};
@@ -250,6 +252,11 @@ pub fn check_text(text: &str) -> Result<(), Fault> {
 
 /// Keys and values that users give to volumes, snapshots and types.
 pub fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), Fault> {
+    check_metadata_keys(metadata)?;
+    metadata.values().try_for_each(|value| check_text(value))
+}
+
+fn check_metadata_keys(metadata: &BTreeMap<String, String>) -> Result<(), Fault> {
     let is_key = |key: &str| {
         !key.is_empty()
             && key.chars().count() <= 255
@@ -261,5 +268,5 @@ pub fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), Fault> 
             "Invalid input: '{key}' is no key of metadata: it takes 1 to 255 letters, digits and '-_:. /'."
         )));
     }
-    metadata.values().try_for_each(|value| check_text(value))
+    Ok(())
 }

@@ -46,7 +46,7 @@ pub(super) async fn run(held: &Held, work: &Work) -> Result<(), StepError> {
         Work::GroupDelete { group } => group::delete(held, group).await,
         Work::GroupSnapshotSettle { group_snapshot } => group::settle_snapshot(held, group_snapshot).await,
         Work::BackupCreate { backup, volume_was } => backup::create(held, backup, *volume_was).await,
-        Work::BackupRestore { backup, volume } => backup::restore(held, backup, volume).await,
+        Work::BackupRestore { backup, volume, is_new } => backup::restore(held, backup, volume, *is_new).await,
         Work::QosApply { types, volumes } => qos::apply(held, types, volumes).await,
         Work::BackupDelete { backup } => backup::delete(held, backup).await,
     }

@@ -109,7 +109,7 @@ pub(in crate::service) fn give_up(draft: &mut Draft<'_>, task: &Task, next: Uuid
             backup::fail(draft, backup, crate::core::backup::Status::Deleting);
             true
         }
-        Work::BackupRestore { backup, volume } => {
+        Work::BackupRestore { backup, volume, .. } => {
             backup::leave(draft, volume, Status::RestoringBackup, Status::ErrorRestoring);
             backup::release_restored(draft, backup);
             true

@@ -12,7 +12,12 @@ use ashlar_client::Disk;
 use ashlar_types::{BlockError, Name};
 use tokio::task::JoinSet;
 
-pub(in crate::service::work) async fn restore(held: &Held, id: &str, volume_id: &str) -> Result<(), StepError> {
+pub(in crate::service::work) async fn restore(
+    held: &Held,
+    id: &str,
+    volume_id: &str,
+    is_new: bool,
+) -> Result<(), StepError> {
     wait_for_turn(held).await?;
     let backup = find(held, id).await?;
     let name = read(held, |state| state.get::<Volume>(volume_id).map(|volume| volume.cluster_name.clone())).await?;
@@ -34,7 +39,7 @@ pub(in crate::service::work) async fn restore(held: &Held, id: &str, volume_id: 
         take_back(held, name.into(), gateway).await?;
     }
     held.end(|draft| {
-        leave(draft, id, volume_id, copied.is_ok(), &held.id);
+        leave(draft, id, volume_id, copied.is_ok(), is_new, &held.id);
         if !held.is_overdue(draft.state()) {
             release_restored(draft, id);
         }
@@ -43,13 +48,14 @@ pub(in crate::service::work) async fn restore(held: &Held, id: &str, volume_id: 
     .await
 }
 
-/// The volume has the key of what it holds. `new`: the id of another one, if it needs that. Its status may be what somebody else has said meanwhile.
-fn leave(draft: &mut Draft<'_>, backup_id: &str, volume_id: &str, is_written: bool, new: &str) {
+/// The volume has the key and the description of what it holds. `new`: the id of another one, if it needs that. Its status may be what somebody else has said meanwhile.
+fn leave(draft: &mut Draft<'_>, backup_id: &str, volume_id: &str, is_written: bool, is_new: bool, new: &str) {
     let state = draft.state();
     let Some(volume) = state.get::<Volume>(volume_id) else { return };
     let mut volume = Volume { updated_at: Some(draft.now()), ..(**volume).clone() };
     let mut status = if is_written { volume::Status::Available } else { volume::Status::ErrorRestoring };
     if let Some(backup) = state.get::<Backup>(backup_id).filter(|_| is_written) {
+        volume = backup::described(backup, &volume, is_new);
         match backup::key_after_restore(draft, backup, &volume, new) {
             Ok(key) => volume.encryption_key_id = key,
             Err(fault) => {
