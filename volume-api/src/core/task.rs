@@ -139,7 +139,8 @@ pub enum Work {
     GroupSnapshotSettle {
         group_snapshot: String,
     },
-    /// `volume_was`: the status that the volume gets back.
+    /// `volume_was`: the status that the volume gets back. `BackingUp` means that the task holds a snapshot and not the volume;
+    /// older versions can read that too, and leave the volume as it is.
     BackupCreate {
         backup: String,
         volume_was: volume::Status,

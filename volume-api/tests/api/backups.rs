@@ -77,6 +77,15 @@ impl Kept {
         self.cloud.until_gone("backups", backup).await;
     }
 
+    /// Takes all buffers of the repository, so that no backup reads anything until the result is dropped.
+    async fn stall(&self) -> Vec<tokio::sync::SemaphorePermit<'_>> {
+        let mut room = Vec::new();
+        while let Ok(one) = tokio::time::timeout(Duration::from_millis(10), self.repository.room()).await {
+            room.push(one);
+        }
+        room
+    }
+
     fn files(&self) -> usize {
         fn count(path: &Path) -> usize {
             let entries = std::fs::read_dir(path).expect("a folder").map(|entry| entry.expect("an entry").path());
@@ -540,11 +549,7 @@ async fn a_volume_that_servers_let_go_of_while_it_is_backed_up_is_available() {
     let path = format!("/v3/attachments/{}", made["attachment"]["id"].as_str().expect("an id"));
     kept.cloud.expect(204, MEMBER, &format!("POST {path}/action"), json!({"os-complete": {}})).await;
 
-    // Nothing is read while somebody else has all the room.
-    let mut room = Vec::new();
-    while let Ok(one) = tokio::time::timeout(Duration::from_millis(10), kept.repository.room()).await {
-        room.push(one);
-    }
+    let room = kept.stall().await;
     let backup = json!({"backup": {"volume_id": volume, "force": true}});
     kept.cloud.expect(202, MEMBER, "POST /v3/backups", backup).await;
     kept.cloud.expect_of_service(200, MEMBER, &format!("DELETE {path}"), Value::Null).await;
@@ -584,4 +589,31 @@ async fn backups_are_sorted_by_name_as_cinderclient_asks_for_it() {
     let list = kept.cloud.expect(200, MEMBER, "GET /v3/backups?sort=display_name:asc", Value::Null).await;
     let names: Vec<&Value> = list["backups"].as_array().expect("a list").iter().map(|row| &row["name"]).collect();
     assert_eq!(json!(names), json!(["a", "b", "c"]));
+}
+
+#[tokio::test]
+async fn a_backup_of_a_snapshot_holds_the_snapshot_and_not_the_volume() {
+    let kept = Kept::new();
+    let volume = kept.volume(&[(0, 1)]).await;
+    let snapshot = snapshot(&kept.cloud, &volume, "s").await;
+    let act = format!("POST /v3/volumes/{volume}/action");
+    kept.cloud.expect(202, MEMBER, &act, json!({"os-reserve": {}})).await;
+    let room = kept.stall().await;
+    let backup = kept.backup(json!({"volume_id": volume, "snapshot_id": snapshot}), "creating").await;
+    kept.cloud.until("backing-up", "snapshots", &snapshot).await;
+    kept.cloud.expect(400, MEMBER, &format!("DELETE /v3/snapshots/{snapshot}"), Value::Null).await;
+
+    kept.cloud.until("attaching", "volumes", &volume).await;
+    kept.cloud.expect(202, MEMBER, &act, json!({"os-attach": {"host_name": "h", "mountpoint": "/dev/vdb"}})).await;
+    kept.cloud.expect(202, MEMBER, &act, json!({"os-begin_detaching": {}})).await;
+    kept.cloud.expect(202, MEMBER, &act, json!({"os-detach": {}})).await;
+    kept.cloud.expect(400, MEMBER, &format!("DELETE /v3/volumes/{volume}?cascade=true"), Value::Null).await;
+    kept.cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"snapshot_id": snapshot}})).await;
+    // The end of this backup must not release the volume from another one.
+    kept.cloud.expect(202, ADMIN, &act, json!({"os-reset_status": {"status": "backing-up"}})).await;
+    drop(room);
+    kept.cloud.until("available", "backups", &backup).await;
+    kept.cloud.until("available", "snapshots", &snapshot).await;
+    kept.cloud.until("backing-up", "volumes", &volume).await;
+    assert_eq!(kept.restored(&backup).await, [(0, 1)]);
 }

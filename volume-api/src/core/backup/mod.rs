@@ -181,11 +181,12 @@ pub fn create(draft: &mut Draft<'_>, caller: &Caller, id: Uuid, request: &Create
         Some(id) => Some(snapshot_of(state, caller, volume, id)?),
         None => None,
     };
-    let statuses: &[volume::Status] = match request.force || snapshot.is_some() {
-        true => &[volume::Status::Available, volume::Status::InUse],
-        false => &[volume::Status::Available],
-    };
-    volume.must_be(statuses, "to be backed up")?;
+    match (snapshot, request.force) {
+        // A snapshot does not change, so the volume's status does not matter as long as the snapshot stays.
+        (Some(_), _) if volume.status != volume::Status::Deleting => {}
+        (_, true) => volume.must_be(&[volume::Status::Available, volume::Status::InUse], "to be backed up")?,
+        (_, false) => volume.must_be(&[volume::Status::Available], "to be backed up")?,
+    }
     // It belongs to who makes it, as in Cinder: an administrator's backup of a project's volume is none of the project's.
     let project_id = if caller.project_id.is_empty() { &volume.project_id } else { &caller.project_id };
     let data_at = snapshot.map_or(draft.now(), |snapshot| snapshot.created_at);
@@ -226,8 +227,17 @@ pub fn create(draft: &mut Draft<'_>, caller: &Caller, id: Uuid, request: &Create
         backup.volume_type_id.clone_from(&volume.volume_type_id);
     }
     draft.put(&backup);
-    draft.put(&Volume { status: volume::Status::BackingUp, ..(**volume).clone() });
-    draft.begin(id, Work::BackupCreate { backup: backup.id.clone(), volume_was: volume.status });
+    let volume_was = match snapshot {
+        Some(snapshot) => {
+            draft.put(&Snapshot { status: snapshot::Status::BackingUp, ..snapshot.clone() });
+            volume::Status::BackingUp
+        }
+        None => {
+            draft.put(&Volume { status: volume::Status::BackingUp, ..(**volume).clone() });
+            volume.status
+        }
+    };
+    draft.begin(id, Work::BackupCreate { backup: backup.id.clone(), volume_was });
     Ok(backup)
 }
 

@@ -25,7 +25,7 @@ impl<'a> Origin<'a> {
         match source {
             Source::Snapshot(id) => {
                 let snapshot = snapshot::visible(state, caller, id)?;
-                if snapshot.status != snapshot::Status::Available {
+                if !matches!(snapshot.status, snapshot::Status::Available | snapshot::Status::BackingUp) {
                     return Err(Fault::bad_request(format!(
                         "Invalid snapshot: Originating snapshot status must be one of 'available' values. It is {}.",
                         snapshot.status.word()

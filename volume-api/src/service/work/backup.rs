@@ -13,7 +13,7 @@ use crate::core::attachment::{self, Attachment};
 use crate::core::backup::manifest::ManifestError;
 use crate::core::backup::{self, Backup, Status};
 use crate::core::task::Task;
-use crate::core::{Draft, State, Volume, volume};
+use crate::core::{Draft, Snapshot, State, Volume, snapshot, volume};
 use crate::service::ChangeError;
 use crate::service::repository::RepositoryError;
 use crate::service::tasks::{Held, StepError};
@@ -135,9 +135,10 @@ pub(super) fn leave(draft: &mut Draft<'_>, id: &str, from: volume::Status, to: v
     }
 }
 
-/// Nothing is read from it for this backup any more. `was`: its status before.
-pub(super) fn release_volume(draft: &mut Draft<'_>, backup: &Backup, was: volume::Status) {
+/// Ends the status `backing-up` of the backup's volume or snapshot. `was` is the task's `volume_was`.
+pub(super) fn release_source(draft: &mut Draft<'_>, backup: &Backup, was: volume::Status) {
     let is = match was {
+        volume::Status::BackingUp => return release_snapshot(draft, backup),
         // Whoever had it may have let go of it meanwhile.
         volume::Status::InUse => {
             let attachments = draft.state().of_parent::<Attachment>(&backup.volume_id);
@@ -146,6 +147,13 @@ pub(super) fn release_volume(draft: &mut Draft<'_>, backup: &Backup, was: volume
         other => other,
     };
     leave(draft, &backup.volume_id, volume::Status::BackingUp, is);
+}
+
+fn release_snapshot(draft: &mut Draft<'_>, backup: &Backup) {
+    let held = backup.snapshot_id.as_deref().and_then(|id| draft.state().get::<Snapshot>(id));
+    if let Some(held) = held.filter(|held| held.status == snapshot::Status::BackingUp) {
+        draft.put(&Snapshot { status: snapshot::Status::Available, updated_at: Some(draft.now()), ..(**held).clone() });
+    }
 }
 
 pub(super) fn release_restored(draft: &mut Draft<'_>, id: &str) {

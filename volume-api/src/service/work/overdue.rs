@@ -100,7 +100,7 @@ pub(in crate::service) fn give_up(draft: &mut Draft<'_>, task: &Task, next: Uuid
         }
         Work::BackupCreate { backup, volume_was } => {
             if let Some(backup) = draft.state().get::<Backup>(backup) {
-                backup::release_volume(draft, backup, *volume_was);
+                backup::release_source(draft, backup, *volume_was);
             }
             backup::fail(draft, backup, crate::core::backup::Status::Creating);
             true

@@ -2,7 +2,7 @@
 //! still has what that was read from. A new worker begins from the beginning and finds what is kept already, so it only reads again.
 
 use super::{
-    CopyError, REQUEST_BYTES, ask, find, must_be_held, read, release_volume, take_back, verdict, wait_for_turn,
+    CopyError, REQUEST_BYTES, ask, find, must_be_held, read, release_source, take_back, verdict, wait_for_turn,
 };
 use crate::core::backup::changes::{Changes, Stack};
 use crate::core::backup::manifest::{
@@ -316,7 +316,7 @@ async fn settle(
         let ended = held.change(|draft| {
             draft.delete::<Task>(&held.id);
             if !held.is_overdue(draft.state()) {
-                release_volume(draft, backup, volume_was);
+                release_source(draft, backup, volume_was);
             }
             put_ended(draft, &backup.id, copied, there);
             Ok(())
