@@ -1,7 +1,7 @@
 //! How a host reaches a volume: the `connection_info` that Nova and os-brick consume.
 
 use super::attachment::{Attachment, initiator};
-use super::{State, Volume, qos};
+use super::{State, Volume, qos, volume_type};
 use ashlar_types::iscsi::{IscsiGateway, IscsiTarget};
 use serde_json::{Map, Value, json};
 
@@ -12,11 +12,16 @@ pub fn info(state: &State, attachment: &Attachment) -> Option<(&'static str, Map
         Some(target) => ("iscsi", iscsi(state, attachment, target)?),
         None => ("nbd", nbd(attachment.address.as_deref()?, attachment.is_tls, volume)?),
     };
+    // A host's cache needs a block device, which QEMU's own NBD client does not give it.
+    let is_cacheable =
+        attachment.target.is_some() && volume_type::of_volume(state, volume).is_some_and(|of| of.is_cacheable());
+    let enforce_multipath = attachment.connector.as_ref().and_then(|connector| connector.get("enforce_multipath"));
     let common = json!({
         "volume_id": volume.id,
         "access_mode": if attachment.is_read_only { "ro" } else { "rw" },
         "encrypted": volume.encryption_key_id.is_some(),
-        "cacheable": false,
+        "cacheable": is_cacheable,
+        "enforce_multipath": enforce_multipath.unwrap_or(&Value::Bool(false)),
         "discard": true,
         "qos_specs": qos::of_connection(state, volume),
     });

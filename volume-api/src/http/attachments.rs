@@ -171,12 +171,25 @@ pub(super) async fn connect(
             secret = call.api.iscsi_chap.then(random_secret).transpose()?;
         }
     }
+    let serving = if connector.is_some() { serving(call, volume_id).await? } else { call.api.gateway.clone() };
     let made = call.change(|draft| {
         let made = make(draft)?;
+        // In this change, because a gateway serves a volume without a target over NBD as soon as it has it.
+        attachment::check_protocol(draft.state(), &made, &serving, call.api.iscsi_chap)?;
         let Some(unit) = &unit else { return Ok(made) };
         Ok(attachment::let_in_at_once(draft, made, unit, &call.api.gateway, secret.as_deref()))
     });
     with_way(call, made.await?.value).await
+}
+
+/// The gateway that has the volume for other hosts, or else the one that will get it.
+async fn serving(call: &Call, volume_id: &str) -> Result<String, Fault> {
+    let is_served = |state: &State| {
+        let id = &volume::visible(state, &call.caller, volume_id)?.id;
+        Ok(state.of_parent::<Attachment>(id).any(|attachment| attachment.connector.is_some()))
+    };
+    let served = if call.read(is_served).await? { served(call, volume_id).await.ok() } else { None };
+    Ok(served.map_or_else(|| call.api.gateway.clone(), |served| served.gateway))
 }
 
 /// The host that asks how to connect needs the answer at once.

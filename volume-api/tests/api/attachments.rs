@@ -1,3 +1,5 @@
+mod connectors;
+
 use crate::support::{ADMIN, AUDITOR, Cloud, GATEWAY, MEMBER, STRANGER};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
@@ -343,6 +345,7 @@ async fn a_shelved_server_uses_a_volume_before_it_has_a_host() {
 #[tokio::test]
 async fn hosts_that_have_a_volume_at_the_same_time_have_it_in_the_same_mode() {
     let cloud = Cloud::new();
+    open_portal(&cloud, GATEWAY, "10.0.0.1:3260");
     for (first, other) in [("ro", "rw"), ("rw", "ro")] {
         let volume = volume(&cloud).await;
         let ask = async |code: u16, mode: &str, connector: Value| {

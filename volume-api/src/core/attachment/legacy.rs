@@ -2,8 +2,8 @@
 //! back. Each knows only its own part, so what a host has connected and what a server uses come together here.
 
 use super::{
-    AttachStatus, Attachment, check_connector, check_detachable, check_mode, followed, give_to_gateway, is_connected,
-    iscsi, remove, remove_all, status_of, store, take_from_gateway,
+    AttachStatus, Attachment, check_detachable, check_mode, connector, followed, give_to_gateway, is_connected, iscsi,
+    remove, remove_all, status_of, store, take_from_gateway,
 };
 use crate::core::volume::{self, InCluster, Status};
 use crate::core::{Caller, Draft, Fault, Volume};
@@ -35,6 +35,9 @@ pub fn unreserve(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<(),
 
 pub fn begin_detaching(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<(), Fault> {
     let volume = volume::visible(draft.state(), caller, id)?;
+    if volume.status == Status::Retyping && volume.is_migrating() {
+        return Ok(());
+    }
     volume.must_be(&[Status::InUse], "to detach")?;
     set_status(draft, volume, Status::Detaching);
     Ok(())
@@ -48,6 +51,13 @@ pub fn roll_detaching(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Resul
     Ok(())
 }
 
+/// Whether the attachment is connected for the same host and initiator.
+fn is_from(attachment: &Attachment, connector: &Value) -> bool {
+    let is_same =
+        |own: &Value| own["host"] == connector["host"] && connector::initiator(own) == connector::initiator(connector);
+    attachment.connector.as_ref().is_some_and(is_same)
+}
+
 /// Gives the volume to a host that asks how to connect. `attachment`: the id of a new one.
 pub fn initialize(
     draft: &mut Draft<'_>,
@@ -57,14 +67,14 @@ pub fn initialize(
     attachment: Uuid,
     connector: &Value,
 ) -> Result<Attachment, Fault> {
-    check_connector(connector)?;
+    connector::check(connector)?;
     let volume = volume::visible(draft.state(), caller, id)?;
-    let host = connector.get("host");
-    let same = |a: &&std::sync::Arc<Attachment>| a.connector.as_ref().is_some_and(|c| c.get("host") == host);
-    if let Some(present) = draft.state().of_parent::<Attachment>(id).find(same) {
+    let is_read_only = volume.is_read_only == Some(true) || connector::is_read_only(connector);
+    // A host that has gained an initiator since its last request must not be given its old way over NBD.
+    let present = draft.state().of_parent::<Attachment>(id).find(|a| is_from(a, connector));
+    if let Some(present) = present.filter(|present| present.is_read_only || !connector::is_read_only(connector)) {
         return Ok((**present).clone());
     }
-    let is_read_only = volume.is_read_only == Some(true);
     check_mode(draft.state(), id, is_read_only)?;
     give_to_gateway(draft, gateway, volume, is_read_only)?;
     let attachment = Attachment {
@@ -87,7 +97,7 @@ pub fn initialize(
     Ok(attachment)
 }
 
-/// The host has let go. What a server uses only its compute service lets go of.
+/// The host has let go; a null connector stands for all hosts. What a server uses only its compute service lets go of.
 pub fn terminate(
     draft: &mut Draft<'_>,
     caller: &Caller,
@@ -96,19 +106,49 @@ pub fn terminate(
     there: InCluster,
 ) -> Result<(), Fault> {
     let volume = volume::visible(draft.state(), caller, id)?;
-    let host = connector.get("host");
-    let is_meant = |a: &Attachment| a.connector.as_ref().is_some_and(|c| host.is_none() || c.get("host") == host);
-    let Some(attachment) = draft.state().of_parent::<Attachment>(id).find(|a| is_meant(a)) else { return Ok(()) };
-    check_detachable(caller, attachment)?;
-    if !is_connected(draft.state(), id, Some(&attachment.id)) {
-        take_from_gateway(draft, volume, there);
+    let state = draft.state();
+    let connected = || state.of_parent::<Attachment>(id).filter(|a| a.connector.is_some());
+    if connector.is_null() {
+        connected().try_for_each(|attachment| check_detachable(caller, attachment))?;
+        if is_connected(state, id, None) {
+            take_from_gateway(draft, volume, there);
+        }
+        for attachment in connected() {
+            attachment.target.iter().for_each(|target| iscsi::close_target(draft, target));
+            disconnect(draft, attachment);
+        }
+    } else if let Some(attachment) =
+        connected().find(|a| is_from(a, connector)).or_else(|| connected().find(|a| is_named_by(a, connector)))
+    {
+        check_detachable(caller, attachment)?;
+        if !is_connected(state, id, Some(&attachment.id)) {
+            take_from_gateway(draft, volume, there);
+        }
+        iscsi::leave_target(draft, attachment);
+        disconnect(draft, attachment);
     }
-    iscsi::leave_target(draft, attachment);
-    match attachment.status {
-        AttachStatus::Connected => draft.delete::<Attachment>(&attachment.id),
-        _ => draft.put(&Attachment { connector: None, address: None, target: None, ..(**attachment).clone() }),
+    // Clients that give up an attach send no os-unreserve after this.
+    if volume.status == Status::Attaching {
+        set_status(draft, volume, status_of(state.of_parent::<Attachment>(id).map(|a| a.status)));
     }
     Ok(())
+}
+
+/// For a connector that is not exactly the one that connected: its host decides, or else its initiator.
+fn is_named_by(attachment: &Attachment, connector: &Value) -> bool {
+    let Some(own) = &attachment.connector else { return false };
+    match (&connector["host"], connector::initiator(connector)) {
+        (Value::Null, None) => true,
+        (Value::Null, initiator) => connector::initiator(own) == initiator,
+        (host, _) => own["host"] == *host,
+    }
+}
+
+fn disconnect(draft: &mut Draft<'_>, attachment: &Attachment) {
+    match attachment.status {
+        AttachStatus::Connected => draft.delete::<Attachment>(&attachment.id),
+        _ => draft.put(&Attachment { connector: None, address: None, target: None, ..attachment.clone() }),
+    }
 }
 
 /// A server, or a host by itself, uses the volume from now on.
@@ -130,6 +170,13 @@ fn check_attachable(volume: &Volume) -> Result<(), Fault> {
 
 pub fn attach(draft: &mut Draft<'_>, caller: &Caller, id: &str, attachment: Uuid, by: &Use) -> Result<(), Fault> {
     let volume = volume::visible(draft.state(), caller, id)?;
+    // A repeated request succeeds, and adds no second attachment.
+    let is_same = |a: &Attachment| a.instance == by.instance && (by.instance.is_some() || a.host_name == by.host);
+    let mut attached = draft.state().of_parent::<Attachment>(id).filter(|a| a.status == AttachStatus::Attached);
+    if attached.any(|a| is_same(a) && a.is_read_only == by.is_read_only) {
+        set_status(draft, volume, followed(volume, Status::InUse));
+        return Ok(());
+    }
     check_attachable(volume)?;
     if volume.is_read_only == Some(true) && !by.is_read_only {
         return Err(Fault::bad_request(format!(
@@ -169,6 +216,12 @@ pub fn detach(
     let volume = volume::visible(draft.state(), caller, id)?;
     let mut used = draft.state().of_parent::<Attachment>(id).filter(|a| attachment.is_none_or(|id| a.id == id));
     match (used.next(), used.next()) {
+        // Nova repeats a detach whose reply it has lost.
+        (None, _) if attachment.is_some() && caller.has_service_token => {
+            let rest = draft.state().of_parent::<Attachment>(id).map(|a| a.status);
+            set_status(draft, volume, followed(volume, status_of(rest)));
+            Ok(())
+        }
         (None, _) if attachment.is_some() => Err(Fault::not_found("Volume attachment", attachment.unwrap_or_default())),
         (None, _) if volume.status == Status::Error => Ok(()),
         // Nobody has it: whoever meant to let go of it has done so.

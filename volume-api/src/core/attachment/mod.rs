@@ -5,9 +5,11 @@
 //! A2: what a server uses is detached by its compute service only, which shows a token of its own; a user's request alone is refused.
 //! A3: the gateway serves a volume to all hosts in the mode of the first, so no host joins that wants the other.
 
+mod connector;
 mod iscsi;
 mod legacy;
 
+pub use connector::check_protocol;
 pub use iscsi::{NBD_HOSTS, Unit, initiator, initiator_at, is_let_in, let_in_at_once};
 pub use legacy::{
     Use, attach, begin_detaching, detach, hand_over, initialize, reserve, roll_detaching, terminate, unreserve,
@@ -21,9 +23,6 @@ use ashlar_types::{ClusterId, DiskName};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use uuid::Uuid;
-
-/// Of a connector as JSON: it is kept with the attachment.
-const CONNECTOR_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -187,6 +186,13 @@ pub fn update(
 ) -> Result<Attachment, Fault> {
     let attachment = visible(draft.state(), caller, id)?;
     let volume = draft.find::<Volume>(&attachment.volume_id)?;
+    if volume.status.is_error() {
+        let (id, status) = (&volume.id, volume.status.word());
+        return Err(Fault::conflict(format!("Volume {id} cannot be connected while its status is {status}.")));
+    }
+    if connector.as_object().is_some_and(serde_json::Map::is_empty) {
+        return Err(Fault::bad_request("Invalid input: the connector is empty."));
+    }
     connect(draft, gateway, volume, attachment, connector)
 }
 
@@ -197,11 +203,12 @@ fn connect(
     attachment: &Attachment,
     connector: &serde_json::Value,
 ) -> Result<Attachment, Fault> {
-    check_connector(connector)?;
-    if attachment.connector.is_none() {
-        check_mode(draft.state(), &volume.id, attachment.is_read_only)?;
+    connector::check(connector)?;
+    let is_read_only = attachment.is_read_only || connector::is_read_only(connector);
+    if attachment.connector.is_none() || is_read_only != attachment.is_read_only {
+        check_mode(draft.state(), &volume.id, is_read_only)?;
     }
-    give_to_gateway(draft, gateway, volume, attachment.is_read_only)?;
+    give_to_gateway(draft, gateway, volume, is_read_only)?;
     let status = match attachment.status {
         AttachStatus::Attached => AttachStatus::Attached,
         _ => AttachStatus::Attaching,
@@ -214,6 +221,7 @@ fn connect(
     let mountpoint = connector.get("mountpoint").and_then(|m| m.as_str()).map(str::to_owned);
     let attachment = Attachment {
         status,
+        is_read_only,
         mountpoint: mountpoint.or_else(|| attachment.mountpoint.clone()),
         connector: Some(connector.clone()),
         address: attachment.address.clone().filter(|_| is_same),
@@ -221,13 +229,6 @@ fn connect(
         ..attachment.clone()
     };
     Ok(store(draft, volume, attachment))
-}
-
-fn check_connector(connector: &serde_json::Value) -> Result<(), Fault> {
-    match connector {
-        serde_json::Value::Object(_) if connector.to_string().len() <= CONNECTOR_BYTES_MAX => Ok(()),
-        _ => Err(Fault::bad_request("Invalid input: the connector must be an object of at most 16 KiB.")),
-    }
 }
 
 /// A3.
@@ -285,7 +286,7 @@ pub fn complete(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<Atta
     Ok(store(draft, volume, Attachment { status: AttachStatus::Attached, attached_at, ..(**attachment).clone() }))
 }
 
-/// The host gets its way to the gateway that has the volume: over iSCSI if it has an initiator and the gateway a portal, else over NBD.
+/// The host gets its way to the gateway that has the volume: over iSCSI if it has an initiator and the gateway a portal, else over NBD where C1 allows it.
 /// `secret`: for CHAP, if hosts are to prove who they are. `is_tls`: whether the gateway requires it of NBD clients.
 pub fn open_way(
     draft: &mut Draft<'_>,
@@ -296,6 +297,8 @@ pub fn open_way(
     is_tls: bool,
 ) -> Result<Attachment, Fault> {
     let attachment = draft.find::<Attachment>(id)?;
+    // The volume may have gone to another gateway since the host connected.
+    check_protocol(draft.state(), attachment, &served.gateway, secret.is_some())?;
     let (address, target) = match initiator_at(draft.state(), attachment, &served.gateway) {
         Some(initiator) => {
             let unit = Unit { cluster, volume: served.first_id, name: served.name.volume.clone() };

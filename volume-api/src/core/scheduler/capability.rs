@@ -20,15 +20,51 @@ pub enum Capability {
 
 /// Specs with a scope other than `capabilities:` are not about pools.
 pub(super) fn satisfies(capabilities: &Capabilities, specs: &Specs) -> bool {
-    let asked = specs.iter().filter_map(|(key, wanted)| match key.split_once(':') {
-        None => Some((key.as_str(), wanted)),
-        Some(("capabilities", key)) => Some((key, wanted)),
-        Some(_) => None,
-    });
-    asked.into_iter().all(|(key, wanted)| match (capabilities.get(key), wanted) {
+    asked(specs).all(|(key, wanted)| match (capabilities.get(key), wanted) {
+        (Some(_), Some(wanted)) if key == PROTOCOL => Protocol::Nbd.matches(wanted) || Protocol::Iscsi.matches(wanted),
         (Some(capability), Some(wanted)) => capability.matches(wanted),
         _ => false,
     })
+}
+
+fn asked(specs: &Specs) -> impl Iterator<Item = (&str, &Option<String>)> {
+    specs.iter().filter_map(|(key, wanted)| match key.split_once(':') {
+        None => Some((key.as_str(), wanted)),
+        Some(("capabilities", key)) => Some((key, wanted)),
+        Some(_) => None,
+    })
+}
+
+const PROTOCOL: &str = "storage_protocol";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    Nbd,
+    Iscsi,
+}
+
+impl Protocol {
+    /// The protocol that extra specs ask for. `None`: they allow both, or neither.
+    pub fn required_by(specs: &Specs) -> Option<Protocol> {
+        let allows = |protocol: Protocol| {
+            let mut wanted =
+                asked(specs).filter(|(key, _)| *key == PROTOCOL).filter_map(|(_, wanted)| wanted.as_deref());
+            wanted.all(|wanted| protocol.matches(wanted))
+        };
+        match (allows(Protocol::Nbd), allows(Protocol::Iscsi)) {
+            (true, false) => Some(Protocol::Nbd),
+            (false, true) => Some(Protocol::Iscsi),
+            _ => None,
+        }
+    }
+
+    fn matches(self, wanted: &str) -> bool {
+        match self {
+            Protocol::Nbd => matches("nbd", wanted),
+            // Cinder's scheduler takes both spellings.
+            Protocol::Iscsi => matches("iSCSI", wanted) || matches("iscsi", wanted),
+        }
+    }
 }
 
 impl Capability {

@@ -4,7 +4,7 @@
 mod capability;
 mod zone;
 
-pub use capability::{Capabilities, Capability};
+pub use capability::{Capabilities, Capability, Protocol};
 pub use zone::{ZONE, zone, zones_of_pool};
 
 use super::volume_type::{Specs, VolumeType, provision};
@@ -90,6 +90,7 @@ impl Pool {
             ("reserved_percentage", Capability::Number(0.0)),
             ("thin_provisioning_support", Capability::Flag(true)),
             ("thick_provisioning_support", Capability::Flag(true)),
+            ("cacheable", Capability::Flag(true)),
             ("multiattach", Capability::Flag(true)),
             ("online_extend_support", Capability::Flag(true)),
             ("consistent_group_snapshot_enabled", Capability::Flag(true)),

@@ -95,6 +95,10 @@ impl Status {
         Status::ALL.into_iter().find(|status| status.word() == word)
     }
 
+    pub fn is_error(self) -> bool {
+        self.word().starts_with("error")
+    }
+
     pub fn is_deletable(self) -> bool {
         matches!(
             self,

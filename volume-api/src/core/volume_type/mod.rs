@@ -106,6 +106,11 @@ impl VolumeType {
         self.spec(specs::MULTIATTACH) == Some(specs::IS_TRUE)
     }
 
+    /// Whether hosts may keep a local cache of its volumes.
+    pub fn is_cacheable(&self) -> bool {
+        self.spec(specs::CACHEABLE) == Some(specs::IS_TRUE)
+    }
+
     fn is_in_use(&self, state: &State) -> bool {
         state.all::<Volume>().any(|volume| volume.volume_type_id.as_ref() == Some(&self.id))
     }

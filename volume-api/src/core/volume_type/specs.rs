@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub type Specs = BTreeMap<String, Option<String>>;
 
 pub(super) const MULTIATTACH: &str = "multiattach";
-const CACHEABLE: &str = "cacheable";
+pub(super) const CACHEABLE: &str = "cacheable";
 const PROVISION: &str = "ashlar:provision";
 const PROVISIONING_TYPE: &str = "provisioning:type";
 const MIN_SIZE: &str = "provisioning:min_vol_size";

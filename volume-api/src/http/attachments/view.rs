@@ -75,10 +75,8 @@ impl AttachmentView {
     pub fn new(attachment: &Attachment, state: Option<&State>) -> AttachmentView {
         let info = state.and_then(|state| connection::info(state, attachment));
         let connection_info = info.map(|(driver, mut data)| {
-            let enforced = attachment.connector.as_ref().and_then(|c| c.get("enforce_multipath")).cloned();
             data.insert("driver_volume_type".to_owned(), driver.into());
             data.insert("attachment_id".to_owned(), attachment.id.clone().into());
-            data.insert("enforce_multipath".to_owned(), enforced.unwrap_or(false.into()));
             Value::Object(data)
         });
         AttachmentView {

@@ -109,7 +109,8 @@ pub(super) async fn initialize(call: &Call, id: &str, body: Connection) -> Resul
     let attachment = connect(call, id, Some(&body.connector), initialize).await?;
     let info = call.read(|state| Ok(connection::info(state, &attachment))).await?;
     let (driver, data) = info.ok_or_else(|| Fault::unavailable("No gateway serves the volume now. Try again."))?;
-    Ok(Json(json!({ "connection_info": { "driver_volume_type": driver, "data": data } })).into_response())
+    let info = json!({ "driver_volume_type": driver, "enforce_multipath": data["enforce_multipath"], "data": data });
+    Ok(Json(json!({ "connection_info": info })).into_response())
 }
 
 pub(super) async fn terminate(call: &Call, id: &str, body: Connection) -> Result<Response, Fault> {

@@ -1,0 +1,73 @@
+//! What a host's connector asks for, and whether it can be served so.
+//! C1: a host that asks for iSCSI, or for a protocol that we lack, is never sent to NBD instead where that would avoid authentication.
+
+use super::{Attachment, iscsi};
+use crate::core::scheduler::Protocol;
+use crate::core::{Fault, State, Volume, volume_type};
+use ashlar_types::iscsi::{IscsiGateway, is_name};
+use serde_json::Value;
+
+/// The limit of a connector as JSON, because it is stored with the attachment.
+const BYTES_MAX: usize = 16 << 10;
+
+/// The keys by which os-brick names a host to NVMe and Fibre Channel targets.
+const OTHER_FABRICS: [&str; 2] = ["nqn", "wwpns"];
+
+pub(super) fn check(connector: &Value) -> Result<(), Fault> {
+    let refuse = |why: &str| Err(Fault::bad_request(format!("Invalid input: {why}.")));
+    if !connector.is_object() || connector.to_string().len() > BYTES_MAX {
+        return refuse("the connector must be an object of at most 16 KiB");
+    }
+    if !connector["initiator"].is_null() && !initiator(connector).is_some_and(|name| is_name(&name)) {
+        return refuse(
+            "the connector's initiator is not an iSCSI name, which starts with 'iqn.', 'eui.' or 'naa.' and has only letters, digits, '-', '.' and ':'",
+        );
+    }
+    let mode = &connector["mode"];
+    if !mode.is_null() && mode != "ro" && mode != "rw" {
+        return refuse("the connector's mode must be 'ro' or 'rw'");
+    }
+    Ok(())
+}
+
+/// The initiator's name in lower case, as iSCSI compares it.
+pub(super) fn initiator(connector: &Value) -> Option<String> {
+    connector["initiator"].as_str().map(str::to_ascii_lowercase)
+}
+
+/// Before microversion 3.54 the connector is the only place for the mode.
+pub(super) fn is_read_only(connector: &Value) -> bool {
+    connector["mode"] == "ro"
+}
+
+/// C1: refuses an attachment that `gateway` would serve over NBD although its connector or its volume type asks for more.
+/// `needs_chap` says that iSCSI hosts must authenticate, which NBD hosts cannot.
+pub fn check_protocol(state: &State, attachment: &Attachment, gateway: &str, needs_chap: bool) -> Result<(), Fault> {
+    let Some(connector) = &attachment.connector else { return Ok(()) };
+    if attachment.target.is_some() && iscsi::is_let_in(state, attachment) {
+        return Ok(());
+    }
+    if iscsi::initiator_at(state, attachment, gateway).is_some() {
+        return Ok(());
+    }
+    let volume_type = volume_type::of_volume(state, state.find::<Volume>(&attachment.volume_id)?);
+    let required = volume_type.and_then(|volume_type| Protocol::required_by(&volume_type.extra_specs));
+    let has_initiator = initiator(connector).is_some();
+    let is_named =
+        |key: &&str| !connector[*key].is_null() && connector[*key] != "" && connector[*key] != Value::Array(Vec::new());
+    let is_refused = match required {
+        Some(protocol) => protocol == Protocol::Iscsi,
+        // os-brick names every protocol that its host has software for, also in a cloud that uses NBD alone.
+        None if has_initiator => needs_chap || state.all::<IscsiGateway>().any(|other| !other.address.is_empty()),
+        None => needs_chap && OTHER_FABRICS.iter().any(is_named),
+    };
+    match (is_refused, has_initiator) {
+        (false, _) => Ok(()),
+        (true, true) => Err(Fault::bad_request(format!(
+            "Invalid input: the connector asks for iSCSI, but the gateway {gateway} does not serve iSCSI. Enable it there, or use a volume type with storage_protocol=nbd."
+        ))),
+        (true, false) => Err(Fault::bad_request(
+            "Invalid input: the connector has no iSCSI initiator. Volumes are served over iSCSI, or over NBD if their type has storage_protocol=nbd.",
+        )),
+    }
+}
