@@ -1,4 +1,5 @@
-//! The compute service: a Nova, which takes events (core/compute.rs) from the API's own user at `/os-server-external-events`.
+//! The compute service: a Nova, which takes events (core/compute.rs) from the API's own user at `/os-server-external-events`,
+//! and says which attachment a server uses.
 
 use crate::core::compute::{Event, Notice};
 use crate::https::{self, Http};
@@ -14,7 +15,7 @@ use std::time::Duration;
 pub struct NovaOptions {
     /// With its version: `https://HOST:8774/v2.1`.
     pub url: String,
-    /// How the API's own user signs in. It needs the role `service` or `admin`.
+    /// How the API's own user signs in. It needs the role `admin`: Nova hides the servers of other projects from any other role.
     pub user: KeystoneOptions,
     /// Before an event is sent a second time; doubled each time.
     pub pause: Duration,
@@ -47,8 +48,10 @@ pub(crate) enum TellError {
     User(AskError),
     #[error(transparent)]
     Ask(#[from] AskError),
-    #[error("it answers {0}; is nova.url right, and has the API's own user the role service or admin?")]
+    #[error("it answers {0}; is nova.url right, and has the API's own user the role admin?")]
     Refused(StatusCode),
+    #[error("Nova does not show the server to the API's own user; give that user the role admin")]
+    NotAdmin,
     #[error("it refuses the event with code {0}")]
     Event(u16),
     #[error("the answer is not as Nova's: {0}")]
@@ -61,7 +64,7 @@ impl TellError {
         match self {
             TellError::User(_) | TellError::Ask(_) => true,
             TellError::Refused(status) => status.is_server_error() || [401, 408, 429].contains(&status.as_u16()),
-            TellError::NoService | TellError::Event(_) | TellError::Form(_) => false,
+            TellError::NoService | TellError::NotAdmin | TellError::Event(_) | TellError::Form(_) => false,
         }
     }
 }
@@ -69,6 +72,8 @@ impl TellError {
 /// See the header of this file.
 #[derive(Debug)]
 pub struct Nova {
+    /// Without a slash at its end.
+    url: String,
     events: Uri,
     http: Http<Full<Bytes>>,
     user: keystone::Client,
@@ -95,7 +100,14 @@ impl Nova {
             return Err(SetUpError::Url(url));
         };
         let http = https::client(&url).map_err(SetUpError::Roots)?;
-        Ok(Nova { events, http, user: keystone::Client::new(user)?, pause, size_delay })
+        Ok(Nova {
+            url: url.trim_end_matches('/').to_owned(),
+            events,
+            http,
+            user: keystone::Client::new(user)?,
+            pause,
+            size_delay,
+        })
     }
 
     pub(crate) async fn tell(&self, notice: &Notice) -> Result<(), TellError> {
@@ -109,9 +121,36 @@ impl Nova {
             return Err(TellError::Refused(answer.status));
         }
         let outcomes: Outcomes = serde_json::from_slice(&answer.body)?;
+        if outcomes.events.iter().any(|outcome| outcome.code == 404) {
+            self.admin_token().await?;
+        }
         // A server that is gone (404) or on no host (422) has nothing to learn.
         let refused = outcomes.events.iter().find(|outcome| !matches!(outcome.code, 200 | 404 | 422));
         refused.map_or(Ok(()), |outcome| Err(TellError::Event(outcome.code)))
+    }
+
+    /// Nova's 404 means that a server is gone only if an administrator has asked.
+    async fn admin_token(&self) -> Result<String, TellError> {
+        self.user.admin_token().await.map_err(TellError::User)?.ok_or(TellError::NotAdmin)
+    }
+
+    /// Returns the id of the attachment by which `server` uses `volume`. `None`: it does not use the volume, or is gone.
+    pub(crate) async fn attachment_of(&self, server: &str, volume: &str) -> Result<Option<String>, TellError> {
+        let request = Request::get(format!("{}/servers/{server}/os-volume_attachments/{volume}", self.url))
+            .header("x-auth-token", self.admin_token().await?)
+            .header("openstack-api-version", "compute 2.89")
+            .body(Full::default());
+        let answer = keystone::send(&self.http, request.map_err(AskError::Header)?).await?;
+        if answer.status == StatusCode::UNAUTHORIZED {
+            self.user.forget_own().await;
+        }
+        let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        match (answer.status, body["volumeAttachment"]["attachment_id"].as_str()) {
+            (StatusCode::OK, Some(id)) => Ok(Some(id.to_owned())),
+            // A wrong URL gives 404 too, but not in this form.
+            (StatusCode::NOT_FOUND, _) if body["itemNotFound"].is_object() => Ok(None),
+            (status, _) => Err(TellError::Refused(status)),
+        }
     }
 
     fn request(&self, token: &str, notice: &Notice) -> Result<Request<Full<Bytes>>, hyper::http::Error> {

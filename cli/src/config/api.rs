@@ -46,7 +46,7 @@ pub struct ApiConfig {
     /// Where images are. Without it no volume is made from one, and none of a volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub glance: Option<GlanceConfig>,
-    /// Who is told when a server's volume has grown or has a new image. Needs `keystone`.
+    /// Who is told when a server's volume has grown or has a new image. Needs `keystone`, whose user must have the role `admin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nova: Option<NovaConfig>,
     /// Who says whose a token is. Without it the identity service that is built in.

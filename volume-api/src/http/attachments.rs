@@ -3,7 +3,7 @@
 mod view;
 
 use super::{Body, Call, NoContent};
-use crate::core::attachment::{self, Attachment, NewAttachment, Unit};
+use crate::core::attachment::{self, Attachment, Detacher, NewAttachment, Unit};
 use crate::core::{Draft, Fault, Microversion, State, Volume, listing, volume};
 use crate::service::random_secret;
 use ashlar_types::Name;
@@ -230,6 +230,26 @@ async fn shown(call: &Call, name: Name) -> Result<Option<VolumeInfo>, Fault> {
     }
 }
 
+/// Asks the compute service which attachments of the volume its servers no longer use. One that it does not answer for counts as used.
+pub(super) async fn detacher<'a>(call: &'a Call, volume_id: &str) -> Result<Detacher<'a>, Fault> {
+    let mut detacher = Detacher { caller: &call.caller, stale: Vec::new() };
+    let Some(nova) = call.api.service.nova().filter(|_| !call.caller.has_service_token) else { return Ok(detacher) };
+    let connected = call.read(|state| {
+        let attachments = state.of_parent::<Attachment>(&volume::visible(state, &call.caller, volume_id)?.id);
+        Ok(attachments.filter_map(|one| Some((one.id.clone(), one.connected_server()?.to_owned()))).collect::<Vec<_>>())
+    });
+    for (id, server) in connected.await? {
+        match nova.attachment_of(&server, volume_id).await {
+            Ok(used) if used.as_ref() == Some(&id) => {}
+            Ok(_) => detacher.stale.push(id),
+            Err(error) => {
+                tracing::warn!(volume = volume_id, server, %error, "cannot ask Nova whether the server uses the volume")
+            }
+        }
+    }
+    Ok(detacher)
+}
+
 /// Ends it; the answer has those that the volume still has.
 #[utoipa::path(delete, path = "/attachments/{id}", params(("id" = String, Path)), responses((status = 200, body = Remaining)))]
 async fn delete(call: Call, Path(id): Path<String>) -> Result<Json<Remaining>, Fault> {
@@ -240,7 +260,8 @@ async fn delete(call: Call, Path(id): Path<String>) -> Result<Json<Remaining>, F
         Ok((state.find::<Volume>(&volume_id)?.cluster_name.clone(), volume_id))
     };
     let (name, volume_id) = call.read(volume_of).await?;
-    call.take_away(|draft, there| attachment::delete(draft, &call.caller, &id, there)).await?;
+    let by = detacher(&call, &volume_id).await?;
+    call.take_away(|draft, there| attachment::delete(draft, &by, &id, there)).await?;
     call.api.service.wait_until_fenced(&name).await?;
     let rest = call.read(|state| Ok(state.of_parent::<Attachment>(&volume_id).map(|a| Summary::new(a)).collect()));
     Ok(Json(Remaining { attachments: rest.await? }))

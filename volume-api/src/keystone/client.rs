@@ -26,6 +26,7 @@ pub(crate) struct Client {
 struct Own {
     token: String,
     renew_at: Instant,
+    is_admin: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -120,14 +121,25 @@ impl Client {
 
     /// Of the service's own user.
     pub async fn own_token(&self) -> Result<String, AskError> {
+        Ok(self.current().await?.token)
+    }
+
+    /// Like [`Client::own_token`], but `None` if the user lacks the role `admin`.
+    pub async fn admin_token(&self) -> Result<Option<String>, AskError> {
+        let own = self.current().await?;
+        if !own.is_admin {
+            // A role that is granted now shows only in a new token.
+            self.forget(&own.token).await;
+        }
+        Ok(own.is_admin.then_some(own.token))
+    }
+
+    async fn current(&self) -> Result<Own, AskError> {
         let mut own = self.own.lock().await;
         if let Some(own) = own.as_ref().filter(|own| own.renew_at > Instant::now()) {
-            return Ok(own.token.clone());
+            return Ok(own.clone());
         }
-        let fresh = self.sign_in().await?;
-        let token = fresh.token.clone();
-        *own = Some(fresh);
-        Ok(token)
+        Ok(own.insert(self.sign_in().await?).clone())
     }
 
     async fn sign_in(&self) -> Result<Own, AskError> {
@@ -147,9 +159,10 @@ impl Client {
         let refused = |hint| AskError::Refused { status: answer.status, to: "the service's own sign-in", hint };
         match (answer.status, answer.subject) {
             (StatusCode::CREATED, Some(token)) => {
-                let left = serde_json::from_slice::<Wrapped>(&answer.body)?.token.left().unwrap_or_default();
+                let described = serde_json::from_slice::<Wrapped>(&answer.body)?.token;
+                let left = described.left().unwrap_or_default();
                 // A fifth of its time is left for the question that is asked with it.
-                Ok(Own { token, renew_at: asked_at + left * 4 / 5 })
+                Ok(Own { token, renew_at: asked_at + left * 4 / 5, is_admin: described.caller().is_admin() })
             }
             (StatusCode::UNAUTHORIZED, _) => Err(refused("; are name and password of its user right?")),
             _ => Err(refused("")),

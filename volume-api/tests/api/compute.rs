@@ -173,3 +173,34 @@ async fn without_a_compute_service_volumes_grow_and_no_server_is_rebuilt() {
     site.act(202, extend(2)).await;
     assert!(site.messages().await.is_empty());
 }
+
+#[tokio::test]
+async fn an_event_that_nova_drops_for_lack_of_the_admin_role_is_reported() {
+    let site = Site::new(true).await;
+    site.compute.site().lacks_admin = true;
+    site.attach(SERVER).await;
+    site.act(202, extend(2)).await;
+    assert_eq!(site.messages().await, [json!("VOLUME_VOLUME_007_009")]);
+}
+
+#[tokio::test]
+async fn a_user_deletes_an_attachment_only_if_nova_says_that_it_is_stale() {
+    let site = Site::new(true).await;
+    let (stale, used) = (site.attach(SERVER).await, site.attach(SERVER).await);
+    site.compute.site().attachment = used.rsplit('/').next().expect("an id").to_owned();
+    let delete = async |code, path: &str| site.cloud.expect(code, MEMBER, &format!("DELETE {path}"), Value::Null).await;
+    site.compute.site().lacks_admin = true;
+    delete(409, &used).await;
+    site.compute.site().lacks_admin = false;
+    for refusal in [503, 404] {
+        site.compute.site().refusals = vec![refusal; 2];
+        delete(409, &stale).await;
+    }
+    delete(409, &used).await;
+    delete(200, &stale).await;
+    site.cloud.expect_of_service(200, MEMBER, &format!("DELETE {used}"), Value::Null).await;
+
+    let of_deleted_server = site.attach("7f7b0e5a-4b1c-4c39-a3ac-000000000002").await;
+    delete(200, &of_deleted_server).await;
+    site.cloud.until("available", "volumes", &site.volume).await;
+}

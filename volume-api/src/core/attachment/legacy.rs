@@ -2,8 +2,8 @@
 //! back. Each knows only its own part, so what a host has connected and what a server uses come together here.
 
 use super::{
-    AttachStatus, Attachment, check_detachable, check_mode, connector, followed, give_to_gateway, is_connected, iscsi,
-    remove, remove_all, status_of, store, take_from_gateway,
+    AttachStatus, Attachment, Detacher, check_mode, connector, followed, give_to_gateway, is_connected, iscsi, remove,
+    remove_all, status_of, store, take_from_gateway,
 };
 use crate::core::volume::{self, InCluster, Status};
 use crate::core::{Caller, Draft, Fault, Volume};
@@ -100,16 +100,16 @@ pub fn initialize(
 /// The host has let go; a null connector stands for all hosts. What a server uses only its compute service lets go of.
 pub fn terminate(
     draft: &mut Draft<'_>,
-    caller: &Caller,
+    by: &Detacher<'_>,
     id: &str,
     connector: &Value,
     there: InCluster,
 ) -> Result<(), Fault> {
-    let volume = volume::visible(draft.state(), caller, id)?;
+    let volume = volume::visible(draft.state(), by.caller, id)?;
     let state = draft.state();
     let connected = || state.of_parent::<Attachment>(id).filter(|a| a.connector.is_some());
     if connector.is_null() {
-        connected().try_for_each(|attachment| check_detachable(caller, attachment))?;
+        connected().try_for_each(|attachment| by.check(attachment))?;
         if is_connected(state, id, None) {
             take_from_gateway(draft, volume, there);
         }
@@ -120,7 +120,7 @@ pub fn terminate(
     } else if let Some(attachment) =
         connected().find(|a| is_from(a, connector)).or_else(|| connected().find(|a| is_named_by(a, connector)))
     {
-        check_detachable(caller, attachment)?;
+        by.check(attachment)?;
         if !is_connected(state, id, Some(&attachment.id)) {
             take_from_gateway(draft, volume, there);
         }
@@ -207,17 +207,17 @@ pub fn attach(draft: &mut Draft<'_>, caller: &Caller, id: &str, attachment: Uuid
 /// `attachment`: which, where there are several. `force`: an administrator takes it from whoever has it.
 pub fn detach(
     draft: &mut Draft<'_>,
-    caller: &Caller,
+    by: &Detacher<'_>,
     id: &str,
     attachment: Option<&str>,
     force: bool,
     there: InCluster,
 ) -> Result<(), Fault> {
-    let volume = volume::visible(draft.state(), caller, id)?;
+    let volume = volume::visible(draft.state(), by.caller, id)?;
     let mut used = draft.state().of_parent::<Attachment>(id).filter(|a| attachment.is_none_or(|id| a.id == id));
     match (used.next(), used.next()) {
         // Nova repeats a detach whose reply it has lost.
-        (None, _) if attachment.is_some() && caller.has_service_token => {
+        (None, _) if attachment.is_some() && by.caller.has_service_token => {
             let rest = draft.state().of_parent::<Attachment>(id).map(|a| a.status);
             set_status(draft, volume, followed(volume, status_of(rest)));
             Ok(())
@@ -234,7 +234,7 @@ pub fn detach(
         )),
         (Some(found), None) => {
             if !force {
-                check_detachable(caller, found)?;
+                by.check(found)?;
             }
             remove(draft, found, there)
         }

@@ -2,7 +2,8 @@
 //! `attached` when it says that it did. The volume's status follows from its attachments and is changed together with them.
 //! A1: the cluster gives the volume to the gateway exactly while an attachment has a connector. Taking it back fences the gateway, so after the last
 //! host is gone nothing that it still sends can land (CVE-2023-2088 was a volume that a former host still reached).
-//! A2: what a server uses is detached by its compute service only, which shows a token of its own; a user's request alone is refused.
+//! A2: what a server uses is detached by its compute service only, which shows a token of its own; a user's request alone is refused,
+//! unless the compute service says that the server no longer uses the attachment.
 //! A3: the gateway serves a volume to all hosts in the mode of the first, so no host joins that wants the other.
 
 mod connector;
@@ -73,6 +74,11 @@ pub struct Attachment {
 }
 
 impl Attachment {
+    /// The server, if its host is connected to the volume.
+    pub fn connected_server(&self) -> Option<&str> {
+        self.instance.as_deref().filter(|_| self.connector.is_some())
+    }
+
     pub fn host(&self) -> Option<&str> {
         let connected = self.connector.as_ref().and_then(|connector| connector.get("host")?.as_str());
         self.host_name.as_deref().or(connected)
@@ -317,19 +323,30 @@ pub fn open_way(
 }
 
 /// Ends an attachment. A2.
-pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str, there: InCluster) -> Result<(), Fault> {
-    let attachment = visible(draft.state(), caller, id)?.clone();
-    check_detachable(caller, &attachment)?;
+pub fn delete(draft: &mut Draft<'_>, by: &Detacher<'_>, id: &str, there: InCluster) -> Result<(), Fault> {
+    let attachment = visible(draft.state(), by.caller, id)?.clone();
+    by.check(&attachment)?;
     remove(draft, &attachment, there)
 }
 
-fn check_detachable(caller: &Caller, attachment: &Attachment) -> Result<(), Fault> {
-    let is_used = attachment.instance.is_some() && attachment.connector.is_some();
-    if is_used && !caller.has_service_token {
-        let server = attachment.instance.as_deref().unwrap_or_default();
-        return Err(Fault::conflict(format!("Detach volume from instance {server} using the Compute API")));
+/// A caller who asks to end attachments.
+#[derive(Debug)]
+pub struct Detacher<'a> {
+    pub caller: &'a Caller,
+    /// The ids of attachments that their servers no longer use, according to the compute service.
+    pub stale: Vec<String>,
+}
+
+impl Detacher<'_> {
+    /// A2.
+    fn check(&self, attachment: &Attachment) -> Result<(), Fault> {
+        match attachment.connected_server() {
+            Some(server) if !self.caller.has_service_token && !self.stale.contains(&attachment.id) => {
+                Err(Fault::conflict(format!("Detach volume from instance {server} using the Compute API")))
+            }
+            _ => Ok(()),
+        }
     }
-    Ok(())
 }
 
 fn remove(draft: &mut Draft<'_>, attachment: &Attachment, there: InCluster) -> Result<(), Fault> {

@@ -1,11 +1,11 @@
 //! Nova's `/os-server-external-events` over real connections. As Nova it knows events by microversion, and answers each with a code of its own.
 
-use super::glance::sign_in;
 use ashlar_volume_api::keystone::KeystoneOptions;
 use ashlar_volume_api::nova::{Nova, NovaOptions};
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::routing::post;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -21,6 +21,10 @@ pub struct Site {
     pub events: Vec<Value>,
     /// Its next answers.
     pub refusals: Vec<u16>,
+    /// The API's user has only the role `service`, so Nova hides the servers of other projects.
+    pub lacks_admin: bool,
+    /// The id of the attachment that [`SERVER`] uses.
+    pub attachment: String,
 }
 
 #[derive(Clone, Default)]
@@ -31,6 +35,7 @@ impl Compute {
         let routes = Router::new()
             .route("/v3/auth/tokens", post(sign_in))
             .route("/v2.1/os-server-external-events", post(take))
+            .route("/v2.1/servers/{server}/os-volume_attachments/{volume}", get(attachment))
             .with_state(self.clone());
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound");
@@ -58,6 +63,29 @@ impl Compute {
     }
 }
 
+async fn sign_in(State(compute): State<Compute>) -> Response {
+    let role = if compute.site().lacks_admin { "service" } else { "admin" };
+    let expires_at = (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(1)).to_string();
+    let token = json!({ "token": { "user": { "id": "u" }, "roles": [{ "name": role }], "expires_at": expires_at } });
+    (StatusCode::CREATED, [("x-subject-token", "own")], Json(token)).into_response()
+}
+
+async fn attachment(
+    State(compute): State<Compute>,
+    Path((server, _)): Path<(String, String)>,
+    headers: HeaderMap,
+) -> Response {
+    assert_eq!(headers["openstack-api-version"], "compute 2.89");
+    let mut site = compute.site();
+    if let Some(code) = site.refusals.pop() {
+        return StatusCode::from_u16(code).expect("a status").into_response();
+    }
+    if server != SERVER || site.lacks_admin {
+        return (StatusCode::NOT_FOUND, Json(json!({ "itemNotFound": { "code": 404 } }))).into_response();
+    }
+    Json(json!({ "volumeAttachment": { "attachment_id": site.attachment } })).into_response()
+}
+
 async fn take(
     State(compute): State<Compute>,
     headers: HeaderMap,
@@ -67,7 +95,7 @@ async fn take(
     if let Some(code) = site.refusals.pop() {
         return Err(StatusCode::from_u16(code).expect("a status"));
     }
-    if headers["x-auth-token"] != "own:admin" {
+    if headers["x-auth-token"] != "own" {
         return Err(StatusCode::FORBIDDEN);
     }
     let version = headers["openstack-api-version"].to_str().expect("text").strip_prefix("compute 2.");
@@ -78,7 +106,7 @@ async fn take(
         {
             return Err(StatusCode::BAD_REQUEST);
         }
-        let (code, word) = if event["server_uuid"] == SERVER {
+        let (code, word) = if event["server_uuid"] == SERVER && !site.lacks_admin {
             site.events.push(event.clone());
             (200, "completed")
         } else {

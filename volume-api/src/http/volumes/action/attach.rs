@@ -1,8 +1,8 @@
 //! The older requests by which volumes are attached.
 
-use crate::core::attachment::{self, Use};
+use crate::core::attachment::{self, Detacher, Use};
 use crate::core::{Draft, Fault, Volume, connection};
-use crate::http::attachments::connect;
+use crate::http::attachments::{connect, detacher};
 use crate::http::{Call, NoContent};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -90,7 +90,8 @@ pub(super) async fn detach(call: &Call, id: &str, body: Option<Detach>, force: b
     }
     let which = body.unwrap_or_default().attachment_id;
     let which = which.as_deref();
-    call.take_away(|draft, there| attachment::detach(draft, &call.caller, id, which, force, there)).await?;
+    let by = if force { Detacher { caller: &call.caller, stale: Vec::new() } } else { detacher(call, id).await? };
+    call.take_away(|draft, there| attachment::detach(draft, &by, id, which, force, there)).await?;
     Ok(NoContent(202).into_response())
 }
 
@@ -115,8 +116,9 @@ pub(super) async fn initialize(call: &Call, id: &str, body: Connection) -> Resul
 
 pub(super) async fn terminate(call: &Call, id: &str, body: Connection) -> Result<Response, Fault> {
     call.caller.must_be_member("volume_extension:volume_actions:terminate_connection")?;
+    let by = detacher(call, id).await?;
     let terminate = |draft: &mut Draft<'_>, there| {
-        attachment::terminate(draft, &call.caller, id, &body.connector, there)?;
+        attachment::terminate(draft, &by, id, &body.connector, there)?;
         Ok(draft.find::<Volume>(id)?.cluster_name.clone())
     };
     let name = call.take_away(terminate).await?.value;
