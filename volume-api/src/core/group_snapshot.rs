@@ -91,6 +91,19 @@ pub struct CreateGroupSnapshot {
     pub description: Option<String>,
 }
 
+/// The statuses in which a volume has all its data and no task replaces it.
+const WITH_WHOLE_DATA: [volume::Status; 9] = [
+    volume::Status::Available,
+    volume::Status::InUse,
+    volume::Status::Reserved,
+    volume::Status::Attaching,
+    volume::Status::Detaching,
+    volume::Status::BackingUp,
+    volume::Status::Uploading,
+    volume::Status::ErrorExtending,
+    volume::Status::ErrorBackingUp,
+];
+
 pub fn create(
     draft: &mut Draft<'_>,
     caller: &Caller,
@@ -100,11 +113,8 @@ pub fn create(
     [&request.name, &request.description].into_iter().flatten().try_for_each(|text| check_text(text))?;
     let state = draft.state();
     let group: &Group = group::visible(state, caller, &request.group_id)?;
-    if group.status != Status::Available {
-        return Err(invalid(format!(
-            "Group status must be available, but current status is: {}.",
-            group.status.word()
-        )));
+    if matches!(group.status, Status::Creating | Status::Deleting) {
+        return Err(invalid(format!("A group cannot be snapshotted while it is {}.", group.status.word())));
     }
     let mut whole = GroupSnapshot {
         id: id.to_string(),
@@ -121,7 +131,7 @@ pub fn create(
     let (mut volumes, mut demand) = (Vec::new(), Vec::new());
     for volume in group.volumes(state) {
         service::must_not_be_frozen(state, &volume.pool)?;
-        volume.must_be(&[volume::Status::Available, volume::Status::InUse], "for a snapshot of its group")?;
+        volume.must_be(&WITH_WHOLE_DATA, "for a snapshot of its group")?;
         let mut part = snapshot::of_volume(volume, part_id(id, &volume.id), draft.now());
         part.user_id.clone_from(&caller.user_id);
         part.name.clone_from(&whole.name);

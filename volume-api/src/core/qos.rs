@@ -106,7 +106,10 @@ pub fn create(draft: &mut Draft<'_>, id: Uuid, name: &str, specs: &Specs) -> Res
         created_at: draft.now(),
         updated_at: None,
     };
-    merge(&mut qos, specs.clone())?;
+    let mut specs = specs.clone();
+    // A null consumer asks for the default.
+    specs.retain(|key, value| key != "consumer" || value.is_some());
+    merge(&mut qos, specs)?;
     draft.put(&qos);
     Ok(qos)
 }
@@ -182,14 +185,19 @@ pub fn disassociate_all(draft: &mut Draft<'_>, id: &str) -> Result<(), Fault> {
     Ok(())
 }
 
+/// The QoS specs of a type that hosts enforce, if it has any.
+pub fn for_hosts<'a>(state: &'a State, volume_type: &VolumeType) -> Option<&'a QosSpecs> {
+    let qos = state.get::<QosSpecs>(volume_type.qos_specs_id.as_deref()?)?;
+    (qos.consumer != BACK_END).then_some(&**qos)
+}
+
 /// Limits that may be said for each GiB of a volume.
 const BY_SIZE: [&str; 6] =
     ["read_iops_sec", "read_bytes_sec", "write_iops_sec", "write_bytes_sec", "total_iops_sec", "total_bytes_sec"];
 
 /// What the host that attaches a volume is to keep, as its `connection_info` says it. Null: nothing.
 pub fn of_connection(state: &State, volume: &Volume) -> serde_json::Value {
-    let id = volume_type::of_volume(state, volume).and_then(|volume_type| volume_type.qos_specs_id.as_deref());
-    let qos = id.and_then(|id| state.get::<QosSpecs>(id)).filter(|qos| qos.consumer != BACK_END);
+    let qos = volume_type::of_volume(state, volume).and_then(|volume_type| for_hosts(state, volume_type));
     qos.map_or(serde_json::Value::Null, |qos| serde_json::json!(for_size(&qos.specs, volume.size)))
 }
 

@@ -5,7 +5,7 @@ use super::metadata::hex;
 use super::secret::{self, Secret};
 use super::snapshot::Status as SnapshotStatus;
 use super::volume::{self, Status, check_text};
-use super::{Caller, Document, Draft, Fault, Snapshot, State, Time, Volume, quota, volume_type};
+use super::{Caller, Document, Draft, Fault, Snapshot, State, Time, Volume, quota};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -131,9 +131,6 @@ pub fn accept(draft: &mut Draft<'_>, caller: &Caller, id: &str, key: &str) -> Re
     }
     let volume = state.find::<Volume>(&transfer.volume_id)?;
     volume.must_be(&[Status::AwaitingTransfer], "to be accepted")?;
-    if volume_type::of_volume(state, volume).is_some_and(|volume_type| !volume_type.is_for(caller)) {
-        return Err(Fault::bad_request("Invalid volume type: The project may not use the type of the volume."));
-    }
     let snapshots: Vec<&Arc<Snapshot>> = match transfer.no_snapshots {
         true => Vec::new(),
         false => state.of_parent::<Snapshot>(&volume.id).collect(),

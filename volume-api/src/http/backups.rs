@@ -138,10 +138,12 @@ async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedBackup>,
 #[schema(as = BackupUpdate)]
 #[serde(deny_unknown_fields)]
 struct Update {
-    backup: UpdateBody,
+    /// Null is the same as an empty object.
+    #[serde(deserialize_with = "Option::deserialize")]
+    backup: Option<UpdateBody>,
 }
 
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
 #[schema(as = BackupUpdateBody)]
 #[serde(deny_unknown_fields)]
 struct UpdateBody {
@@ -158,14 +160,11 @@ struct UpdateBody {
 async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) -> Result<Json<WrappedSummary>, Fault> {
     call.since(9)?;
     call.caller.must_be_member("backup:update")?;
-    let UpdateBody { name, description, metadata } = body.backup;
+    let UpdateBody { name, description, metadata } = body.backup.unwrap_or_default();
     if metadata.is_some() && call.version < Microversion(43) {
         return Err(Fault::bad_request("Invalid input: metadata is known from 3.43 on."));
     }
     let update = UpdateBackup { name, description, metadata };
-    if update == UpdateBackup::default() {
-        return Err(Fault::bad_request("Invalid input: there is nothing to change."));
-    }
     let backup = call.change(|draft| backup::update(draft, &call.caller, &id, &update)).await?.value;
     Ok(Json(WrappedSummary { backup: Summary::new(&backup, &call) }))
 }

@@ -617,3 +617,17 @@ async fn a_backup_of_a_snapshot_holds_the_snapshot_and_not_the_volume() {
     kept.cloud.until("backing-up", "volumes", &volume).await;
     assert_eq!(kept.restored(&backup).await, [(0, 1)]);
 }
+
+#[tokio::test]
+async fn an_empty_update_and_a_status_in_capitals_are_accepted() {
+    let kept = Kept::new();
+    let backup = kept.backup(json!({"volume_id": kept.volume(&[]).await, "name": "b"}), "available").await;
+    for nothing in [json!({}), Value::Null] {
+        let updated =
+            kept.cloud.expect(200, MEMBER, &format!("PUT /v3/backups/{backup}"), json!({"backup": nothing})).await;
+        assert_eq!(updated["backup"]["name"], "b");
+    }
+    let reset = json!({"os-reset_status": {"status": "ERROR"}});
+    kept.cloud.expect(202, ADMIN, &format!("POST /v3/backups/{backup}/action"), reset).await;
+    kept.cloud.until("error", "backups", &backup).await;
+}

@@ -166,3 +166,46 @@ async fn group_types_are_administrators_and_have_specs() {
     cloud.expect(404, ADMIN, &format!("GET {specs}/a"), Value::Null).await;
     cloud.expect(202, ADMIN, &format!("DELETE {path}"), Value::Null).await;
 }
+
+#[tokio::test]
+async fn a_group_with_a_reserved_volume_is_snapshotted_renamed_and_deleted() {
+    let cloud = Cloud::new();
+    let group = group(&cloud).await;
+    let volume = volume_in(&cloud, &group).await;
+    cloud.expect(200, MEMBER, "POST /v3/attachments", json!({"attachment": {"volume_uuid": volume}})).await;
+    let action = format!("POST /v3/groups/{group}/action");
+    cloud.expect(202, ADMIN, &action, json!({"reset_status": {"status": "in-use"}})).await;
+    let made =
+        cloud.expect(202, MEMBER, "POST /v3/group_snapshots", json!({"group_snapshot": {"group_id": group}})).await;
+    let snapshot = id(&made, "group_snapshot");
+    cloud.until("available", "group_snapshots", &snapshot).await;
+    cloud.expect(202, MEMBER, &format!("DELETE /v3/group_snapshots/{snapshot}"), Value::Null).await;
+
+    let update = format!("PUT /v3/groups/{group}");
+    cloud.expect(202, MEMBER, &update, json!({"group": {"name": "other"}})).await;
+    cloud.expect(400, MEMBER, &update, json!({"group": {"remove_volumes": volume}})).await;
+    cloud.expect(202, MEMBER, &action, json!({"delete": {"delete-volumes": true}})).await;
+    cloud.until_gone("groups", &group).await;
+    assert_eq!(cloud.expect(200, MEMBER, "GET /v3/attachments", Value::Null).await["attachments"], json!([]));
+}
+
+#[tokio::test]
+async fn a_group_is_not_deleted_while_a_host_is_connected_to_its_volume() {
+    let cloud = Cloud::new();
+    let group = group(&cloud).await;
+    let act = format!("POST /v3/volumes/{}/action", volume_in(&cloud, &group).await);
+    cloud.expect(200, MEMBER, &act, json!({"os-initialize_connection": {"connector": {"host": "h"}}})).await;
+    let delete = json!({"delete": {"delete-volumes": true}});
+    cloud.expect(400, MEMBER, &format!("POST /v3/groups/{group}/action"), delete).await;
+}
+
+#[tokio::test]
+async fn a_volume_that_found_no_pool_is_deleted_out_of_its_group() {
+    let cloud = Cloud::new();
+    let group = group(&cloud).await;
+    let backend = json!({"host": "ashlar@default", "binary": "cinder-volume"});
+    cloud.expect(200, ADMIN, "PUT /v3/os-services/disable", backend).await;
+    let volume = volume_in(&cloud, &group).await;
+    cloud.until("error", "volumes", &volume).await;
+    cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{volume}"), Value::Null).await;
+}

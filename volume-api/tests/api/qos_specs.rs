@@ -142,3 +142,17 @@ async fn specs_that_the_back_end_could_not_enforce_are_refused() {
     cloud.expect(400, ADMIN, &format!("PUT {path}"), json!({"qos_specs": {"total_iops_sec": "10"}})).await;
     cloud.expect(400, ADMIN, &format!("PUT {path}/delete_keys"), json!({"keys": ["total_iops_sec"]})).await;
 }
+
+#[tokio::test]
+async fn an_attached_volume_changes_its_type_only_if_its_front_end_specs_stay() {
+    let cloud = Cloud::new();
+    let front = make(&cloud, json!({"name": "front", "consumer": "front-end", "total_iops_sec": "7"})).await;
+    let back =
+        make(&cloud, json!({"name": "back", "consumer": null, "size_iops_sec": "4096", "vendor:key": "x"})).await;
+    make_type(&cloud, "front", &front).await;
+    make_type(&cloud, "back", &back).await;
+    let act = format!("POST /v3/volumes/{}/action", make_volume(&cloud, json!({"size": 1})).await);
+    cloud.expect(202, MEMBER, &act, json!({"os-attach": {"host_name": "h", "mountpoint": "/dev/vdb"}})).await;
+    cloud.expect(400, MEMBER, &act, json!({"os-retype": {"new_type": "front"}})).await;
+    cloud.expect(202, MEMBER, &act, json!({"os-retype": {"new_type": "back"}})).await;
+}

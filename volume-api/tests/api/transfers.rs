@@ -1,5 +1,5 @@
 use crate::snapshots::{snapshot, volume};
-use crate::support::{Cloud, MEMBER, STRANGER};
+use crate::support::{ADMIN, Cloud, MEMBER, STRANGER};
 use serde_json::{Value, json};
 
 async fn offer(cloud: &Cloud, path: &str, body: Value) -> (String, Value) {
@@ -43,4 +43,19 @@ async fn an_offer_is_listed_and_withdrawn() {
     cloud.until("available", "volumes", &volume).await;
     let list = cloud.expect(200, MEMBER, "GET /v3/os-volume-transfer", Value::Null).await;
     assert_eq!(list["transfers"], json!([]));
+}
+
+#[tokio::test]
+async fn a_volume_of_a_private_type_is_transferred() {
+    let cloud = Cloud::new();
+    let specs = json!({"provisioning:min_vol_size": ""});
+    let private = json!({"volume_type": {"name": "t", "os-volume-type-access:is_public": false, "extra_specs": specs}});
+    let private = cloud.expect(200, ADMIN, "POST /v3/types", private).await["volume_type"]["id"].clone();
+    let act = format!("POST /v3/types/{}/action", private.as_str().expect("an id"));
+    cloud.expect(202, ADMIN, &act, json!({"addProjectAccess": {"project": "aa01"}})).await;
+    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1, "volume_type": "t"}})).await;
+    let (id, key) = offer(&cloud, "volume-transfers", json!({"volume_id": made["volume"]["id"]})).await;
+    cloud
+        .expect(202, STRANGER, &format!("POST /v3/volume-transfers/{id}/accept"), json!({"accept": {"auth_key": key}}))
+        .await;
 }

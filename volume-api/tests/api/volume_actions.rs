@@ -158,3 +158,15 @@ async fn a_refusal_names_the_field_that_is_wrong() {
         assert!(message.starts_with(&format!("Invalid input for field/attribute {beginning}")), "{message}");
     }
 }
+
+#[tokio::test]
+async fn a_reserved_volume_is_not_reverted_but_is_deleted_by_force() {
+    let cloud = Cloud::new();
+    let (id, act) = volume(&cloud).await;
+    let snapshot = crate::snapshots::snapshot(&cloud, &id, "s").await;
+    cloud.expect(200, MEMBER, "POST /v3/attachments", json!({"attachment": {"volume_uuid": id}})).await;
+    cloud.expect(409, MEMBER, &act, json!({"revert": {"snapshot_id": snapshot}})).await;
+    cloud.expect(400, MEMBER, &format!("DELETE /v3/volumes/{id}?cascade=true"), Value::Null).await;
+    cloud.expect(202, ADMIN, &format!("DELETE /v3/volumes/{id}?cascade=true&force=true"), Value::Null).await;
+    assert_eq!(cloud.expect(200, MEMBER, "GET /v3/attachments", Value::Null).await["attachments"], json!([]));
+}

@@ -103,3 +103,12 @@ async fn hints_keep_volumes_on_the_same_hosts_or_apart() {
         assert_eq!(made["os-vol-host-attr:host"], host, "{hint}");
     }
 }
+
+#[tokio::test]
+async fn a_volume_is_in_the_zone_of_its_group() {
+    let cloud = two_zones();
+    cloud.expect(202, ADMIN, "POST /v3/group_types", json!({"group_type": {"name": "g"}})).await;
+    let group = json!({"group": {"group_type": "g", "volume_types": ["__DEFAULT__"], "availability_zone": "west"}});
+    let group = cloud.expect(202, MEMBER, "POST /v3/groups", group).await;
+    assert_eq!(create(&cloud, json!({"size": 1, "group_id": group["group"]["id"]})).await["availability_zone"], "west");
+}

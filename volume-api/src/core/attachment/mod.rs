@@ -279,6 +279,11 @@ fn take_from_gateway(draft: &mut Draft<'_>, volume: &Volume, there: InCluster) {
     }
 }
 
+/// Whether a host or a server has the volume. A mere reservation does not count.
+pub fn is_used(state: &State, volume_id: &str) -> bool {
+    state.of_parent::<Attachment>(volume_id).any(|a| a.connector.is_some() || a.status == AttachStatus::Attached)
+}
+
 /// Whether the gateway has the volume for an attachment other than `without`.
 fn is_connected(state: &State, volume_id: &str, without: Option<&str>) -> bool {
     state.of_parent::<Attachment>(volume_id).any(|a| a.connector.is_some() && Some(a.id.as_str()) != without)

@@ -371,7 +371,7 @@ fn begin_restore(
 
 /// What an administrator says that its status is.
 pub fn reset(draft: &mut Draft<'_>, caller: &Caller, id: &str, status: &str) -> Result<(), Fault> {
-    let status = match status {
+    let status = match status.to_lowercase().as_str() {
         "available" => Status::Available,
         "error" => Status::Error,
         other => {

@@ -4,7 +4,7 @@ use super::{Group, Status, visible};
 use crate::core::group_snapshot::GroupSnapshot;
 use crate::core::task::Work;
 use crate::core::volume::{self, Volume};
-use crate::core::{Caller, Draft, Fault, Snapshot, State, service};
+use crate::core::{Caller, Draft, Fault, Snapshot, State, attachment, service};
 use uuid::Uuid;
 
 fn is_copied(state: &State, id: &str) -> bool {
@@ -16,7 +16,11 @@ pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str, with_volumes: bo
     let state = draft.state();
     let group = visible(state, caller, id)?;
     let refused = |why: String| Err(Fault::bad_request(format!("Invalid Group: {why}")));
-    let is_settled = matches!(group.status, Status::Available | Status::Error | Status::ErrorDeleting);
+    let is_settled = match group.status {
+        Status::Available | Status::Error | Status::ErrorDeleting => true,
+        Status::Creating | Status::Deleting => false,
+        Status::Deleted | Status::Updating | Status::InUse => with_volumes,
+    };
     // Also with its volumes: who fills it would go on meanwhile.
     if !is_settled {
         let status = group.status.word();
@@ -35,7 +39,11 @@ pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str, with_volumes: bo
             "Group {id} still contains volumes. The delete-volumes flag is required to delete it."
         ));
     }
-    if volumes.iter().any(|volume| !volume.status.is_deletable()) {
+    let is_idle = |volume: &Volume| {
+        use volume::Status::{Attaching, Maintenance, Reserved};
+        volume.status.is_deletable() || matches!(volume.status, Reserved | Attaching | Maintenance)
+    };
+    if volumes.iter().any(|volume| !is_idle(volume) || attachment::is_used(state, &volume.id)) {
         return refused(format!("A volume in group {id} is in use. Need to detach it first."));
     }
     if volumes.iter().any(|volume| volume::is_copied(state, &volume.id)) || is_copied(state, id) {

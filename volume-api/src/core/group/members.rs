@@ -18,7 +18,8 @@ pub struct UpdateGroup {
 pub fn update(draft: &mut Draft<'_>, caller: &Caller, id: &str, update: &UpdateGroup) -> Result<(), Fault> {
     let state = draft.state();
     let mut group = (**visible(state, caller, id)?).clone();
-    if group.status != Status::Available {
+    let changes_members = !update.add_volumes.is_empty() || !update.remove_volumes.is_empty();
+    if changes_members && group.status != Status::Available {
         let status = group.status.word();
         return Err(invalid(format!("Group status must be available, but current status is: {status}.")));
     }

@@ -62,8 +62,11 @@ pub fn create(
     volume_type::check_volume_size(volume_type, size)?;
     quota::check_volume_size(state, &caller.project_id, size)?;
     request.group_id.as_deref().map_or(Ok(()), |id| group::admit(state, caller, id, &volume_type.id))?;
-    // A copy is in its source's zone, where nothing speaks against that.
-    let inherited = origin.map(|origin| origin.volume.availability_zone.as_str());
+    // A volume is in the zone of its group or its source, where nothing speaks against that.
+    let group = request.group_id.as_deref().and_then(|id| state.get::<group::Group>(id));
+    // A group in the default zone spans the cluster, so its volumes may go to the pools of any zone.
+    let of_group = group.map(|group| group.availability_zone.as_str()).filter(|zone| *zone != scheduler::ZONE);
+    let inherited = of_group.or(origin.map(|origin| origin.volume.availability_zone.as_str()));
     let inherited = inherited.filter(|zone| scheduler::zone(pools, volume_type, Some(zone)).is_ok());
     let zone = request.availability_zone.as_deref().or(inherited);
     let zone_unplaced = scheduler::zone(pools, volume_type, zone)?;

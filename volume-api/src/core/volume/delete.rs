@@ -2,7 +2,7 @@
 //! being copied stays until the copy is done.
 
 use super::{Status, Volume, is_changing_over, is_copied, visible};
-use crate::core::attachment::Attachment;
+use crate::core::attachment::{self, Attachment};
 use crate::core::secret::Secret;
 use crate::core::task::Work;
 use crate::core::transfer::Transfer;
@@ -69,8 +69,9 @@ pub(in crate::core) fn check(state: &State, caller: &Caller, volume: &Volume, ho
         let is_ready = how.force || snapshot.status.is_deletable();
         is_ready && snapshot.group_snapshot_id.is_none() && caller.sees(&snapshot.project_id)
     };
-    let is_ready = how.force || volume.status.is_deletable();
-    let is_free = state.of_parent::<Attachment>(&volume.id).next().is_none() && volume.group_id.is_none();
+    // A volume that no pool has taken holds no data, whatever its status and its group.
+    let is_ready = how.force || volume.status.is_deletable() || !volume.is_placed();
+    let is_free = !attachment::is_used(state, &volume.id) && (volume.group_id.is_none() || !volume.is_placed());
     let is_alone = if how.cascade { snapshots.iter().all(may_go) } else { snapshots.is_empty() };
     if is_ready && is_free && !is_changing_over(state, &volume.id) && is_alone {
         return Ok(());
@@ -103,6 +104,7 @@ pub(in crate::core) fn forget(draft: &mut Draft<'_>, volume: &Volume) {
     let state = draft.state();
     state.of_parent::<Snapshot>(&volume.id).for_each(|snapshot| snapshot::forget(draft, snapshot));
     state.of_parent::<Transfer>(&volume.id).for_each(|transfer| draft.delete::<Transfer>(&transfer.id));
+    state.of_parent::<Attachment>(&volume.id).for_each(|attachment| draft.delete::<Attachment>(&attachment.id));
     volume.encryption_key_id.iter().for_each(|key| draft.delete::<Secret>(key));
     draft.delete::<Volume>(&volume.id);
 }

@@ -12,18 +12,18 @@ pub fn revert(draft: &mut Draft<'_>, caller: &Caller, id: &str, snapshot_id: &st
         let asked: String = snapshot_id.chars().take(100).collect();
         return Err(Fault::bad_request(format!("Specified snapshot_id {asked} isn't the latest one of volume {id}.")));
     };
-    let refusal = |why: &str| {
+    let refusal = |code: u16, why: &str| {
         let what = format!("Can't revert volume {id} to its latest snapshot {snapshot_id}.");
-        Err(Fault::bad_request(format!("{what} {why}")))
+        Err(Fault::new(code, format!("{what} {why}")))
     };
     if newest.size != volume.size {
-        return refusal("The volume size must be equal to the snapshot size.");
+        return refusal(400, "The volume size must be equal to the snapshot size.");
     }
     if volume.status != Status::Available {
-        return refusal("Volume's status must be 'available'.");
+        return refusal(409, "Volume's status must be 'available'.");
     }
     if newest.status != snapshot::Status::Available {
-        return refusal("Snapshot's status must be 'available'.");
+        return refusal(409, "Snapshot's status must be 'available'.");
     }
     draft.command(ControlRequest::VolumeRevert {
         volume: volume.cluster_name.clone(),

@@ -63,7 +63,7 @@ pub(super) fn check_specs(specs: &Specs, with_spaces: bool) -> Result<(), Fault>
 fn check_value(key: &str, value: &str) -> Result<(), Fault> {
     let is_right = match key {
         PROVISION => provision_of(value).is_some(),
-        MIN_SIZE | MAX_SIZE => value.trim().parse::<u64>().is_ok(),
+        MIN_SIZE | MAX_SIZE => value.is_empty() || value.trim().parse::<u64>().is_ok(),
         _ => true,
     };
     let expected = if key == PROVISION { "thin, lazy or eager" } else { "a number of GiB" };
