@@ -140,6 +140,7 @@ async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedBackup>,
 struct Update {
     /// Null is the same as an empty object.
     #[serde(deserialize_with = "Option::deserialize")]
+    #[schema(required = true)]
     backup: Option<UpdateBody>,
 }
 
@@ -187,6 +188,7 @@ async fn remove(call: &Call, id: &str, force: bool) -> Result<NoContent, Fault> 
 struct Restore {
     /// Null is the same as an empty object.
     #[serde(deserialize_with = "Option::deserialize")]
+    #[schema(required = true)]
     restore: Option<RestoreBody>,
 }
 

@@ -147,8 +147,7 @@ async fn specs_that_the_back_end_could_not_enforce_are_refused() {
 async fn an_attached_volume_changes_its_type_only_if_its_front_end_specs_stay() {
     let cloud = Cloud::new();
     let front = make(&cloud, json!({"name": "front", "consumer": "front-end", "total_iops_sec": "7"})).await;
-    let back =
-        make(&cloud, json!({"name": "back", "consumer": null, "size_iops_sec": "4096", "vendor:key": "x"})).await;
+    let back = make(&cloud, json!({"name": "back", "consumer": null, "qos_policy": "gold", "vendor:key": "x"})).await;
     make_type(&cloud, "front", &front).await;
     make_type(&cloud, "back", &back).await;
     let act = format!("POST /v3/volumes/{}/action", make_volume(&cloud, json!({"size": 1})).await);
