@@ -1,5 +1,6 @@
 //! Connections to a metadata node, for clients and for other nodes: plain, or with TLS.
 
+use crate::resolver;
 use ashlar_trust::{Credentials, Distrust, JoinToken, Role, TrustError, server_name, unix_now};
 use hyper_util::rt::TokioIo;
 use std::io;
@@ -51,7 +52,14 @@ pub enum Untrusted {
 pub async fn dial(address: &str, security: &Security) -> Result<Channel, DialError> {
     let endpoint = endpoint(address).ok_or(DialError::Address)?;
     let config = match security {
-        Security::Plaintext => return endpoint.connect().await.map_err(network),
+        Security::Plaintext => {
+            let address = address.to_owned();
+            let connector = tower::service_fn(move |_| {
+                let address = address.clone();
+                async move { connect(&address).await.map(TokioIo::new) }
+            });
+            return endpoint.connect_with_connector(connector).await.map_err(network);
+        }
         Security::Joining(token) => token.client_config(),
         Security::Member(credentials) => {
             // The node would refuse it too, but TLS has no words for why.
@@ -80,9 +88,22 @@ pub async fn dial(address: &str, security: &Security) -> Result<Channel, DialErr
 }
 
 async fn handshake(address: &str, config: Arc<rustls::ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    TlsConnector::from(config).connect(server_name(), stream).await
+    TlsConnector::from(config).connect(server_name(), connect(address).await?).await
+}
+
+/// Tries the addresses of a name in turn. They share the timeout, so that one that never answers does not hide the others.
+async fn connect(address: &str) -> io::Result<TcpStream> {
+    let candidates = resolver::SYSTEM.resolve(address).await?;
+    let limit = CONNECT_LIMIT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    for candidate in candidates {
+        match tokio::time::timeout(limit, TcpStream::connect(candidate)).await {
+            Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),
+            Ok(Err(error)) => failure = error,
+            Err(elapsed) => failure = elapsed.into(),
+        }
+    }
+    Err(failure)
 }
 
 fn classify(error: io::Error) -> DialError {
@@ -109,7 +130,6 @@ pub(crate) fn endpoint(address: &str) -> Option<Endpoint> {
     Some(
         endpoint
             .connect_timeout(CONNECT_LIMIT)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(PING_AFTER)
             .keep_alive_timeout(PING_LIMIT)
             .keep_alive_while_idle(true),

@@ -7,6 +7,7 @@
 mod client;
 pub mod convert;
 mod dial;
+mod resolver;
 
 pub use client::{ControlClient, ControlClientError, HeartbeatStream, Joined};
 pub use convert::ProtoError;

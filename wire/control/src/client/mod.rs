@@ -1,6 +1,7 @@
 //! Clients of the metadata service: daemons and the command line.
 //! C1: a request that changes state is sent again only if it had no effect (nobody was reached, or a node said so) or if
-//! doing it twice is the same as once. C2: it ends by its deadline. C3: cheap to clone; all clones share connections.
+//! doing it twice is the same as once. C2: it ends by its deadline, which for
+//! patient callers begins when a name is resolved. C3: cheap to clone; all clones share connections.
 
 mod enrol;
 mod heartbeats;
@@ -10,7 +11,7 @@ mod watch;
 pub use enrol::Joined;
 pub use heartbeats::HeartbeatStream;
 
-use crate::{DialError, ProtoError, Security, Untrusted, proto};
+use crate::{DialError, ProtoError, Security, Untrusted, proto, resolver};
 use ashlar_trust::{Credentials, TrustError};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
@@ -23,6 +24,8 @@ use tokio::time::Instant;
 
 /// How long a request is tried if nobody says otherwise. Longer than an election and the service's own limit (5 s).
 const DEADLINE: Duration = Duration::from_secs(10);
+/// How long the first lookup of the nodes' names may take: glibc tries three name servers twice, for 5 s each.
+const RESOLVE_LIMIT: Duration = Duration::from_secs(30);
 /// Short, since one node that is cut off delays the next attempt while the others elect a leader.
 const ANYWHERE_LIMIT: Duration = Duration::from_millis(400);
 /// Between two rounds over all nodes.
@@ -132,6 +135,10 @@ impl ControlClient {
         is_repeatable: bool,
         attempt: impl Fn() -> F,
     ) -> Result<T, ControlClientError> {
+        // Callers with a shorter limit ask again by themselves, and find the result of the lookup then.
+        if limit >= DEADLINE {
+            let _ = tokio::time::timeout(RESOLVE_LIMIT, resolver::SYSTEM.resolve_any(self.nodes.addresses())).await;
+        }
         let deadline = Instant::now() + limit;
         let (mut untrusted, mut in_a_row) = (None, 0);
         loop {
