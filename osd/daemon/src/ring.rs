@@ -6,7 +6,7 @@
 //!
 //! JUSTIFICATION for unsafe code here: 4 KiB direct I/O at queue depth 32 reaches 249k reads and 287k writes per second this way, 41k
 //! and 60k by blocking calls on a thread pool, 222k and 262k by the safe wrapper tokio-uring, which has no maintainer.
-#![allow(unsafe_code)] // io_uring's operations are raw pointers; this module is the only one in the workspace that holds them
+#![allow(unsafe_code)] // io_uring's operations are raw pointers; no other module holds them
 
 use bytes::{Bytes, BytesMut};
 use io_uring::{IoUring, opcode, squeue, types};
@@ -31,6 +31,8 @@ const PLAIN: &str = "plain";
 const RECVSEND_POLL_FIRST: u16 = 1;
 /// The tag of a cancellation, which has no slot.
 const NO_SLOT: u64 = u64::MAX;
+/// How long a disk operation is resubmitted after EAGAIN or EINTR before it counts as failed: the usual timeout of a SCSI command.
+const RESUBMIT_LIMIT: Duration = Duration::from_secs(30);
 
 /// An operation; given back with its completion, buffers and all.
 pub enum Op {
@@ -48,7 +50,7 @@ pub enum Op {
     Write { file: Descriptor, at: u64, pieces: Vec<Bytes>, through: bool },
     /// fdatasync.
     Flush { file: Descriptor },
-    /// Gives the range back to the device or file system.
+    /// Punches a hole into a file. Not for block devices, where the same call writes zeroes.
     Discard { file: Descriptor, at: u64, len: u64 },
     /// Waits until somebody adds to an eventfd.
     WaitEvent { event: Descriptor },
@@ -102,6 +104,8 @@ struct Slot<T> {
     running: Option<(T, Op)>,
     /// Bytes done by earlier parts of the same operation.
     done: usize,
+    /// When the kernel first answered this operation with EAGAIN or EINTR.
+    interrupted_at: Option<Instant>,
     vectors: Vec<libc::iovec>,
     message: Box<libc::msghdr>,
     event: Box<u64>,
@@ -113,7 +117,15 @@ impl<T> Slot<T> {
         // SAFETY: msghdr consists of integers and pointers, for which zero is a value.
         // JUSTIFICATION: the structure has private padding on some targets and no constructor.
         let message = Box::new(unsafe { std::mem::zeroed() });
-        Slot { running: None, done: 0, vectors: Vec::new(), message, event: Box::new(0), span: Box::default() }
+        let (event, span) = (Box::new(0), Box::default());
+        Slot { running: None, done: 0, interrupted_at: None, vectors: Vec::new(), message, event, span }
+    }
+
+    /// Whether an operation that failed with this error is submitted again. Older kernels pass on the EAGAIN of a full device queue.
+    fn should_resubmit(&mut self, op: &Op, errno: i32) -> bool {
+        matches!(errno, libc::EAGAIN | libc::EINTR)
+            && matches!(op, Op::Read { .. } | Op::Write { .. } | Op::Flush { .. } | Op::Discard { .. })
+            && self.interrupted_at.get_or_insert_with(Instant::now).elapsed() < RESUBMIT_LIMIT
     }
 }
 
@@ -161,6 +173,7 @@ impl<T> Ring<T> {
         assert!(slot.running.is_none(), "G1: a free slot has no operation");
         slot.running = Some((tag, op));
         slot.done = 0;
+        slot.interrupted_at = None;
         self.in_flight += 1;
         self.queue(index);
     }
@@ -215,6 +228,8 @@ impl<T> Ring<T> {
                 opcode::Timeout::new(&*slot.span).build()
             }
         };
+        // A worker thread of the kernel waits for room in the device's queue, where another non-blocking attempt would fail again.
+        let entry = if slot.interrupted_at.is_some() { entry.flags(squeue::Flags::ASYNC) } else { entry };
         self.queued.push_back(entry.user_data(index as u64));
     }
 
@@ -319,6 +334,11 @@ impl<T> Ring<T> {
         let Some((tag, mut op)) = slot.running.take() else { unreachable!("G1: a completion has its slot") };
         let is_time_over = matches!(op, Op::Timer { .. }) && result == -libc::ETIME;
         let result = match usize::try_from(if is_time_over { 0 } else { result }) {
+            Err(_) if slot.should_resubmit(&op, -result) => {
+                slot.running = Some((tag, op));
+                self.queue(index);
+                return;
+            }
             Err(_) => Err(io::Error::from_raw_os_error(-result)),
             Ok(bytes) => {
                 if let Op::Receive { buffer, .. } | Op::Read { buffer, .. } = &mut op {
@@ -351,10 +371,11 @@ impl<T> Ring<T> {
         out.push(Completion { tag, op, result });
     }
 
-    /// Asks the kernel to end everything in flight; the completions come as always.
+    /// Asks the kernel to end everything in flight; the completions come as always. Each operation is cancelled by itself, because
+    /// IORING_ASYNC_CANCEL_ANY needs Linux 5.19.
     pub fn cancel_all(&mut self) {
-        let all = types::CancelBuilder::any();
-        self.queued.push_back(opcode::AsyncCancel2::new(all).build().user_data(NO_SLOT));
+        let running = self.slots.iter().enumerate().filter(|(_, slot)| slot.running.is_some());
+        self.queued.extend(running.map(|(index, _)| opcode::AsyncCancel::new(index as u64).build().user_data(NO_SLOT)));
     }
 }
 

@@ -195,3 +195,59 @@ fn a_look_ends_when_others_have_the_processor_for_longer_than_allowed() {
     let looked = ring.look(Duration::from_secs(60), Duration::ZERO).expect("io_uring works");
     assert!(matches!(looked, Looked::Contended(_)), "{looked:?}");
 }
+
+/// Submits an operation, and gives it these results before the kernel sees it.
+fn run_after(ring: &mut Ring<u32>, op: Op, results: &[i32]) -> Completion<u32> {
+    ring.submit(1, op);
+    let mut completions = Vec::new();
+    for result in results {
+        let entry = ring.queued.pop_front().expect("it was submitted again");
+        ring.on_completion(entry.get_user_data() as usize, *result, &mut completions);
+    }
+    while completions.is_empty() {
+        ring.enter(1, None).expect("io_uring works");
+        ring.completions(&mut completions);
+    }
+    assert_eq!((completions.len(), ring.in_flight()), (1, 0));
+    completions.remove(0)
+}
+
+#[test]
+fn disk_operations_are_resubmitted_after_eagain_eintr_and_short_transfers() {
+    let (mut ring, file) = (Ring::new().expect("a ring"), file());
+    let again = [-libc::EAGAIN, -libc::EINTR, -libc::EAGAIN];
+    let write = |byte| {
+        let pieces = vec![Bytes::from(vec![byte; 1024]), Bytes::from(vec![byte + 1; 1024])];
+        Op::Write { file: file.clone(), at: 0, pieces, through: false }
+    };
+    assert_eq!(bytes_of(&run_after(&mut ring, write(1), &again)), 2048);
+    // The first 1536 bytes count as written, so only the rest reaches the file.
+    assert_eq!(bytes_of(&run_after(&mut ring, write(5), &[512, -libc::EAGAIN, 1024])), 2048);
+    assert_eq!(bytes_of(&run_after(&mut ring, Op::Flush { file: file.clone() }, &again)), 0);
+    let read = Op::Read { file: file.clone(), at: 0, len: 2048, buffer: aligned_payload(2048) };
+    let Completion { op: Op::Read { buffer, .. }, result: Ok(_), .. } = run_after(&mut ring, read, &again) else {
+        panic!("the read failed")
+    };
+    assert_eq!(buffer, [[1; 512], [1; 512], [2; 512], [6; 512]].concat());
+    let failed = run_after(&mut ring, Op::Flush { file }, &[-libc::EINTR, -libc::EIO]);
+    assert_eq!(failed.result.expect_err("a failed flush is final").raw_os_error(), Some(libc::EIO));
+}
+
+#[test]
+fn each_operation_is_cancelled_by_itself_as_linux_5_15_requires() {
+    let event = rustix::event::eventfd(0, rustix::event::EventfdFlags::CLOEXEC).expect("an eventfd");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let mut ring = Ring::new().expect("a ring");
+    ring.submit(1, Op::WaitEvent { event: Arc::new(event) });
+    ring.submit(2, Op::Accept { listener: Arc::new(listener.into()) });
+    ring.submit(3, Op::Timer { span: Duration::from_secs(3600) });
+    ring.enter(0, Some(Duration::ZERO)).expect("io_uring works");
+    ring.cancel_all();
+    assert_eq!(ring.queued.len(), 3);
+    let mut completions = Vec::new();
+    while ring.in_flight() > 0 {
+        ring.enter(1, None).expect("io_uring works");
+        ring.completions(&mut completions);
+    }
+    assert!(completions.iter().all(|completion| completion.result.is_err()), "{completions:?}");
+}
