@@ -8,6 +8,8 @@ use std::process::Command;
 /// What each package may depend on, of this workspace. `dev` edges are for tests only.
 const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-types", &[], &[]),
+    // Both daemons that store data keep a reserve file on their host.
+    ("ashlar-host-space", &["ashlar-types"], &[]),
     ("ashlar-wire", &["ashlar-types"], &[]),
     ("ashlar-trust", &["ashlar-types"], &[]),
     ("ashlar-wire-control", &["ashlar-trust", "ashlar-types"], &[]),
@@ -15,11 +17,15 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-osd-core", &["ashlar-types", "ashlar-wire"], &["ashlar-sim-disk"]),
     (
         "ashlar-osd",
-        &["ashlar-osd-core", "ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"],
+        &["ashlar-host-space", "ashlar-osd-core", "ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"],
         &["ashlar-client"],
     ),
     ("ashlar-mds-core", &["ashlar-types", "ashlar-wire"], &[]),
-    ("ashlar-mds", &["ashlar-mds-core", "ashlar-trust", "ashlar-types", "ashlar-wire-control"], &["ashlar-powerloss"]),
+    (
+        "ashlar-mds",
+        &["ashlar-host-space", "ashlar-mds-core", "ashlar-trust", "ashlar-types", "ashlar-wire-control"],
+        &["ashlar-powerloss"],
+    ),
     ("ashlar-client", &["ashlar-trust", "ashlar-types", "ashlar-wire", "ashlar-wire-control"], &[]),
     ("ashlar-driver-nbd", &["ashlar-types"], &["ashlar-memory-disk"]),
     ("ashlar-driver-iscsi", &["ashlar-types"], &["ashlar-memory-disk"]),

@@ -126,7 +126,15 @@ mod tests {
     use super::*;
 
     fn node(id: u64, votes: bool) -> MdsNode {
-        MdsNode { id: MdsId(id), address: format!("h{id}:7400"), votes, leads: id == 1, behind: 0, heard: true }
+        MdsNode {
+            id: MdsId(id),
+            address: format!("h{id}:7400"),
+            votes,
+            leads: id == 1,
+            behind: 0,
+            heard: true,
+            host: None,
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub mod backup;
 mod caller;
 mod config;
 mod enrolment;
+mod hosts;
 mod listener;
 mod node_thread;
 mod rotation;
@@ -91,7 +92,7 @@ async fn serve(config: MdsConfig, shutdown: Boxed<'_, ()>) -> Result<(), MdsErro
     if door.allows_plaintext {
         tracing::warn!("allow_plaintext is set: whoever reaches this node may do everything");
     }
-    let opened = store::open(&settings)?;
+    let opened = store::Guarded::open(&settings)?;
     let cluster = opened.node_config.cluster;
     let node = MetadataNode::restore(opened.node_config.clone(), opened.durable)?;
     // Bound before the node starts: a node that cannot be reached must not take part in elections.
@@ -99,14 +100,16 @@ async fn serve(config: MdsConfig, shutdown: Boxed<'_, ()>) -> Result<(), MdsErro
     tracing::info!(mds = settings.id.0, %cluster, listen = %settings.listen, "metadata node starts");
 
     let book = Arc::new(transport::AddressBook::default());
-    let raft_out = transport::Outgoing::new(&opened.node_config, book.clone(), door.clone());
+    let space = Arc::new(store::SpaceStatus::default());
+    let hosts = Arc::new(hosts::Hosts::new(settings.id, space.clone()));
+    let raft_out = transport::Outgoing::new(&opened.node_config, book.clone(), door.clone(), space.clone());
     let told_of_peers = raft_out.node();
     let (handle, mut done) =
-        node_thread::start(node, opened.store, raft_out).map_err(|source| MdsError::Thread { source })?;
+        node_thread::start(node, opened.store, raft_out, space).map_err(|source| MdsError::Thread { source })?;
     let _ = told_of_peers.set(handle.clone());
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let control = server::ControlService::new(handle.clone(), keys.is_some() && !config.allow_plaintext);
-    let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book);
+    let control = server::ControlService::new(handle.clone(), keys.is_some() && !config.allow_plaintext, hosts.clone());
+    let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book, hosts);
     let enrolment = keys.map(|keys| {
         let service = EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys));
         let service = service.max_decoding_message_size(enrolment::REQUEST_BYTES_MAX);

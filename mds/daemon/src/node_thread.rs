@@ -6,7 +6,7 @@ use crate::MdsError;
 use crate::access::{self, Refusal};
 use crate::caller::{Caller, Denial, Revocations};
 use crate::rotation::Rotation;
-use crate::store::Store;
+use crate::store::{Guarded, SpaceStatus, Store};
 use crate::transport::Outgoing;
 use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist};
 use ashlar_trust::Identity;
@@ -69,10 +69,15 @@ pub(crate) struct NodeHandle {
     inputs: SyncSender<Input>,
     published: watch::Receiver<Published>,
     driver: Weak<Mutex<Driver>>,
+    space: Arc<SpaceStatus>,
 }
 
 impl NodeHandle {
     pub(crate) async fn request(&self, caller: Caller, request: ControlRequest) -> Answer {
+        if self.space.is_waiting() {
+            // The caller goes on to another node.
+            return Ok(Err(ControlError::NotLeader { leader: None }));
+        }
         let (answer, answered) = oneshot::channel();
         let taken = match self.take_at_once(Input::Request { caller, request, answer }) {
             Some(input) => self.inputs.try_send(input),
@@ -121,6 +126,7 @@ impl NodeHandle {
     }
 
     pub(crate) fn stop(&self) {
+        self.space.stop_waiting();
         // Where the queue is full the thread is behind, not gone: it takes this as soon as it has room.
         let inputs = self.inputs.clone();
         std::thread::spawn(move || drop(inputs.send(Input::Stop)));
@@ -132,6 +138,7 @@ pub(crate) fn start(
     node: MetadataNode,
     store: Store,
     raft_out: Outgoing,
+    space: Arc<SpaceStatus>,
 ) -> std::io::Result<(NodeHandle, oneshot::Receiver<Result<(), MdsError>>)> {
     let (inputs, receiver) = sync_channel(INPUTS_MAX);
     let mut entropy = Secret([0; 32]);
@@ -154,7 +161,8 @@ pub(crate) fn start(
         failed: None,
     };
     let driver = Arc::new(Mutex::new(driver));
-    let handle = NodeHandle { inputs, published, driver: Arc::downgrade(&driver) };
+    let store = Guarded::new(store, space.clone());
+    let handle = NodeHandle { inputs, published, driver: Arc::downgrade(&driver), space };
     std::thread::Builder::new().name("mds-node".into()).spawn(move || {
         let result = run(driver, store, entropy, &receiver);
         // Closed before its end is told, so that whoever hears of it can open the folder.
@@ -167,7 +175,7 @@ pub(crate) fn start(
 /// Holds the lock except while it waits for an input.
 fn run(
     shared: Arc<Mutex<Driver>>,
-    mut store: Store,
+    mut store: Guarded,
     entropy: Secret,
     inputs: &Receiver<Input>,
 ) -> Result<(), MdsError> {
@@ -177,6 +185,7 @@ fn run(
     driver.step(NodeEvent::Entropy(entropy));
     loop {
         driver.tell_time();
+        store.check_space();
         driver.sync(&mut store)?;
         if let Some(error) = driver.failed.take() {
             return Err(error);
@@ -353,10 +362,13 @@ impl Driver {
     }
 
     /// Writes until the node asks for nothing more: what it says once a write is durable may need another.
-    fn sync(&mut self, store: &mut Store) -> Result<(), MdsError> {
+    fn sync(&mut self, store: &mut Guarded) -> Result<(), MdsError> {
         while let Some(token) = self.unsynced.last().map(|p| p.token) {
             let persists = std::mem::take(&mut self.unsynced);
-            store.persist(persists)?;
+            // While this thread waits for space, watchers have to look for another leader.
+            store.persist(&persists, || {
+                self.publish.send_if_modified(|published| std::mem::take(&mut published.is_leader));
+            })?;
             self.step(NodeEvent::Persisted { token });
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use crate::access;
 use crate::caller::{Caller, Denial};
+use crate::hosts::Hosts;
 use crate::node_thread::{NodeHandle, Published};
 use crate::transport::{ADDRESS_HEADER, AddressBook, PIECES_HEADER};
 use crate::views::Views;
@@ -32,11 +33,12 @@ pub(crate) struct ControlService {
     views: Arc<Views>,
     /// Of every caller. Only then all daemons are known to have one.
     demands_certificates: bool,
+    hosts: Arc<Hosts>,
 }
 
 impl ControlService {
-    pub(crate) fn new(node: NodeHandle, demands_certificates: bool) -> ControlService {
-        ControlService { node, views: Arc::default(), demands_certificates }
+    pub(crate) fn new(node: NodeHandle, demands_certificates: bool, hosts: Arc<Hosts>) -> ControlService {
+        ControlService { node, views: Arc::default(), demands_certificates, hosts }
     }
 
     /// A program below the cluster's level would misread the view, and what its peers say.
@@ -67,6 +69,9 @@ impl Control for ControlService {
             return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/security.md)"))).into()));
         }
         let mut answer = self.node.request(caller.clone(), request).await?;
+        if let Ok(ControlReply::MdsNodes(nodes)) = &mut answer {
+            self.hosts.fill_in(nodes);
+        }
         if let (Some(who), Ok(reply)) = (who, &mut answer) {
             access::redact(who, reply);
         }
@@ -198,11 +203,18 @@ pub(crate) struct RaftService {
     id: MdsId,
     cluster: ClusterId,
     book: Arc<AddressBook>,
+    hosts: Arc<Hosts>,
 }
 
 impl RaftService {
-    pub(crate) fn new(node: NodeHandle, id: MdsId, cluster: ClusterId, book: Arc<AddressBook>) -> RaftService {
-        RaftService { node, id, cluster, book }
+    pub(crate) fn new(
+        node: NodeHandle,
+        id: MdsId,
+        cluster: ClusterId,
+        book: Arc<AddressBook>,
+        hosts: Arc<Hosts>,
+    ) -> RaftService {
+        RaftService { node, id, cluster, book, hosts }
     }
 
     fn admit(&self, caller: &Caller) -> Result<(), Denial> {
@@ -253,6 +265,7 @@ impl RaftTransport for RaftService {
             };
             self.check(&message)?;
             let from = MdsId(message.from);
+            self.hosts.on_report(from, message.host.map(Into::into));
             if sender.is_none() {
                 self.node.event(NodeEvent::PeerLevel { peer: from, level: level_from_proto(message.level) });
             }

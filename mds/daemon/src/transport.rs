@@ -4,6 +4,7 @@
 
 use crate::listener::Door;
 use crate::node_thread::NodeHandle;
+use crate::store::SpaceStatus;
 use ashlar_mds_core::node::{NodeConfig, NodeEvent};
 use ashlar_types::{ClusterId, Level, MdsId};
 use ashlar_wire_control::convert::cluster_to_bytes;
@@ -101,13 +102,14 @@ struct Sender {
     /// None where no header can hold it.
     address: Option<MetadataValue<tonic::metadata::Ascii>>,
     book: Arc<AddressBook>,
+    space: Arc<SpaceStatus>,
 }
 
 impl Outgoing {
     /// Has to be called within a tokio runtime.
-    pub(crate) fn new(config: &NodeConfig, book: Arc<AddressBook>, door: Door) -> Outgoing {
+    pub(crate) fn new(config: &NodeConfig, book: Arc<AddressBook>, door: Door, space: Arc<SpaceStatus>) -> Outgoing {
         let address = config.peers.get(&config.id).and_then(|address| address.parse().ok());
-        let us = Sender { door, id: config.id, cluster: config.cluster, address, book };
+        let us = Sender { door, id: config.id, cluster: config.cluster, address, book, space };
         let (runtime, peers) = (Handle::current(), BTreeMap::new());
         Outgoing { us, node: Arc::default(), runtime, peers, tasks: JoinSet::new() }
     }
@@ -230,6 +232,7 @@ impl Peer {
             to: self.them.0,
             cluster: cluster_to_bytes(self.us.cluster),
             message,
+            host: self.us.space.host().map(Into::into),
         }
     }
 

@@ -17,6 +17,8 @@ pub(crate) struct CreditLedger {
     accounts: BTreeMap<PgId, Account>,
     /// Sum of what is granted and not used, in blocks.
     outstanding: u64,
+    /// Blocks that the host's file system can still store, if the disk is a sparse file. Grants stay within it.
+    host_limit: Option<u64>,
 }
 
 impl CreditLedger {
@@ -70,6 +72,7 @@ impl CreditLedger {
         }
         account.used += blocks;
         self.outstanding -= blocks;
+        self.host_limit = self.host_limit.map(|limit| limit.saturating_sub(blocks));
         true
     }
 
@@ -89,7 +92,17 @@ impl CreditLedger {
 
     /// What is free and not granted to anybody.
     pub(crate) fn available(&self, free: u64) -> u64 {
-        free.saturating_sub(self.outstanding)
+        self.within_host_limit(free).saturating_sub(self.outstanding)
+    }
+
+    /// Limits new grants. Credit that is already granted stays valid.
+    pub(crate) fn set_host_limit(&mut self, blocks: u64) {
+        self.host_limit = Some(blocks);
+    }
+
+    /// The part of `free` that the host's file system can store.
+    pub(crate) fn within_host_limit(&self, free: u64) -> u64 {
+        self.host_limit.map_or(free, |limit| limit.min(free))
     }
 }
 

@@ -168,7 +168,7 @@ impl<P: Policy> Env<P> {
     /// Blocks for volumes that have nothing reserved.
     pub(crate) fn open_space(&self) -> u64 {
         let space = self.store.space();
-        if P::has(Bug::ReservationGivenAway) { space.free } else { space.open() }
+        self.credit.within_host_limit(if P::has(Bug::ReservationGivenAway) { space.free } else { space.open() })
     }
 
     /// The PGs of an OSD share its part for overlays evenly. Placement gives each OSD PGs by its size, so a PG's share is about the same at all its members.

@@ -35,6 +35,10 @@ pub(crate) struct Housekeeping {
     quiet_looks: u32,
     tidy: Tidy,
     dropped_at: Option<Tick>,
+    /// Whether the file system under the disk is nearly full.
+    is_host_short: bool,
+    /// Whether the blocks that earlier processes freed were queued for trimming.
+    has_queued_all: bool,
 }
 
 #[derive(Debug, Default)]
@@ -70,8 +74,19 @@ impl Tidy {
 }
 
 impl Housekeeping {
+    pub(crate) fn set_host_short<P: Policy>(&mut self, is_short: bool, store: &mut Store<P>) {
+        self.is_host_short = is_short;
+        if is_short && !self.has_queued_all && store.is_mounted() {
+            self.has_queued_all = true;
+            store.forget_trims();
+        }
+    }
+
     /// Before the store is polled.
     pub(crate) fn act<P: Policy>(&mut self, now: Tick, store: &mut Store<P>) {
+        if self.is_host_short {
+            store.trim();
+        }
         if self.settle_at.is_some_and(|at| at <= now) {
             self.settle_at = None;
             store.settle();

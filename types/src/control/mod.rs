@@ -21,5 +21,5 @@ pub use reply::ControlReply;
 pub use request::ControlRequest;
 pub use service::{MdsNode, ServiceStatus};
 pub use snapshot::{SnapshotGroupInfo, SnapshotInfo, SnapshotState};
-pub use space::{OverCommit, PoolSpace, SpaceReport, SpaceUse};
+pub use space::{HostSpace, OverCommit, PoolSpace, SpaceReport, SpaceUse};
 pub use volume::{BaseLayer, BinInfo, DiskMode, OriginInfo, Provision, VolumeInfo, VolumeState};

@@ -1,5 +1,6 @@
 //! What OSDs say to the metadata service: how they fare, and which changes of a PG they ask for.
 
+use super::HostSpace;
 use crate::perf::PerfReport;
 use crate::{BootId, LayerId, OsdId, Revision};
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,9 @@ pub struct OsdUsage {
     pub overlay_full_pgs: u64,
     /// Rows that were encoded anew for merges since the process started, because both layers had something of them.
     pub recoded_rows: u64,
+    /// The file system that holds the OSD's disk, if that is a sparse file.
+    #[serde(skip)]
+    pub host: Option<HostSpace>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The metadata service about itself: its nodes, and what its leader knows.
 
-use super::OsdUsage;
+use super::{HostSpace, OsdUsage};
 use crate::{MdsId, OsdId};
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,9 @@ pub struct MdsNode {
     pub behind: u64,
     /// Whether the leader has heard it lately.
     pub heard: bool,
+    /// The file system that holds its data directory. The daemon fills this in.
+    #[serde(skip)]
+    pub host: Option<HostSpace>,
 }
 
 /// What the leader knows beyond the replicated state.

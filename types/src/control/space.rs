@@ -63,3 +63,13 @@ impl OverCommit {
         u64::try_from(most).unwrap_or(u64::MAX)
     }
 }
+
+/// The host's file system under an OSD's sparse file or a metadata directory, in bytes. It is reported, and never stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HostSpace {
+    pub total: u64,
+    /// What an unprivileged process can still allocate.
+    pub available: u64,
+    /// Whether the daemon has run out of space there: an OSD refuses writes, and a metadata node uses its reserve file.
+    pub is_full: bool,
+}

@@ -335,6 +335,7 @@ fn requests_come_back_the_same() {
         overlay_max: 14,
         overlay_full_pgs: 15,
         recoded_rows: 16,
+        host: None,
     });
     let suspects = vec![(OsdId(1), BOOT), (OsdId(2), BootId(1))];
     let mut requests = vec![
@@ -607,7 +608,8 @@ fn answers_come_back_the_same() {
         unmet: vec![],
         copies: BTreeMap::from([(OsdId(1), (2, 0)), (OsdId(2), (0, 2))]),
     };
-    let node = MdsNode { id: MdsId(1), address: "h:1".into(), votes: true, leads: false, behind: 5, heard: true };
+    let node =
+        MdsNode { id: MdsId(1), address: "h:1".into(), votes: true, leads: false, behind: 5, heard: true, host: None };
     let answers: Vec<Result<ControlReply, ControlError>> = vec![
         Ok(R::Levels(LevelReport {
             cluster: Level::ONE,

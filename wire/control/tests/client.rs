@@ -201,6 +201,7 @@ async fn a_node_that_came_later_is_found_when_the_first_one_is_gone() {
                 leads: id == 1,
                 behind: 0,
                 heard: true,
+                host: None,
             };
             Act::Answer(Ok(ControlReply::MdsNodes(vec![node(2, &address), node(3, "nonsense")])))
         }

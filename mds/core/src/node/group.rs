@@ -298,6 +298,7 @@ impl MetadataNode {
             leads: id == self.config.id,
             behind: self.behind(id),
             heard: self.is_heard(id),
+            host: None,
         };
         members.ids().map(node).collect()
     }

@@ -1,9 +1,10 @@
 //! The node's disk: one RocksDB. Each [`Persist`] is one synced write batch, so it happens whole or not at all.
-//! M1: nothing is read that its checksum does not vouch for; damage is reported, never skipped. M2: a failed write ends the
-//! process: what the disk holds then is known again only after it was read anew.
+//! M1: nothing is read that its checksum does not vouch for; damage is reported, never skipped. M2: after a failed write, what the
+//! disk holds is known again only after it was read anew: the process ends, or for lack of space the database is reopened (full.rs).
 //! Bytes: format.rs.
 
 mod format;
+mod full;
 mod torn;
 
 use crate::config::Settings;
@@ -14,9 +15,11 @@ use format::{Damage, Identity, Key, Value};
 use rocksdb::{DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode, LogLevel, Options, WriteBatch, WriteOptions};
 use rustix::fs::{FlockOperation, flock};
 use std::io::{self, Read};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use torn::Tail;
+
+pub(crate) use full::{Guarded, SpaceStatus};
 
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -109,8 +112,14 @@ fn open_db(path: &Path) -> Result<DB, StoreError> {
             || name.ends_with(".log")
             || name.ends_with(".dbtmp")
     };
-    if !has_db && names.any(|n| !of_rocksdb(&n)) {
+    // The root of a new ext4 file system has `lost+found`.
+    let is_expected = |n: &std::ffi::OsString| n == "lost+found" || n == ashlar_host_space::RESERVE_NAME;
+    if !has_db && names.any(|n| !of_rocksdb(&n) && !is_expected(&n)) {
         return Err(StoreError::NotOurs { path: path.to_owned() });
+    }
+    if !has_db {
+        // An existing directory, such as a mount point, is usually readable for all. If it is another user's, that user decides.
+        let _ = std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700));
     }
     let mut options = Options::default();
     options.create_if_missing(!has_db);

@@ -8,7 +8,6 @@ use crate::MdsConfig;
 use crate::config::PeerConfig;
 use ashlar_mds_core::node::{EntryKind, HardState, Members, SnapshotRecord};
 use std::collections::BTreeMap;
-use std::os::unix::fs::PermissionsExt;
 
 fn settings(folder: &Path, id: u64, cluster: u128) -> Settings {
     let config = MdsConfig {
@@ -79,6 +78,16 @@ fn a_folder_of_another_node_or_cluster_is_refused() {
     }
     let any = Settings { cluster: None, ..settings(folder.path(), 1, 1) };
     assert_eq!(open(&any).expect("it knows its cluster").node_config.cluster, ClusterId(0xabc));
+}
+
+#[test]
+fn the_root_of_a_file_system_is_taken_and_made_private() {
+    let folder = tempfile::tempdir().expect("a folder");
+    std::fs::create_dir(folder.path().join("lost+found")).expect("created");
+    std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).expect("ours");
+    let durable = open(&settings(folder.path(), 1, 1)).expect("begun").durable;
+    assert_eq!(open(&settings(folder.path(), 1, 1)).expect("opened again").durable, durable);
+    assert_eq!(std::fs::metadata(folder.path()).expect("there").permissions().mode() & 0o777, 0o700);
 }
 
 #[test]

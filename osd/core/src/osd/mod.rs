@@ -4,6 +4,7 @@
 //! O1: nothing is served before the store is mounted; nothing at all is done after it has failed.
 
 mod clients;
+mod host_space;
 mod other_osds;
 mod wanted_scrub;
 
@@ -377,9 +378,10 @@ impl<P: Policy> Osd<P> {
             overlay_max: bytes(overlays.count() as u64 * self.env.overlay_blocks_max),
             overlay_full_pgs: self.pgs.values().filter(|pg| pg.has_lately_throttled(self.env.now)).count() as u64,
             recoded_rows: self.env.recoded_rows,
+            host: None,
             total: bytes(space.total),
             used: bytes(space.used),
-            free: bytes(self.env.credit.available(space.free)),
+            free: bytes(space.free.saturating_sub(self.env.credit.outstanding())),
             unfilled: bytes(space.unfilled),
             fixed: bytes(accounting.fixed),
             index: bytes(accounting.index),

@@ -221,7 +221,7 @@ impl Pg {
     /// Asks a member for credit that some writes lack.
     pub(super) fn ask_credit<P: Policy>(&mut self, member: OsdId, blocks: u64, env: &mut Env<P>) {
         // The members of a PG are about equally full.
-        let free = env.store.space().free;
+        let free = env.credit.within_host_limit(env.store.space().free);
         let (pg, epoch) = (self.id, self.config.epoch);
         let Some(primary) = self.primary() else { return };
         let ahead = credit_ahead(free);

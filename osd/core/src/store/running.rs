@@ -103,7 +103,7 @@ impl Running {
 
     /// Index pages that are to be written: by the running checkpoint, by the next one, and for prepared writes when they commit. But for lone changes,
     /// whose pages come later.
-    fn pages_due(&self, state: &State) -> u64 {
+    pub(super) fn pages_due(&self, state: &State) -> u64 {
         let running = self.checkpoint.as_ref().map_or(0, Checkpoint::pages_left);
         (running + state.active_pages + state.prepared_pages) as u64
     }

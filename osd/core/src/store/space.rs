@@ -142,6 +142,10 @@ impl SpaceKeeper {
         }
     }
 
+    pub(super) fn forget_trims(&mut self) {
+        self.trim.freed_all(self.allocator.blocks());
+    }
+
     pub(super) fn untrimmed_blocks(&self) -> u64 {
         self.trim.blocks()
     }

@@ -47,6 +47,21 @@ impl<P: Policy> Store<P> {
         }
     }
 
+    /// The index pages that the running checkpoint and the next one have to write.
+    pub fn pages_due(&self) -> u64 {
+        match &self.phase {
+            Phase::Running(running) => running.pages_due(&self.state),
+            Phase::New | Phase::Mounting(_) | Phase::Failed => 0,
+        }
+    }
+
+    /// Marks all free space as untrimmed. The store does not remember across a restart what it has freed and not trimmed.
+    pub fn forget_trims(&mut self) {
+        if let Phase::Running(running) = &mut self.phase {
+            running.space.forget_trims();
+        }
+    }
+
     /// What the used space holds.
     pub fn accounting(&self) -> Accounting {
         match &self.phase {

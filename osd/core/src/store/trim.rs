@@ -27,6 +27,13 @@ impl TrimMap {
         }
     }
 
+    /// Treats a whole disk of so many blocks as freed. [`TrimMap::next`] skips the units that are in use.
+    pub(super) fn freed_all(&mut self, blocks: u64) {
+        if !self.is_given_up {
+            self.freed = UnitSet::all(blocks);
+        }
+    }
+
     /// The next run of whole free units, at most `blocks_max` long. Forgets it, and those on the way that are in use again.
     pub(super) fn next(&mut self, allocator: &Allocator, blocks_max: u32) -> Option<Run> {
         let units_max = u64::from(blocks_max) / UNIT_BLOCKS;

@@ -9,6 +9,7 @@ mod commits;
 mod compares;
 mod discards;
 mod fills;
+mod host_space;
 mod joins;
 mod layers;
 mod leases;

@@ -274,14 +274,14 @@ impl TryFrom<proto::MovePlan> for MovePlan {
 
 impl From<MdsNode> for proto::MdsNode {
     fn from(node: MdsNode) -> Self {
-        let MdsNode { id, address, votes, leads, behind, heard } = node;
-        proto::MdsNode { id: id.0, address, votes, leads, behind, heard }
+        let MdsNode { id, address, votes, leads, behind, heard, host } = node;
+        proto::MdsNode { id: id.0, address, votes, leads, behind, heard, host: host.map(Into::into) }
     }
 }
 
 impl From<proto::MdsNode> for MdsNode {
     fn from(node: proto::MdsNode) -> Self {
-        let proto::MdsNode { id, address, votes, leads, behind, heard } = node;
-        MdsNode { id: MdsId(id), address, votes, leads, behind, heard }
+        let proto::MdsNode { id, address, votes, leads, behind, heard, host } = node;
+        MdsNode { id: MdsId(id), address, votes, leads, behind, heard, host: host.map(Into::into) }
     }
 }

@@ -658,6 +658,7 @@ impl From<OsdUsage> for proto::OsdUsage {
             overlay_max: usage.overlay_max,
             overlay_full_pgs: usage.overlay_full_pgs,
             recoded_rows: usage.recoded_rows,
+            host: usage.host.map(Into::into),
         }
     }
 }
@@ -681,6 +682,7 @@ impl From<proto::OsdUsage> for OsdUsage {
             overlay_max: usage.overlay_max,
             overlay_full_pgs: usage.overlay_full_pgs,
             recoded_rows: usage.recoded_rows,
+            host: usage.host.map(Into::into),
         }
     }
 }

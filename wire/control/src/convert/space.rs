@@ -2,7 +2,7 @@
 
 use super::{ProtoError, pg_required, pg_to_proto};
 use crate::proto;
-use ashlar_types::control::{OsdUsage, OverCommit, PoolSpace, Provision, SpaceReport, SpaceUse};
+use ashlar_types::control::{HostSpace, OsdUsage, OverCommit, PoolSpace, Provision, SpaceReport, SpaceUse};
 use ashlar_types::view::Reservations;
 use ashlar_types::{LayerId, OsdId, PgId, PoolId, VolumeId};
 
@@ -31,6 +31,18 @@ impl From<Provision> for proto::Provision {
             Provision::Lazy => proto::Provision::Lazy,
             Provision::Eager => proto::Provision::Eager,
         }
+    }
+}
+
+impl From<HostSpace> for proto::HostSpace {
+    fn from(HostSpace { total, available, is_full }: HostSpace) -> Self {
+        proto::HostSpace { total, available, is_full }
+    }
+}
+
+impl From<proto::HostSpace> for HostSpace {
+    fn from(proto::HostSpace { total, available, is_full }: proto::HostSpace) -> Self {
+        HostSpace { total, available, is_full }
     }
 }
 
