@@ -1,14 +1,15 @@
 //! Disks of OSDs: block devices, or files that stand in for them.
 
+pub mod names;
+
 use crate::config::OsdDaemonConfig;
 use crate::error::CliError;
-use ashlar_osd_core::format::superblock::{SLOTS, Superblock};
-use ashlar_types::{ClusterId, OsdId};
 use rustix::fs::FallocateFlags;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
+
+pub use ashlar_osd::owner;
 
 /// How a disk is made ready.
 #[derive(Clone, Copy, Debug)]
@@ -91,18 +92,8 @@ fn fill(file: &File, bytes: u64, preallocate: bool, is_fresh: bool) -> io::Resul
         file.set_len(bytes)?;
     }
     if preallocate {
-        rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes)?;
+        // All of it, also if it was larger already: the OSD takes a file with any hole for a sparse one.
+        rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes.max(file.metadata()?.len()))?;
     }
     file.sync_all()
-}
-
-/// Whose disk it is, as far as its superblocks are readable.
-pub fn owner(path: &Path) -> Option<(ClusterId, OsdId)> {
-    let file = File::open(path).ok()?;
-    SLOTS.iter().find_map(|at| {
-        let mut bytes = vec![0u8; 4096];
-        file.read_exact_at(&mut bytes, *at).ok()?;
-        let identity = Superblock::decode(&bytes).ok()?.identity;
-        Some((identity.cluster, identity.osd))
-    })
 }

@@ -1,6 +1,7 @@
 //! What is wrong with a cluster, what it means and what to do: from the cluster view alone.
 
 pub mod faults;
+pub mod host_space;
 
 use crate::placement;
 use ashlar_types::layout::{FailureDomain, Out};

@@ -129,7 +129,7 @@ fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliError
         Command::Api(args) => daemon::api::run(&args),
         Command::Osd(osd) => match (osd.command, osd.daemon) {
             (Some(action), _) => osd_action(place, action),
-            (None, Some(args)) => daemon::osd::run(&args),
+            (None, Some(args)) => daemon::osd::run(&args, osd.wait_for_disk),
             (None, None) => {
                 Err(CliError::Conflict { what: "say what to do with OSDs; see `ashlar osd --help`".into() })
             }

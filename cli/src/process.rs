@@ -39,7 +39,11 @@ pub fn hold_pid_file(path: &Path) -> Result<HeldPidFile, CliError> {
         file.set_len(0)?;
         writeln!(file, "{} {}", std::process::id(), start_time()?)
     };
-    write().map_err(wrap)?;
+    match write() {
+        // P1: the lock is what counts, and `up` and `down` have to work on a full file system.
+        Err(error) if ashlar_host_space::is_full(&error) => {}
+        written => written.map_err(wrap)?,
+    }
     Ok(HeldPidFile { file })
 }
 

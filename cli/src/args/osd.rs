@@ -14,6 +14,9 @@ pub struct OsdCommand {
     pub command: Option<OsdAction>,
     #[command(flatten)]
     pub daemon: Option<DaemonArgs>,
+    /// Wait until the disk appears and can be opened, instead of failing
+    #[arg(long, requires = "config")]
+    pub wait_for_disk: bool,
 }
 
 #[derive(Debug, Subcommand)]

@@ -5,12 +5,12 @@ use crate::error::CliError;
 use crate::output::Output;
 use ashlar_osd_core::store::fsck::{FsckReport, fsck as check};
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect as look};
-use rustix::fs::FlockOperation;
+use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 use serde_json::Value;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -60,12 +60,20 @@ fn open(path: &Path) -> Result<File, CliError> {
 /// A running OSD holds its disk: what it is changing would look like damage.
 pub fn open_stopped(path: &Path) -> Result<File, CliError> {
     let file = open(path)?;
+    let is_device = file.metadata().is_ok_and(|found| found.file_type().is_block_device());
     let until = Instant::now() + IN_USE_PATIENCE;
     loop {
-        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared) {
-            Ok(()) => return Ok(file),
-            Err(Errno::WOULDBLOCK) if Instant::now() < until => std::thread::sleep(IN_USE_PAUSE),
-            Err(Errno::WOULDBLOCK) => return Err(CliError::DiskInUse { path: path.to_owned() }),
+        // An OSD holds a block device with O_EXCL, and a file with `flock`.
+        let held = if is_device {
+            rustix::fs::open(path, OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC, Mode::empty())
+                .map(|held| Some(held.into()))
+        } else {
+            rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared).map(|()| None)
+        };
+        match held {
+            Ok(device) => return Ok(device.unwrap_or(file)),
+            Err(Errno::WOULDBLOCK | Errno::BUSY) if Instant::now() < until => std::thread::sleep(IN_USE_PAUSE),
+            Err(Errno::WOULDBLOCK | Errno::BUSY) => return Err(CliError::DiskInUse { path: path.to_owned() }),
             Err(errno) => return Err(CliError::File { action: "lock", path: path.to_owned(), source: errno.into() }),
         }
     }

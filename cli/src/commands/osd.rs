@@ -102,11 +102,11 @@ pub fn kill(place: Option<Place>, id: OsdId) -> Result<Output, CliError> {
     let _lock = process::lock_folder(&layout.lock_file(), layout.root(), FOLDER_PATIENCE)?;
     let stopped = layout.stopped_file(service);
     // First, so that no supervisor starts it again in between.
-    std::fs::write(&stopped, "by `ashlar osd kill`\n").map_err(|source| CliError::File {
-        action: "write",
-        path: stopped,
-        source,
-    })?;
+    match std::fs::write(&stopped, "by `ashlar osd kill`\n") {
+        // An empty file serves as well.
+        Err(error) if ashlar_host_space::is_full(&error) && stopped.exists() => {}
+        written => written.map_err(|source| CliError::File { action: "write", path: stopped, source })?,
+    }
     let Some(running) = process::running(&layout.pid_file(service))? else {
         return Ok(Output::new(format!("{service} was not running"), json!({ "osd": id.0, "killed": false })));
     };

@@ -56,7 +56,9 @@ pub async fn health(control: &Control, place: &Place) -> Result<Output, CliError
     let problems = match gather(control, place).await {
         Ok(facts) => facts.problems,
         Err(CliError::Control(ControlClientError::Unreachable { tried, .. })) => {
-            vec![health::faults::without_leader(&tried)]
+            let mut problems = health::host_space::of_this_host(place, false);
+            problems.push(health::faults::without_leader(&tried));
+            problems
         }
         Err(error) => return Err(error),
     };
@@ -79,7 +81,11 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let recovery = move_job::status(control).await?;
     problems.extend(health::faults::of_osds(&recovery.faults, &view));
     match control.ask(ControlRequest::MdsList).await? {
-        ControlReply::MdsNodes(nodes) => problems.extend(health::faults::of_metadata_nodes(&nodes)),
+        ControlReply::MdsNodes(nodes) => {
+            problems.extend(health::faults::of_metadata_nodes(&nodes));
+            problems.extend(health::host_space::of_daemons(&view, &service.usage, &nodes));
+            problems.extend(health::host_space::of_this_host(place, true));
+        }
         reply => return Err(CliError::unexpected("mds list", &reply)),
     }
     let name_of = |pool: PoolId| view.pools.get(&pool).map_or_else(|| pool.to_string(), |info| info.name.to_string());

@@ -5,6 +5,7 @@ pub mod api;
 mod clients;
 pub mod gateway;
 mod iscsi;
+mod log;
 pub mod mds;
 pub mod osd;
 mod vhost;
@@ -15,10 +16,8 @@ use crate::error::CliError;
 use crate::output::Output;
 use crate::process;
 use serde_json::Value;
-use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 /// Runs `body` as a daemon with the configuration that the command line names.
 fn run<C: ConfigFile>(
@@ -36,7 +35,7 @@ fn run<C: ConfigFile>(
         let _ = rustix::process::setsid();
     }
     let _held = args.pid_file.as_deref().map(process::hold_pid_file_across_exec).transpose()?;
-    start_log(&args.log)?;
+    log::start(&args.log)?;
     abort_on_panic();
     tracing::info!(daemon = name, pid = std::process::id(), version = env!("CARGO_PKG_VERSION"), "starting");
     for line in text.lines().filter(|line| !line.is_empty()) {
@@ -45,17 +44,6 @@ fn run<C: ConfigFile>(
     body(config)?;
     tracing::info!(daemon = name, "ended");
     Ok(Output::new("", Value::Null))
-}
-
-fn start_log(filter: &str) -> Result<(), CliError> {
-    let filter =
-        EnvFilter::try_new(filter).map_err(|error| CliError::Conflict { what: format!("--log {filter}: {error}") })?;
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .init();
-    Ok(())
 }
 
 /// D1.

@@ -6,9 +6,16 @@ use crate::config::OsdDaemonConfig;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_osd::Shutdown;
+use std::time::{Duration, Instant};
 
-pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
+const DISK_POLL: Duration = Duration::from_millis(500);
+const DISK_WARNING_PERIOD: Duration = Duration::from_secs(60);
+
+pub fn run(args: &DaemonArgs, waits_for_disk: bool) -> Result<Output, CliError> {
     super::run("osd", args, |config: OsdDaemonConfig| {
+        if waits_for_disk {
+            wait_for_disk(&config);
+        }
         let shutdown = Shutdown::new();
         // Only for signals: the OSD has threads of its own, and this one becomes its data thread.
         let signals = runtime(1)?;
@@ -22,4 +29,16 @@ pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
         });
         Ok(ashlar_osd::run(config, shutdown)?)
     })
+}
+
+/// Signals are not caught yet, so SIGTERM ends the wait and the process.
+fn wait_for_disk(config: &OsdDaemonConfig) {
+    let mut warned: Option<Instant> = None;
+    while let Some(error) = ashlar_osd::why_disk_is_absent(config) {
+        if warned.is_none_or(|at| at.elapsed() >= DISK_WARNING_PERIOD) {
+            warned = Some(Instant::now());
+            tracing::warn!(osd = config.osd.0, disk = %config.disk.display(), %error, "waiting for the disk");
+        }
+        std::thread::sleep(DISK_POLL);
+    }
 }

@@ -34,7 +34,7 @@ use ashlar_types::{ClusterId, MdsId, Name, OsdId, format_bytes};
 use plan::Wish;
 use serde_json::json;
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 use supervise::EndSignals;
 
@@ -82,16 +82,13 @@ pub async fn run(args: UpArgs, place: Option<Place>, as_json: bool) -> Result<Ou
 }
 
 fn wish(args: &UpArgs) -> Result<Wish, CliError> {
-    let absolute = |path: &PathBuf| {
-        std::fs::canonicalize(path).map_err(|source| CliError::File { action: "find disk", path: path.clone(), source })
-    };
     Ok(Wish {
         osds: args.osds,
         code: args.ec,
         gateways: args.gateways,
         osd_bytes: args.osd_size,
         preallocate: args.preallocate,
-        disks: args.disk.iter().map(absolute).collect::<Result<_, _>>()?,
+        disks: disk::names::as_typed(&args.disk)?,
         wipe: args.wipe,
     })
 }
@@ -110,6 +107,7 @@ async fn begin_cluster(layout: &Layout, wish: &Wish) -> Result<(ClusterFile, Vec
     }
     gateways::add(layout, &mut cluster, wish.gateways)?;
     let is_empty = cluster.osd.is_empty() && cluster.pending.is_empty();
+    let wish = &Wish { disks: disk::names::recognise(&wish.disks, &mut cluster), ..wish.clone() };
     let added = plan::plan(wish, &cluster, |path| disk::bytes(path).ok())?;
     plan::correct_unfinished(wish, &mut cluster);
     cluster.pending.extend(added);

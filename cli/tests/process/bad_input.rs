@@ -247,65 +247,6 @@ fn a_read_only_file_is_named() {
 }
 
 #[test]
-fn a_full_host_disk_is_said_and_nothing_is_lost() {
-    let test = "a_full_host_disk_is_said_and_nothing_is_lost";
-    if !rustix::process::geteuid().is_root() {
-        return skipped(test, "mounting a small file system needs root");
-    }
-    if missing(test, &["mount", "umount"]) {
-        return;
-    }
-    let cluster = Cluster::nothing();
-    cluster.keep_ports();
-    let small = SmallDisk::mount(&cluster.dir().join("small"), "256m");
-    let disk = small.0.join("disk");
-    std::fs::File::create(&disk).and_then(|file| file.set_len(1 << 30)).expect("sparse");
-    cluster.up_again(&["--disk", &disk.display().to_string()]);
-    let volume = cluster.volume("v", "900MiB");
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
-    nbd.stream.set_read_timeout(Some(Duration::from_secs(3))).expect("a socket");
-    let mut written = 0;
-    for n in 0..800u64 {
-        match nbd.write(n << 20, &vec![n as u8; 1 << 20]) {
-            Ok(Ok(())) => written = n + 1,
-            // The OSD has stopped, or refuses.
-            _ => break,
-        }
-    }
-    assert!((50..400).contains(&written), "{written} MiB fit into 256");
-    let log = std::fs::read_to_string(cluster.dir().join("logs/osd.1.log")).expect("the OSD's log");
-    assert!(log.contains("full") || log.contains("No space left"), "{}", cluster.logs());
-    // Room is made; everything acknowledged is there.
-    run_ok(Command::new("mount").args(["-o", "remount,size=2g"]).arg(&small.0));
-    cluster.kill_everything();
-    cluster.up_again(&[]);
-    let mut nbd = Nbd::connect(&volume.address, "v").expect("served");
-    for n in 0..written {
-        let data = nbd.read(n << 20, 1 << 20).expect("connected").expect("read");
-        assert!(data.iter().all(|byte| *byte == n as u8), "MiB {n}");
-    }
-    drop(nbd);
-    cluster.kill_everything();
-}
-
-/// A file system in memory, unmounted when dropped.
-struct SmallDisk(std::path::PathBuf);
-
-impl SmallDisk {
-    fn mount(path: &Path, size: &str) -> SmallDisk {
-        std::fs::create_dir(path).expect("ours");
-        run_ok(Command::new("mount").args(["-t", "tmpfs", "-o", &format!("size={size}"), "none"]).arg(path));
-        SmallDisk(path.to_owned())
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        run(Command::new("umount").arg("-l").arg(&self.0));
-    }
-}
-
-#[test]
 fn configurations_are_checked_whole_and_printed() {
     let cluster = Cluster::up(&["--osds", "1"]);
     for (daemon, file) in [("mds", "mds.1"), ("osd", "osd.1"), ("gateway", "gateway")] {

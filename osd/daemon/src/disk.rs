@@ -1,5 +1,7 @@
-//! The OSD's disk: a block device or a file, opened for direct I/O and locked.
+//! The OSD's disk: a block device or a file, opened exclusively and for direct I/O.
 //! Knows what the device wants (alignment, flushes, discards); knows nothing of what is on it.
+
+mod discard;
 
 use crate::error::OsdError;
 use crate::ring::{Descriptor, MAX_PIECES};
@@ -7,8 +9,10 @@ use ashlar_types::aligned_payload;
 use bytes::Bytes;
 use rustix::fs::{self, AtFlags, FileType, FlockOperation, Mode, OFlags, SeekFrom, StatxFlags};
 use rustix::io::Errno;
+use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,6 +32,9 @@ pub(crate) struct Disk {
     /// Bytes.
     pub size: u64,
     pub is_block_device: bool,
+    /// Whether it is a file with holes, which takes space from its host as it fills. Only such a file gets holes punched into it, so
+    /// a file that was preallocated stays so.
+    pub is_sparse: bool,
     /// False where the file system refuses O_DIRECT.
     pub is_direct: bool,
     /// Whether it may lose writes that were not flushed.
@@ -61,8 +68,42 @@ impl Disk {
             tracing::warn!(disk = %path.display(), "the file system refuses direct I/O: going through the page cache");
         }
         let has_volatile_cache = !is_block_device || block_device_has_volatile_cache(status.st_rdev);
+        let is_sparse = !is_block_device && u64::try_from(status.st_blocks).unwrap_or(0) * 512 < size;
         let (path, file) = (path.to_owned(), Arc::new(file));
-        Ok(Disk { path, file, size, is_block_device, is_direct, has_volatile_cache, memory_align, piece_align })
+        Ok(Disk {
+            path,
+            file,
+            size,
+            is_block_device,
+            is_sparse,
+            is_direct,
+            has_volatile_cache,
+            memory_align,
+            piece_align,
+        })
+    }
+
+    /// Reads up to `len` bytes that end where the disk ends.
+    pub(crate) fn read_end(&self, len: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; len.min(self.size) as usize];
+        self.buffered(|file| file.read_exact_at(&mut bytes, self.size.saturating_sub(len)))?;
+        Ok(bytes)
+    }
+
+    /// Durably zeroes up to `len` bytes that end where the disk ends.
+    pub(crate) fn zero_end(&self, len: u64) -> io::Result<()> {
+        let zeroes = vec![0; len.min(self.size) as usize];
+        self.buffered(|file| file.write_all_at(&zeroes, self.size.saturating_sub(len)).and_then(|()| file.sync_data()))
+    }
+
+    /// Does I/O through the page cache, because a disk may end at an offset that direct I/O cannot address. Not for a disk in service.
+    fn buffered(&self, work: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+        let file = File::from(self.file.try_clone()?);
+        let flags = fs::fcntl_getfl(&file)?;
+        fs::fcntl_setfl(&file, flags - OFlags::DIRECT)?;
+        let result = work(&file);
+        fs::fcntl_setfl(&file, flags)?;
+        result
     }
 
     /// The same data in pieces that the disk takes as they are, and how many bytes had to be copied for that.
@@ -117,7 +158,10 @@ fn open_and_lock(path: &Path, is_block_device: bool) -> Result<(OwnedFd, bool), 
         Err(Errno::INVAL) => (fs::open(path, flags, Mode::empty())?, false),
         opened => (opened?, true),
     };
-    fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+    // O_EXCL is the lock of a block device. While one has a `flock`, udev ignores it, and so loses its links and its owner.
+    if !is_block_device {
+        fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+    }
     Ok((file, is_direct))
 }
 

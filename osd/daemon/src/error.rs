@@ -20,6 +20,9 @@ pub enum OsdError {
     ReadOnly { disk: PathBuf },
     #[error("disk {}: another process uses it (a running OSD, a mounted file system, LVM, or RAID)", disk.display())]
     InUse { disk: PathBuf },
+    #[error("disk {}: does not hold this OSD, and both {} and {} do; set `disk` to the stable name of the right one",
+            disk.display(), first.display(), second.display())]
+    Ambiguous { disk: PathBuf, first: PathBuf, second: PathBuf },
     #[error("disk {}: has {have} bytes, the configuration says {need}", disk.display())]
     TooSmall { disk: PathBuf, have: u64, need: u64 },
     #[error("disk {}: holds {found}; nothing was written. Use --wipe to destroy it", disk.display())]

@@ -9,8 +9,11 @@ mod connection;
 mod control;
 mod counters;
 mod disk;
+mod disk_thread;
 mod error;
 mod handshake;
+mod host_space;
+mod locate;
 mod mkfs;
 mod perf_outbox;
 mod ring;
@@ -24,6 +27,7 @@ pub use config::OsdDaemonConfig;
 pub use control::Shutdown;
 pub use counters::Counters;
 pub use error::OsdError;
+pub use locate::{owner, why_disk_is_absent};
 pub use mkfs::{check_disk, check_size, create_disk_file, mkfs};
 
 use ashlar_osd_core::{Action, Event, Honest, Osd, OsdConfig, Perf, Policy, SpaceNews};
@@ -63,6 +67,14 @@ impl<P: Policy> Core for Osd<P> {
         Osd::on_space_news_lost(self, news);
     }
 
+    fn set_host_limit(&mut self, bytes: u64, is_short: bool) {
+        Osd::set_host_limit(self, bytes, is_short);
+    }
+
+    fn committed_bytes(&self) -> u64 {
+        Osd::committed_bytes(self)
+    }
+
     fn perf(&mut self) -> &mut Perf {
         Osd::perf(self)
     }
@@ -79,7 +91,11 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     tracing::info!(osd = config.osd.0, ?config, "configuration");
     let credentials = config.load_credentials()?;
     allow_many_descriptors();
-    let disk = Disk::open(&config.disk)?;
+    let disk = Disk::open(&locate::locate(&config)?)?;
+    if disk.path != config.disk {
+        let (configured, found) = (config.disk.display(), disk.path.display());
+        tracing::warn!(osd = config.osd.0, %configured, %found, "the disk has another kernel name now");
+    }
     let store = mkfs::store_config(&config, &disk)?;
     let boot = draw_boot_id()?;
     let (listeners, bound) = listen(&config, boot)?;

@@ -10,6 +10,7 @@ use ashlar_osd_core::store::api::StoreConfig;
 use ashlar_osd_core::{DiskOp, Honest};
 use ashlar_types::aligned_payload;
 use bytes::Bytes;
+use rustix::fs::FallocateFlags;
 use std::io;
 use std::path::Path;
 
@@ -44,11 +45,15 @@ pub fn create_disk_file(path: &Path, bytes: u64) -> Result<(), OsdError> {
 }
 
 /// Writes an empty store. Without `force`, a disk that holds an OSD, a file system, a partition table or the like is
-/// left as it is.
+/// left as it is. With `force`, the signatures at both ends are cleared. Only the log is written, not the whole disk.
 pub fn mkfs(config: &OsdDaemonConfig, force: bool) -> Result<(), OsdError> {
     let (mut maker, store) = examine(config, force)?;
     let ops = format(config, &store)?;
-    let is_zeroed = maker.zero(store.capacity);
+    // First, so that an interrupted run never leaves an OSD that also looks like a member of a RAID.
+    if force {
+        maker.clear_end()?;
+    }
+    let is_zeroed = maker.release(store.capacity);
     for op in ops {
         maker.perform(op, is_zeroed)?;
     }
@@ -86,7 +91,7 @@ fn examine(config: &OsdDaemonConfig, force: bool) -> Result<(Maker, StoreConfig)
     let disk = Disk::open(&config.disk)?;
     let store = store_config(config, &disk)?;
     let mut maker = Maker { ring: Ring::new().map_err(|source| OsdError::Ring { source })?, disk };
-    if !force && let Some(found) = signature::find(&maker.beginning()?) {
+    if !force && let Some(found) = maker.find_signature()? {
         return Err(OsdError::Occupied { disk: maker.disk.path.clone(), found });
     }
     Ok((maker, store))
@@ -131,9 +136,37 @@ impl Maker {
         }
     }
 
-    /// Gives everything back to the device or file system, after which it reads as zeroes; false where it can't.
-    fn zero(&mut self, len: u64) -> bool {
-        self.run(Op::Discard { file: self.disk.file.clone(), at: 0, len }).is_ok()
+    fn end(&self) -> Result<Vec<u8>, OsdError> {
+        self.disk.read_end(signature::LOOK_BYTES as u64).map_err(|source| self.failed("read", source))
+    }
+
+    fn find_signature(&mut self) -> Result<Option<String>, OsdError> {
+        match signature::find(&self.beginning()?) {
+            None => Ok(signature::find_at_end(&self.end()?, self.disk.size)),
+            found => Ok(found),
+        }
+    }
+
+    /// The beginning needs no such step: the superblocks and the log cover it.
+    fn clear_end(&self) -> Result<(), OsdError> {
+        if self.end()?.iter().all(|byte| *byte == 0) {
+            return Ok(());
+        }
+        self.disk.zero_end(signature::LOOK_BYTES as u64).map_err(|source| self.failed("written", source))
+    }
+
+    /// Drops the old contents where that takes no writing. Returns whether they read as zeroes now.
+    fn release(&mut self, len: u64) -> bool {
+        if self.disk.is_block_device {
+            if let Err(error) = self.disk.discard_blocks(0, len) {
+                tracing::info!(disk = %self.disk.path.display(), %error, "the disk was not discarded");
+            }
+            false
+        } else if self.disk.is_sparse {
+            self.run(Op::Discard { file: self.disk.file.clone(), at: 0, len }).is_ok()
+        } else {
+            rustix::fs::fallocate(&self.disk.file, FallocateFlags::ZERO_RANGE, 0, len).is_ok()
+        }
     }
 
     fn perform(&mut self, op: DiskOp, is_zeroed: bool) -> Result<(), OsdError> {
@@ -193,6 +226,34 @@ mod tests {
         let refused = mkfs(&config, false).expect_err("it holds a file system");
         assert!(matches!(refused, OsdError::Occupied { .. }), "{refused}");
         assert_eq!(std::fs::read(&config.disk).expect("readable")[..8192], content);
+    }
+
+    #[test]
+    fn signatures_at_the_end_are_refused_and_cleared_by_force() {
+        use std::os::unix::fs::FileExt;
+        // The store ends before the disk does, and the disk does not end at a multiple of 4096.
+        const END: u64 = 128 << 20;
+        const SIZE: u64 = END + 1536;
+        let md = &[0xfc, 0x4e, 0x2b, 0xa9][..];
+        let zfs = &0x00ba_b10c_u64.to_le_bytes()[..];
+        for (at, mark, name) in [
+            (SIZE - 512, &b"EFI PART"[..], "GPT"),
+            (END - 8192, md, "RAID"),
+            (END - 65536, md, "RAID"),
+            (END - 3072, zfs, "ZFS"),
+        ] {
+            let dir = tempfile::tempdir().expect("a folder");
+            let config = OsdDaemonConfig { capacity: Some(64 << 20), ..config(&dir) };
+            create_disk_file(&config.disk, SIZE).expect("created");
+            let file = std::fs::OpenOptions::new().read(true).write(true).open(&config.disk).expect("opened");
+            file.write_all_at(mark, at).expect("written");
+            let refused = mkfs(&config, false).expect_err(name).to_string();
+            assert!(refused.contains(name), "{refused}");
+            mkfs(&config, true).expect("forced");
+            let mut left = [1; 8];
+            file.read_exact_at(&mut left, at).expect("readable");
+            assert_eq!((left, file.metadata().expect("there").len()), ([0; 8], SIZE), "{name}");
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! One thread, no lock; the control thread talks to it by a channel and an eventfd.
 
 mod admission;
+mod host;
 mod keys;
 mod network;
 mod perf;
@@ -16,8 +17,10 @@ use crate::clock;
 use crate::connection::Connection;
 use crate::counters::{Counters, add};
 use crate::disk::Disk;
+use crate::disk_thread::{self, Job};
 use crate::error::OsdError;
 use crate::handshake::{Handshaker, Secured, Side};
+use crate::host_space::Budget;
 use crate::ring::{Completion, Descriptor, Looked, Op, Ring};
 use admission::Admission;
 use ashlar_osd_core::{Action, Event, IoId, Moment, Perf, SpaceNews};
@@ -26,6 +29,7 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage
 use ashlar_types::perf::PerfReport;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, BusyPoll, ClusterId, Duration, OsdId, Revision, Tick};
+use host::Host;
 use keys::KeyedView;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -66,6 +70,8 @@ pub(crate) trait Core {
     fn usage(&self) -> OsdUsage;
     fn space_news(&mut self) -> SpaceNews;
     fn on_space_news_lost(&mut self, news: &SpaceNews);
+    fn set_host_limit(&mut self, bytes: u64, is_short: bool);
+    fn committed_bytes(&self) -> u64;
     fn perf(&mut self) -> &mut Perf;
 }
 
@@ -81,6 +87,9 @@ pub(crate) enum ToData {
     },
     /// From the thread of handshakes.
     Secured(Side, Secured),
+    /// This and the next come from the disk's thread.
+    Discarded(IoId, io::Result<()>),
+    HostBudget(Option<Budget>),
     /// Asks for a sign of life: the number is written to `Alive`.
     Beat(u64),
     Stop,
@@ -149,6 +158,8 @@ enum Tag {
     /// An operation, and when it was given to the disk.
     Disk(IoId, Moment),
     Clock(Tick),
+    /// The pause of writes that wait for space on the host.
+    RetryWrites,
 }
 
 /// The newest attempt to reach another OSD.
@@ -179,6 +190,8 @@ pub(crate) struct Shell<C> {
     osd: OsdId,
     cluster: ClusterId,
     disk: Disk,
+    disk_jobs: mpsc::Sender<Job>,
+    host: Host,
     can_discard: bool,
     is_host_full: bool,
     /// Listening sockets on which no connection is awaited.
@@ -254,12 +267,16 @@ impl<C: Core> Shell<C> {
     pub(crate) fn new(parts: Parts<C>) -> Result<Shell<C>, OsdError> {
         let ring = Ring::new().map_err(|source| OsdError::Ring { source })?;
         tracing::info!(osd = parts.osd.0, mode = ring.mode(), direct = parts.disk.is_direct, "data thread starts");
+        let disk_jobs = disk_thread::start(parts.disk.clone(), parts.port.clone())
+            .map_err(|source| OsdError::System { what: "the disk's thread", source })?;
         Ok(Shell {
             core: parts.core,
             osd: parts.osd,
             cluster: parts.cluster,
+            disk_jobs,
+            host: Host::new(&parts.disk),
+            can_discard: parts.disk.is_block_device || parts.disk.is_sparse,
             disk: parts.disk,
-            can_discard: true,
             is_host_full: false,
             listeners: parts.listeners,
             accept_again_at: None,
@@ -441,6 +458,7 @@ impl<C: Core> Shell<C> {
             (Tag::Clock(at), _) => {
                 self.clocks.remove(&at);
             }
+            (Tag::RetryWrites, _) => self.retry_writes(),
             (Tag::Send(key), _) => self.on_sent(key, completion.result),
             (Tag::Disk(id, begun), op) => self.on_disk(id, begun, op, completion.result),
             (tag, op) => unreachable!("the ring gives back what was submitted, not {tag:?} with {op:?}"),
@@ -458,6 +476,8 @@ impl<C: Core> Shell<C> {
                 self.keyed_view.on_view(&self.actions[earlier..]);
             }
             ToData::Secured(side, result) => self.on_secured(side, result),
+            ToData::Discarded(id, result) => self.on_discarded(id, result),
+            ToData::HostBudget(budget) => self.on_host_budget(budget),
             ToData::ControlAnswer(id, answer) => {
                 self.keyed_view.on_answer(id, &answer);
                 self.event(Event::ControlAnswer(id, answer));
@@ -468,6 +488,7 @@ impl<C: Core> Shell<C> {
                 self.tell_space();
                 self.shared.alive.store(number, Ordering::Release);
                 self.tell_perf();
+                self.measure_host_if_due();
             }
             ToData::Stop => self.stop_at = Some(self.now + STOP_TIME),
         }
@@ -502,6 +523,7 @@ impl<C: Core> Shell<C> {
             Action::Mounted { damaged } => {
                 self.shared.counters.set_usage(self.core.usage());
                 self.tell(ToControl::Mounted { damaged });
+                self.measure_host();
             }
             Action::Fail(reason) => return Err(self.failure(reason)),
             Action::Warn(text) => tracing::warn!(osd = self.osd.0, "{text}"),

@@ -3,7 +3,7 @@
 
 use ashlar_osd_core::format::superblock::{SLOTS, Superblock};
 
-/// Bytes from the beginning of a disk that must be looked at.
+/// Bytes at each end of a disk that must be looked at.
 pub(crate) const LOOK_BYTES: usize = 1 << 20;
 
 struct Mark {
@@ -62,6 +62,24 @@ pub(crate) fn find(beginning: &[u8]) -> Option<String> {
     }
     // Plain dm-crypt leaves no mark, nor does a database on a raw device.
     beginning.iter().any(|byte| *byte != 0).then(|| "data of an unknown kind".into())
+}
+
+/// What the last bytes of a disk of `size` bytes say that it is. Unknown data there does not count: a new device need not be zeroed.
+pub(crate) fn find_at_end(end: &[u8], size: u64) -> Option<String> {
+    const MD: &[u8] = &[0xfc, 0x4e, 0x2b, 0xa9];
+    let is_there = |align: u64, back: u64, bytes: &[u8]| {
+        let at = (size / align * align).checked_sub(back).and_then(|at| at.checked_sub(size - end.len() as u64));
+        at.and_then(|at| end.get(usize::try_from(at).ok()?..)).is_some_and(|rest| rest.starts_with(bytes))
+    };
+    // Superblocks 1.0 and 0.90.
+    if is_there(4096, 8192, MD) || is_there(64 << 10, 64 << 10, MD) {
+        return Some("a member of a RAID (md)".into());
+    }
+    if is_there(512, 512, b"EFI PART") || is_there(4096, 4096, b"EFI PART") {
+        return Some("the backup of a GPT partition table".into());
+    }
+    // The ring of uberblocks is the second half of the last label.
+    (1..=128).any(|kib| is_there(256 << 10, kib << 10, &ZFS.1)).then(|| "a ZFS pool".into())
 }
 
 #[cfg(test)]

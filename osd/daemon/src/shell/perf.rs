@@ -15,6 +15,7 @@ impl<C: Core> Shell<C> {
 
     pub(super) fn tell_space(&mut self) {
         let mut news = self.core.space_news();
+        news.usage.host = self.host.space();
         news.view = self.keyed_view.tell(news.view);
         if let Err(error) = self.outbox.try_send(ToControl::Space(news))
             && let ToControl::Space(news) = error.into_inner()

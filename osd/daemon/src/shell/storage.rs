@@ -2,7 +2,9 @@
 
 use super::{Core, Shell, Tag};
 use crate::counters::add;
+use crate::disk_thread::Job;
 use crate::ring::{Done, Op};
+use ashlar_host_space::is_full;
 use ashlar_osd_core::{DiskError, DiskOp, Event, IoId, Moment};
 use ashlar_types::aligned_payload;
 use ashlar_types::perf::Stage;
@@ -25,6 +27,7 @@ impl<C: Core> Shell<C> {
                 add(&counters.disk_writes_total, 1);
                 add(&counters.disk_write_bytes_total, bytes as u64);
                 add(&counters.disk_write_copied_bytes_total, copied as u64);
+                self.count_host_bytes(bytes as u64);
                 Op::Write { file, at, pieces, through }
             }
             DiskOp::Read { at, len } => {
@@ -43,12 +46,35 @@ impl<C: Core> Shell<C> {
                     return self.deferred.push(Event::Disk(id, Ok(Bytes::new())));
                 }
                 add(&counters.disk_discards_total, 1);
+                if self.disk.is_block_device {
+                    return self
+                        .disk_jobs
+                        .send(Job::Discard { id, at, len })
+                        .expect("the disk's thread outlives the shell");
+                }
                 Op::Discard { file, at, len }
             }
         };
-        self.disk_ops += 1;
         let begun = self.core.perf().when_sent(self.now);
+        self.submit_disk(id, begun, op);
+    }
+
+    pub(super) fn submit_disk(&mut self, id: IoId, begun: Moment, op: Op) {
+        self.disk_ops += 1;
         self.ring.submit(Tag::Disk(id, begun), op);
+    }
+
+    /// A discard is a hint, so a disk whose discards fail stays in service and gets no more of them.
+    pub(super) fn on_discarded(&mut self, id: IoId, result: io::Result<()>) {
+        let Err(error) = result else { return self.event(Event::Disk(id, Ok(Bytes::new()))) };
+        if is_unsupported(&error) {
+            tracing::info!(osd = self.osd.0, disk = %self.disk.path.display(), "the disk takes no discards");
+        } else {
+            add(&self.shared.counters.disk_errors_total, 1);
+            tracing::error!(osd = self.osd.0, "{}", self.disk.describe("discard", &error));
+        }
+        self.can_discard = false;
+        self.event(Event::Disk(id, Ok(Bytes::new())));
     }
 
     pub(super) fn on_disk(&mut self, id: IoId, begun: Moment, op: Op, result: io::Result<Done>) {
@@ -58,17 +84,20 @@ impl<C: Core> Shell<C> {
         }
         let result = match (result, op) {
             (Ok(_), Op::Read { buffer, .. }) => Ok(buffer.freeze()),
-            (Ok(_), _) => Ok(Bytes::new()),
-            (Err(error), Op::Discard { .. })
-                if error.kind() == io::ErrorKind::Unsupported || is_unsupported(&error) =>
-            {
-                tracing::info!(osd = self.osd.0, disk = %self.disk.path.display(), "the disk takes no discards");
-                self.can_discard = false;
+            (Ok(_), Op::Write { .. }) => {
+                self.note_host_has_room();
                 Ok(Bytes::new())
             }
+            (Ok(_), _) => Ok(Bytes::new()),
+            (Err(error), op @ (Op::Write { .. } | Op::Discard { .. }))
+                if is_full(&error) && !self.disk.is_block_device =>
+            {
+                return self.on_host_full(id, begun, op);
+            }
+            (Err(error), Op::Discard { .. }) => return self.on_discarded(id, Err(error)),
             (Err(error), op) => {
                 add(&self.shared.counters.disk_errors_total, 1);
-                self.is_host_full |= error.kind() == io::ErrorKind::StorageFull && !self.disk.is_block_device;
+                self.is_host_full |= is_full(&error) && !self.disk.is_block_device;
                 tracing::error!(osd = self.osd.0, "{}", self.disk.describe(&format!("{op:?}"), &error));
                 Err(DiskError { kind: error.kind(), code: error.raw_os_error() })
             }

@@ -132,6 +132,12 @@ impl Core for Toy {
         OsdUsage { total: DISK_BYTES, used: 4096, ..OsdUsage::default() }
     }
 
+    fn set_host_limit(&mut self, _: u64, _: bool) {}
+
+    fn committed_bytes(&self) -> u64 {
+        0
+    }
+
     fn perf(&mut self) -> &mut Perf {
         &mut self.perf
     }
