@@ -152,10 +152,12 @@ mod tests {
     #[tokio::test]
     async fn a_name_that_hangs_does_not_hold_up_another() {
         let resolver = Box::leak(Box::new(Resolver::new(|address| {
-            while address != NAME {
+            if address == NAME {
+                return Ok(at(1));
+            }
+            loop {
                 std::thread::park();
             }
-            Ok(at(1))
         })));
         resolver.resolve_any(vec!["hangs.example:7400".into(), NAME.into()]).await;
         assert!(resolver.is_known(NAME));
