@@ -449,7 +449,7 @@ impl Cores {
                     self.has_news[index_of(osd)] = true;
                 }
                 Action::WakeAt(at) => process.wake = Some(at),
-                Action::Mounted { damaged } => assert!(!damaged, "memory keeps what it was given"),
+                Action::Mounted { damaged, .. } => assert!(!damaged, "memory keeps what it was given"),
                 other @ (Action::Close(_) | Action::Control(..) | Action::Fail(_) | Action::Warn(_)) => {
                     panic!("nothing fails here, but {} says {other:?}", osd_id(index))
                 }

@@ -63,10 +63,11 @@ aims! {
     LostShards, "lost-shards", 0, "an erasure-coded pool loses a disk while other members are away; the operator accepts the loss, and members fail while it is salvaged";
     Stripes, "stripes", 0, "an erasure-coded pool has a crash, a power loss or the loss of a member at a given step of a destage, a write of whole rows or a recovery";
     Migrations, "migrations", 0, "volumes migrate between two pools and back, while their gateways are paused, cut off or crash, answers are lost, and OSDs and workers fail";
+    Rollbacks, "rollbacks", 0, "disks and metadata directories come back older, empty or twice, and the metadata is restored";
 }
 
 /// What came after the others: each is drawn from a copy, so that the rest of the seeds stay what they were, by this stream and so many of a thousand seeds.
-const LATER: [(Aim, u64, u64); 8] = [
+const LATER: [(Aim, u64, u64); 9] = [
     (Aim::DiskModes, 0x1a, 60),
     (Aim::Moves, 0x1b, 50),
     (Aim::Placement, 0x1c, 30),
@@ -75,6 +76,7 @@ const LATER: [(Aim, u64, u64); 8] = [
     (Aim::Shares, 0x71, 5),
     (Aim::Migrations, 0x3a, 30),
     (Aim::LostBlocks, 0x3b, 15),
+    (Aim::Rollbacks, 0x3e, 60),
 ];
 
 impl Aim {
@@ -127,6 +129,9 @@ pub fn aims_for(plant: Plant) -> &'static [Aim] {
         Plant::InsyncBelowK => &[Aim::BelowMinSize],
         Plant::ScratchKept => &[Aim::DiskModes],
         Plant::UnfencedMove => &[Aim::Moves],
+        Plant::OldMetadataTrusted | Plant::MarkNotReported | Plant::CopiesNotCompared | Plant::TwinEvictsOriginal => {
+            &[Aim::Rollbacks]
+        }
     }
 }
 

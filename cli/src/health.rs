@@ -2,6 +2,7 @@
 
 pub mod faults;
 pub mod host_space;
+pub mod rollbacks;
 
 use crate::placement;
 use ashlar_types::layout::{FailureDomain, Out};
@@ -206,8 +207,8 @@ fn scrub_problems(view: &ClusterView) -> Vec<Problem> {
             what: format!("copies differ in {chunks} chunks of {}", name_some(differ.iter().map(|(pg, _)| **pg))),
             means: "each copy is whole by its own checksums, but they are not the same: which data is read depends on which OSD serves it".into(),
             what_to_do: format!(
-                "`ashlar scrub --deep --pg {first} --wait` looks again; if it stays, the log of {primary} names the chunks and OSDs: \
-                 copy the volumes' data elsewhere, keep the disks, and report it"
+                "`ashlar scrub --deep --pg {first} --wait` looks again and catches up older copies; if it stays, the log of {primary} names the chunks and OSDs: \
+                 copy the volumes' data elsewhere, and see \"A scrub finds something\" in docs/recover.md"
             ),
         });
     }

@@ -199,6 +199,7 @@ fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliErro
         OsdAction::Remove { id, force, accept_data_loss } => {
             ask(place, async |control, place| osd_set::remove(control, place, id, force, accept_data_loss).await)
         }
+        OsdAction::Resync { id, pg } => ask(place, async |control, _| osd_set::resync(control, id, pg).await),
         OsdAction::Kill { id } => commands::osd::kill(place, id),
         OsdAction::Start { id } => block_on(commands::osd::start(place, id)),
         OsdAction::Create(args) => {

@@ -17,8 +17,10 @@ impl Level {
     pub const THREE: Level = Level(3);
     /// Metadata log 12 and state 11.
     pub const FOUR: Level = Level(4);
+    /// Metadata log 13 and state 12; superblock 3 on the disks of OSDs.
+    pub const FIVE: Level = Level(5);
     /// The highest that this program supports; new clusters begin there.
-    pub const NEWEST: Level = Level::FOUR;
+    pub const NEWEST: Level = Level::FIVE;
 }
 
 impl fmt::Display for Level {

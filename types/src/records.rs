@@ -250,6 +250,8 @@ fn goes_with_records(command: &ControlRequest) -> bool {
         | R::RegisterGateway { .. }
         | R::OsdCreate { .. }
         | R::OsdRegister { .. }
+        | R::OsdStart { .. }
+        | R::OsdResync { .. }
         | R::OsdHeartbeat(_)
         | R::OsdStopping { .. }
         | R::PgChange { .. }

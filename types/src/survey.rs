@@ -1,6 +1,7 @@
 //! What the disk of a stopped OSD holds, without the data: by this a backup of the metadata is brought in line with the disks.
 
 use crate::erasure::Code;
+use crate::history::DiskMark;
 use crate::view::Fences;
 use crate::{ChunkId, ClusterId, Epoch, OsdId, PgId, Version};
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,7 @@ pub struct Survey {
     /// Not all of it could be read, so it may have had more.
     pub is_damaged: bool,
     pub pgs: BTreeMap<PgId, PgSurvey>,
+    pub mark: DiskMark,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

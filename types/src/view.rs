@@ -2,6 +2,7 @@
 
 use crate::capability::DataPath;
 use crate::erasure::{Code, Coding};
+use crate::history::{Era, Position};
 use crate::layout::{Layout, Turnover};
 use crate::qos::Shares;
 use crate::scrub::PgScrub;
@@ -48,14 +49,19 @@ pub struct ClusterView {
     pub shares: Option<Shares>,
     /// Of the PGs of erasure-coded pools. Nothing is ever taken out. Of the same moment as `pgs`.
     pub codings: BTreeMap<PgId, Coding>,
+    /// In order; a difference begins with the era of the revision that it builds on. Empty below level 5.
+    pub eras: Vec<Era>,
 }
 
 impl ClusterView {
     /// Takes over what `newer` holds. Ignored unless `newer` is of a later revision, so a late message does no harm.
+    /// A view of metadata that was rolled back is ignored too (R14).
     pub fn apply(&mut self, newer: ClusterView) -> bool {
-        if newer.revision <= self.revision {
+        if newer.revision <= self.revision || !newer.continues(self.position()) {
             return false;
         }
+        self.eras.retain(|era| newer.eras.first().is_some_and(|first| era.since < first.since));
+        self.eras.extend(newer.eras);
         self.cluster = newer.cluster;
         self.revision = newer.revision;
         self.data_path = newer.data_path;
@@ -87,6 +93,15 @@ impl ClusterView {
         }
         self.codings.extend(newer.codings);
         true
+    }
+
+    pub fn position(&self) -> Position {
+        self.eras.last().map(|era| Position { revision: self.revision, era: era.id }).unwrap_or_default()
+    }
+
+    /// Whether the metadata that published this view has passed through `earlier`.
+    pub fn continues(&self, earlier: Position) -> bool {
+        earlier.is_in(&self.eras, self.revision)
     }
 
     /// `None`: the pool is replicated.

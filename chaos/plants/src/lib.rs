@@ -72,12 +72,16 @@ plants! {
         ParityFromMixedGenerations, "parity-from-mixed-generations";
         MemberReadsPastPrepared, "member-reads-past-prepared";
         NoMemberLease, "no-member-lease";
+        OldMetadataTrusted, "old-metadata-trusted";
+        MarkNotReported, "mark-not-reported";
+        CopiesNotCompared, "copies-not-compared";
     }
     between {
         ScratchKept, "scratch-kept";
         UnfencedMove, "unfenced-move";
         ShrinkWithoutDiscard, "shrink-without-discard";
         InsyncBelowK, "insync-below-k";
+        TwinEvictsOriginal, "twin-evicts-original";
     }
 }
 

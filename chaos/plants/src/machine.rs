@@ -23,6 +23,8 @@ pub trait OsdMachine: std::fmt::Debug {
     fn promised_blocks(&self) -> u64;
     /// What it refuses for good.
     fn fences(&self, pg: PgId) -> Fences;
+    fn outdated_copies(&self) -> u64;
+    fn assert_invariants(&self);
 }
 
 impl<P: Policy> OsdMachine for Osd<P> {
@@ -65,6 +67,14 @@ impl<P: Policy> OsdMachine for Osd<P> {
 
     fn chunks(&self, pg: PgId) -> Vec<(ChunkId, ChunkVersions)> {
         self.store().chunks(pg, None, usize::MAX)
+    }
+
+    fn outdated_copies(&self) -> u64 {
+        Osd::outdated_copies(self)
+    }
+
+    fn assert_invariants(&self) {
+        Osd::assert_invariants(self);
     }
 
     fn promised_blocks(&self) -> u64 {

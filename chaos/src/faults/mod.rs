@@ -12,6 +12,7 @@ mod migrations;
 mod modes;
 mod moves;
 mod placement;
+mod rollbacks;
 mod sizes;
 mod snapshots;
 mod splits;
@@ -151,6 +152,7 @@ pub struct Faults {
     move_permille: u64,
     /// Draws when volumes migrate beside what a seed aims at.
     migrations: Rng,
+    rollbacks: rollbacks::Rollbacks,
     /// Weights of uniform faults: each seed its own mix.
     mix: [u64; UNIFORM_KINDS],
 }
@@ -173,7 +175,7 @@ impl Faults {
             *weight = if rng.permille(500) { rng.between(1, 10) } else { 0 };
         }
         let background_permille = match aim {
-            Aim::Gentle | Aim::DamagedTail | Aim::BitRot | Aim::BadDisk | Aim::Cluster => 0,
+            Aim::Gentle | Aim::DamagedTail | Aim::BitRot | Aim::BadDisk | Aim::Cluster | Aim::Rollbacks => 0,
             _ if rng.permille(300) => rng.between(1, 5),
             _ => 0,
         };
@@ -205,6 +207,7 @@ impl Faults {
         let move_permille = moves::draw_permille(&mut moves, aim);
         Faults {
             migrations: rng.clone().fork(MIGRATION_STREAM),
+            rollbacks: Default::default(),
             moves,
             move_permille,
             sizes,

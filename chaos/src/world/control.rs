@@ -85,22 +85,45 @@ impl World {
         call: u64,
         result: Result<ControlReply, ControlError>,
     ) -> Option<(Purpose, ControlRequest, Result<ControlReply, ControlError>)> {
+        if let (ProcId::Osd(osd), Err(ControlError::Rollback(why))) = (id, &result)
+            && self.process(id)?.calls.get(&call)?.purpose == Purpose::Shell
+        {
+            self.on_disk_refused(osd, why);
+        }
         let nodes = self.shape.mds_nodes;
         let process = self.process(id)?;
         let open = process.calls.get(&call)?;
+        let result = match result {
+            // R14, as the watch of the control client does it.
+            Ok(ControlReply::View(view)) if !view.continues(process.seen) => Ok(ControlReply::View(Box::default())),
+            Ok(ControlReply::View(view)) => {
+                process.seen = view.position();
+                Ok(ControlReply::View(view))
+            }
+            other => other,
+        };
         if is_report(&open.request) {
             return process.calls.remove(&call).map(|open| (open.purpose, open.request, result));
         }
-        let is_transient = matches!(result, Err(ControlError::NotLeader { .. } | ControlError::Undecided));
+        let is_transient = matches!(
+            result,
+            Err(ControlError::NotLeader { .. }
+                | ControlError::Undecided
+                | ControlError::Busy
+                | ControlError::Rollback(_))
+        );
         if is_transient {
             process.target = match &result {
                 Err(ControlError::NotLeader { leader: Some(address) }) => node_at(address, process.target),
+                Err(ControlError::Busy) => process.target,
                 _ => MdsId(process.target.0 % nodes + 1),
             };
             let tries = match open.purpose {
                 Purpose::Core(_) => TRIES,
                 Purpose::Heartbeat => 1,
-                Purpose::Watch | Purpose::Shell | Purpose::Work | Purpose::Size { .. } => u32::MAX,
+                Purpose::Watch | Purpose::Shell | Purpose::Work | Purpose::ToBeRefused | Purpose::Size { .. } => {
+                    u32::MAX
+                }
             };
             if open.tries < tries {
                 let this = Try { call, tries: open.tries };

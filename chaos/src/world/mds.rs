@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 #[derive(Debug)]
 pub struct MdsProcess {
     pub process: Process,
-    config: NodeConfig,
+    pub(super) config: NodeConfig,
     node: Option<MetadataNode>,
-    durable: DurableState,
+    pub(super) durable: DurableState,
     /// Waits for the disk, in order.
     unsynced: Vec<Persist>,
     /// The batch that the disk is writing: happens whole or not at all.
@@ -65,7 +65,6 @@ impl World {
             Err(error) => return self.fail(Reason::Stopped(format!("{id} cannot start: {error}"))),
         }
         self.trace(|| format!("{id} starts"));
-        self.step_mds(id, NodeEvent::Timer);
         self.step_mds(id, NodeEvent::Entropy(entropy));
     }
 
@@ -144,6 +143,7 @@ impl World {
                     self.send_answer(id, to, call, result);
                 }
             }
+            NodeAction::ViewChanged { .. } if self.is_metadata_old() => {}
             NodeAction::ViewChanged { .. } => self.learn_truth(id),
             NodeAction::LeaderChanged { leader } => self.trace(|| format!("{id} sees {leader:?} lead")),
             NodeAction::NextTimer(tick) => self.wake_at(ProcId::Mds(id), tick),
@@ -194,7 +194,7 @@ impl World {
     /// Volumes that exist, by the node that has applied most.
     pub(super) fn newest_state(&self) -> Option<&ClusterState> {
         let states = self.mds.values().filter_map(|m| m.node.as_ref()).map(MetadataNode::state);
-        states.max_by_key(|state| state.applied())
+        states.max_by_key(|state| state.applied()).filter(|_| !self.is_metadata_old())
     }
 
     pub(super) fn volumes_alive(&self) -> Vec<VolumeInfo> {

@@ -27,6 +27,7 @@ mod placement;
 mod planted;
 mod process;
 pub mod racks;
+mod rollbacks;
 mod scrub;
 mod shape;
 mod shares;
@@ -42,6 +43,7 @@ mod worker;
 pub use bad_disk::DiskFault;
 pub use client::ClientProcess;
 pub use process::{Input, Process, Purpose, Try, Withheld};
+pub use rollbacks::Copies;
 pub use shape::Shape;
 
 use crate::check::{ClientNumber, History};
@@ -149,6 +151,7 @@ pub struct World {
     /// Space was made on full disks.
     is_freed: bool,
     loss: lost_shards::Loss,
+    moved_aside: rollbacks::MovedAside,
     steps: steps::Steps,
     /// The next parity that is sent is wrong, with a checksum that fits it.
     spoils_parity: bool,
@@ -169,6 +172,8 @@ pub struct Stats {
     pub placeholders: u64,
     /// PGs that went on with too few shards.
     pub salvaged: u64,
+    /// Disks and metadata directories that were replaced.
+    pub rollbacks: u64,
     /// A bit for each kind of blow at each step that has come (`steps`).
     pub ambushes: u64,
     pub shard_requests: u64,
@@ -244,6 +249,7 @@ impl World {
             damaged: BTreeSet::new(),
             is_freed: false,
             loss: lost_shards::Loss::default(),
+            moved_aside: Default::default(),
             steps: steps::Steps::default(),
             spoils_parity: false,
             scrubs: scrub::Scrubs::new(rng.fork(3), aim),

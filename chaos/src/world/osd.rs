@@ -4,7 +4,7 @@ use super::bad_disk::Trouble;
 use super::{Happening, Input, Process, Purpose, Withheld, World};
 use crate::clock::{Instant, MS};
 use crate::net::{NetEvent, ProcId};
-use crate::plant::{OsdMachine, new_machine};
+use crate::plant::{OsdMachine, Plant, new_machine};
 use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_osd_core::format::log_batch::BatchHeader;
@@ -14,12 +14,15 @@ use ashlar_osd_core::store::api::{StoreConfig, StoreError};
 use ashlar_osd_core::{Action, ConnId, DiskOp, Event, Honest, IoId, OsdConfig, SpaceNews};
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
+use ashlar_types::history::{self, DiskEvidence};
 use ashlar_types::perf::PerfReport;
 use ashlar_types::{BootId, OsdId};
 use ashlar_wire::Message;
 use std::collections::BTreeMap;
 
 const HEARTBEAT: Instant = 100 * MS;
+/// Checking all PGs after every event would take longer than the events do.
+const INVARIANTS_EVERY: u64 = 16;
 /// Where the log begins on a disk.
 const LOG_AT: u64 = superblock::LOG_AT;
 const BLOCK: usize = ashlar_types::BLOCK_BYTES as usize;
@@ -29,7 +32,7 @@ pub struct OsdProcess {
     pub process: Process,
     pub machine: Option<Box<dyn OsdMachine>>,
     pub disk: SimDisk,
-    boot: BootId,
+    pub(super) boot: BootId,
     pub(super) is_mounted: bool,
     /// Peers whose connection broke, with the process that was meant.
     suspects: BTreeMap<OsdId, BootId>,
@@ -248,12 +251,20 @@ impl World {
             }
             // The last two are for gateways.
             Purpose::Heartbeat | Purpose::Work | Purpose::Size { .. } => {}
-            Purpose::Shell => {
-                // Refused: a later boot of this OSD is registered; this process is not wanted. It cannot be here.
-                if let Err(error) = result {
-                    self.trace(|| format!("{osd}: {request:?}: {error}"));
+            Purpose::ToBeRefused => {
+                if let Ok(reply) = result {
+                    self.fail(Reason::Answers(format!("{request:?} had to be refused, and was answered {reply:?}")));
                 }
             }
+            Purpose::Shell => match result {
+                Ok(_) => {
+                    self.on_disk_accepted(osd);
+                    if self.plant != Some(Plant::BootIdIgnored) {
+                        self.on_registered(osd);
+                    }
+                }
+                Err(error) => self.fail(Reason::Stopped(format!("{osd} is refused: {error}"))),
+            },
         }
     }
 
@@ -285,6 +296,9 @@ impl World {
         let Some(machine) = o.machine.as_mut() else { return };
         let mut actions = Vec::new();
         machine.poll(now, &mut actions);
+        if self.stats.events.is_multiple_of(INVARIANTS_EVERY) {
+            machine.assert_invariants();
+        }
         self.perform_osd_actions(osd, actions);
     }
 
@@ -333,27 +347,34 @@ impl World {
                 self.call(me, Purpose::Core(number), request);
             }
             Action::WakeAt(tick) => self.wake_at(me, tick),
-            Action::Mounted { damaged } => {
+            Action::Mounted { damaged, evidence } => {
                 self.trace(|| format!("{osd} is mounted{}", if damaged { ", damaged" } else { "" }));
                 let o = self.osds.get_mut(&osd).expect("it has just acted");
                 o.is_mounted = true;
-                self.on_mounted(osd);
+                self.on_mounted(osd, evidence);
             }
             Action::Fail(text) => self.on_core_failed(osd, &text),
-            Action::Warn(text) => self.trace(|| format!("{osd} warns: {text}")),
+            Action::Warn(text) => {
+                self.trace(|| format!("{osd} warns: {text}"));
+                self.check_no_copy_is_outdated(osd, &text);
+            }
         }
     }
 
-    fn on_mounted(&mut self, osd: OsdId) {
-        let o = &self.osds[&osd];
-        let request = ControlRequest::OsdRegister {
-            osd,
-            boot: o.boot,
-            address: format!("osd-{}", osd.0),
-            host: format!("host-{}", self.host_of(osd)),
-            capacity: self.shape.disk_bytes,
-        };
-        self.call(ProcId::Osd(osd), Purpose::Shell, request);
+    pub(super) fn osd_process(&self, osd: OsdId, boot: BootId) -> history::OsdProcess {
+        let (address, host) = (format!("osd-{}", osd.0), format!("host-{}", self.host_of(osd)));
+        history::OsdProcess { osd, boot, address, host, capacity: self.shape.disk_bytes }
+    }
+
+    fn on_mounted(&mut self, osd: OsdId, disk: Box<DiskEvidence>) {
+        let process = Box::new(self.osd_process(osd, self.osds[&osd].boot));
+        self.call(ProcId::Osd(osd), Purpose::Shell, ControlRequest::OsdStart { process, disk });
+        if self.plant == Some(Plant::BootIdIgnored) {
+            self.on_registered(osd);
+        }
+    }
+
+    fn on_registered(&mut self, osd: OsdId) {
         self.watch(ProcId::Osd(osd));
         self.heartbeat(osd);
     }

@@ -186,6 +186,7 @@ impl World {
         self.phase_until = self.now + HEAL_TIME;
         self.trace(|| "faults end".to_owned());
         self.mend_disks();
+        self.bring_metadata_back();
         self.net.profile.flips_per_million = 0;
         self.osds.values_mut().for_each(|o| o.process.withheld = None);
         for (from, to) in self.net.cuts() {

@@ -6,6 +6,7 @@ use crate::net::{NetEvent, ProcId};
 use ashlar_client::core::SizeMark;
 use ashlar_osd_core::IoId;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::history::Position;
 use ashlar_types::{MdsId, Revision, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -69,6 +70,8 @@ pub enum Purpose {
     Shell,
     /// The same, for a job of the gateway.
     Work,
+    /// The same, for something that must never be granted.
+    ToBeRefused,
     /// The same, for how large a volume is: when it began to ask, by the count of holds and by the history.
     Size { asked: SizeMark, since: u64 },
 }
@@ -110,6 +113,8 @@ pub struct Process {
     pub calls: BTreeMap<u64, Call>,
     /// The view that its core has.
     pub revision: Revision,
+    /// The newest view that it has received.
+    pub seen: Position,
     /// Its watch gets nothing until then.
     pub blind_until: Instant,
     pub withheld: Option<Withheld>,
@@ -134,6 +139,7 @@ impl Process {
             view_call: 0,
             calls: BTreeMap::new(),
             revision: Revision(0),
+            seen: Position::default(),
             blind_until: 0,
             withheld: None,
             mute_until: 0,
@@ -148,6 +154,7 @@ impl Process {
         self.is_poll_coming = false;
         self.wake_at = None;
         self.revision = Revision(0);
+        self.seen = Position::default();
         self.paused_until = 0;
     }
 

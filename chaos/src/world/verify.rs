@@ -7,6 +7,7 @@ use ashlar_osd_core::store::api::{ReadKind, ReadOutcome, StoreEvent, Token};
 use ashlar_osd_core::store::fsck::{FsckReport, fsck};
 use ashlar_osd_core::{Action, Honest};
 use ashlar_sim_disk::SimDisk;
+use ashlar_types::history::DiskEvidence;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, LayerId, OpId, OsdId, PgId, Version};
 use ashlar_wire::{IoKind, IoStatus, Message, Outcome, OverRequest};
@@ -254,8 +255,11 @@ impl World {
 
     /// Mounts a disk as the next process of its OSD would find it.
     pub(super) fn mount_aside(&self, osd: OsdId) -> Result<Aside, Reason> {
-        let store = Store::<Honest>::new(self.store_config(osd));
-        let mut aside = Aside { store, disk: self.osds[&osd].disk.clone() };
+        self.mount_copy(osd, self.osds[&osd].disk.clone())
+    }
+
+    pub(super) fn mount_copy(&self, osd: OsdId, disk: SimDisk) -> Result<Aside, Reason> {
+        let mut aside = Aside { store: Store::<Honest>::new(self.store_config(osd)), disk };
         match aside.run_until(|event| matches!(event, StoreEvent::Mounted(_))) {
             Ok(_) => Ok(aside),
             Err(text) => Err(Reason::Stores(format!("{osd} cannot be mounted again: {text}"))),
@@ -280,6 +284,10 @@ pub(super) struct Aside {
 }
 
 impl Aside {
+    pub(super) fn evidence(&self) -> DiskEvidence {
+        self.store.evidence()
+    }
+
     pub(super) fn is_free(&self, at: u64) -> bool {
         self.store.is_free(at)
     }

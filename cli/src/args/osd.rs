@@ -73,6 +73,14 @@ pub enum OsdAction {
         #[arg(long, requires = "force")]
         accept_data_loss: bool,
     },
+    /// Drop an OSD's copies and rebuild them from the other members, when a scrub has shown that they are wrong
+    Resync {
+        #[arg(value_parser = osd)]
+        id: OsdId,
+        /// Only its copy of this placement group, as pg.1.0
+        #[arg(long, value_parser = super::pg)]
+        pg: Option<ashlar_types::PgId>,
+    },
     /// Kill an OSD of this machine with SIGKILL, to try what happens; `start` brings it back
     Kill {
         #[arg(value_parser = osd)]

@@ -13,7 +13,7 @@ use crate::place::Place;
 use crate::{placement, process};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::OsdChange;
-use ashlar_types::{Name, OsdId, format_bytes};
+use ashlar_types::{Name, OsdId, PgId, format_bytes};
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -45,6 +45,13 @@ pub async fn take_in(control: &Control, id: OsdId) -> Result<Output, CliError> {
     set(control, id, OsdChange::Out(false)).await?;
     let output = Output::new(format!("{id} is in, and takes copies"), json!({ "osd": id.0, "out": null }));
     announce(control, |goal| goal.osd() == Some(id), output).await
+}
+
+pub async fn resync(control: &Control, id: OsdId, pg: Option<PgId>) -> Result<Output, CliError> {
+    control.ask(ControlRequest::OsdResync { osd: id, pg }).await?;
+    let what = pg.map_or("all its copies".to_owned(), |pg| format!("its copy of {pg}"));
+    let text = format!("{id} rebuilds {what} from the other members; `ashlar status` shows the progress");
+    Ok(Output::new(text, json!({ "osd": id.0, "pg": pg.map(|pg| pg.to_string()) })))
 }
 
 pub async fn reweight(control: &Control, id: OsdId, weight: u32) -> Result<Output, CliError> {

@@ -13,6 +13,7 @@ use crate::place::Place;
 use crate::placement::{self, Moving};
 use crate::up::describe_gateway;
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::dropped::DropReason;
 use ashlar_types::job::{JobInfo, JobState};
 use ashlar_types::recovery::MoveJob;
 use ashlar_types::view::ClusterView;
@@ -60,6 +61,12 @@ pub async fn health(control: &Control, place: &Place) -> Result<Output, CliError
             problems.push(health::faults::without_leader(&tried));
             problems
         }
+        Err(error @ CliError::Control(ControlClientError::Rollback(_))) => {
+            match health::rollbacks::ask(control).await? {
+                rollbacks if rollbacks.is_empty() => return Err(error),
+                rollbacks => health::rollbacks::before(&rollbacks, Vec::new()),
+            }
+        }
         Err(error) => return Err(error),
     };
     let json = json!({ "healthy": problems.is_empty(), "problems": problems });
@@ -76,7 +83,7 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let mut service = control.status().await?;
     // What removed ones told last is nobody's business.
     service.usage.retain(|osd, _| view.osds.contains_key(osd));
-    let mut problems = health::problems(&view);
+    let mut problems = health::rollbacks::before(&health::rollbacks::ask(control).await?, health::problems(&view));
     problems.extend(damage(&service));
     let recovery = move_job::status(control).await?;
     problems.extend(health::faults::of_osds(&recovery.faults, &view));
@@ -237,6 +244,15 @@ fn gateway_json((gateway, runs): &(GatewayEntry, bool)) -> Value {
     value
 }
 
+/// By OSD and by reason.
+fn dropped_json(service: &ServiceStatus) -> Value {
+    let by_osd = service.usage.iter().map(|(osd, usage)| {
+        let counts: Value = DropReason::ALL.iter().map(|reason| (reason.name(), usage.dropped.of(*reason))).collect();
+        (osd.to_string(), counts)
+    });
+    by_osd.collect()
+}
+
 fn indent(table: &str) -> String {
     table.lines().map(|line| format!("         {line}\n")).collect()
 }
@@ -270,6 +286,7 @@ fn for_programs(facts: &Facts) -> Value {
         "volumes_in_bin": facts.service.volumes_in_bin,
         "bin_bytes": facts.service.bin_bytes,
         "attachments": attachments(&facts.volumes).map(attachment_json).collect::<Vec<_>>(),
+        "dropped_messages": dropped_json(&facts.service),
         "barriers": barriers,
         "jobs": facts.jobs.iter().map(job::job_json).chain(moves).collect::<Vec<_>>(),
         "unwiped": facts.wipes_freed().then(|| wipe_freed::waiting_json(&wipe_freed::waiting(view, &facts.service))),

@@ -171,6 +171,7 @@ impl FakeMds {
             terms_revision: state.view.terms_revision,
             shares: None,
             codings: BTreeMap::new(),
+            eras: Vec::new(),
         };
         state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
         state.view = view;

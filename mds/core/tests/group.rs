@@ -1,6 +1,7 @@
 //! Groups of one and of three: leaders lost, disks that forget, followers that were away.
 
 mod members;
+mod rollbacks;
 mod support;
 
 use ashlar_mds_core::node::NodeEvent;

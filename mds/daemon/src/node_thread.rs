@@ -12,6 +12,7 @@ use ashlar_mds_core::node::{MetadataNode, NodeAction, NodeEvent, Persist};
 use ashlar_trust::Identity;
 use ashlar_types::capability::Secret;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::history::Rollback;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{Duration, Level, Revision, Tick};
 use rustix::time::{ClockId, clock_gettime};
@@ -27,6 +28,9 @@ const INPUTS_MAX: usize = 16_384;
 /// Events stepped through before the disk is written.
 const BATCH_MAX: usize = 256;
 const CLOCK_PERIOD: Duration = Duration::from_millis(1000);
+/// How long a leader goes on after it is told to stop: two heartbeats and one recording of marks. Without it, a
+/// rollback of the last changes before an orderly stop could go unnoticed.
+const LAST_MARKS: Duration = Duration::from_millis(600);
 
 /// What the node said, unless the caller was not allowed to ask.
 type Answer = Result<Result<ControlReply, ControlError>, Denial>;
@@ -55,7 +59,7 @@ impl Published {
     fn of(node: &MetadataNode, revocations: Revocations) -> Published {
         Published {
             view_revision: node.state().view_revision(),
-            is_leader: node.is_leader(),
+            is_leader: node.is_leader() && node.halted_by().is_none(),
             level: node.state().level(),
             leader: node.leader_address(),
             nodes_changed: node.nodes_changed(),
@@ -159,6 +163,8 @@ pub(crate) fn start(
         clock_told: None,
         unsynced: Vec::new(),
         failed: None,
+        stop_at: None,
+        halted_by: None,
     };
     let driver = Arc::new(Mutex::new(driver));
     let store = Guarded::new(store, space.clone());
@@ -181,7 +187,7 @@ fn run(
 ) -> Result<(), MdsError> {
     let lock = || shared.lock().map_err(|_| MdsError::Panicked);
     let mut driver = lock()?;
-    driver.step(NodeEvent::Timer);
+    // First of all: a group of one leads at once, and draws the id of its era from it.
     driver.step(NodeEvent::Entropy(entropy));
     loop {
         driver.tell_time();
@@ -190,6 +196,9 @@ fn run(
         if let Some(error) = driver.failed.take() {
             return Err(error);
         }
+        if driver.stop_at.is_some_and(|at| at <= now()) {
+            return Ok(());
+        }
         driver.tell();
         driver.answer_rotations();
         let wait = std::time::Duration::from_micros((driver.timer - now()).as_micros());
@@ -197,14 +206,11 @@ fn run(
         let first = inputs.recv_timeout(wait);
         driver = lock()?;
         match first {
-            Ok(Input::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
             Ok(input) => driver.take(input),
             Err(RecvTimeoutError::Timeout) => driver.step(NodeEvent::Timer),
         }
         for input in inputs.try_iter().take(BATCH_MAX) {
-            if matches!(input, Input::Stop) {
-                return Ok(());
-            }
             driver.take(input);
         }
     }
@@ -228,6 +234,9 @@ struct Driver {
     clock_told: Option<Tick>,
     unsynced: Vec<Persist>,
     failed: Option<MdsError>,
+    stop_at: Option<Tick>,
+    /// As last logged.
+    halted_by: Option<Rollback>,
 }
 
 impl Driver {
@@ -253,7 +262,9 @@ impl Driver {
                 // Nobody waits any more: nothing to do.
                 let _ = answer.send(self.node.view_since(since));
             }
-            Input::Stop => {}
+            Input::Stop => {
+                self.stop_at = Some(if self.node.records_marks() { now() + LAST_MARKS } else { now() });
+            }
         }
     }
 
@@ -271,7 +282,7 @@ impl Driver {
             return Some(Ok(Err(error)));
         }
         Some(match verdict.err()? {
-            Refusal::Outdated(error) => Ok(Err(error)),
+            Refusal::Outdated(error) => Ok(self.node.check_current().and(Err(error))),
             Refusal::Forbidden(what) => {
                 tracing::info!(%caller, what, "denied");
                 Err(Denial::Forbidden { who: who.clone(), what })
@@ -375,6 +386,10 @@ impl Driver {
     }
 
     fn tell(&mut self) {
+        let logged = std::mem::replace(&mut self.halted_by, self.node.halted_by());
+        if let Some(rollback) = self.halted_by.filter(|_| logged.is_none()) {
+            tracing::error!(mds = self.node.id().0, "{rollback}");
+        }
         let revocations = self.revocations();
         let news = Published::of(&self.node, revocations);
         self.publish.send_if_modified(|old| {

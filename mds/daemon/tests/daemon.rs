@@ -111,6 +111,14 @@ async fn view_with_key(client: &ControlClient) -> ClusterView {
     }
 }
 
+/// A new leader begins an era, and may change nothing else.
+fn assert_unchanged(mut after: ClusterView, before: &ClusterView) {
+    assert!(after.revision >= before.revision);
+    after.eras.retain(|era| era.since <= before.revision);
+    after.revision = before.revision;
+    assert_eq!(after, *before);
+}
+
 /// Asks for an OSD until one is made; says how long that took.
 async fn create_osd_somehow(client: &ControlClient) -> Duration {
     let begin = Instant::now();
@@ -142,7 +150,7 @@ async fn a_group_of_one_answers_and_restarts_with_its_state() {
     let before = view_with_key(&client).await;
     daemons[0].stop().await;
     daemons[0].start();
-    assert_eq!(view(&client).await, before);
+    assert_unchanged(view(&client).await, &before);
     let shown = client.request(ControlRequest::VolumeShow { name: name("v") }).await.expect("kept");
     assert_eq!(shown, ControlReply::Volume(made));
     let again = client.request(volume).await;
@@ -172,10 +180,10 @@ async fn three_nodes_survive_the_loss_of_any_and_catch_up() {
     let expected = view(&client).await;
     // Each alone with one other: whoever leads has everything.
     daemons[1].stop().await;
-    assert_eq!(view(&client).await, expected);
+    assert_unchanged(view(&client).await, &expected);
     daemons[1].start();
     daemons[2].stop().await;
-    assert_eq!(view(&client).await, expected);
+    assert_unchanged(view(&client).await, &expected);
     daemons[0].stop().await;
     daemons[1].stop().await;
 }

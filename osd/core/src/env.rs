@@ -16,6 +16,7 @@ use crate::store::api::{ReadKind, StoreOp, Token};
 use crate::turns::Turns;
 use crate::{Action, ConnId};
 use ashlar_types::control::{ControlRequest, PgChange};
+use ashlar_types::dropped::Dropped;
 use ashlar_types::erasure::{Code, OVERLAY_PART};
 use ashlar_types::view::{ClusterView, Fences, PgConfig, RESERVED_HEADROOM_BLOCKS, reserved_blocks};
 use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, OsdId, PgId, Tick};
@@ -61,6 +62,8 @@ pub(crate) struct Env<P: Policy> {
     pub repaired_blocks: u64,
     pub lost_blocks: u64,
     pub recoded_rows: u64,
+    pub outdated_copies: u64,
+    pub dropped: Dropped,
     /// When a client last asked for something.
     pub client_at: Tick,
     /// The same of what is small, and no fill: of somebody who feels it when he waits behind a large write.
@@ -133,6 +136,8 @@ impl<P: Policy> Env<P> {
             repaired_blocks: 0,
             lost_blocks: 0,
             recoded_rows: 0,
+            outdated_copies: 0,
+            dropped: Dropped::default(),
             client_at: Tick(0),
             small_at: None,
             digests: Digests::default(),

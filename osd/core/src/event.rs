@@ -1,6 +1,7 @@
 //! What happens to an OSD core, and what it wants done.
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::history::DiskEvidence;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, OsdId};
 use ashlar_wire::Message;
@@ -100,6 +101,7 @@ pub enum Action {
     /// The store is mounted; its usage and whether it found damage (the daemon registers with the metadata service now).
     Mounted {
         damaged: bool,
+        evidence: Box<DiskEvidence>,
     },
     /// The disk failed or an operator must act: stop this process. The text says what and where.
     Fail(String),

@@ -62,6 +62,12 @@ pub enum Bug {
     MemberReadsPastPrepared,
     /// MR2: a member answers reads without leases.
     NoMemberLease,
+    /// R14: the disk neither records views nor presents any evidence.
+    OldMetadataTrusted,
+    /// R15: heartbeats don't say how far the disk has got.
+    MarkNotReported,
+    /// R16: members don't compare their recent writes.
+    CopiesNotCompared,
 }
 
 /// Which bugs a core has. The answers stay the same for as long as the core lives.

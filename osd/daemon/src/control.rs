@@ -10,6 +10,7 @@ use crate::shell::{DataPort, Shared, ToControl, ToData};
 use crate::space_outbox::SpaceOutbox;
 use ashlar_osd_core::SpaceNews;
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat};
+use ashlar_types::history::{DiskEvidence, OsdProcess};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, ClusterId, OsdId, Revision};
 use ashlar_wire_control::{ControlClient, ControlClientError};
@@ -26,6 +27,8 @@ use tokio::sync::{Notify, Semaphore, mpsc, watch};
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(150);
 /// Between two attempts of a heartbeat that failed.
 const HEARTBEAT_RETRY: Duration = Duration::from_millis(20);
+/// Between two attempts that are refused because of a rollback.
+const ROLLBACK_RETRY: Duration = Duration::from_millis(500);
 /// Signs of life of the data thread that may be late before an operator hears of it.
 const MISSED_BEATS: u32 = 5;
 /// How long the core's requests are tried; it asks again by itself.
@@ -81,8 +84,11 @@ pub(crate) struct Control {
     /// Processes whose connections broke.
     suspects: Mutex<BTreeMap<OsdId, BootId>>,
     suspected: Notify,
+    registered: Notify,
     perf: Mutex<PerfOutbox>,
     space: Mutex<SpaceOutbox>,
+    /// The refusal that was logged last.
+    rollback: Mutex<String>,
     tasks: Arc<Semaphore>,
 }
 
@@ -103,8 +109,10 @@ impl Control {
             shared,
             suspects: Mutex::default(),
             suspected: Notify::new(),
+            registered: Notify::new(),
             perf: Mutex::default(),
             space: Mutex::default(),
+            rollback: Mutex::default(),
             tasks,
         })
     }
@@ -122,21 +130,25 @@ impl Control {
 
     async fn serve(self: Arc<Self>, mut inbox: mpsc::Receiver<ToControl>, shutdown: Shutdown) -> Result<(), OsdError> {
         tokio::spawn(self.client.clone().keep_renewed());
-        let mut views = self.client.watch(Revision(0));
+        // The watch begins after the registration: until then the metadata may be outdated, and be replaced.
+        let (mut views, mut is_watching) = (mpsc::channel(1).1, false);
         let mut stop = shutdown.sender.subscribe();
         let mut alive = None;
         let ending = loop {
             tokio::select! {
                 message = inbox.recv() => match message {
-                    Some(ToControl::Mounted { damaged }) => {
+                    Some(ToControl::Mounted { damaged, evidence }) => {
                         if damaged {
                             tracing::warn!(osd = self.identity.osd.0, "the log is damaged: other members decide what is kept");
                         }
-                        alive = Some(tokio::spawn(self.clone().stay_registered()));
+                        alive = Some(tokio::spawn(self.clone().stay_registered(evidence)));
                     }
                     Some(message) => self.on_message(message),
                     None => break Ending::DataThreadEnded,
                 },
+                () = self.registered.notified(), if !is_watching => {
+                    (views, is_watching) = (self.client.watch(Revision(0)), true);
+                }
                 Some(view) = views.recv() => {
                     self.port.send(ToData::View(Box::new(view)));
                 }
@@ -149,6 +161,7 @@ impl Control {
             if self.say_goodbye().await && matches!(ending, Ending::Shutdown) {
                 // Without it the successors wait for the leases to run out, which takes no longer.
                 let _ = tokio::time::timeout(HANDOVER_LIMIT, self.hand_over(&mut views)).await;
+                let _ = tokio::time::timeout(HANDOVER_LIMIT, self.report_last_mark(&mut inbox)).await;
             }
         }
         match ending {
@@ -228,18 +241,22 @@ impl Control {
     }
 
     /// Registers, then sends heartbeats, and registers again where the metadata service asks for it. Ends when it is refused for good.
-    async fn stay_registered(self: Arc<Self>) -> ControlError {
+    async fn stay_registered(self: Arc<Self>, mut disk: Box<DiskEvidence>) -> ControlError {
         loop {
-            if let Err(refused) = self.register().await {
+            if let Err(refused) = self.register(disk.clone()).await {
                 return refused;
             }
+            self.registered.notify_one();
             self.send_heartbeats().await;
+            // Metadata that has forgotten this process must be compared with what the disk holds by now.
+            disk.mark = disk.mark.max(self.space().mark());
         }
     }
 
-    async fn register(&self) -> Result<(), ControlError> {
+    async fn register(&self, disk: Box<DiskEvidence>) -> Result<(), ControlError> {
         let Identity { osd, boot, address, host, capacity, .. } = self.identity.clone();
-        let request = ControlRequest::OsdRegister { osd, boot, address, host, capacity };
+        let request =
+            ControlRequest::OsdStart { process: Box::new(OsdProcess { osd, boot, address, host, capacity }), disk };
         let mut has_warned = false;
         loop {
             match self.client.request(request.clone()).await {
@@ -253,6 +270,7 @@ impl Control {
                     return Err(error);
                 }
                 Err(ControlClientError::Denied { reason }) => return Err(ControlError::Invalid(reason)),
+                Err(ControlClientError::Rollback(why)) => self.on_rollback(why).await,
                 Err(error) if !has_warned => {
                     tracing::warn!(osd = osd.0, %error, "cannot register yet");
                     has_warned = true;
@@ -310,6 +328,10 @@ impl Control {
             Err(ControlClientError::Refused(ControlError::Invalid(_) | ControlError::NotFound { .. })) => false,
             // Registering connects anew, and says why if that fails too.
             Err(ControlClientError::Denied { .. } | ControlClientError::Untrusted { .. }) => false,
+            Err(ControlClientError::Rollback(why)) => {
+                self.on_rollback(why).await;
+                true
+            }
             Err(error) => {
                 tracing::debug!(osd = osd.0, %error, "a heartbeat was lost");
                 tokio::time::sleep(HEARTBEAT_RETRY).await;
@@ -317,6 +339,32 @@ impl Control {
             }
             Ok(_) => true,
         }
+    }
+
+    /// The OSD keeps asking, so that `health` can name the cause and all goes on once the right state is back.
+    async fn on_rollback(&self, why: String) {
+        let logged = std::mem::replace(&mut *self.rollback.lock().unwrap_or_else(PoisonError::into_inner), why.clone());
+        if logged != why {
+            tracing::error!(osd = self.identity.osd.0, "{why}");
+        }
+        tokio::time::sleep(ROLLBACK_RETRY).await;
+    }
+
+    /// R15: after an orderly stop, the metadata service knows of every write that this disk has taken.
+    async fn report_last_mark(&self, inbox: &mut mpsc::Receiver<ToControl>) {
+        // The heartbeats may have left one beat under way.
+        let beat = self.shared.alive.load(Ordering::Acquire) + 2;
+        self.port.send(ToData::Beat(beat));
+        while self.shared.alive.load(Ordering::Acquire) < beat {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        while let Ok(message) = inbox.try_recv() {
+            if let ToControl::Space(news) = message {
+                self.space().add(news);
+            }
+        }
+        self.suspects().clear();
+        self.send_heartbeat(&mut self.client.heartbeats()).await;
     }
 
     /// Tells the metadata service that this process ends, so that nobody waits for its silence. Returns whether it knows.

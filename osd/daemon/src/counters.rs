@@ -98,7 +98,7 @@ impl Counters {
             overlay_max: self.usage_overlay_max_bytes.load(Relaxed),
             overlay_full_pgs: self.usage_overlay_full_pgs.load(Relaxed),
             recoded_rows: self.recoded_rows_total.load(Relaxed),
-            host: None,
+            ..OsdUsage::default()
         }
     }
 

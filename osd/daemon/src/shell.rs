@@ -26,6 +26,7 @@ use admission::Admission;
 use ashlar_osd_core::{Action, Event, IoId, Moment, Perf, SpaceNews};
 use ashlar_trust::Credentials;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
+use ashlar_types::history::DiskEvidence;
 use ashlar_types::perf::PerfReport;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, BusyPoll, ClusterId, Duration, OsdId, Revision, Tick};
@@ -100,6 +101,7 @@ pub(crate) enum ToData {
 pub(crate) enum ToControl {
     Mounted {
         damaged: bool,
+        evidence: Box<DiskEvidence>,
     },
     Ask(u64, ControlRequest),
     Connect {
@@ -520,9 +522,9 @@ impl<C: Core> Shell<C> {
                 self.tell(ToControl::Ask(id, request));
             }
             Action::WakeAt(at) => self.wake_at = Some(at),
-            Action::Mounted { damaged } => {
+            Action::Mounted { damaged, evidence } => {
                 self.shared.counters.set_usage(self.core.usage());
-                self.tell(ToControl::Mounted { damaged });
+                self.tell(ToControl::Mounted { damaged, evidence });
                 self.measure_host();
             }
             Action::Fail(reason) => return Err(self.failure(reason)),

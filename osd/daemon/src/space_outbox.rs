@@ -3,6 +3,7 @@
 
 use ashlar_osd_core::SpaceNews;
 use ashlar_types::LayerId;
+use ashlar_types::history::DiskMark;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// That go with one heartbeat.
@@ -29,6 +30,10 @@ impl SpaceOutbox {
             };
         }
         self.newest = SpaceNews { layers: Vec::new(), ..news };
+    }
+
+    pub(crate) fn mark(&self) -> DiskMark {
+        self.newest.usage.mark
     }
 
     /// What goes with the next heartbeat.

@@ -75,8 +75,10 @@ fn prepared() -> (tempfile::TempDir, FakeMds, OsdDaemonConfig) {
 /// The address and boot of the next registration.
 fn registered(mds: &FakeMds) -> (String, BootId) {
     mds.hears(|asked| match asked {
-        Asked::Request(ControlRequest::OsdRegister { osd: OSD, boot, address, capacity: DISK_BYTES, .. }) => {
-            Some((address, boot))
+        Asked::Request(ControlRequest::OsdStart { process, .. })
+            if (process.osd, process.capacity) == (OSD, DISK_BYTES) =>
+        {
+            Some((process.address, process.boot))
         }
         _ => None,
     })

@@ -28,4 +28,8 @@ pub enum ControlError {
     /// What a change of records was based on is not so: read again.
     #[error("{0}")]
     Conflict(Condition),
+    /// A [`Rollback`](crate::history::Rollback) keeps the request from being served. It had no effect, and may be
+    /// repeated once an operator has acted.
+    #[error("{0}")]
+    Rollback(String),
 }

@@ -1,8 +1,10 @@
 //! What OSDs say to the metadata service: how they fare, and which changes of a PG they ask for.
 
 use super::HostSpace;
+use crate::dropped::Dropped;
+use crate::history::DiskMark;
 use crate::perf::PerfReport;
-use crate::{BootId, LayerId, OsdId, Revision};
+use crate::{BootId, LayerId, OsdId, PgId, Revision};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +59,13 @@ pub struct OsdUsage {
     /// The file system that holds the OSD's disk, if that is a sparse file.
     #[serde(skip)]
     pub host: Option<HostSpace>,
+    #[serde(skip)]
+    pub mark: DiskMark,
+    /// A PG that this OSD leads and does not serve, and the outdated member that it cannot do without (R16).
+    #[serde(skip)]
+    pub blocked: Option<(PgId, OsdId)>,
+    #[serde(skip)]
+    pub dropped: Dropped,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

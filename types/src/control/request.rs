@@ -556,4 +556,15 @@ pub enum ControlRequest {
         spec: Box<PoolSpec>,
         code: crate::erasure::Code,
     },
+    /// Registers an OSD process after the leader has compared its disk with the metadata. In no log. Older nodes read
+    /// it as `OsdRegister`.
+    OsdStart {
+        process: Box<crate::history::OsdProcess>,
+        disk: Box<crate::history::DiskEvidence>,
+    },
+    /// Drops an OSD's copy of one PG, or of all its PGs, and rebuilds it from the other members.
+    OsdResync {
+        osd: OsdId,
+        pg: Option<PgId>,
+    },
 }

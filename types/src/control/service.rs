@@ -1,6 +1,7 @@
 //! The metadata service about itself: its nodes, and what its leader knows.
 
 use super::{HostSpace, OsdUsage};
+use crate::history::Rollback;
 use crate::{MdsId, OsdId};
 use serde::{Deserialize, Serialize};
 
@@ -35,4 +36,5 @@ pub struct ServiceStatus {
     /// Volumes in the bin, and their sizes together, as far as this node has applied.
     pub volumes_in_bin: u64,
     pub bin_bytes: u64,
+    pub rollbacks: Vec<Rollback>,
 }

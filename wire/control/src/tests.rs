@@ -6,8 +6,10 @@ use ashlar_types::audit::{AuditEntry, AuditPage};
 use ashlar_types::capability::{Capability, DataPath, KeyRing, Secret, Signature};
 use ashlar_types::control::*;
 use ashlar_types::daemon::{GatewayInfo, LevelReport};
+use ashlar_types::dropped::Dropped;
 use ashlar_types::erasure::{Code, Coding};
 use ashlar_types::export::{ExportPolicy, Terms};
+use ashlar_types::history::{DiskEvidence, DiskMark, Era, OsdProcess, Position, Rollback};
 use ashlar_types::job::*;
 use ashlar_types::layout::*;
 use ashlar_types::perf::*;
@@ -46,6 +48,8 @@ where
 
 const PG: PgId = PgId { pool: PoolId(3), index: 70_000 };
 const BASE: BaseLayer = BaseLayer { volume: VolumeId(9), layer: LayerId(u64::MAX), size: 1 << 54 };
+const MARK: DiskMark = DiskMark { seen: Position { revision: Revision(8), era: 9 }, batch: 10 };
+const OLDER_PG: PgId = PgId { pool: PoolId(1), index: 2 };
 const BOOT: BootId = BootId(u64::MAX);
 const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
 
@@ -78,6 +82,7 @@ fn view() -> ClusterView {
     let scrub =
         PgScrub { wish: Some(ScrubWish { number: 9, deep: true }), last: Some(scrub_report()), last_deep: None };
     ClusterView {
+        eras: vec![Era::BEFORE_RESTORE, Era { since: Revision(5), id: u64::MAX }],
         cluster: CLUSTER,
         revision: Revision(77),
         osds: BTreeMap::from([(OsdId(1), osd)]),
@@ -319,6 +324,9 @@ fn requests_come_back_the_same() {
     let gateway = || "g".to_owned();
     let osd = OsdId(7);
     let usage = Box::new(OsdUsage {
+        mark: MARK,
+        blocked: Some((OLDER_PG, OsdId(2))),
+        dropped: Dropped([1, 2, 3, 4, 5, 6, 7]),
         total: 1,
         used: 2,
         repaired_blocks: 3,
@@ -451,6 +459,18 @@ fn requests_come_back_the_same() {
         R::SpaceUse { volume: Some(name("v")) },
         R::SnapshotCreate { volume: name("v"), name: name("s"), taken_at: 1, thin: true },
         R::PerfStatus,
+        R::OsdStart {
+            process: Box::new(OsdProcess { osd, boot: BOOT, address: "a".into(), host: "h".into(), capacity: 9 }),
+            disk: Box::new(DiskEvidence {
+                mark: MARK,
+                is_damaged: true,
+                highest_layer: LayerId(4),
+                highest_session: SessionId(5),
+                promises: vec![(OLDER_PG, Epoch(6))],
+            }),
+        },
+        R::OsdResync { osd, pg: None },
+        R::OsdResync { osd, pg: Some(OLDER_PG) },
         R::OsdStopping { osd, boot: BOOT },
         R::BarrierPassed { barrier: 4, pgs: vec![PG] },
         R::ViewSince { revision: Revision(5) },
@@ -670,7 +690,15 @@ fn answers_come_back_the_same() {
         Ok(R::Opened(of_clone)),
         Ok(R::OsdCreated { osd: OsdId(1), cluster: CLUSTER }),
         Ok(R::View(Box::new(view()))),
+        Err(ControlError::Rollback("older".into())),
         Ok(R::Status(ServiceStatus {
+            rollbacks: vec![
+                Rollback::MetadataOlder { osd: OsdId(1) },
+                Rollback::NodeOlder { node: MdsId(2) },
+                Rollback::Unconfirmed,
+                Rollback::DiskRefused { osd: OsdId(3), pgs: 4 },
+                Rollback::CopyOlder { osd: OsdId(5), pg: OLDER_PG },
+            ],
             leader: MdsId(2),
             address: text(),
             usage: vec![(OsdId(1), OsdUsage { total: 4, used: 3, ..OsdUsage::default() })],

@@ -8,7 +8,7 @@ use ashlar_types::{ChunkId, Epoch, PgId, Version};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Promise {
     pub config: PgConfig,
-    /// Chunks of which the primary has undecided writes: the member reports these too.
+    /// Chunks of which the primary has undecided or recent writes: the member reports these too.
     pub undecided: Vec<ChunkId>,
 }
 
@@ -25,7 +25,7 @@ pub struct PromiseReply {
 pub struct Report {
     /// Its log was damaged: it cannot tell what it had beyond (R4).
     pub damaged: bool,
-    /// Every chunk with undecided writes, and those that the primary named.
+    /// Every chunk with undecided writes, some that were written recently (R16), and those that the primary named.
     pub chunks: Vec<ReportedChunk>,
     /// What it refuses; the primary takes the highest of all.
     pub fences: Fences,

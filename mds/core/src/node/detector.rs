@@ -18,9 +18,9 @@ const SEARCH_MAX: Duration = Duration::from_millis(5000);
 const VERDICT_AGAIN: Duration = Duration::from_millis(1000);
 
 pub(super) struct Heard {
-    boot: BootId,
-    at: Tick,
-    suspected: Option<Tick>,
+    pub(super) boot: BootId,
+    pub(super) at: Tick,
+    pub(super) suspected: Option<Tick>,
     /// When its going down or coming up was last proposed; not again until `osd_silence_max` later.
     proposed: Option<Tick>,
     /// `None` until it was heard.

@@ -121,6 +121,7 @@ impl MetadataNode {
         let is_answer = matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse);
         // Nobody else can lead where nobody else votes. Whoever says so belongs to another group that was begun in this cluster's name.
         if self.group.members.is_alone(self.config.id) && !is_answer {
+            self.witnesses.has_other_leader |= matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat);
             return false;
         }
         if self.group.members.contains(from) {
@@ -219,7 +220,15 @@ impl MetadataNode {
     }
 
     fn ready_learners(&self) -> impl Iterator<Item = MdsId> + '_ {
-        self.group.members.learners().filter(|node| self.is_heard(*node) && self.behind(*node) <= BEHIND_MAX)
+        // One that has nothing yet does not vote (lost_log.rs).
+        let behind_max = BEHIND_MAX.min(self.raft.raft.raft_log.last_index() - 1);
+        self.group.members.learners().filter(move |node| self.is_heard(*node) && self.behind(*node) <= behind_max)
+    }
+
+    /// A node that has just started does not win an election before every voter had time to say what is committed.
+    pub(super) fn awaits_other_voters(&self) -> bool {
+        let is_unheard = |node| node != self.config.id && !self.group.heard.contains_key(&node);
+        self.group.ticks <= 2 * self.config.election_ticks_max as u64 && self.group.members.voters().any(is_unheard)
     }
 
     pub(super) fn is_heard(&self, node: MdsId) -> bool {

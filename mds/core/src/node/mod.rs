@@ -5,7 +5,7 @@
 //! N3: the failure detector lives in the leader's memory; a new leader gives every OSD a full grace period.
 //! N4: same configuration, durable state and events, same actions. Raft draws election timeouts at random; they are set
 //! after each step to a function of {seed, id, term}.
-//! Disk: durable.rs. Requests: requests.rs. Raft's Ready cycle: ready.rs. Detector: detector.rs. What moves: balance.rs. Jobs: work.rs. What expires: bin.rs. Barriers: passes.rs. The group's own nodes: members.rs, group.rs. Gateways and levels: roster.rs.
+//! Disk: durable.rs. Requests: requests.rs. Raft's Ready cycle: ready.rs. Detector: detector.rs. What moves: balance.rs. Jobs: work.rs. What expires: bin.rs. Barriers: passes.rs. The group's own nodes: members.rs, group.rs. Gateways and levels: roster.rs. Rollbacks: witnesses.rs, lost_log.rs.
 
 mod balance;
 mod bin;
@@ -14,6 +14,7 @@ mod detector;
 mod durable;
 mod group;
 mod keys;
+mod lost_log;
 mod members;
 mod mirror;
 mod passes;
@@ -22,6 +23,7 @@ mod recovery;
 mod requests;
 mod roster;
 mod space;
+mod witnesses;
 mod work;
 
 #[cfg(test)]
@@ -47,7 +49,7 @@ use requests::Requests;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeEvent {
-    /// The time that [`NodeAction::NextTimer`] asked for has come. Also the first event of a node's life.
+    /// The time that [`NodeAction::NextTimer`] asked for has come.
     Timer,
     /// `bytes` of [`NodeAction::Send`] at node `from`.
     RaftMessage { from: MdsId, bytes: Vec<u8> },
@@ -65,7 +67,7 @@ pub enum NodeEvent {
     OsdLevel { osd: OsdId, boot: BootId, level: Level },
     /// Seconds since 1970, about each second. Only what expires and what is stamped depends on it, nothing of the protocol; it may jump.
     WallClock { unix: u64 },
-    /// Random bytes that nobody else knows, once after each start. The keys that this node proposes are derived from them.
+    /// Random bytes that nobody else knows, first of all after each start. The keys and eras that this node proposes are derived from them.
     Entropy(Secret),
     /// The heartbeat stream of an OSD process broke: starts detection, proves nothing.
     OsdConnectionLost { osd: OsdId, boot: BootId },
@@ -118,6 +120,11 @@ pub enum NodeError {
     Strangers { id: MdsId, strangers: Vec<MdsId> },
     #[error("{id} was removed from the metadata service and stops for good; its folder is of no use any more")]
     Removed { id: MdsId },
+    #[error(
+        "the leader {leader} lacks entry {index}, which this node has committed: it was elected by nodes whose data \
+         directories are older. Keep this directory, and use it for \"Restoring the metadata\" in docs/recover.md"
+    )]
+    LeaderOlder { leader: MdsId, index: u64 },
     #[error("raft: {0}")]
     Raft(String),
 }
@@ -137,6 +144,9 @@ pub struct MetadataNode {
     balance: balance::Balance,
     group: group::Group,
     roster: roster::Roster,
+    witnesses: witnesses::Witnesses,
+    /// The highest index that another node has called committed.
+    committed_elsewhere: u64,
     /// `None` until the first event.
     next_tick: Option<Tick>,
     leader: Option<MdsId>,
@@ -180,6 +190,8 @@ impl MetadataNode {
             balance: balance::Balance::default(),
             group: group::Group::new(applied),
             roster: roster::Roster::default(),
+            witnesses: witnesses::Witnesses::default(),
+            committed_elsewhere: 0,
             next_tick: None,
             leader: None,
             failed: false,
@@ -288,7 +300,8 @@ impl MetadataNode {
         self.on_key_tick(now);
         self.on_group_tick(now, actions);
         self.on_recovery_tick(now);
-        if self.is_leader() {
+        if self.is_leader() && self.halted_by().is_none() {
+            self.record_marks();
             self.propose_early_passes();
             self.watch_workers();
             let mut commands = self.detector.check(&self.state, self.config.tick, &self.config);
@@ -302,11 +315,11 @@ impl MetadataNode {
     }
 
     fn on_raft_message(&mut self, from: MdsId, bytes: &[u8], actions: &mut Vec<NodeAction>) {
-        let Ok(message) = Message::decode(bytes) else {
+        let Ok(mut message) = Message::decode(bytes) else {
             return;
         };
         let is_addressed = message.from == from.0 && message.to == self.config.id.0;
-        if !is_addressed || !self.admits(from, &message, actions) {
+        if !is_addressed || !self.admits(from, &message, actions) || !self.check_for_lost_log(&mut message, actions) {
             return;
         }
         // An error is a message that this role or term has no use for.

@@ -122,6 +122,7 @@ impl MetadataNode {
             self.on_leadership(actions);
         }
         self.apply(committed, actions);
+        self.begin_era();
         self.tell_applied();
         self.on_read_states(reads, actions);
     }

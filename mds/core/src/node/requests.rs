@@ -102,16 +102,22 @@ impl MetadataNode {
         actions: &mut Vec<NodeAction>,
     ) {
         self.requests.caller = by;
+        if let Err(refusal) = self.check_not_halted(&request) {
+            return self.reply(id, Err(refusal), actions);
+        }
         if let Some(result) = self.on_report(&request) {
             return self.reply(id, result, actions);
         }
         if !self.is_leader() {
             return self.reply(id, Err(self.not_leader()), actions);
         }
-        if let ControlRequest::OsdHeartbeat(heartbeat) = request {
-            let result = self.on_heartbeat(heartbeat);
-            return self.reply(id, result, actions);
-        }
+        let request = match request {
+            ControlRequest::OsdHeartbeat(heartbeat) if self.state.has_passed(heartbeat.usage.mark.seen) => {
+                let result = self.on_heartbeat(heartbeat);
+                return self.reply(id, result, actions);
+            }
+            other => other,
+        };
         if let Some(result) = self.answer_from_memory(now, &request) {
             return self.reply(id, result, actions);
         }
@@ -161,7 +167,9 @@ impl MetadataNode {
             }
             _ => {}
         }
-        if is_costly_read(&request) || self.state.query(&request).is_some() {
+        // Like a read, the evidence of a disk is compared only with a state that is known to be the newest.
+        let has_evidence = matches!(request, ControlRequest::OsdStart { .. } | ControlRequest::OsdHeartbeat(_));
+        if has_evidence || is_costly_read(&request) || self.state.query(&request).is_some() {
             let by = std::mem::take(&mut self.requests.caller);
             self.requests.new_reads.push(Read { id, request, by, deadline });
         } else {
@@ -241,7 +249,7 @@ impl MetadataNode {
     }
 
     pub(super) fn propose(&mut self, id: u64, command: Command, deadline: Tick, actions: &mut Vec<NodeAction>) {
-        let data = match self.log_entry(command, &self.requests.caller) {
+        let data = match self.check_confirmed(&command).and_then(|()| self.log_entry(command, &self.requests.caller)) {
             Ok(data) => data,
             Err(refusal) => return self.reply(id, Err(refusal), actions),
         };
@@ -264,6 +272,9 @@ impl MetadataNode {
 
     /// What the leader finds by itself; nobody waits for the answer.
     pub(super) fn propose_own(&mut self, command: Command) {
+        if self.halted_by().is_some() {
+            return;
+        }
         // What the cluster's level does not know is left undone.
         let Ok(data) = self.log_entry(command, &self.config.id.to_string()) else { return };
         // Dropped where leadership is being lost; the next leader detects by itself.
@@ -281,6 +292,7 @@ impl MetadataNode {
             volumes_kept: self.state.volumes_kept(),
             volumes_in_bin,
             bin_bytes,
+            rollbacks: self.rollbacks(),
         }
     }
 
@@ -289,6 +301,7 @@ impl MetadataNode {
         if !self.state.is_present(osd, boot) {
             return Err(ControlError::Invalid(format!("{osd} is not registered as {boot}; register first")));
         }
+        self.on_running_witness(osd);
         if let Some(command) = self.detector.on_heartbeat(&self.state, heartbeat, &self.config) {
             self.propose_own(command);
         }
@@ -354,13 +367,23 @@ impl MetadataNode {
                         self.reply(read.id, Ok(ControlReply::Recovery(self.with_estimates(status))), actions);
                     }
                     Some(result) => self.reply(read.id, result, actions),
-                    // What could be answered when it came needs a change of state by now.
-                    None => {
-                        self.requests.caller = read.by;
-                        self.propose(read.id, Command::Request(read.request), read.deadline, actions);
-                    }
+                    None => self.on_confirmed_request(read, actions),
                 }
             }
+        }
+    }
+
+    /// Continues with a request that waited as a read and is none.
+    fn on_confirmed_request(&mut self, Read { id, request, by, deadline }: Read, actions: &mut Vec<NodeAction>) {
+        self.requests.caller = by;
+        match request {
+            ControlRequest::OsdStart { process, disk } => self.on_osd_start(id, (process, &disk), deadline, actions),
+            ControlRequest::OsdHeartbeat(heartbeat) => {
+                let result = self.judge_heartbeat(&heartbeat).and_then(|()| self.on_heartbeat(heartbeat));
+                self.reply(id, result, actions);
+            }
+            // What could be answered when it came needs a change of state by now.
+            request => self.propose(id, Command::Request(request), deadline, actions),
         }
     }
 
@@ -375,6 +398,7 @@ impl MetadataNode {
             self.passes = super::passes::Passes::default();
             self.recovery = super::recovery::Recovery::default();
             self.balance = super::balance::Balance::default();
+            self.witnesses = super::witnesses::Witnesses::default();
         }
         if !self.is_leader() {
             // Reads can be asked again elsewhere. Writes may still take effect: they wait for their entry or their deadline.

@@ -149,18 +149,17 @@ fn nobody_else_leads_a_group_of_one() {
 
 #[test]
 fn too_many_requests_are_told_to_come_later() {
-    let mut node = node();
+    let (mut node, _) = alone_with_a_bin("00:00-24:00");
     let mut actions = Vec::new();
-    node.raft.raft.become_candidate();
-    node.raft.raft.become_leader();
+    // Nothing is persisted from here on, so every request stays undecided.
     for id in 0..5000 {
         let request = ControlRequest::OsdCreate { host: "h".into() };
-        node.step(Tick(1), NodeEvent::Request { id, request }, &mut actions);
+        node.step(Tick(100_000), NodeEvent::Request { id, request }, &mut actions);
     }
     let busy = |a: &&NodeAction| matches!(a, NodeAction::Reply { result: Err(ControlError::Busy), .. });
     assert_eq!(actions.iter().filter(busy).count(), 5000 - 4096);
     actions.clear();
-    node.step(Tick(5_000_002), NodeEvent::Timer, &mut actions);
+    node.step(Tick(5_100_001), NodeEvent::Timer, &mut actions);
     let undecided = |a: &&NodeAction| matches!(a, NodeAction::Reply { result: Err(ControlError::Undecided), .. });
     assert_eq!(actions.iter().filter(undecided).count(), 4096);
 }

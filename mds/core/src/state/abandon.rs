@@ -50,6 +50,12 @@ impl ClusterState {
         }
         undecodable.into_iter().for_each(|pg| self.set_salvaged(pg, true));
         self.pgs_set_members(changes);
+        self.repeat_barriers(&damaged);
+        self.osd_remove(osd)
+    }
+
+    /// For pools in which an outdated copy was declared current.
+    pub(super) fn repeat_barriers(&mut self, damaged: &BTreeSet<PoolId>) {
         // An heir has missed barriers too: it would refuse the present stacks, and serve gateways that are fenced.
         let volumes: Vec<VolumeId> =
             self.volumes.values().filter(|v| damaged.contains(&v.pool)).map(|v| v.id).collect();
@@ -58,9 +64,8 @@ impl ClusterState {
         }
         // And it would push layers that are gone to members that have retired them, which take nothing of them.
         if self.level() >= Level::FOUR {
-            damaged.into_iter().for_each(|pool| self.retire_the_dead(pool));
+            damaged.iter().for_each(|pool| self.retire_the_dead(*pool));
         }
-        self.osd_remove(osd)
     }
 
     /// An OSD that is lost has to wait for an heir that is down, and may in turn be the heir that that one waits for. So it ceases to be anybody's,

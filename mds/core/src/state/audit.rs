@@ -94,6 +94,11 @@ impl Command {
             Command::CodedPoolPlaced { spec, code, .. } => format!("PoolCreate({spec:?}, {code})"),
             // Repeated for as long as a fault lasts; its end is recorded.
             Command::FaultsReported { .. } => return None,
+            Command::EraBegin { .. } | Command::MarksRecord { .. } => return None,
+            Command::OsdStarted { process, mark, reached } => {
+                let outdated = if mark < reached { " with an outdated disk" } else { "" };
+                format!("{:?}{outdated}", ControlRequest::from((**process).clone()))
+            }
             Command::PgsMove { moves } => format!("PgsMove {{ moves: {} }}", moves.len()),
             other => format!("{other:?}"),
         })

@@ -39,6 +39,14 @@ impl ClusterState {
         self.bin.volumes.get(&volume).filter(|_| !self.volumes[&volume].floor.closed)
     }
 
+    /// For a restore: a volume may have been taken out of the bin since the backup, so its retention starts again.
+    pub(super) fn renew_bin(&mut self, now: u64) {
+        for record in self.bin.volumes.values_mut() {
+            let retention = record.expires_at.saturating_sub(record.deleted_at).min(RETENTION_MAX);
+            record.expires_at = record.expires_at.max(now.saturating_add(retention));
+        }
+    }
+
     pub(super) fn is_in_bin(&self, volume: VolumeId) -> bool {
         self.bin_record(volume).is_some()
     }

@@ -3,6 +3,7 @@
 use ashlar_types::capability::KeyRing;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::erasure::Code;
+use ashlar_types::history::{DiskMark, OsdProcess};
 use ashlar_types::layout::{PgMove, PoolSpec};
 use ashlar_types::recovery::Fault;
 use ashlar_types::{BootId, Epoch, JobId, OsdId, PgId, PoolId, Revision, SessionId, VolumeId};
@@ -47,6 +48,12 @@ pub enum Command {
     PoolGrow { pool: PoolId, pgs: u32 },
     /// As `PoolPlaced`, of an erasure-coded pool. A member's place in the list is the position of its shards.
     CodedPoolPlaced { spec: Box<PoolSpec>, code: Code, members: Vec<Vec<OsdId>> },
+    /// The first command of each leader (R14).
+    EraBegin { id: u64 },
+    /// How far disks have got (R15). Also publishes a view if anything else has changed since the last one.
+    MarksRecord { marks: Vec<(OsdId, BootId, DiskMark)> },
+    /// Registers a process whose disk is at `mark`, and which the leader has last known to be at `reached`.
+    OsdStarted { process: Box<OsdProcess>, mark: DiskMark, reached: DiskMark },
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

@@ -14,7 +14,7 @@ mod snapshot_v5;
 mod snapshot_v6;
 mod snapshot_v7;
 
-use super::{ClusterState, Command, Level2, Level3};
+use super::{ClusterState, Command, History, Level2, Level3};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::FailureDomain;
 use ashlar_types::{Level, PgId};
@@ -24,9 +24,10 @@ use serde::de::DeserializeOwned;
 const COMMAND_MAGIC: [u8; 2] = *b"AC";
 /// 2: scrubs. Requests were added behind those of version 1, whose bytes mean the same. 3: snapshots, and names of disks.
 /// 4: clones, and snapshots that are deleted. 5: snapshot groups, reservations, and limits of pools. 6: jobs and the bin, 7: wipes and disk modes, 8: records
-/// and volumes that wipe as they free, 9: attachments that move, 10: members of PGs that move, 11, 12: what levels 2 and 3 have,
+/// and volumes that wipe as they free, 9: attachments that move, 10: members of PGs that move, 11 to 13: what levels 2, 3 and 5 have,
 /// all behind what there was, whose bytes mean the same.
-const COMMAND_VERSION: u16 = 12;
+const COMMAND_VERSION: u16 = 13;
+const COMMAND_VERSION_OF_LEVEL_3: u16 = 12;
 const COMMAND_VERSION_OF_LEVEL_2: u16 = 11;
 const COMMAND_VERSION_OF_LEVEL_1: u16 = 10;
 const SNAPSHOT_MAGIC: [u8; 2] = *b"AS";
@@ -34,7 +35,9 @@ const SNAPSHOT_MAGIC: [u8; 2] = *b"AS";
 /// reservations, and limits of pools. 5: jobs, and the bin. 6: wipes and disk modes. 7: records, and
 /// volumes that wipe as they free. 8: where OSDs stand, and members of PGs that come and go. 9: version 8, and behind it what level 2 has.
 /// 10: version 9, and behind it what level 3 has. 11: version 10, and behind it the PGs that are salvaged.
-const SNAPSHOT_VERSION: u16 = 11;
+/// 12: version 11, and behind it the eras and the marks of disks.
+const SNAPSHOT_VERSION: u16 = 12;
+const SNAPSHOT_VERSION_OF_LEVEL_4: u16 = 11;
 const SNAPSHOT_VERSION_OF_LEVEL_3: u16 = 10;
 const SNAPSHOT_VERSION_OF_LEVEL_2: u16 = 9;
 const SNAPSHOT_VERSION_OF_LEVEL_1: u16 = 8;
@@ -65,6 +68,7 @@ impl Command {
         let version = match self.level() {
             Level::ONE => COMMAND_VERSION_OF_LEVEL_1,
             Level::TWO => COMMAND_VERSION_OF_LEVEL_2,
+            Level::THREE => COMMAND_VERSION_OF_LEVEL_3,
             _ => COMMAND_VERSION,
         };
         seal(COMMAND_MAGIC, version, self)
@@ -81,8 +85,8 @@ impl Command {
     }
 }
 
-/// How many kinds of commands and of requests levels 1 and 2 have. The rest are of level 3; level 4 has added none.
-const KINDS: [(Level, u32, u32); 2] = [(Level::ONE, 9, 78), (Level::TWO, 16, 98)];
+/// How many kinds of commands and of requests levels 1 to 3 have. The rest are of level 5; level 4 has added none.
+const KINDS: [(Level, u32, u32); 3] = [(Level::ONE, 9, 78), (Level::TWO, 16, 98), (Level::THREE, 17, 105)];
 
 /// The lowest level that has this kind of command, and of all that is in it.
 pub(super) fn level_of(command: &Command) -> Level {
@@ -91,7 +95,7 @@ pub(super) fn level_of(command: &Command) -> Level {
         Command::Audited { command: inner, .. } => (kind(command), level_of(inner)),
         _ => (kind(command), Level::ONE),
     };
-    KINDS.iter().find(|(_, commands, _)| own < *commands).map_or(Level::THREE, |known| known.0).max(inner)
+    KINDS.iter().find(|(_, commands, _)| own < *commands).map_or(Level::FIVE, |known| known.0).max(inner)
 }
 
 fn level_of_request(request: &ControlRequest) -> Level {
@@ -99,7 +103,7 @@ fn level_of_request(request: &ControlRequest) -> Level {
         return change.command.iter().map(level_of_request).max().unwrap_or(Level::ONE);
     }
     let own = kind(request);
-    KINDS.iter().find(|(_, _, requests)| own < *requests).map_or(Level::THREE, |known| known.0)
+    KINDS.iter().find(|(_, _, requests)| own < *requests).map_or(Level::FIVE, |known| known.0)
 }
 
 /// The number by which postcard tells the variants of an enum apart.
@@ -124,7 +128,11 @@ impl ClusterState {
             assert!(salvaged.is_empty(), "U1");
             return seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION_OF_LEVEL_3, &(self, &self.level2, &self.level3));
         }
-        seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, &(self, &self.level2, &self.level3, salvaged))
+        if self.level() == Level::FOUR {
+            assert!(self.history == History::default(), "U1");
+            return seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION_OF_LEVEL_4, &(self, &self.level2, &self.level3, salvaged));
+        }
+        seal(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, &(self, &self.level2, &self.level3, salvaged, &self.history))
     }
 
     pub fn decode(bytes: &[u8]) -> Result<ClusterState, FormatError> {
@@ -154,10 +162,13 @@ impl ClusterState {
                 contents(what, payload).map(|(state, level2, level3)| ClusterState { level2, level3, ..state })
             }
             (_, payload) => {
-                let (state, level2, mut level3, salvaged): (_, _, Level3, Vec<PgId>) = contents(what, payload)?;
+                let ((state, level2, mut level3, salvaged), history): ((_, _, Level3, Vec<PgId>), _) = match version {
+                    SNAPSHOT_VERSION_OF_LEVEL_4 => (contents(what, payload)?, History::default()),
+                    _ => contents(what, payload)?,
+                };
                 level3.is_passed = true;
                 level3.codings.take_salvaged(&salvaged).ok_or(FormatError::Contradiction { what })?;
-                Ok(ClusterState { level2, level3, ..state })
+                Ok(ClusterState { level2, level3, history, ..state })
             }
         }
     }

@@ -48,6 +48,7 @@ impl ClusterState {
         self.assert_wipe_freed();
         self.assert_terms();
         self.assert_layout();
+        self.assert_history();
         for barrier in self.barriers.values() {
             let volume = self.volumes.get(&barrier.volume).expect("S2: a barrier's volume exists");
             assert!(volume.barrier == Some(barrier.id), "S2: a volume has at most one barrier, its last");

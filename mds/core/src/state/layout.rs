@@ -54,7 +54,7 @@ impl ClusterState {
         self.layout_changes();
     }
 
-    pub(super) fn is_removed(&self, osd: OsdId) -> bool {
+    pub(crate) fn is_removed(&self, osd: OsdId) -> bool {
         self.places.osds.get(&osd).is_some_and(|place| place.out == Some(Out::Removed))
     }
 

@@ -47,6 +47,7 @@ impl Level3 {
 impl ClusterState {
     pub fn level(&self) -> Level {
         match (self.level2.is_reached, self.level3.is_reached) {
+            (_, true) if self.history.is_kept => Level::FIVE,
             (_, true) if self.level3.is_passed => Level::FOUR,
             (_, true) => Level::THREE,
             (true, false) => Level::TWO,
@@ -63,6 +64,7 @@ impl ClusterState {
         self.level2.is_reached = true;
         self.level3.is_reached = level >= Level::THREE;
         self.level3.is_passed = level >= Level::FOUR;
+        self.history.is_kept = level >= Level::FIVE;
         // Pools may grow from now on.
         self.layout_changes();
         self.done()

@@ -6,7 +6,7 @@
 //! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
 //! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs, migrate.rs.
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
-//! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs.
+//! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
 
 mod abandon;
 mod attachment;
@@ -20,6 +20,7 @@ mod coded;
 mod command;
 pub(crate) mod format;
 mod group;
+mod history;
 mod holders;
 mod invariants;
 mod job;
@@ -61,6 +62,7 @@ pub(crate) use reserve::Demand;
 pub use restore::{Finding, RestoreError, decode_survey, encode_survey};
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::history::OsdProcess;
 use ashlar_types::layout::{FailureDomain, PoolSpec};
 use ashlar_types::view::{Barrier, ClusterView, PoolInfo};
 use ashlar_types::{ClusterId, LayerId, Name, OsdId, PoolId, Revision, VolumeId};
@@ -71,6 +73,7 @@ use attachment::GatewayRecord;
 use bin::Bin;
 use census::Census;
 use group::Groups;
+use history::History;
 use job::Jobs;
 use layer::LayerRecord;
 use layout::Places;
@@ -146,6 +149,8 @@ pub struct ClusterState {
     #[serde(skip)]
     level3: Level3,
     #[serde(skip)]
+    history: History,
+    #[serde(skip)]
     census: Census,
 }
 
@@ -182,6 +187,7 @@ impl ClusterState {
             places: Places::default(),
             level2: Level2::reached(),
             level3: Level3::passed(),
+            history: History::kept(),
             census: Census::default(),
         }
     }
@@ -189,7 +195,11 @@ impl ClusterState {
     /// Applies the command at Raft index `index`. Indexes rise; entries that carry no command are skipped by the caller.
     pub fn apply(&mut self, index: u64, command: Command) -> Result<ControlReply, ControlError> {
         assert!(index > self.applied, "commands are applied once, in the order of the log");
+        let publishes = matches!(command, Command::MarksRecord { .. }) && self.has_unpublished_changes();
         self.applied = index;
+        if publishes {
+            self.touch_view();
+        }
         self.execute(command)
     }
 
@@ -212,6 +222,9 @@ impl ClusterState {
             Command::PoolGrow { pool, pgs } => self.pool_grow(pool, pgs),
             Command::PgsMove { moves } => self.pgs_move(&moves),
             Command::OsdSilent { osd, boot } => self.osd_silent(osd, boot),
+            Command::EraBegin { id } => self.era_begin(id),
+            Command::MarksRecord { marks } => self.marks_record(&marks),
+            Command::OsdStarted { process, mark, reached } => self.osd_started(*process, mark, reached),
         }
     }
 
@@ -292,8 +305,9 @@ impl ClusterState {
             }
             R::OsdCreate { host } => self.osd_create(host),
             R::OsdRegister { osd, boot, address, host, capacity } => {
-                self.osd_register(osd, boot, address, host, capacity)
+                self.osd_register(OsdProcess { osd, boot, address, host, capacity })
             }
+            R::OsdResync { osd, pg } => self.osd_resync(osd, pg),
             R::OsdStopping { osd, boot } => self.osd_stopping(osd, boot),
             R::PgChange { pg, epoch, from, change } => self.pg_change(pg, epoch, from, change),
             R::BarrierPassed { barrier, pgs } => self.barrier_passed(barrier, &pgs),
@@ -344,6 +358,7 @@ impl ClusterState {
             | R::MdsAdd { .. }
             | R::MdsRemove { .. }
             | R::MdsLead { .. }
+            | R::OsdStart { .. }
             | R::OsdHeartbeat(_) => self.query(&request).unwrap_or_else(|| self.unchanged()),
         }
     }
@@ -405,6 +420,7 @@ impl ClusterState {
             codings: self.codings_since(revision),
             layout: self.layout_since(revision),
             turnovers: self.turnovers_since(revision),
+            eras: self.history.eras_since(revision),
         }
     }
 

@@ -3,6 +3,7 @@
 
 use super::{ClusterState, Outcome, Revised, check_text, invalid, not_found};
 use ashlar_types::control::{ControlError, ControlReply};
+use ashlar_types::history::OsdProcess;
 use ashlar_types::view::OsdInfo;
 use ashlar_types::{BootId, OsdId};
 use serde::{Deserialize, Serialize};
@@ -44,16 +45,10 @@ impl ClusterState {
         self.set_up(osd, false);
     }
 
-    pub(super) fn osd_register(
-        &mut self,
-        osd: OsdId,
-        boot: BootId,
-        address: String,
-        host: String,
-        capacity: u64,
-    ) -> Outcome {
-        check_text("the OSD's address", &address, false)?;
-        check_text("the host's name", &host, false)?;
+    pub(crate) fn check_registration(&self, process: &OsdProcess) -> Result<(), ControlError> {
+        let (osd, boot) = (process.osd, process.boot);
+        check_text("the OSD's address", &process.address, false)?;
+        check_text("the host's name", &process.host, false)?;
         let record = &self.osds.get(&osd).ok_or_else(|| not_found("OSD", osd))?.value;
         check_boot(record, boot)?;
         let was = &record.info;
@@ -65,6 +60,13 @@ impl ClusterState {
         if was.boot == boot && record.stopped {
             return Err(invalid(format!("{osd} ({boot}) has said that it stops")));
         }
+        Ok(())
+    }
+
+    pub(super) fn osd_register(&mut self, process: OsdProcess) -> Outcome {
+        self.check_registration(&process)?;
+        let OsdProcess { osd, boot, address, host, capacity } = process;
+        let was = &self.osds[&osd].value.info;
         let info = OsdInfo { id: osd, boot, up: true, address, host, capacity };
         if *was == info {
             return self.unchanged();

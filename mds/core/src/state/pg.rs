@@ -21,6 +21,8 @@ struct Wanted {
     goes_home: bool,
     /// Stays or becomes the primary only if nobody else can.
     avoid: Option<OsdId>,
+    /// Does not stay in sync in place of a member that is down.
+    excluded: Option<OsdId>,
     /// The next epoch even if nothing else changes.
     next_epoch: bool,
 }
@@ -33,6 +35,7 @@ impl Wanted {
             min_size: config.min_size,
             goes_home: false,
             avoid: None,
+            excluded: None,
             next_epoch: false,
         }
     }
@@ -147,6 +150,16 @@ impl ClusterState {
         }
     }
 
+    /// The member has to join again; with `is_rebuilt` it first drops what it has. The caller has checked that the
+    /// PG can do without it.
+    pub(super) fn take_out_of_sync(&mut self, pg: PgId, osd: OsdId, is_rebuilt: bool) {
+        let config = &self.pgs[&pg].value;
+        let in_sync = config.in_sync.iter().copied().filter(|member| *member != osd).collect();
+        // Also for a joining member: a proposal to add it may be on its way.
+        self.reconfigure(pg, Wanted { next_epoch: true, excluded: Some(osd), ..Wanted::of(config, in_sync) });
+        self.note_members(pg, self.leaving(pg), is_rebuilt.then_some(osd), self.view_revision);
+    }
+
     /// For abandon.rs alone: each PG with its members and those of them that count as in sync. Nobody is leaving a replicated PG any more.
     pub(super) fn pgs_set_members(&mut self, changes: Vec<(PgId, Vec<OsdId>, Vec<OsdId>)>) {
         let modified = self.touch_view();
@@ -241,8 +254,9 @@ impl ClusterState {
     /// C1 in coded.rs.
     fn keep_decodable(&self, pg: PgId, wanted: &mut Wanted) {
         if let Some(coding) = self.coding(pg) {
-            let before = &self.pgs[&pg].value.in_sync;
-            wanted.in_sync = self.enough_in_sync(coding, &wanted.members, &wanted.in_sync, before);
+            let mut before = self.pgs[&pg].value.in_sync.clone();
+            before.retain(|osd| wanted.excluded != Some(*osd));
+            wanted.in_sync = self.enough_in_sync(coding, &wanted.members, &wanted.in_sync, &before);
         }
     }
 

@@ -4,6 +4,7 @@
 //! X2: what the disks show to be lost is reported, for the operator to accept.
 
 mod copies;
+mod marks;
 mod positions;
 
 use super::format::{contents, open, seal};
@@ -14,9 +15,11 @@ use ashlar_types::{CHUNK_BYTES, ClusterId, LayerId, Name, OsdId, PgId, VolumeId}
 use std::collections::{BTreeMap, BTreeSet};
 
 const SURVEY_MAGIC: [u8; 2] = *b"AV";
-const SURVEY_VERSION: u16 = 2;
+const SURVEY_VERSION: u16 = 3;
 /// X1: ids of volumes and layers that were given out and have left no trace on any disk.
 const IDS_SKIPPED: u64 = 1_000_000;
+/// X1: ids of OSDs and pools that no survey shows. People type them, so the gap is small.
+const SHORT_IDS_SKIPPED: u32 = 100;
 /// X1: counters that nobody reads go on from the time of day, in steps that no cluster uses up in a second.
 const COUNTS_PER_SECOND: u64 = 1 << 20;
 
@@ -25,6 +28,10 @@ const COUNTS_PER_SECOND: u64 = 1 << 20;
 pub enum Finding {
     #[error("{0} was not surveyed, or its disk is damaged: writes that only it has are lost")]
     Unread(OsdId),
+    #[error(
+        "the disk or the survey of {0} is older than the backup or than another disk: writes that only its newer state has are lost"
+    )]
+    Outdated(OsdId),
     #[error("no surveyed copy of {0} has all that the others have: the most complete one counts")]
     Incomplete(PgId),
     #[error("shards of {0} have moved after the backup, and some can't be told apart: they are made anew")]
@@ -69,6 +76,10 @@ pub fn encode_survey(survey: &Survey) -> Vec<u8> {
 pub fn decode_survey(bytes: &[u8]) -> Result<Survey, FormatError> {
     match open("survey", SURVEY_MAGIC, SURVEY_VERSION, bytes)? {
         (SURVEY_VERSION, payload) => contents("survey", payload),
+        (2, payload) => {
+            let (cluster, osd, is_damaged, pgs) = contents("survey", payload)?;
+            Ok(Survey { cluster, osd, is_damaged, pgs, mark: Default::default() })
+        }
         // X3: version 1 rules no position out.
         _ => Err(FormatError::Outdated { what: "survey" }),
     }
@@ -78,13 +89,26 @@ impl ClusterState {
     /// The state to begin again with, as if a command had made it. `now`: seconds since 1970.
     pub fn restored(mut self, surveys: &[Survey], now: u64) -> Result<(ClusterState, Vec<Finding>), RestoreError> {
         let (taken_at, fresh) = (self.applied, now.saturating_mul(COUNTS_PER_SECOND));
+        // An earlier restore may have had a clock that was ahead of this one.
+        let seen = surveys.iter().map(|survey| survey.mark.seen.revision.0).max().unwrap_or(0);
+        let fresh = fresh.max(seen.saturating_add(COUNTS_PER_SECOND));
         for counter in [&mut self.applied, &mut self.next.session, &mut self.next.attachment, &mut self.next.barrier] {
             *counter = fresh.max(*counter + COUNTS_PER_SECOND);
         }
         self.layout_changes();
         let mut findings = self.restore_osds(surveys)?;
-        findings.extend(self.restore_pgs(surveys, findings.len())?);
+        let mut outdated = self.restore_marks(surveys);
+        outdated.extend(self.behind_other_members(surveys));
+        findings.extend(outdated.iter().copied().map(Finding::Outdated));
+        findings.extend(self.restore_pgs(surveys, findings.len(), &outdated)?);
         findings.extend(self.restore_volumes(surveys));
+        self.renew_bin(now);
+        self.next.osd += SHORT_IDS_SKIPPED;
+        self.next.pool += SHORT_IDS_SKIPPED;
+        self.next.snapshot += IDS_SKIPPED;
+        if !outdated.is_empty() {
+            self.repeat_barriers(&self.pools.keys().copied().collect());
+        }
         let losses = findings.iter().filter(|finding| finding.is_loss()).count();
         self.note(now, "restore".into(), format!("MdsRestore {{ backup: rev.{taken_at}, losses: {losses} }}"));
         self.assert_invariants();

@@ -24,6 +24,7 @@ mod jobs;
 mod layout;
 mod level_2;
 mod level_3;
+mod level_5;
 mod merges;
 mod migrations;
 mod modes;
@@ -270,7 +271,7 @@ fn damaged_bytes_are_told_apart() {
         Command::decode(&bytes)
     };
     assert!(matches!(damage(0, b'x'), Err(FormatError::Magic { .. })));
-    assert!(matches!(damage(2, 13), Err(FormatError::Version { found: 13, .. })));
+    assert!(matches!(damage(2, 14), Err(FormatError::Version { found: 14, .. })));
     assert!(matches!(damage(9, 77), Err(FormatError::Checksum { .. })));
     assert!(matches!(Command::decode(&good[..7]), Err(FormatError::Short { len: 7, .. })));
     assert!(ClusterState::decode(&good).is_err());
@@ -418,6 +419,7 @@ fn golden_cluster_of_version_2() -> Cluster {
 fn golden_cluster_of_version_1() -> Cluster {
     let mut cluster = Cluster::with_volume(1, 1);
     (cluster.state.level2, cluster.state.level3) = (Level2::default(), Level3::default());
+    cluster.state.history = History::default();
     cluster.ask(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: false }).expect("free");
     cluster.ask(ControlRequest::ScrubStart { target: ScrubTarget::All, deep: true }).expect("in sync");
     cluster

@@ -214,12 +214,15 @@ impl Group {
     pub fn request(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {
         for _ in 0..20 {
             let leader = self.wait_for_leader();
+            let is_new = self.machines[&leader].node.as_ref().is_some_and(|node| node.check_up_to_date().is_err());
             let id = self.send_request(leader, request.clone());
             for _ in 0..700 {
                 self.run(Duration::from_millis(10));
                 match self.answer(id) {
                     None => {}
                     Some(Err(ControlError::NotLeader { .. } | ControlError::Undecided)) => break,
+                    // A new leader has yet to apply its log.
+                    Some(Err(ControlError::Busy)) if is_new => break,
                     Some(decided) => return decided,
                 }
             }

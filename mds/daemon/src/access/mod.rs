@@ -74,6 +74,7 @@ impl Asker<'_> {
             | R::RecoveryStatus
             | R::OsdReplace { .. }
             | R::OsdAbandon { .. }
+            | R::OsdResync { .. }
             | R::MdsRemove { .. }
             | R::MdsLead { .. } => self.is(&[Admin], "administer the cluster"),
             R::MdsAdd { .. } => self.is(&[Admin, Mds], "add a metadata node"),
@@ -152,6 +153,9 @@ impl Asker<'_> {
             R::OsdCreate { host } => self.is_osd_host(host),
             R::OsdSet { osd, .. } | R::OsdSetClass { osd, .. } | R::OsdRemove { osd } => self.is_creating(*osd),
             R::OsdRegister { osd, host, .. } => self.is_osd_host(host).and_then(|()| self.runs(*osd)),
+            // Metadata that does not know the OSD may be outdated, which only the evidence can show.
+            R::OsdStart { process, .. } if state.osd_info(process.osd).is_none() => self.is_osd_host(&process.host),
+            R::OsdStart { process, .. } => self.is_osd_host(&process.host).and_then(|()| self.runs(process.osd)),
             R::CapabilityKeys => self.is(&[Osd], "read the keys of capabilities"),
             R::LayerVolumes { .. } => self.is(&[Osd], "act as an OSD"),
             R::OsdHeartbeat(heartbeat) => self.runs(heartbeat.osd),
@@ -234,6 +238,7 @@ impl Asker<'_> {
 fn longest_text(request: &ControlRequest) -> usize {
     match request {
         ControlRequest::RegisterGateway { nbd_address, nbd_socket, .. } => nbd_address.len().max(nbd_socket.len()),
+        ControlRequest::OsdStart { process, .. } => process.address.len(),
         ControlRequest::OsdRegister { address: text, .. }
         | ControlRequest::JobProgress { trouble: Some(text), .. }
         | ControlRequest::ShrinkEnd { refusal: Some(text), .. } => text.len(),

@@ -42,6 +42,9 @@ pub fn layout() -> String {
             (superblock::CHECKPOINT_AT, "block of the first checkpoint page u64, 0 if there is none"),
             (superblock::LOG_PREVIOUS_AT, "CRC of the batch before u32"),
             (superblock::FLAGS_AT, "flags u32: 1 damaged"),
+            (superblock::FLAGS_AT, "from version 3 also: 2 the checkpoint lists change pages"),
+            (superblock::SEEN_REVISION_AT, "from version 3: revision of the newest recorded view u64"),
+            (superblock::SEEN_ERA_AT, "from version 3: id of its era u64"),
         ],
     );
     table(

@@ -3,10 +3,12 @@
 use super::codec::{CHUNK_VERSION_BYTES, PUSHED_BLOCK_BYTES, Put, RETRY_ID_BYTES, Reader};
 use super::moved::{self, MovedBlock};
 use super::{BlockAddr, FormatError, Run};
+use ashlar_types::history::Position;
 use ashlar_types::split::Split;
 use ashlar_types::view::{Fences, Floor};
 use ashlar_types::{
-    AttachmentId, BlockIndex, ChunkId, Crc, Epoch, Generation, IdSet, Numbered, PgId, StackRevision, Version, VolumeId,
+    AttachmentId, BlockIndex, ChunkId, Crc, Epoch, Generation, IdSet, Numbered, PgId, Revision, StackRevision, Version,
+    VolumeId,
 };
 use ashlar_wire::{JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
 use bytes::{BufMut, BytesMut};
@@ -74,6 +76,8 @@ pub enum Record {
     },
     ForgetDamage,
     Split(SplitRecord),
+    /// The records after this one may follow from this view (R14).
+    Seen(Position),
 }
 
 /// A PG gives chunks to a new one. A long list takes several records in a row, which take effect with the last.
@@ -102,6 +106,7 @@ const PREPARE_MERGE: u8 = 12;
 const SPLIT: u8 = 13;
 /// A push with stripes.
 const PUSH_CODED: u8 = 14;
+const SEEN: u8 = 15;
 
 const SPLIT_FIRST: u32 = 1;
 const SPLIT_LAST: u32 = 2;
@@ -232,6 +237,13 @@ pub fn encode_forget_damage(out: &mut BytesMut) {
     put_record(out, FORGET_DAMAGE, |_| {});
 }
 
+pub fn encode_seen(out: &mut BytesMut, seen: Position) {
+    put_record(out, SEEN, |out| {
+        out.put_u64_le(seen.revision.0);
+        out.put_u64_le(seen.era);
+    });
+}
+
 pub fn encode_split(out: &mut BytesMut, record: &SplitRecord) {
     let SplitRecord { split, is_first, is_last, chunks } = record;
     put_record(out, SPLIT, |out| {
@@ -265,6 +277,7 @@ impl Record {
             Record::ForgetRolledBack { pg } => encode_forget_rolled_back(out, *pg),
             Record::ForgetDamage => encode_forget_damage(out),
             Record::Split(record) => encode_split(out, record),
+            Record::Seen(seen) => encode_seen(out, *seen),
         }
     }
 
@@ -284,6 +297,9 @@ impl Record {
     }
 
     fn decode_body(kind: u8, r: &mut Reader<'_>) -> Result<Record, FormatError> {
+        if kind == SEEN {
+            return Ok(Record::Seen(Position { revision: Revision(r.u64()?), era: r.u64()? }));
+        }
         if kind == FORGET_DAMAGE {
             return Ok(Record::ForgetDamage);
         }

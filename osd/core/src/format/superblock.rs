@@ -2,7 +2,8 @@
 
 use super::codec::{check_zero, put_u32_at, put_u64_at, u32_at, u64_at};
 use super::{BlockAddr, FormatError, Identity, PAGE_BYTES, prefix};
-use ashlar_types::Crc;
+use ashlar_types::history::Position;
+use ashlar_types::{Crc, Revision};
 
 pub const MAGIC: u64 = u64::from_le_bytes(*b"ASHLsupr");
 /// Byte offsets of the two slots on the disk.
@@ -18,13 +19,17 @@ pub(super) const LOG_SEQ_AT: usize = 72;
 pub(super) const CHECKPOINT_AT: usize = 80;
 pub(super) const LOG_PREVIOUS_AT: usize = 88;
 pub(super) const FLAGS_AT: usize = 92;
-const END: usize = 96;
+pub(super) const SEEN_REVISION_AT: usize = 96;
+pub(super) const SEEN_ERA_AT: usize = 104;
+const END: usize = 112;
 const _: () = assert!(END <= PAGE_BYTES && LOG_AT.is_multiple_of(PAGE_BYTES as u64));
 
 const DAMAGED: u32 = 1;
+/// Only in version 3; before, the version says so.
+const HAS_CHANGES: u32 = 2;
 
-/// The newest version of a superblock. The first one says that its checkpoint lists no change pages; but for that they are the same.
-pub const VERSION_MAX: u32 = 2;
+/// The newest version of a superblock. Version 2 says that its checkpoint lists change pages, and version 3 adds `seen`.
+pub const VERSION_MAX: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Superblock {
@@ -45,11 +50,18 @@ pub struct Superblock {
     pub damaged: bool,
     /// The checkpoint lists change pages, behind its directory pages.
     pub has_changes: bool,
+    /// The newest view that the checkpoint has recorded (R14).
+    pub seen: Position,
 }
 
 impl Superblock {
     pub fn slot(&self) -> u64 {
         SLOTS[(self.seq % 2) as usize]
+    }
+
+    /// The lowest version that holds it, so that older programs can read the disk until the cluster's level rises.
+    pub fn version(&self) -> u32 {
+        if self.seen.is_none() { 1 + u32::from(self.has_changes) } else { 3 }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -61,8 +73,11 @@ impl Superblock {
         put_u64_at(&mut page, LOG_SEQ_AT, self.log_seq);
         put_u64_at(&mut page, CHECKPOINT_AT, self.checkpoint.0);
         put_u32_at(&mut page, LOG_PREVIOUS_AT, self.log_previous.0);
-        put_u32_at(&mut page, FLAGS_AT, if self.damaged { DAMAGED } else { 0 });
-        prefix::seal_as(&mut page, MAGIC, if self.has_changes { VERSION_MAX } else { 1 }, self.identity);
+        let has_changes = if self.has_changes && self.version() >= 3 { HAS_CHANGES } else { 0 };
+        put_u32_at(&mut page, FLAGS_AT, has_changes | if self.damaged { DAMAGED } else { 0 });
+        put_u64_at(&mut page, SEEN_REVISION_AT, self.seen.revision.0);
+        put_u64_at(&mut page, SEEN_ERA_AT, self.seen.era);
+        prefix::seal_as(&mut page, MAGIC, self.version(), self.identity);
         page
     }
 
@@ -70,9 +85,10 @@ impl Superblock {
     pub fn decode(page: &[u8]) -> Result<Superblock, FormatError> {
         let page = page.get(..PAGE_BYTES).ok_or(FormatError::Short { need: PAGE_BYTES, have: page.len() })?;
         let (_, version) = prefix::open_up_to(page, MAGIC, VERSION_MAX)?;
-        check_zero(&page[END..])?;
+        let (end, known_flags) = if version >= 3 { (END, DAMAGED | HAS_CHANGES) } else { (SEEN_REVISION_AT, DAMAGED) };
+        check_zero(&page[end..])?;
         let flags = u32_at(page, FLAGS_AT);
-        if flags & !DAMAGED != 0 {
+        if flags & !known_flags != 0 {
             return Err(FormatError::Reserved);
         }
         let superblock = Superblock {
@@ -85,8 +101,12 @@ impl Superblock {
             checkpoint: BlockAddr(u64_at(page, CHECKPOINT_AT)),
             log_previous: Crc(u32_at(page, LOG_PREVIOUS_AT)),
             damaged: flags & DAMAGED != 0,
-            has_changes: version == VERSION_MAX,
+            has_changes: version == 2 || flags & HAS_CHANGES != 0,
+            seen: Position { revision: Revision(u64_at(page, SEEN_REVISION_AT)), era: u64_at(page, SEEN_ERA_AT) },
         };
+        if superblock.version() != version {
+            return Err(FormatError::Invalid("a superblock of version 3 without a revision"));
+        }
         superblock.check()?;
         Ok(superblock)
     }

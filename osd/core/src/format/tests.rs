@@ -10,10 +10,11 @@ use super::moved::MovedBlock;
 use super::superblock::Superblock;
 use super::{BlockAddr, FormatError, Identity, PAGE_BYTES, Run, layout};
 use crate::store::api::{PgState, SessionState};
+use ashlar_types::history::Position;
 use ashlar_types::view::{Fences, Floor};
 use ashlar_types::{
     AttachmentId, BlockIndex, BlockRange, ChunkId, ChunkIndex, ClusterId, Crc, Epoch, Generation, IdSet, LayerId, OpId,
-    OpNumber, OsdId, PgId, PoolId, Seq, SessionId, StackRevision, Version, VolumeId,
+    OpNumber, OsdId, PgId, PoolId, Revision, Seq, SessionId, StackRevision, Version, VolumeId,
 };
 use ashlar_wire::{
     BlockState, Change, Coded, Content, Entry, JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta,
@@ -41,6 +42,7 @@ fn superblock() -> Superblock {
         checkpoint: BlockAddr(1234),
         damaged: true,
         has_changes: false,
+        seen: Default::default(),
     }
 }
 
@@ -370,13 +372,36 @@ golden!(superblock_with_changes_is_as_it_ever_was, "superblock-v2.hex", superblo
 golden!(checkpoint_with_changes_is_as_it_ever_was, "checkpoint_page-v2.hex", chain_bytes_of(&body_with_changes()));
 golden!(coded_records_are_as_they_ever_were, "coded_records-v1.hex", coded_bytes());
 golden!(change_page_is_as_it_ever_was, "change_page-v1.hex", change_bytes());
+golden!(superblock_with_a_view_is_as_it_ever_was, "superblock-v3.hex", superblock_with_a_view(true).encode());
+golden!(seen_record_is_as_it_ever_was, "seen_record-v1.hex", seen_bytes());
+
+const SEEN: Position = Position { revision: Revision(0x0102), era: 0x1112_1314_1516_1718 };
+
+fn superblock_with_a_view(has_changes: bool) -> Superblock {
+    Superblock { has_changes, seen: SEEN, ..superblock() }
+}
+
+fn seen_bytes() -> Vec<u8> {
+    let mut bytes = bytes::BytesMut::new();
+    Record::Seen(SEEN).encode(&mut bytes);
+    bytes.to_vec()
+}
+
+#[test]
+fn the_recorded_view_is_read_back() {
+    for superblock in [false, true].map(superblock_with_a_view) {
+        assert_eq!(Superblock::decode(&superblock.encode()), Ok(superblock));
+    }
+    assert_eq!(Record::decode(&mut &seen_bytes()[..]), Ok(Record::Seen(SEEN)));
+}
 
 #[test]
 fn the_layout_is_as_it_ever_was() {
     let now = layout();
-    assert_eq!(now, include_str!("../../golden/layout-v2.txt"));
+    assert_eq!(now, include_str!("../../golden/layout-v3.txt"));
     let is_there = |line: &str| now.lines().any(|l| l == line);
     assert!(include_str!("../../golden/layout.txt").lines().all(is_there), "what there was has stayed");
+    assert!(include_str!("../../golden/layout-v2.txt").lines().all(is_there), "what there was has stayed");
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod clients;
 mod host_space;
 mod other_osds;
+mod views;
 mod wanted_scrub;
 
 use crate::env::Env;
@@ -15,7 +16,7 @@ use crate::leaving::Leaving;
 use crate::net::Peer;
 use crate::perf::Perf;
 use crate::pg::{Form, Pg};
-use crate::policy::{Bug, Honest, Policy};
+use crate::policy::{Honest, Policy};
 use crate::shares::Shares;
 use crate::splitting::Splitting;
 use crate::store::Store;
@@ -24,10 +25,10 @@ use crate::wiping::Wiping;
 use crate::wiping_freed::WipingFreed;
 use crate::{Action, ConnId, Event};
 use ashlar_types::control::{ControlReply, OsdUsage};
-use ashlar_types::view::ClusterView;
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, LayerId, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
 use std::collections::BTreeMap;
+use views::Views;
 use wanted_scrub::WantedScrub;
 
 const ROUNDS_MAX: usize = 16;
@@ -75,6 +76,7 @@ pub struct Osd<P: Policy = Honest> {
     pgs: BTreeMap<PgId, Pg>,
     keeping: Housekeeping,
     key_fetch: KeyFetch,
+    views: Views,
     has_failed: bool,
     store_events: Vec<StoreEvent>,
     wanted_scrub: WantedScrub,
@@ -94,6 +96,7 @@ impl<P: Policy> Osd<P> {
             pgs: BTreeMap::new(),
             keeping: Housekeeping::default(),
             key_fetch: KeyFetch::default(),
+            views: Views::default(),
             has_failed: false,
             store_events: Vec::new(),
             wanted_scrub: WantedScrub::default(),
@@ -230,14 +233,17 @@ impl<P: Policy> Osd<P> {
                 }
                 self.env.mounted = true;
                 self.env.damaged = report.damaged;
-                self.env.actions.push(Action::Mounted { damaged: report.damaged });
-                self.refresh_pgs();
+                let evidence = Box::new(self.take_evidence());
+                self.env.actions.push(Action::Mounted { damaged: report.damaged, evidence });
+                self.admit_early_view();
             }
             StoreEvent::Stored(token) => {
                 if let Some((pg, pending)) = self.env.take_pending(token)
                     && let Some(pg) = self.pgs.get_mut(&pg)
                 {
                     pg.on_stored(pending, &mut self.env);
+                } else {
+                    self.views.on_stored(token);
                 }
             }
             StoreEvent::Read(token, outcome) => {
@@ -262,23 +268,6 @@ impl<P: Policy> Osd<P> {
                 self.has_failed = true;
                 self.env.actions.push(Action::Fail(error.to_string()));
             }
-        }
-    }
-
-    fn on_view(&mut self, view: ClusterView) {
-        let is_news = self.env.view.apply(view);
-        if P::has(Bug::BootIdIgnored)
-            && let Some(info) = self.env.view.osds.get(&self.env.me())
-        {
-            self.env.net.pose_as(info.boot);
-        }
-        if is_news {
-            self.key_fetch.on_view(&mut self.env);
-            self.shares.on_view(&self.env.view, self.env.me());
-            self.wiping.on_view(self.env.me(), &self.env.view.wipes, self.env.now);
-        }
-        if is_news && self.env.mounted {
-            self.refresh_pgs();
         }
     }
 
@@ -379,6 +368,9 @@ impl<P: Policy> Osd<P> {
             overlay_full_pgs: self.pgs.values().filter(|pg| pg.has_lately_throttled(self.env.now)).count() as u64,
             recoded_rows: self.env.recoded_rows,
             host: None,
+            mark: self.mark(),
+            blocked: self.pgs.values().find_map(|pg| Some((pg.id, pg.blocked_by()?))),
+            dropped: self.env.dropped,
             total: bytes(space.total),
             used: bytes(space.used),
             free: bytes(space.free.saturating_sub(self.env.credit.outstanding())),
@@ -433,6 +425,18 @@ impl<P: Policy> Osd<P> {
     /// and whether shards are made for a member that joins it.
     pub fn is_rebuilding(&self, pg: PgId) -> bool {
         self.pgs.get(&pg).is_some_and(Pg::is_rebuilding)
+    }
+
+    /// How often a PG that this OSD leads has found that a member lacks committed writes (R16).
+    pub fn outdated_copies(&self) -> u64 {
+        self.env.outdated_copies
+    }
+
+    /// Checks the invariants of every PG. It takes time in proportion to the requests under way, so daemons don't call it.
+    pub fn assert_invariants(&self) {
+        if !self.has_failed {
+            self.pgs.values().for_each(|pg| pg.assert_invariants(&self.env));
+        }
     }
 
     pub fn is_mounted(&self) -> bool {

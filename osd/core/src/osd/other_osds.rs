@@ -4,7 +4,8 @@ use super::Osd;
 use crate::pg::Pg;
 use crate::policy::Policy;
 use crate::{Action, ConnId, splitting};
-use ashlar_types::{BootId, OsdId};
+use ashlar_types::dropped::DropReason;
+use ashlar_types::{BootId, Epoch, OsdId};
 use ashlar_wire::{JoinChunks, JoinStart, LeaseGrant, LeaseRequest, Message, Outcome, Promise, PushedStripes};
 
 impl<P: Policy> Osd<P> {
@@ -38,16 +39,16 @@ impl<P: Policy> Osd<P> {
             Message::DigestRequest(m) => m.pg,
             _ => {
                 self.env.actions.push(Action::Close(conn));
-                return;
+                return self.env.dropped.count(DropReason::Unexpected);
             }
         };
         // Unknown: the view is behind. The primary sends again when its patience ends or the link is made anew.
-        let Some(pg) = self.pgs.get_mut(&pg) else { return };
+        let Some(pg) = self.pgs.get_mut(&pg) else { return self.env.dropped.count(DropReason::UnknownPg) };
         let env = &mut self.env;
         let is_beginning = matches!(message, Message::JoinStart(_));
         if !is_beginning && !pg.is_member(env.me()) {
             // Of a primary that has not heard yet: it would leave something here that belongs to nobody (Q1).
-            return;
+            return env.dropped.count(DropReason::NotMember);
         }
         match message {
             Message::Prepare(m) => pg.on_prepare(conn, m, env),
@@ -70,7 +71,7 @@ impl<P: Policy> Osd<P> {
     /// R5, L2: a lease is granted to the process that the view names, for the epochs that this OSD has promised.
     fn on_lease_request(&mut self, conn: ConnId, (holder, boot): (OsdId, BootId), request: LeaseRequest) {
         if self.env.view.osds.get(&holder).is_none_or(|info| info.boot != boot) {
-            return;
+            return self.env.dropped.count(DropReason::UnknownSender);
         }
         let mut granted = Vec::with_capacity(request.pgs.len());
         for (pg, epoch) in request.pgs {
@@ -97,7 +98,7 @@ impl<P: Policy> Osd<P> {
             return;
         }
         if !self.env.net.is_ready(from) {
-            return;
+            return self.env.dropped.count(DropReason::UnknownSender);
         }
         self.env.net.on_heard(from);
         if let Message::LeaseGrant(grant) = &message {
@@ -121,10 +122,13 @@ impl<P: Policy> Osd<P> {
             Message::ShardReply(m) => m.request.pg,
             Message::DestageGrant(m) => m.pg,
             Message::DigestReply(m) => m.pg,
-            _ => return,
+            _ => return self.env.dropped.count(DropReason::Unexpected),
         };
-        let Some(pg) = self.pgs.get_mut(&pg) else { return };
+        let Some(pg) = self.pgs.get_mut(&pg) else { return self.env.dropped.count(DropReason::UnknownPg) };
         let env = &mut self.env;
+        if let Some(why) = epoch_of_answer_to_primary(&message).and_then(|epoch| pg.why_not_serving(epoch)) {
+            return env.dropped.count(why);
+        }
         match message {
             Message::Prepared(m) => pg.on_prepared(from, &m, env),
             Message::CreditGrant(m) => pg.on_credit_grant(from, &m, env),
@@ -158,4 +162,18 @@ impl<P: Policy> Osd<P> {
         let pg = self.pgs.entry(config.pg).or_insert_with(|| Pg::new(config.pg, config.clone(), self.env.damaged));
         pg.on_promise(conn, promise, &mut self.env);
     }
+}
+
+/// The epoch of a message that only an active primary waits for.
+fn epoch_of_answer_to_primary(message: &Message) -> Option<Epoch> {
+    Some(match message {
+        Message::Prepared(m) => m.epoch,
+        Message::CreditGrant(m) => m.epoch,
+        Message::ReservedGrant(m) | Message::DestageGrant(m) => m.epoch,
+        Message::FloorRaised(m) => m.epoch,
+        Message::JoinChunks(m) => m.epoch,
+        Message::Pushed(m) => m.epoch,
+        Message::DigestReply(m) => m.epoch,
+        _ => return None,
+    })
 }

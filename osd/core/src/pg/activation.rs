@@ -17,7 +17,7 @@
 //! (docs/decisions/020-floor-does-not-veto.md).
 
 use super::primary::Primary;
-use super::{Pending, Pg, Role, promised};
+use super::{Pending, Pg, Role, outdated, promised};
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
 use crate::store::api::StoreOp;
@@ -49,6 +49,10 @@ enum Stage {
     Stuck {
         change: PgChange,
     },
+    /// R16: this member is outdated and cannot leave `in_sync`, so an operator has to decide.
+    Blocked {
+        by: OsdId,
+    },
 }
 
 #[derive(Debug)]
@@ -59,12 +63,39 @@ pub(super) struct Activation {
     stage: Stage,
 }
 
+impl Activation {
+    pub(super) fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+}
+
 impl Pg {
+    /// Serves nothing until a configuration comes in which `member` is not in sync.
+    pub(super) fn await_removal<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
+        self.leave_role(env);
+        let stage = match self.config.in_sync.len() > self.in_sync_min() {
+            true => Stage::Stuck { change: PgChange::Remove(member) },
+            false => Stage::Blocked { by: member },
+        };
+        let activation = Activation { epoch: self.config.epoch, since: env.now, wake_at: Tick(0), stage };
+        self.role = Role::Activating(Box::new(activation));
+        self.drive_activation(env);
+    }
+
+    pub(crate) fn blocked_by(&self) -> Option<OsdId> {
+        let Role::Activating(activation) = &self.role else { return None };
+        let Stage::Blocked { by } = activation.stage else { return None };
+        Some(by)
+    }
+
     pub(super) fn begin_activation<P: Policy>(&mut self, env: &mut Env<P>) {
         let epoch = self.config.epoch;
         let stage = Stage::OwnPromise { submitted: false };
         self.role = Role::Activating(Box::new(Activation { epoch, since: env.now, wake_at: Tick(0), stage }));
         self.joining = None;
+        if self.remove_next_outdated(env) {
+            return;
+        }
         for member in self.others_in_sync(env) {
             env.want_link(self.id, member);
         }
@@ -82,7 +113,7 @@ impl Pg {
         let Role::Activating(activation) = &mut self.role else { return };
         let epoch = activation.epoch;
         match &mut activation.stage {
-            Stage::OwnPromise { submitted: true } => {}
+            Stage::OwnPromise { submitted: true } | Stage::Blocked { .. } => {}
             Stage::OwnPromise { submitted } => {
                 let promise = Promise { config: self.config.clone(), undecided: vec![] };
                 *submitted = true;
@@ -178,11 +209,12 @@ impl Pg {
     }
 
     pub(crate) fn on_promise_reply<P: Policy>(&mut self, from: OsdId, reply: PromiseReply, env: &mut Env<P>) {
-        let Role::Activating(activation) = &mut self.role else { return };
+        let why = self.why_dropped(reply.epoch);
+        let Role::Activating(activation) = &mut self.role else { return env.dropped.count(why) };
         if activation.epoch != reply.epoch || !self.config.is_in_sync(from) {
-            return;
+            return env.dropped.count(why);
         }
-        let Stage::Promises { reports, .. } = &mut activation.stage else { return };
+        let Stage::Promises { reports, .. } = &mut activation.stage else { return env.dropped.count(why) };
         match (reply.outcome, reply.report) {
             (Outcome::Ok, Some(report)) => {
                 reports.insert(from, report);
@@ -216,6 +248,11 @@ impl Pg {
             return;
         }
         let mut reports = std::mem::take(reports);
+        if !self.compare_reports(&reports, env) {
+            return;
+        }
+        outdated::drop_decided(&mut reports);
+        let Role::Activating(activation) = &mut self.role else { unreachable!("the activation goes on") };
         let is_enough = self.config.in_sync.len() >= usize::from(self.config.min_size)
             || is_stranded
             || P::has(Bug::MinSizeAtAdmissionOnly);
@@ -259,11 +296,12 @@ impl Pg {
     }
 
     pub(crate) fn on_decided<P: Policy>(&mut self, from: OsdId, epoch: Epoch, outcome: Outcome, env: &mut Env<P>) {
-        let Role::Activating(activation) = &mut self.role else { return };
+        let why = self.why_dropped(epoch);
+        let Role::Activating(activation) = &mut self.role else { return env.dropped.count(why) };
         if activation.epoch != epoch || outcome != Outcome::Ok {
-            return;
+            return env.dropped.count(why);
         }
-        let Stage::Decisions { missing, .. } = &mut activation.stage else { return };
+        let Stage::Decisions { missing, .. } = &mut activation.stage else { return env.dropped.count(why) };
         missing.remove(&from);
         if !missing.is_empty() {
             return;

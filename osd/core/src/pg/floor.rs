@@ -15,6 +15,7 @@ use super::{Pending, Pg};
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
 use crate::store::api::StoreOp;
+use ashlar_types::dropped::DropReason;
 use ashlar_types::view::{Barrier, Floor};
 use ashlar_types::{Duration, Epoch, LayerId, OsdId, StackRevision, Tick, VolumeId};
 use ashlar_wire::{IoStatus, Message, Outcome, RaiseFloor, WriteMeta};
@@ -214,8 +215,8 @@ impl Pg {
     ) {
         let (pg, now) = (self.id, env.now);
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
-        let Some(op) = primary.floors.get_mut(&barrier) else { return };
-        let Stage::Raising { missing, .. } = &mut op.stage else { return };
+        let Some(op) = primary.floors.get_mut(&barrier) else { return env.dropped.count(DropReason::NotAwaited) };
+        let Stage::Raising { missing, .. } = &mut op.stage else { return env.dropped.count(DropReason::NotAwaited) };
         if outcome != Outcome::Ok {
             return;
         }

@@ -16,6 +16,7 @@ use super::unreadable::Unreadable;
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
 use ashlar_types::control::{ControlRequest, PgChange};
+use ashlar_types::dropped::DropReason;
 use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::{BootId, ChunkId, Duration, Epoch, OsdId, PgId, Tick, Version};
 use ashlar_wire::{JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed};
@@ -93,6 +94,10 @@ impl Join {
             below.chain([*chunk]).any(|chunk| self.unreadable.contains(chunk))
         };
         self.is_beginning() || !self.todo.keys().chain(self.reading.keys()).all(is_held_up)
+    }
+
+    pub(super) fn is_reading(&self, chunk: ChunkId) -> bool {
+        self.reading.contains_key(&chunk)
     }
 
     pub(super) fn slots(&self) -> usize {
@@ -220,9 +225,9 @@ impl Pg {
     pub(crate) fn on_join_chunks<P: Policy>(&mut self, member: OsdId, page: JoinChunks, env: &mut Env<P>) {
         let JoinChunks { pg, epoch, join: number, outcome, chunks, last, .. } = page;
         let now = env.now;
-        let Some(join) = self.join_of(member, epoch, number) else { return };
+        let Some(join) = self.join_of(member, epoch, number) else { return env.dropped.count(DropReason::NotAwaited) };
         join.heard = now;
-        let Stage::Listing { theirs } = &mut join.stage else { return };
+        let Stage::Listing { theirs } = &mut join.stage else { return env.dropped.count(DropReason::NotAwaited) };
         if outcome != Outcome::Ok {
             self.back_off(member, BACK_OFF, env);
             return;
@@ -235,6 +240,10 @@ impl Pg {
             return;
         }
         let theirs = std::mem::take(theirs);
+        if theirs.iter().any(|(chunk, version)| self.lacks(*chunk, *version, env)) {
+            // R16: the member is ahead, and catching it up from here would undo its writes.
+            return self.on_outdated([env.me()], env);
+        }
         let todo = self.differences(theirs, env);
         let Some(join) = self.join_of(member, epoch, number) else { return };
         join.todo = todo;
@@ -351,9 +360,11 @@ impl Pg {
         let Pushed { epoch, join: number, chunk, to, outcome, .. } = *answer;
         let newest = env.store.versions(self.id, chunk).newest;
         let (now, is_salvaged) = (env.now, self.is_salvaged());
-        let Some(join) = self.join_of(member, epoch, number) else { return };
+        let Some(join) = self.join_of(member, epoch, number) else { return env.dropped.count(DropReason::NotAwaited) };
         join.heard = now;
-        let Some(sent) = join.sent.get(&chunk).copied().filter(|sent| sent.to == to) else { return };
+        let Some(sent) = join.sent.get(&chunk).copied().filter(|sent| sent.to == to) else {
+            return env.dropped.count(DropReason::NotAwaited);
+        };
         let is_planted =
             P::has(Bug::WriteOnMissingChunk) && matches!(outcome, Outcome::Mismatch { newest } if newest >= to);
         match outcome {

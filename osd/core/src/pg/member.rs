@@ -12,6 +12,7 @@ use crate::perf::{Job, Lap, Stopwatch};
 use crate::policy::{Bug, Policy};
 use crate::store::Store;
 use crate::store::api::{ReadKind, StoreOp};
+use ashlar_types::dropped::DropReason;
 use ashlar_types::view::Fences;
 use ashlar_types::{BLOCK_BYTES, BlockRange, ChunkId, Epoch, OsdId, Version};
 use ashlar_wire::{
@@ -151,7 +152,7 @@ impl Pg {
     /// The primary says what is decided. What this member doesn't have prepared (it is joining, or it was told again) is passed over.
     pub(crate) fn on_commit<P: Policy>(&mut self, commit: Commit, env: &mut Env<P>) {
         if commit.epoch != promised(env, self.id) {
-            return;
+            return env.dropped.count(DropReason::OtherEpoch);
         }
         let mut known = commit.committed;
         known.retain(|(chunk, version)| {
@@ -252,11 +253,11 @@ impl Pg {
         env.reply(conn, Message::PromiseReply(reply));
     }
 
-    /// What this member knows of undecided writes, and of the chunks that the primary asks about.
+    /// What this member knows of undecided and recent writes, and of the chunks that the primary asks about.
     pub(super) fn report<P: Policy>(&self, also: &[ChunkId], env: &Env<P>) -> Report {
         let mut chunks: BTreeMap<ChunkId, ReportedChunk> = BTreeMap::new();
         let committed = |chunk| env.store.versions(self.id, chunk).committed;
-        for chunk in also {
+        for chunk in also.iter().chain(&self.recent_chunks(env)) {
             chunks.insert(*chunk, ReportedChunk { chunk: *chunk, committed: committed(*chunk), undecided: vec![] });
         }
         for prepared in env.store.prepared(self.id) {
@@ -332,6 +333,7 @@ impl Pg {
         // Last, since it drops the chunks of layers that others know to be retired.
         self.raise_own_fences(&decide.fences, env);
         self.note_activated(decide.epoch);
+        self.note_processes(env);
         // A promise that stands already changes nothing; its completion says that all before it is durable.
         env.store(self.id, StoreOp::Promise { pg: self.id, epoch: decide.epoch }, done);
     }
@@ -481,7 +483,7 @@ impl Pg {
         let CreditRequest { pg, epoch, wanted_total, is_return } = request;
         if epoch != promised(env, pg) {
             // Says nothing of space. The asker's epoch is over, or has not begun here: it asks again while it lasts.
-            return;
+            return env.dropped.count(DropReason::OtherEpoch);
         }
         if is_return {
             env.credit.give_back(pg, epoch, wanted_total);
@@ -496,7 +498,7 @@ impl Pg {
         let ReservedRequest { pg, epoch, wanted_total } = request;
         if epoch != promised(env, pg) {
             // As above.
-            return;
+            return env.dropped.count(DropReason::OtherEpoch);
         }
         let space = env.store.space();
         let free = if self.is_being_joined(epoch, env) { space.recovery } else { space.free };
@@ -510,7 +512,7 @@ impl Pg {
         let ReservedRequest { pg, epoch, wanted_total } = request;
         if epoch != promised(env, pg) {
             // As above.
-            return;
+            return env.dropped.count(DropReason::OtherEpoch);
         }
         let mut granted_total = env.credit.request(pg, epoch, 0, 0);
         // All or nothing: what a destage can't use, clients would take out of the reserve.

@@ -10,11 +10,13 @@ mod coded;
 mod compare;
 mod credit;
 mod floor;
+mod invariants;
 mod join;
 mod laps;
 mod layers;
 mod member;
 mod merge;
+mod outdated;
 mod over;
 mod primary;
 mod read;
@@ -34,6 +36,7 @@ use crate::splitting;
 use crate::store::api::{ReadOutcome, Token};
 use activation::Activation;
 use ashlar_types::control::PgChange;
+use ashlar_types::dropped::DropReason;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BlockIndex, ChunkId, Crc, Epoch, OpId, OsdId, PgId, Tick, Version};
 use ashlar_wire::{FetchRequest, IoStatus, Message, Outcome, Promise, ShardRequest};
@@ -202,6 +205,7 @@ pub(crate) struct Pg {
     joining: Option<(Epoch, u32)>,
     /// Something of this PG that was durable is lost on this disk: it cannot tell what it had (R4), until a join has brought it back.
     in_doubt: bool,
+    outdated: outdated::Outdated,
     repairs: Repairs,
     /// `None`: it is replicated, or the view has not told of it yet.
     scheme: Option<Arc<Scheme>>,
@@ -223,6 +227,7 @@ impl Pg {
             withheld: None,
             joining: None,
             in_doubt,
+            outdated: Default::default(),
             repairs: Repairs::default(),
             scheme: None,
             gathers: Gathers::default(),
@@ -268,6 +273,16 @@ impl Pg {
         matches!(self.role, Role::Active(_))
     }
 
+    /// Why an answer to a request of an active primary of `epoch` is of no use, if it is not.
+    pub(crate) fn why_not_serving(&self, epoch: Epoch) -> Option<DropReason> {
+        (epoch != self.config.epoch || !self.is_active()).then(|| self.why_dropped(epoch))
+    }
+
+    /// For a message of `epoch` that the present role has no use for.
+    fn why_dropped(&self, epoch: Epoch) -> DropReason {
+        if epoch == self.config.epoch { DropReason::OtherRole } else { DropReason::OtherEpoch }
+    }
+
     /// Of an erasure-coded PG that this OSD leads.
     pub(crate) fn overlay_blocks(&self) -> Option<u64> {
         let Role::Active(primary) = &self.role else { return None };
@@ -302,6 +317,7 @@ impl Pg {
             return;
         }
         self.take_coding(env);
+        self.review_outdated(env);
         if begins && self.is_mine(env) {
             self.begin_activation(env);
         }
@@ -402,6 +418,7 @@ impl Pg {
             }
             Pending::JoinBegun { conn, epoch, join } => {
                 self.in_doubt = false;
+                self.forget_outdated();
                 self.answer_join(conn, epoch, join, None, env);
             }
             Pending::Repaired { chunk, block } => self.on_repaired(chunk, block, env),

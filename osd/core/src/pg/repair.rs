@@ -8,6 +8,7 @@ use crate::env::Env;
 use crate::format::placeholder::CRC_UNKNOWN;
 use crate::policy::Policy;
 use crate::store::api::{ReadKind, ReadOutcome, StoreOp};
+use ashlar_types::dropped::DropReason;
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Duration, OsdId, Tick, Version};
 use ashlar_wire::{FetchReply, FetchRequest, IoStatus, Message, Outcome};
 use bytes::Bytes;
@@ -229,9 +230,11 @@ impl Pg {
 
     pub(crate) fn on_fetch_reply<P: Policy>(&mut self, from: OsdId, reply: FetchReply, env: &mut Env<P>) {
         let FetchReply { chunk, block, stamp, outcome, payload, .. } = reply;
-        let Some(repair) = self.repairs.blocks.get_mut(&(chunk, block)) else { return };
+        let Some(repair) = self.repairs.blocks.get_mut(&(chunk, block)) else {
+            return env.dropped.count(DropReason::NotAwaited);
+        };
         if repair.stamp != stamp || repair.is_writing || repair.asked.is_none_or(|(member, _)| member != from) {
-            return;
+            return env.dropped.count(DropReason::NotAwaited);
         }
         let crc = Crc::of(&payload);
         let is_same = crc == repair.crc || (chunk.is_shards() && repair.crc == CRC_UNKNOWN);

@@ -1,6 +1,7 @@
 //! Scrub: the primary compares what every in-sync member says of each chunk (versions, stamps and checksums of its blocks), and
 //! with `deep` has each of them read and verify its medium. Begins when the view holds a wish for it, and reports to the metadata service.
 //! Damaged blocks are repaired by whoever owns them (`repair`); the scrub looks again whether they are good then.
+//! Members that lack committed writes are caught up (R16), and the scrub then begins again.
 //!
 //! SC1: all copies of a chunk are asked for at one place of the primary's streams, with every commit before it told: then copies that
 //!      are as they should be say the same, also while writes are under way.
@@ -8,12 +9,13 @@
 //!      not read at once, and a commit came between) is looked at again; after some looks new writes to it wait, so that it holds still.
 //! SC3: while clients work, a scrub rests most of the time.
 
-use super::{Pg, Role};
+use super::{Pg, Role, outdated};
 use crate::ConnId;
 use crate::env::{DigestRead, Env};
 use crate::policy::Policy;
 use crate::store::api::ReadOutcome;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::dropped::DropReason;
 use ashlar_types::scrub::{ScrubReport, ScrubWish};
 use ashlar_types::{ChunkId, Crc, Duration, OsdId, PgId, Tick, Version};
 use ashlar_wire::{DigestEntry, DigestReply, DigestRequest, Message, Outcome};
@@ -76,6 +78,8 @@ pub(super) struct Round {
     /// When to ask next; `None` while answers are awaited.
     ask_at: Option<Tick>,
     checks: BTreeMap<ChunkId, Check>,
+    /// Members that lack committed writes.
+    outdated: BTreeSet<OsdId>,
 }
 
 /// A chunk that is not done.
@@ -94,6 +98,8 @@ struct Check {
     mismatch: Option<String>,
     /// How its shards do.
     wrong_stripe: Option<String>,
+    /// Members that have an older version of this chunk or lack the next one, each with that chunk.
+    behind: Vec<(OsdId, ChunkId)>,
 }
 
 /// What a look at a chunk has shown.
@@ -134,6 +140,7 @@ impl Round {
             asked_at: now,
             ask_at: Some(now),
             checks: BTreeMap::from([(BEFORE_ALL, Check::default())]),
+            outdated: BTreeSet::new(),
         }
     }
 
@@ -201,6 +208,7 @@ impl Check {
                     return Verdict::Again;
                 }
                 self.is_compared = true;
+                self.behind = behind(chunk, &answers);
                 self.mismatch = answers.iter().find(|(_, e)| differs(e)).map(|(member, e)| {
                     format!(
                         "{member} has {chunk} at {} and then {:?}, {me} has it at {} and then {:?}",
@@ -380,7 +388,9 @@ impl Pg {
         if reply.outcome != Outcome::Ok || self.primary().is_none_or(|p| p.epoch != reply.epoch) {
             return;
         }
-        let Some(round) = self.round().filter(|r| r.number == reply.round && r.ask_at.is_none()) else { return };
+        let Some(round) = self.round().filter(|r| r.number == reply.round && r.ask_at.is_none()) else {
+            return env.dropped.count(DropReason::NotAwaited);
+        };
         for entry in reply.entries.into_iter().filter(|e| round.asked.contains(&e.chunk)) {
             if let Some(check) = round.checks.get_mut(&entry.chunk) {
                 check.answers.entry(from).or_insert(entry);
@@ -408,6 +418,8 @@ impl Pg {
             let found: u64 = check.bad.values().sum();
             let mismatch = check.mismatch.take().or(check.wrong_stripe.take());
             round.report.chunks += u64::from(is_there);
+            let behind = check.behind.iter().filter(|(_, chunk)| outdated::is_comparable(pg, chunk.layer, env));
+            round.outdated.extend(behind.map(|(member, _)| *member));
             round.report.bad_blocks += found;
             round.report.repaired_blocks += found.saturating_sub(left_bad);
             round.checks.remove(&chunk);
@@ -430,7 +442,11 @@ impl Pg {
         let Some(round) = self.round() else { return };
         let ended_at = env.config.unix_at_tick_0 + env.now.0 / 1_000_000;
         let report = ScrubReport { ended_at, copies, ..round.report };
+        let outdated = std::mem::take(&mut round.outdated);
         self.end_scrub(env);
+        if !outdated.is_empty() && outdated.len() + self.in_sync_min() <= self.config.in_sync.len() {
+            return self.on_outdated(outdated, env);
+        }
         self.report_scrub(report, env);
     }
 
@@ -451,6 +467,15 @@ impl Pg {
             self.hold_writes(chunk, false, env);
         }
     }
+}
+
+fn behind(chunk: ChunkId, answers: &BTreeMap<OsdId, DigestEntry>) -> Vec<(OsdId, ChunkId)> {
+    let newest = answers.values().map(|entry| entry.committed).max().unwrap_or_default();
+    let next = answers.values().filter_map(|entry| entry.next).min();
+    let older = answers.iter().filter(|(_, entry)| entry.committed < newest).map(|(member, _)| (*member, chunk));
+    let lacking =
+        answers.iter().filter(|(_, entry)| entry.next != next).filter_map(|(member, _)| Some((*member, next?)));
+    older.chain(lacking).collect()
 }
 
 /// SC3.

@@ -12,6 +12,7 @@ use crate::policy::{Bug, Policy};
 use crate::store::Store;
 use crate::store::api::{ReadKind, ReadOutcome, StoreOp, Token};
 use ashlar_types::control::PgChange;
+use ashlar_types::dropped::DropReason;
 use ashlar_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Duration, Epoch, OpId, OsdId, Version, aligned_payload,
 };
@@ -378,11 +379,13 @@ impl Pg {
         let has_peers = self.config.in_sync.len() > 2;
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         if outcome != Outcome::Ok {
-            self.on_prepare_refused(from, outcome, env);
+            self.on_prepare_refused(from, chunk, outcome, env);
             return;
         }
-        let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
-        let Some(in_flight) = ops.chain.iter_mut().find(|w| w.write.version == version) else { return };
+        let Some(ops) = primary.chunks.get_mut(&chunk) else { return env.dropped.count(DropReason::NotAwaited) };
+        let Some(in_flight) = ops.chain.iter_mut().find(|w| w.write.version == version) else {
+            return env.dropped.count(DropReason::NotAwaited);
+        };
         if in_flight.waiting.remove(&from) {
             in_flight.on_prepared(from == env.config.store.osd, &mut env.perf, env.now);
             if has_peers {
@@ -395,7 +398,7 @@ impl Pg {
     }
 
     /// R9: a member that cannot take the next write of a chunk has lost its place; it is brought back by a join.
-    fn on_prepare_refused<P: Policy>(&mut self, from: OsdId, outcome: Outcome, env: &mut Env<P>) {
+    fn on_prepare_refused<P: Policy>(&mut self, from: OsdId, chunk: ChunkId, outcome: Outcome, env: &mut Env<P>) {
         let (pg, epoch) = (self.id, self.config.epoch);
         match outcome {
             // Another primary has taken over, or the member has not heard of this epoch: the view will tell.
@@ -404,6 +407,12 @@ impl Pg {
                 env.warn(format!("{pg}: what {from} received was damaged on the way; opening a new connection"));
                 env.net.reset(from, env.now);
                 env.want_link(pg, from);
+            }
+            // R16: the member is ahead, and catching it up from here would undo its writes.
+            Outcome::Mismatch { newest }
+                if self.config.is_in_sync(from) && newest.epoch() < epoch && self.lacks(chunk, newest, env) =>
+            {
+                self.on_outdated([env.me()], env);
             }
             Outcome::Mismatch { .. } | Outcome::NoSpace if self.config.is_in_sync(from) => {
                 env.warn(format!("{pg}: {from} refused a write ({outcome:?}); taking it out of in_sync"));

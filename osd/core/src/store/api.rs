@@ -1,6 +1,7 @@
 //! What the replication core asks of the store and hears from it. Plain data; the store itself is beside this file.
 
 use crate::DiskError;
+use ashlar_types::history::Position;
 use ashlar_types::split::Split;
 use ashlar_types::view::Fences;
 use ashlar_types::{
@@ -79,6 +80,8 @@ pub enum StoreOp {
     /// Every PG of this store has been joined anew, or was told apart otherwise, since damage was found. Until then each mount
     /// reports [`MountReport::damaged`] again, so a crash in between does not turn "cannot tell" into a veto (R4).
     ForgetDamage,
+    /// R14: records a view. The log keeps its order, so nothing that follows from the view is durable without this.
+    Seen(Position),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -23,6 +23,7 @@ use crate::format::index_page::{IndexPage, PagePlace, SLOTS, Slot, slot_of};
 use crate::format::superblock::Superblock;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES, Run};
 use crate::{DiskOp, DiskResult};
+use ashlar_types::history::Position;
 use ashlar_types::{ChunkId, PgId, aligned_payload};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -88,6 +89,7 @@ pub(super) struct Checkpoint {
     number: u64,
     point: LogPoint,
     damaged: bool,
+    seen: Position,
     step: Step,
     snapshot: Vec<Snapshot>,
     /// Of the first entry of each snapshot leaf.
@@ -159,6 +161,7 @@ impl Checkpoint {
             number,
             point,
             damaged: state.damaged,
+            seen: state.seen,
             step: Step::Changes,
             snapshot,
             order,
@@ -298,6 +301,7 @@ impl Checkpoint {
             log_previous: self.point.previous,
             checkpoint: self.chain[0],
             damaged: self.damaged,
+            seen: self.seen,
             has_changes: !self.changes.is_empty(),
             ..*last
         }

@@ -3,7 +3,7 @@
 use super::offline::{Offline, ReadAt};
 use crate::format::PAGE_BYTES;
 use crate::format::index_page::{IndexPage, PagePlace, QUARTERS, SLOTS, Slot};
-use crate::format::superblock::{SLOTS as SUPERBLOCKS, Superblock, VERSION_MAX};
+use crate::format::superblock::{SLOTS as SUPERBLOCKS, Superblock};
 use ashlar_types::{BLOCKS_PER_CHUNK, ChunkId};
 use serde::Serialize;
 use std::fmt;
@@ -98,7 +98,7 @@ fn superblock_item(s: &Superblock, at: u64, is_current: bool) -> Item {
     Item::new(format!("superblock slot at {at}{}", if is_current { " (current)" } else { "" }))
         .with("cluster", s.identity.cluster)
         .with("osd", s.identity.osd)
-        .with("version", if s.has_changes { VERSION_MAX } else { 1 })
+        .with("version", s.version())
         .with("sequence", s.seq)
         .with("capacity", ashlar_types::format_bytes(s.capacity))
         .with("capacity bytes", s.capacity)
@@ -106,6 +106,8 @@ fn superblock_item(s: &Superblock, at: u64, is_current: bool) -> Item {
         .with("log begins at", format!("batch {}, position {}", s.log_seq, s.log_position))
         .with("checkpoint", if s.checkpoint.is_none() { "none".to_owned() } else { s.checkpoint.to_string() })
         .with("damaged", s.damaged)
+        .with("metadata revision", s.seen.revision.0)
+        .with("metadata era", format!("{:016x}", s.seen.era))
 }
 
 fn log(offline: &Offline) -> Vec<Item> {

@@ -21,6 +21,7 @@ mod counts;
 mod delta;
 mod device;
 mod directory;
+mod evidence;
 mod log;
 mod log_scan;
 mod lone;
@@ -115,6 +116,7 @@ impl<P: Policy> Store<P> {
             checkpoint: BlockAddr::NONE,
             damaged: false,
             has_changes: false,
+            seen: Default::default(),
         };
         // An older store's batches must not be taken for this one's: an OSD's identity may be the same.
         const ZEROES: usize = 1 << 20;

@@ -494,7 +494,7 @@ impl Mount {
 }
 
 /// Where the log goes on: behind the chain; behind everything that was ever sent, if the chain was cut short.
-fn head(scan: &LogScan) -> LogPoint {
+pub(super) fn head(scan: &LogScan) -> LogPoint {
     if scan.damage.is_some() {
         return LogPoint { position: scan.position_seen, seq: scan.seq_seen + 1, previous: scan.previous };
     }

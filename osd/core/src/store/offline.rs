@@ -92,6 +92,7 @@ impl Offline {
             }
         }
         self.state.damaged = superblock.damaged;
+        self.state.seen = superblock.seen;
         if superblock.damaged {
             self.notes
                 .push("the store remembers damage that its placement groups have not all been repaired from".into());

@@ -83,6 +83,7 @@ impl Replay {
         (state.reclaimable, state.zeroed, state.prepared_pages) = (0, 0, 0);
         (state.active_pages, state.unpaid_pages) = (0, 0);
         state.damaged = superblock.damaged;
+        state.seen = superblock.seen;
         for (pg, directory, lone) in &self.index {
             let (directory, lone) = (directory.clone(), lone.clone());
             state.pgs.insert(*pg, PgMem { directory, lone, ..PgMem::default() });

@@ -18,6 +18,7 @@ use crate::format::index_page::{QUARTERS, SLOTS, Slot};
 use crate::format::log_record::Record;
 use crate::format::moved::MovedBlock;
 use crate::format::{BlockAddr, FormatError, Run};
+use ashlar_types::history::Position;
 use ashlar_types::view::Fences;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, Crc, IdSet, LayerId, OpNumber, PgId, SessionId, Version};
 use ashlar_wire::{Change, JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
@@ -65,6 +66,8 @@ pub(super) struct State {
     pub pgs: BTreeMap<PgId, PgMem>,
     /// Something durable was lost (see `MountReport::damaged`).
     pub damaged: bool,
+    /// The newest view that is recorded.
+    pub seen: Position,
     pub freed: Freed,
     pub purge: Vec<Purge>,
     /// Rises with each checkpoint begun in this process.
@@ -557,6 +560,7 @@ impl State {
             Record::DropChunk { pg, chunk } => self.drop_chunk(pg, chunk),
             Record::Repair { pg, chunk, block, stamp, crc, at } => self.repair(pg, chunk, block, stamp, crc, at),
             Record::ForgetRolledBack { pg } => self.pg_mut(pg).state.rolled_back.clear(),
+            Record::Seen(seen) => self.seen = seen,
             Record::ForgetDamage => self.damaged = false,
             Record::Split(record) => self.split(record.split, &record.chunks),
         }

@@ -91,6 +91,12 @@ pub(super) fn submit(cx: &mut SubmitContext<'_>, token: Token, op: StoreOp) {
             state.pg_mut(pg).state.rolled_back.clear();
             log_record::encode_forget_rolled_back(&mut cx.running.log.open_batch().bytes, pg);
         }
+        StoreOp::Seen(seen) => {
+            state.seen = seen;
+            log_record::encode_seen(&mut cx.running.log.open_batch().bytes, seen);
+            // Not counted as a record: frequent views must not keep an idle disk from trimming and tidying.
+            return cx.running.log.current().added(Some(token), &mut state.freed.released);
+        }
         StoreOp::ForgetDamage => {
             state.damaged = false;
             log_record::encode_forget_damage(&mut cx.running.log.open_batch().bytes);

@@ -6,6 +6,7 @@ use crate::erasure::ZERO_SHARD;
 use crate::format::index_page::{QUARTERS, SLOTS, Slot};
 use crate::format::placeholder::CRC_UNKNOWN;
 use ashlar_types::erasure::Code;
+use ashlar_types::history::DiskMark;
 use ashlar_types::survey::{PgSurvey, RuledOut, Survey};
 use ashlar_types::{BLOCKS_PER_CHUNK, ChunkId, Crc, PgId};
 use ashlar_wire::{Change, Content, Entry};
@@ -31,7 +32,8 @@ pub fn survey(read: ReadAt<'_>) -> Option<Survey> {
         };
         (*pg, survey)
     });
-    Some(Survey { cluster: identity.cluster, osd: identity.osd, is_damaged, pgs: pgs.collect() })
+    let mark = DiskMark::new(offline.state.seen, super::mount::head(&offline.scan).seq.saturating_sub(1));
+    Some(Survey { cluster: identity.cluster, osd: identity.osd, is_damaged, pgs: pgs.collect(), mark })
 }
 
 /// What is known of a block, or of a shard.

@@ -19,6 +19,7 @@ mod merges;
 mod perf;
 mod repairs;
 mod reserved;
+mod rollbacks;
 mod shares;
 mod splits;
 mod stacks;

@@ -2,7 +2,8 @@
 
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
-use ashlar_types::view::ClusterView;
+use ashlar_types::history::OsdProcess;
+use ashlar_types::view::{ClusterView, OsdInfo};
 use ashlar_wire_control::proto;
 use ashlar_wire_control::proto::control_server::{Control, ControlServer};
 use std::net::SocketAddr;
@@ -28,7 +29,7 @@ struct Behaviour {
 struct Service {
     asked: mpsc::Sender<Asked>,
     behaviour: Arc<Mutex<Behaviour>>,
-    view: ClusterView,
+    view: Mutex<ClusterView>,
 }
 
 impl Service {
@@ -45,7 +46,13 @@ impl Control for Service {
     async fn request(&self, request: Request<proto::ControlRequest>) -> Result<Response<proto::ControlAnswer>, Status> {
         let request = ControlRequest::try_from(request.into_inner()).expect("a readable request");
         let refused = match &request {
-            ControlRequest::OsdRegister { .. } => {
+            ControlRequest::OsdStart { process, .. } => {
+                let OsdProcess { osd: id, boot, address, host, capacity } = (**process).clone();
+                self.view
+                    .lock()
+                    .expect("no panic")
+                    .osds
+                    .insert(id, OsdInfo { id, boot, up: true, address, host, capacity });
                 let mut behaviour = self.behaviour.lock().expect("no panic");
                 behaviour.forget_process = false;
                 behaviour.refuse_register.clone()
@@ -62,7 +69,7 @@ impl Control for Service {
     async fn watch(&self, _: Request<proto::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         self.note(Asked::Watch);
         let (sender, receiver) = tokio::sync::mpsc::channel(4);
-        let view = proto::watch_item::Item::from(self.view.clone());
+        let view = proto::watch_item::Item::from(self.view.lock().expect("no panic").clone());
         tokio::spawn(async move {
             let _ = sender.send(Ok(proto::WatchItem { item: Some(view) })).await;
             sender.closed().await;
@@ -108,7 +115,7 @@ impl FakeMds {
         let address = listener.local_addr().expect("bound");
         let (sender, asked) = mpsc::channel();
         let behaviour = Arc::<Mutex<Behaviour>>::default();
-        let service = Service { asked: sender, behaviour: behaviour.clone(), view };
+        let service = Service { asked: sender, behaviour: behaviour.clone(), view: Mutex::new(view) };
         let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
         runtime.spawn(
             tonic::transport::Server::builder().add_service(ControlServer::new(service)).serve_with_incoming(incoming),

@@ -50,6 +50,11 @@ impl HeartbeatStream {
                     self.nodes.follow(&open.address, leader.clone());
                 }
             }
+            Err(ControlClientError::Rollback(_)) => {
+                if let Some(open) = self.open.take() {
+                    self.nodes.try_next(&open.address);
+                }
+            }
             Err(ControlClientError::Refused(_)) => {}
             Err(_) => match self.open.take() {
                 Some(open) => self.nodes.forget(&open.address),

@@ -35,7 +35,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub enum ControlClientError {
     /// The metadata service answered, with a refusal.
     #[error(transparent)]
-    Refused(#[from] ControlError),
+    Refused(ControlError),
+    /// [`ControlError::Rollback`]. Like an outage, and unlike a refusal, it says nothing about the request.
+    #[error("{0}")]
+    Rollback(String),
     #[error("no metadata node could be reached within {} ms; tried {}", .waited.as_millis(), .tried.join(", "))]
     Unreachable { tried: Vec<String>, waited: Duration },
     /// Only for requests that must not be sent twice.
@@ -54,6 +57,15 @@ pub enum ControlClientError {
     Denied { reason: String },
     #[error(transparent)]
     Credentials(#[from] TrustError),
+}
+
+impl From<ControlError> for ControlClientError {
+    fn from(error: ControlError) -> Self {
+        match error {
+            ControlError::Rollback(why) => ControlClientError::Rollback(why),
+            refusal => ControlClientError::Refused(refusal),
+        }
+    }
 }
 
 impl ControlClientError {
@@ -84,6 +96,8 @@ enum Attempt<T> {
     Again,
     /// It had no effect, and at this node it would have none again.
     Untrusted(ControlClientError),
+    /// It had no effect, because some state was rolled back.
+    Outdated(ControlError),
 }
 
 impl ControlClient {
@@ -140,12 +154,14 @@ impl ControlClient {
             let _ = tokio::time::timeout(RESOLVE_LIMIT, resolver::SYSTEM.resolve_any(self.nodes.addresses())).await;
         }
         let deadline = Instant::now() + limit;
-        let (mut untrusted, mut in_a_row) = (None, 0);
+        let (mut untrusted, mut in_a_row, mut was_outdated) = (None, 0, false);
         loop {
             match tokio::time::timeout_at(deadline, attempt()).await {
                 Ok(Attempt::Decided(result)) => return result,
                 Ok(Attempt::Again) => in_a_row = 0,
                 Ok(Attempt::Untrusted(error)) => (untrusted, in_a_row) = (Some(error), in_a_row + 1),
+                Ok(Attempt::Outdated(refusal)) if was_outdated => return Err(refusal.into()),
+                Ok(Attempt::Outdated(refusal)) => (untrusted, was_outdated) = (Some(refusal.into()), true),
                 Err(_) if is_repeatable => break,
                 Err(_) => return Err(ControlError::Undecided.into()),
             }
@@ -253,6 +269,11 @@ impl ControlClient {
                 Attempt::Again
             }
             Err(ControlError::Busy) => Attempt::Again,
+            Err(refusal @ ControlError::Rollback(_)) => {
+                // This node alone may be outdated, beside a group that is current.
+                self.nodes.try_next(&address);
+                Attempt::Outdated(refusal)
+            }
             Err(ControlError::Undecided) if is_repeatable => Attempt::Again,
             decided => Attempt::Decided(decided.map_err(Into::into)),
         }
@@ -306,6 +327,8 @@ fn is_repeatable(request: &ControlRequest) -> bool {
         | R::DataTlsSet { .. }
         | R::RegisterGateway { .. }
         | R::OsdRegister { .. }
+        | R::OsdStart { .. }
+        | R::OsdResync { .. }
         | R::OsdHeartbeat(_)
         | R::OsdStopping { .. }
         | R::PgChange { .. }

@@ -5,6 +5,7 @@ use super::nodes::Nodes;
 use crate::proto;
 use ashlar_types::Revision;
 use ashlar_types::control::ControlError;
+use ashlar_types::history::Position;
 use ashlar_types::view::ClusterView;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -15,10 +16,10 @@ const VIEWS_WAITING_MAX: usize = 16;
 pub(super) fn start(nodes: Arc<Nodes>, from: Revision) -> mpsc::Receiver<ClusterView> {
     let (sender, receiver) = mpsc::channel(VIEWS_WAITING_MAX);
     tokio::spawn(async move {
-        let mut from = from;
+        let (mut from, mut seen) = (from, Position::default());
         while !sender.is_closed() {
             tokio::select! {
-                _ = follow(&nodes, &mut from, &sender) => {}
+                _ = follow(&nodes, &mut from, &mut seen, &sender) => {}
                 _ = sender.closed() => return,
             }
             tokio::time::sleep(PAUSE).await;
@@ -28,7 +29,7 @@ pub(super) fn start(nodes: Arc<Nodes>, from: Revision) -> mpsc::Receiver<Cluster
 }
 
 /// One stream of one node, until it ends.
-async fn follow(nodes: &Arc<Nodes>, from: &mut Revision, sender: &mpsc::Sender<ClusterView>) {
+async fn follow(nodes: &Arc<Nodes>, from: &mut Revision, seen: &mut Position, sender: &mpsc::Sender<ClusterView>) {
     let (address, connected) = nodes.connect().await;
     let Ok(mut client) = connected else {
         return nodes.try_next(&address);
@@ -58,6 +59,11 @@ async fn follow(nodes: &Arc<Nodes>, from: &mut Revision, sender: &mpsc::Sender<C
         let Ok(view) = view else {
             return nodes.try_next(&address);
         };
+        // R14. Asking from the revision of such a view would skip changes once the current metadata is back.
+        if !view.continues(*seen) {
+            return nodes.try_next(&address);
+        }
+        *seen = view.position();
         *from = view.revision.max(*from);
         if sender.send(view).await.is_err() {
             return;

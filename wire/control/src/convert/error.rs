@@ -24,6 +24,7 @@ impl From<ControlError> for proto::ControlError {
             E::Undecided => Kind::Undecided(proto::Nothing {}),
             E::Busy => Kind::Busy(proto::Nothing {}),
             E::Conflict(condition) => Kind::Conflict(condition.into()),
+            E::Rollback(text) => Kind::Rollback(text),
         };
         proto::ControlError { error: Some(kind) }
     }
@@ -48,6 +49,7 @@ impl TryFrom<proto::ControlError> for ControlError {
             Kind::Undecided(_) => E::Undecided,
             Kind::Busy(_) => E::Busy,
             Kind::Conflict(condition) => E::Conflict(condition.try_into()?),
+            Kind::Rollback(text) => E::Rollback(text),
         })
     }
 }

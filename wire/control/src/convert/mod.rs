@@ -6,6 +6,7 @@ mod capability;
 mod daemon;
 mod erasure;
 mod error;
+mod history;
 mod job;
 mod layout;
 mod mode;

@@ -132,7 +132,7 @@ impl TryFrom<proto::ControlReply> for ControlReply {
                 cluster: cluster_from_bytes("OsdCreated.cluster", &created.cluster)?,
             },
             Kind::View(view) => R::View(Box::new(view.try_into()?)),
-            Kind::Status(status) => R::Status(status.into()),
+            Kind::Status(status) => R::Status(status.try_into()?),
             Kind::Scrub(scrub) => {
                 R::Scrub { number: scrub.number, pgs: scrub.pgs.into_iter().map(pg_from_proto).collect() }
             }
@@ -166,20 +166,23 @@ impl From<ServiceStatus> for proto::ServiceStatus {
             volumes_kept: status.volumes_kept,
             volumes_in_bin: status.volumes_in_bin,
             bin_bytes: status.bin_bytes,
+            rollbacks: status.rollbacks.into_iter().map(Into::into).collect(),
         }
     }
 }
 
-impl From<proto::ServiceStatus> for ServiceStatus {
-    fn from(status: proto::ServiceStatus) -> Self {
-        ServiceStatus {
+impl TryFrom<proto::ServiceStatus> for ServiceStatus {
+    type Error = ProtoError;
+    fn try_from(status: proto::ServiceStatus) -> Result<Self, ProtoError> {
+        Ok(ServiceStatus {
             leader: MdsId(status.leader),
             address: status.address,
             usage: status.usage.into_iter().map(osd_usage_from_proto).collect(),
             volumes_kept: status.volumes_kept,
             volumes_in_bin: status.volumes_in_bin,
             bin_bytes: status.bin_bytes,
-        }
+            rollbacks: each(status.rollbacks)?,
+        })
     }
 }
 

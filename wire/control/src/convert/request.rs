@@ -1,5 +1,6 @@
 //! `ashlar_types::control::ControlRequest`.
 
+use super::history::{copy_from_proto, copy_to_proto, registration_from_proto, start_to_proto};
 use super::layout::{domain_from_proto, domain_to_proto};
 use super::mode::disk_mode;
 use super::perf::{stages_from_proto, stages_to_proto};
@@ -9,6 +10,7 @@ use super::{ProtoError, byte, disk_name, each, name, names, pg_from_proto, pg_re
 use crate::proto;
 use crate::proto::control_request::Request as Kind;
 use ashlar_types::control::{AttachMode, ControlRequest, OsdHeartbeat, OsdUsage, OverCommit, PgChange, Provision};
+use ashlar_types::dropped::Dropped;
 use ashlar_types::{
     AttachmentId, BootId, DiskName, Epoch, JobId, LayerId, Level, MdsId, Name, OsdId, Revision, SessionId, SnapshotId,
     VolumeId, WipeId,
@@ -207,8 +209,10 @@ impl From<ControlRequest> for proto::ControlRequest {
             }
             R::OsdCreate { host } => Kind::OsdCreate(proto::OsdCreate { host }),
             R::OsdRegister { osd, boot, address, host, capacity } => {
-                Kind::OsdRegister(proto::OsdRegister { osd: osd.0, boot: boot.0, address, host, capacity })
+                Kind::OsdRegister(proto::OsdRegister { osd: osd.0, boot: boot.0, address, host, capacity, disk: None })
             }
+            R::OsdStart { process, disk } => Kind::OsdRegister(start_to_proto(*process, *disk)),
+            R::OsdResync { osd, pg } => Kind::OsdResync(proto::OsdResync { osd: osd.0, pg: pg.map(pg_to_proto) }),
             R::OsdHeartbeat(heartbeat) => Kind::OsdHeartbeat(heartbeat.into()),
             R::OsdStopping { osd, boot } => Kind::OsdStopping(proto::OsdStopping { osd: osd.0, boot: boot.0 }),
             R::PgChange { pg, epoch, from, change } => Kind::PgChange(proto::PgChange {
@@ -521,13 +525,8 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
                 nbd_socket: r.nbd_socket,
             },
             Kind::OsdCreate(r) => R::OsdCreate { host: r.host },
-            Kind::OsdRegister(r) => R::OsdRegister {
-                osd: OsdId(r.osd),
-                boot: BootId(r.boot),
-                address: r.address,
-                host: r.host,
-                capacity: r.capacity,
-            },
+            Kind::OsdRegister(r) => registration_from_proto(r)?,
+            Kind::OsdResync(r) => R::OsdResync { osd: OsdId(r.osd), pg: r.pg.map(pg_from_proto) },
             Kind::OsdHeartbeat(r) => R::OsdHeartbeat(r.into()),
             Kind::OsdStopping(r) => R::OsdStopping { osd: OsdId(r.osd), boot: BootId(r.boot) },
             Kind::PgChange(r) => R::PgChange {
@@ -659,6 +658,9 @@ impl From<OsdUsage> for proto::OsdUsage {
             overlay_full_pgs: usage.overlay_full_pgs,
             recoded_rows: usage.recoded_rows,
             host: usage.host.map(Into::into),
+            mark: Some(usage.mark.into()),
+            blocked: usage.blocked.map(copy_to_proto),
+            dropped: usage.dropped.0.to_vec(),
         }
     }
 }
@@ -683,6 +685,9 @@ impl From<proto::OsdUsage> for OsdUsage {
             overlay_full_pgs: usage.overlay_full_pgs,
             recoded_rows: usage.recoded_rows,
             host: usage.host.map(Into::into),
+            mark: usage.mark.unwrap_or_default().into(),
+            blocked: usage.blocked.map(copy_from_proto),
+            dropped: Dropped(std::array::from_fn(|reason| usage.dropped.get(reason).copied().unwrap_or(0))),
         }
     }
 }

@@ -9,6 +9,7 @@ use super::{ProtoError, byte, cluster_from_bytes, cluster_to_bytes, each, name, 
 use super::{pg_to_proto, required};
 use crate::proto;
 use ashlar_types::capability::DataPath;
+use ashlar_types::history::Era;
 use ashlar_types::view::{Barrier, ClusterView, Floor, Merge, OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{
     AttachmentId, BootId, Epoch, Generation, IdSet, KeyNumber, LayerId, Numbered, OsdId, PoolId, Revision,
@@ -50,6 +51,7 @@ impl From<ClusterView> for proto::ClusterView {
             codings: v.codings.into_iter().map(coding_to_proto).collect(),
             layout: v.layout.map(Into::into),
             turnovers: v.turnovers.into_iter().map(turnover_to_proto).collect(),
+            eras: v.eras.into_iter().map(|era| proto::Era { since: era.since.0, id: era.id }).collect(),
         }
     }
 }
@@ -76,6 +78,7 @@ impl TryFrom<proto::ClusterView> for ClusterView {
             codings: v.codings.into_iter().map(coding_from_proto).collect::<Result<_, _>>()?,
             layout: v.layout.map(TryInto::try_into).transpose()?,
             turnovers: v.turnovers.into_iter().map(turnover_from_proto).collect::<Result<_, _>>()?,
+            eras: v.eras.into_iter().map(|era| Era { since: Revision(era.since), id: era.id }).collect(),
         })
     }
 }

@@ -117,6 +117,7 @@ pub(super) fn upgrade(old: StateV1) -> Option<ClusterState> {
         places: Places::default(),
         level2: Level2::default(),
         level3: Level3::default(),
+        history: Default::default(),
         census: Census::default(),
     })
 }

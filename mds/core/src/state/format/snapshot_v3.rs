@@ -69,6 +69,7 @@ impl From<StateV3> for ClusterState {
             places: Places::default(),
             level2: Level2::default(),
             level3: Level3::default(),
+            history: Default::default(),
             census: Census::default(),
         }
     }

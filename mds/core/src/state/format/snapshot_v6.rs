@@ -75,6 +75,7 @@ impl From<StateV6> for ClusterState {
             places: Places::default(),
             level2: Level2::default(),
             level3: Level3::default(),
+            history: Default::default(),
             census: Census::default(),
         }
     }

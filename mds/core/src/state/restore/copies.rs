@@ -6,7 +6,7 @@ use crate::state::{ClusterState, Revised};
 use ashlar_types::layout::Turnover;
 use ashlar_types::split::parent_of;
 use ashlar_types::survey::{PgSurvey, Survey};
-use ashlar_types::view::{PgConfig, place_chunk};
+use ashlar_types::view::{Fences, PgConfig, place_chunk};
 use ashlar_types::{BootId, ChunkId, Epoch, Level, OsdId, PgId, PoolId, Revision, Version};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +17,13 @@ const EPOCHS_SKIPPED: u32 = 1000;
 type Copy<'a> = (OsdId, &'a PgSurvey);
 
 impl ClusterState {
-    /// `unread`: so many OSDs may have more than is known of them.
-    pub(super) fn restore_pgs(&mut self, surveys: &[Survey], unread: usize) -> Result<Vec<Finding>, RestoreError> {
+    /// `unread`: so many OSDs may have more than is known of them. The backup is not believed about the `outdated` ones.
+    pub(super) fn restore_pgs(
+        &mut self,
+        surveys: &[Survey],
+        unread: usize,
+        outdated: &BTreeSet<OsdId>,
+    ) -> Result<Vec<Finding>, RestoreError> {
         let split = self.restore_splits(surveys)?;
         let mut all = self.copies_by_pg(surveys);
         let (modified, mut findings) = (self.touch_view(), Vec::new());
@@ -27,7 +32,8 @@ impl ClusterState {
             let promised = copies.iter().map(|(_, copy)| copy.promised).fold(before.epoch, Epoch::max);
             let epoch = Epoch(promised.0.saturating_add(EPOCHS_SKIPPED)).min(Epoch::MAX);
             let mut config = PgConfig { epoch, primary: None, primary_boot: BootId(0), ..before.clone() };
-            if promised > before.epoch || (split.contains(&pg) && !copies.is_empty()) {
+            let is_in_doubt = split.contains(&pg) || before.in_sync.iter().any(|osd| outdated.contains(osd));
+            if promised > before.epoch || (is_in_doubt && !copies.is_empty()) {
                 let quorum = usize::from(before.min_size).saturating_sub(unread);
                 let (mut holders, is_complete) = self.holders(pg, copies.clone(), quorum);
                 findings.extend((!is_complete).then_some(Finding::Incomplete(pg)));
@@ -50,9 +56,45 @@ impl ClusterState {
                 config.in_sync.retain(|member| copies.iter().any(|(osd, _)| osd == member));
             }
             self.trim_coding(pg, &config.members);
+            let unsurveyed: Vec<_> = config.joining().filter(|osd| copies.iter().all(|(of, _)| of != osd)).collect();
             self.pgs.insert(pg, Revised { modified, value: config });
+            for osd in unsurveyed {
+                // Writes that only this member has are given up, and catching up would not take them back (R8).
+                self.note_members(pg, self.leaving(pg), Some(osd), modified);
+            }
         }
         Ok(findings)
+    }
+
+    /// R16: OSDs that lack a write which another member has committed, although no epoch has ended since the backup
+    /// had them in sync.
+    pub(super) fn behind_other_members(&self, surveys: &[Survey]) -> BTreeSet<OsdId> {
+        let mut behind = BTreeSet::new();
+        for (pg, mut copies) in self.copies_by_pg(surveys) {
+            let Some(config) = self.pgs.get(&pg).map(|config| &config.value) else { continue };
+            if copies.iter().any(|(_, copy)| copy.promised > config.epoch) {
+                continue;
+            }
+            let since = |osd| self.places.turnovers.get(&pg).and_then(|turnover| turnover.value.since.get(&osd));
+            copies.retain(|(osd, copy)| config.is_member(*osd) && since(*osd).is_none_or(|e| *e <= copy.promised));
+            // A chunk of a frozen layer may be missing because it was merged, and then its member is ahead.
+            let is_top = |chunk: ChunkId| {
+                let volume = &self.volumes[&self.layers[&chunk.layer].volume];
+                let is_unchanged = |fences: &Fences| {
+                    !fences.retired.contains(chunk.layer)
+                        && fences.floors.get(&volume.id).is_none_or(|f| f.stack_revision <= volume.stack_revision)
+                };
+                volume.top == chunk.layer && copies.iter().all(|(_, copy)| is_unchanged(&copy.fences))
+            };
+            let decided = copies.iter().flat_map(|(_, copy)| committed(copy));
+            for (chunk, version) in decided.filter(|(chunk, _)| self.pg_of(*chunk) == Some(pg)) {
+                let lacks = |copy: &PgSurvey| {
+                    !copy.has(chunk, version) && (copy.committed.contains_key(&chunk) || is_top(chunk))
+                };
+                behind.extend(copies.iter().filter(|(osd, copy)| config.is_in_sync(*osd) && lacks(copy)).map(|c| c.0));
+            }
+        }
+        behind
     }
 
     /// In an erasure-coded PG, keeps those `holders` whose position is found, and gives it to them.

@@ -157,6 +157,7 @@ fn shards_that_are_needed_are_given_up_only_by_who_accepts_the_loss() {
 fn below_level_4_shards_that_are_needed_are_never_given_up() {
     let mut cluster = with_an_outdated_member();
     cluster.state.level3.is_passed = false;
+    cluster.state.history = History::default();
     let text = refusal(cluster.abandon(2, true));
     assert!(text.contains("ashlar upgrade finish"), "{text}");
 }

@@ -53,6 +53,7 @@ fn golden_bytes_of_a_snapshot() {
     let golden: String = include_str!("../../../golden/snapshot-v9.hex").lines().collect();
     let mut state = Cluster::with_osds(2).state;
     state.level3 = Level3::default();
+    state.history = History::default();
     commands().into_iter().for_each(|command| drop(state.apply(state.applied() + 1, command)));
     assert!(hex(&state.encode()) == golden, "the snapshot is not the golden one:\n{}", hex(&state.encode()));
     assert_eq!(ClusterState::decode(&bytes_of(&golden)), Ok(state));

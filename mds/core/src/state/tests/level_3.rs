@@ -59,6 +59,7 @@ fn golden_bytes_of_a_snapshot() {
     commands().into_iter().for_each(|command| drop(cluster.state.apply(cluster.state.applied() + 1, command)));
     cluster.pass_barriers();
     let mut state = cluster.state;
+    state.history = History::default();
     state.level3.is_passed = false;
     assert!(hex(&state.encode()) == golden, "the snapshot is not the golden one:\n{}", hex(&state.encode()));
     assert_eq!(ClusterState::decode(&bytes_of(&golden)), Ok(state));
@@ -70,6 +71,7 @@ fn golden_bytes_of_a_snapshot_of_level_4() {
     let mut cluster = Cluster::with_osds(3);
     coded_commands().into_iter().for_each(|command| drop(cluster.command(command)));
     let mut state = cluster.state;
+    state.history = History::default();
     let pg = *state.pgs.keys().nth(5).expect("it has 32");
     state.set_salvaged(pg, true);
     assert!(hex(&state.encode()) == golden, "the snapshot is not the golden one:\n{}", hex(&state.encode()));

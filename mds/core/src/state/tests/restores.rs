@@ -20,7 +20,13 @@ fn restore(osds: &[Held]) -> (Vec<u32>, Vec<Finding>) {
     let survey = |(osd, (promised, committed, prepared)): (u32, &Held)| {
         let (committed, prepared) = (committed.iter().map(write).collect(), prepared.iter().map(write).collect());
         let copy = PgSurvey { promised: Epoch(*promised), committed, prepared, ..PgSurvey::default() };
-        let survey = Survey { cluster: ClusterId(7), osd: OsdId(osd), is_damaged: false, pgs: [(pg, copy)].into() };
+        let survey = Survey {
+            cluster: ClusterId(7),
+            osd: OsdId(osd),
+            is_damaged: false,
+            pgs: [(pg, copy)].into(),
+            mark: Default::default(),
+        };
         decode_survey(&encode_survey(&survey)).expect("its own bytes")
     };
     let surveys: Vec<Survey> = (1..).zip(osds).map(survey).collect();
@@ -30,6 +36,26 @@ fn restore(osds: &[Held]) -> (Vec<u32>, Vec<Finding>) {
     let mut in_sync: Vec<u32> = config.in_sync.iter().map(|osd| osd.0).collect();
     in_sync.sort_unstable();
     (in_sync, findings)
+}
+
+#[test]
+fn a_disk_that_went_back_within_one_epoch_does_not_stay_in_sync() {
+    let outcome = restore(&[(1, None, None), (1, Some(1), None), (1, Some(1), None)]);
+    assert_eq!(outcome, (vec![2, 3], vec![Finding::Outdated(OsdId(1))]));
+}
+
+#[test]
+fn a_restore_purges_nothing_from_the_bin_at_once_and_skips_ids() {
+    let mut cluster = Cluster::with_volume(1, 1);
+    let request = ControlRequest::VolumeToBin { name: name("v"), with_snapshots: false, retention: Some(60), at: 1000 };
+    cluster.ask(request).expect("deleted");
+    cluster.state = cluster.state.restored(&[], 5000).expect("restored").0;
+    for (now, is_kept) in [(5059, true), (5060, false)] {
+        cluster.command(Command::BinExpire { volumes: vec![VolumeId(1)], now }).expect("never refused");
+        assert_eq!(cluster.state.is_in_bin(VolumeId(1)), is_kept);
+    }
+    let created = cluster.ask(ControlRequest::OsdCreate { host: "h".into() });
+    assert!(matches!(created, Ok(ControlReply::OsdCreated { osd: OsdId(102), .. })), "{created:?}");
 }
 
 #[test]
@@ -75,7 +101,8 @@ fn restore_amid_a_split(promised: &[u32]) -> (ClusterState, [PgId; 2]) {
         committed: of.iter().map(write).collect(),
         ..PgSurvey::default()
     };
-    let survey = |osd, pgs| Survey { cluster: ClusterId(7), osd: OsdId(osd), is_damaged: false, pgs };
+    let survey =
+        |osd, pgs| Survey { cluster: ClusterId(7), osd: OsdId(osd), is_damaged: false, pgs, mark: Default::default() };
     let mut surveys = vec![survey(1, halves.map(|pg| (pg, copy(15, &[pg]))).into())];
     surveys.extend((2..).zip(promised).map(|(osd, epoch)| survey(osd, [(halves[0], copy(*epoch, &halves))].into())));
     (cluster.state.restored(&surveys, 1_800_000_000).expect("restored").0, halves)

@@ -133,6 +133,7 @@ fn a_number_that_is_set_is_checked_and_kept() {
 fn nothing_splits_while_older_programs_may_run() {
     let mut cluster = Cluster::with_pool(3, 3);
     (cluster.state.level2, cluster.state.level3) = (Level2::default(), Level3::default());
+    cluster.state.history = History::default();
     cluster.add_osd(4);
     assert_eq!(cluster.grow(100), 32);
 }

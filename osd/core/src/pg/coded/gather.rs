@@ -16,6 +16,7 @@ use crate::pg::repair::Waiting;
 use crate::pg::{Pending, Pg, promised};
 use crate::policy::Policy;
 use crate::store::api::{ReadKind, ReadOutcome, Token};
+use ashlar_types::dropped::DropReason;
 use ashlar_types::erasure::Row;
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Duration, OsdId, Tick, Version};
 use ashlar_wire::{BlockState, DigestEntry, Message, Outcome, ShardReply, ShardRequest};
@@ -327,7 +328,7 @@ impl Pg {
         let ShardReply { request, outcome, states, bad, mut payload } = reply;
         if outcome != Outcome::Ok {
             // This epoch is over; the view will tell.
-            return;
+            return env.dropped.count(DropReason::OtherEpoch);
         }
         let mut next = |state: BlockState| (state, payload.split_to(state.crc.map_or(0, |_| BLOCK.min(payload.len()))));
         let blocks: Vec<(BlockState, Bytes)> = states.into_iter().map(&mut next).collect();
@@ -337,7 +338,9 @@ impl Pg {
             return env.want_link(self.id, from);
         }
         let token = Token(request.question);
-        let Some(gather) = self.gathers.active.get_mut(&token) else { return };
+        let Some(gather) = self.gathers.active.get_mut(&token) else {
+            return env.dropped.count(DropReason::NotAwaited);
+        };
         gather.on_answer((from, request.chunk, request.range), blocks.into_iter(), &bad);
         self.go_on_gathering(token, env);
     }

@@ -1,0 +1,92 @@
+//! Which views the OSD acts on. It waits for one that names this process, because the metadata service has compared
+//! the disk with its records by then (R15), and it records each view before acting on it (R14).
+
+use super::Osd;
+use crate::Action;
+use crate::policy::{Bug, Policy};
+use crate::store::api::{StoreOp, Token};
+use ashlar_types::history::{DiskEvidence, DiskMark, Position, Rollback};
+use ashlar_types::view::ClusterView;
+use std::collections::VecDeque;
+
+#[derive(Debug, Default)]
+pub(super) struct Views {
+    /// The views that came before the store was mounted and the process registered, joined.
+    early: ClusterView,
+    is_admitted: bool,
+    /// Views whose records are not durable yet, in order.
+    recording: VecDeque<(Token, Position)>,
+    durable: Position,
+}
+
+impl Views {
+    pub(super) fn on_stored(&mut self, token: Token) {
+        if let Some(at) = self.recording.iter().position(|(recording, _)| *recording == token) {
+            self.durable = self.recording[at].1;
+            self.recording.drain(..=at);
+        }
+    }
+}
+
+impl<P: Policy> Osd<P> {
+    /// The store has just been mounted. Returns what the process registers with.
+    pub(super) fn take_evidence(&mut self) -> DiskEvidence {
+        self.views.durable = self.env.store.seen();
+        if P::has(Bug::OldMetadataTrusted) { DiskEvidence::default() } else { self.env.store.evidence() }
+    }
+
+    pub(super) fn mark(&self) -> DiskMark {
+        if P::has(Bug::MarkNotReported) {
+            return DiskMark::default();
+        }
+        DiskMark::new(self.views.durable, self.env.store.durable_batch())
+    }
+
+    pub(super) fn on_view(&mut self, view: ClusterView) {
+        if !self.views.is_admitted {
+            self.views.early.apply(view);
+            self.admit_early_view();
+        } else if self.env.view.apply(view) {
+            self.follow_view();
+        }
+    }
+
+    pub(super) fn admit_early_view(&mut self) {
+        let osd = self.env.me();
+        let is_registered = self
+            .views
+            .early
+            .osds
+            .get(&osd)
+            .is_some_and(|info| info.boot == self.env.config.boot || P::has(Bug::BootIdIgnored));
+        if !self.env.mounted || !is_registered {
+            return;
+        }
+        if !self.views.early.continues(self.env.store.seen()) {
+            // A metadata node that runs an older program registers an OSD without looking at its evidence.
+            self.has_failed = true;
+            return self.env.actions.push(Action::Fail(Rollback::MetadataOlder { osd }.to_string()));
+        }
+        self.views.is_admitted = true;
+        self.env.view = std::mem::take(&mut self.views.early);
+        self.follow_view();
+    }
+
+    fn follow_view(&mut self) {
+        let position = self.env.view.position();
+        if position > self.env.store.seen() && !P::has(Bug::OldMetadataTrusted) {
+            let token = self.env.new_token();
+            self.env.store.submit(token, StoreOp::Seen(position));
+            self.views.recording.push_back((token, position));
+        }
+        if P::has(Bug::BootIdIgnored)
+            && let Some(info) = self.env.view.osds.get(&self.env.me())
+        {
+            self.env.net.pose_as(info.boot);
+        }
+        self.key_fetch.on_view(&mut self.env);
+        self.shares.on_view(&self.env.view, self.env.me());
+        self.wiping.on_view(self.env.me(), &self.env.view.wipes, self.env.now);
+        self.refresh_pgs();
+    }
+}
