@@ -13,7 +13,7 @@ use std::path::PathBuf;
 pub struct MdsConfig {
     /// This node's number in its group, from 1. No default.
     pub id: u64,
-    /// Where log and state are kept; made if it does not exist. No default.
+    /// Where log and state are kept; created at the first start. No default.
     pub data_dir: PathBuf,
     /// `IP:PORT` to listen on, for clients and for the other nodes; port 0 is refused. No default.
     pub listen: String,
@@ -82,6 +82,8 @@ pub(crate) struct Settings {
     pub(crate) bin_window: DailyWindow,
     pub(crate) osd_out_after: Duration,
     pub(crate) join: bool,
+    /// Whether a data directory without a node gets a new one.
+    pub(crate) may_create: bool,
 }
 
 impl MdsConfig {
@@ -134,7 +136,7 @@ impl MdsConfig {
         }
         let osd_out_after = Duration::from_millis(self.osd_out_after * 1000);
         let (id, data_dir, join) = (MdsId(self.id), self.data_dir.clone(), self.join);
-        Ok(Settings { id, data_dir, listen, peers, cluster, bin_window, osd_out_after, join })
+        Ok(Settings { id, data_dir, listen, peers, cluster, bin_window, osd_out_after, join, may_create: true })
     }
 
     fn check_peers(&self) -> Result<BTreeMap<MdsId, String>, ConfigError> {

@@ -29,6 +29,7 @@ use ashlar_wire_control::{ControlClient, ControlClientError, MESSAGE_BYTES_MAX};
 use enrolment::{EnrolmentService, Keys};
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,23 +70,46 @@ const GOODBYE: Duration = Duration::from_millis(500);
 /// Runs a metadata node until `shutdown` is ready, or until it cannot go on. Begins a new data folder if there is none.
 /// Returns `Ok` once everything is stopped and the folder is closed.
 pub async fn run(config: MdsConfig, shutdown: impl Future<Output = ()> + Send) -> Result<(), MdsError> {
-    serve_boxed(config, Box::pin(shutdown)).await
+    serve_boxed(config, true, Box::pin(shutdown)).await
+}
+
+/// Like [`run`], but refuses a data directory that holds no node.
+pub async fn run_existing(config: MdsConfig, shutdown: impl Future<Output = ()> + Send) -> Result<(), MdsError> {
+    check_data_dir(&config.data_dir)?;
+    serve_boxed(config, false, Box::pin(shutdown)).await
+}
+
+/// Refuses a data directory that is missing, empty or incomplete. Changes nothing.
+pub fn check_data_dir(path: &Path) -> Result<(), MdsError> {
+    Ok(store::check_present(path)?)
+}
+
+/// Creates the node's data directory unless it holds the node already, and does not start the node.
+pub fn create(config: &MdsConfig) -> Result<(), MdsError> {
+    let (settings, _) = settings_and_keys(config)?;
+    Ok(store::Guarded::open(&settings).map(drop)?)
+}
+
+fn settings_and_keys(config: &MdsConfig) -> Result<(config::Settings, Option<Keys>), MdsError> {
+    let mut settings = config.check()?;
+    let keys = config.credentials.as_deref().map(|path| Keys::load(path, settings.cluster)).transpose()?;
+    // So a folder of another cluster is refused, and a new one gets the certificate's.
+    settings.cluster = keys.as_ref().map(|keys| keys.credentials.identity().cluster).or(settings.cluster);
+    Ok((settings, keys))
 }
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// So the gRPC server is compiled here, once, and not by each caller with that one's optimisation.
 #[inline(never)]
-fn serve_boxed(config: MdsConfig, shutdown: Boxed<'_, ()>) -> Boxed<'_, Result<(), MdsError>> {
-    Box::pin(serve(config, shutdown))
+fn serve_boxed(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> Boxed<'_, Result<(), MdsError>> {
+    Box::pin(serve(config, may_create, shutdown))
 }
 
-async fn serve(config: MdsConfig, shutdown: Boxed<'_, ()>) -> Result<(), MdsError> {
-    let mut settings = config.check()?;
-    let keys = config.credentials.as_deref().map(|path| Keys::load(path, settings.cluster)).transpose()?;
+async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> Result<(), MdsError> {
+    let (mut settings, keys) = settings_and_keys(&config)?;
+    settings.may_create = may_create;
     let credentials = keys.as_ref().map(|keys| keys.credentials.clone());
-    // So a folder of another cluster is refused, and a new one gets the certificate's.
-    settings.cluster = credentials.as_ref().map(|own| own.identity().cluster).or(settings.cluster);
     let renewal =
         ControlClient::with_credentials(settings.peers.values().cloned(), credentials.clone())?.keep_renewed();
     let door = listener::Door { credentials, allows_plaintext: config.allow_plaintext };

@@ -21,14 +21,19 @@ use torn::Tail;
 
 pub(crate) use full::{Guarded, SpaceStatus};
 
+const IF_LOST: &str = "replace this node with `ashlar mds add` and `ashlar mds remove` if a majority of the nodes runs, and \
+                       otherwise use `ashlar mds restore` (docs/recover.md)";
+
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error("{path}: {source}")]
     Folder { path: PathBuf, source: io::Error },
     #[error("{path} holds other files and no metadata node; choose an empty folder")]
     NotOurs { path: PathBuf },
-    #[error("{path} holds no metadata node")]
+    #[error("{path} holds no metadata node; mount it or put it back. If it is lost, {IF_LOST}")]
     NoNode { path: PathBuf },
+    #[error("{path} lacks {what}; put that back. If it is lost, {IF_LOST}")]
+    Incomplete { path: PathBuf, what: &'static str },
     #[error("{path} holds a metadata node; move that folder aside, a restore overwrites nothing")]
     Occupied { path: PathBuf },
     #[error("RocksDB in {path} cannot be opened: {source}")]
@@ -46,7 +51,7 @@ pub enum StoreError {
         expected_id: MdsId,
         expected_cluster: Option<ClusterId>,
     },
-    #[error("{path} is damaged: {source}; restore this node from another one")]
+    #[error("{path} is damaged: {source}; {IF_LOST}")]
     Damaged { path: PathBuf, source: Damage },
 }
 
@@ -64,7 +69,7 @@ pub(crate) fn open(settings: &Settings) -> Result<Opened, StoreError> {
     let identity = store.read(Key::Identity, Identity::decode)?;
     match identity {
         Some(identity) => store.check_identity(&identity, settings)?,
-        None if store.is_empty()? => return store.bootstrap(settings),
+        None if settings.may_create && store.is_empty()? => return store.bootstrap(settings),
         None => return Err(store.damaged(Damage::Missing { key: Key::Identity })),
     }
     let cluster = identity.map_or(ClusterId(0), |i| i.cluster);
@@ -78,7 +83,25 @@ pub(crate) fn open_existing(settings: &Settings) -> Result<Opened, StoreError> {
     if !settings.data_dir.join("CURRENT").exists() {
         return Err(StoreError::NoNode { path: settings.data_dir.clone() });
     }
-    open(settings)
+    open(&Settings { may_create: false, ..settings.clone() })
+}
+
+/// Refuses a directory that has no database, or only a part of one. Changes nothing.
+pub(crate) fn check_present(path: &Path) -> Result<(), StoreError> {
+    let path = path.to_owned();
+    let files: Vec<PathBuf> = match std::fs::read_dir(&path) {
+        Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        Err(source) => return Err(StoreError::Folder { path, source }),
+    };
+    let has_log = files.iter().any(|file| file.extension().is_some_and(|extension| extension == "log"));
+    match (path.join("CURRENT").exists(), has_log) {
+        (true, true) => Ok(()),
+        // RocksDB would open it without complaint, in the state of its last flush.
+        (true, false) => Err(StoreError::Incomplete { path, what: "its write-ahead log (NUMBER.log)" }),
+        (false, true) => Err(StoreError::Incomplete { path, what: "the file CURRENT" }),
+        (false, false) => Err(StoreError::NoNode { path }),
+    }
 }
 
 /// Begins a folder that has no node with this state.
