@@ -5,7 +5,8 @@ use crate::args::DaemonArgs;
 use crate::config::OsdDaemonConfig;
 use crate::error::CliError;
 use crate::output::Output;
-use ashlar_osd::Shutdown;
+use ashlar_osd::{OsdError, Shutdown};
+use ashlar_osd_core::format::superblock::LOG_AT;
 use std::time::{Duration, Instant};
 
 const DISK_POLL: Duration = Duration::from_millis(500);
@@ -16,6 +17,7 @@ pub fn run(args: &DaemonArgs, waits_for_disk: bool) -> Result<Output, CliError> 
         if waits_for_disk {
             wait_for_disk(&config);
         }
+        check_not_truncated(&config)?;
         let shutdown = Shutdown::new();
         // Only for signals: the OSD has threads of its own, and this one becomes its data thread.
         let signals = runtime(1)?;
@@ -29,6 +31,17 @@ pub fn run(args: &DaemonArgs, waits_for_disk: bool) -> Result<Output, CliError> 
         });
         Ok(ashlar_osd::run(config, shutdown)?)
     })
+}
+
+/// The store would wait forever on a file that has no room for a superblock.
+fn check_not_truncated(config: &OsdDaemonConfig) -> Result<(), OsdError> {
+    match config.disk.metadata() {
+        Ok(file) if file.is_file() && file.len() < LOG_AT => {
+            let reason = format!("has only {} bytes, so it is not an Ashlar OSD (no superblock)", file.len());
+            Err(OsdError::Failed { disk: config.disk.clone(), reason })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Signals are not caught yet, so SIGTERM ends the wait and the process.
