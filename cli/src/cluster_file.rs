@@ -5,6 +5,7 @@ use crate::config::parse_cluster;
 use crate::error::CliError;
 use crate::keyring::Keyring;
 use crate::layout::{Layout, Service};
+use crate::up::site::Site;
 use ashlar_types::{ClusterId, MdsId, OsdId};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
@@ -51,6 +52,9 @@ pub struct ClusterFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<ApiEntry>,
     pub mds: Vec<MdsEntry>,
+    /// The addresses of metadata nodes that run outside the directory, from `site.toml`.
+    #[serde(skip)]
+    pub other_mds: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub osd: Vec<OsdEntry>,
     /// OSDs that `up` has begun to add; after a crash the next `up` finishes them.
@@ -126,6 +130,7 @@ impl ClusterFile {
             more_gateways: Vec::new(),
             api: None,
             mds: vec![mds],
+            other_mds: Vec::new(),
             osd: Vec::new(),
             pending: Vec::new(),
         }
@@ -139,7 +144,7 @@ impl ClusterFile {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(CliError::File { action: "read", path, source }),
         };
-        let cluster: ClusterFile = from_toml(&path, &text)?;
+        let mut cluster: ClusterFile = from_toml(&path, &text)?;
         if cluster.version != VERSION {
             let reason = format!("version {} is not known to this ashlar, which writes {VERSION}", cluster.version);
             return Err(CliError::Config { path, reason });
@@ -147,6 +152,7 @@ impl ClusterFile {
         if cluster.more_gateways.len() >= usize::from(GATEWAYS_MAX) {
             return Err(CliError::Config { path, reason: format!("it has more than {GATEWAYS_MAX} gateways") });
         }
+        cluster.other_mds = Site::load(layout, &cluster).other_mds;
         Ok(Some(cluster))
     }
 
@@ -164,7 +170,7 @@ impl ClusterFile {
     }
 
     pub fn mds_addresses(&self) -> Vec<String> {
-        self.mds.iter().map(|mds| mds.address.clone()).collect()
+        self.mds.iter().map(|mds| mds.address.clone()).chain(self.other_mds.iter().cloned()).collect()
     }
 
     /// In the order in which they start: who is needed first, first.

@@ -2,6 +2,7 @@
 
 pub mod names;
 
+use crate::commands::inspect;
 use crate::config::OsdDaemonConfig;
 use crate::error::CliError;
 use rustix::fs::FallocateFlags;
@@ -68,7 +69,17 @@ fn prepare_now(config: &OsdDaemonConfig, new: &NewDisk) -> Result<(), CliError> 
     make_file(path, new).map_err(|source| CliError::File { action: "make disk file", path: path.clone(), source })?;
     // Its own superblock, though it never ran: the last attempt was interrupted, maybe before it was whole.
     let is_remade = owner(path) == Some((config.cluster, config.osd));
+    if is_remade && has_placement_groups(path)? {
+        let what = format!("disk {} holds data of {}, so it is not formatted again", path.display(), config.osd);
+        return Err(CliError::Conflict { what });
+    }
     Ok(ashlar_osd::mkfs(config, new.force || is_remade)?)
+}
+
+fn has_placement_groups(path: &Path) -> Result<bool, CliError> {
+    let disk = inspect::open_stopped(path)?;
+    let survey = ashlar_osd_core::store::survey::survey(&mut |at, len| inspect::read(&disk, at, len));
+    Ok(survey.is_some_and(|survey| !survey.pgs.is_empty()))
 }
 
 fn make_file(path: &Path, new: &NewDisk) -> io::Result<()> {

@@ -7,6 +7,7 @@ use crate::layout::{Layout, Service};
 use crate::output::{Output, note};
 use crate::place::Place;
 use crate::process::{self, Running};
+use crate::up::{inventory, origin};
 use rustix::process::Signal;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -18,7 +19,11 @@ const FOLDER_PATIENCE: Duration = Duration::from_secs(90);
 pub fn run(args: &DownArgs, place: Option<Place>) -> Result<Output, CliError> {
     let folder = Place::folder_for(args.dir.clone(), place, "down")?;
     let layout = Layout::new(&folder)?;
-    let Some(cluster) = ClusterFile::load(&layout)? else { return Err(CliError::NoCluster { folder }) };
+    let Some(cluster) = ClusterFile::load(&layout)? else {
+        inventory::check_empty(&layout)?;
+        return Err(CliError::NoCluster { folder });
+    };
+    origin::check_pid_files(&layout, &cluster)?;
     layout.make_folders()?;
     stop_supervisor(&layout, Duration::from_secs(args.timeout))?;
     let _lock = process::lock_folder(&layout.lock_file(), &folder, FOLDER_PATIENCE)?;
@@ -42,7 +47,8 @@ fn stop_supervisor(layout: &Layout, patience: Duration) -> Result<(), CliError> 
 
 /// Stops every daemon of the folder; returns those that had to be killed.
 pub fn stop_all(layout: &Layout, cluster: &ClusterFile, patience: Duration) -> Result<Vec<String>, CliError> {
-    let services = cluster.services();
+    let mut services = cluster.services();
+    services.extend(inventory::unlisted_osds(layout, cluster).into_iter().map(Service::Osd));
     let pick = |wanted: fn(&Service) -> bool| services.iter().copied().filter(wanted).collect::<Vec<_>>();
     let mut killed = Vec::new();
     // The gateways and the API answer what they have. The metadata service before the OSDs: it would take each that stops out of its PGs, and
@@ -58,7 +64,8 @@ pub fn stop_all(layout: &Layout, cluster: &ClusterFile, patience: Duration) -> R
 pub fn stop(layout: &Layout, services: &[Service], patience: Duration) -> Result<Vec<String>, CliError> {
     let mut running: Vec<(Service, Running)> = Vec::new();
     for service in services {
-        if let Some(process) = process::running(&layout.pid_file(*service))? {
+        let pid_file = layout.pid_file(*service);
+        if let Some(process) = process::running(&pid_file)?.or_else(|| process::holder_of_deleted(&pid_file)) {
             process.signal(Signal::TERM)?;
             running.push((*service, process));
         }

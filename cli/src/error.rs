@@ -3,7 +3,7 @@
 use crate::layout::Service;
 use ashlar_client::{AttachError, OpenError};
 use ashlar_types::control::ControlReply;
-use ashlar_types::{BlockError, JobId, Name, NameError, WipeId};
+use ashlar_types::{BlockError, JobId, Name, NameError, OsdId, WipeId};
 use ashlar_wire_control::ControlClientError;
 use std::error::Error;
 use std::io;
@@ -45,6 +45,11 @@ pub enum CliError {
          {service} with `ashlar down` and `ashlar up`, which interrupts attached volumes"
     )]
     AddressTaken { service: Service, address: String, told: String },
+    #[error(
+        "cannot create {id}: that id has been used, so the metadata or cluster.toml is older than the disks; no disk was \
+         formatted. Put the current state back (docs/recover.md)"
+    )]
+    OsdIdUsed { id: OsdId },
     #[error("no free port for {service} from {first} on")]
     NoPort { service: Service, first: u16 },
     #[error("{what} after {} s; see {}", waited.as_secs(), log.display())]
@@ -181,6 +186,11 @@ impl From<AttachError> for CliError {
 impl CliError {
     pub fn unexpected(request: &'static str, reply: &ControlReply) -> CliError {
         CliError::Unexpected { request, reply: format!("{reply:?}").chars().take(200).collect() }
+    }
+
+    /// Whether the metadata service has refused because its state is older than a disk.
+    pub fn is_rollback(&self) -> bool {
+        matches!(self, CliError::Control(ControlClientError::Rollback(_)))
     }
 
     pub fn exit_status(&self) -> u8 {

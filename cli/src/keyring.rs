@@ -2,6 +2,7 @@
 
 use crate::control::Control;
 use crate::error::CliError;
+use crate::output::note;
 use ashlar_trust::{Authority, Credentials, Identity, Role};
 use ashlar_types::{ClusterId, Name};
 use std::path::{Path, PathBuf};
@@ -38,14 +39,56 @@ impl Keyring {
         paths.find(|path| path.exists()).unwrap_or_else(|| self.path(role))
     }
 
-    /// A new CA, and credentials of these roles.
+    /// Issues credentials of these roles, with a new CA unless the cluster's CA is here already.
     pub fn create(&self, cluster: ClusterId, name: &Name, roles: &[Role], lifetime: u64) -> Result<(), CliError> {
-        let authority = Authority::generate(cluster)?;
-        authority.save(&self.authority())?;
+        let authority = match self.certified(cluster) {
+            Some((authority, _)) => {
+                note(&format!("keeping the CA in {}", self.authority().display()));
+                authority
+            }
+            None => {
+                let authority = Authority::generate(cluster)?;
+                authority.save(&self.authority())?;
+                authority
+            }
+        };
         for role in roles {
             authority.issue(&Identity::new(cluster, *role, name.clone()), lifetime, &self.path(*role))?;
         }
         Ok(())
+    }
+
+    /// Refuses credentials that [`Keyring::create`] would replace with those of a new CA.
+    pub fn check_reusable(&self, cluster: ClusterId) -> Result<(), CliError> {
+        let Some(role) = self.roles().next().filter(|_| self.certified(cluster).is_none()) else { return Ok(()) };
+        let found = Credentials::load(&self.path(role))?.identity().cluster;
+        let reason = format!(
+            "holds credentials of cluster {found}, which a new CA would replace; restore that cluster's missing files \
+             (docs/security.md), or move this directory away"
+        );
+        Err(CliError::Config { path: self.0.clone(), reason })
+    }
+
+    /// Issues the missing ones among these credentials again, if the cluster's CA is here.
+    pub fn reissue_missing(&self, cluster: ClusterId, roles: &[Role]) -> Result<(), CliError> {
+        for &role in roles.iter().filter(|role| !self.path(**role).exists()) {
+            let Some((authority, other)) = self.certified(cluster) else { break };
+            authority.issue(
+                &Identity { role, ..other.identity() },
+                other.certificate().lifetime(),
+                &self.path(role),
+            )?;
+            note(&format!("{} was missing, and is issued again by the cluster's CA", self.path(role).display()));
+        }
+        Ok(())
+    }
+
+    /// The CA, with credentials that prove it to be that of `cluster`.
+    fn certified(&self, cluster: ClusterId) -> Option<(Authority, Credentials)> {
+        let authority = Authority::load(&self.authority()).ok()?;
+        let mut all = self.roles().filter_map(|role| Credentials::load(&self.path(role)).ok());
+        let proof = all.find(|own| own.identity().cluster == cluster && own.authority() == authority.fingerprint())?;
+        Some((authority, proof))
     }
 
     /// Credentials of this role and name; made if they are missing and the CA's key is here.

@@ -53,12 +53,24 @@ impl Layout {
         Ok(Layout { root })
     }
 
+    /// The cluster directory in which `up` has written this configuration file, if it has.
+    pub fn around_config(path: &Path) -> Option<Layout> {
+        let path = std::path::absolute(path).ok().filter(|path| path.ends_with("config.toml"))?;
+        let layout = Layout { root: path.parent()?.parent()?.to_owned() };
+        // The root of a host has `/run/lock` too, as a directory.
+        (layout.lock_file().is_file() || layout.cluster_file().is_file()).then_some(layout)
+    }
+
     pub fn root(&self) -> &Path {
         &self.root
     }
 
     pub fn cluster_file(&self) -> PathBuf {
         self.root.join("cluster.toml")
+    }
+
+    pub fn site_file(&self) -> PathBuf {
+        self.root.join("site.toml")
     }
 
     /// Held by the one command that is changing the folder.

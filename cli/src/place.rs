@@ -5,6 +5,7 @@ use crate::error::CliError;
 use crate::host_folder::{FOLDER_DEFAULT, HostFolder};
 use crate::layout::{Layout, Service};
 use crate::process::running;
+use crate::up::{inventory, origin};
 use ashlar_trust::{Role, local};
 use std::path::{Path, PathBuf};
 
@@ -93,7 +94,10 @@ impl Place {
                 let is_down = |mds: &MdsEntry| matches!(running(&layout.pid_file(Service::Mds(mds.id))), Ok(None));
                 let ours: Vec<&MdsEntry> = cluster.mds.iter().filter(is_ours).collect();
                 if ours.len() == cluster.mds.len() && ours.into_iter().all(is_down) {
-                    return Err(CliError::Down { folder: folder.clone() });
+                    if cluster.other_mds.is_empty() {
+                        return Err(CliError::Down { folder: folder.clone() });
+                    }
+                    return Ok([cluster.other_mds, cluster.mds.into_iter().map(|own| own.address).collect()].concat());
                 }
                 Ok(cluster.mds_addresses())
             }
@@ -127,10 +131,13 @@ impl Place {
 
 fn open_folder(folder: &Path) -> Result<(Layout, ClusterFile), CliError> {
     let layout = Layout::new(folder)?;
-    match ClusterFile::load(&layout)? {
-        Some(cluster) => Ok((layout, cluster)),
-        None => Err(CliError::NoCluster { folder: folder.to_owned() }),
-    }
+    let Some(cluster) = ClusterFile::load(&layout)? else {
+        inventory::check_empty(&layout)?;
+        return Err(CliError::NoCluster { folder: folder.to_owned() });
+    };
+    inventory::check_identity(&layout, &cluster)?;
+    origin::check_directory(&layout, &cluster)?;
+    Ok((layout, cluster))
 }
 
 fn is_address(text: &str) -> bool {

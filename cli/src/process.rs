@@ -92,6 +92,23 @@ pub fn running(pid_file: &Path) -> Result<Option<Running>, CliError> {
     }
 }
 
+/// Finds the daemon whose pid file was deleted while it ran. It still holds the lock, which is reachable through `/proc`.
+pub fn holder_of_deleted(pid_file: &Path) -> Option<Running> {
+    if pid_file.exists() {
+        return None;
+    }
+    let mut deleted = pid_file.parent()?.canonicalize().ok()?.join(pid_file.file_name()?).into_os_string();
+    deleted.push(" (deleted)");
+    let entries = |path: PathBuf| std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_daemon = |process: &PathBuf| {
+        let arguments = std::fs::read(process.join("cmdline")).unwrap_or_default();
+        arguments.split(|byte| *byte == 0).any(|argument| argument == b"--pid-file")
+    };
+    let open_files = entries("/proc".into()).filter(is_daemon).flat_map(|process| entries(process.join("fd")));
+    let mut matching = open_files.filter(|link| link.read_link().is_ok_and(|target| target.as_os_str() == deleted));
+    matching.find_map(|link| running(&link).ok().flatten())
+}
+
 impl Running {
     pub fn signal(&self, signal: Signal) -> Result<(), CliError> {
         match pidfd_send_signal(&self.pidfd, signal) {

@@ -4,17 +4,18 @@ use super::{mds, osd_set};
 use crate::args::OsdCreateArgs;
 use crate::cluster_file::replace_file;
 use crate::config::ConfigFile as _;
-use crate::config::OsdDaemonConfig;
+use crate::config::{self, OsdDaemonConfig};
 use crate::control::Control;
 use crate::disk::{self, NewDisk};
 use crate::error::CliError;
 use crate::keyring::Keyring;
+use crate::layout::{Layout, Service};
 use crate::output::Output;
 use crate::place::Place;
 use crate::up::host_name;
 use ashlar_trust::Role;
-use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
+use ashlar_types::{ClusterId, OsdId};
 use serde_json::json;
 use std::net::SocketAddr;
 
@@ -42,6 +43,7 @@ pub async fn create(control: &Control, place: &Place, mut args: OsdCreateArgs) -
     let new = NewDisk { bytes: args.size, preallocate: args.preallocate, force: args.wipe };
     disk::check(config.clone(), new).await?;
     let (id, cluster) = control.osd_create(host).await?;
+    check_id_is_new(place, id, cluster)?;
     if let Err(failure) = osd_set::describe_new(control, id, args.rack, args.zone, args.class, args.weight).await {
         // It would be in every list as one that never started.
         control.ask(ControlRequest::OsdRemove { osd: id }).await?;
@@ -62,4 +64,17 @@ pub async fn create(control: &Control, place: &Place, mut args: OsdCreateArgs) -
         text,
         json!({ "osd": id.0, "disk": path, "config": config.to_json(), "config_toml": config.to_toml() }),
     ))
+}
+
+/// Refuses an id that an OSD of this host has already, which only outdated metadata gives out.
+fn check_id_is_new(place: &Place, id: OsdId, cluster: ClusterId) -> Result<(), CliError> {
+    let path = match place {
+        Place::Host(folder) => folder.config(&format!("osd-{}", id.0)),
+        Place::Folder(folder) => Layout::new(folder)?.config(Service::Osd(id)),
+        Place::Addresses(_) => return Ok(()),
+    };
+    match config::read::<OsdDaemonConfig>(&path) {
+        Ok(present) if (present.cluster, present.osd) == (cluster, id) => Err(CliError::OsdIdUsed { id }),
+        _ => Ok(()),
+    }
 }

@@ -3,6 +3,7 @@
 
 use crate::args::{InitArgs, JoinArgs, SiteArgs};
 use crate::cluster_file::to_toml;
+use crate::daemon::mds::first_start;
 use crate::error::CliError;
 use crate::host_folder::{HostFile, HostFolder};
 use crate::keyring::{Keyring, holder_name};
@@ -36,6 +37,13 @@ pub fn init(args: InitArgs) -> Result<Output, CliError> {
     [args.address.ip(), storage_address].into_iter().try_for_each(check_own)?;
     let name = args.name.map_or_else(|| holder_name(&host_name()), Ok)?;
     let cluster = args.existing_cluster.map_or_else(|| random_u128().map(ClusterId), Ok)?;
+    // The credentials of an interrupted `init` are worth nothing.
+    if !first_start::is_unused(&folder.keyring()) {
+        folder.keyring().check_reusable(cluster)?;
+    }
+    if is_new {
+        first_start::permit(&folder.keyring(), cluster)?;
+    }
     folder.keyring().create(cluster, &name, &Role::ALL, args.certificate_lifetime)?;
 
     let address = args.address.to_string();

@@ -6,8 +6,9 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::host_folder::{FOLDER_DEFAULT, HostFolder};
 use crate::keyring::Keyring;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, note};
 use crate::place::Place;
+use crate::up::site::Site;
 use ashlar_trust::{Role, local};
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlReply, ControlRequest, MdsNode};
@@ -58,7 +59,12 @@ pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<O
     control.ask(ControlRequest::MdsAdd { node: id, address: address.clone() }).await?;
     let port = address.rsplit_once(':').map_or("", |(_, port)| port);
     let listen = address.parse::<SocketAddr>().map_or_else(|_| format!("0.0.0.0:{port}"), |listen| listen.to_string());
-    let peers = nodes(control).await?.into_iter().map(|node| PeerConfig { id: node.id.0, address: node.address });
+    let nodes = nodes(control).await?;
+    // The node is added, so its configuration must be printed in any case.
+    if let Err(error) = record_nodes(place, &nodes) {
+        note(&format!("ashlar: {}; the next `ashlar up` records the node's address", error.one_line()));
+    }
+    let peers = nodes.into_iter().map(|node| PeerConfig { id: node.id.0, address: node.address });
     let config = MdsConfig {
         id: id.0,
         data_dir,
@@ -82,6 +88,13 @@ pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<O
     };
     let text = format!("# {id} may join: {way}.\n{toml}");
     Ok(Output::new(text, json!({ "mds": id.0, "config": config.to_json(), "config_toml": toml })))
+}
+
+/// Lets a directory of `up` reach the cluster without its own node.
+fn record_nodes(place: &Place, nodes: &[MdsNode]) -> Result<(), CliError> {
+    let Place::Folder(_) = place else { return Ok(()) };
+    let (layout, mut cluster) = Place::local(Some(place.clone()), "mds add")?;
+    Site::record_nodes(&layout, &mut cluster, nodes)
 }
 
 fn node_json(node: &MdsNode) -> Value {

@@ -42,7 +42,13 @@ impl ConfigFile for OsdDaemonConfig {
     }
 }
 
+/// Reads a file in order to act on it. Refuses one that was moved or copied with its cluster directory, until `up` has corrected it.
 pub fn load<C: ConfigFile>(path: &Path) -> Result<C, CliError> {
+    crate::up::origin::check_config(path)?;
+    read(path)
+}
+
+pub fn read<C: ConfigFile>(path: &Path) -> Result<C, CliError> {
     let text = std::fs::read_to_string(path).map_err(|source| CliError::File {
         action: "read",
         path: path.to_owned(),

@@ -1,10 +1,16 @@
 //! `ashlar mds --config FILE`.
 
+pub mod first_start;
+
 use super::{asked_to_end, main_runtime};
 use crate::args::DaemonArgs;
 use crate::config::MdsConfig;
 use crate::error::CliError;
+use crate::layout::Layout;
 use crate::output::Output;
+use ashlar_mds::{MdsError, StoreError};
+use first_start::Record;
+use std::path::Path;
 
 pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
     super::run("mds", args, |config: MdsConfig| {
@@ -15,6 +21,34 @@ pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
             }
         };
         // One thread for the network beside the node's own: two would hand each message to each other.
-        Ok(main_runtime(1)?.block_on(ashlar_mds::run(config, shutdown))?)
+        let runtime = main_runtime(1)?;
+        // A joining node begins no history: it gets its state from the others.
+        if config.join {
+            return Ok(runtime.block_on(ashlar_mds::run(config, shutdown))?);
+        }
+        // `up` creates its own nodes.
+        if Layout::around_config(&args.config).is_none() {
+            create_at_first_start(&config, &args.config)?;
+        }
+        Ok(runtime.block_on(ashlar_mds::run_existing(config, shutdown))?)
     })
+}
+
+fn create_at_first_start(config: &MdsConfig, config_file: &Path) -> Result<(), CliError> {
+    let record = Record::of(config, config_file)?;
+    match (record.objection()?, ashlar_mds::check_data_dir(&config.data_dir)) {
+        // Also finishes a creation that was interrupted.
+        (None, _) => ashlar_mds::create(config)?,
+        (Some(objection), Err(empty @ MdsError::Store(StoreError::NoNode { .. }))) => {
+            return Err(CliError::Conflict { what: format!("{empty}. {objection}") });
+        }
+        (Some(_), checked) => checked?,
+    }
+    if !record.write()? {
+        tracing::warn!(
+            "cannot record this node beside its credentials, configuration file or data directory; an empty data directory \
+             may be mistaken for a first start"
+        );
+    }
+    Ok(())
 }

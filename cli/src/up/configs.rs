@@ -7,6 +7,7 @@ use crate::config::{
 };
 use crate::error::CliError;
 use crate::layout::{Layout, Service};
+use crate::output::note;
 use crate::{master_key, openrc};
 use ashlar_types::{MdsId, OsdId};
 use std::path::{Path, PathBuf};
@@ -158,12 +159,21 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliError> {
 fn master_key_file(layout: &Layout, config: &Path) -> Result<PathBuf, CliError> {
     let named = if config.exists() { config::load::<ApiConfig>(config)?.master_key_file } else { None };
     let own = layout.master_key();
-    match named {
-        None => master_key::make(&own).map(|()| own),
+    let path = match named {
+        // The API has run, and its configuration was lost.
+        None if !config.exists() && (layout.openrc().exists() || layout.log(Service::Api).exists()) => own,
+        None => master_key::make(&own).map(|()| own)?,
         // The folder may have moved, and the file with it.
-        Some(named) if named.exists() || !own.exists() => Ok(named),
-        Some(_) => Ok(own),
+        Some(named) if named.exists() || !own.exists() => named,
+        Some(_) => own,
+    };
+    if !path.exists() {
+        note(&format!(
+            "the master key {} is missing; encrypted volumes need it, so put it back from your backup",
+            path.display()
+        ));
     }
+    Ok(path)
 }
 
 /// This machine's name.

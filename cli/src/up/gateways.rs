@@ -30,13 +30,13 @@ pub fn new_entry(layout: &Layout, cluster: &str, number: u8, taken: &[String]) -
 }
 
 /// In the folder, unless its path is too long for a socket's address.
-fn socket_path(layout: &Layout, cluster: &str, number: u8) -> PathBuf {
+pub fn socket_path(layout: &Layout, unique: &str, number: u8) -> PathBuf {
     let usual = layout.folder(Service::Gateway(number)).join("nbd.sock");
     if usual.as_os_str().len() <= SOCKET_PATH_BYTES_MAX {
         return usual;
     }
     let which = if number == 1 { String::new() } else { format!("-{number}") };
-    let short = std::env::temp_dir().join(format!("ashlar-{}{which}.sock", &cluster[..12]));
+    let short = std::env::temp_dir().join(format!("ashlar-{}{which}.sock", &unique[..12]));
     note(&format!("{} is too long for a socket's path, using {}", usual.display(), short.display()));
     short
 }

@@ -3,12 +3,17 @@
 //! U1: whatever is interrupted, running it again finishes it: each step is recorded in `cluster.toml` when it is done.
 //! U2: a disk that can't be an OSD's is said, and keeps nothing else from coming up, now or later.
 
-mod configs;
+pub mod configs;
 mod gateways;
+pub mod inventory;
+mod metadata;
 pub mod nbd_tls;
+pub mod origin;
 mod plan;
 mod ports;
+mod relocate;
 mod services;
+pub mod site;
 mod supervise;
 pub mod tls;
 
@@ -30,9 +35,10 @@ use ashlar_osd::OsdError;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::PoolSpec;
-use ashlar_types::{ClusterId, MdsId, Name, OsdId, format_bytes};
+use ashlar_types::{BootId, ClusterId, MdsId, Name, OsdId, format_bytes};
 use plan::Wish;
 use serde_json::json;
+use site::Site;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -96,7 +102,7 @@ fn wish(args: &UpArgs) -> Result<Wish, CliError> {
 /// The folder's cluster, made if there is none, with what the options add noted down before anything is done; and why some of what
 /// they add can't be.
 async fn begin_cluster(layout: &Layout, wish: &Wish) -> Result<(ClusterFile, Vec<CliError>), CliError> {
-    let found = ClusterFile::load(layout)?;
+    let found = load_checked(layout).await?;
     let mut cluster = match found.clone() {
         Some(cluster) => cluster,
         None => new_cluster(layout)?,
@@ -120,6 +126,17 @@ async fn begin_cluster(layout: &Layout, wish: &Wish) -> Result<(ClusterFile, Vec
         cluster.save(layout)?;
     }
     Ok((cluster, refusals))
+}
+
+/// Loads `cluster.toml`, follows a move or a copy of the directory, and refuses state that is missing or contradicts the file.
+async fn load_checked(layout: &Layout) -> Result<Option<ClusterFile>, CliError> {
+    let Some(mut cluster) = ClusterFile::load(layout)? else { return inventory::check_empty(layout).map(|()| None) };
+    cluster.id(layout)?;
+    inventory::check_identity(layout, &cluster)?;
+    inventory::check_osds(layout, &cluster)?;
+    relocate::run(layout, &mut cluster).await?;
+    inventory::check_metadata(layout, &cluster)?;
+    Ok(Some(cluster))
 }
 
 /// U2: an OSD without an id is only a wish, and so is `--wipe`; one that can't be granted is forgotten, and may be made again.
@@ -148,7 +165,7 @@ async fn check_disk(layout: &Layout, cluster: &ClusterFile, pending: &PendingOsd
     let path = pending.disk.clone().unwrap_or_else(|| layout.osd_disk(NO_OSD));
     let config = configs::osd_config(layout, cluster, NO_OSD, &path, "127.0.0.1:0")?;
     // Devices change their names at boot, and the same `up --wipe` may be run again.
-    if let Some((owner, id)) = pending.wipe.then(|| disk::owner(&path)).flatten()
+    if let Some((owner, id)) = disk::owner(&path)
         && owner == config.cluster
         && pending.id != Some(id)
     {
@@ -191,18 +208,26 @@ pub fn random_u128() -> Result<u128, CliError> {
 
 /// What failed for good; the rest is up.
 async fn bring_everything_up(services: &mut Services<'_>, wish: &Wish) -> Result<Vec<CliError>, CliError> {
-    let mds: Vec<Service> = services.cluster.mds.iter().map(|mds| Service::Mds(mds.id)).collect();
-    // Without metadata nothing else can come up.
-    if let Some(failure) = services.bring_up(&mds).await?.into_iter().next() {
-        return Err(failure);
-    }
+    let node_failures = metadata::bring_up(services).await?;
     tls::publish(services.layout, &services.cluster);
     let control = services.control()?;
-    let mut failures = add_pending(services, &control).await?;
-    let is_whole = failures.is_empty();
+    let mut failures = add_pending(services, &control, |pending| pending.id.is_some()).await?;
+    // Only the existing disks can tell that the metadata is outdated, so they are heard before it gives out ids.
+    let existing: Vec<Service> = services.cluster.osd.iter().map(|osd| Service::Osd(osd.id)).collect();
+    let osd_failures = services.bring_up(&existing).await?;
+    let (is_whole, are_osds_up) = (failures.is_empty(), osd_failures.is_empty());
+    let is_heard = are_osds_up || osd_failures.len() < existing.len();
+    failures.extend(osd_failures);
+    let new_failures = add_pending(services, &control, |pending| pending.id.is_none()).await?;
+    let is_whole = is_whole && is_heard && new_failures.is_empty();
+    failures.extend(new_failures);
     let taken_away = gateways::take_away(services.layout, &mut services.cluster, &control, wish.gateways).await;
     failures.extend(taken_away.err());
-    let rest = services.cluster.services().into_iter().filter(|service| !matches!(service, Service::Mds(_)));
+    let rest = services
+        .cluster
+        .services()
+        .into_iter()
+        .filter(|service| !matches!(service, Service::Mds(_)) && !existing.contains(service));
     failures.extend(services.bring_up(&rest.collect::<Vec<_>>()).await?);
     if is_whole {
         // Otherwise the next `up` makes it: a pool keeps the number of replicas that it was made with.
@@ -211,17 +236,39 @@ async fn bring_everything_up(services: &mut Services<'_>, wish: &Wish) -> Result
     if failures.is_empty() {
         wait_for_primaries(&control).await?;
     }
-    Ok(failures)
+    let recorded = Site::update(services.layout, &services.cluster, |site| {
+        site.directory.get_or_insert_with(|| services.layout.root().to_owned());
+        site.copy_of.take_if(|_| are_osds_up);
+    });
+    // The cluster is up, perhaps on a full file system.
+    if let Err(error) = recorded {
+        note(&error.one_line());
+    }
+    Ok(node_failures.into_iter().chain(failures).collect())
 }
 
 /// Finishes pending OSDs up to their being part of the cluster, not yet running. What fails stays for the next `up`, unless it can't
 /// ever be.
-async fn add_pending(services: &mut Services<'_>, control: &Control) -> Result<Vec<CliError>, CliError> {
+async fn add_pending(
+    services: &mut Services<'_>,
+    control: &Control,
+    is_due: fn(&PendingOsd) -> bool,
+) -> Result<Vec<CliError>, CliError> {
     let mut failures = Vec::new();
     let mut at = 0;
     while at < services.cluster.pending.len() {
+        if !is_due(&services.cluster.pending[at]) {
+            at += 1;
+            continue;
+        }
         let Err(failure) = add_osd(services, control, at).await else { continue };
-        if is_refusal(&failure) {
+        if matches!(failure, CliError::Control(_)) {
+            // Each further OSD would wait for the same timeout.
+            at = services.cluster.pending.len();
+        } else if matches!(failure, CliError::OsdIdUsed { .. }) {
+            services.cluster.pending.remove(at);
+            services.cluster.save(services.layout)?;
+        } else if is_refusal(&failure) {
             // U2: the disk has changed since it was checked. The id serves the next OSD.
             let pending = services.cluster.pending.remove(at);
             remove_if_too_small(services.layout, &pending, &failure);
@@ -266,6 +313,10 @@ async fn add_osd(services: &mut Services<'_>, control: &Control, at: usize) -> R
             id
         }
     };
+    let has_registered = control.view().await?.osds.get(&id).is_some_and(|osd| osd.boot != BootId(0));
+    if has_registered || services.cluster.osd_service(id).is_ok() || services.layout.config(Service::Osd(id)).exists() {
+        return Err(CliError::OsdIdUsed { id });
+    }
     let pending = services.cluster.pending[at].clone();
     let path = pending.disk.clone().unwrap_or_else(|| services.layout.osd_disk(id));
     let taken = services::all_addresses(&services.cluster);

@@ -3,7 +3,7 @@
 
 use super::{configs, host_name};
 use crate::cluster_file::ClusterFile;
-use crate::config::NbdTlsConfig;
+use crate::config::{GatewayConfig, NbdTlsConfig};
 use crate::daemon::gateway::restart;
 use crate::error::CliError;
 use crate::layout::{Layout, Service};
@@ -18,6 +18,7 @@ use std::time::Duration;
 
 /// Written last: with it, all are there.
 const AUTHORITY: &str = "ca-cert.pem";
+const SERVER_KEY: &str = "server-key.pem";
 const PROBE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The folder of the certificates, if they were made.
@@ -30,9 +31,11 @@ fn place(layout: &Layout) -> PathBuf {
 }
 
 pub fn config(layout: &Layout) -> Option<NbdTlsConfig> {
-    folder(layout).map(|folder| NbdTlsConfig {
+    // With some of the files missing the gateway must fail, not serve plaintext.
+    let is_on = |folder: &PathBuf| folder.join(AUTHORITY).exists() || folder.join(SERVER_KEY).exists();
+    Some(place(layout)).filter(is_on).map(|folder| NbdTlsConfig {
         certificate: folder.join("server-cert.pem"),
-        key: folder.join("server-key.pem"),
+        key: folder.join(SERVER_KEY),
         client_authority: Some(folder.join(AUTHORITY)),
         unix: false,
     })
@@ -42,6 +45,11 @@ pub fn config(layout: &Layout) -> Option<NbdTlsConfig> {
 pub fn make(layout: &Layout) -> Result<(), CliError> {
     if folder(layout).is_some() {
         return Ok(());
+    }
+    let gateway = crate::config::read::<GatewayConfig>(&layout.config(Service::Gateway(1)));
+    if place(layout).join(SERVER_KEY).exists() && gateway.is_ok_and(|gateway| gateway.nbd_tls.is_some()) {
+        let reason = "is missing; put it back, or delete its directory to get new certificates for all clients".into();
+        return Err(CliError::Config { path: place(layout).join(AUTHORITY), reason });
     }
     let (path, made) = (place(layout), certificates());
     let files = made.map_err(|source| CliError::Daemon { what: "cannot make certificates", source: source.into() })?;

@@ -3,14 +3,17 @@
 //! taken its port in between. One that finds its port taken ends with [`EXIT_ADDRESS_IN_USE`] and gets another port.
 //! S2: a metadata node keeps its address as long as any daemon runs that was told it.
 
-use super::{configs, ports, tls};
+use super::{configs, inventory, ports, tls};
 use crate::cluster_file::{ApiEntry, ClusterFile};
+use crate::config;
 use crate::control::Control;
 use crate::error::{CliError, EXIT_ADDRESS_IN_USE};
 use crate::layout::{Layout, Service};
 use crate::output::note;
 use crate::process;
 use ashlar_trust::Role;
+use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::history::Rollback;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, OsdId};
 use ashlar_volume_api::http::CLUSTER_HEADER;
@@ -24,6 +27,9 @@ use tokio::net::{TcpStream, UnixStream};
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(10);
 const PORTS_TRIED: u32 = 50;
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// An outdated disk is refused for about 3 s while the other copies take over.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The daemons of one folder, which this process alone is changing.
 #[derive(Debug)]
@@ -42,6 +48,23 @@ struct Waiting {
     /// Of the OSD's process before this one.
     boot_before: Option<BootId>,
     restarts: u32,
+    /// Since when the metadata service has been refusing the OSD's disk.
+    refused_since: Option<Instant>,
+}
+
+impl Waiting {
+    /// Fails once the disk has been refused for longer than [`REFUSAL_TIMEOUT`].
+    fn check_refusal(&mut self, rollbacks: &[Rollback]) -> Result<(), CliError> {
+        let is_own = |found: &&Rollback| matches!(found, Rollback::DiskRefused { osd, .. } if Service::Osd(*osd) == self.service);
+        let Some(refusal) = rollbacks.iter().find(is_own) else {
+            self.refused_since = None;
+            return Ok(());
+        };
+        if self.refused_since.get_or_insert_with(Instant::now).elapsed() > REFUSAL_TIMEOUT {
+            return Err(CliError::Conflict { what: refusal.to_string() });
+        }
+        Ok(())
+    }
 }
 
 impl<'a> Services<'a> {
@@ -56,6 +79,11 @@ impl<'a> Services<'a> {
 
     /// Starts what does not run and waits until all serve. What fails is returned with its reason; the others are waited for.
     pub async fn bring_up(&mut self, services: &[Service]) -> Result<Vec<CliError>, CliError> {
+        Ok(self.bring_up_each(services).await?.into_iter().map(|(_, failure)| failure).collect())
+    }
+
+    /// Like [`Services::bring_up`], and names the daemon of each failure.
+    pub async fn bring_up_each(&mut self, services: &[Service]) -> Result<Vec<(Service, CliError)>, CliError> {
         let control = self.control()?;
         let before = if services.iter().any(|s| matches!(s, Service::Osd(_))) {
             control.view().await?
@@ -69,21 +97,27 @@ impl<'a> Services<'a> {
             match self.start_if_down(*service) {
                 Ok(is_new) => {
                     let boot_before = boot_of(&before, *service).filter(|_| is_new);
-                    waiting.push(Waiting { service: *service, is_new, boot_before, restarts: 0 });
+                    waiting.push(Waiting { service: *service, is_new, boot_before, restarts: 0, refused_since: None });
                 }
-                Err(error) => failures.push(error),
+                Err(error) => failures.push((*service, error)),
             }
         }
         let begin = Instant::now();
         while !waiting.is_empty() {
-            let view = self.view_if_needed(&waiting).await;
+            let view = self.view_if_needed(&waiting).await?;
+            let rollbacks = self.rollbacks_if_needed(&waiting, begin).await?;
             let mut still = Vec::new();
             for mut one in waiting {
                 match self.check(&mut one, view.as_ref()).await {
                     Ok(true) => {}
-                    Ok(false) if begin.elapsed() > PATIENCE => failures.push(self.not_ready(one.service, begin)),
-                    Ok(false) => still.push(one),
-                    Err(error) => failures.push(error),
+                    Ok(false) if begin.elapsed() > PATIENCE => {
+                        failures.push((one.service, self.not_ready(one.service, begin)))
+                    }
+                    Ok(false) => match rollbacks.as_deref().map_or(Ok(()), |found| one.check_refusal(found)) {
+                        Ok(()) => still.push(one),
+                        Err(error) => failures.push((one.service, error)),
+                    },
+                    Err(error) => failures.push((one.service, error)),
                 }
             }
             waiting = still;
@@ -109,6 +143,10 @@ impl<'a> Services<'a> {
             return Ok(false);
         }
         Ok(match one.service {
+            // The view may have come from another node. A node listens only after it has accepted its data directory.
+            Service::Mds(_) if self.cluster.mds_addresses().len() > 1 => {
+                view.is_some() && TcpStream::connect(self.address(one.service)).await.is_ok()
+            }
             Service::Mds(_) => view.is_some(),
             Service::Osd(id) => view.is_some_and(|view| is_up(view, id, one.boot_before)),
             Service::Gateway(number) => UnixStream::connect(&self.cluster.gateway(number).nbd_socket).await.is_ok(),
@@ -116,13 +154,30 @@ impl<'a> Services<'a> {
         })
     }
 
-    async fn view_if_needed(&self, waiting: &[Waiting]) -> Option<ClusterView> {
+    async fn view_if_needed(&self, waiting: &[Waiting]) -> Result<Option<ClusterView>, CliError> {
         if waiting.iter().all(|one| matches!(one.service, Service::Gateway(_) | Service::Api)) {
-            return None;
+            return Ok(None);
         }
-        let view = self.control().ok()?.with_patience(Duration::from_millis(500)).view().await.ok()?;
+        let view = fail_on_rollback(self.control()?.with_patience(PROBE_TIMEOUT).view().await)?;
         // Another cluster's node may have taken the port (S1).
-        (view.cluster.to_string() == self.cluster.cluster).then_some(view)
+        Ok(view.filter(|view| view.cluster.to_string() == self.cluster.cluster))
+    }
+
+    /// Asks why daemons are late. Fails if the metadata is older than a disk; `None` if there is no answer.
+    async fn rollbacks_if_needed(
+        &self,
+        waiting: &[Waiting],
+        begin: Instant,
+    ) -> Result<Option<Vec<Rollback>>, CliError> {
+        if begin.elapsed() < PROBE_TIMEOUT || waiting.iter().all(|one| matches!(one.service, Service::Mds(_))) {
+            return Ok(None);
+        }
+        let control = self.control()?.with_patience(PROBE_TIMEOUT);
+        fail_on_rollback(control.pools().await)?;
+        Ok(match control.ask(ControlRequest::ServiceStatus).await {
+            Ok(ControlReply::Status(status)) => Some(status.rollbacks),
+            _ => None,
+        })
     }
 
     /// Whether a process that was started here has ended because its port was taken; any other end is an error.
@@ -149,6 +204,15 @@ impl<'a> Services<'a> {
         if process::running(&self.layout.pid_file(service))?.is_some() {
             return Ok(false);
         }
+        if self.layout.config(service).exists()
+            && let Some(lost) = process::holder_of_deleted(&self.layout.pid_file(service))
+        {
+            let what = format!(
+                "{service} runs as process {}, but its pid file was deleted; run `ashlar down` first",
+                lost.pid
+            );
+            return Err(CliError::Conflict { what });
+        }
         if !ports::is_free(self.address(service)) {
             self.give_new_port(service)?;
         }
@@ -157,8 +221,24 @@ impl<'a> Services<'a> {
         Ok(true)
     }
 
+    /// Writes the daemon's configuration, and at the first `up` creates a metadata node's data directory.
+    fn prepare(&self, service: Service) -> Result<(), CliError> {
+        let write_config = || configs::write(self.layout, &self.cluster, service);
+        match service {
+            Service::Mds(_) if inventory::is_unused(self.layout, &self.cluster) => {
+                write_config()?;
+                Ok(ashlar_mds::create(&config::load(&self.layout.config(service))?)?)
+            }
+            Service::Mds(id) => {
+                ashlar_mds::check_data_dir(&self.layout.mds_data(id))?;
+                write_config()
+            }
+            _ => write_config(),
+        }
+    }
+
     fn spawn(&mut self, service: Service) -> Result<(), CliError> {
-        configs::write(self.layout, &self.cluster, service)?;
+        self.prepare(service)?;
         let (config, pid_file, log) =
             (self.layout.config(service), self.layout.pid_file(service), self.layout.log(service));
         let command = process::DaemonCommand {
@@ -252,8 +332,16 @@ impl<'a> Services<'a> {
     }
 }
 
+/// Other errors may pass while daemons start, and become `None`.
+fn fail_on_rollback<T>(result: Result<T, CliError>) -> Result<Option<T>, CliError> {
+    match result {
+        Err(error) if error.is_rollback() => Err(error),
+        result => Ok(result.ok()),
+    }
+}
+
 pub fn all_addresses(cluster: &ClusterFile) -> Vec<String> {
-    let mds = cluster.mds.iter().map(|m| m.address.clone());
+    let mds = cluster.mds_addresses().into_iter();
     let osds = cluster.osd.iter().map(|o| o.address.clone());
     let api = cluster.api.iter().map(|api| api.address.clone());
     let gateways = cluster.gateways().flat_map(|(_, entry)| [Some(entry.nbd.clone()), entry.iscsi.clone()]);

@@ -12,10 +12,12 @@ use crate::keyring::{Keyring, holder_name};
 use crate::layout::{Layout, Service};
 use crate::output::note;
 use crate::process;
-use ashlar_trust::{LIFETIME_DEFAULT, Role, local};
+use ashlar_trust::{Credentials, LIFETIME_DEFAULT, Role, local};
 use ashlar_types::OsdId;
 use ashlar_types::view::ClusterView;
 use std::path::PathBuf;
+
+const ROLES: [Role; 3] = [Role::Mds, Role::Api, Role::Admin];
 
 pub fn decide(layout: &Layout, cluster: &mut ClusterFile, args: &UpArgs) -> Result<(), CliError> {
     let refuse = |what: &str| Err(CliError::Conflict { what: what.to_owned() });
@@ -23,7 +25,7 @@ pub fn decide(layout: &Layout, cluster: &mut ClusterFile, args: &UpArgs) -> Resu
         return if args.plaintext {
             refuse("--plaintext: this cluster was made with TLS, and keeps it")
         } else {
-            Ok(())
+            check_credentials(layout, cluster)
         };
     }
     let has_run = cluster.services().into_iter().any(|service| layout.config(service).exists());
@@ -35,10 +37,18 @@ pub fn decide(layout: &Layout, cluster: &mut ClusterFile, args: &UpArgs) -> Resu
             return refuse("--tls: the daemons have to start anew; run `ashlar down` first");
         }
     }
-    let (name, roles) = (holder_name(&host_name())?, [Role::Mds, Role::Api, Role::Admin]);
-    Keyring::below(layout.root()).create(cluster.id(layout)?, &name, &roles, LIFETIME_DEFAULT)?;
+    let (keyring, id) = (Keyring::below(layout.root()), cluster.id(layout)?);
+    keyring.check_reusable(id)?;
+    keyring.create(id, &holder_name(&host_name())?, &ROLES, LIFETIME_DEFAULT)?;
     cluster.tls = true;
     cluster.save(layout)
+}
+
+/// With another cluster's credentials `up` would only see a metadata node that does not answer.
+fn check_credentials(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliError> {
+    let (keyring, id) = (Keyring::below(layout.root()), cluster.id(layout)?);
+    keyring.reissue_missing(id, &ROLES)?;
+    Ok(Credentials::load(&keyring.path(Role::Admin))?.check_holder(Role::Admin, Some(id), None)?)
 }
 
 pub fn credentials(layout: &Layout, cluster: &ClusterFile, service: Service) -> Result<Option<PathBuf>, CliError> {

@@ -22,6 +22,7 @@ pub use certificate::{Certificate, Fingerprint, unix_now};
 pub use credentials::Credentials;
 pub use error::{Distrust, TrustError, span};
 pub use identity::{Identity, Role};
+pub use pem_file::write as write_private;
 pub use tls::server_name;
 pub use token::{JoinToken, TokenError};
 

@@ -45,8 +45,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TrustError> {
     }
 }
 
-/// Makes the file's own folder if that is missing.
-pub(crate) fn write(path: &Path, text: &[u8]) -> Result<(), TrustError> {
+/// Replaces a file that only the owner of its directory can read. Creates the directory if it is missing.
+pub fn write(path: &Path, text: &[u8]) -> Result<(), TrustError> {
     let attempt = || {
         let folder = folder_of(path);
         match DirBuilder::new().mode(0o700).create(folder) {
