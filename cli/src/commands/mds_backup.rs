@@ -1,13 +1,18 @@
 //! `ashlar mds backup|restore` and `ashlar osd survey`: the way back when the metadata service has lost its majority.
 
+mod tasks;
+
 use super::inspect;
 use crate::args::MdsRestoreArgs;
+use crate::cluster_file::ClusterFile;
 use crate::config::{self, MdsConfig};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::layout::Service;
+use crate::layout::{Layout, Service};
 use crate::output::Output;
 use crate::place::Place;
+use crate::up::site::Site;
+use crate::up::{configs, inventory};
 use crate::{private_file, process};
 use ashlar_mds::backup::{self, ClusterState, Finding, FormatError};
 use ashlar_types::control::{ControlReply, ControlRequest};
@@ -33,6 +38,15 @@ pub fn salvage(config: &Path, file: &Path) -> Result<Output, CliError> {
 /// Only what can be read back replaces an older backup.
 fn save(bytes: &[u8], file: &Path) -> Result<Output, CliError> {
     let state = ClusterState::decode(bytes).map_err(|error| unreadable(file, &error))?;
+    let present = file.is_file().then(|| load(file, ClusterState::decode).ok()).flatten();
+    if let Some(newer) = present.filter(|old| old.cluster() == state.cluster() && old.applied() > state.applied()) {
+        let reason = format!(
+            "holds revision {} of this cluster, and is not overwritten with the older revision {}; name another file",
+            newer.applied(),
+            state.applied()
+        );
+        return Err(CliError::Config { path: file.to_owned(), reason });
+    }
     write(file, bytes)?;
     let (cluster, revision) = (state.cluster().to_string(), state.applied());
     let text =
@@ -55,18 +69,26 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
         Some(config) => (config.clone(), Vec::new()),
         None => survey_folder(place)?,
     };
+    let directory = Layout::around_config(&config);
     let config: MdsConfig = config::load(&config)?;
     for file in &args.survey {
         surveys.push(load(file, backup::decode_survey)?);
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let (state, findings) =
+    let (mut state, findings) =
         state.restored(&surveys, now).map_err(|error| CliError::Conflict { what: error.to_string() })?;
     let is_restored = args.accept_data_loss || !findings.iter().any(Finding::is_loss);
     let mut lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
+    lines.extend(tasks::cancel_overwrites(&mut state)?);
     let value = json!({ "restored": is_restored, "findings": lines });
     if is_restored {
         backup::restore(&config, &state)?;
+        // The nodes of the old group must not be asked any more.
+        if let Some(layout) = &directory
+            && let Ok(Some(mut cluster)) = ClusterFile::load(layout)
+        {
+            Site::record_nodes(layout, &mut cluster, &[])?;
+        }
         lines.push(format!("{} is restored; start this node, then the OSDs, then the rest", config.data_dir.display()));
     }
     let refusal =
@@ -85,6 +107,10 @@ fn survey_folder(place: Option<Place>) -> Result<(PathBuf, Vec<Survey>), CliErro
         }
     }
     let node = cluster.mds.first().ok_or_else(|| CliError::NoCluster { folder: layout.root().to_owned() })?;
+    inventory::check_osds(&layout, &cluster)?;
+    if !layout.config(Service::Mds(node.id)).exists() {
+        configs::write(&layout, &cluster, Service::Mds(node.id))?;
+    }
     // One that is gone is reported as not surveyed.
     let surveys = cluster.osd.iter().filter(|osd| osd.disk.exists()).map(|osd| survey_disk(&osd.disk));
     Ok((layout.config(Service::Mds(node.id)), surveys.collect::<Result<_, _>>()?))
