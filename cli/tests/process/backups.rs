@@ -13,14 +13,14 @@ const MIB: usize = 1 << 20;
 const SIZE: usize = 24 * MIB;
 const ROUNDS: usize = 4;
 
-fn make(project: &Project, kind: &str, body: Value, status: &str) -> String {
+pub fn make(project: &Project, kind: &str, body: Value, status: &str) -> String {
     let made = project.expect(0, &format!("POST /v3/{kind}s"), &json!({ kind: body }));
     let id = made[kind]["id"].as_str().expect("an id").to_owned();
     until(project, kind, &id, status);
     id
 }
 
-fn until(project: &Project, kind: &str, id: &str, status: &str) {
+pub fn until(project: &Project, kind: &str, id: &str, status: &str) {
     wait_until(&format!("{kind} {id} is not {status}"), Duration::from_secs(60), || {
         let shown = project.expect(0, &format!("GET /v3/{kind}s/{id}"), &Value::Null);
         if shown[kind]["status"] == status { Ok(()) } else { Err(shown.to_string()) }
@@ -28,7 +28,7 @@ fn until(project: &Project, kind: &str, id: &str, status: &str) {
 }
 
 /// Calls with a connection to the volume, and takes it back from the gateway.
-fn with_disk(cluster: &Cluster, volume: &str, work: impl FnOnce(&mut Nbd)) {
+pub fn with_disk(cluster: &Cluster, volume: &str, work: impl FnOnce(&mut Nbd)) {
     let name = format!("volume-{volume}");
     let export = cluster.attach(&[&name]);
     work(&mut Nbd::connect(&export.address, &name).expect("it is served"));

@@ -6,6 +6,7 @@ mod vhost;
 mod wipe_freed;
 mod wipes;
 
+mod accidents;
 mod api;
 mod api_kills;
 mod attach_list;
@@ -52,6 +53,7 @@ mod policies;
 mod production;
 mod provision;
 mod restore;
+mod rollbacks;
 mod same_host;
 mod scrub;
 mod shrinks;
