@@ -1,0 +1,188 @@
+//! OSD disks and metadata directories that come back older or twice.
+
+use crate::restore::{assert_holds, fill};
+use crate::support::Cluster;
+use crate::support::cluster::{free_port, freeze, kill, signal};
+use crate::support::nbd::Nbd;
+use crate::support::tools::{run_ok, wait_until};
+use rustix::process::Signal;
+use std::process::Command;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const METADATA: &str = "mds.1/data";
+const DISKS: [&str; 3] = ["osd.1/disk", "osd.2/disk", "osd.3/disk"];
+
+fn path(cluster: &Cluster, name: &str) -> String {
+    cluster.dir().join(name).display().to_string()
+}
+
+/// A running cluster whose volume `v` holds 2, with a copy `PART.other` of each part from the time when it held 1.
+/// The copies are taken as a snapshot of a running machine would be, so no epoch lies between them and the writes.
+fn with_old_copies(options: &[&str]) -> (Cluster, String) {
+    let cluster = Cluster::up(&[&["--osd-size", "256MiB"], options].concat());
+    let address = cluster.volume("v", "256MiB").address;
+    fill(&address, "v", 1);
+    let pids = cluster.pids();
+    pids.iter().for_each(|(_, pid)| freeze(*pid));
+    for part in DISKS.iter().chain(&[METADATA]).map(|part| path(&cluster, part)) {
+        run_ok(Command::new("cp").args(["-a", "--sparse=always", &part, &format!("{part}.other")]));
+    }
+    pids.iter().rev().for_each(|(_, pid)| signal(*pid, Signal::CONT));
+    cluster.wait_in_sync(TIMEOUT);
+    fill(&address, "v", 2);
+    (cluster, address)
+}
+
+/// Exchanges each part with its other copy.
+fn swap(cluster: &Cluster, parts: &[&str]) {
+    for part in parts.iter().map(|part| path(cluster, part)) {
+        let (other, aside) = (format!("{part}.other"), format!("{part}.aside"));
+        for (from, to) in [(&part, &aside), (&other, &part), (&aside, &other)] {
+            std::fs::rename(from, to).expect("ours");
+        }
+    }
+}
+
+#[track_caller]
+fn assert_recovers(cluster: &Cluster, address: &str, byte: u8) {
+    cluster.up_again(&[]);
+    assert_holds(address, "v", byte);
+    cluster.wait_in_sync(TIMEOUT);
+    cluster.ok(&["scrub", "--deep", "--wait"]);
+}
+
+#[track_caller]
+fn assert_refused(cluster: &Cluster, cause: &str) {
+    let up = cluster.run(&["up"]);
+    assert!(!up.ok && up.stderr.contains(cause), "{up:?}");
+    let health = cluster.run(&["health"]);
+    assert!(!health.ok && health.stdout.contains(cause), "{health:?}");
+    assert!(!health.stdout.contains("osd remove") && !health.stdout.contains("--osds"), "{health:?}");
+}
+
+/// "Restoring the metadata" in docs/recover.md, with the node's directory as the backup.
+fn restore(cluster: &Cluster, finding: &str) {
+    cluster.kill_everything();
+    let backup = path(cluster, "backup");
+    cluster.ok(&["mds", "backup", &backup, "--config", &path(cluster, "mds.1/config.toml")]);
+    std::fs::remove_dir_all(path(cluster, METADATA)).expect("ours");
+    let refused = cluster.run(&["mds", "restore", &backup]);
+    assert!(!refused.ok && refused.stdout.contains(finding), "{refused:?}");
+    cluster.ok(&["mds", "restore", &backup, "--accept-data-loss"]);
+}
+
+#[test]
+fn two_old_disks_of_three_are_caught_up() {
+    let (cluster, address) = with_old_copies(&[]);
+    cluster.ok(&["down"]);
+    swap(&cluster, &DISKS[..2]);
+    assert_recovers(&cluster, &address, 2);
+    assert_eq!(cluster.ok(&["audit", "list", "--match", "outdated disk"]).matches("OsdRegister").count(), 2);
+}
+
+#[test]
+fn an_old_disk_is_caught_up_although_everything_was_killed_right_after_the_writes() {
+    for options in [&[][..], &["--ec", "2+1"]] {
+        let (cluster, address) = with_old_copies(options);
+        cluster.kill_everything();
+        swap(&cluster, &DISKS[..1]);
+        assert_recovers(&cluster, &address, 2);
+    }
+}
+
+#[test]
+fn old_disks_are_refused_until_the_current_ones_are_back() {
+    let (cluster, address) = with_old_copies(&["--ec", "2+1"]);
+    cluster.ok(&["down"]);
+    swap(&cluster, &DISKS);
+    assert_refused(&cluster, "is older than the cluster last saw it");
+    cluster.kill_everything();
+    swap(&cluster, &DISKS);
+    assert_recovers(&cluster, &address, 2);
+}
+
+#[test]
+fn a_restore_goes_on_from_the_newest_copies_when_the_last_disk_in_sync_is_old() {
+    let (cluster, address) = with_old_copies(&[]);
+    for osd in ["2", "3"] {
+        cluster.ok(&["osd", "kill", osd]);
+    }
+    wait_until("osd.1 is not alone", TIMEOUT, || {
+        let pgs = &cluster.status()["pgs"];
+        (pgs["below_min_size"] == pgs["total"]).then_some(()).ok_or_else(|| pgs.to_string())
+    });
+    cluster.ok(&["down"]);
+    swap(&cluster, &DISKS[..1]);
+    assert_refused(&cluster, "the disk of osd.1 is older");
+    restore(&cluster, "of osd.1 is older than the backup");
+    assert_recovers(&cluster, &address, 2);
+}
+
+#[test]
+fn old_metadata_is_refused_and_changes_nothing() {
+    let (cluster, address) = with_old_copies(&[]);
+    fill(&cluster.volume("later", "256MiB").address, "later", 9);
+    cluster.ok(&["down"]);
+    // As if one machine with both had been restored.
+    swap(&cluster, &[METADATA, DISKS[0]]);
+    assert_refused(&cluster, "the metadata is older than the disk");
+    for command in [&["volume", "create", "new", "--size", "8MiB"][..], &["volume", "delete", "v"]] {
+        assert!(cluster.fails(command).contains("the metadata is older"));
+    }
+    cluster.kill_everything();
+    swap(&cluster, &[METADATA]);
+    assert_recovers(&cluster, &address, 2);
+    assert_holds(&address, "later", 9);
+}
+
+#[test]
+fn attached_volumes_go_on_beside_old_metadata_and_a_restore_makes_it_current() {
+    let (cluster, address) = with_old_copies(&[]);
+    fill(&cluster.volume("later", "256MiB").address, "later", 9);
+    cluster.ok(&["scrub", "--wait"]);
+    let mut guest = Nbd::connect(&address, "later").expect("served");
+    kill(cluster.pid("mds.1").expect("it runs"));
+    swap(&cluster, &[METADATA]);
+    cluster.run(&["up"]);
+    wait_until("no OSD objects", TIMEOUT, || {
+        let health = cluster.run(&["health"]).stdout;
+        health.contains("the metadata is older").then_some(()).ok_or(health)
+    });
+    assert_eq!(guest.read(0, 4096).expect("connected"), Ok(vec![9; 4096]));
+    restore(&cluster, "were made after the backup");
+    assert_recovers(&cluster, &address, 2);
+    assert_holds(&cluster.volume("new", "256MiB").address, "new", 0);
+}
+
+#[test]
+fn metadata_that_was_restored_from_outdated_surveys_is_refused() {
+    let (cluster, _) = with_old_copies(&[]);
+    cluster.ok(&["down"]);
+    swap(&cluster, &DISKS);
+    restore(&cluster, "is older than the backup");
+    swap(&cluster, &DISKS);
+    assert_refused(&cluster, "the metadata is older than the disk");
+}
+
+#[test]
+fn a_copy_of_a_disk_is_refused_beside_the_original_and_a_resync_rebuilds_an_osd() {
+    let (cluster, address) = with_old_copies(&[]);
+    let text = std::fs::read_to_string(path(&cluster, "osd.1/config.toml")).expect("written by up");
+    let mut config: toml::Table = text.parse().expect("TOML");
+    config["disk"] = path(&cluster, "osd.1/disk.other").into();
+    config["listen"] = format!("127.0.0.1:{}", free_port()).into();
+    std::fs::write(path(&cluster, "twin.toml"), config.to_string()).expect("ours");
+    let original = cluster.pid("osd.1");
+    let twin = cluster.run(&["osd", "--config", &path(&cluster, "twin.toml")]);
+    assert!(!twin.ok && twin.stderr.contains("osd.1 is already running"), "{twin:?}");
+    assert_eq!(cluster.pid("osd.1"), original);
+
+    assert!(cluster.fails(&["osd", "resync", "1", "--pg", "pg.9.9"]).contains("not a member"));
+    for osd in ["1", "2", "3"] {
+        cluster.ok(&["osd", "resync", osd]);
+        cluster.wait_in_sync(TIMEOUT);
+    }
+    assert_recovers(&cluster, &address, 2);
+    assert!(cluster.status()["dropped_messages"]["osd.1"]["other_epoch"].is_u64());
+}
