@@ -9,7 +9,7 @@
 //!      not read at once, and a commit came between) is looked at again; after some looks new writes to it wait, so that it holds still.
 //! SC3: while clients work, a scrub rests most of the time.
 
-use super::{Pg, Role, outdated};
+use super::{Pg, Role, outdated, promised};
 use crate::ConnId;
 use crate::env::{DigestRead, Env};
 use crate::policy::Policy;
@@ -373,6 +373,11 @@ impl Pg {
 
     pub(super) fn answer_digest<P: Policy>(&mut self, read: &DigestRead, entry: DigestEntry, env: &mut Env<P>) {
         let (pg, epoch, round) = (self.id, read.epoch, read.round);
+        // In a later epoch this copy may have been written, split or dropped, which the old primary would take for a
+        // rollback (R16).
+        if epoch < self.config.epoch.max(promised(env, pg)) {
+            return env.dropped.count(DropReason::OtherEpoch);
+        }
         let reply = DigestReply { pg, epoch, round, outcome: Outcome::Ok, entries: vec![entry] };
         match read.conn {
             Some(conn) => env.reply(conn, Message::DigestReply(reply)),

@@ -9,8 +9,8 @@ use ashlar_types::history::Era;
 use ashlar_types::scrub::{PgScrub, ScrubWish};
 use ashlar_types::{BootId, Crc, Epoch, OsdId, PgId, Revision, Seq, Version};
 use ashlar_wire::{
-    DigestEntry, DigestReply, IoKind, IoStatus, JoinChunks, Message, Outcome, Prepared, PromiseReply, Report,
-    ReportedChunk, ReportedWrite,
+    DigestEntry, DigestReply, DigestRequest, IoKind, IoStatus, JoinChunks, Message, Outcome, Prepared, PromiseReply,
+    Report, ReportedChunk, ReportedWrite,
 };
 use std::collections::BTreeSet;
 
@@ -144,6 +144,21 @@ fn a_scrub_removes_all_older_copies_and_the_primary_last() {
     assert_eq!(removed(&mut node), [9]);
     node.lead(2, ALL, &[7, 8], 2);
     assert_eq!(removed(&mut node), [7]);
+}
+
+#[test]
+fn a_member_does_not_answer_the_scrub_of_a_superseded_primary() {
+    let mut node = Node::new(16 * MIB);
+    let conn = node.follow(8, 1, ALL, 2);
+    let ask = |node: &mut Node, round| {
+        let request = DigestRequest { pg: PG, epoch: Epoch(1), round, chunks: vec![chunk(0)], deep: false };
+        node.step(Event::Received(conn, Message::DigestRequest(request)));
+        node.pass(100);
+    };
+    ask(&mut node, 1);
+    node.follow(9, 2, ALL, 2);
+    ask(&mut node, 2);
+    assert_eq!(node.digests.iter().map(|reply| reply.round).collect::<Vec<_>>(), [1]);
 }
 
 #[test]

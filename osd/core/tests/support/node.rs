@@ -58,6 +58,8 @@ pub struct Node {
     pub unwritten: BTreeMap<OpNumber, Vec<std::ops::Range<u16>>>,
     /// Of questions which layer has what: runs, and the next chunk that has anything.
     pub layers: BTreeMap<OpNumber, (Vec<LayerRun>, Option<ChunkIndex>)>,
+    /// Replies to the scrubs of other primaries.
+    pub digests: Vec<ashlar_wire::DigestReply>,
     /// How hellos were answered.
     pub greeted: BTreeMap<ConnId, HelloStatus>,
     /// What the metadata service answers when it is asked for keys; `None`: nothing.
@@ -161,6 +163,7 @@ impl Node {
             payloads: BTreeMap::new(),
             unwritten: BTreeMap::new(),
             layers: BTreeMap::new(),
+            digests: Vec::new(),
             greeted: BTreeMap::new(),
             keys: None,
             warnings: vec![],
@@ -554,6 +557,7 @@ impl Node {
                 Action::Send(conn, Message::HelloReply(reply)) => {
                     self.greeted.insert(conn, reply.status);
                 }
+                Action::Send(_, Message::DigestReply(reply)) => self.digests.push(reply),
                 Action::Send(..) => {}
                 Action::Close(conn) => {
                     self.closed.insert(conn);
