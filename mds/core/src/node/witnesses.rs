@@ -167,7 +167,8 @@ impl MetadataNode {
         let reported = |osd: &OsdId| self.reported_mark(*osd).map(|(boot, mark)| (*osd, boot, mark));
         let marks = self.witnesses.agreeing.iter().filter_map(reported);
         let marks: Vec<_> = marks.filter(|(osd, _, mark)| *mark > self.state.mark_of(*osd)).collect();
-        if !marks.is_empty() || (self.state.has_unpublished_changes() && self.state.witnesses().next().is_some()) {
+        let has_marks = || self.state.witnesses().any(|osd| self.state.mark_of(osd) > DiskMark::default());
+        if !marks.is_empty() || (self.state.has_unpublished_changes() && has_marks()) {
             self.witnesses.marked_at = now;
             self.propose_own(Command::MarksRecord { marks });
         }

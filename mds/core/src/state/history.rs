@@ -115,6 +115,8 @@ impl ClusterState {
             self.history.marks.insert(osd, mark);
             self.history.surveyed.remove(&osd);
         }
+        // R18: the disk is a witness from now on, even in a copy of the metadata from before its first mark.
+        self.history.marks.entry(osd).or_default();
         self.osd_register(process)
     }
 

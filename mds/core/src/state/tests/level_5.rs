@@ -52,3 +52,13 @@ fn a_resync_rebuilds_from_nothing_and_never_drops_the_last_copy() {
     let refusal = cluster.ask(ControlRequest::OsdResync { osd: OsdId(3), pg: None }).expect_err("it is the last");
     assert!(refusal.to_string().contains("nothing was changed") && cluster.state.pgs == before, "{refusal}");
 }
+
+#[test]
+fn a_disk_is_a_witness_before_its_first_mark_is_recorded() {
+    let mut cluster = Cluster::with_pool(3, 3);
+    let (osd, address, host) = (OsdId(1), "a:1".into(), "host1".into());
+    let process = Box::new(OsdProcess { osd, boot: BootId(21), address, host, capacity: 1 << 40 });
+    let none = DiskMark::default();
+    cluster.command(Command::OsdStarted { process, mark: none, reached: none }).expect("accepted");
+    assert_eq!(cluster.state.witnesses().collect::<Vec<_>>(), [osd]);
+}
