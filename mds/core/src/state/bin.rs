@@ -39,11 +39,13 @@ impl ClusterState {
         self.bin.volumes.get(&volume).filter(|_| !self.volumes[&volume].floor.closed)
     }
 
-    /// For a restore: a volume may have been taken out of the bin since the backup, so its retention starts again.
+    /// For a restore: a volume may have been taken out of the bin since the backup, so the operator gets time to
+    /// take it out again.
     pub(super) fn renew_bin(&mut self, now: u64) {
+        const GRACE_SECONDS: u64 = 24 * 60 * 60;
         for record in self.bin.volumes.values_mut() {
-            let retention = record.expires_at.saturating_sub(record.deleted_at).min(RETENTION_MAX);
-            record.expires_at = record.expires_at.max(now.saturating_add(retention));
+            let grace = record.expires_at.saturating_sub(record.deleted_at).min(GRACE_SECONDS);
+            record.expires_at = record.expires_at.max(now.saturating_add(grace));
         }
     }
 
