@@ -17,6 +17,7 @@
 //! (docs/decisions/020-floor-does-not-veto.md).
 
 use super::primary::Primary;
+use super::torn::Torn;
 use super::{Pending, Pg, Role, outdated, promised};
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
@@ -43,6 +44,7 @@ enum Stage {
     },
     Decisions {
         decide: Decide,
+        torn: Torn,
         missing: BTreeSet<OsdId>,
     },
     /// Waits for a configuration without a damaged member, or with another primary.
@@ -201,8 +203,8 @@ impl Pg {
                 let promise = Promise { config: self.config.clone(), undecided: undecided.clone() };
                 env.send(self.id, member, Message::Promise(promise));
             }
-            Stage::Decisions { decide, missing } if missing.contains(&member) => {
-                env.send(self.id, member, Message::Decide(decide.clone()));
+            Stage::Decisions { decide, torn, missing } if missing.contains(&member) => {
+                env.send(self.id, member, Message::Decide(torn.decisions_for(member, decide)));
             }
             _ => {}
         }
@@ -274,25 +276,28 @@ impl Pg {
                 return;
             }
         };
-        if let Some(member) = torn(&reports, &decisions).filter(|_| in_sync_min > 1 && can_spare_one) {
+        let fences = highest_fences(&reports);
+        commit_finished_merges(&mut decisions, env.store.prepared(self.id).map(|p| &p.write), &fences.retired);
+        let torn = Torn::find(&reports, &decisions);
+        let leaving = if in_sync_min > 1 { torn.any_member() } else { torn.removable_replica() };
+        if let Some(member) = leaving.filter(|_| can_spare_one) {
             activation.stage = Stage::Stuck { change: PgChange::Remove(member) };
             return self.drive_activation(env);
         }
-        let fences = highest_fences(&reports);
-        commit_finished_merges(&mut decisions, env.store.prepared(self.id).map(|p| &p.write), &fences.retired);
         let decide = Decide { pg: self.id, epoch: self.config.epoch, decisions, fences };
         let missing: BTreeSet<OsdId> = if P::has(Bug::SkipReconcile) {
             BTreeSet::from([me])
         } else {
             self.config.in_sync.iter().copied().collect()
         };
-        activation.stage = Stage::Decisions { decide: decide.clone(), missing };
+        let own = torn.decisions_for(me, &decide);
+        activation.stage = Stage::Decisions { decide, torn, missing };
         activation.since = env.now;
         let epoch = activation.epoch;
         for member in self.others_in_sync(env) {
             self.resend_activation(member, env);
         }
-        self.apply_decisions(&decide, Pending::OwnDecision { epoch }, env);
+        self.apply_decisions(&own, Pending::OwnDecision { epoch }, env);
     }
 
     pub(crate) fn on_decided<P: Policy>(&mut self, from: OsdId, epoch: Epoch, outcome: Outcome, env: &mut Env<P>) {
@@ -301,10 +306,15 @@ impl Pg {
         if activation.epoch != epoch || outcome != Outcome::Ok {
             return env.dropped.count(why);
         }
-        let Stage::Decisions { missing, .. } = &mut activation.stage else { return env.dropped.count(why) };
+        let Stage::Decisions { missing, torn, .. } = &mut activation.stage else { return env.dropped.count(why) };
         missing.remove(&from);
         if !missing.is_empty() {
             return;
+        }
+        if torn.defers_commits() {
+            // A reply names only the epoch, so a second round needs an epoch of its own.
+            activation.stage = Stage::Stuck { change: PgChange::NextEpoch };
+            return self.drive_activation(env);
         }
         if self.config.in_sync.len() == 1 {
             // The last one's word stands (R4).
@@ -384,15 +394,6 @@ fn commit_finished_merges<'a>(
             decision.commit = decision.commit.max(merge.version);
         }
     }
-}
-
-/// EC4: a member that has a write which is kept, and not its data. While it is in sync the stripe would have a shard less than it seems, and the next
-/// member that is absent for a moment would take the row along.
-fn torn(reports: &BTreeMap<OsdId, Report>, decisions: &[Decision]) -> Option<OsdId> {
-    let is_kept = |chunk, version| decisions.iter().any(|decision| decision.chunk == chunk && version <= decision.keep);
-    let is_torn =
-        |c: &ReportedChunk| c.undecided.iter().any(|write| !write.data_good && is_kept(c.chunk, write.version));
-    reports.iter().find(|(_, report)| report.chunks.iter().any(is_torn)).map(|(member, _)| *member)
 }
 
 fn highest_fences(reports: &BTreeMap<OsdId, Report>) -> Fences {

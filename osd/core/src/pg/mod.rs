@@ -23,6 +23,7 @@ mod read;
 mod repair;
 mod scrub;
 mod stack;
+mod torn;
 mod unfit;
 mod unreadable;
 mod write;
