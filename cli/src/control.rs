@@ -2,7 +2,7 @@
 
 use crate::error::CliError;
 use crate::placement;
-use ashlar_trust::{Credentials, Role, local, unix_now};
+use ashlar_trust::{Credentials, Role};
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, VolumeInfo};
 use ashlar_types::perf::OsdPerf;
 use ashlar_types::view::{ClusterView, PoolInfo};
@@ -37,10 +37,7 @@ pub struct ServiceStatus {
 
 impl Control {
     pub fn new(addresses: Vec<String>, credentials: Option<&Path>) -> Result<Control, CliError> {
-        let credentials = credentials.map(Credentials::load).transpose()?;
-        if let Some(expired) = credentials.as_ref().filter(|own| own.check_time(unix_now()).is_err()) {
-            expired.renew_locally()?;
-        }
+        let credentials = credentials.map(Credentials::load_renewed).transpose()?;
         Ok(Control { client: ControlClient::with_credentials(addresses, credentials)?, patience: PATIENCE })
     }
 
@@ -51,9 +48,8 @@ impl Control {
         role: Role,
         name: Option<&str>,
     ) -> Result<Control, CliError> {
-        let Some(path) = credentials else { return Control::new(mds.to_vec(), local::find(mds).as_deref()) };
-        Credentials::load(path)?.check_holder(role, None, name)?;
-        Control::new(mds.to_vec(), credentials)
+        let credentials = Credentials::of_daemon(mds, credentials, role, name)?;
+        Ok(Control { client: ControlClient::with_credentials(mds.to_vec(), credentials)?, patience: PATIENCE })
     }
 
     /// For those who ask by themselves.

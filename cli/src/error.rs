@@ -1,5 +1,7 @@
 //! Why a command failed, as one line for people.
 
+pub use ashlar_types::error_text::reasons;
+
 use crate::layout::Service;
 use ashlar_client::{AttachError, OpenError};
 use ashlar_types::control::ControlReply;
@@ -199,24 +201,8 @@ impl CliError {
 
     /// The whole chain of reasons in one line.
     pub fn one_line(&self) -> String {
-        reasons(self).split_whitespace().collect::<Vec<_>>().join(" ")
+        ashlar_types::error_text::one_line(self)
     }
-}
-
-/// An error and what it came from.
-pub fn reasons(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(reason) = next {
-        let more = reason.to_string();
-        // Some libraries repeat their source in their own text.
-        if !text.contains(&more) {
-            text.push_str(": ");
-            text.push_str(&more);
-        }
-        next = reason.source();
-    }
-    text
 }
 
 fn is_address_in_use(error: &(dyn Error + 'static)) -> bool {

@@ -3,9 +3,8 @@
 
 use crate::documents::{self, Kept};
 use crate::error::CliError;
-use ashlar_types::iscsi::{IscsiInitiator, IscsiTarget, TARGETS, target_name};
+use ashlar_types::iscsi::{IscsiInitiator, IscsiTarget, NBD_HOSTS, TARGETS, target_name};
 use ashlar_types::{ClusterId, VolumeId};
-use ashlar_volume_api::core::attachment::NBD_HOSTS;
 use ashlar_wire_control::{ControlClient, ControlClientError};
 
 /// Whether `gateway` has the volume for the target's initiators alone. What another gateway has is another attachment, with its own access list.

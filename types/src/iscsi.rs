@@ -15,6 +15,10 @@ pub const RESERVATIONS: &str = "iscsi-reservations/";
 /// Who is logged in, by the gateway's name.
 pub const SESSIONS: &str = "iscsi-sessions/";
 
+/// Among a target's initiators while a host has its volume over NBD; without it the gateway serves the volume over iSCSI alone. Nobody can log
+/// in by it: initiators' names are taken in small letters (RFC 7143, 4.2.7.2).
+pub const NBD_HOSTS: &str = "NBD";
+
 /// RFC 7143, 4.2.7.1.
 pub const NAME_BYTES_MAX: usize = 223;
 

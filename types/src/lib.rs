@@ -2,6 +2,7 @@
 //! view that the metadata service publishes, the control requests it takes, and the [`BlockDevice`] trait that
 //! front ends serve. Nothing here does I/O, and nothing here knows another Ashlar package.
 
+mod address;
 mod block_device;
 mod busy_poll;
 mod checksum;
@@ -23,6 +24,7 @@ pub mod control;
 pub mod daemon;
 pub mod dropped;
 pub mod erasure;
+pub mod error_text;
 pub mod export;
 pub mod history;
 pub mod iscsi;
@@ -38,6 +40,7 @@ pub mod survey;
 pub mod view;
 pub mod wipe;
 
+pub use address::check_address;
 pub use block_device::{
     BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo, Extent, LayerExtent,
     LayerPlace, Wait,

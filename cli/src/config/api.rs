@@ -1,7 +1,8 @@
 //! `ashlar api --config FILE`.
 
-use super::{ConfigFile, check_address};
+use super::ConfigFile;
 use crate::error::CliError;
+use ashlar_types::check_address;
 use ashlar_volume_api::http::IDENTITY_PATH;
 use ashlar_volume_api::service::{Repository, S3Options};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,7 @@
 //! `ashlar gateway --config FILE`.
 
-use super::{ConfigFile, check_address};
+use super::ConfigFile;
+use ashlar_types::check_address;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -80,13 +80,6 @@ pub fn parse_cluster(text: &str) -> Result<ClusterId, String> {
     id.filter(|id| *id != 0).map(ClusterId).ok_or_else(|| format!("cluster: {text:?} is not 32 hexadecimal digits"))
 }
 
-fn check_address(field: &str, address: &str) -> Result<(), String> {
-    match address.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(()),
-        _ => Err(format!("{field}: {address:?} is not HOST:PORT")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

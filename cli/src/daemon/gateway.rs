@@ -78,12 +78,7 @@ pub fn run(args: &DaemonArgs, take_over: &TakeOverArgs) -> Result<Output, CliErr
 
 fn load_tls(config: &GatewayConfig) -> Result<Option<TlsServer>, CliError> {
     let loaded = config.nbd_tls.as_ref().map(|tls| {
-        TlsServer::load(
-            crate::tenant::tls_provider().into(),
-            &tls.certificate,
-            &tls.key,
-            tls.client_authority.as_deref(),
-        )
+        TlsServer::load(ashlar_trust::tls_provider(), &tls.certificate, &tls.key, tls.client_authority.as_deref())
     });
     loaded.transpose().map_err(|source| CliError::Daemon { what: "nbd_tls", source: source.into() })
 }

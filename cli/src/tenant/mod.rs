@@ -11,7 +11,6 @@ mod snapshot;
 mod volume;
 mod way;
 
-pub use ashlar_volume_api::https::provider as tls_provider;
 pub use error::TenantError;
 pub use way::is_chosen;
 

@@ -175,9 +175,3 @@ fn master_key_file(layout: &Layout, config: &Path) -> Result<PathBuf, CliError> 
     }
     Ok(path)
 }
-
-/// This machine's name.
-pub fn host_name() -> String {
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    if name.is_empty() { "localhost".to_owned() } else { name }
-}

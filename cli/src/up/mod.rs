@@ -17,7 +17,7 @@ pub mod site;
 mod supervise;
 pub mod tls;
 
-pub use configs::host_name;
+pub use ashlar_trust::hosts::host_name;
 pub use ports::{API_PORT, MDS_PORT, NBD_PORT};
 pub use services::Services;
 

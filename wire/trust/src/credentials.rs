@@ -35,6 +35,30 @@ impl Credentials {
         Ok(Credentials { path: path.into(), seen: Arc::new(Mutex::new((stamp, Arc::new(loaded)))) })
     }
 
+    /// Loads credentials, and renews them if they have expired and the CA's key is on this machine.
+    pub fn load_renewed(path: &Path) -> Result<Credentials, TrustError> {
+        let credentials = Credentials::load(path)?;
+        if credentials.check_time(crate::unix_now()).is_err() {
+            credentials.renew_locally()?;
+        }
+        Ok(credentials)
+    }
+
+    /// Loads the credentials that a daemon's configuration names, and checks their role and name. Without a `path`, a
+    /// daemon that is started by hand beside a cluster of `ashlar up` gets its user's credentials for `mds`.
+    pub fn of_daemon(
+        mds: &[String],
+        path: Option<&Path>,
+        role: Role,
+        name: Option<&str>,
+    ) -> Result<Option<Credentials>, TrustError> {
+        let Some(path) = path else {
+            return crate::local::find(mds).as_deref().map(Credentials::load_renewed).transpose();
+        };
+        Credentials::load(path)?.check_holder(role, None, name)?;
+        Credentials::load_renewed(path).map(Some)
+    }
+
     /// Replaces the file, unless key, certificate and CA don't belong together.
     pub fn save(path: &Path, key: &Key, issued: &Issued) -> Result<Credentials, TrustError> {
         let text = pem_file::encode(key.0.serialized_der(), &[&issued.certificate, &issued.authority]);

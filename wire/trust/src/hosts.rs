@@ -91,3 +91,9 @@ impl Host {
         Host { generation: self.generation.saturating_add(1), ..Host::new(self.name) }
     }
 }
+
+/// This machine's name.
+pub fn host_name() -> String {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    if name.is_empty() { "localhost".to_owned() } else { name }
+}

@@ -23,7 +23,7 @@ pub use credentials::Credentials;
 pub use error::{Distrust, TrustError, span};
 pub use identity::{Identity, Role};
 pub use pem_file::write as write_private;
-pub use tls::server_name;
+pub use tls::{server_name, tls_provider};
 pub use token::{JoinToken, TokenError};
 
 #[cfg(test)]

@@ -19,6 +19,11 @@ use std::time::Duration;
 pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
 
+/// Returns the cryptography that the daemons use for TLS.
+pub fn tls_provider() -> Arc<CryptoProvider> {
+    PROVIDER.clone()
+}
+
 /// rustls wants one; nothing depends on it.
 pub fn server_name() -> ServerName<'static> {
     ServerName::try_from("ashlar").expect("a DNS name")

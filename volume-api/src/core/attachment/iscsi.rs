@@ -5,13 +5,10 @@ use super::{Attachment, is_connected};
 use crate::core::{Document, Draft, State};
 use ashlar_types::control::{AttachmentInfo, ControlRequest};
 use ashlar_types::iscsi::{
-    IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, PATHS, RESERVATIONS, gateways_for, is_name, target_name,
+    IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, NBD_HOSTS, PATHS, RESERVATIONS, gateways_for, is_name,
+    target_name,
 };
 use ashlar_types::{ClusterId, Name, VolumeId};
-
-/// Among a target's initiators while a host has its volume over NBD; without it the gateway serves the volume over iSCSI alone. Nobody can log
-/// in by it: initiators' names are taken in small letters (RFC 7143, 4.2.7.2).
-pub const NBD_HOSTS: &str = "NBD";
 
 impl Document for IscsiTarget {
     const KIND: &'static str = "iscsi-target";

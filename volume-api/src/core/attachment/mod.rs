@@ -11,7 +11,7 @@ mod iscsi;
 mod legacy;
 
 pub use connector::check_protocol;
-pub use iscsi::{NBD_HOSTS, Unit, initiator, initiator_at, is_let_in, let_in_at_once};
+pub use iscsi::{Unit, initiator, initiator_at, is_let_in, let_in_at_once};
 pub use legacy::{
     Use, attach, begin_detaching, detach, hand_over, initialize, reserve, roll_detaching, terminate, unreserve,
 };
