@@ -26,7 +26,7 @@ FORMATS_AND_PROTOCOLS = Files(
     )
 )
 STORED_DATA_AND_INTERFACES = FORMATS_AND_PROTOCOLS.plus(
-    "cli/src/", "osd/daemon/src/config.rs", "volume-api/src/", ".ci/release/"
+    "cli/src/", "gateway/src/", "osd/daemon/src/config.rs", "volume-api/src/", ".ci/release/"
 )
 ERASURE_CODING = Files(paths=("osd/core/src/", "client/src/core/", "types/src/erasure"))
 REPLICATION = Files(
@@ -251,7 +251,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "a rolling upgrade from the previous level",
             (".ci/previous", *nextest(numbers, UPGRADE)),
             inputs=PROCESS_TESTS.plus(".ci/previous", ".ci/old-binary"),
-            watches=FORMATS_AND_PROTOCOLS.plus("cli/tests/process/upgrade.rs"),
+            watches=FORMATS_AND_PROTOCOLS.plus("gateway/src/restart", "cli/tests/process/upgrade.rs"),
             seconds=60,
             first_seconds=130,
         ),

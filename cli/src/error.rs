@@ -4,6 +4,7 @@ pub use ashlar_types::error_text::reasons;
 
 use crate::layout::Service;
 use ashlar_client::{AttachError, OpenError};
+use ashlar_gateway::GatewayError;
 use ashlar_types::control::ControlReply;
 use ashlar_types::{BlockError, JobId, Name, NameError, OsdId, WipeId};
 use ashlar_wire_control::ControlClientError;
@@ -69,17 +70,12 @@ pub enum CliError {
     /// A peer of another version, or our bug.
     #[error("the metadata service answered {request} with something else: {reply}")]
     Unexpected { request: &'static str, reply: String },
-    /// Written by a newer version, or damaged.
-    #[error("the cluster's record {key} is not readable: {source}")]
-    Document { key: String, source: serde_json::Error },
     #[error("gateway {gateway:?} serves no iSCSI: its configuration has no [iscsi], or it has not started yet")]
     NoPortal { gateway: String },
     #[error("no {wanted} is up; `ashlar gateway list` lists all, --gateway names one")]
     NoGateway { wanted: String },
     #[error("the audit trail {of} is broken")]
     Chain { of: String, source: ashlar_types::audit::ChainError },
-    #[error("{gateway} was not restarted: {reason}")]
-    Restart { gateway: String, reason: String },
     #[error("the gateway at {address} does not serve {volume:?} yet: {reason}")]
     Gateway { address: String, volume: String, reason: String },
     #[error(
@@ -164,6 +160,8 @@ pub enum CliError {
     Osd(#[from] ashlar_osd::OsdError),
     #[error(transparent)]
     Mds(#[from] ashlar_mds::MdsError),
+    #[error(transparent)]
+    GatewayDaemon(GatewayError),
     /// A daemon could not begin or go on.
     #[error("{what}")]
     Daemon { what: &'static str, source: Box<dyn Error + Send + Sync> },
@@ -181,6 +179,16 @@ impl From<AttachError> for CliError {
         match error {
             AttachError::Control(error) => error.into(),
             AttachError::Open(source) => CliError::Open { source },
+        }
+    }
+}
+
+impl From<GatewayError> for CliError {
+    fn from(error: GatewayError) -> CliError {
+        match error {
+            // Commands match on this variant, for example to report that the cluster is down.
+            GatewayError::Control(error) => CliError::Control(error),
+            error => CliError::GatewayDaemon(error),
         }
     }
 }
@@ -231,6 +239,8 @@ mod tests {
     fn a_taken_address_has_its_own_exit_status() {
         let taken: Box<dyn Error + Send + Sync> = Box::new(io::Error::from(io::ErrorKind::AddrInUse));
         assert_eq!(CliError::Daemon { what: "mds", source: taken }.exit_status(), EXIT_ADDRESS_IN_USE);
+        let listen = GatewayError::System { what: "cannot listen", source: io::ErrorKind::AddrInUse.into() };
+        assert_eq!(CliError::from(listen).exit_status(), EXIT_ADDRESS_IN_USE);
         let other: Box<dyn Error + Send + Sync> = Box::new(io::Error::from(io::ErrorKind::NotFound));
         assert_eq!(CliError::Daemon { what: "mds", source: other }.exit_status(), 1);
     }

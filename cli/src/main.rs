@@ -1,20 +1,16 @@
 //! `ashlar`: every daemon a subcommand, and the admin commands.
 
 mod args;
-mod chap_secret;
-mod clients;
 mod cluster_file;
 mod commands;
 mod config;
 mod control;
 mod daemon;
 mod disk;
-mod documents;
 mod down;
 mod error;
 mod health;
 mod host_folder;
-mod iscsi_only;
 mod keyring;
 mod layout;
 mod master_key;
@@ -30,7 +26,6 @@ mod random;
 mod tenant;
 mod transfer;
 mod up;
-mod vhost_socket;
 
 /// Payload buffers come and go by the thousand each second, up to 1 MiB each: docs/decisions/005-mimalloc.md.
 #[global_allocator]

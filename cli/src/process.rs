@@ -167,7 +167,7 @@ pub fn start(daemon: &DaemonCommand<'_>) -> io::Result<Child> {
 }
 
 /// The program that runs in this process, whatever has become of its file.
-pub const RUNNING_PROGRAM: &str = "/proc/self/exe";
+const RUNNING_PROGRAM: &str = "/proc/self/exe";
 
 /// This program, or what an upgrade has put in its place.
 pub fn own_program() -> io::Result<PathBuf> {

@@ -31,6 +31,20 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-driver-iscsi", &["ashlar-types"], &["ashlar-memory-disk"]),
     // Its cost is measured beside that of NBD.
     ("ashlar-driver-vhost", &["ashlar-types"], &["ashlar-driver-nbd", "ashlar-guest", "ashlar-memory-disk"]),
+    // Connects the front ends to the cluster. Its tests run a metadata node in their own process.
+    (
+        "ashlar-gateway",
+        &[
+            "ashlar-client",
+            "ashlar-driver-iscsi",
+            "ashlar-driver-nbd",
+            "ashlar-driver-vhost",
+            "ashlar-trust",
+            "ashlar-types",
+            "ashlar-wire-control",
+        ],
+        &["ashlar-mds"],
+    ),
     ("ashlar-images", &["ashlar-client", "ashlar-types"], &[]),
     // Asks the metadata service as any client does; its tests have the service's state machine in their own process.
     (

@@ -9,13 +9,13 @@ use super::barrier;
 use super::volume::attachment_json;
 use crate::args::AttachArgs;
 use crate::control::Control;
-use crate::documents;
 use crate::error::CliError;
 use crate::layout::Layout;
 use crate::nbd_probe;
 use crate::output::{Output, note};
 use crate::place::Place;
 use crate::up::nbd_tls;
+use ashlar_gateway::documents;
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlError, ControlReply, ControlRequest};
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::records::{Condition, RecordsChange};
@@ -108,7 +108,7 @@ async fn carry_out(control: &Control, change: RecordsChange) -> Result<Option<Co
         return Ok(reply);
     }
     let conditions = change.put.iter().map(|(key, _)| Condition::At { key: key.clone(), revision }).collect();
-    match documents::change(control.client(), RecordsChange { conditions, ..change }).await {
+    match documents::change(control.client(), RecordsChange { conditions, ..change }).await.map_err(CliError::from) {
         // Another gateway has taken the target since, which fences this one as well.
         Err(CliError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) => Ok(reply),
         again => Ok(again?.1),

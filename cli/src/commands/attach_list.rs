@@ -1,10 +1,10 @@
 //! `ashlar attach list`: the attachments, as the metadata service has them, with their clients, as the gateways said last.
 
 use super::volume::attachment_json;
-use crate::clients::{Client, Report, SLOW_MS, SlowRequest, Traffic};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
+use ashlar_gateway::report::{Client, Report, SLOW_MS, SlowRequest, Traffic};
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
 use ashlar_types::{Name, VolumeId, format_bytes};
@@ -42,7 +42,7 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
         },
     };
     attachments.sort_by(|a, b| (&a.name, &a.gateway).cmp(&(&b.name, &b.gateway)));
-    let targets = crate::documents::all::<IscsiTarget>(control.client(), TARGETS).await?;
+    let targets = ashlar_gateway::documents::all::<IscsiTarget>(control.client(), TARGETS).await?;
     let targets: BTreeMap<VolumeId, IscsiTarget> =
         targets.into_iter().map(|kept| (kept.value.volume, kept.value)).collect();
     let places: Vec<_> = attachments.iter().map(|attachment| places(attachment, &targets)).collect();

@@ -2,9 +2,9 @@
 
 use super::{attach, barrier};
 use crate::control::Control;
-use crate::documents;
 use crate::error::CliError;
 use crate::output::Output;
+use ashlar_gateway::documents;
 use ashlar_types::DiskName;
 use ashlar_types::control::ControlRequest;
 use serde_json::json;

@@ -3,10 +3,10 @@
 use super::{barrier, data_path, mds};
 use crate::args::{HostAddArgs, HostCommand};
 use crate::control::Control;
-use crate::documents::{self, Kept};
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
 use crate::place::Place;
+use ashlar_gateway::documents::{self, Kept};
 use ashlar_trust::hosts::{HOSTS, Host, Invitation, MOVED_OSDS, REVOKED};
 use ashlar_trust::{Credentials, Fingerprint, JoinToken, Role, span, unix_now};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
@@ -47,7 +47,7 @@ pub fn words<'a>(roles: impl IntoIterator<Item = &'a Role>) -> String {
 }
 
 async fn find(control: &Control, name: &Name) -> Result<Option<Kept<Host>>, CliError> {
-    documents::one(control.client(), &format!("{HOSTS}{name}")).await
+    Ok(documents::one(control.client(), &format!("{HOSTS}{name}")).await?)
 }
 
 async fn known(control: &Control, name: &Name) -> Result<Kept<Host>, CliError> {
@@ -65,7 +65,10 @@ async fn record_founder(control: &Control, own: &Credentials) -> Result<(), CliE
     if find(control, &host.name).await?.is_some() {
         return Ok(());
     }
-    match documents::change(control.client(), documents::put(&format!("{HOSTS}{}", host.name), None, &host)?).await {
+    match documents::change(control.client(), documents::put(&format!("{HOSTS}{}", host.name), None, &host)?)
+        .await
+        .map_err(CliError::from)
+    {
         Err(CliError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) => Ok(()),
         changed => changed.map(drop),
     }
@@ -225,7 +228,7 @@ pub async fn assign(control: &Control, host: &str, osd: OsdId) -> Result<(), Cli
     }
     let change =
         RecordsChange { conditions: Vec::new(), ..documents::put(&format!("{MOVED_OSDS}{osd}"), None, &host)? };
-    documents::change(control.client(), change).await.map(drop)
+    Ok(documents::change(control.client(), change).await.map(drop)?)
 }
 
 async fn refresh(control: &Control, place: &Place) -> Result<Output, CliError> {

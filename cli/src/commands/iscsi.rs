@@ -2,10 +2,10 @@
 
 use crate::args::IscsiCommand;
 use crate::control::Control;
-use crate::documents;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use ashlar_driver_iscsi::scsi::{Nexus, Reservations};
+use ashlar_gateway::documents;
 use ashlar_types::Name;
 use ashlar_types::iscsi::{
     GATEWAYS, IscsiGateway, IscsiInitiator, IscsiSessions, IscsiTarget, RESERVATIONS, SESSIONS, TARGETS,

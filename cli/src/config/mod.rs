@@ -2,12 +2,11 @@
 //! stands in them is defined beside each daemon.
 
 mod api;
-mod gateway;
 
 pub use api::{ApiConfig, KeystoneConfig};
+pub use ashlar_gateway::{GatewayConfig, IscsiConfig, NbdTlsConfig, SOCKET_PATH_BYTES_MAX};
 pub use ashlar_mds::{MdsConfig, PeerConfig};
 pub use ashlar_osd::OsdDaemonConfig;
-pub use gateway::{GatewayConfig, IscsiConfig, NbdTlsConfig, ProofConfig, SOCKET_PATH_BYTES_MAX};
 
 use crate::cluster_file::{from_toml, replace_file, to_toml};
 use crate::error::CliError;
@@ -27,6 +26,12 @@ pub trait ConfigFile: Clone + Serialize + DeserializeOwned + PartialEq {
 
     fn to_json(&self) -> serde_json::Value {
         serde_json::to_value(self).expect("our own structures have a JSON form")
+    }
+}
+
+impl ConfigFile for GatewayConfig {
+    fn refusal(&self) -> Option<String> {
+        self.check().err()
     }
 }
 
@@ -83,6 +88,7 @@ pub fn parse_cluster(text: &str) -> Result<ClusterId, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ashlar_gateway::ProofConfig;
     use ashlar_types::OsdId;
     use ashlar_volume_api::service::S3Options;
 

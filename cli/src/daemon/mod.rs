@@ -2,13 +2,10 @@
 //! D1: a panic in any thread ends the process, however it was built: a daemon never goes on with a part of itself dead.
 
 pub mod api;
-mod clients;
 pub mod gateway;
-mod iscsi;
 mod log;
 pub mod mds;
 pub mod osd;
-mod vhost;
 
 use crate::args::DaemonArgs;
 use crate::config::{self, ConfigFile};
@@ -101,12 +98,4 @@ fn tell_of_waiting(told: &mut Option<Instant>, error: &dyn std::error::Error) {
         *told = Some(Instant::now());
         tracing::warn!(error = crate::error::reasons(error), "waiting for the metadata service");
     }
-}
-
-/// For what must differ each time a process starts.
-fn random_u64() -> Result<u64, CliError> {
-    let mut bytes = [0u8; 8];
-    crate::random::fill(&mut bytes)?;
-    // 0 stands for none.
-    Ok(u64::from_le_bytes(bytes).max(1))
 }

@@ -6,11 +6,11 @@ use crate::cluster_file::{ClusterFile, GatewayEntry};
 use crate::commands::attach;
 use crate::config::SOCKET_PATH_BYTES_MAX;
 use crate::control::Control;
-use crate::documents::{self, Kept};
 use crate::down;
 use crate::error::CliError;
 use crate::layout::{Layout, Service};
 use crate::output::note;
+use ashlar_gateway::documents::{self, Kept};
 use ashlar_types::control::{AttachmentInfo, ControlError, ControlReply, ControlRequest};
 use ashlar_types::iscsi::{GATEWAYS, IscsiTarget, SESSIONS, TARGETS};
 use ashlar_types::records::RecordsChange;
@@ -113,7 +113,7 @@ async fn forget_paths(control: &Control, gateway: &str) -> Result<(), CliError> 
         let Some(target) = known.into_iter().map(|kept| kept.value).find(leads_there) else { return Ok(()) };
         let volume = control.volume(target.volume_name).await?;
         let change = attach::leave(control, &volume, gateway).await?;
-        match documents::change(control.client(), change).await {
+        match documents::change(control.client(), change).await.map_err(CliError::from) {
             Err(CliError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) if tries < TRIES => {
                 tries += 1;
             }

@@ -4,10 +4,10 @@
 use super::{configs, host_name};
 use crate::cluster_file::ClusterFile;
 use crate::config::{GatewayConfig, NbdTlsConfig};
-use crate::daemon::gateway::restart;
 use crate::error::CliError;
 use crate::layout::{Layout, Service};
 use crate::{nbd_probe, private_file, process};
+use ashlar_gateway::restart;
 use base64::Engine;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,

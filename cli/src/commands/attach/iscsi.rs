@@ -2,13 +2,13 @@
 
 use super::{carry_out, request};
 use crate::args::AttachArgs;
-use crate::chap_secret;
 use crate::commands::barrier;
 use crate::control::Control;
-use crate::documents::{self, Kept};
 use crate::error::CliError;
-use crate::iscsi_only;
 use crate::output::Output;
+use ashlar_gateway::chap_secret;
+use ashlar_gateway::documents::{self, Kept};
+use ashlar_gateway::iscsi_only;
 use ashlar_types::control::{AttachmentInfo, ControlRequest, VolumeInfo};
 use ashlar_types::iscsi::{
     GATEWAYS, IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, RESERVATIONS, TARGETS, gateways_for, target_name,

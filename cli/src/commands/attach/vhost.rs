@@ -4,7 +4,7 @@ use super::PATIENCE;
 use crate::commands::volume::attachment_json;
 use crate::error::CliError;
 use crate::output::{Output, note};
-use crate::vhost_socket;
+use ashlar_gateway::vhost_socket;
 use ashlar_types::control::AttachmentInfo;
 use std::io::ErrorKind;
 use std::path::Path;

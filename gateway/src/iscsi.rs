@@ -8,10 +8,10 @@ mod elsewhere;
 mod space;
 mod volumes;
 
-use super::clients::Clients;
+use crate::clients::Clients;
 use crate::config::IscsiConfig;
 use crate::documents::{self, Kept};
-use crate::error::CliError;
+use crate::error::GatewayError;
 use ashlar_client::Gateway;
 use ashlar_driver_iscsi::{Server, Settings};
 use ashlar_types::control::ControlError;
@@ -47,8 +47,8 @@ impl Portal {
 }
 
 /// Serves until the server is shut down, which is the caller's.
-pub async fn serve(portal: Portal, config: &IscsiConfig, grace: Duration) -> Result<Server, CliError> {
-    let daemon = |what| move |source: std::io::Error| CliError::Daemon { what, source: source.into() };
+pub async fn serve(portal: Portal, config: &IscsiConfig, grace: Duration) -> Result<Server, GatewayError> {
+    let daemon = |what| move |source: std::io::Error| GatewayError::System { what, source };
     let group = register(&portal, None).await?;
     let settings = Settings { allows_md5: config.chap_md5, shutdown_grace: grace, ..Settings::default() };
     let volumes = Arc::new(Volumes::new(portal, config)?);
@@ -65,16 +65,14 @@ pub async fn serve(portal: Portal, config: &IscsiConfig, grace: Duration) -> Res
 
 /// Tells where this gateway is reached; it keeps the group that it had, or gets one that no other has. Until the address is known the last
 /// one stands: a restart mustn't look like a gateway without iSCSI.
-async fn register(portal: &Portal, address: Option<&str>) -> Result<u16, CliError> {
+async fn register(portal: &Portal, address: Option<&str>) -> Result<u16, GatewayError> {
     let mut tries = 0;
     loop {
         let (since, known) = documents::all_at::<IscsiGateway>(&portal.control, GATEWAYS).await?;
         let own = known.iter().find(|kept| kept.value.name == portal.name);
         let taken: BTreeSet<u16> = known.iter().map(|kept| kept.value.group).collect();
         let free = (1..=u16::MAX).find(|group| !taken.contains(group));
-        let group = own.map(|kept| kept.value.group).or(free).ok_or_else(|| CliError::Conflict {
-            what: format!("there are {} gateways that serve iSCSI, which is the most a cluster has", u16::MAX),
-        })?;
+        let group = own.map(|kept| kept.value.group).or(free).ok_or(GatewayError::TooManyPortals)?;
         let address = address.or(own.map(|kept| kept.value.address.as_str())).unwrap_or_default().to_owned();
         let entry = IscsiGateway { name: portal.name.clone(), boot: portal.boot, address, group };
         let mut change = documents::put(&format!("{GATEWAYS}{}", portal.name), own.map(|kept| kept.revision), &entry)?;
@@ -83,7 +81,7 @@ async fn register(portal: &Portal, address: Option<&str>) -> Result<u16, CliErro
             change.conditions.push(Condition::Unchanged { prefix: GATEWAYS.into(), since });
         }
         match documents::change(&portal.control, change).await {
-            Err(CliError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) if tries < TRIES => {
+            Err(GatewayError::Control(ControlClientError::Refused(ControlError::Conflict(_)))) if tries < TRIES => {
                 tries += 1
             }
             changed => return changed.map(|_| group),
@@ -92,7 +90,7 @@ async fn register(portal: &Portal, address: Option<&str>) -> Result<u16, CliErro
 }
 
 /// For a gateway that no longer serves iSCSI: nobody is sent to its old portal. It keeps its group for when it does again.
-pub async fn withdraw(control: &ControlClient, name: &str) -> Result<(), CliError> {
+pub async fn withdraw(control: &ControlClient, name: &str) -> Result<(), GatewayError> {
     let key = format!("{GATEWAYS}{name}");
     let known: Option<Kept<IscsiGateway>> = documents::one(control, &key).await?;
     let Some(Kept { revision, value }) = known.filter(|known| !known.value.address.is_empty()) else { return Ok(()) };

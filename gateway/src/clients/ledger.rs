@@ -1,7 +1,7 @@
 //! The account of one client's requests: rates, latencies, and what the slow ones waited for. No clock and no I/O; its size is bounded by
 //! what the client has in flight.
 
-use crate::clients::{Client, Latency, SLOW_MS, SlowRequest, Traffic, Waited, Who};
+use crate::report::{Client, Latency, SLOW_MS, SlowRequest, Traffic, Waited, Who};
 use ashlar_types::{BlockOp, Histogram, Wait};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 //! asks for these, NBD would be the way around them.
 
 use crate::documents::{self, Kept};
-use crate::error::CliError;
+use crate::error::GatewayError;
 use ashlar_types::iscsi::{IscsiInitiator, IscsiTarget, NBD_HOSTS, TARGETS, target_name};
 use ashlar_types::{ClusterId, VolumeId};
 use ashlar_wire_control::{ControlClient, ControlClientError};
@@ -22,21 +22,21 @@ pub async fn ask(
     cluster: ClusterId,
     volume: VolumeId,
     gateway: &str,
-) -> Result<bool, CliError> {
+) -> Result<bool, GatewayError> {
     let found = documents::one(control, &format!("{TARGETS}{}", target_name(cluster, volume))).await;
     Ok(or_none(found)?.is_some_and(|kept: Kept<IscsiTarget>| holds(&kept.value, gateway)))
 }
 
 /// The first ids of all volumes of which it [`holds`] now.
-pub async fn volumes(control: &ControlClient, gateway: &str) -> Result<Vec<VolumeId>, CliError> {
+pub async fn volumes(control: &ControlClient, gateway: &str) -> Result<Vec<VolumeId>, GatewayError> {
     let targets: Vec<Kept<IscsiTarget>> = or_none(documents::all(control, TARGETS).await)?;
     Ok(targets.iter().filter(|kept| holds(&kept.value, gateway)).map(|kept| kept.value.volume).collect())
 }
 
 /// A metadata node that is too old to be asked for targets has none.
-fn or_none<T: Default>(found: Result<T, CliError>) -> Result<T, CliError> {
+fn or_none<T: Default>(found: Result<T, GatewayError>) -> Result<T, GatewayError> {
     match found {
-        Err(CliError::Control(ControlClientError::NotUnderstood { .. })) => Ok(T::default()),
+        Err(GatewayError::Control(ControlClientError::NotUnderstood { .. })) => Ok(T::default()),
         found => found,
     }
 }

@@ -1,7 +1,7 @@
 //! A gateway's vhost-user side: a socket for each attachment whose policy asks for one, as long as that lasts, also across a restart in place.
 
-use super::clients::Clients;
-use crate::clients::Who;
+use crate::clients::Clients;
+use crate::report::Who;
 use crate::vhost_socket;
 use ashlar_client::{Gateway, OpenVolume};
 use ashlar_driver_vhost::{Disk, Export, Handover, OpenFuture, Patience, Peer, Serial};

@@ -3,7 +3,7 @@
 
 mod ledger;
 
-use crate::clients::{Report, SLOW_MS, Who};
+use crate::report::{Report, SLOW_MS, Who};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo, Wait};
 use ashlar_wire_control::ControlClient;

@@ -1,7 +1,7 @@
 //! What a gateway leaves to the program that it executes in its own place. Descriptors travel as `SCM_RIGHTS` in a socket that is the
 //! successor's standard input; the first is a file in memory that says, in JSON, what the others are.
 
-use crate::daemon::vhost::Left;
+use crate::vhost::Left;
 use ashlar_driver_nbd::{Handover, Parked};
 use ashlar_driver_vhost as vhost;
 use ashlar_types::{SessionId, VolumeId};

@@ -1,6 +1,5 @@
 //! `ashlar gateway --config FILE`.
 
-use super::ConfigFile;
 use ashlar_types::check_address;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -148,14 +147,9 @@ impl GatewayConfig {
 /// What `sun_path` of unix(7) holds, less the byte that ends it.
 pub const SOCKET_PATH_BYTES_MAX: usize = 107;
 
-impl ConfigFile for GatewayConfig {
-    fn refusal(&self) -> Option<String> {
-        self.check().err()
-    }
-}
-
 impl GatewayConfig {
-    fn check(&self) -> Result<(), String> {
+    /// Checks the values. The error message starts with the key that is wrong.
+    pub fn check(&self) -> Result<(), String> {
         if self.name.is_empty() {
             return Err("name: must not be empty".to_owned());
         }
@@ -216,11 +210,11 @@ mod tests {
 
     #[test]
     fn mistakes_are_named_by_field() {
-        assert_eq!(config().refusal(), None);
+        assert_eq!(config().check(), Ok(()));
         let refused = |change: fn(&mut GatewayConfig)| {
             let mut config = config();
             change(&mut config);
-            config.refusal().expect("refused")
+            config.check().expect_err("refused")
         };
         assert!(refused(|c| c.name.clear()).starts_with("name:"));
         assert!(refused(|c| c.mds.clear()).starts_with("mds:"));
@@ -233,22 +227,22 @@ mod tests {
             nbd_advertise: Some("host-1:10809".into()),
             ..config()
         };
-        assert_eq!(everywhere.refusal(), None);
+        assert_eq!(everywhere.check(), Ok(()));
         assert!(refused(|c| c.nbd_socket = "nbd.sock".into()).starts_with("nbd_socket:"));
         assert!(refused(|c| c.nbd_socket = format!("/{}", "x".repeat(108)).into()).starts_with("nbd_socket:"));
         assert!(refused(|c| c.nbd_connections_max = 0).starts_with("nbd_connections_max:"));
         let tls = NbdTlsConfig { certificate: "/c".into(), key: "k".into(), client_authority: None, unix: false };
         assert!(
-            GatewayConfig { nbd_tls: Some(tls), ..config() }.refusal().expect("refused").starts_with("nbd_tls.key:")
+            GatewayConfig { nbd_tls: Some(tls), ..config() }.check().expect_err("refused").starts_with("nbd_tls.key:")
         );
         let iscsi = |listen: &str, advertise: Option<&str>| {
             let listen = listen.parse().expect("an address");
             let advertise = advertise.map(str::to_owned);
             Some(IscsiConfig { listen, advertise, chap_md5: false, discovery: None, discovery_mutual: None })
         };
-        assert_eq!(GatewayConfig { iscsi: iscsi("127.0.0.1:3260", None), ..config() }.refusal(), None);
+        assert_eq!(GatewayConfig { iscsi: iscsi("127.0.0.1:3260", None), ..config() }.check(), Ok(()));
         for (wrong, advertise) in [("0.0.0.0:3260", None), ("127.0.0.1:3260", Some("here"))] {
-            let refusal = GatewayConfig { iscsi: iscsi(wrong, advertise), ..config() }.refusal().expect("refused");
+            let refusal = GatewayConfig { iscsi: iscsi(wrong, advertise), ..config() }.check().expect_err("refused");
             assert!(refusal.starts_with("iscsi.advertise:"), "{refusal}");
         }
         let proof = |user: &str, secret_file: &str| {
@@ -262,7 +256,7 @@ mod tests {
         ] {
             let iscsi = iscsi("127.0.0.1:3260", None);
             let iscsi = iscsi.map(|iscsi| IscsiConfig { discovery, discovery_mutual, ..iscsi });
-            let refusal = GatewayConfig { iscsi, ..config() }.refusal().expect("refused");
+            let refusal = GatewayConfig { iscsi, ..config() }.check().expect_err("refused");
             assert!(refusal.starts_with(field), "{refusal}");
         }
         assert!(refused(|c| c.clone_cache_bytes = Some(u64::MAX)).starts_with("clone_cache_bytes:"));

@@ -1,6 +1,6 @@
 //! CHAP secrets come in files: a command line is seen by others, and a configuration shown to them.
 
-use crate::error::CliError;
+use crate::error::GatewayError;
 use std::fs;
 use std::path::Path;
 
@@ -8,16 +8,16 @@ use std::path::Path;
 const CHARACTERS: std::ops::RangeInclusive<usize> = 12..=100;
 
 /// The first line of a file.
-pub fn read(path: &Path) -> Result<String, CliError> {
+pub fn read(path: &Path) -> Result<String, GatewayError> {
     let text = fs::read_to_string(path);
-    let text = text.map_err(|source| CliError::File { action: "read", path: path.to_owned(), source })?;
+    let text = text.map_err(|source| GatewayError::UnreadableSecret { path: path.to_owned(), source })?;
     let secret = text.lines().next().unwrap_or_default().to_owned();
     let is_sound = CHARACTERS.contains(&secret.len()) && secret.bytes().all(|byte| byte.is_ascii_graphic());
     match is_sound {
         true => Ok(secret),
         false => {
             let reason = "its first line is to be the secret: 12 to 100 printable characters without spaces".to_owned();
-            Err(CliError::Config { path: path.to_owned(), reason })
+            Err(GatewayError::InvalidSecret { path: path.to_owned(), reason })
         }
     }
 }

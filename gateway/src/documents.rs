@@ -1,6 +1,6 @@
 //! Documents that commands and gateways keep with the metadata service, as JSON in its records (`ashlar_types::records`).
 
-use crate::error::CliError;
+use crate::error::GatewayError;
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::records::{Condition, Record, RecordKey, RecordsChange};
@@ -16,7 +16,7 @@ pub struct Kept<T> {
 }
 
 /// Those whose keys begin with `prefix`, by key.
-pub async fn all<T: DeserializeOwned>(control: &ControlClient, prefix: &str) -> Result<Vec<Kept<T>>, CliError> {
+pub async fn all<T: DeserializeOwned>(control: &ControlClient, prefix: &str) -> Result<Vec<Kept<T>>, GatewayError> {
     all_at(control, prefix).await.map(|(_, found)| found)
 }
 
@@ -24,14 +24,14 @@ pub async fn all<T: DeserializeOwned>(control: &ControlClient, prefix: &str) -> 
 pub async fn all_at<T: DeserializeOwned>(
     control: &ControlClient,
     prefix: &str,
-) -> Result<(Revision, Vec<Kept<T>>), CliError> {
+) -> Result<(Revision, Vec<Kept<T>>), GatewayError> {
     let (mut found, mut since) = (Vec::new(), None);
     let mut after: Option<RecordKey> = None;
     loop {
         let request = ControlRequest::RecordsOf { prefix: prefix.to_owned(), after: after.take() };
         let page = match control.request(request).await? {
             ControlReply::Records(page) => page,
-            reply => return Err(CliError::unexpected("records", &reply)),
+            reply => return Err(GatewayError::unexpected("records", &reply)),
         };
         let since = *since.get_or_insert(page.revision);
         if page.more {
@@ -46,30 +46,30 @@ pub async fn all_at<T: DeserializeOwned>(
     }
 }
 
-pub async fn one<T: DeserializeOwned>(control: &ControlClient, key: &str) -> Result<Option<Kept<T>>, CliError> {
+pub async fn one<T: DeserializeOwned>(control: &ControlClient, key: &str) -> Result<Option<Kept<T>>, GatewayError> {
     let request = ControlRequest::RecordsOf { prefix: key.to_owned(), after: None };
     match control.request(request).await? {
         // By key, so the one that is nothing but the beginning is the first.
         ControlReply::Records(page) => {
             page.records.first().filter(|record| record.key.as_str() == key).map(read).transpose()
         }
-        reply => Err(CliError::unexpected("records", &reply)),
+        reply => Err(GatewayError::unexpected("records", &reply)),
     }
 }
 
-fn read<T: DeserializeOwned>(record: &Record) -> Result<Kept<T>, CliError> {
+fn read<T: DeserializeOwned>(record: &Record) -> Result<Kept<T>, GatewayError> {
     let value = serde_json::from_slice(&record.value);
-    let value = value.map_err(|source| CliError::Document { key: record.key.to_string(), source })?;
+    let value = value.map_err(|source| GatewayError::Document { key: record.key.to_string(), source })?;
     Ok(Kept { revision: record.revision, value })
 }
 
 /// `key`: of printable ASCII without spaces, at most 255 bytes.
-pub fn key(key: &str) -> Result<RecordKey, CliError> {
-    RecordKey::new(key).map_err(|error| CliError::Conflict { what: error.to_string() })
+pub fn key(key: &str) -> Result<RecordKey, GatewayError> {
+    Ok(RecordKey::new(key)?)
 }
 
 /// A change that puts a document where the one that is known still is, or none.
-pub fn put<T: Serialize>(at: &str, present: Option<Revision>, value: &T) -> Result<RecordsChange, CliError> {
+pub fn put<T: Serialize>(at: &str, present: Option<Revision>, value: &T) -> Result<RecordsChange, GatewayError> {
     let key = key(at)?;
     let value = serde_json::to_vec(value).expect("our own structures have a JSON form");
     let condition = Condition::At { key: key.clone(), revision: present.unwrap_or_default() };
@@ -80,9 +80,9 @@ pub fn put<T: Serialize>(at: &str, present: Option<Revision>, value: &T) -> Resu
 pub async fn change(
     control: &ControlClient,
     change: RecordsChange,
-) -> Result<(Revision, Option<ControlReply>), CliError> {
+) -> Result<(Revision, Option<ControlReply>), GatewayError> {
     match control.request(ControlRequest::RecordsChange(Box::new(change))).await? {
         ControlReply::RecordsChanged { revision, reply } => Ok((revision, reply.map(|reply| *reply))),
-        reply => Err(CliError::unexpected("records change", &reply)),
+        reply => Err(GatewayError::unexpected("records change", &reply)),
     }
 }

@@ -4,8 +4,8 @@
 use super::clearances::{Clearance, Clearances};
 use super::in_use::InUse;
 use super::pieces::InPieces;
-use crate::clients::Who;
-use crate::daemon::clients::Clients;
+use crate::clients::Clients;
+use crate::report::Who;
 use ashlar_client::{Gateway, OpenError, OpenVolume};
 use ashlar_driver_nbd::OpenError as Refusal;
 use ashlar_driver_nbd::protocol::spec::{NBD_EINVAL, NBD_EIO, NBD_EPERM};

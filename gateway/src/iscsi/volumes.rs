@@ -2,10 +2,10 @@
 
 use super::discovery;
 use super::elsewhere::Elsewhere;
-use crate::clients::Who;
 use crate::config::IscsiConfig;
 use crate::documents::{self, Kept};
-use crate::error::CliError;
+use crate::error::GatewayError;
+use crate::report::Who;
 use ashlar_client::{OpenError, OpenVolume};
 use ashlar_driver_iscsi::scsi::{self, Identity, KeepError, Naa, PortGroup, Reservations, TargetPort};
 use ashlar_driver_iscsi::{
@@ -37,7 +37,7 @@ pub(super) struct Volumes {
 }
 
 impl Volumes {
-    pub fn new(portal: super::Portal, config: &IscsiConfig) -> Result<Volumes, CliError> {
+    pub fn new(portal: super::Portal, config: &IscsiConfig) -> Result<Volumes, GatewayError> {
         let (discovery, is_advertised) = (discovery::access(config)?, config.advertise.is_some());
         Ok(Volumes { portal, discovery, is_advertised, elsewhere: Mutex::default(), here: Mutex::default() })
     }
@@ -55,7 +55,7 @@ impl Volumes {
     }
 
     /// Those that this gateway serves.
-    pub async fn targets(&self) -> Result<Vec<IscsiTarget>, CliError> {
+    pub async fn targets(&self) -> Result<Vec<IscsiTarget>, GatewayError> {
         let known: Vec<Kept<IscsiTarget>> = documents::all(&self.portal.control, TARGETS).await?;
         Ok(known.into_iter().map(|kept| kept.value).filter(|target| self.serves(target)).collect())
     }
@@ -153,12 +153,12 @@ impl Volumes {
         Ok(Opened { device, identity, reservations, tenure: Some(tenure) })
     }
 
-    async fn kept_reservations(&self, target: &str) -> Result<Reservations, CliError> {
+    async fn kept_reservations(&self, target: &str) -> Result<Reservations, GatewayError> {
         let kept = documents::one(&self.portal.control, &format!("{RESERVATIONS}{target}")).await?;
         Ok(kept.map(|kept: Kept<Reservations>| kept.value).unwrap_or_default())
     }
 
-    pub async fn gateways(&self) -> Result<Vec<IscsiGateway>, CliError> {
+    pub async fn gateways(&self) -> Result<Vec<IscsiGateway>, GatewayError> {
         let known = documents::all(&self.portal.control, GATEWAYS).await?;
         Ok(known.into_iter().map(|kept| kept.value).collect())
     }
@@ -167,7 +167,7 @@ impl Volumes {
         let request = ControlRequest::VolumeShow { name: target.volume_name.clone() };
         match self.portal.control.request(request).await {
             Ok(ControlReply::Volume(volume)) => Ok(device_info(&volume)),
-            Ok(reply) => Err(silence(&CliError::unexpected("volume show", &reply))),
+            Ok(reply) => Err(silence(&GatewayError::unexpected("volume show", &reply))),
             Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Err(Refusal::NotFound),
             Err(error) => Err(silence(&error.into())),
         }
@@ -323,22 +323,22 @@ fn taken_from_each_other() -> Refusal {
     Refusal::Unavailable("gateways take the volume from each other".to_owned())
 }
 
-fn silence(error: &CliError) -> Refusal {
+fn silence(error: &GatewayError) -> Refusal {
     Refusal::Unavailable(error.one_line())
 }
 
 /// Whether a change was not done because of another one, or it isn't known whether it was.
-fn was_overtaken(error: &CliError) -> bool {
+fn was_overtaken(error: &GatewayError) -> bool {
     matches!(
         error,
-        CliError::Control(
+        GatewayError::Control(
             ControlClientError::Refused(ControlError::Conflict(_) | ControlError::Undecided)
                 | ControlClientError::Broken { .. }
         )
     )
 }
 
-fn unavailable(target: &str, error: &CliError) -> KeepError {
+fn unavailable(target: &str, error: &GatewayError) -> KeepError {
     tracing::warn!(target_name = %target, error = %error.one_line(), "reservations can't be kept now");
     KeepError::Unavailable
 }
@@ -347,7 +347,7 @@ impl Targets for Volumes {
     fn list<'a>(&'a self, initiator: &'a str) -> TargetsFuture<'a, Vec<TargetEntry>> {
         Box::pin(async move {
             let known = async { Ok((self.targets().await?, self.gateways().await?)) };
-            let (targets, gateways) = known.await.unwrap_or_else(|error: CliError| {
+            let (targets, gateways) = known.await.unwrap_or_else(|error: GatewayError| {
                 tracing::warn!(error = %error.one_line(), "targets can't be listed now");
                 Default::default()
             });

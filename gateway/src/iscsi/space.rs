@@ -1,7 +1,7 @@
 //! How much space is left where volumes lie: their hosts are warned before writes fail.
 
 use super::volumes::Volumes;
-use crate::error::CliError;
+use crate::error::GatewayError;
 use ashlar_driver_iscsi::Server;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, Provision, VolumeInfo};
 use ashlar_types::iscsi::IscsiTarget;
@@ -31,11 +31,11 @@ pub async fn watch(volumes: Arc<Volumes>, server: Server) {
     }
 }
 
-async fn look(volumes: &Volumes, server: &Server, targets: &[IscsiTarget]) -> Result<(), CliError> {
+async fn look(volumes: &Volumes, server: &Server, targets: &[IscsiTarget]) -> Result<(), GatewayError> {
     let portal = volumes.portal();
     let usage = match portal.control.request(ControlRequest::SpaceUse { volume: None }).await? {
         ControlReply::Space(report) => report.osds,
-        reply => return Err(CliError::unexpected("space", &reply)),
+        reply => return Err(GatewayError::unexpected("space", &reply)),
     };
     let view = portal.gateway.cluster().view();
     for target in targets {
@@ -49,10 +49,10 @@ async fn look(volumes: &Volumes, server: &Server, targets: &[IscsiTarget]) -> Re
     Ok(())
 }
 
-async fn volume(control: &ControlClient, target: &IscsiTarget) -> Result<VolumeInfo, CliError> {
+async fn volume(control: &ControlClient, target: &IscsiTarget) -> Result<VolumeInfo, GatewayError> {
     match control.request(ControlRequest::VolumeShow { name: target.volume_name.clone() }).await? {
         ControlReply::Volume(volume) => Ok(volume),
-        reply => Err(CliError::unexpected("volume show", &reply)),
+        reply => Err(GatewayError::unexpected("volume show", &reply)),
     }
 }
 

@@ -1,8 +1,8 @@
 //! The order in which a restart in place brings clients to rest. Whoever is at rest waits for all the others, so the slow ones go first,
 //! while the others are still served (docs/decisions/083-slow-volumes-rest-first.md).
 
-use crate::daemon::clients::Clients;
-use crate::daemon::vhost::{Left, Sockets};
+use crate::clients::Clients;
+use crate::vhost::{Left, Sockets};
 use ashlar_driver_nbd::{Handover, Server};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ const LIGHT_BYTES: u64 = 1 << 20;
 /// Few, since the volumes of the first are waiting.
 const ROUNDS_MAX: usize = 4;
 /// None begins after this. One does after a round that has waited in vain: others may have met the same hung disk meanwhile.
-const ROUNDS_TIME: Duration = super::SHUTDOWN_GRACE.saturating_add(Duration::from_secs(1));
+const ROUNDS_TIME: Duration = crate::serve::SHUTDOWN_GRACE.saturating_add(Duration::from_secs(1));
 
 /// `iscsi` ends those sessions, which can't be handed over.
 pub async fn all(

@@ -3,22 +3,24 @@
 //! G1: what can be seen to go wrong is seen before any client is paused; the gateway then serves on, and says why.
 //! G2: a connection goes on only if its session was not fenced: a restart gives nobody back what a takeover has taken.
 
-use super::exports::Volumes;
-use super::parcel::{self, Parcel};
-use crate::args::DaemonArgs;
-use crate::config::{self, GatewayConfig};
-use crate::daemon::vhost::Left;
-use crate::error::{CliError, reasons};
-use crate::output::Output;
-use crate::process;
+pub(crate) mod parcel;
+pub(crate) mod pause;
+
+use crate::config::GatewayConfig;
+use crate::error::GatewayError;
+use crate::nbd::Volumes;
+use crate::serve::load_tls;
+use crate::vhost::Left;
 use ashlar_client::Gateway;
 use ashlar_driver_nbd::{Origin, Parked, Server};
 use ashlar_types::control::{AttachmentInfo, ControlRequest};
+use ashlar_types::error_text::reasons;
 use ashlar_types::{DiskName, SessionId};
 use ashlar_wire_control::ControlClient;
+use parcel::Parcel;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
@@ -38,6 +40,17 @@ const CONTROL_PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER_PATIENCE: Duration = Duration::from_secs(90);
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
+
+/// How a gateway's process was started, and how to start its successor.
+#[derive(Clone, Debug)]
+pub struct Invocation {
+    /// Called at each restart, because an upgrade may have replaced the binary.
+    pub find_binary: fn() -> io::Result<PathBuf>,
+    /// The successor gets these, followed by `--try-take-over VERSION` or `--take-over`.
+    pub arguments: Vec<OsString>,
+    /// Whether this process got `--take-over`: its predecessor's connections are on standard input.
+    pub takes_over: bool,
+}
 
 /// What the asker is told, in JSON: this or why not.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,7 +73,7 @@ fn socket_beside(nbd_socket: &Path) -> PathBuf {
 }
 
 /// Has the gateway with this NBD socket restarted, and waits until it serves again.
-pub async fn ask(name: &str, nbd_socket: &Path) -> Result<Restarted, CliError> {
+pub async fn ask(name: &str, nbd_socket: &Path) -> Result<Restarted, GatewayError> {
     let path = socket_beside(nbd_socket);
     let exchange = async {
         let (mut stream, mut text) = (UnixStream::connect(&path).await?, Vec::new());
@@ -77,39 +90,35 @@ pub async fn ask(name: &str, nbd_socket: &Path) -> Result<Restarted, CliError> {
         Ok(Err(error)) => format!("{}: {error}; does it run, on this machine?", path.display()),
         Err(_) => format!("no answer within {ANSWER_PATIENCE:?}; its log says what it waits for"),
     };
-    Err(CliError::Restart { gateway: name.to_owned(), reason })
+    Err(GatewayError::Restart { gateway: name.to_owned(), reason })
 }
 
 /// A wish for a restart that can be granted.
-pub struct Wish {
+pub(crate) struct Wish {
     pub asker: std::os::unix::net::UnixStream,
     /// Else the successor is an older program, and they are closed.
     pub takes_vhost_user: bool,
 }
 
 /// Where a gateway is asked to restart. The file goes with it.
-pub struct Door {
+pub(crate) struct Door {
     listener: UnixListener,
     path: PathBuf,
+    invocation: Invocation,
 }
 
 impl Door {
     /// A gateway without it serves all the same.
-    pub fn open(config: &GatewayConfig) -> Option<Door> {
+    pub fn open(config: &GatewayConfig, invocation: &Invocation) -> Option<Door> {
         let path = socket_beside(&config.nbd_socket);
         // Of a killed process, if there is one; else binding says what is wrong.
         let _ = std::fs::remove_file(&path);
         let warn = |error: &io::Error| tracing::warn!(%error, socket = %path.display(), "can't be restarted in place");
-        Some(Door { listener: UnixListener::bind(&path).inspect_err(warn).ok()?, path })
+        Some(Door { listener: UnixListener::bind(&path).inspect_err(warn).ok()?, path, invocation: invocation.clone() })
     }
 
     /// The next asker whose wish can be granted (G1).
-    pub async fn granted(
-        door: Option<&Door>,
-        args: &DaemonArgs,
-        config: &GatewayConfig,
-        control: &ControlClient,
-    ) -> Wish {
+    pub async fn granted(door: Option<&Door>, config: &GatewayConfig, control: &ControlClient) -> Wish {
         let Some(door) = door else { return std::future::pending().await };
         loop {
             let Ok((asker, may)) = door.next().await else {
@@ -117,7 +126,7 @@ impl Door {
                 continue;
             };
             let checked = match may {
-                true => check(args, config, control).await,
+                true => check(&door.invocation, config, control).await,
                 false => Err("only its own user and root may ask for that".to_owned()),
             };
             let reason = match checked {
@@ -153,9 +162,9 @@ fn tell(mut asker: std::os::unix::net::UnixStream, answer: &Answer) {
 }
 
 /// The successor's command line. The pid file and the session are the process's already.
-fn successor(program: &Path, args: &DaemonArgs) -> Command {
+fn successor(program: &Path, invocation: &Invocation) -> Command {
     let mut command = Command::new(program);
-    command.arg("gateway").arg("--config").arg(&args.config).args(["--log", &args.log]);
+    command.args(&invocation.arguments);
     command
 }
 
@@ -165,12 +174,12 @@ fn identity(config: &GatewayConfig) -> String {
 }
 
 /// Gives the newest version of the parcel that the successor reads.
-async fn check(args: &DaemonArgs, config: &GatewayConfig, control: &ControlClient) -> Result<u32, String> {
-    let program = process::own_program().map_err(|error| format!("its program is not found: {error}"))?;
-    let version = match try_successor(&program, args, config, parcel::VERSION).await {
+async fn check(invocation: &Invocation, config: &GatewayConfig, control: &ControlClient) -> Result<u32, String> {
+    let program = (invocation.find_binary)().map_err(|error| format!("its program is not found: {error}"))?;
+    let version = match try_successor(&program, invocation, config, parcel::VERSION).await {
         Ok(version) => version,
         Err(reason) => {
-            let older = try_successor(&program, args, config, parcel::VERSION_NBD_ONLY).await?;
+            let older = try_successor(&program, invocation, config, parcel::VERSION_NBD_ONLY).await?;
             tracing::warn!(reason, "the successor takes over NBD only; vhost-user connections will be closed");
             older
         }
@@ -181,8 +190,13 @@ async fn check(args: &DaemonArgs, config: &GatewayConfig, control: &ControlClien
 }
 
 /// Gives the version back if it will do.
-async fn try_successor(program: &Path, args: &DaemonArgs, config: &GatewayConfig, version: u32) -> Result<u32, String> {
-    let mut trial = successor(program, args);
+async fn try_successor(
+    program: &Path,
+    invocation: &Invocation,
+    config: &GatewayConfig,
+    version: u32,
+) -> Result<u32, String> {
+    let mut trial = successor(program, invocation);
     trial.args(["--try-take-over", &version.to_string()]).stdin(Stdio::null());
     let ran = tokio::task::spawn_blocking(move || trial.output()).await.map_err(io::Error::from).and_then(|ran| ran);
     let ran = ran.map_err(|error| format!("{} can't be run: {error}", program.display()))?;
@@ -197,43 +211,42 @@ async fn try_successor(program: &Path, args: &DaemonArgs, config: &GatewayConfig
     Ok(version)
 }
 
-/// The successor's side of [`check`].
-pub fn try_take_over(args: &DaemonArgs, version: u32) -> Result<Output, CliError> {
+/// Checks that this binary could take over with `config` from a gateway whose handover state has this `version`.
+/// Returns the line to print for `--try-take-over`, which the running gateway compares with its own.
+pub fn try_take_over(config: &GatewayConfig, version: u32) -> Result<String, GatewayError> {
     let (oldest, newest) = (parcel::VERSION_NBD_ONLY, parcel::VERSION);
     if !(oldest..=newest).contains(&version) {
-        let what = format!("this program takes connections over in versions {oldest} to {newest}, not {version}");
-        return Err(CliError::Conflict { what });
+        return Err(GatewayError::HandoverVersion { version, oldest, newest });
     }
-    let config: GatewayConfig = config::load(&args.config)?;
-    super::load_tls(&config)?;
-    Ok(Output::new(identity(&config), Value::Null))
+    load_tls(config)?;
+    Ok(identity(config))
 }
 
 /// Returns only if no program can be executed, not even the one that runs.
-pub fn execute(args: &DaemonArgs, parcel: &Parcel) -> CliError {
+pub(crate) fn execute(invocation: &Invocation, parcel: &Parcel) -> GatewayError {
     tracing::info!(
         connections = parcel.nbd.connections.len(),
         vhost_user_sockets = parcel.vhost.len(),
         "restarting in place"
     );
     let attempt = |program: &Path| match parcel.pack() {
-        Ok(packed) => successor(program, args).arg("--take-over").stdin(packed).exec(),
+        Ok(packed) => successor(program, invocation).arg("--take-over").stdin(packed).exec(),
         Err(error) => error,
     };
-    let error = process::own_program().map_or_else(|error| error, |program| attempt(&program));
+    let error = (invocation.find_binary)().map_or_else(|error| error, |program| attempt(&program));
     tracing::error!(%error, "the program can't be executed; going on with the old one");
-    CliError::System { what: "cannot restart in place", source: attempt(Path::new(process::RUNNING_PROGRAM)) }
+    GatewayError::System { what: "cannot restart in place", source: attempt(Path::new("/proc/self/exe")) }
 }
 
 /// Connections whose sessions still hold, and the attachments that those are of.
-pub struct Granted {
+pub(crate) struct Granted {
     connections: Vec<(OwnedFd, Parked)>,
     attachments: Vec<AttachmentInfo>,
 }
 
 /// The connections that may go on. Asked before this process opens anything, which ends the old sessions (G2).
 /// Each vhost-user socket comes back, with an attachment if its front end may go on.
-pub async fn still_granted(
+pub(crate) async fn still_granted(
     gateway: &Gateway,
     config: &GatewayConfig,
     mut all: Vec<(OwnedFd, Parked)>,
@@ -271,7 +284,7 @@ pub async fn still_granted(
 }
 
 /// Opens their volumes, each under a new generation, and serves them again. `resuming` does so for vhost-user meanwhile.
-pub async fn adopt(
+pub(crate) async fn adopt(
     server: Server,
     volumes: Volumes,
     granted: Granted,
@@ -319,7 +332,7 @@ async fn adopt_of_volume(
     count
 }
 
-pub fn report(asker: std::os::unix::net::UnixStream, restarted: Restarted) {
+pub(crate) fn report(asker: std::os::unix::net::UnixStream, restarted: Restarted) {
     let Restarted { connections, vhost_user_connections, milliseconds } = restarted;
     tracing::info!(connections, vhost_user_connections, milliseconds, "restarted in place");
     tell(asker, &Ok(restarted));

@@ -2,7 +2,7 @@
 //! C1: no session is served before the metadata service has said so. What it said holds while it can't be reached.
 //! C2: connections end soon after their volume's target has come to ask who is there.
 
-use crate::error::CliError;
+use crate::error::GatewayError;
 use crate::iscsi_only;
 use ashlar_client::{Gateway, OpenVolume};
 use ashlar_driver_nbd::OpenError as Refusal;
@@ -105,6 +105,6 @@ impl Clearances {
     }
 }
 
-fn unavailable(error: CliError) -> Refusal {
+fn unavailable(error: GatewayError) -> Refusal {
     Refusal::Unavailable(error.one_line())
 }

@@ -1,0 +1,29 @@
+//! The gateway daemon. It serves the volumes that are attached to its name over NBD, iSCSI and vhost-user, by connecting
+//! the front ends (`driver-*`) to `ashlar-client`.
+//!
+//! [`run`] runs a gateway inside any process. [`run_as_process`] owns the process, and so can also restart in place.
+//! The public modules hold what a gateway and the commands that manage it must agree on.
+
+#![forbid(unsafe_code)]
+
+mod clients;
+mod config;
+mod error;
+mod fd_store;
+mod iscsi;
+mod nbd;
+mod process;
+mod serve;
+mod vhost;
+
+pub mod chap_secret;
+pub mod documents;
+pub mod iscsi_only;
+pub mod report;
+pub mod restart;
+pub mod vhost_socket;
+
+pub use config::{GatewayConfig, IscsiConfig, NbdTlsConfig, ProofConfig, SOCKET_PATH_BYTES_MAX};
+pub use error::GatewayError;
+pub use process::{run, run_as_process};
+pub use serve::SHUTDOWN_TIME_MAX;

@@ -1,0 +1,255 @@
+//! The life of a gateway: it registers with the metadata service, starts the front ends, and serves until it is shut down
+//! or restarted.
+
+use crate::config::GatewayConfig;
+use crate::error::GatewayError;
+use crate::fd_store;
+use crate::iscsi::{self, Portal};
+use crate::nbd::{Clearances, InUse, Volumes};
+use crate::restart::parcel::Parcel;
+use crate::restart::{self, Door, Invocation, Wish, pause};
+use ashlar_client::{Gateway, GatewayOptions};
+use ashlar_driver_nbd::{Limits, Listen, Server, TlsServer};
+use ashlar_trust::hosts::host_name;
+use ashlar_trust::{Credentials, Role};
+use ashlar_types::control::ControlRequest;
+use ashlar_types::error_text::reasons;
+use ashlar_types::{BootId, Level};
+use ashlar_wire_control::ControlClient;
+use rustix::rand::{GetRandomFlags, getrandom};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+/// How long requests under way may take when the process is asked to end, and then the volumes to close. `down` waits for both:
+/// who is killed instead leaves its socket behind, and sessions that were not closed.
+pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(6);
+const CLOSE_PATIENCE: Duration = Duration::from_secs(2);
+/// What neither of them counts: idle clients that are still told, and the process's end.
+const SHUTDOWN_REST: Duration = Duration::from_secs(1);
+/// The longest that a shutdown takes. A supervisor must wait longer before it kills the process.
+pub const SHUTDOWN_TIME_MAX: Duration = SHUTDOWN_GRACE.saturating_add(CLOSE_PATIENCE).saturating_add(SHUTDOWN_REST);
+
+const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
+/// Between two tries to reach the metadata service at the start.
+const PAUSE: Duration = Duration::from_millis(200);
+/// A certificate is refused at once, so without a limit the warning would be logged several times a second.
+const WARNING_PERIOD: Duration = Duration::from_secs(10);
+
+pub fn load_tls(config: &GatewayConfig) -> Result<Option<TlsServer>, GatewayError> {
+    let loaded = config.nbd_tls.as_ref().map(|tls| {
+        TlsServer::load(ashlar_trust::tls_provider(), &tls.certificate, &tls.key, tls.client_authority.as_deref())
+    });
+    loaded.transpose().map_err(GatewayError::NbdTls)
+}
+
+/// Until it is asked to end, or to restart: then it gives what its successor needs.
+/// Without an `invocation` the process is not the gateway's own: there is no restart and no service manager.
+pub async fn serve(
+    config: GatewayConfig,
+    invocation: Option<&Invocation>,
+    inherited: Option<Parcel>,
+    kept: fd_store::Kept,
+    shutdown: impl Future<Output = ()>,
+) -> Result<Option<Parcel>, GatewayError> {
+    config.check().map_err(|reason| GatewayError::Config { reason })?;
+    let tls = load_tls(&config)?;
+    let credentials =
+        Credentials::of_daemon(&config.mds, config.credentials.as_deref(), Role::Gateway, Some(&config.name))?;
+    let control = ControlClient::with_credentials(config.mds.clone(), credentials)?;
+    tokio::spawn(control.clone().keep_renewed());
+    let boot = new_boot_id()?;
+    let mut ended = std::pin::pin!(shutdown);
+    let gateway = tokio::select! {
+        gateway = connect(&config, &control, boot) => gateway,
+        () = &mut ended => return Ok(None),
+    };
+    let defaults = Limits::default();
+    let limits = Limits {
+        connections_max: config.nbd_connections_max,
+        connections_per_export_max: defaults.connections_per_export_max.max(config.nbd_connections_max / 4),
+        shutdown_grace: SHUTDOWN_GRACE,
+        refuses_at_shutdown: config.nbd_refuse_at_shutdown,
+        ..defaults
+    };
+    let clients = crate::clients::Clients::default();
+    let clearances = Clearances::new(control.clone(), config.name.clone());
+    let in_use = InUse::new(gateway.clone(), control.clone());
+    let volumes = Volumes {
+        gateway: gateway.clone(),
+        clients: clients.clone(),
+        gateway_name: config.name.clone(),
+        clearances: clearances.clone(),
+        in_use: in_use.clone(),
+    };
+    let server = Server::new(Arc::new(volumes.clone()), limits);
+    let mut vhost = crate::vhost::Sockets::new(
+        gateway.clone(),
+        control.clone(),
+        clients.clone(),
+        config.nbd_socket.clone(),
+        SHUTDOWN_GRACE,
+    );
+    let (mut listeners, mut adopting) = (Vec::new().into_iter(), None);
+    if let Some(Parcel { asker, began, nbd, vhost: left }) = inherited {
+        // First, since their guests wait.
+        let (granted, left) = restart::still_granted(&gateway, &config, nbd.connections, left).await;
+        let resuming = vhost.adopt(left).await;
+        adopting = Some((asker, tokio::spawn(restart::adopt(server.clone(), volumes, granted, resuming, began))));
+        listeners = nbd.listeners.into_iter();
+    }
+    let on_tcp = Listen { tls: tls.clone(), inherited: listeners.next().or(kept.tcp) };
+    let on_unix = Listen { tls: tls.filter(|_| config.is_tls_on_socket()), inherited: listeners.next().or(kept.unix) };
+    let daemon = |what| move |source: std::io::Error| GatewayError::System { what, source };
+    let address =
+        server.listen_tcp(config.nbd_listen, on_tcp).await.map_err(daemon("cannot listen for NBD on nbd_listen"))?;
+    let request = ControlRequest::RegisterGateway {
+        gateway: config.name.clone(),
+        boot,
+        nbd_address: config.nbd_advertise.clone().unwrap_or_else(|| address.to_string()),
+        nbd_socket: config.nbd_socket.display().to_string(),
+    };
+    tokio::select! {
+        registered = control.request(request) => drop(registered?),
+        () = &mut ended => return Ok(None),
+    }
+    heartbeat(&config, &control).await;
+    let iscsi = match &config.iscsi {
+        Some(iscsi) => {
+            let portal = Portal {
+                gateway: gateway.clone(),
+                control: control.clone(),
+                clients: clients.clone(),
+                name: config.name.clone(),
+                boot,
+            };
+            tokio::select! {
+                serving = iscsi::serve(portal, iscsi, SHUTDOWN_GRACE) => match serving {
+                    // An older metadata node doesn't know what it takes. NBD goes on without.
+                    Err(GatewayError::Control(error)) => {
+                        tracing::error!(%error, "iSCSI is not served: renew the metadata nodes first, then restart this gateway");
+                        None
+                    }
+                    serving => Some(serving?),
+                },
+                () = &mut ended => return Ok(None),
+            }
+        }
+        None => {
+            tokio::select! {
+                // An older metadata node keeps no such record.
+                withdrawn = iscsi::withdraw(&control, &config.name) => if let Err(error) = withdrawn {
+                    tracing::warn!(error = %error.one_line(), "the cluster may still know an iSCSI portal of this gateway");
+                },
+                () = &mut ended => return Ok(None),
+            }
+            None
+        }
+    };
+    let door = invocation.and_then(|invocation| Door::open(&config, invocation));
+    // Last, since `up` takes it for a sign that the gateway is up: by then the cluster knows its addresses.
+    // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
+    server.listen_unix(&config.nbd_socket, on_unix).await.map_err(daemon("cannot listen for NBD on nbd_socket"))?;
+    if invocation.is_some() {
+        fd_store::keep(server.listeners());
+    }
+    tracing::info!(gateway = %config.name, %boot, %address, socket = %config.nbd_socket.display(), "serving");
+    let asked_to_restart = async {
+        if let Some((asker, adopting)) = adopting
+            && let Ok(restarted) = adopting.await
+        {
+            restart::report(asker, restarted);
+        }
+        Door::granted(door.as_ref(), &config, &control).await
+    };
+    // As long as any guest is served, which is also for most of a restart.
+    let mut chores = Box::pin(async {
+        tokio::join!(
+            clients.work(&control, &config.name),
+            heartbeats(&config, &control),
+            clearances.follow(config.iscsi.is_some()),
+            in_use.follow()
+        )
+    });
+    let wish = tokio::select! {
+        () = gateway.work() => None,
+        () = vhost.follow() => None,
+        _ = &mut chores => None,
+        wish = asked_to_restart => Some(wish),
+        () = &mut ended => None,
+    };
+    drop(door);
+    let began = SystemTime::now();
+    gateway.lift_limits();
+    let end_iscsi = || async {
+        if let Some(iscsi) = &iscsi {
+            iscsi.shutdown().await;
+        }
+    };
+    if let Some(Wish { asker, takes_vhost_user }) = wish {
+        let packing = async {
+            if !takes_vhost_user {
+                vhost.shutdown().await;
+            }
+            let (nbd, vhost) = pause::all(&clients, &server, &mut vhost, end_iscsi()).await;
+            // Nobody is left to hear of a request, and the successor's barrier comes after it as after a crash.
+            gateway.shutdown_within(Duration::ZERO).await;
+            Parcel { asker, began, nbd, vhost }
+        };
+        tokio::select! {
+            // A signal must not be lost with this program.
+            biased;
+            () = &mut ended => {}
+            parcel = packing => return Ok(Some(parcel)),
+            _ = &mut chores => {}
+        }
+    }
+    drop(chores);
+    tokio::join!(server.shutdown(), end_iscsi(), vhost.shutdown());
+    gateway.shutdown().await;
+    Ok(None)
+}
+
+fn new_boot_id() -> Result<BootId, GatewayError> {
+    let mut bytes = [0u8; 8];
+    getrandom(&mut bytes, GetRandomFlags::empty())
+        .map_err(|errno| GatewayError::System { what: "cannot generate a boot id", source: errno.into() })?;
+    // 0 stands for none.
+    Ok(BootId(u64::from_le_bytes(bytes).max(1)))
+}
+
+async fn heartbeats(config: &GatewayConfig, control: &ControlClient) {
+    loop {
+        tokio::time::sleep(HEARTBEAT_PERIOD).await;
+        heartbeat(config, control).await;
+    }
+}
+
+/// Without them the gateway serves all the same, and only isn't chosen for new attachments.
+async fn heartbeat(config: &GatewayConfig, control: &ControlClient) {
+    let host = config.host.clone().unwrap_or_else(host_name);
+    let request = ControlRequest::GatewayHeartbeat { gateway: config.name.clone(), host, level: Level::NEWEST };
+    if let Err(error) = control.request_within(request, HEARTBEAT_PERIOD).await {
+        tracing::debug!(%error, "a heartbeat was lost");
+    }
+}
+
+/// Daemons may start in any order: waits for the metadata service as long as it takes.
+async fn connect(config: &GatewayConfig, control: &ControlClient, boot: BootId) -> Gateway {
+    let defaults = GatewayOptions::default();
+    let base_cache_bytes = config.clone_cache_bytes.unwrap_or(defaults.base_cache_bytes);
+    let jobs_max = config.jobs_max.unwrap_or(defaults.jobs_max);
+    let options = GatewayOptions { close_patience: CLOSE_PATIENCE, base_cache_bytes, jobs_max, ..defaults };
+    let mut warned: Option<Instant> = None;
+    loop {
+        let control = Arc::new(control.clone());
+        match Gateway::connect(control, config.name.clone(), boot, options).await {
+            Ok(gateway) => return gateway,
+            Err(error) if warned.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) => {
+                warned = Some(Instant::now());
+                tracing::warn!(error = reasons(&error), "waiting for the metadata service");
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
