@@ -74,19 +74,12 @@ const DAYS_MAX: u64 = 3650;
 
 /// Seconds.
 fn span(text: &str) -> Result<u64, SpanError> {
-    let wrong = || SpanError::Unit(text.to_owned());
-    let unit = match text.chars().last() {
-        Some('s') => 1,
-        Some('m') => 60,
-        Some('h') => 60 * 60,
-        Some('d') => 24 * 60 * 60,
-        _ => return Err(wrong()),
-    };
-    let digits = &text[..text.len() - 1];
+    // humantime has more units, and would read 30M as months.
+    let digits = text.strip_suffix(['s', 'm', 'h', 'd']).unwrap_or_default();
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(wrong());
+        return Err(SpanError::Unit(text.to_owned()));
     }
-    let seconds = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(unit));
+    let seconds = humantime::parse_duration(text).ok().map(|duration| duration.as_secs());
     let is_kept = |seconds: &u64| *seconds <= DAYS_MAX * 24 * 60 * 60;
     seconds.filter(is_kept).ok_or_else(|| SpanError::Long(text.to_owned()))
 }
