@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Uri;
 use hyper::header::HeaderValue;
+use percent_encoding::percent_decode_str;
 use std::net::IpAddr;
 
 /// Which proxy each destination is reached through. The default uses none.
@@ -84,25 +85,13 @@ impl Proxy {
         }
         let authorization = login.map(|login| {
             let colon = if login.contains(':') { "" } else { ":" };
-            let login = STANDARD.encode(percent_decoded(&format!("{login}{colon}")));
+            let login = STANDARD.encode(percent_decode_str(&format!("{login}{colon}")).collect::<Vec<u8>>());
             let mut value = HeaderValue::try_from(format!("Basic {login}")).expect("Base64 is printable");
             value.set_sensitive(true);
             value
         });
         Some(Proxy { uri, authorization })
     }
-}
-
-fn percent_decoded(text: &str) -> Vec<u8> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        match part.split_at_checked(2).and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest))) {
-            Some((byte, rest)) => bytes.extend([byte].into_iter().chain(rest.bytes())),
-            None => bytes.extend([b'%'].into_iter().chain(part.bytes())),
-        }
-    }
-    bytes
 }
 
 fn is_https(uri: &Uri) -> bool {

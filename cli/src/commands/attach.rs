@@ -21,6 +21,7 @@ use ashlar_types::export::ExportPolicy;
 use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::{Generation, Name};
 use ashlar_wire_control::ControlClientError;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -164,12 +165,9 @@ fn describe(attachment: &AttachmentInfo, is_tls: bool, certificates: Option<Path
 
 /// For the query of a URI (RFC 3986, 2.1), so that a socket's path may have any bytes.
 fn percent_encode(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        let is_plain = byte.is_ascii_alphanumeric() || b"/._-~:@".contains(&byte);
-        if is_plain { encoded.push(char::from(byte)) } else { encoded.push_str(&format!("%{byte:02X}")) }
-    }
-    encoded
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'_').remove(b'-').remove(b'~').remove(b':').remove(b'@');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use std::io::{self, Read};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use url::{Position, Url, form_urlencoded};
+use url::{Position, Url};
 
 const REDIRECTS_MAX: usize = 10;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -98,9 +98,7 @@ async fn get(url: &Url) -> Result<Response<Incoming>, Box<dyn Error + Send + Syn
 }
 
 fn percent_decoded(text: &str) -> String {
-    // These three are literal in the user part, and special in a form.
-    let text = text.replace('+', "%2B").replace('&', "%26").replace('=', "%3D");
-    form_urlencoded::parse(text.as_bytes()).map(|(decoded, _)| decoded).collect()
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 fn silence() -> io::Error {

@@ -139,30 +139,9 @@ pub(super) fn host(headers: &HeaderMap) -> String {
     format!("{scheme}://{}", text(header::HOST).unwrap_or("localhost"))
 }
 
+/// Invalid UTF-8 becomes the replacement character, which matches nothing.
 fn query(text: &str) -> Query {
-    let pairs = text.split('&').filter(|pair| !pair.is_empty());
-    Query(
-        pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).map(|(k, v)| (unescape(k), unescape(v))).collect(),
-    )
-}
-
-/// `application/x-www-form-urlencoded`. What isn't UTF-8 becomes the sign for that, which matches nothing.
-fn unescape(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, after @ ..] = rest {
-        let hex = |byte: &u8| char::from(*byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-        let (byte, left) = match (first, after) {
-            (b'%', [high, low, left @ ..]) if hex(high).is_some() && hex(low).is_some() => {
-                (hex(high).unwrap_or(0) * 16 + hex(low).unwrap_or(0), left)
-            }
-            (b'+', left) => (b' ', left),
-            (other, left) => (*other, left),
-        };
-        bytes.push(byte);
-        rest = left;
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    Query(url::form_urlencoded::parse(text.as_bytes()).into_owned().collect())
 }
 
 #[cfg(test)]
