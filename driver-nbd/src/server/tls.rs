@@ -20,9 +20,9 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
-
-/// RFC 4519, 2.3.
-const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
+use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
+use x509_cert::der::{AnyRef, Tag, Tagged};
+use x509_cert::name::Name;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -126,16 +126,34 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok(certificate) = webpki::EndEntityCert::try_from(certificate) else { return Vec::new() };
     let mut names: Vec<String> = certificate.valid_dns_names().map(str::to_owned).collect();
-    // RFC 5280, 4.1.2.4: sets of pairs. A subject that is not understood gives no name.
-    let subject = yasna::construct_der(|out| out.write_sequence(|out| out.next().write_der(certificate.subject())));
-    let pairs = yasna::parse_der(&subject, |subject| {
-        subject.collect_sequence_of(|set| {
-            set.collect_set_of(|pair| {
-                pair.read_sequence(|pair| Ok((pair.next().read_oid()?, pair.next().read_tagged_der()?)))
-            })
-        })
-    });
-    let common = pairs.into_iter().flatten().flatten().filter(|(kind, _)| kind.components()[..] == COMMON_NAME);
-    names.extend(common.filter_map(|(_, value)| value.as_str().map(str::to_owned)));
+    // Only the subject is decoded, because x509-cert refuses some certificates that webpki accepts, such as those with
+    // long serial numbers. A subject that is not understood gives no name.
+    let subject = AnyRef::new(Tag::Sequence, certificate.subject()).and_then(|subject| subject.decode_as::<Name>());
+    let common = subject.iter().flat_map(Name::iter).filter(|attribute| attribute.oid == COMMON_NAME);
+    let texts =
+        common.filter(|name| matches!(name.value.tag(), Tag::Utf8String | Tag::PrintableString | Tag::Ia5String));
+    names.extend(texts.filter_map(|name| String::from_utf8(name.value.value().to_vec()).ok()));
     names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::names;
+    use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
+
+    #[test]
+    fn the_common_name_is_read_in_each_string_type() {
+        let key = KeyPair::generate().expect("a key");
+        for common_name in [
+            DnValue::Utf8String("guest".into()),
+            DnValue::PrintableString("guest".try_into().expect("printable")),
+            DnValue::Ia5String("guest".try_into().expect("ASCII")),
+        ] {
+            let mut params = CertificateParams::new(["guest.example".to_owned()]).expect("a DNS name");
+            params.serial_number = Some(vec![1; 32].into());
+            params.distinguished_name.push(DnType::OrganizationName, "other");
+            params.distinguished_name.push(DnType::CommonName, common_name);
+            assert_eq!(names(params.self_signed(&key).expect("signed").der()), ["guest.example", "guest"]);
+        }
+    }
 }

@@ -4,8 +4,7 @@ use crate::{Distrust, Identity};
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use std::time::{SystemTime, UNIX_EPOCH};
-use yasna::models::{GeneralizedTime, UTCTime};
-use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader};
+use x509_cert::der::Decode;
 
 /// A certificate is valid from so long before it was issued: a clock that is set to the wrong time zone shuts nobody out.
 pub(crate) const BACKDATED: u64 = 24 * 60 * 60;
@@ -52,28 +51,11 @@ impl Certificate {
     }
 }
 
-/// RFC 5280, 4.1: the fifth field of the first. webpki checks it, but doesn't tell it.
-fn validity(der: &[u8]) -> ASN1Result<(u64, u64)> {
-    let field = |der: &[u8], index: usize| {
-        let fields = yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_der()))?;
-        ASN1Result::Ok(fields.into_iter().nth(index).unwrap_or_default())
-    };
-    let validity = field(&field(der, 0)?, 4)?;
-    yasna::parse_der(&validity, |reader| reader.read_sequence(|both| Ok((time(both.next())?, time(both.next())?))))
-}
-
-/// RFC 5280, 4.1.2.5: digits and `Z`. That is checked first, since yasna panics on an offset that leads out of the year 9999.
-pub(crate) fn time(reader: BERReader<'_, '_>) -> ASN1Result<u64> {
-    let field = reader.read_tagged_der()?;
-    let text = field.value();
-    let digits = text.strip_suffix(b"Z").filter(|digits| digits.iter().all(u8::is_ascii_digit));
-    let time = match digits.map(<[u8]>::len) {
-        Some(12) => UTCTime::parse(text).map(|time| *time.datetime()),
-        Some(14) => GeneralizedTime::parse(text).map(|time| *time.datetime()),
-        _ => None,
-    };
-    let time = time.ok_or(ASN1Error::new(ASN1ErrorKind::Invalid))?;
-    Ok(u64::try_from(time.unix_timestamp()).unwrap_or(0))
+/// Returns `notBefore` and `notAfter`. webpki checks them, but does not expose them.
+fn validity(der: &[u8]) -> x509_cert::der::Result<(u64, u64)> {
+    let certificate = x509_cert::Certificate::from_der(der)?;
+    let validity = certificate.tbs_certificate().validity();
+    Ok((validity.not_before.to_unix_duration().as_secs(), validity.not_after.to_unix_duration().as_secs()))
 }
 
 /// A SHA-256 hash.

@@ -6,6 +6,8 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
+use x509_cert::der::Decode;
+use x509_cert::time::Time;
 
 const HOUR: u64 = 3600;
 
@@ -116,11 +118,19 @@ fn a_renewed_file_is_picked_up_and_a_damaged_one_is_not() {
 }
 
 #[test]
+fn the_earliest_and_the_latest_validity_are_read() {
+    let cluster = Cluster::new(1);
+    let issued_at = |now| Certificate::parse(&cluster.sign(Role::Osd, now).1.certificate).expect("readable");
+    assert_eq!(issued_at(0).expires_at, LIFETIME_DEFAULT);
+    assert_eq!(issued_at(u64::MAX).expires_at, 253_402_300_799, "the end of the year 9999");
+}
+
+#[test]
 fn no_damaged_byte_of_a_certificate_panics() {
     // With both of X.509's forms of a time: it ends in 2050.
     let (_, issued) = Cluster::new(1).sign(Role::Osd, 2_524_000_000);
     assert_eq!(Certificate::parse(&issued.certificate).map(|read| read.lifetime()), Ok(LIFETIME_DEFAULT));
-    assert!(yasna::parse_der(b"\x18\x1399991231235959-0100", certificate::time).is_err());
+    assert!(Time::from_der(b"\x18\x1399991231235959-0100").is_err());
     for at in 0..issued.certificate.len() {
         assert!(Certificate::parse(&issued.certificate[..at]).is_err());
         for byte in [0, b'+', b'-', b'.', b'0', b'6', b'9', b'Z', 0x80, 0xff] {
