@@ -5,7 +5,6 @@ use ashlar_volume_api::https::{self, Connector};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -49,10 +48,7 @@ impl Http {
         };
         let from = authorities.unwrap_or("this machine").to_owned();
         let connector = connector(scheme, authorities).map_err(|source| TenantError::Authorities { from, source })?;
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .build(connector);
+        let client = https::client_over(connector, IDLE_MAX);
         Ok(Http { url: url.trim_end_matches('/').to_owned(), client })
     }
 

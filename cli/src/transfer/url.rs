@@ -8,8 +8,6 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Buf, Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, LOCATION, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use std::error::Error;
 use std::io::{self, Read};
 use std::time::Duration;
@@ -86,7 +84,7 @@ fn without_secrets(url: &Url) -> String {
 }
 
 async fn get(url: &Url) -> Result<Response<Incoming>, Box<dyn Error + Send + Sync>> {
-    let client = Client::builder(TokioExecutor::new()).build(https::connector(url.as_str())?);
+    let client = https::client(url.as_str())?;
     let target = format!("{}://{}", url.scheme(), &url[Position::BeforeHost..Position::AfterQuery]);
     let mut request = Request::get(target).header(USER_AGENT, concat!("ashlar/", env!("CARGO_PKG_VERSION")));
     if !url.username().is_empty() || url.password().is_some() {

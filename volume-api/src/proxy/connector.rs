@@ -4,7 +4,7 @@ use super::{Proxies, is_https};
 use crate::https;
 use hyper::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
+use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
@@ -29,7 +29,7 @@ pub struct ProxyConnector {
 impl ProxyConnector {
     /// Returns a connector for http and https that uses `tls` for destinations, and for proxies with an https URL.
     pub fn with_tls(proxies: Arc<Proxies>, tls: ClientConfig) -> HttpsConnector<ProxyConnector> {
-        let builder = || HttpsConnectorBuilder::new().with_tls_config(tls.clone()).https_or_http().enable_http1();
+        let builder = || https::connector_builder(tls.clone());
         let mut direct = HttpConnector::new();
         direct.enforce_http(false);
         builder().wrap_connector(ProxyConnector { proxies, direct, to_proxy: builder().build() })

@@ -10,7 +10,6 @@ use http_body_util::{BodyStream, StreamBody};
 use hyper::header::PROXY_AUTHORIZATION;
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use object_store::ClientOptions;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::client::{
@@ -122,10 +121,7 @@ struct Late(Duration);
 impl Connections {
     fn new(proxies: Arc<Proxies>, patience: Duration) -> io::Result<Connections> {
         let connector = ProxyConnector::with_tls(proxies.clone(), https::machine_trust()?);
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .build(connector);
+        let client = https::client_over(connector, IDLE_MAX);
         Ok(Connections { client, proxies, patience })
     }
 
