@@ -6,6 +6,8 @@
 //! V4: a reconfiguration is never seen by the caller; it takes time, that is all. V5: behind a hold nothing is begun but by who asked for it.
 //! Called by the shell's engine and by the simulator. Knows nothing of sockets, tasks or how the view is fetched.
 
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod base;
 mod data;
 mod fill;

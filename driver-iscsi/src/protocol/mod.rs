@@ -4,6 +4,8 @@
 //!
 //! Called by `server::login` and `server::connection`.
 
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod chap;
 mod command;
 mod header;

@@ -5,6 +5,8 @@
 //! S2: no range reaches a device that the device didn't have when it was last looked at.
 //! S3: a reservation holds here only once it is durable, and is answered for only when nothing of those whom it keeps out is at a device any more.
 
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod change;
 mod compare;
 mod copy;

@@ -6,6 +6,8 @@
 //!
 //! Called by `server::connection` (the handshake), `server::reader` (requests) and `server::writer` (replies).
 
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod context;
 mod handshake;
 mod option;

@@ -1,5 +1,7 @@
 //! The virtio block device (5.2) without I/O: what it says of itself, and what a request asks of a disk.
 
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod config;
 mod request;
 

@@ -2,6 +2,7 @@
 //!
 //! The daemon (`osd/daemon`) and the simulator (`chaos`) drive the same [`Osd`] (conventions §2).
 
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 #![forbid(unsafe_code)]
 
 mod credit;

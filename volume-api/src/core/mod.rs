@@ -2,6 +2,8 @@
 //! A change is computed from a [`State`] into a [`Draft`], which takes effect whole and only on that very state, or is computed anew.
 //! So a quota is counted, never kept: nothing can drift, and two requests at the same moment can't both take the last place.
 
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
 pub mod access_rule;
 pub mod attachment;
 pub mod backup;

@@ -2,6 +2,8 @@
 //! the hand passed gets another round.
 //! C1: a page is in the cache only as it is on disk; a freed address is forgotten before it is used again.
 
+#![expect(clippy::disallowed_types, reason = "the map is on the read path, and is never iterated")]
+
 use crate::format::{BlockAddr, PAGE_BYTES};
 use bytes::Bytes;
 use std::collections::HashMap;
