@@ -1,5 +1,7 @@
 //! `ashlar down`: SIGTERM, patience, then SIGKILL. Those who need others stop first. Data stays.
 
+use std::path::PathBuf;
+use serde::Serialize;
 use crate::args::DownArgs;
 use crate::cluster_file::ClusterFile;
 use crate::error::CliError;
@@ -9,7 +11,6 @@ use crate::place::Place;
 use crate::process::{self, Running};
 use crate::up::{inventory, origin};
 use rustix::process::Signal;
-use serde_json::json;
 use std::time::{Duration, Instant};
 
 /// How long each process may take, unless told otherwise.
@@ -29,7 +30,7 @@ pub fn run(args: &DownArgs, place: Option<Place>) -> Result<Output, CliError> {
     let _lock = process::lock_folder(&layout.lock_file(), &folder, FOLDER_PATIENCE)?;
     let killed = stop_all(&layout, &cluster, Duration::from_secs(args.timeout))?;
     let text = format!("The cluster in {} is down; its data stays. `ashlar up` brings it back.", folder.display());
-    Ok(Output::new(text, json!({ "folder": layout.root(), "killed": killed })))
+    Ok(Output::new(text, DownJson { folder: layout.root().to_owned(), killed }))
 }
 
 /// An `up --foreground` would start again what we stop; it stops everything itself.
@@ -82,3 +83,10 @@ pub fn stop(layout: &Layout, services: &[Service], patience: Duration) -> Result
     }
     Ok(killed)
 }
+
+#[derive(Serialize)]
+struct DownJson {
+folder: PathBuf,
+killed: Vec<String>,
+}
+

@@ -1,6 +1,7 @@
 //! What a command prints: the same facts for people and as JSON. Never panics: a reader that went away (`| head`) ends the
 //! command quietly.
 
+use serde::Serialize;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 
@@ -14,8 +15,8 @@ pub struct Output {
 }
 
 impl Output {
-    pub fn new(human: impl Into<String>, json: serde_json::Value) -> Output {
-        Output { human: human.into(), json, failure: None }
+    pub fn new(human: impl Into<String>, json: impl Serialize) -> Output {
+        Output { human: human.into(), json: to_value(json), failure: None }
     }
 
     /// Nothing: standard output is used for something else.
@@ -35,6 +36,11 @@ impl Output {
             (false, _) => print_line(&self.human),
         }
     }
+}
+
+/// Converts a command's result to JSON. Objects get their keys in alphabetical order.
+pub fn to_value(result: impl Serialize) -> serde_json::Value {
+    serde_json::to_value(result).expect("our own structures have a JSON form")
 }
 
 /// Prints a line now: progress of a command that goes on.

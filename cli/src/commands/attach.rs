@@ -5,6 +5,8 @@ mod vhost;
 
 pub use iscsi::{dismiss, forget, leave};
 
+use serde_json::{Value};
+use serde::Serialize;
 use super::barrier;
 use super::volume::attachment_json;
 use crate::args::AttachArgs;
@@ -156,9 +158,7 @@ fn describe(attachment: &AttachmentInfo, is_tls: bool, certificates: Option<Path
     let query = certificates.map(|folder| format!("?tls-certificates={}", percent_encode(&folder.to_string_lossy())));
     let tcp = format!("{scheme}://{}/{name}{}", attachment.nbd_address, query.unwrap_or_default());
     let unix = format!("nbd+unix:///{name}?socket={}", percent_encode(&attachment.nbd_socket));
-    let mut value = attachment_json(attachment);
-    value["uri"] = tcp.clone().into();
-    value["unix_uri"] = unix.clone().into();
+    let value = NbdAttachmentJson { attachment: attachment_json(attachment), uri: tcp.clone(), unix_uri: unix.clone() };
     let text = if attachment.nbd_socket.is_empty() { tcp } else { format!("{tcp}\n{unix}") };
     Output::new(text, value)
 }
@@ -169,6 +169,15 @@ fn percent_encode(text: &str) -> String {
         &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'_').remove(b'-').remove(b'~').remove(b':').remove(b'@');
     utf8_percent_encode(text, ESCAPED).to_string()
 }
+
+#[derive(Serialize)]
+struct NbdAttachmentJson {
+#[serde(flatten)]
+attachment: Value,
+uri: String,
+unix_uri: String,
+}
+
 
 #[cfg(test)]
 mod tests {

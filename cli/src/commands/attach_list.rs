@@ -1,5 +1,7 @@
 //! `ashlar attach list`: the attachments, as the metadata service has them, with their clients, as the gateways said last.
 
+use serde_json::{Value};
+use serde::Serialize;
 use super::volume::attachment_json;
 use crate::control::Control;
 use crate::error::CliError;
@@ -8,7 +10,6 @@ use ashlar_gateway::report::{Client, Report, SLOW_MS, SlowRequest, Traffic};
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
 use ashlar_types::{Name, VolumeId, format_bytes};
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 const HEAD: [&str; 14] = [
@@ -72,9 +73,7 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
         slow.extend(
             seen.iter().flat_map(|(_, client)| client.slow.iter().map(|request| slow_row(&disk, client, request))),
         );
-        let mut value = attachment_json(attachment);
-        value["clients"] = seen.into_iter().map(client_json).collect();
-        value["clients_complete"] = is_complete.into();
+        let value = AttachmentJson { attachment: attachment_json(attachment), clients: seen.into_iter().map(client_json).collect(), clients_complete: is_complete };
         values.push(value);
     }
     let mut text = table.render();
@@ -83,7 +82,7 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
         slow.into_iter().for_each(|row| table.row(row));
         text = format!("{}\n\nRequests of {SLOW_MS} ms and more:\n{}", text.trim_end(), table.render());
     }
-    Ok(Output::new(text, values.into()))
+    Ok(Output::new(text, values))
 }
 
 /// Where an attachment has clients. A host is logged in at all gateways of an iSCSI target, of which one has the attachment.
@@ -119,10 +118,8 @@ async fn report_of(control: &Control, gateway: &str) -> Result<Option<Report>, C
     Ok(None)
 }
 
-fn client_json((gateway, client): Seen) -> Value {
-    let mut value = json!(client);
-    value["gateway"] = gateway.into();
-    value
+fn client_json((gateway, client): Seen) -> ClientJson {
+    ClientJson { client: client.clone(), gateway: gateway.to_owned() }
 }
 
 fn row(disk: &str, (gateway, client): Seen) -> Vec<String> {
@@ -158,3 +155,19 @@ fn slow_row(disk: &str, client: &Client, request: &SlowRequest) -> [String; 6] {
 fn printable(text: &str) -> String {
     text.replace(char::is_control, "?")
 }
+
+#[derive(Serialize)]
+struct AttachmentJson {
+#[serde(flatten)]
+attachment: Value,
+clients: Vec<ClientJson>,
+clients_complete: bool,
+}
+
+#[derive(Serialize)]
+struct ClientJson {
+#[serde(flatten)]
+client: Client,
+gateway: String,
+}
+

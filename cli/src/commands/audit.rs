@@ -50,7 +50,7 @@ async fn list(control: &Control, last: usize, matching: Option<String>) -> Resul
         let outcome = if entry.refused { "refused" } else { "done" };
         table.row([entry.number.to_string(), utc(entry.at), entry.by.clone(), outcome.into(), entry.what.clone()]);
     }
-    Ok(Output::new(table.render(), shown.iter().map(to_json).collect()))
+    Ok(Output::new(table.render(), shown.iter().map(to_json).collect::<Vec<_>>()))
 }
 
 async fn export(control: &Control, path: &Path, follow: bool) -> Result<Output, CliError> {

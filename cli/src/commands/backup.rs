@@ -1,5 +1,6 @@
 //! `ashlar backup verify`: whether what is kept of backups is what was written.
 
+use serde::Serialize;
 use crate::args::VerifyArgs;
 use crate::config::{self, ApiConfig};
 use crate::error::{CliError, reasons};
@@ -11,7 +12,6 @@ use ashlar_types::format_bytes;
 use ashlar_volume_api::core::backup::Backup;
 use ashlar_volume_api::core::backup::manifest::{Hash, PIECE_BYTES};
 use ashlar_volume_api::service::{Checked, Repository, RepositoryError, S3Options, Wrong};
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -94,7 +94,7 @@ struct Report {
     bytes: u64,
     faults: usize,
     /// The first of them, for people and for programs.
-    told: Vec<(String, Value)>,
+    told: Vec<(String, FaultJson)>,
     damaged: BTreeSet<String>,
 }
 
@@ -106,33 +106,45 @@ impl Report {
             let reason = reasons(&wrong.reason);
             let at = wrong.offset.map(|offset| format!(", disk from byte {offset}")).unwrap_or_default();
             let line = format!("backup {}{at}: {reason}", wrong.backups.join(", "));
-            let value = json!({ "backups": wrong.backups, "offset": wrong.offset, "reason": reason });
+            let value = FaultJson { backups: wrong.backups.clone(), offset: wrong.offset, reason };
             self.told.push((line, value));
         }
     }
 
     fn output(self) -> Output {
-        let (lines, faults): (Vec<String>, Vec<Value>) = self.told.into_iter().unzip();
+        let (lines, faults): (Vec<String>, Vec<FaultJson>) = self.told.into_iter().unzip();
         let mut text = lines.join("\n");
         if self.faults > faults.len() {
             text.push_str(&format!("\nand {} faults more", self.faults - faults.len()));
         }
         let backups = format!("{} backup{}", self.backups, if self.backups == 1 { "" } else { "s" });
         text.push_str(&format!("\n{backups} verified, {} of data are as they were written", format_bytes(self.bytes)));
-        let json = json!({
-            "backups": self.backups,
-            "bytes": self.bytes,
-            "damaged": self.damaged,
-            "fault_count": self.faults,
-            "faults": faults,
-        });
+        let json = VerificationJson { backups: self.backups, bytes: self.bytes, damaged: self.damaged.clone(), fault_count: self.faults, faults };
         let failure = format!("{} of {backups} can't be restored as they were", self.damaged.len());
         Output::new(text.trim_start(), json).failed((self.faults > 0).then_some(failure))
     }
 }
 
+#[derive(Debug, Serialize)]
+struct FaultJson {
+backups: Vec<String>,
+offset: Option<u64>,
+reason: String,
+}
+
+#[derive(Serialize)]
+struct VerificationJson {
+backups: usize,
+bytes: u64,
+damaged: BTreeSet<String>,
+fault_count: usize,
+faults: Vec<FaultJson>,
+}
+
+
 #[cfg(test)]
 mod tests {
+use serde_json::{json};
     use super::*;
 
     #[test]

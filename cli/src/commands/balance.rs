@@ -1,5 +1,6 @@
 //! `ashlar balance`: what moves between OSDs, what is still to move, and how evenly they are filled.
 
+use serde::Serialize;
 use super::plan::{self, CopyBytes, Summary, balance_text, count, time_text};
 use crate::args::BalanceCommand;
 use crate::control::Control;
@@ -8,7 +9,6 @@ use crate::output::Output;
 use crate::placement::{self, Moving};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::{OsdId, PgId, format_bytes};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -18,11 +18,11 @@ pub async fn run(control: &Control, command: BalanceCommand) -> Result<Output, C
         BalanceCommand::Pause => {
             control.ask(ControlRequest::BalancePause { paused: true }).await?;
             let text = "nothing moves for balance until `ashlar balance resume`; what has begun is finished";
-            Ok(Output::new(text, json!({ "paused": true })))
+            Ok(Output::new(text, PausedJson { paused: true }))
         }
         BalanceCommand::Resume => {
             control.ask(ControlRequest::BalancePause { paused: false }).await?;
-            Ok(Output::new("placement groups move for balance again", json!({ "paused": false })))
+            Ok(Output::new("placement groups move for balance again", PausedJson { paused: false }))
         }
     }
 }
@@ -55,13 +55,7 @@ async fn status(control: &Control) -> Result<Output, CliError> {
     if is_paused {
         let _ = writeln!(text, "paused   nothing moves for balance; `ashlar balance resume` goes on with it");
     }
-    let json = json!({
-        "paused": is_paused,
-        "moving": moving_json(&moving),
-        "bytes_per_second": rate,
-        "planned": summary.json(),
-        "balance": summary.balance_json(),
-    });
+    let json = BalanceStatusJson { paused: is_paused, moving: moving_json(&moving), bytes_per_second: rate, planned: summary.json(), balance: summary.balance_json() };
     Ok(Output::new(text, json))
 }
 
@@ -81,13 +75,37 @@ pub fn describe(moving: &Moving) -> String {
     }
 }
 
-pub fn moving_json(moving: &Moving) -> Value {
-    let by_osd = |copies: &BTreeMap<OsdId, usize>| -> Vec<Value> {
-        copies.iter().map(|(osd, copies)| json!({ "osd": osd.0, "copies": copies })).collect()
+pub fn moving_json(moving: &Moving) -> MovingJson {
+    let by_osd = |copies: &BTreeMap<OsdId, usize>| -> Vec<OsdCopiesJson> {
+        copies.iter().map(|(osd, copies)| OsdCopiesJson { osd: osd.0, copies: *copies }).collect()
     };
-    json!({
-        "pgs": moving.pgs.iter().map(PgId::to_string).collect::<Vec<_>>(),
-        "arriving": by_osd(&moving.arriving),
-        "leaving": by_osd(&moving.leaving),
-    })
+    MovingJson { pgs: moving.pgs.iter().map(PgId::to_string).collect(), arriving: by_osd(&moving.arriving), leaving: by_osd(&moving.leaving) }
 }
+
+#[derive(Serialize)]
+struct PausedJson {
+paused: bool,
+}
+
+#[derive(Serialize)]
+struct BalanceStatusJson {
+paused: bool,
+moving: MovingJson,
+bytes_per_second: Option<u64>,
+planned: plan::PlanJson,
+balance: plan::BalanceJson,
+}
+
+#[derive(Serialize)]
+struct OsdCopiesJson {
+osd: u32,
+copies: usize,
+}
+
+#[derive(Serialize)]
+pub struct MovingJson {
+pgs: Vec<String>,
+arriving: Vec<OsdCopiesJson>,
+leaving: Vec<OsdCopiesJson>,
+}
+

@@ -1,5 +1,6 @@
 //! `ashlar volume delete` and `ashlar bin`: what was deleted and is kept for a while.
 
+use serde::Serialize;
 use super::scrub::unix_now;
 use super::time::utc;
 use super::volume::volume_json;
@@ -11,7 +12,6 @@ use crate::output::{Output, Table};
 use ashlar_types::control::{BinInfo, ControlError, ControlReply, ControlRequest};
 use ashlar_types::{Name, VolumeId, format_bytes};
 use ashlar_wire_control::ControlClientError;
-use serde_json::{Value, json};
 
 pub async fn delete(control: &Control, args: DeleteArgs) -> Result<Output, CliError> {
     let DeleteArgs { name, snapshots: with_snapshots, defer: retention, now, secure, no_wait } = args;
@@ -33,7 +33,7 @@ pub async fn delete(control: &Control, args: DeleteArgs) -> Result<Output, CliEr
                 format!("volume {name} is in the bin until {until}; `ashlar bin restore {}` brings it back", info.id);
             Ok(Output::new(text, bin_json(info)))
         }
-        _ => Ok(Output::new(format!("volume {name} deleted"), json!({ "name": name, "deleted": true }))),
+        _ => Ok(Output::new(format!("volume {name} deleted"), DeletedJson { name, deleted: true })),
     }
 }
 
@@ -48,7 +48,7 @@ pub async fn run(control: &Control, command: BinCommand) -> Result<Output, CliEr
                 let cells = [info.name.to_string(), info.id.to_string(), format_bytes(info.size)];
                 table.row(cells.into_iter().chain(times).chain(counts));
             }
-            Ok(Output::new(table.render(), infos.iter().map(bin_json).collect()))
+            Ok(Output::new(table.render(), infos.iter().map(bin_json).collect::<Vec<_>>()))
         }
         BinCommand::Restore { volume, name } => restore(control, &volume, name).await,
         BinCommand::Purge(args) => purge(control, args).await,
@@ -165,23 +165,40 @@ fn told(purged: &[&BinInfo]) -> Output {
         [info] => format!("volume {} ({}) deleted", info.name, info.id),
         several => format!("{} volumes deleted", several.len()),
     };
-    let value: Value =
-        purged.iter().map(|info| json!({ "name": info.name, "id": info.id.0, "deleted": true })).collect();
+    let value: Vec<_> =
+        purged.iter().map(|info| PurgedJson { name: info.name.clone(), id: info.id.0, deleted: true }).collect();
     Output::new(text, value)
 }
 
-fn bin_json(info: &BinInfo) -> Value {
-    json!({
-        "name": info.name,
-        "id": info.id.0,
-        "size": info.size,
-        "pool": info.pool_name,
-        "deleted_at": info.deleted_at,
-        "expires_at": info.expires_at,
-        "snapshots": info.snapshots,
-        "clones": info.clones,
-    })
+fn bin_json(info: &BinInfo) -> BinEntryJson {
+    BinEntryJson { name: info.name.clone(), id: info.id.0, size: info.size, pool: info.pool_name.clone(), deleted_at: info.deleted_at, expires_at: info.expires_at, snapshots: info.snapshots, clones: info.clones }
 }
+
+#[derive(Serialize)]
+struct DeletedJson {
+name: Name,
+deleted: bool,
+}
+
+#[derive(Serialize)]
+struct PurgedJson {
+name: Name,
+id: u64,
+deleted: bool,
+}
+
+#[derive(Serialize)]
+struct BinEntryJson {
+name: Name,
+id: u64,
+size: u64,
+pool: Name,
+deleted_at: u64,
+expires_at: u64,
+snapshots: u64,
+clones: u64,
+}
+
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,7 @@
 //! `ashlar data-path`: what OSDs demand of whoever connects to them.
 
+use ashlar_types::KeyNumber;
+use serde::Serialize;
 use crate::args::{DataPathCommand, TlsState};
 use crate::control::Control;
 use crate::error::CliError;
@@ -7,7 +9,6 @@ use crate::output::Output;
 use ashlar_types::capability::DataPath;
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_wire_control::ControlClientError::{Broken, Refused};
-use serde_json::json;
 use std::time::Duration;
 
 /// An election, and the time for which the leader waits for OSDs.
@@ -29,7 +30,7 @@ pub async fn run(control: &Control, command: DataPathCommand) -> Result<Output, 
         None => "not required until the cluster is at level 2".to_owned(),
     };
     let text = format!("capabilities  {capabilities}\ntls           {}", if tls { "on" } else { "off" });
-    Ok(Output::new(text, json!({ "key": key, "tls": tls })))
+    Ok(Output::new(text, DataPathJson { key, tls }))
 }
 
 /// Rotates the keys at least so many times, and returns when every OSD that is up has the last of them.
@@ -50,3 +51,10 @@ pub async fn rotate(control: &Control, times: usize) -> Result<(), CliError> {
         None => Ok(()),
     }
 }
+
+#[derive(Serialize)]
+struct DataPathJson {
+key: Option<KeyNumber>,
+tls: bool,
+}
+

@@ -1,5 +1,6 @@
 //! `ashlar volume detach`: takes a volume or a snapshot from its gateways, and returns when none of them can write to it any more.
 
+use serde::Serialize;
 use super::{attach, barrier};
 use crate::control::Control;
 use crate::error::CliError;
@@ -7,7 +8,6 @@ use crate::output::Output;
 use ashlar_gateway::documents;
 use ashlar_types::DiskName;
 use ashlar_types::control::ControlRequest;
-use serde_json::json;
 
 pub async fn run(
     control: &Control,
@@ -37,5 +37,12 @@ pub async fn run(
     }
     barrier::wait_until_passed(control, &name, volume.id, "detached").await?;
     let kind = if name.snapshot.is_some() { "snapshot" } else { "volume" };
-    Ok(Output::new(format!("{kind} {name} detached"), json!({ "name": name.to_string(), "detached": true })))
+    Ok(Output::new(format!("{kind} {name} detached"), DetachedJson { name: name.to_string(), detached: true }))
 }
+
+#[derive(Serialize)]
+struct DetachedJson {
+name: String,
+detached: bool,
+}
+

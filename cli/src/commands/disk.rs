@@ -1,5 +1,8 @@
 //! `ashlar osd create`: makes a disk an OSD's.
 
+use std::path::PathBuf;
+use serde_json::{Value};
+use serde::Serialize;
 use super::{mds, osd_set};
 use crate::args::OsdCreateArgs;
 use crate::cluster_file::replace_file;
@@ -16,7 +19,6 @@ use crate::up::host_name;
 use ashlar_trust::Role;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::{ClusterId, OsdId};
-use serde_json::json;
 use std::net::SocketAddr;
 
 pub async fn create(control: &Control, place: &Place, mut args: OsdCreateArgs) -> Result<Output, CliError> {
@@ -62,7 +64,7 @@ pub async fn create(control: &Control, place: &Place, mut args: OsdCreateArgs) -
     let text = format!("# {id} of cluster {cluster}: {way}.\n{}", config.to_toml());
     Ok(Output::new(
         text,
-        json!({ "osd": id.0, "disk": path, "config": config.to_json(), "config_toml": config.to_toml() }),
+        CreatedOsdJson { osd: id.0, disk: path, config: config.to_json(), config_toml: config.to_toml() },
     ))
 }
 
@@ -78,3 +80,12 @@ fn check_id_is_new(place: &Place, id: OsdId, cluster: ClusterId) -> Result<(), C
         _ => Ok(()),
     }
 }
+
+#[derive(Serialize)]
+struct CreatedOsdJson {
+osd: u32,
+disk: PathBuf,
+config: Value,
+config_toml: String,
+}
+

@@ -1,6 +1,7 @@
 //! `ashlar osd drain` and `replace`: has an OSD hold nothing, if its copies have a place elsewhere, and waits until that is so. The wish lives in the metadata
 //! service, so the command may end while it goes on.
 
+use serde::Serialize;
 use super::move_job;
 use super::osd_set::{out, set};
 use super::plan::{self, CopyBytes, count, time_text};
@@ -13,7 +14,6 @@ use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{OsdChange, Supposition};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, format_bytes};
-use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -49,7 +49,7 @@ pub async fn replace(control: &Control, id: OsdId, with: OsdId, wait: bool) -> R
     }
     let copies = placement::copies_on(&view, id);
     let text = format!("{id} is out: its {} to {with}", count(copies, "copy moves", "copies move"));
-    let output = Output::new(text, json!({ "osd": id.0, "with": with.0, "copies": copies }));
+    let output = Output::new(text, ReplacementJson { osd: id.0, with: with.0, copies });
     move_job::announce(control, |goal| goal.osd() == Some(id), output).await
 }
 
@@ -150,10 +150,27 @@ impl Drain {
         };
         let seconds = self.begun.elapsed().as_secs_f64();
         let json =
-            json!({ "osd": id.0, "empty": left == 0, "copies_moved": moved, "copies_left": left, "seconds": seconds });
+            DrainJson { osd: id.0, empty: left == 0, copies_moved: moved, copies_left: left, seconds };
         Output::new(text, json)
     }
 }
+
+#[derive(Serialize)]
+struct ReplacementJson {
+osd: u32,
+with: u32,
+copies: usize,
+}
+
+#[derive(Serialize)]
+struct DrainJson {
+osd: u32,
+empty: bool,
+copies_moved: usize,
+copies_left: usize,
+seconds: f64,
+}
+
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,6 @@
 //! `ashlar volume export`: makes a file of a volume or a snapshot.
 
+use serde::Serialize;
 use crate::args::{ExportArgs, ExportFormat};
 use crate::control::Control;
 use crate::error::{CliError, reasons};
@@ -8,7 +9,6 @@ use crate::transfer::{CopyError, Disk, Progress, Sink, SinkError, attach, export
 use ashlar_images::{ImageFormat, Piece, TransferError, WINDOW, drain};
 use ashlar_types::control::AttachMode;
 use ashlar_types::format_bytes;
-use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::signal::unix::Signal;
@@ -54,9 +54,7 @@ pub async fn run(control: &Control, args: ExportArgs) -> Result<Output, CliError
         note(&text);
         return Ok(Output::silent());
     }
-    let value = json!({
-        "name": name.to_string(), "file": file, "size": size, "format": format.to_string(), "data_bytes": data, "seconds": seconds,
-    });
+    let value = ExportJson { name: name.to_string(), file, size, format: format.to_string(), data_bytes: data, seconds };
     Ok(Output::new(text, value))
 }
 
@@ -106,3 +104,14 @@ async fn copy(disk: &Disk, mut sink: Sink, interrupt: &mut Signal, progress: &mu
     spawn_blocking(move || sink.finish()).await??;
     Ok(data)
 }
+
+#[derive(Serialize)]
+struct ExportJson {
+name: String,
+file: PathBuf,
+size: u64,
+format: String,
+data_bytes: u64,
+seconds: f64,
+}
+

@@ -1,5 +1,6 @@
 //! `ashlar gateway list` and `restart`, and which gateway gets a volume when none is named.
 
+use serde::Serialize;
 use super::osd::or_dash;
 use crate::args::{AttachArgs, RestartArgs};
 use crate::config::{self, GatewayConfig};
@@ -16,7 +17,6 @@ use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway};
 use ashlar_types::view::ClusterView;
 use ashlar_wire_control::ControlClientError;
-use serde_json::json;
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
     let gateways = all(control).await?;
@@ -24,7 +24,7 @@ pub async fn list(control: &Control) -> Result<Output, CliError> {
     for GatewayInfo { name, host, up, nbd_address, attachments } in gateways.clone() {
         table.row([name, if up { "up" } else { "down" }.into(), or_dash(&host), attachments.to_string(), nbd_address]);
     }
-    Ok(Output::new(table.render(), json!(gateways)))
+    Ok(Output::new(table.render(), gateways))
 }
 
 pub async fn restart(place: Option<Place>, args: RestartArgs) -> Result<Output, CliError> {
@@ -45,14 +45,9 @@ pub async fn restart(place: Option<Place>, args: RestartArgs) -> Result<Output, 
         let Restarted { connections, vhost_user_connections, milliseconds } = restart::ask(&name, &socket).await?;
         let kept = format!("{connections} of NBD, {vhost_user_connections} of vhost-user");
         lines.push(format!("{name} is restarted after {milliseconds} ms; connections kept: {kept}"));
-        values.push(json!({
-            "gateway": name,
-            "connections": connections,
-            "vhost_user_connections": vhost_user_connections,
-            "milliseconds": milliseconds,
-        }));
+        values.push(RestartJson { gateway: name, connections, vhost_user_connections, milliseconds });
     }
-    Ok(Output::new(lines.join("\n"), json!(values)))
+    Ok(Output::new(lines.join("\n"), values))
 }
 
 /// Refuses a mistyped name before a volume is taken from its holder for it.
@@ -109,6 +104,15 @@ async fn all(control: &Control) -> Result<Vec<GatewayInfo>, CliError> {
         reply => Err(CliError::unexpected("gateway list", &reply)),
     }
 }
+
+#[derive(Serialize)]
+struct RestartJson {
+gateway: String,
+connections: usize,
+vhost_user_connections: usize,
+milliseconds: u128,
+}
+
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,7 @@
 //! `ashlar snapshot group`: what several volumes held at one moment.
 
+use serde_json::{Value};
+use serde::Serialize;
 use super::barrier;
 use super::scrub::unix_now;
 use super::snapshot::{disk_name, snapshot_json, state_word};
@@ -10,7 +12,6 @@ use crate::error::CliError;
 use crate::output::{self, Output, Table};
 use ashlar_types::control::{ControlReply, ControlRequest, SnapshotGroupInfo, SnapshotState};
 use ashlar_types::{Name, format_bytes};
-use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -36,7 +37,7 @@ pub async fn run(control: &Control, command: SnapshotGroupCommand) -> Result<Out
                 let state = state_word(group.state).to_owned();
                 table.row([group.name.to_string(), utc(group.taken_at), state, volumes]);
             }
-            Ok(Output::new(table.render(), groups.iter().map(group_json).collect()))
+            Ok(Output::new(table.render(), groups.iter().map(group_json).collect::<Vec<_>>()))
         }
         SnapshotGroupCommand::Show { name } => {
             let group = ask(control, "snapshot group show", ControlRequest::SnapshotGroupShow { name }).await?;
@@ -44,7 +45,7 @@ pub async fn run(control: &Control, command: SnapshotGroupCommand) -> Result<Out
         }
         SnapshotGroupCommand::Delete { name } => {
             control.ask(ControlRequest::SnapshotGroupDelete { name: name.clone() }).await?;
-            let value = json!({ "name": name, "deleted": true });
+            let value = DeletedJson { name: name.clone(), deleted: true };
             Ok(Output::new(format!("snapshot group {name} deleted, with its snapshots"), value))
         }
     }
@@ -68,8 +69,7 @@ async fn create(control: &Control, name: Name, volumes: Vec<Name>, patience: Dur
         group = ask(control, "snapshot group show", request).await?;
     }
     let names: Vec<String> = group.snapshots.iter().map(|snapshot| disk_name(snapshot).to_string()).collect();
-    let mut value = group_json(&group);
-    value["left_out"] = json!(left_out);
+    let value = CreatedGroupJson { group: group_json(&group), left_out };
     Ok(Output::new(format!("snapshot group {name} created: {}", names.join(", ")), value))
 }
 
@@ -109,12 +109,29 @@ fn describe(group: &SnapshotGroupInfo) -> String {
     text
 }
 
-fn group_json(group: &SnapshotGroupInfo) -> Value {
-    json!({
-        "name": group.name,
-        "taken_at": group.taken_at,
-        "state": state_word(group.state),
-        "snapshots": group.snapshots.iter().map(snapshot_json).collect::<Vec<_>>(),
-        "in_bin": group.in_bin,
-    })
+fn group_json(group: &SnapshotGroupInfo) -> GroupJson {
+    GroupJson { name: group.name.clone(), taken_at: group.taken_at, state: state_word(group.state), snapshots: group.snapshots.iter().map(snapshot_json).collect(), in_bin: group.in_bin }
 }
+
+#[derive(Serialize)]
+struct DeletedJson {
+name: Name,
+deleted: bool,
+}
+
+#[derive(Serialize)]
+struct CreatedGroupJson {
+#[serde(flatten)]
+group: GroupJson,
+left_out: Vec<Name>,
+}
+
+#[derive(Serialize)]
+struct GroupJson {
+name: Name,
+taken_at: u64,
+state: &'static str,
+snapshots: Vec<Value>,
+in_bin: u64,
+}
+

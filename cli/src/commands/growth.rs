@@ -1,9 +1,9 @@
 //! How far a pool grows and which of its placement groups have split, for the commands that show it.
 
+use serde::Serialize;
 use ashlar_types::PgId;
 use ashlar_types::split::{PgTarget, Split, ancestor_of, lineage, parent_of};
 use ashlar_types::view::{ClusterView, PoolInfo};
-use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 pub fn target(view: &ClusterView, pool: &PoolInfo) -> PgTarget {
@@ -38,8 +38,8 @@ pub fn describe_splits(view: &ClusterView, pg: PgId) -> String {
     own_splits(view, pg).map(line).collect()
 }
 
-pub fn splits_json(view: &ClusterView, pg: PgId) -> Value {
-    let of = |s: Split| json!({ "parent": s.parent.to_string(), "child": s.child.to_string(), "epoch": s.epoch.0 });
+pub fn splits_json(view: &ClusterView, pg: PgId) -> Vec<SplitJson> {
+    let of = |s: Split| SplitJson { parent: s.parent.to_string(), child: s.child.to_string(), epoch: s.epoch.0 };
     own_splits(view, pg).map(of).collect()
 }
 
@@ -59,3 +59,11 @@ pub fn with_children(before: &ClusterView, now: &ClusterView, pgs: &[PgId]) -> V
     }
     all.into_iter().collect()
 }
+
+#[derive(Serialize)]
+pub struct SplitJson {
+parent: String,
+child: String,
+epoch: u32,
+}
+

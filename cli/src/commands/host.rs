@@ -1,5 +1,7 @@
 //! `ashlar host list|add|revoke|assign|refresh`: which hosts the cluster lets in (`ashlar_trust::hosts`).
 
+use std::collections::BTreeSet;
+use serde::Serialize;
 use super::{barrier, data_path, mds};
 use crate::args::{HostAddArgs, HostCommand};
 use crate::control::Control;
@@ -13,7 +15,6 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::RecordsChange;
 use ashlar_types::{Name, OsdId};
 use ashlar_wire_control::{ControlClient, ControlClientError};
-use serde_json::{Value, json};
 
 /// Previous, current and next. An OSD's host knows them all, and they are in a backup of the metadata.
 const KEYS_VALID: usize = 3;
@@ -36,7 +37,7 @@ pub async fn run(control: &Control, place: &Place, command: HostCommand) -> Resu
             assign(control, name.as_str(), osd).await?;
             let text =
                 format!("{osd} may run on {name} and nowhere else; set `host` and `credentials` in its configuration");
-            Ok(Output::new(text, json!({ "osd": osd.0, "host": name })))
+            Ok(Output::new(text, MovedOsdJson { osd: osd.0, host: name }))
         }
         HostCommand::Refresh => refresh(control, place).await,
     }
@@ -95,12 +96,12 @@ async fn list(control: &Control, own: &Credentials) -> Result<Output, CliError> 
         });
         let jobs = if host.takes_jobs { "yes" } else { "no" };
         table.row([host.name.to_string(), state.into(), words(&host.roles), jobs.into(), token]);
-        let token = open.map(|token| json!({ "roles": token.roles, "expires_at": token.expires_at }));
+        let token = open.map(|token| TokenJson { roles: token.roles.clone(), expires_at: token.expires_at });
         values.push(
-            json!({ "name": host.name, "state": state, "roles": host.roles, "jobs": host.takes_jobs, "token": token }),
+            HostJson { name: host.name.clone(), state, roles: host.roles.clone(), jobs: host.takes_jobs, token },
         );
     }
-    Ok(Output::new(table.render(), Value::Array(values)))
+    Ok(Output::new(table.render(), values))
 }
 
 async fn add(control: &Control, own: &Credentials, args: HostAddArgs) -> Result<Output, CliError> {
@@ -115,7 +116,7 @@ async fn add(control: &Control, own: &Credentials, args: HostAddArgs) -> Result<
     documents::change(control.client(), documents::put(&format!("{HOSTS}{name}"), revision, &host)?).await?;
     note(&format!("Within {}, run `ashlar join TOKEN` on {name}. Keep it secret until then.", span(expires)));
     let token = token.encode();
-    Ok(Output::new(token.clone(), json!({ "name": name, "roles": roles, "expires_at": expires_at, "token": token })))
+    Ok(Output::new(token.clone(), InvitationJson { name, roles, expires_at, token }))
 }
 
 async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) -> Result<Output, CliError> {
@@ -160,9 +161,7 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) 
     if had_authority {
         text.push_str(&format!(" {authority}"));
     }
-    let value = json!({
-        "name": name, "revoked": true, "fenced": fenced, "osds_down": osds_down, "had_authority": had_authority,
-    });
+    let value = RevocationJson { name: name.clone(), revoked: true, fenced, osds_down, had_authority };
     Ok(Output::new(text, value))
 }
 
@@ -247,5 +246,50 @@ async fn refresh(control: &Control, place: &Place) -> Result<Output, CliError> {
     }
     outcome?;
     let text = format!("renewed the certificates for {}; the metadata nodes are {}", words(&roles), mds.join(", "));
-    Ok(Output::new(text, json!({ "renewed": roles, "mds": mds })))
+    Ok(Output::new(text, RenewalJson { renewed: roles, mds }))
 }
+
+#[derive(Serialize)]
+struct MovedOsdJson {
+osd: u32,
+host: Name,
+}
+
+#[derive(Serialize)]
+struct TokenJson {
+roles: BTreeSet<Role>,
+expires_at: u64,
+}
+
+#[derive(Serialize)]
+struct HostJson {
+name: Name,
+state: &'static str,
+roles: BTreeSet<Role>,
+jobs: bool,
+token: Option<TokenJson>,
+}
+
+#[derive(Serialize)]
+struct InvitationJson {
+name: Name,
+roles: Vec<Role>,
+expires_at: u64,
+token: String,
+}
+
+#[derive(Serialize)]
+struct RevocationJson {
+name: Name,
+revoked: bool,
+fenced: Vec<String>,
+osds_down: Vec<String>,
+had_authority: bool,
+}
+
+#[derive(Serialize)]
+struct RenewalJson {
+renewed: Vec<Role>,
+mds: Vec<String>,
+}
+

@@ -1,5 +1,7 @@
 //! `ashlar identity restore-admin`: the way back to an administrator who may do everything, for who has the machine.
 
+use std::path::PathBuf;
+use serde::Serialize;
 use crate::args::RestoreAdminArgs;
 use crate::config::{self, ApiConfig};
 use crate::control::Control;
@@ -12,7 +14,6 @@ use crate::up::host_name;
 use ashlar_trust::Role;
 use ashlar_volume_api::core::Fault;
 use ashlar_volume_api::service::{Identity, Service};
-use serde_json::json;
 use std::sync::Arc;
 
 pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Result<Output, CliError> {
@@ -35,5 +36,11 @@ pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Res
     let failed = |source: Fault| CliError::Daemon { what: "cannot restore the user admin", source: source.into() };
     identity.restore_admin(&password, &host_name()).await.map_err(failed)?;
     let text = format!("The user admin may do everything again, and has a new password: `. {}`", openrc.display());
-    Ok(Output::new(text, json!({ "openrc": openrc })))
+    Ok(Output::new(text, RestoredAdminJson { openrc: openrc.clone() }))
 }
+
+#[derive(Serialize)]
+struct RestoredAdminJson {
+openrc: PathBuf,
+}
+

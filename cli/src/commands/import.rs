@@ -1,5 +1,6 @@
 //! `ashlar volume import`: makes a volume of a file.
 
+use serde::Serialize;
 use super::volume::ask_volume;
 use super::{job, mode, reserve};
 use crate::args::{ImportArgs, JobArgs};
@@ -13,7 +14,6 @@ use ashlar_types::control::{
 };
 use ashlar_types::{BlockError, DiskName, Name, format_bytes};
 use ashlar_wire_control::ControlClientError;
-use serde_json::json;
 use std::time::Duration;
 
 /// As long as a takeover may take.
@@ -100,7 +100,7 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
         format_bytes(size),
         format_bytes(written)
     );
-    let value = json!({ "name": name, "size": size, "format": format.to_string(), "written_bytes": written, "seconds": seconds });
+    let value = ImportJson { name, size, format: format.to_string(), written_bytes: written, seconds };
     Ok(Output::new(text, value))
 }
 
@@ -186,3 +186,13 @@ async fn check_volume(control: &Control, name: &Name, size: u64, pool: Option<&N
         reply => Err(CliError::unexpected("volume show", &reply)),
     }
 }
+
+#[derive(Serialize)]
+struct ImportJson {
+name: Name,
+size: u64,
+format: String,
+written_bytes: u64,
+seconds: f64,
+}
+

@@ -7,7 +7,6 @@ use ashlar_osd_core::store::fsck::{FsckReport, fsck as check};
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect as look};
 use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
-use serde_json::Value;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, FileTypeExt};
@@ -36,13 +35,13 @@ pub fn inspect(args: &InspectArgs) -> Result<Output, CliError> {
         (true, Some(first)) => Some(format!("{}: {first}", args.path.display())),
         _ => None,
     };
-    Ok(Output::new(inspection.to_string(), to_json(&inspection)).failed(failure))
+    Ok(Output::new(inspection.to_string(), &inspection).failed(failure))
 }
 
 pub fn fsck(args: &FsckArgs) -> Result<Output, CliError> {
     let file = open_stopped(&args.path)?;
     let report = check(&mut |at, len| read(&file, at, len), !args.no_data);
-    Ok(Output::new(report.to_string(), to_json(&report)).failed(verdict(&args.path, &report)))
+    Ok(Output::new(report.to_string(), &report).failed(verdict(&args.path, &report)))
 }
 
 fn verdict(path: &Path, report: &FsckReport) -> Option<String> {
@@ -83,8 +82,4 @@ pub fn read(file: &File, at: u64, len: u32) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0u8; len as usize];
     file.read_exact_at(&mut bytes, at)?;
     Ok(bytes)
-}
-
-fn to_json(report: &impl serde::Serialize) -> Value {
-    serde_json::to_value(report).expect("reports have a JSON form")
 }

@@ -1,17 +1,18 @@
 //! `ashlar job`, and waiting for one.
 
+use serde_json::{Value};
+use serde::Serialize;
 use super::move_job;
 use super::volume::ask_volume;
 use crate::args::{JobArgs, JobCommand};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::health::Problem;
-use crate::output::{Output, Table, note};
+use crate::output::{Output, Table, note, to_value};
 use crate::transfer::Progress;
 use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo};
 use ashlar_types::job::{JobInfo, JobKind, JobState};
-use ashlar_types::{JobId, VolumeId, format_bytes};
-use serde_json::{Value, json};
+use ashlar_types::{JobId, VolumeId, format_bytes, Name};
 use std::fmt::Write as _;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -46,7 +47,7 @@ pub async fn run(control: &Control, command: JobCommand) -> Result<Output, CliEr
                 text = if jobs.is_empty() { of_moves } else { format!("{text}\n{of_moves}") };
                 json.extend(moves.iter().map(|job| move_job::job_json(job, &view)));
             }
-            Ok(Output::new(text, json.into()))
+            Ok(Output::new(text, json))
         }
         JobCommand::Show { job } => {
             let job = find(control, job).await?;
@@ -63,7 +64,7 @@ pub async fn run(control: &Control, command: JobCommand) -> Result<Output, CliEr
         }
         JobCommand::Cancel { job } => {
             control.ask(ControlRequest::JobCancel { job }).await?;
-            Ok(Output::new(format!("{job} given up"), json!({ "id": job.0, "cancelled": true })))
+            Ok(Output::new(format!("{job} given up"), CancelledJson { id: job.0, cancelled: true }))
         }
     }
 }
@@ -274,22 +275,32 @@ fn describe(job: &JobInfo) -> String {
 }
 
 pub fn job_json(job: &JobInfo) -> Value {
-    json!({
-        "id": job.id.0,
-        "kind": kind_word(job.kind),
-        "volume": job.volume_name,
-        "state": state_word(job.state),
-        "position": job.position,
-        "total": job.total,
-        "filled": job.filled,
-        "rate": job.rate,
-        "gateway": job.gateway,
-        "trouble": job.trouble,
-        "paused": job.paused,
-        "waits_for": job.waits_for,
-        "new_size": match job.kind {
+    to_value(JobJson { id: job.id.0, kind: kind_word(job.kind), volume: job.volume_name.clone(), state: state_word(job.state), position: job.position, total: job.total, filled: job.filled, rate: job.rate, gateway: job.gateway.clone(), trouble: job.trouble.clone(), paused: job.paused, waits_for: job.waits_for.clone(), new_size: match job.kind {
             JobKind::Shrink(shrink) => Some(shrink.size),
             JobKind::Flatten | JobKind::Zero | JobKind::Migrate(_) => None,
-        },
-    })
+        } })
 }
+
+#[derive(Serialize)]
+struct CancelledJson {
+id: u64,
+cancelled: bool,
+}
+
+#[derive(Serialize)]
+struct JobJson {
+id: u64,
+kind: &'static str,
+volume: Name,
+state: &'static str,
+position: u64,
+total: u64,
+filled: u64,
+rate: Option<u64>,
+gateway: Option<String>,
+trouble: Option<String>,
+paused: bool,
+waits_for: Option<String>,
+new_size: Option<u64>,
+}
+

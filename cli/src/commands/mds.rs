@@ -1,5 +1,7 @@
 //! `ashlar mds list|add|remove|transfer-leader`: the group of metadata nodes.
 
+use serde_json::{Value};
+use serde::Serialize;
 use crate::args::MdsAddArgs;
 use crate::config::{ConfigFile as _, MdsConfig, PeerConfig};
 use crate::control::Control;
@@ -12,24 +14,23 @@ use crate::up::site::Site;
 use ashlar_trust::{Role, local};
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlReply, ControlRequest, MdsNode};
-use serde_json::{Value, json};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
     let nodes = nodes(control).await?;
-    Ok(Output::new(describe(&nodes), nodes.iter().map(node_json).collect::<Vec<Value>>().into()))
+    Ok(Output::new(describe(&nodes), nodes.iter().map(node_json).collect::<Vec<_>>()))
 }
 
 pub async fn remove(control: &Control, id: MdsId) -> Result<Output, CliError> {
     control.ask(ControlRequest::MdsRemove { node: id }).await?;
     let text = format!("{id} is removed; its process stops by itself, and its folder can be deleted then");
-    Ok(Output::new(text, json!({ "mds": id.0, "removed": true })))
+    Ok(Output::new(text, RemovedJson { mds: id.0, removed: true }))
 }
 
 pub async fn transfer_leader(control: &Control, id: MdsId) -> Result<Output, CliError> {
     control.ask(ControlRequest::MdsLead { node: id }).await?;
-    Ok(Output::new(format!("{id} leads"), json!({ "mds": id.0, "leads": true })))
+    Ok(Output::new(format!("{id} leads"), LeaderJson { mds: id.0, leads: true }))
 }
 
 pub async fn nodes(control: &Control) -> Result<Vec<MdsNode>, CliError> {
@@ -87,7 +88,7 @@ pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<O
         None => "save this on its machine, and run `ashlar mds --config FILE` there".to_owned(),
     };
     let text = format!("# {id} may join: {way}.\n{toml}");
-    Ok(Output::new(text, json!({ "mds": id.0, "config": config.to_json(), "config_toml": toml })))
+    Ok(Output::new(text, AddedNodeJson { mds: id.0, config: config.to_json(), config_toml: toml }))
 }
 
 /// Lets a directory of `up` reach the cluster without its own node.
@@ -97,15 +98,8 @@ fn record_nodes(place: &Place, nodes: &[MdsNode]) -> Result<(), CliError> {
     Site::record_nodes(&layout, &mut cluster, nodes)
 }
 
-fn node_json(node: &MdsNode) -> Value {
-    json!({
-        "id": node.id.0,
-        "address": node.address,
-        "votes": node.votes,
-        "leads": node.leads,
-        "behind": node.behind,
-        "heard": node.heard,
-    })
+fn node_json(node: &MdsNode) -> NodeJson {
+    NodeJson { id: node.id.0, address: node.address.clone(), votes: node.votes, leads: node.leads, behind: node.behind, heard: node.heard }
 }
 
 fn describe(nodes: &[MdsNode]) -> String {
@@ -133,6 +127,36 @@ fn describe(nodes: &[MdsNode]) -> String {
     }
     text
 }
+
+#[derive(Serialize)]
+struct RemovedJson {
+mds: u64,
+removed: bool,
+}
+
+#[derive(Serialize)]
+struct LeaderJson {
+mds: u64,
+leads: bool,
+}
+
+#[derive(Serialize)]
+struct AddedNodeJson {
+mds: u64,
+config: Value,
+config_toml: String,
+}
+
+#[derive(Serialize)]
+struct NodeJson {
+id: u64,
+address: String,
+votes: bool,
+leads: bool,
+behind: u64,
+heard: bool,
+}
+
 
 #[cfg(test)]
 mod tests {

@@ -2,6 +2,7 @@
 
 mod tasks;
 
+use serde::Serialize;
 use super::inspect;
 use crate::args::MdsRestoreArgs;
 use crate::cluster_file::ClusterFile;
@@ -17,7 +18,6 @@ use crate::{private_file, process};
 use ashlar_mds::backup::{self, ClusterState, Finding, FormatError};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::survey::Survey;
-use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -51,7 +51,7 @@ fn save(bytes: &[u8], file: &Path) -> Result<Output, CliError> {
     let (cluster, revision) = (state.cluster().to_string(), state.applied());
     let text =
         format!("{} has the metadata of cluster {cluster} at revision {revision}; it holds secrets", file.display());
-    Ok(Output::new(text, json!({ "file": file, "cluster": cluster, "revision": revision, "bytes": bytes.len() })))
+    Ok(Output::new(text, BackupJson { file: file.to_owned(), cluster, revision, bytes: bytes.len() }))
 }
 
 pub fn survey(disk: &Path, file: &Path) -> Result<Output, CliError> {
@@ -60,7 +60,7 @@ pub fn survey(disk: &Path, file: &Path) -> Result<Output, CliError> {
     let Survey { osd, is_damaged, pgs, .. } = survey;
     let damage = if is_damaged { "; the disk is damaged, `ashlar osd fsck` says how" } else { "" };
     let text = format!("{} has what {osd} holds of {} placement groups{damage}", file.display(), pgs.len());
-    Ok(Output::new(text, json!({ "file": file, "osd": osd.0, "pgs": pgs.len(), "damaged": is_damaged })))
+    Ok(Output::new(text, SurveyJson { file: file.to_owned(), osd: osd.0, pgs: pgs.len(), damaged: is_damaged }))
 }
 
 pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, CliError> {
@@ -80,7 +80,7 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
     let is_restored = args.accept_data_loss || !findings.iter().any(Finding::is_loss);
     let mut lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
     lines.extend(tasks::cancel_overwrites(&mut state)?);
-    let value = json!({ "restored": is_restored, "findings": lines });
+    let value = RestoreJson { restored: is_restored, findings: lines.clone() };
     if is_restored {
         backup::restore(&config, &state)?;
         // The nodes of the old group must not be asked any more.
@@ -148,3 +148,26 @@ fn load<T>(path: &Path, decode: fn(&[u8]) -> Result<T, FormatError>) -> Result<T
 fn unreadable(path: &Path, error: &FormatError) -> CliError {
     CliError::Config { path: path.to_owned(), reason: error.to_string() }
 }
+
+#[derive(Serialize)]
+struct BackupJson {
+file: PathBuf,
+cluster: String,
+revision: u64,
+bytes: usize,
+}
+
+#[derive(Serialize)]
+struct SurveyJson {
+file: PathBuf,
+osd: u32,
+pgs: usize,
+damaged: bool,
+}
+
+#[derive(Serialize)]
+struct RestoreJson {
+restored: bool,
+findings: Vec<String>,
+}
+

@@ -1,8 +1,10 @@
 //! Layers that are being merged into those above them, as the view tells it.
 
+use serde_json::{Value};
+use serde::Serialize;
+use crate::output::to_value;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{LayerId, VolumeId};
-use serde_json::{Value, json};
 
 /// A layer on its way into another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,5 +32,14 @@ pub fn describe(merge: &Merging) -> String {
 }
 
 pub fn merge_json(merge: &Merging) -> Value {
-    json!({ "from": merge.from.0, "into": merge.into.0, "pgs_done": merge.done, "pgs": merge.all })
+    to_value(MergeJson { from: merge.from.0, into: merge.into.0, pgs_done: merge.done, pgs: merge.all })
 }
+
+#[derive(Serialize)]
+struct MergeJson {
+from: u64,
+into: u64,
+pgs_done: usize,
+pgs: usize,
+}
+

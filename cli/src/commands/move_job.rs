@@ -1,15 +1,16 @@
 //! The jobs that move copies between OSDs, as `ashlar job` and `ashlar status` show them.
 
+use serde_json::{Value};
+use serde::Serialize;
 use super::plan::{count, time_text};
 use crate::args::JobCommand;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, to_value};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::recovery::{MoveGoal, MoveJob, RecoveryStatus};
 use ashlar_types::view::ClusterView;
 use ashlar_wire_control::ControlClientError;
-use serde_json::{Value, json};
 
 pub async fn status(control: &Control) -> Result<RecoveryStatus, CliError> {
     match control.ask(ControlRequest::RecoveryStatus).await {
@@ -33,7 +34,7 @@ pub async fn run(control: &Control, command: &JobCommand) -> Result<Option<Outpu
         Cancel { .. } => {
             control.ask(ControlRequest::JobCancel { job: id }).await?;
             let text = format!("{id} given up: the setting is what it was, and copies that have moved go back");
-            return Ok(Some(Output::new(text, json!({ "id": id.0, "cancelled": true }))));
+            return Ok(Some(Output::new(text, CancelledJson { id: id.0, cancelled: true })));
         }
         Pause { .. } => Some((None, true)),
         Resume { .. } => Some((None, false)),
@@ -117,14 +118,24 @@ pub fn table(jobs: &[MoveJob], view: &ClusterView) -> Table {
 }
 
 pub fn job_json(job: &MoveJob, view: &ClusterView) -> Value {
-    json!({
-        "id": job.id.0,
-        "kind": kind(job.goal),
-        "of": subject(job.goal, view),
-        "state": state(job, view),
-        "paused": job.paused,
-        "copies_done": job.done,
-        "copies_left": job.left,
-        "seconds_left": job.seconds_left,
-    })
+    to_value(MoveJobJson { id: job.id.0, kind: kind(job.goal), of: subject(job.goal, view), state: state(job, view), paused: job.paused, copies_done: job.done, copies_left: job.left, seconds_left: job.seconds_left })
 }
+
+#[derive(Serialize)]
+struct CancelledJson {
+id: u64,
+cancelled: bool,
+}
+
+#[derive(Serialize)]
+struct MoveJobJson {
+id: u64,
+kind: &'static str,
+of: String,
+state: &'static str,
+paused: bool,
+copies_done: u64,
+copies_left: u64,
+seconds_left: Option<u64>,
+}
+

@@ -1,5 +1,6 @@
 //! `ashlar osd`: the OSDs of the cluster, those of this machine, and their disks.
 
+use serde::Serialize;
 use super::space;
 use crate::cluster_file::ClusterFile;
 use crate::control::{Control, ServiceStatus};
@@ -13,7 +14,6 @@ use ashlar_types::layout::{OsdPlace, Out};
 use ashlar_types::view::{ClusterView, OsdInfo};
 use ashlar_types::{OsdId, format_bytes};
 use rustix::process::Signal;
-use serde_json::{Value, json};
 use std::time::Duration;
 
 const FOLDER_PATIENCE: Duration = Duration::from_secs(90);
@@ -22,7 +22,7 @@ const KILL_PATIENCE: Duration = Duration::from_secs(10);
 pub async fn list(control: &Control) -> Result<Output, CliError> {
     let view = control.view().await?;
     let service = control.status().await?;
-    Ok(Output::new(osd_table(&view, &service).render(), osds_json(&view, &service).into()))
+    Ok(Output::new(osd_table(&view, &service).render(), osds_json(&view, &service)))
 }
 
 pub fn osd_table(view: &ClusterView, service: &ServiceStatus) -> Table {
@@ -71,27 +71,11 @@ pub fn out_reason(out: Out) -> &'static str {
     }
 }
 
-pub fn osds_json(view: &ClusterView, service: &ServiceStatus) -> Vec<Value> {
+pub fn osds_json(view: &ClusterView, service: &ServiceStatus) -> Vec<OsdJson> {
     let describe = |osd: &OsdInfo| {
         let usage = service.usage.get(&osd.id);
         let place = placement::place(view, osd.id);
-        json!({
-            "id": osd.id.0,
-            "up": osd.up,
-            "address": osd.address,
-            "host": osd.host,
-            "rack": place.rack,
-            "zone": place.zone,
-            "class": placement::class(view, osd.id),
-            "weight": place.weight,
-            "out": place.out.map(out_word),
-            "capacity": osd.capacity,
-            "used": usage.map(|usage| usage.used),
-            "repaired_blocks": usage.map(|usage| usage.repaired_blocks),
-            "space": usage.map(space::osd_json),
-            "lost_blocks": usage.map(|usage| usage.lost_blocks),
-            "pgs": placement::copies_on(view, osd.id),
-        })
+        OsdJson { id: osd.id.0, up: osd.up, address: osd.address.clone(), host: osd.host.clone(), rack: place.rack.clone(), zone: place.zone.clone(), class: placement::class(view, osd.id), weight: place.weight, out: place.out.map(out_word), capacity: osd.capacity, used: usage.map(|usage| usage.used), repaired_blocks: usage.map(|usage| usage.repaired_blocks), space: usage.map(space::osd_json), lost_blocks: usage.map(|usage| usage.lost_blocks), pgs: placement::copies_on(view, osd.id) }
     };
     view.osds.values().map(describe).collect()
 }
@@ -108,12 +92,12 @@ pub fn kill(place: Option<Place>, id: OsdId) -> Result<Output, CliError> {
         written => written.map_err(|source| CliError::File { action: "write", path: stopped, source })?,
     }
     let Some(running) = process::running(&layout.pid_file(service))? else {
-        return Ok(Output::new(format!("{service} was not running"), json!({ "osd": id.0, "killed": false })));
+        return Ok(Output::new(format!("{service} was not running"), KilledJson { osd: id.0, killed: false, pid: None }));
     };
     running.signal(Signal::KILL)?;
     running.wait(KILL_PATIENCE)?;
     let text = format!("{service} killed; `ashlar osd start {}` brings it back", id.0);
-    Ok(Output::new(text, json!({ "osd": id.0, "killed": true, "pid": running.pid })))
+    Ok(Output::new(text, KilledJson { osd: id.0, killed: true, pid: Some(running.pid) }))
 }
 
 pub async fn start(place: Option<Place>, id: OsdId) -> Result<Output, CliError> {
@@ -127,10 +111,44 @@ pub async fn start(place: Option<Place>, id: OsdId) -> Result<Output, CliError> 
         return Err(failure);
     }
     let text = if was_running { format!("{service} runs already") } else { format!("{service} is up") };
-    Ok(Output::new(text, json!({ "osd": id.0, "started": !was_running })))
+    Ok(Output::new(text, StartedJson { osd: id.0, started: !was_running }))
 }
 
 /// Under the folder's lock, so that nobody changes it any more.
 pub fn load(layout: &Layout) -> Result<ClusterFile, CliError> {
     ClusterFile::load(layout)?.ok_or_else(|| CliError::NoCluster { folder: layout.root().to_owned() })
 }
+
+#[derive(Serialize)]
+pub struct OsdJson {
+id: u32,
+up: bool,
+address: String,
+host: String,
+rack: String,
+zone: String,
+class: String,
+weight: u32,
+out: Option<&'static str>,
+capacity: u64,
+used: Option<u64>,
+repaired_blocks: Option<u64>,
+space: Option<space::OsdSpaceJson>,
+lost_blocks: Option<u64>,
+pgs: usize,
+}
+
+#[derive(Serialize)]
+struct KilledJson {
+osd: u32,
+killed: bool,
+#[serde(skip_serializing_if = "Option::is_none")]
+pid: Option<i32>,
+}
+
+#[derive(Serialize)]
+struct StartedJson {
+osd: u32,
+started: bool,
+}
+

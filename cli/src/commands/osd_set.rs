@@ -1,5 +1,6 @@
 //! What an operator says of an OSD: that it is to hold nothing, how much it takes, where it stands, and that it is gone.
 
+use serde::Serialize;
 use super::move_job::announce;
 use super::osd::load;
 use super::plan::{CopyBytes, count};
@@ -14,7 +15,6 @@ use crate::{placement, process};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::OsdChange;
 use ashlar_types::{Name, OsdId, PgId, format_bytes};
-use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -37,13 +37,13 @@ pub async fn out(control: &Control, id: OsdId) -> Result<Output, CliError> {
             id.0
         ),
     };
-    let output = Output::new(text, json!({ "osd": id.0, "out": "asked", "copies": copies, "bytes": bytes }));
+    let output = Output::new(text, MarkedOutJson { osd: id.0, out: "asked", copies, bytes });
     announce(control, |goal| goal.osd() == Some(id), output).await
 }
 
 pub async fn take_in(control: &Control, id: OsdId) -> Result<Output, CliError> {
     set(control, id, OsdChange::Out(false)).await?;
-    let output = Output::new(format!("{id} is in, and takes copies"), json!({ "osd": id.0, "out": null }));
+    let output = Output::new(format!("{id} is in, and takes copies"), MarkedInJson { osd: id.0, out: None });
     announce(control, |goal| goal.osd() == Some(id), output).await
 }
 
@@ -51,13 +51,13 @@ pub async fn resync(control: &Control, id: OsdId, pg: Option<PgId>) -> Result<Ou
     control.ask(ControlRequest::OsdResync { osd: id, pg }).await?;
     let what = pg.map_or("all its copies".to_owned(), |pg| format!("its copy of {pg}"));
     let text = format!("{id} rebuilds {what} from the other members; `ashlar status` shows the progress");
-    Ok(Output::new(text, json!({ "osd": id.0, "pg": pg.map(|pg| pg.to_string()) })))
+    Ok(Output::new(text, RebuildJson { osd: id.0, pg: pg.map(|pg| pg.to_string()) }))
 }
 
 pub async fn reweight(control: &Control, id: OsdId, weight: u32) -> Result<Output, CliError> {
     set(control, id, OsdChange::Weight(weight)).await?;
     let text = format!("{id} takes {weight} % of what its size calls for; copies move in the background");
-    let output = Output::new(text, json!({ "osd": id.0, "weight": weight }));
+    let output = Output::new(text, WeightJson { osd: id.0, weight });
     announce(control, |goal| goal.osd() == Some(id), output).await
 }
 
@@ -78,7 +78,7 @@ pub async fn place(control: &Control, args: OsdPlaceArgs) -> Result<Output, CliE
         part("zone", &zone),
         part("class", &class)
     );
-    Ok(Output::new(text, json!({ "osd": args.id.0, "rack": rack, "zone": zone, "class": class })))
+    Ok(Output::new(text, LocationJson { osd: args.id.0, rack, zone, class }))
 }
 
 pub async fn set(control: &Control, osd: OsdId, change: OsdChange) -> Result<(), CliError> {
@@ -136,7 +136,7 @@ pub async fn remove(
     let Some(layout) = folder_of(place, id)? else {
         give_up().await?;
         let text = format!("{id} is no longer of this cluster; its disk can be used for something else");
-        return Ok(Output::new(text, json!({ "osd": id.0, "removed": true })));
+        return Ok(Output::new(text, RemovedJson { osd: id.0, removed: true, disk: None }));
     };
     let lock = process::lock_folder(&layout.lock_file(), layout.root(), FOLDER_PATIENCE)?;
     if copies > 0 {
@@ -155,7 +155,7 @@ pub async fn remove(
     };
     Ok(Output::new(
         format!("{id} is no longer of this cluster{kept}"),
-        json!({ "osd": id.0, "removed": true, "disk": disk }),
+        RemovedJson { osd: id.0, removed: true, disk: Some(disk) },
     ))
 }
 
@@ -197,3 +197,46 @@ fn forget(layout: &Layout, id: OsdId) -> Result<Option<PathBuf>, CliError> {
     }
     Ok(disk.filter(|disk| *disk != layout.osd_disk(id)))
 }
+
+#[derive(Serialize)]
+struct MarkedOutJson {
+osd: u32,
+out: &'static str,
+copies: usize,
+bytes: u64,
+}
+
+#[derive(Serialize)]
+struct MarkedInJson {
+osd: u32,
+out: Option<&'static str>,
+}
+
+#[derive(Serialize)]
+struct RebuildJson {
+osd: u32,
+pg: Option<String>,
+}
+
+#[derive(Serialize)]
+struct WeightJson {
+osd: u32,
+weight: u32,
+}
+
+#[derive(Serialize)]
+struct LocationJson {
+osd: u32,
+rack: String,
+zone: String,
+class: String,
+}
+
+#[derive(Serialize)]
+struct RemovedJson {
+osd: u32,
+removed: bool,
+#[serde(skip_serializing_if = "Option::is_none")]
+disk: Option<Option<PathBuf>>,
+}
+

@@ -1,6 +1,8 @@
 //! `ashlar perf`: where the time of requests goes, by the histograms that OSDs keep and tell the metadata service. What the stages mean stands
 //! in docs/operate.md.
 
+use serde_json::{Value};
+use serde::Serialize;
 use crate::args::PerfArgs;
 use crate::control::Control;
 use crate::error::CliError;
@@ -8,7 +10,6 @@ use crate::output::{Output, Table, print_to_reader};
 use ashlar_types::perf::{OsdPerf, PerfReport, Stage, Unit};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, Histogram, OsdId};
-use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -108,12 +109,10 @@ impl Snapshot {
         }
         let osds = self.osds.iter().map(|(id, osd)| {
             let boot = osd.boot.map(|boot| boot.to_string());
-            json!({ "id": id.0, "up": osd.is_up, "boot": boot, "stages": stages_json(&osd.stages) })
+            OsdJson { id: id.0, up: osd.is_up, boot, stages: stages_json(&osd.stages) }
         });
-        let mut json = json!({ "seconds": seconds, "osds": osds.collect::<Vec<_>>() });
-        if self.only.is_none() {
-            json["cluster"] = stages_json(&self.sum());
-        }
+        let cluster = self.only.is_none().then(|| stages_json(&self.sum()));
+let json = PerfJson { seconds, osds: osds.collect(), cluster };
         Output::new(parts.join("\n"), json)
     }
 }
@@ -150,7 +149,7 @@ fn micros(value: f64) -> String {
 }
 
 /// All stages, so that programs need not ask whether there is one.
-fn stages_json(stages: &PerfReport) -> Value {
+fn stages_json(stages: &PerfReport) -> BTreeMap<String, StageJson> {
     let empty = Histogram::default();
     let of = |stage: Stage| {
         let histogram = stages.get(&stage).unwrap_or(&empty);
@@ -158,23 +157,44 @@ fn stages_json(stages: &PerfReport) -> Value {
             Unit::Microseconds => "us",
             Unit::Messages => "messages",
         };
-        let value = json!({
-            "unit": unit,
-            "count": histogram.count(),
-            "sum": histogram.sum(),
-            "mean": histogram.mean(),
-            "p50": histogram.quantile(500),
-            "p99": histogram.quantile(990),
-            "p999": histogram.quantile(999),
-            "max": histogram.max(),
-        });
+        let value = StageJson { unit, count: histogram.count(), sum: histogram.sum(), mean: histogram.mean(), p50: histogram.quantile(500), p99: histogram.quantile(990), p999: histogram.quantile(999), max: histogram.max() };
         (stage.name().to_owned(), value)
     };
-    Value::Object(Stage::ALL.into_iter().map(of).collect::<Map<String, Value>>())
+    Stage::ALL.into_iter().map(of).collect()
 }
+
+#[derive(Serialize)]
+struct OsdJson {
+id: u32,
+up: bool,
+boot: Option<String>,
+stages: BTreeMap<String, StageJson>,
+}
+
+#[derive(Serialize)]
+struct PerfJson {
+seconds: Option<u64>,
+osds: Vec<OsdJson>,
+#[serde(skip_serializing_if = "Option::is_none")]
+cluster: Option<BTreeMap<String, StageJson>>,
+}
+
+#[derive(Serialize)]
+struct StageJson {
+unit: &'static str,
+count: u64,
+sum: u64,
+mean: f64,
+p50: u64,
+p99: u64,
+p999: u64,
+max: u64,
+}
+
 
 #[cfg(test)]
 mod tests {
+use serde_json::{json};
     use super::*;
     use ashlar_types::view::OsdInfo;
 

@@ -1,5 +1,6 @@
 //! What is to move, by the code that decides it: asked of the metadata service, counted, and weighed by what OSDs tell of their space.
 
+use serde::Serialize;
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
 use crate::placement::{self, Candidate};
@@ -7,7 +8,6 @@ use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::layout::{MovePlan, MoveReason, OsdChange, OsdPlace, Out, PgMove, Supposition};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, PgId, format_bytes};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -41,9 +41,9 @@ pub fn reason_text(reason: MoveReason) -> &'static str {
     }
 }
 
-pub fn move_json(next: &PgMove) -> Value {
+pub fn move_json(next: &PgMove) -> MoveJson {
     let osd = |osd: Option<OsdId>| osd.map(|osd| osd.0);
-    json!({ "pg": next.pg.to_string(), "from": osd(next.from), "to": osd(next.to), "reason": reason_word(next.reason) })
+    MoveJson { pg: next.pg.to_string(), from: osd(next.from), to: osd(next.to), reason: reason_word(next.reason) }
 }
 
 /// The bytes of copies, about: OSDs tell only what all of theirs have together.
@@ -162,20 +162,13 @@ impl Summary {
             .then(|| format!("{copies} on OSDs that are to hold nothing: no other OSD may take them; add some"))
     }
 
-    pub fn json(&self) -> Value {
+    pub fn json(&self) -> PlanJson {
         let reasons: BTreeMap<&str, usize> = self.reasons.iter().map(|(r, moves)| (reason_word(*r), *moves)).collect();
-        json!({
-            "copies": self.copies,
-            "given_up": self.dropped,
-            "bytes": self.bytes,
-            "reasons": reasons,
-            "no_place": self.stuck,
-            "pg_targets": self.grown.iter().map(|(pool, _, then)| (pool, then)).collect::<BTreeMap<_, _>>(),
-        })
+        PlanJson { copies: self.copies, given_up: self.dropped, bytes: self.bytes, reasons, no_place: self.stuck, pg_targets: self.grown.iter().map(|(pool, _, then)| (pool.clone(), *then)).collect() }
     }
 
-    pub fn balance_json(&self) -> Value {
-        json!({ "now": self.balance.map(rounded), "then": self.balance_then.map(rounded) })
+    pub fn balance_json(&self) -> BalanceJson {
+        BalanceJson { now: self.balance.map(rounded), then: self.balance_then.map(rounded) }
     }
 }
 
@@ -245,8 +238,34 @@ pub fn time_text(bytes: u64, rate: u64) -> String {
     }
 }
 
+#[derive(Serialize)]
+pub struct MoveJson {
+pg: String,
+from: Option<u32>,
+to: Option<u32>,
+reason: &'static str,
+}
+
+#[derive(Serialize)]
+pub struct PlanJson {
+copies: usize,
+given_up: usize,
+bytes: u64,
+reasons: BTreeMap<&'static str, usize>,
+no_place: u32,
+pg_targets: BTreeMap<String, u32>,
+}
+
+#[derive(Serialize)]
+pub struct BalanceJson {
+now: Option<f64>,
+then: Option<f64>,
+}
+
+
 #[cfg(test)]
 pub mod tests {
+use crate::output::to_value;
     use super::*;
     use crate::placement::tests::{PG, view};
     use ashlar_types::control::OsdUsage;
@@ -288,7 +307,7 @@ pub mod tests {
         assert_eq!(balances, [Some(1.5); 2], "of three, before and after");
         assert_eq!(summary.describe_stuck(), None);
         assert_eq!(summary.describe(), "1 copy, about 200B: 1 to fill the OSDs evenly");
-        assert_eq!(summary.json()["reasons"]["balance"], 1);
+        assert_eq!(to_value(summary.json())["reasons"]["balance"], 1);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! `ashlar pool`.
 
+use serde::Serialize;
 use super::{growth, move_job, space};
 use crate::args::{OverCommitArg, PoolCommand, PoolCreateArgs, PoolSetArgs};
 use crate::control::Control;
@@ -12,7 +13,6 @@ use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
 use ashlar_types::recovery::MoveGoal;
 use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{Level, Name};
-use serde_json::{Value, json};
 use std::fmt::Write as _;
 
 pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliError> {
@@ -32,15 +32,14 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
                 };
                 table.row([pool.name.to_string()].into_iter().chain(numbers).chain([domain]));
             }
-            Ok(Output::new(table.render(), view.pools.values().map(|pool| pool_json(pool, &view)).collect()))
+            Ok(Output::new(table.render(), view.pools.values().map(|pool| pool_json(pool, &view)).collect::<Vec<_>>()))
         }
         PoolCommand::Show { name } => {
             let view = control.view().await?;
             let pool = view.pools.values().find(|pool| pool.name == name).ok_or(CliError::NoPool { name })?;
             let report = space::of_pools(control).await?;
             let used = report.pools.iter().find(|(id, _)| *id == pool.id).map(|(_, space)| *space).unwrap_or_default();
-            let mut value = pool_json(pool, &view);
-            value["space"] = space::pool_space_json(&used);
+            let value = PoolDetailsJson { pool: pool_json(pool, &view), space: space::pool_space_json(&used) };
             Ok(Output::new(describe(pool, &view) + &space::describe_pool(&used), value))
         }
         PoolCommand::Set(args) => set(control, args).await,
@@ -133,14 +132,15 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         );
         return Err(CliError::Conflict { what });
     }
-    let (mut said, mut json) = (Vec::new(), json!({ "name": name }));
+    let mut said = Vec::new();
+let mut json = ChangesJson { pool: ChangedPoolJson::Name { name: name.clone() }, over_commit: None, bin_retention: None };
     let mut begun: Option<MoveGoal> = None;
     if scope.is_given() {
         let view = control.view().await?;
         let before = view.pools.values().find(|pool| pool.name == name).map(|pool| placement::scope(&view, pool.id));
         let scope = scope.over(before.unwrap_or_default());
         said.push(format!("pool {name} uses {scope}; copies move in the background"));
-        json["scope"] = json!(scope);
+        json.pool = ChangedPoolJson::Scope { name: name.clone(), scope: scope.clone() };
         control.ask(ControlRequest::PoolSetScope { name: name.clone(), scope }).await?;
     }
     if replicas.is_some() || min_size.is_some() || failure_domain.is_some() {
@@ -155,14 +155,14 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
             "pool {name} keeps {apart}, and writes need {}; copies move in the background",
             pool.min_size
         ));
-        json = pool_json(&pool, &view);
+        json.pool = ChangedPoolJson::Whole(pool_json(&pool, &view));
     }
     if let Some(pgs) = pgs {
         let reply = control.ask(ControlRequest::PoolSetPgs { name: name.clone(), pgs: pgs.0 }).await?;
         let ControlReply::Pool(pool) = reply else { return Err(CliError::unexpected("pool set", &reply)) };
         let view = control.view().await?;
         said.push(format!("placement groups of pool {name}: {}", growth::describe(&view, &pool)));
-        json = pool_json(&pool, &view);
+        json.pool = ChangedPoolJson::Whole(pool_json(&pool, &view));
     }
     if let Some(OverCommitArg(over_commit)) = over_commit {
         control.ask(ControlRequest::PoolSet { name: name.clone(), over_commit }).await?;
@@ -171,7 +171,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
             Some(ratio) => format!("volumes of pool {name} may have {ratio} times what its OSDs hold"),
             None => format!("volumes of pool {name} may have any size"),
         });
-        json["over_commit"] = json!(ratio);
+        json.over_commit = Some(ratio);
     }
     if let Some(seconds) = bin_retention {
         keep_deleted(control, &name, seconds).await?;
@@ -179,7 +179,7 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
             0 => format!("deleted volumes of pool {name} are not kept"),
             _ => format!("deleted volumes of pool {name} are kept in the bin for {}", span_text(seconds)),
         });
-        json["bin_retention"] = json!(seconds);
+        json.bin_retention = Some(seconds);
     }
     let output = Output::new(said.join("\n"), json);
     match begun {
@@ -213,19 +213,50 @@ pub fn span_text(seconds: u64) -> String {
     unit.map_or_else(|| format!("{seconds}s"), |(unit, letter)| format!("{}{letter}", seconds / unit))
 }
 
-pub fn pool_json(pool: &PoolInfo, view: &ClusterView) -> Value {
+pub fn pool_json(pool: &PoolInfo, view: &ClusterView) -> PoolJson {
     let apart = placement::apart(view, pool.id);
-    json!({
-        "id": pool.id.0,
-        "name": pool.name,
-        "replicas": pool.replicas,
-        "ec": view.code_of(pool.id).map(|code| code.to_string()),
-        "min_size": pool.min_size,
-        "pg_count": pool.pg_count,
-        "scope": placement::scope(view, pool.id),
-        "pg_target": growth::target(view, pool).count,
-        "pgs_fixed": growth::target(view, pool).is_fixed,
-        "failure_domain": apart.wanted.word(),
-        "failure_domain_met": apart.is_met(),
-    })
+    PoolJson { id: pool.id.0, name: pool.name.clone(), replicas: pool.replicas, ec: view.code_of(pool.id).map(|code| code.to_string()), min_size: pool.min_size, pg_count: pool.pg_count, scope: placement::scope(view, pool.id), pg_target: growth::target(view, pool).count, pgs_fixed: growth::target(view, pool).is_fixed, failure_domain: apart.wanted.word(), failure_domain_met: apart.is_met() }
 }
+
+#[derive(Serialize)]
+struct PoolDetailsJson {
+#[serde(flatten)]
+pool: PoolJson,
+space: space::PoolSpaceJson,
+}
+
+#[derive(Serialize)]
+pub struct PoolJson {
+id: u32,
+name: Name,
+replicas: u8,
+ec: Option<String>,
+min_size: u8,
+pg_count: u32,
+scope: Scope,
+pg_target: u32,
+pgs_fixed: bool,
+failure_domain: &'static str,
+failure_domain_met: bool,
+}
+
+/// The result of `pool set`, which leaves out settings that were not given.
+#[derive(Serialize)]
+struct ChangesJson {
+#[serde(flatten)]
+pool: ChangedPoolJson,
+/// Null if the limit was removed.
+#[serde(skip_serializing_if = "Option::is_none")]
+over_commit: Option<Option<f64>>,
+#[serde(skip_serializing_if = "Option::is_none")]
+bin_retention: Option<u64>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ChangedPoolJson {
+Name { name: Name },
+Scope { name: Name, scope: Scope },
+Whole(PoolJson),
+}
+

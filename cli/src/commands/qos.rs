@@ -1,5 +1,8 @@
 //! `ashlar qos`: the limits and the share of a volume, and the limits of an attachment.
 
+use ashlar_types::Name;
+use serde_json::{Value};
+use serde::Serialize;
 use super::access;
 use crate::args::{QosCommand, QosTarget};
 use crate::control::Control;
@@ -8,7 +11,6 @@ use crate::output::{Output, Table};
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::qos::{Limits, Qos, Setting};
-use serde_json::{Value, json};
 
 pub async fn run(control: &Control, command: QosCommand) -> Result<Output, CliError> {
     match command {
@@ -41,7 +43,7 @@ async fn change(control: &Control, of: QosTarget, settings: Option<&[Setting]>) 
     control.ask(ControlRequest::VolumeSetQos { names: vec![volume.name.clone()], qos: Box::new(qos) }).await?;
     let settings = qos.settings();
     let text = if settings.is_empty() { "no limits, and the usual share".to_owned() } else { describe(&settings) };
-    let value = json!({ "volume": volume.name, "qos": settings_json(&settings) });
+    let value = VolumeQosJson { volume: volume.name.clone(), qos: settings_json(&settings) };
     Ok(Output::new(format!("volume {}: {text}", volume.name), value))
 }
 
@@ -64,11 +66,11 @@ fn show(volumes: &[VolumeInfo]) -> Output {
         let attachments = attachments.map(|a| (a.name.to_string(), Some(&a.gateway), a.terms.policy.limits.settings()));
         let all = [(volume.name.to_string(), None, volume.qos.settings())].into_iter().chain(attachments);
         for (name, gateway, settings) in all.filter(|(.., settings)| !settings.is_empty()) {
-            rows.push(json!({ "name": name, "gateway": gateway, "settings": settings_json(&settings) }));
+            rows.push(SettingsJson { name: name.clone(), gateway: gateway.cloned(), settings: settings_json(&settings) });
             table.row([name, gateway.map_or("all", String::as_str).to_owned(), describe(&settings)]);
         }
     }
-    Output::new(table.render(), rows.into())
+    Output::new(table.render(), rows)
 }
 
 /// As `qos set` takes them.
@@ -79,3 +81,17 @@ pub fn describe(settings: &[(String, u64)]) -> String {
 pub fn settings_json(settings: &[(String, u64)]) -> Value {
     settings.iter().cloned().collect()
 }
+
+#[derive(Serialize)]
+struct VolumeQosJson {
+volume: Name,
+qos: Value,
+}
+
+#[derive(Serialize)]
+struct SettingsJson {
+name: String,
+gateway: Option<String>,
+settings: Value,
+}
+

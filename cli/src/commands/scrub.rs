@@ -1,6 +1,7 @@
 //! `ashlar scrub`: asks for a comparison of all copies, waits for it, says what it found. The wish lives in the metadata service, so
 //! the command may end, and OSDs and metadata nodes may restart, while it goes on.
 
+use serde::Serialize;
 use crate::args::ScrubArgs;
 use crate::control::Control;
 use crate::error::CliError;
@@ -10,7 +11,6 @@ use ashlar_types::PgId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::scrub::{PgScrub, ScrubReport};
 use ashlar_types::view::ClusterView;
-use serde_json::{Value, json};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// How often the view is looked at.
@@ -23,7 +23,7 @@ pub async fn run(control: &Control, args: &ScrubArgs) -> Result<Output, CliError
     if args.cancel {
         let (_, pgs) = control.scrub(ControlRequest::ScrubCancel { target }).await?;
         let text = format!("scrubs of {} placement groups withdrawn", pgs.len());
-        return Ok(Output::new(text, json!({ "withdrawn": pgs.len() })));
+        return Ok(Output::new(text, WithdrawnJson { withdrawn: pgs.len() }));
     }
     let begin = Instant::now();
     let before = control.view().await?;
@@ -33,7 +33,7 @@ pub async fn run(control: &Control, args: &ScrubArgs) -> Result<Output, CliError
             "scrub {number} of {} placement groups is asked for; `ashlar status` shows how far it is",
             pgs.len()
         );
-        return Ok(Output::new(text, json!({ "number": number, "deep": args.deep, "pgs": pgs.len() })));
+        return Ok(Output::new(text, RequestedJson { number, deep: args.deep, pgs: pgs.len() }));
     }
     let outcome = wait(control, number, &pgs, &before).await?;
     Ok(outcome.output(number, args.deep, begin.elapsed()))
@@ -122,21 +122,7 @@ impl Outcome {
             let names = name_some(self.degraded.iter().copied());
             text.push_str(&format!("\nnot all members were up, and compared, in {names}"));
         }
-        let json = json!({
-            "number": number,
-            "deep": deep,
-            "pgs": self.reports.len() + self.withdrawn.len(),
-            "done": self.reports.len(),
-            "withdrawn": self.withdrawn.len(),
-            "seconds": took.as_secs_f64(),
-            "chunks": chunks,
-            "mismatches": mismatches,
-            "bad_blocks": bad,
-            "repaired_blocks": repaired,
-            "unrepaired_blocks": left,
-            "inconsistent_pgs": inconsistent.iter().map(PgId::to_string).collect::<Vec<_>>(),
-            "degraded_pgs": self.degraded.iter().map(PgId::to_string).collect::<Vec<_>>(),
-        });
+        let json = ResultJson { number, deep, pgs: self.reports.len() + self.withdrawn.len(), done: self.reports.len(), withdrawn: self.withdrawn.len(), seconds: took.as_secs_f64(), chunks, mismatches, bad_blocks: bad, repaired_blocks: repaired, unrepaired_blocks: left, inconsistent_pgs: inconsistent.iter().map(PgId::to_string).collect(), degraded_pgs: self.degraded.iter().map(PgId::to_string).collect() };
         let failure = if !inconsistent.is_empty() {
             let names = name_some(inconsistent.into_iter());
             Some(format!("inconsistencies are left in {names}; `ashlar status` says what to do"))
@@ -190,35 +176,80 @@ fn span(seconds: u64) -> String {
     }
 }
 
-pub fn scrubs_json(view: &ClusterView) -> Value {
+pub fn scrubs_json(view: &ClusterView) -> ScrubsJson {
     let report = |r: &ScrubReport| {
-        json!({
-            "number": r.number,
-            "deep": r.deep,
-            "ended_at": r.ended_at,
-            "copies": r.copies,
-            "chunks": r.chunks,
-            "mismatches": r.mismatches,
-            "bad_blocks": r.bad_blocks,
-            "repaired_blocks": r.repaired_blocks,
-        })
+        ReportJson { number: r.number, deep: r.deep, ended_at: r.ended_at, copies: r.copies, chunks: r.chunks, mismatches: r.mismatches, bad_blocks: r.bad_blocks, repaired_blocks: r.repaired_blocks }
     };
     let of_pg = |(pg, scrub): (&PgId, &PgScrub)| {
-        json!({
-            "pg": pg.to_string(),
-            "wish": scrub.wish.map(|wish| json!({ "number": wish.number, "deep": wish.deep })),
-            "last": scrub.last.as_ref().map(report),
-            "last_deep": scrub.last_deep.as_ref().map(report),
-        })
+        PgScrubJson { pg: pg.to_string(), wish: scrub.wish.map(|wish| RequestJson { number: wish.number, deep: wish.deep }), last: scrub.last.as_ref().map(report), last_deep: scrub.last_deep.as_ref().map(report) }
     };
     let sum = |of: &dyn Fn(&PgScrub) -> u64| view.scrubs.values().map(of).sum::<u64>();
-    json!({
-        "to_go": view.scrubs.values().filter(|scrub| scrub.wish.is_some()).count(),
-        "mismatches": sum(&PgScrub::mismatches),
-        "unrepaired_blocks": sum(&PgScrub::unrepaired_blocks),
-        "pgs": view.scrubs.iter().map(of_pg).collect::<Vec<_>>(),
-    })
+    ScrubsJson { to_go: view.scrubs.values().filter(|scrub| scrub.wish.is_some()).count(), mismatches: sum(&PgScrub::mismatches), unrepaired_blocks: sum(&PgScrub::unrepaired_blocks), pgs: view.scrubs.iter().map(of_pg).collect() }
 }
+
+#[derive(Serialize)]
+struct WithdrawnJson {
+withdrawn: usize,
+}
+
+#[derive(Serialize)]
+struct RequestedJson {
+number: u64,
+deep: bool,
+pgs: usize,
+}
+
+#[derive(Serialize)]
+struct ResultJson {
+number: u64,
+deep: bool,
+pgs: usize,
+done: usize,
+withdrawn: usize,
+seconds: f64,
+chunks: u64,
+mismatches: u64,
+bad_blocks: u64,
+repaired_blocks: u64,
+unrepaired_blocks: u64,
+inconsistent_pgs: Vec<String>,
+degraded_pgs: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct ReportJson {
+number: u64,
+deep: bool,
+ended_at: u64,
+copies: u8,
+chunks: u64,
+mismatches: u64,
+bad_blocks: u64,
+repaired_blocks: u64,
+}
+
+#[derive(Serialize)]
+struct PgScrubJson {
+pg: String,
+wish: Option<RequestJson>,
+last: Option<ReportJson>,
+last_deep: Option<ReportJson>,
+}
+
+#[derive(Serialize)]
+struct RequestJson {
+number: u64,
+deep: bool,
+}
+
+#[derive(Serialize)]
+pub struct ScrubsJson {
+to_go: usize,
+mismatches: u64,
+unrepaired_blocks: u64,
+pgs: Vec<PgScrubJson>,
+}
+
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,7 @@
 //! `ashlar snapshot`: what a volume held at a moment, under a name.
 
+use serde_json::{Value};
+use serde::Serialize;
 use super::scrub::unix_now;
 use super::time::utc;
 use super::volume::{ask_volume, volume_json};
@@ -7,11 +9,10 @@ use super::{barrier, diff, group, reserve};
 use crate::args::{SnapshotArg, SnapshotCommand};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, to_value};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Provision, SnapshotInfo, SnapshotState};
 use ashlar_types::{DiskName, Name, format_bytes};
 use ashlar_wire_control::ControlClientError;
-use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,7 +33,7 @@ pub async fn run(control: &Control, command: SnapshotCommand, json: bool) -> Res
                 let cells = [disk_name(snapshot).to_string(), size, utc(snapshot.taken_at), state];
                 table.row(cells.into_iter().chain(snapshot.group.as_ref().map(ToString::to_string)));
             }
-            Ok(Output::new(table.render(), snapshots.iter().map(snapshot_json).collect()))
+            Ok(Output::new(table.render(), snapshots.iter().map(snapshot_json).collect::<Vec<_>>()))
         }
         SnapshotCommand::Show { snapshot } => {
             let (volume, name) = snapshot.resolve()?;
@@ -82,7 +83,7 @@ async fn delete(control: &Control, snapshot: &SnapshotArg) -> Result<Output, Cli
     let (volume, name) = snapshot.resolve()?;
     let disk = DiskName { volume: volume.clone(), snapshot: Some(name.clone()) };
     control.ask(ControlRequest::SnapshotDelete { volume: volume.clone(), name: name.clone() }).await?;
-    let value = json!({ "volume": volume, "name": name, "deleted": true });
+    let value = DeletedJson { volume, name, deleted: true };
     Ok(Output::new(format!("snapshot {disk} deleted"), value))
 }
 
@@ -159,14 +160,25 @@ pub fn describe_briefly(snapshot: &SnapshotInfo) -> String {
 }
 
 pub fn snapshot_json(snapshot: &SnapshotInfo) -> Value {
-    json!({
-        "id": snapshot.id.0,
-        "name": snapshot.name,
-        "volume": snapshot.volume_name,
-        "size": snapshot.size,
-        "taken_at": snapshot.taken_at,
-        "state": state_word(snapshot.state),
-        "layers": snapshot.layers.iter().map(|layer| layer.0).collect::<Vec<_>>(),
-        "group": snapshot.group,
-    })
+    to_value(SnapshotJson { id: snapshot.id.0, name: snapshot.name.clone(), volume: snapshot.volume_name.clone(), size: snapshot.size, taken_at: snapshot.taken_at, state: state_word(snapshot.state), layers: snapshot.layers.iter().map(|layer| layer.0).collect(), group: snapshot.group.clone() })
 }
+
+#[derive(Serialize)]
+struct DeletedJson {
+volume: Name,
+name: Name,
+deleted: bool,
+}
+
+#[derive(Serialize)]
+struct SnapshotJson {
+id: u64,
+name: Name,
+volume: Name,
+size: u64,
+taken_at: u64,
+state: &'static str,
+layers: Vec<u64>,
+group: Option<Name>,
+}
+

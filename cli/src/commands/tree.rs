@@ -1,5 +1,7 @@
 //! `ashlar volume tree`: the layers of volumes, each below the one that it was put on, with what names it and who was cloned from it.
 
+use serde_json::{Value};
+use serde::Serialize;
 use super::kept::{self, Kept, KeptForClones};
 use super::merges::{self, Merging};
 use super::time::utc;
@@ -7,12 +9,11 @@ use super::volume::{describe_origin, origin_json};
 use super::{bin, snapshot};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::Output;
+use crate::output::{Output, to_value};
 use ashlar_types::control::{BinInfo, ControlError, ControlReply, ControlRequest, DiskMode, SnapshotInfo, VolumeInfo};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{LayerId, Name, VolumeId, format_bytes};
 use ashlar_wire_control::ControlClientError;
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
@@ -41,7 +42,7 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
         }
     };
     let text: Vec<String> = trees.iter().map(Tree::draw).collect();
-    Ok(Output::new(text.join("\n"), trees.iter().map(Tree::json).collect()))
+    Ok(Output::new(text.join("\n"), trees.iter().map(Tree::json).collect::<Vec<_>>()))
 }
 
 /// When they expire.
@@ -164,12 +165,12 @@ impl<'a> Tree<'a> {
     /// Of a deleted volume, what clones read.
     fn of_kept(id: VolumeId, kept: &'a Kept, facts: &'a Facts) -> Tree<'a> {
         let (parents, children) = family(kept.stacks.iter());
-        let base = |base: ashlar_types::control::BaseLayer| json!({ "volume_id": base.volume.0, "layer": base.layer.0, "size": base.size });
+        let base = |base: ashlar_types::control::BaseLayer| BaseJson { volume_id: base.volume.0, layer: base.layer.0, size: base.size };
         Tree {
             id,
             name: &kept.name,
             heading: format!("{}  (deleted, kept for its clones)", kept.name),
-            origin: kept.base.map_or(Value::Null, base),
+            origin: kept.base.map(base).map_or(Value::Null, to_value),
             deleted: true,
             in_bin: false,
             top: None,
@@ -245,27 +246,12 @@ impl<'a> Tree<'a> {
         text
     }
 
-    fn json(&self) -> Value {
+    fn json(&self) -> TreeJson {
         let layer = |(layer, parent): (&LayerId, &Option<LayerId>)| {
             let clones = self.clones_on(*layer).iter();
-            json!({
-                "id": layer.0,
-                "parent": parent.map(|parent| parent.0),
-                "snapshot": self.snapshots.get(layer).map(|snapshot| &snapshot.name),
-                "top": self.top == Some(*layer),
-                "base": self.base == Some(*layer),
-                "clones": clones.map(|c| json!({ "name": c.name, "deleted": c.deleted, "in_bin": c.in_bin })).collect::<Vec<_>>(),
-                "merging": self.merges.get(layer).map(merges::merge_json),
-            })
+            LayerJson { id: layer.0, parent: parent.map(|parent| parent.0), snapshot: self.snapshots.get(layer).map(|snapshot| snapshot.name.clone()), top: self.top == Some(*layer), base: self.base == Some(*layer), clones: clones.map(|c| CloneJson { name: c.name.clone(), deleted: c.deleted, in_bin: c.in_bin }).collect(), merging: self.merges.get(layer).map(merges::merge_json) }
         };
-        json!({
-            "volume": self.name,
-            "volume_id": self.id.0,
-            "deleted": self.deleted,
-            "in_bin": self.in_bin,
-            "origin": self.origin,
-            "layers": self.parents.iter().map(layer).collect::<Vec<_>>(),
-        })
+        TreeJson { volume: self.name.clone(), volume_id: self.id.0, deleted: self.deleted, in_bin: self.in_bin, origin: self.origin.clone(), layers: self.parents.iter().map(layer).collect() }
     }
 }
 
@@ -290,8 +276,45 @@ fn family<'a>(stacks: impl Iterator<Item = &'a Vec<LayerId>>) -> (Parents, Child
     (parents, children)
 }
 
+#[derive(Serialize)]
+struct BaseJson {
+volume_id: u64,
+layer: u64,
+size: u64,
+}
+
+#[derive(Serialize)]
+struct LayerJson {
+id: u64,
+parent: Option<u64>,
+snapshot: Option<Name>,
+top: bool,
+base: bool,
+clones: Vec<CloneJson>,
+merging: Option<Value>,
+}
+
+#[derive(Serialize)]
+struct CloneJson {
+name: Name,
+deleted: bool,
+in_bin: bool,
+}
+
+#[derive(Serialize)]
+struct TreeJson {
+volume: Name,
+volume_id: u64,
+deleted: bool,
+in_bin: bool,
+origin: Value,
+layers: Vec<LayerJson>,
+}
+
+
 #[cfg(test)]
 mod tests {
+use serde_json::{json};
     use super::*;
     use ashlar_types::control::{BaseLayer, OriginInfo, Provision, SnapshotState, VolumeState};
     use ashlar_types::view::{Merge, PoolInfo};
@@ -347,7 +370,7 @@ mod tests {
         let tree = Tree::new(&volume, &facts);
         assert_eq!(tree.draw(), drawn);
         let layer = json!({ "id": 2, "parent": 1, "snapshot": "b", "top": false, "base": false, "clones": [], "merging": null });
-        assert_eq!(tree.json()["layers"][1], layer);
+        assert_eq!(to_value(tree.json())["layers"][1], layer);
     }
 
     fn base(volume: u64, layer: u64) -> BaseLayer {
@@ -381,7 +404,7 @@ mod tests {
         assert_eq!(Tree::new(&volumes[2], &facts).draw(), drawn);
         let tree = Tree::of_kept(VolumeId(2), &facts.kept.volumes[&VolumeId(2)], &facts);
         assert_eq!(tree.draw(), "gone  (deleted, kept for its clones)\n  layer.6\n  layer.7\n  └─ clone two\n");
-        let json = tree.json();
+        let json = to_value(tree.json());
         assert_eq!((&json["deleted"], &json["origin"]["layer"]), (&json!(true), &json!(1)));
         assert_eq!(json["layers"][1]["clones"], json!([{ "name": "two", "deleted": false, "in_bin": false }]));
     }
@@ -397,7 +420,7 @@ mod tests {
         let drawn = "  layer.1  v@a\n  ├─ clone one (in the bin)\n  └─ layer.2  (top)\n";
         let heading = format!("v  1GiB  (vol.1 in the bin until {})\n", utc(60));
         assert_eq!(tree.draw(), format!("{heading}{drawn}"));
-        assert_eq!((&tree.json()["deleted"], &tree.json()["in_bin"]), (&json!(true), &json!(true)));
+        assert_eq!((&to_value(tree.json())["deleted"], &to_value(tree.json())["in_bin"]), (&json!(true), &json!(true)));
     }
 
     #[test]
@@ -417,7 +440,7 @@ mod tests {
         let facts = Facts { snapshots: vec![snapshot("a", &[1])], ..Facts::default() };
         let tree = Tree::new(&volume, &facts);
         let drawn = "v  1GiB  independent-nonpersistent\n  layer.1  v@a\n  layer.2  (base)\n  layer.3  (top)\n";
-        assert_eq!((tree.draw().as_str(), &tree.json()["layers"][1]["base"]), (drawn, &json!(true)));
+        assert_eq!((tree.draw().as_str(), &to_value(tree.json())["layers"][1]["base"]), (drawn, &json!(true)));
     }
 
     #[test]

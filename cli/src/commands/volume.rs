@@ -65,7 +65,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
                 let cells = [volume.name.to_string(), size, volume.pool_name.to_string(), state, gateways.join(",")];
                 table.row(cells.into_iter().chain(volume.origin.as_deref().map(describe_origin)));
             }
-            Ok(Output::new(table.render(), volumes.iter().map(volume_json).collect()))
+            Ok(Output::new(table.render(), volumes.iter().map(volume_json).collect::<Vec<_>>()))
         }
         VolumeCommand::Show { name } => {
             let volume = ask_volume(control, "volume show", ControlRequest::VolumeShow { name }).await?;

@@ -1,16 +1,16 @@
 //! `ashlar volume delete --secure`, `bin purge --secure` and `ashlar wipe`: nothing is left of what a volume held, and the record that says so.
 
+use serde::Serialize;
 use super::time::utc;
 use crate::args::WipeCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::health::Problem;
-use crate::output::{Output, Table, note};
+use crate::output::{Output, Table, note, to_value};
 use crate::transfer::Progress;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::wipe::{WipeInfo, WipePart, WipeState};
-use ashlar_types::{OsdId, WipeId, format_bytes};
-use serde_json::{Value, json};
+use ashlar_types::{OsdId, WipeId, format_bytes, Name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub async fn run(control: &Control, command: WipeCommand) -> Result<Output, CliE
                 let rest = [wipe.pool_name.to_string(), utc(wipe.asked_at), state_word(wipe.state).to_owned(), osds];
                 table.row(names.into_iter().chain(rest));
             }
-            Ok(Output::new(table.render(), wipes.iter().map(wipe_json).collect()))
+            Ok(Output::new(table.render(), wipes.iter().map(wipe_json).collect::<Vec<_>>()))
         }
         WipeCommand::Show { wipe } => {
             let found = find(control, wipe).await?;
@@ -42,9 +42,9 @@ pub async fn run(control: &Control, command: WipeCommand) -> Result<Output, CliE
                 let names: Vec<String> = left.iter().flat_map(names).collect();
                 let text =
                     format!("{wipe} waits no more; its record says that these have not wiped: {}", names.join(", "));
-                Ok(Output::new(text, left.iter().map(wipe_json).collect()))
+                Ok(Output::new(text, left.iter().map(wipe_json).collect::<Vec<_>>()))
             }
-            _ => Ok(Output::new(format!("{wipe} forgotten"), json!({ "id": wipe.0, "forgotten": true }))),
+            _ => Ok(Output::new(format!("{wipe} forgotten"), ForgottenJson { id: wipe.0, forgotten: true })),
         },
     }
 }
@@ -80,8 +80,8 @@ pub async fn delete(control: &Control, requests: Vec<ControlRequest>, no_wait: b
     if lines.is_empty() {
         lines.push("nothing to purge".to_owned());
     }
-    let values: Vec<Value> = ended.iter().map(wipe_json).collect();
-    let value = if let [one] = &values[..] { one.clone() } else { Value::Array(values) };
+    let values: Vec<_> = ended.iter().map(wipe_json).collect();
+    let value = if let [one] = &values[..] { to_value(one) } else { to_value(values) };
     let failures: Vec<String> = ended.iter().filter_map(unclean).map(|problem| problem.what).collect();
     let failure = (!failures.is_empty()).then(|| failures.join("; "));
     Ok(Output::new(lines.join("\n"), value).failed(failure))
@@ -239,31 +239,44 @@ pub fn problems(wipes: &[WipeInfo]) -> impl Iterator<Item = Problem> + '_ {
     waiting.chain(wipes.iter().filter_map(unclean))
 }
 
-pub fn wipe_json(wipe: &WipeInfo) -> Value {
+pub fn wipe_json(wipe: &WipeInfo) -> WipeJson {
     let part = |part: &WipePart| {
-        json!({
-            "osd": part.osd.0,
-            "up": part.up,
-            "given_up": part.given_up,
-            "ended_at": part.report.map(|report| report.ended_at),
-            "overwritten": part.report.map(|report| report.overwritten),
-            "found_zero": part.report.map(|report| report.found_zero),
-            "unverified": part.report.map(|report| report.unverified),
-            "damaged_pages": part.report.map(|report| report.damaged_pages),
-        })
+        WipePartJson { osd: part.osd.0, up: part.up, given_up: part.given_up, ended_at: part.report.map(|report| report.ended_at), overwritten: part.report.map(|report| report.overwritten), found_zero: part.report.map(|report| report.found_zero), unverified: part.report.map(|report| report.unverified), damaged_pages: part.report.map(|report| report.damaged_pages) }
     };
-    json!({
-        "id": wipe.id.0,
-        "volume": wipe.volume_name,
-        "volume_id": wipe.volume.0,
-        "pool": wipe.pool_name,
-        "size": wipe.size,
-        "asked_at": wipe.asked_at,
-        "state": state_word(wipe.state),
-        "clones": wipe.clones,
-        "osds": wipe.parts.iter().map(part).collect::<Vec<_>>(),
-    })
+    WipeJson { id: wipe.id.0, volume: wipe.volume_name.clone(), volume_id: wipe.volume.0, pool: wipe.pool_name.clone(), size: wipe.size, asked_at: wipe.asked_at, state: state_word(wipe.state), clones: wipe.clones, osds: wipe.parts.iter().map(part).collect() }
 }
+
+#[derive(Serialize)]
+struct ForgottenJson {
+id: u64,
+forgotten: bool,
+}
+
+#[derive(Serialize)]
+struct WipePartJson {
+osd: u32,
+up: bool,
+given_up: bool,
+ended_at: Option<u64>,
+overwritten: Option<u64>,
+found_zero: Option<u64>,
+unverified: Option<u64>,
+damaged_pages: Option<u64>,
+}
+
+#[derive(Serialize)]
+pub struct WipeJson {
+id: u64,
+volume: Name,
+volume_id: u64,
+pool: Name,
+size: u64,
+asked_at: u64,
+state: &'static str,
+clones: u64,
+osds: Vec<WipePartJson>,
+}
+
 
 #[cfg(test)]
 mod tests {

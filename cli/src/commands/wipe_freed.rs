@@ -1,12 +1,14 @@
 //! Volumes that wipe as they free: setting that, and what still waits to be wiped on which OSD.
 
+use serde_json::{Value};
+use serde::Serialize;
+use crate::output::to_value;
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
 use crate::health::Problem;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, format_bytes};
-use serde_json::{Value, json};
 
 pub async fn set(control: &Control, volume: VolumeInfo, on: bool) -> Result<VolumeInfo, CliError> {
     if volume.wipe_freed == on {
@@ -56,11 +58,11 @@ pub fn describe(waiting: &[(OsdId, Waiting)]) -> String {
 
 pub fn waiting_json(waiting: &[(OsdId, Waiting)]) -> Value {
     let one = |(osd, waits): &(OsdId, Waiting)| match waits {
-        Waiting::Bytes(bytes) => json!({ "osd": osd.0, "up": true, "unwiped": bytes }),
-        Waiting::IsDown => json!({ "osd": osd.0, "up": false, "unwiped": null }),
-        Waiting::IsSilent => json!({ "osd": osd.0, "up": true, "unwiped": null }),
+        Waiting::Bytes(bytes) => WaitingJson { osd: osd.0, up: true, unwiped: Some(*bytes) },
+        Waiting::IsDown => WaitingJson { osd: osd.0, up: false, unwiped: None },
+        Waiting::IsSilent => WaitingJson { osd: osd.0, up: true, unwiped: None },
     };
-    waiting.iter().map(one).collect()
+    waiting.iter().map(one).map(to_value).collect()
 }
 
 pub fn problems(service: &ServiceStatus) -> impl Iterator<Item = Problem> + '_ {
@@ -72,8 +74,17 @@ pub fn problems(service: &ServiceStatus) -> impl Iterator<Item = Problem> + '_ {
     })
 }
 
+#[derive(Serialize)]
+struct WaitingJson {
+osd: u32,
+up: bool,
+unwiped: Option<u64>,
+}
+
+
 #[cfg(test)]
 mod tests {
+use serde_json::{json};
     use super::*;
 
     #[test]

@@ -1,11 +1,12 @@
 //! `ashlar volume attach` and `detach` through the API: attachments of a host, which belong to no server.
 
+use serde_json::{Value, json};
+use serde::Serialize;
 use super::volume::{self, Volume, belonging_to};
 use super::{Session, TenantError};
 use crate::args::AttachArgs;
 use crate::output::{Output, note};
 use ashlar_types::DiskName;
-use serde_json::{Value, json};
 use std::fmt::Write as _;
 
 pub async fn attach(session: &Session, args: &AttachArgs) -> Result<Output, TenantError> {
@@ -47,7 +48,7 @@ pub async fn detach(session: &Session, name: &DiskName) -> Result<Output, Tenant
     for attachment in &attachments {
         session.delete(&format!("/attachments/{}", text(attachment, "id")?)).await?;
     }
-    Ok(Output::new(format!("volume {name} detached"), json!({ "name": volume.name, "detached": true })))
+    Ok(Output::new(format!("volume {name} detached"), DetachedJson { name: volume.name.clone(), detached: true }))
 }
 
 async fn find(session: &Session, name: &DiskName, verb: &str) -> Result<Volume, TenantError> {
@@ -65,19 +66,21 @@ async fn complete(
     info: &Value,
     iscsi: bool,
 ) -> Result<Output, TenantError> {
-    let mut output = match text(info, "driver_volume_type")? {
+    let (lines, connection) = match text(info, "driver_volume_type")? {
         "iscsi" => describe_iscsi(info)?,
         _ if iscsi => return Err(TenantError::NoIscsi),
-        _ => Output::new(text(info, "uri")?, json!({ "uri": info["uri"] })),
+        _ => {
+            let uri = text(info, "uri")?.to_owned();
+            (uri.clone(), ConnectionJson::Nbd { uri })
+        }
     };
-    output.json["volume"] = volume.label().into();
-    output.json["read_only"] = Value::Bool(info["access_mode"] == "ro");
     session.post(&format!("{path}/action"), &json!({ "os-complete": {} })).await?;
-    Ok(output)
+let value = AttachmentJson { volume: volume.label(), read_only: info["access_mode"] == "ro", connection };
+Ok(Output::new(lines, value))
 }
 
 /// The URI has no login: the user is the initiator's name, and libiscsi has no escape for its colon.
-fn describe_iscsi(info: &Value) -> Result<Output, TenantError> {
+fn describe_iscsi(info: &Value) -> Result<(String, ConnectionJson), TenantError> {
     let (portal, target, lun) = (text(info, "target_portal")?, text(info, "target_iqn")?, &info["target_lun"]);
     let portals: Vec<&str> = match info["target_portals"].as_array() {
         Some(all) => all.iter().filter_map(Value::as_str).collect(),
@@ -89,18 +92,40 @@ fn describe_iscsi(info: &Value) -> Result<Output, TenantError> {
     if let Some((user, secret)) = user.zip(secret) {
         let _ = write!(lines, "\nCHAP   user {user}, secret {secret}");
     }
-    let value = json!({
-        "uri": uri,
-        "portal": portal,
-        "portals": portals,
-        "target": target,
-        "lun": lun,
-        "chap_user": user,
-        "chap_secret": secret,
-    });
-    Ok(Output::new(lines, value))
+    let value = IscsiJson { uri, portal: portal.to_owned(), portals: portals.into_iter().map(str::to_owned).collect(), target: target.to_owned(), lun: lun.clone(), chap_user: user.map(str::to_owned), chap_secret: secret.map(str::to_owned) };
+    Ok((lines, ConnectionJson::Iscsi(value)))
 }
 
 fn text<'a>(value: &'a Value, field: &'static str) -> Result<&'a str, TenantError> {
     value[field].as_str().ok_or(TenantError::Form { what: field, source: None })
 }
+
+#[derive(Serialize)]
+struct DetachedJson {
+name: Option<String>,
+detached: bool,
+}
+
+#[derive(Serialize)]
+struct AttachmentJson {
+volume: String,
+read_only: bool,
+#[serde(flatten)]
+connection: ConnectionJson,
+}
+
+#[derive(Serialize)]
+struct IscsiJson {
+uri: String,
+portal: String,
+portals: Vec<String>,
+target: String,
+lun: Value,
+chap_user: Option<String>,
+chap_secret: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ConnectionJson { Nbd { uri: String }, Iscsi(IscsiJson) }
+

@@ -1,5 +1,7 @@
 //! `ashlar snapshot` through the API. The options that are not read here are refused by `way::check`.
 
+use serde_json::{json};
+use serde::{Deserialize, Serialize};
 use super::resource::{Kind, PATIENCE, Resource};
 use super::volume::{self, Volume, belonging_to, volume_json};
 use super::{Session, TenantError};
@@ -8,8 +10,6 @@ use crate::commands::time::{parse_utc, utc};
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use ashlar_types::{Name, format_bytes};
-use serde::Deserialize;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<Output, 
         SnapshotCommand::Delete { snapshot } => {
             let (volume, snapshot) = resolve(session, &snapshot).await?;
             snapshot.delete(session, "").await?;
-            let value = json!({ "volume": volume.label(), "name": snapshot.name, "deleted": true });
+            let value = DeletedJson { volume: volume.label(), name: snapshot.name.clone(), deleted: true };
             Ok(Output::new(format!("snapshot {}@{} deleted", volume.label(), snapshot.label()), value))
         }
         SnapshotCommand::Revert { snapshot, .. } => {
@@ -96,7 +96,7 @@ async fn list(session: &Session, of: Option<Name>) -> Result<Output, CliError> {
         let name = format!("{}@{}", volume_of(one), one.label());
         table.row([name, format_bytes(one.bytes()), taken(one), one.status.clone(), one.id.clone()]);
     }
-    Ok(Output::new(table.render(), snapshots.iter().map(|one| snapshot_json(one, &volume_of(one))).collect()))
+    Ok(Output::new(table.render(), snapshots.iter().map(|one| snapshot_json(one, &volume_of(one))).collect::<Vec<_>>()))
 }
 
 fn describe(volume: &Volume, snapshot: &Snapshot) -> String {
@@ -113,13 +113,24 @@ pub fn taken(snapshot: &Snapshot) -> String {
     parse_utc(&snapshot.own.created_at).map_or_else(|| snapshot.own.created_at.clone(), utc)
 }
 
-pub fn snapshot_json(snapshot: &Snapshot, volume: &str) -> Value {
-    json!({
-        "id": snapshot.id,
-        "name": snapshot.name,
-        "volume": volume,
-        "size": snapshot.bytes(),
-        "taken_at": parse_utc(&snapshot.own.created_at),
-        "state": snapshot.status,
-    })
+pub fn snapshot_json(snapshot: &Snapshot, volume: &str) -> SnapshotJson {
+    SnapshotJson { id: snapshot.id.clone(), name: snapshot.name.clone(), volume: volume.to_owned(), size: snapshot.bytes(), taken_at: parse_utc(&snapshot.own.created_at), state: snapshot.status.clone() }
 }
+
+#[derive(Serialize)]
+struct DeletedJson {
+volume: String,
+name: Option<String>,
+deleted: bool,
+}
+
+#[derive(Serialize)]
+pub struct SnapshotJson {
+id: String,
+name: Option<String>,
+volume: String,
+size: u64,
+taken_at: Option<u64>,
+state: String,
+}
+

@@ -1,14 +1,14 @@
 //! `ashlar volume` through the API. The options that are not read here are refused by `way::check`.
 
+use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use super::resource::{GIB, Kind, PATIENCE, Resource};
 use super::{Session, TenantError, attach, snapshot};
 use crate::args::{CloneArgs, NewSize, VolumeCommand, VolumeSetArgs};
 use crate::commands::clone::stopped;
 use crate::error::CliError;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, to_value};
 use ashlar_types::{Name, format_bytes};
-use serde::Deserialize;
-use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Output, Cl
         VolumeCommand::Delete(args) => {
             let volume = find(session, &args.name).await?;
             volume.delete(session, &format!("?cascade={}", args.snapshots)).await?;
-            let value = json!({ "name": volume.name, "deleted": true });
+            let value = DeletedJson { name: volume.name.clone(), deleted: true };
             Ok(Output::new(format!("volume {} deleted", volume.label()), value))
         }
         VolumeCommand::Attach(args) => Ok(attach::attach(session, &args).await?),
@@ -89,7 +89,7 @@ async fn clone(session: &Session, args: &CloneArgs) -> Result<Output, CliError> 
         [name] => format!("volume {name} cloned from {from}: {size}"),
         all => format!("{} volumes cloned from {from}: {size} each", all.len()),
     };
-    Ok(Output::new(text, if args.name.is_some() { clones.remove(0) } else { Value::Array(clones) }))
+    Ok(Output::new(text, if args.name.is_some() { to_value(&clones[0]) } else { to_value(clones) }))
 }
 
 async fn list(session: &Session) -> Result<Output, CliError> {
@@ -100,7 +100,7 @@ async fn list(session: &Session) -> Result<Output, CliError> {
         let (size, state) = (format_bytes(volume.bytes()), state_word(volume).to_owned());
         table.row([volume.label(), size, type_name(volume).to_owned(), state, volume.id.clone()]);
     }
-    Ok(Output::new(table.render(), volumes.iter().map(volume_json).collect()))
+    Ok(Output::new(table.render(), volumes.iter().map(volume_json).collect::<Vec<_>>()))
 }
 
 async fn show(session: &Session, name: &Name) -> Result<Output, CliError> {
@@ -126,8 +126,7 @@ async fn show(session: &Session, name: &Name) -> Result<Output, CliError> {
             snapshot::taken(one)
         );
     }
-    let mut value = volume_json(&volume);
-    value["snapshots"] = snapshots.iter().map(|one| snapshot::snapshot_json(one, &volume.label())).collect();
+    let value = VolumeDetailsJson { volume: volume_json(&volume), snapshots: snapshots.iter().map(|one| snapshot::snapshot_json(one, &volume.label())).collect() };
     Ok(Output::new(text, value))
 }
 
@@ -156,14 +155,31 @@ fn state_word(volume: &Volume) -> &str {
     if volume.status == "in-use" { "attached" } else { &volume.status }
 }
 
-pub fn volume_json(volume: &Volume) -> Value {
-    json!({
-        "id": volume.id,
-        "name": volume.name,
-        "size": volume.bytes(),
-        "state": state_word(volume),
-        "type": volume.own.volume_type,
-        "source_snapshot_id": volume.own.snapshot_id,
-        "source_volume_id": volume.own.source_volid,
-    })
+pub fn volume_json(volume: &Volume) -> VolumeJson {
+    VolumeJson { id: volume.id.clone(), name: volume.name.clone(), size: volume.bytes(), state: state_word(volume).to_owned(), r#type: volume.own.volume_type.clone(), source_snapshot_id: volume.own.snapshot_id.clone(), source_volume_id: volume.own.source_volid.clone() }
 }
+
+#[derive(Serialize)]
+struct DeletedJson {
+name: Option<String>,
+deleted: bool,
+}
+
+#[derive(Serialize)]
+struct VolumeDetailsJson {
+#[serde(flatten)]
+volume: VolumeJson,
+snapshots: Vec<snapshot::SnapshotJson>,
+}
+
+#[derive(Serialize)]
+pub struct VolumeJson {
+id: String,
+name: Option<String>,
+size: u64,
+state: String,
+r#type: Option<String>,
+source_snapshot_id: Option<String>,
+source_volume_id: Option<String>,
+}
+

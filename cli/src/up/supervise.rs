@@ -3,6 +3,7 @@
 //! F1: from the first daemon on that it starts, a signal stops them all.
 //! F2: nothing that it finds in the folder ends it.
 
+use serde::Serialize;
 use super::Services;
 use crate::cluster_file::ClusterFile;
 use crate::down;
@@ -10,7 +11,6 @@ use crate::error::CliError;
 use crate::layout::Service;
 use crate::output::{Output, note};
 use crate::process;
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -93,7 +93,7 @@ pub fn stop(services: &mut Services<'_>) -> Result<Output, CliError> {
         let ended = child.kill().and_then(|()| child.wait());
         ended.map_err(|source| CliError::Stop { service: *service, source })?;
     }
-    Ok(Output::new("", json!({ "stopped": true, "killed": killed })))
+    Ok(Output::new("", StoppedJson { stopped: true, killed }))
 }
 
 async fn watch(services: &mut Services<'_>, memory: &mut Memory) {
@@ -152,3 +152,10 @@ async fn start_again(services: &mut Services<'_>, memory: &mut Memory, service: 
         Err(failure) => note(&format!("ashlar: {}", failure.one_line())),
     }
 }
+
+#[derive(Serialize)]
+struct StoppedJson {
+stopped: bool,
+killed: Vec<String>,
+}
+

@@ -1,5 +1,6 @@
 //! `ashlar volume attach --iscsi`: makes a volume a target. The volume's attachment and the target's record change together, so neither is ever there alone.
 
+use serde::Serialize;
 use super::{carry_out, request};
 use crate::args::AttachArgs;
 use crate::commands::barrier;
@@ -15,7 +16,6 @@ use ashlar_types::iscsi::{
 };
 use ashlar_types::records::RecordsChange;
 use ashlar_types::{ClusterId, Name, VolumeId};
-use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -159,21 +159,7 @@ fn describe(
     if let Some(mutual) = mutual {
         text.push_str(&format!("\nand it proves itself as {}, secret {}", mutual.user, mutual.secret));
     }
-    let value = json!({
-        "volume": volume.name,
-        "gateway": target.gateways.first(),
-        "read_only": read_only,
-        "uri": uri,
-        "portal": first,
-        "portals": portals,
-        "target": target.name,
-        "lun": 0,
-        "chap_user": login.map(|login| &login.user),
-        "chap_secret": login.map(|login| &login.secret),
-        "chap_mutual_user": mutual.map(|login| &login.user),
-        "chap_mutual_secret": mutual.map(|login| &login.secret),
-        "initiators": target.initiators.iter().map(|entry| &entry.name).collect::<Vec<_>>(),
-    });
+    let value = IscsiAttachmentJson { volume: volume.name.clone(), gateway: target.gateways.first().cloned(), read_only, uri, portal: first.to_owned(), portals: portals.iter().copied().cloned().collect(), target: target.name.clone(), lun: 0, chap_user: login.map(|login| login.user.clone()), chap_secret: login.map(|login| login.secret.clone()), chap_mutual_user: mutual.map(|login| login.user.clone()), chap_mutual_secret: mutual.map(|login| login.secret.clone()), initiators: target.initiators.iter().map(|entry| entry.name.clone()).collect() };
     Output::new(text, value)
 }
 
@@ -235,3 +221,21 @@ pub async fn leave(control: &Control, volume: &VolumeInfo, gateway: &str) -> Res
     left.gateways.retain(|other| other != gateway);
     Ok(RecordsChange { command, ..documents::put(&key, Some(revision), &left)? })
 }
+
+#[derive(Serialize)]
+struct IscsiAttachmentJson {
+volume: Name,
+gateway: Option<String>,
+read_only: bool,
+uri: String,
+portal: String,
+portals: Vec<String>,
+target: String,
+lun: u16,
+chap_user: Option<String>,
+chap_secret: Option<String>,
+chap_mutual_user: Option<String>,
+chap_mutual_secret: Option<String>,
+initiators: Vec<Option<String>>,
+}
+

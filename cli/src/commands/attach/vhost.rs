@@ -1,5 +1,7 @@
 //! `ashlar volume attach --vhost-user`: waits for the socket and prints it.
 
+use serde_json::{Value};
+use serde::Serialize;
 use super::PATIENCE;
 use crate::commands::volume::attachment_json;
 use crate::error::CliError;
@@ -25,9 +27,8 @@ pub(super) async fn describe(attachment: &AttachmentInfo) -> Result<Output, CliE
     } else {
         note(&format!("the socket is on the machine of gateway {:?}, where the guest must run", attachment.gateway));
     }
-    let mut value = attachment_json(attachment);
     let socket = socket.display().to_string();
-    value["vhost_user_socket"] = socket.clone().into();
+    let value = VhostAttachmentJson { attachment: attachment_json(attachment), vhost_user_socket: socket.clone() };
     Ok(Output::new(socket, value))
 }
 
@@ -43,3 +44,11 @@ async fn wait_for(socket: &Path) -> std::io::Result<()> {
         }
     }
 }
+
+#[derive(Serialize)]
+struct VhostAttachmentJson {
+#[serde(flatten)]
+attachment: Value,
+vhost_user_socket: String,
+}
+

@@ -1,9 +1,9 @@
 //! What is printed, as it is found: a difference may have more parts than memory should hold.
 
+use serde::Serialize;
 use super::compare::{ChangeKind, Changed};
-use crate::output::print_raw;
+use crate::output::{print_raw, to_value};
 use ashlar_types::format_bytes;
-use serde_json::json;
 use std::fmt::Write as _;
 use std::io;
 
@@ -24,7 +24,7 @@ impl Sheet {
     pub fn begin(as_json: bool, (from, from_size): (&str, u64), (to, to_size): (&str, u64)) -> Sheet {
         let mut text = String::new();
         if as_json {
-            let head = json!({ "from": from, "from_size": from_size, "to": to, "to_size": to_size }).to_string();
+            let head = to_value(HeadJson { from: from.to_owned(), from_size, to: to.to_owned(), to_size }).to_string();
             let _ = write!(text, "{},\"extents\":[", head.trim_end_matches('}'));
         } else {
             let _ = writeln!(text, "{:>16}  {:>16}  KIND", "OFFSET", "LENGTH");
@@ -48,7 +48,7 @@ impl Sheet {
         };
         if self.as_json {
             let comma = if self.extents == 0 { "" } else { "," };
-            let _ = write!(self.text, "{comma}{}", json!({ "offset": offset, "length": len, "kind": kind }));
+            let _ = write!(self.text, "{comma}{}", to_value(ExtentJson { offset, length: len, kind }));
         } else {
             let _ = writeln!(self.text, "{offset:>16}  {len:>16}  {kind}");
         }
@@ -71,6 +71,22 @@ impl Sheet {
         print_raw(&self.text).map(drop)
     }
 }
+
+#[derive(Serialize)]
+struct HeadJson {
+from: String,
+from_size: u64,
+to: String,
+to_size: u64,
+}
+
+#[derive(Serialize)]
+struct ExtentJson {
+offset: u64,
+length: u64,
+kind: &'static str,
+}
+
 
 #[cfg(test)]
 mod tests {
