@@ -16,6 +16,13 @@ use ashlar_types::control::{AttachMode, ControlError, ControlReply, ControlReque
 use ashlar_types::{AttachmentId, DiskName, Name, SessionId, VolumeId};
 use std::collections::VecDeque;
 
+/// [`ControlError::is_failed_check`] as a pattern.
+macro_rules! failed_check {
+    () => {
+        ControlError::Invalid(_) | ControlError::Unavailable(_) | ControlError::Limit(_) | ControlError::WrongState(_)
+    };
+}
+
 #[derive(Debug)]
 pub struct Operator {
     pub process: Process,
@@ -403,7 +410,7 @@ impl World {
             ) => {}
             (ControlRequest::VolumeSetMode { names, mode }, Ok(_)) => self.on_mode_set(names, *mode),
             // A late copy of a request has attached it; or a PG has no primary.
-            (ControlRequest::VolumeSetMode { names, .. }, Err(ControlError::Invalid(_))) => self.on_mode_refused(names),
+            (ControlRequest::VolumeSetMode { names, .. }, Err(failed_check!())) => self.on_mode_refused(names),
             // Asked twice, because the first answer was lost.
             (ControlRequest::SnapshotCreate { volume, name, .. }, Ok(_) | Err(ControlError::Exists { .. })) => {
                 self.snapshot_mut(volume, name).state = SnapshotProgress::Creating;
@@ -412,9 +419,9 @@ impl World {
             (ControlRequest::VolumeClone { names, .. }, Ok(_) | Err(ControlError::Exists { .. })) => {
                 self.on_cloned(names);
             }
-            (ControlRequest::VolumeClone { names, .. }, Err(ControlError::Invalid(_))) => self.on_not_cloned(names),
+            (ControlRequest::VolumeClone { names, .. }, Err(failed_check!())) => self.on_not_cloned(names),
             // A PG has no primary.
-            (ControlRequest::SnapshotCreate { volume, name, .. }, Err(ControlError::Invalid(_))) => {
+            (ControlRequest::SnapshotCreate { volume, name, .. }, Err(failed_check!())) => {
                 let is_it = |s: &Snapshot| volume_name(s.volume) == *volume && s.name == *name;
                 self.operator.snapshots.retain(|s| !is_it(s));
             }
@@ -430,7 +437,7 @@ impl World {
                 of_it.for_each(|s| s.state = SnapshotProgress::Creating);
             }
             // A PG has no primary.
-            (ControlRequest::SnapshotGroupCreate { name, .. }, Err(ControlError::Invalid(_))) => {
+            (ControlRequest::SnapshotGroupCreate { name, .. }, Err(failed_check!())) => {
                 self.operator.snapshots.retain(|s| s.name != *name);
             }
             // Asked twice, because the first answer was lost.
@@ -439,7 +446,7 @@ impl World {
                 self.operator.snapshots.retain(|s| !is_it(s));
             }
             // A late copy of a request has attached it again.
-            (ControlRequest::SnapshotDelete { volume, name }, Err(ControlError::Invalid(_))) => {
+            (ControlRequest::SnapshotDelete { volume, name }, Err(failed_check!())) => {
                 let volume = self.snapshot_mut(volume, name).volume;
                 let name = name.clone();
                 self.operator.script.pop_front();
@@ -473,19 +480,16 @@ impl World {
             }
             (
                 ControlRequest::VolumeExtend { .. } | ControlRequest::ShrinkStart { .. },
-                result @ (Ok(_) | Err(ControlError::Invalid(_))),
+                result @ (Ok(_) | Err(failed_check!())),
             ) => self.on_resize_asked(request, result.is_ok()),
             // Done meanwhile, or before it was asked for again; or the one before it is still ending; or there is no room.
             (
                 ControlRequest::VolumeFlatten { .. }
                 | ControlRequest::VolumeSet { .. }
                 | ControlRequest::VolumeMigrate { .. },
-                Ok(_) | Err(ControlError::Invalid(_)),
+                Ok(_) | Err(failed_check!()),
             ) => {}
-            (
-                ControlRequest::JobCancel { .. },
-                Ok(_) | Err(ControlError::NotFound { .. } | ControlError::Invalid(_)),
-            ) => {}
+            (ControlRequest::JobCancel { .. }, Ok(_) | Err(ControlError::NotFound { .. } | failed_check!())) => {}
             (ControlRequest::JobList, Ok(ControlReply::Jobs(jobs))) => self.on_jobs(&jobs),
             (ControlRequest::ScrubStart { .. }, Ok(ControlReply::Scrub { number, .. })) => self.on_scrub_wished(number),
             (ControlRequest::ScrubCancel { .. }, Ok(ControlReply::Scrub { .. })) => {}
@@ -508,7 +512,7 @@ impl World {
                 self.on_abandoned(*osd)
             }
             // A late heartbeat has made it seem up.
-            (ControlRequest::OsdAbandon { .. }, Err(ControlError::Invalid(_))) => {}
+            (ControlRequest::OsdAbandon { .. }, Err(failed_check!())) => {}
             // Nobody had it; or it was asked twice.
             (ControlRequest::Detach { .. }, Ok(_) | Err(ControlError::NotFound { .. })) => {}
             (

@@ -11,7 +11,7 @@ use ashlar_driver_nbd::OpenError as Refusal;
 use ashlar_driver_nbd::protocol::spec::{NBD_EINVAL, NBD_EIO, NBD_EPERM};
 use ashlar_driver_nbd::protocol::{Failure, Snapshot};
 use ashlar_driver_nbd::{Export, ExportEntry, ExportFuture, Exports, Later, Peer};
-use ashlar_types::control::{AttachmentInfo, ControlError};
+use ashlar_types::control::AttachmentInfo;
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::{BlockDevice, DiskName, VolumeId};
 use ashlar_wire_control::ControlClientError;
@@ -181,7 +181,7 @@ impl Export for Served {
             }
             self.gateway.extend(&self.volume, size).await.map_err(|error| {
                 let code = match error {
-                    ControlClientError::Refused(ControlError::Invalid(_)) => NBD_EINVAL,
+                    ControlClientError::Refused(refusal) if refusal.is_failed_check() => NBD_EINVAL,
                     _ => NBD_EIO,
                 };
                 Failure { error: code, message: error.to_string().into() }

@@ -11,8 +11,19 @@ pub enum ControlError {
     NotFound { what: String, name: String },
     #[error("{what} {name:?} exists already")]
     Exists { what: String, name: String },
+    /// The request is wrong, and the caller has to change it. Metadata nodes that support only level 4 also report
+    /// the next three kinds as this one.
     #[error("{0}")]
     Invalid(String),
+    /// A transient condition prevents the request. It had no effect; retry it unchanged later.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A count or capacity limit is reached. Free something, or raise the limit.
+    #[error("{0}")]
+    Limit(String),
+    /// The object's state does not allow the request. The text names the step to take first.
+    #[error("{0}")]
+    WrongState(String),
     #[error("volume {name:?} is attached to {holder}; detach it there, or take it over with `volume attach --force`")]
     Attached { name: String, holder: String },
     #[error("the volume is being taken over: waiting for {waiting_for}")]
@@ -32,4 +43,11 @@ pub enum ControlError {
     /// repeated once an operator has acted.
     #[error("{0}")]
     Rollback(String),
+}
+
+impl ControlError {
+    /// Whether a check of the request's arguments or preconditions failed, for callers that treat all of those alike.
+    pub fn is_failed_check(&self) -> bool {
+        matches!(self, Self::Invalid(_) | Self::Unavailable(_) | Self::Limit(_) | Self::WrongState(_))
+    }
 }

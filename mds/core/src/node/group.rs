@@ -354,12 +354,12 @@ impl MetadataNode {
         let left: Vec<MdsId> = members.voters().filter(|id| *id != node).chain(successor).collect();
         let missed: Vec<String> = left.iter().filter(|id| !self.is_heard(**id)).map(ToString::to_string).collect();
         if left.is_empty() {
-            return Err(ControlError::Invalid(format!(
+            return Err(ControlError::WrongState(format!(
                 "{node} is the last one that votes; add another node first, which takes its place when it has caught up"
             )));
         }
         if (left.len() - missed.len()) * 2 <= left.len() {
-            return Err(ControlError::Invalid(format!(
+            return Err(ControlError::WrongState(format!(
                 "without {node} no majority would be left: nothing is heard of {}; start it first, or remove it instead. \
                  The only way to force it is `ashlar mds restore` (docs/recover.md), which interrupts all volumes",
                 missed.join(", ")
@@ -386,10 +386,12 @@ impl MetadataNode {
             return Err(ControlError::NotFound { what: "metadata node".into(), name: node.to_string() });
         }
         if !members.voters().any(|id| id == node) {
-            return Err(ControlError::Invalid(format!("{node} has no vote, so it can't lead")));
+            return Err(ControlError::WrongState(format!("{node} has no vote, so it can't lead")));
         }
         if !self.is_heard(node) {
-            return Err(ControlError::Invalid(format!("nothing is heard of {node}, so it can't lead; start it first")));
+            return Err(ControlError::WrongState(format!(
+                "nothing is heard of {node}, so it can't lead; start it first"
+            )));
         }
         Ok(Step::HandOver(node))
     }

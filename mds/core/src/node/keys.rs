@@ -47,7 +47,7 @@ impl MetadataNode {
 
     fn next_keys(&self) -> Result<Command, ControlError> {
         if self.state.level() < Level::TWO {
-            return Err(ControlError::Invalid(
+            return Err(ControlError::WrongState(
                 "capabilities are signed from level 2 on; finish the upgrade first".into(),
             ));
         }

@@ -225,7 +225,7 @@ impl MetadataNode {
             _ => self.state.level(),
         };
         match command.level() {
-            needed if needed > level => Err(ControlError::Invalid(format!(
+            needed if needed > level => Err(ControlError::WrongState(format!(
                 "this needs {needed}, and the cluster is at {level}; `ashlar upgrade finish` raises it when all daemons are new"
             ))),
             _ if level >= Level::TWO => Ok(command.audited(self.wall.unix.unwrap_or(0), by).encode()),

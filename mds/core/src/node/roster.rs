@@ -134,7 +134,7 @@ impl MetadataNode {
             let more = if meant.len() > NAMED_MAX { " and more" } else { "" };
             match meant[..meant.len().min(NAMED_MAX)].join(", ") {
                 names if names.is_empty() => Ok(()),
-                names => Err(ControlError::Invalid(format!(
+                names => Err(ControlError::WrongState(format!(
                     "the cluster stays at {}: {names}{more} {why}",
                     self.state.level()
                 ))),

@@ -103,7 +103,7 @@ impl MetadataNode {
             let wanted = blocks * u64::from(BLOCK_BYTES);
             let left = usage.free.saturating_sub(usage.unfilled);
             if wanted > left {
-                return Err(ControlError::Invalid(format!(
+                return Err(ControlError::Limit(format!(
                     "there is no room to reserve for {what}: {osd} has {left} bytes that nobody else has reserved, and {wanted} are needed there"
                 )));
             }

@@ -5,7 +5,7 @@
 //! (docs/decisions/076-salvaging-coded-pgs.md).
 
 use super::format::placement_v9::spread;
-use super::{ClusterState, Outcome, invalid, not_found};
+use super::{ClusterState, Outcome, not_found, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{Level, OsdId, PgId, PoolId, VolumeId};
@@ -18,7 +18,7 @@ impl ClusterState {
         }
         if self.is_up(osd) {
             let way = format!("`ashlar osd drain {} --wait` moves its copies to others without losing any", osd.0);
-            return Err(invalid(format!("{osd} is up; {way}")));
+            return Err(wrong_state(format!("{osd} is up; {way}")));
         }
         let undecodable = self.undecodable_without(osd);
         // Logs from before level 4 hold requests that were refused here, and must be again.
@@ -93,7 +93,7 @@ impl ClusterState {
         let is_last = undecodable.iter().any(|pg| self.pgs[pg].value.in_sync == [osd]);
         let worse =
             if is_last { "; where it was the last in sync, they may give older data or zeroes instead" } else { "" };
-        invalid(format!(
+        wrong_state(format!(
             "{osd} has shards without which {} erasure-coded placement groups can't be decoded; start it, and nothing is lost. If its disk \
              is gone for good, {upgrade}`ashlar osd remove {} --force --accept-data-loss` goes on with the shards that are left: in {}, \
              reads of what they don't give will fail{worse}",
@@ -109,7 +109,7 @@ impl ClusterState {
         if waiting.is_empty() || self.level() < Level::FOUR {
             return Ok(());
         }
-        Err(invalid(format!(
+        Err(wrong_state(format!(
             "{osd} has outdated shards of {} erasure-coded placement groups that have too few others up; start it. If its disk is gone for \
              good, `ashlar osd remove {} --force --accept-data-loss` gives them up: {} then depends on the others alone",
             waiting.len(),
@@ -132,7 +132,7 @@ impl ClusterState {
         if last.is_empty() {
             return Ok(());
         }
-        Err(invalid(format!(
+        Err(wrong_state(format!(
             "{osd} has the only good copy of {} placement groups; start it, and nothing is lost. If its disk is gone for good, \
              `ashlar osd remove {} --force --accept-data-loss` goes on without it: {} may then read as older data or as zeroes, without an error",
             last.len(),
@@ -147,14 +147,14 @@ impl ClusterState {
         let runner_up = self.level2.recovery.runners_up.get(&pg).copied().filter(|osd| config.is_member(*osd));
         match runner_up.or_else(|| config.joining().min_by_key(|osd| !self.is_up(*osd))) {
             Some(heir) if self.is_up(heir) => Ok(heir),
-            Some(heir) => Err(invalid(format!(
+            Some(heir) => Err(wrong_state(format!(
                 "{heir} has the newest other copy of {pg}, and is down; start it first, or `ashlar osd remove {} --force` if it is lost too",
                 heir.0
             ))),
             None => {
                 let takers = self.osds_up().map(|(osd, _)| osd).filter(|osd| self.is_to_hold(*osd));
                 let taker = takers.min_by_key(|osd| spread(pg, *osd));
-                taker.ok_or_else(|| invalid(format!("no OSD is up that could take {pg}; add one first")))
+                taker.ok_or_else(|| wrong_state(format!("no OSD is up that could take {pg}; add one first")))
             }
         }
     }

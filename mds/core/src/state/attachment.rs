@@ -9,7 +9,7 @@
 //! What is written to a non-persistent volume ends with the attachment (mode.rs).
 
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, check_text, invalid, not_found};
+use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, wrong_state};
 use ashlar_types::control::{AttachGrant, AttachMode, AttachmentInfo, ControlError, ControlReply};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::export::ExportPolicy;
@@ -110,7 +110,7 @@ impl ClusterState {
         let text = |read_only| if read_only { "read-only" } else { "for reading and writing" };
         let (name, gateway) = (record.name.as_str(), &attachment.gateway);
         let (has, asked) = (text(attachment.read_only), text(read_only));
-        Err(invalid(format!("volume {name:?} is attached to {gateway} {has}, not {asked}; detach it there first")))
+        Err(wrong_state(format!("volume {name:?} is attached to {gateway} {has}, not {asked}; detach it there first")))
     }
 
     /// Ends every attachment of the volume itself but `kept`, whose generation rises: its process, if it lives, has to ask again.
@@ -141,7 +141,7 @@ impl ClusterState {
         let alike = record.attachments.values().filter(|a| a.snapshot.is_some() == snapshot.is_some()).count();
         if alike >= ATTACHMENTS_PER_VOLUME_MAX {
             let of = if snapshot.is_some() { "the snapshots of a volume have" } else { "a volume has" };
-            return Err(invalid(format!("{of} at most {ATTACHMENTS_PER_VOLUME_MAX} attachments")));
+            return Err(limit(format!("{of} at most {ATTACHMENTS_PER_VOLUME_MAX} attachments")));
         }
         let id = AttachmentId(self.next.attachment);
         self.next.attachment += 1;
@@ -295,7 +295,7 @@ impl ClusterState {
         check_text("the NBD address", &nbd_address, true)?;
         check_text("the NBD socket's path", &nbd_socket, true)?;
         if self.gateways.len() >= GATEWAYS_MAX && !self.gateways.contains_key(&gateway) {
-            return Err(invalid(format!("there are {GATEWAYS_MAX} gateways already, which is the most a cluster has")));
+            return Err(limit(format!("there are {GATEWAYS_MAX} gateways already, which is the most a cluster has")));
         }
         self.gateways.insert(gateway, GatewayRecord { boot, nbd_address, nbd_socket });
         self.done()

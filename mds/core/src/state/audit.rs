@@ -1,7 +1,7 @@
 //! The audit trail (docs/audit.md). An entry is made by the very log entry that makes the change, so there is neither without the other.
 //! No command changes or removes one; the oldest make room when the trail is full.
 
-use super::{ClusterState, Command, Outcome, invalid};
+use super::{ClusterState, Command, Outcome, wrong_state};
 use ashlar_types::Level;
 use ashlar_types::audit::{AuditEntry, AuditPage};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
@@ -57,7 +57,7 @@ impl ClusterState {
 
     pub(super) fn audit_list(&self, after: u64) -> Outcome {
         if self.level() < Level::TWO {
-            return Err(invalid("the audit trail begins with `ashlar upgrade finish`"));
+            return Err(wrong_state("the audit trail begins with `ashlar upgrade finish`"));
         }
         let all = &self.level2.trail.entries;
         let entries =

@@ -7,7 +7,7 @@
 //! What is frozen changes for nobody, so it is read without an attachment: docs/decisions/028-linked-clones.md.
 
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, invalid, not_found};
+use super::{ClusterState, Outcome, invalid, limit, not_found, unavailable};
 use ashlar_types::control::{
     AttachGrant, BaseLayer, ControlError, ControlReply, OriginInfo, SnapshotState, VolumeInfo,
 };
@@ -49,13 +49,15 @@ impl ClusterState {
         };
         let snapshot = volume.snapshot(snapshot)?;
         if volume.snapshot_state(snapshot) == SnapshotState::Creating {
-            return Err(invalid(format!("snapshot {source} is still being created; clone it when it is available")));
+            return Err(unavailable(format!(
+                "snapshot {source} is still being created; clone it when it is available"
+            )));
         }
         let levels = self.origins(volume).count() + 1;
         if levels > LEVELS_MAX {
             let most = format!("volume {} stands on {LEVELS_MAX} volumes, one on the other", source.volume);
             let way = "which is the most below a clone; clone one of those, or copy the data into a new volume";
-            return Err(invalid(format!("snapshot {source} can't be cloned: {most}, {way}")));
+            return Err(limit(format!("snapshot {source} can't be cloned: {most}, {way}")));
         }
         let base = BaseLayer { volume: volume.id, layer: snapshot.layer, size: snapshot.size };
         let pool = match pool {

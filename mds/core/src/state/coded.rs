@@ -4,7 +4,7 @@
 //! C2: each member has a position and keeps it while it is one. Those in sync differ in it, and so do those that stay.
 //! C3: a member that is leaving has the position of one that stays, and goes when that one is in sync.
 
-use super::{ClusterState, Command, Outcome, Revised, changed, invalid};
+use super::{ClusterState, Command, Outcome, Revised, changed, invalid, wrong_state};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::erasure::{Code, Coding};
 use ashlar_types::layout::{PgMove, PoolSpec};
@@ -199,7 +199,7 @@ pub(super) fn check_shards(spec: &PoolSpec, code: Code, osds: usize) -> Result<(
         )));
     }
     if osds < usize::from(k) {
-        return Err(invalid(format!(
+        return Err(wrong_state(format!(
             "{code} needs {shards} OSDs, and {k} to work at all, but only {osds} have started and are in; start more OSDs or use a smaller code"
         )));
     }

@@ -1,6 +1,6 @@
 //! The metadata's evidence against rollbacks: its own eras (R14), and how far each OSD's disk has got (R15).
 
-use super::{ClusterState, Outcome, invalid, not_found};
+use super::{ClusterState, Outcome, invalid, not_found, unavailable};
 use ashlar_types::control::ControlError;
 use ashlar_types::history::{DiskEvidence, DiskMark, Era, OsdProcess, Position, Rollback};
 use ashlar_types::layout::Out;
@@ -130,7 +130,7 @@ impl ClusterState {
         }
         let sources = |config: &PgConfig| config.in_sync.iter().filter(|m| **m != osd && self.is_up(**m)).count();
         if let Some(config) = configs.iter().find(|config| sources(config) < self.in_sync_min(config.pg.pool)) {
-            return Err(invalid(format!(
+            return Err(unavailable(format!(
                 "too few other members of {} are up and in sync to rebuild the copy of {osd}; nothing was changed",
                 config.pg
             )));

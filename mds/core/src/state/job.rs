@@ -8,7 +8,7 @@
 //! Whether a worker still works is what the leader has heard (node/work.rs); here one simply replaces another.
 
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, check_text, invalid, not_found};
+use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, unavailable, wrong_state};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, Provision};
 use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Migration, Shrink};
 use ashlar_types::{
@@ -165,10 +165,10 @@ impl ClusterState {
             };
         }
         let Some(origin) = volume.origin else {
-            return Err(invalid(format!("volume {name} stands on no other: there is nothing to flatten")));
+            return Err(wrong_state(format!("volume {name} stands on no other: there is nothing to flatten")));
         };
         if volume.stack_revision == StackRevision(u32::MAX) {
-            return Err(invalid(format!("volume {name} has had all the stacks that can be counted")));
+            return Err(limit(format!("volume {name} has had all the stacks that can be counted")));
         }
         self.check_room_for_jobs()?;
         self.check_base(volume)?;
@@ -201,12 +201,15 @@ impl ClusterState {
             JobKind::Shrink(_) => "being shrunk",
             JobKind::Migrate(_) => "migrating",
         };
-        invalid(format!("volume {} is {what} ({}); wait for that, or end it with `job cancel`", volume.name, job.id))
+        wrong_state(format!(
+            "volume {} is {what} ({}); wait for that, or end it with `job cancel`",
+            volume.name, job.id
+        ))
     }
 
     pub(super) fn check_room_for_jobs(&self) -> Result<(), ControlError> {
         match self.jobs.all().count() >= JOBS_MAX {
-            true => Err(invalid(format!("there are {JOBS_MAX} jobs already, which is the most a cluster has"))),
+            true => Err(unavailable(format!("there are {JOBS_MAX} jobs already, which is the most a cluster has"))),
             false => Ok(()),
         }
     }
@@ -245,7 +248,7 @@ impl ClusterState {
     pub(super) fn check_eager(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
         if self.base_of(volume).is_some() {
             let way = "which zeroes would hide; `volume flatten` it first";
-            return Err(invalid(format!(
+            return Err(wrong_state(format!(
                 "volume {} is a clone: what it has not written it reads from its origin, {way}",
                 volume.name
             )));
@@ -465,7 +468,7 @@ impl ClusterState {
     pub(super) fn job_cancel(&mut self, job: JobId) -> Outcome {
         let record = self.jobs.get(job).ok_or_else(|| not_found("job", job))?;
         if record.ending == Some(End::Done) {
-            return Err(invalid(format!("{job} is done already, and is ending")));
+            return Err(wrong_state(format!("{job} is done already, and is ending")));
         }
         let (kind, volume, is_shrink) = (record.kind, record.volume, record.is_shrink());
         if is_shrink {

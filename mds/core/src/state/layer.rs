@@ -4,7 +4,7 @@
 //! snapshot's layer, one on which clones stand, or the base of a non-persistent volume), or is being retired. L3: a layer that is being retired stays known until its volume's barrier has passed, and is in no stack.
 
 use super::volume::VolumeRecord;
-use super::{ClusterState, invalid};
+use super::{ClusterState, limit};
 use ashlar_types::control::ControlError;
 use ashlar_types::{IdSet, LayerId, PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -28,12 +28,12 @@ impl ClusterState {
         let all = self.layers.len();
         if all + more > LAYERS_MAX {
             let most = format!("a cluster has at most {LAYERS_MAX}");
-            return Err(invalid(format!("there are {all} layers already and no room for {more} more: {most}")));
+            return Err(limit(format!("there are {all} layers already and no room for {more} more: {most}")));
         }
         let in_pool = self.census.layers.of(pool);
         if in_pool + more > LAYERS_PER_POOL_MAX {
             let most = format!("one has at most {LAYERS_PER_POOL_MAX}; delete volumes with snapshots");
-            return Err(invalid(format!(
+            return Err(limit(format!(
                 "there are {in_pool} layers in the pool already and no room for {more} more: {most}"
             )));
         }

@@ -3,7 +3,7 @@
 //! T1: members that are leaving are members, and not all of them. T2: of each member that came later it is known since when (`Turnover::since`).
 
 use super::format::placement_v9::spread;
-use super::{ClusterState, Outcome, Revised, changed, check_text, invalid, not_found};
+use super::{ClusterState, Outcome, Revised, changed, check_text, invalid, not_found, unavailable, wrong_state};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::layout::{FailureDomain, Layout, OsdChange, OsdPlace, Out, PgMove, Turnover};
 use ashlar_types::recovery::MoveGoal;
@@ -110,12 +110,12 @@ impl ClusterState {
             return Err(not_found("OSD", osd));
         }
         if self.is_up(osd) {
-            return Err(invalid(format!("{osd} is up; stop its daemon first")));
+            return Err(wrong_state(format!("{osd} is up; stop its daemon first")));
         }
         self.check_not_last(osd)?;
         let copies = self.pgs.roles(osd).member;
         if copies > 0 {
-            return Err(invalid(format!(
+            return Err(wrong_state(format!(
                 "{osd} is a member of {copies} placement groups; `ashlar osd drain {} --wait` moves them to others first. \
                  With --force they have a copy less until another OSD can take it",
                 osd.0
@@ -161,7 +161,7 @@ impl ClusterState {
         let needs_more = |config: &&PgConfig| config.pg.pool == id && config.in_sync.len() < info.min_size.into();
         let waiting = self.pgs.values().map(|pg| &pg.value).filter(needs_more).count();
         if info.min_size > before.info.min_size && waiting > 0 {
-            return Err(invalid(format!(
+            return Err(unavailable(format!(
                 "{waiting} placement groups have fewer than {} copies now, and could not be written; wait until all are in sync",
                 info.min_size
             )));

@@ -6,7 +6,7 @@
 
 use super::snapshot::SnapshotRecord;
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, invalid};
+use super::{ClusterState, Outcome, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::view::Merge;
 use ashlar_types::{LayerId, Name, PgId, VolumeId};
@@ -47,7 +47,7 @@ impl ClusterState {
         };
         let (disk, gateway) = (volume.disk_name(attachment), &attachment.gateway);
         let way = format!("`volume detach {disk}` takes it from there");
-        Err(invalid(format!("snapshot {disk} is attached to {gateway}; {way}")))
+        Err(wrong_state(format!("snapshot {disk} is attached to {gateway}; {way}")))
     }
 
     /// The caller has checked that nobody has it.

@@ -7,7 +7,7 @@
 
 use super::job::{check_rate, whole_blocks};
 use super::volume::VolumeRecord;
-use super::{ClusterState, Demand, Outcome, clone, invalid};
+use super::{ClusterState, Demand, Outcome, clone, limit, wrong_state};
 use ashlar_types::control::{BaseLayer, ControlError, Provision};
 use ashlar_types::job::{JobKind, Migration};
 use ashlar_types::{Name, PoolId, VolumeId};
@@ -45,7 +45,7 @@ impl ClusterState {
         self.check_persistent(volume, "migrated: what it falls back to would not go along")?;
         // One for leaving and one for being hidden, or one for being flattened.
         if volume.stack_revision.0 > u32::MAX - 2 {
-            return Err(invalid(format!("volume {name} has had all the stacks that can be counted")));
+            return Err(limit(format!("volume {name} has had all the stacks that can be counted")));
         }
         let id = volume.id;
         let total = if migration.pool == volume.pool {
@@ -72,9 +72,9 @@ impl ClusterState {
         let is_former = |origin: &BaseLayer| self.formers(volume.id).any(|(former, _)| former == origin.volume);
         if provision.is_some_and(|provision| provision != self.provision_of(volume.id)) {
             let way = format!("`volume set {name} --provision` changes how it gets its space");
-            return Err(invalid(format!("volume {name} is in pool {pool} already; {way}")));
+            return Err(wrong_state(format!("volume {name} is in pool {pool} already; {way}")));
         }
-        volume.origin.filter(is_former).ok_or_else(|| invalid(format!("volume {name} is in pool {pool} already")))
+        volume.origin.filter(is_former).ok_or_else(|| wrong_state(format!("volume {name} is in pool {pool} already")))
     }
 
     fn check_leaving(&self, volume: &VolumeRecord, migration: Migration) -> Result<(), ControlError> {
@@ -85,11 +85,11 @@ impl ClusterState {
                 "delete them first. `volume clone {name}@{snapshot} NAME --pool {}` keeps what one holds as a volume",
                 self.pools[&pool].value.info.name
             );
-            return Err(invalid(format!("{refusal}: its snapshots would not go along; {way}")));
+            return Err(wrong_state(format!("{refusal}: its snapshots would not go along; {way}")));
         }
         if self.origins(volume).count() >= clone::LEVELS_MAX {
             let most = format!("it stands on {} volumes, which is the most", clone::LEVELS_MAX);
-            return Err(invalid(format!("{refusal}: {most}; `volume flatten {name}` first")));
+            return Err(limit(format!("{refusal}: {most}; `volume flatten {name}` first")));
         }
         let arriving = self.jobs.all().filter(|job| job.goes_to(pool) && self.is_leaving(job.volume)).count();
         self.check_room_for_volumes(pool, arriving + 1)?;

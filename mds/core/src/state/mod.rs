@@ -475,6 +475,18 @@ fn invalid(text: impl Into<String>) -> ControlError {
     ControlError::Invalid(text.into())
 }
 
+fn unavailable(text: impl Into<String>) -> ControlError {
+    ControlError::Unavailable(text.into())
+}
+
+fn limit(text: impl Into<String>) -> ControlError {
+    ControlError::Limit(text.into())
+}
+
+fn wrong_state(text: impl Into<String>) -> ControlError {
+    ControlError::WrongState(text.into())
+}
+
 fn not_found(what: &str, name: impl ToString) -> ControlError {
     ControlError::NotFound { what: what.to_owned(), name: name.to_string() }
 }

@@ -7,7 +7,7 @@
 //! what lies below its top.
 
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, invalid};
+use super::{ClusterState, Outcome, invalid, limit, wrong_state};
 use ashlar_types::control::{AttachMode, ControlError, ControlReply, DiskMode, Provision};
 use ashlar_types::view::Floor;
 use ashlar_types::{LayerId, Name, StackRevision, VolumeId};
@@ -86,14 +86,14 @@ impl ClusterState {
         if let Some(holder) = volume.own_attachments().next() {
             let way =
                 format!("it becomes {} when nobody has it; `volume detach {name}` takes it from there", mode.word());
-            return Err(invalid(format!("volume {name} is attached to {}; {way}", holder.gateway)));
+            return Err(wrong_state(format!("volume {name} is attached to {}; {way}", holder.gateway)));
         }
         if mode != DiskMode::IndependentNonpersistent {
             return Ok(());
         }
         if self.provision_of(volume.id) == Provision::Eager {
             let way = format!("`volume set {name} --provision lazy` leaves it its space");
-            return Err(invalid(format!("volume {name} is eager, and can't be {} as well; {way}", mode.word())));
+            return Err(wrong_state(format!("volume {name} is eager, and can't be {} as well; {way}", mode.word())));
         }
         self.check_not_zeroing(volume)?;
         match self.was_ever_written(volume) {
@@ -134,7 +134,7 @@ impl ClusterState {
         }
         let name = &volume.name;
         let way = format!("`volume set {name} --disk-mode dependent` makes it one that can");
-        Err(invalid(format!("volume {name} is independent-nonpersistent and can't be {what}; {way}")))
+        Err(wrong_state(format!("volume {name} is independent-nonpersistent and can't be {what}; {way}")))
     }
 
     /// M3
@@ -148,12 +148,12 @@ impl ClusterState {
             let way = format!(
                 "attach it without --shared, or clones of a snapshot of it to each; `volume set {name} --disk-mode dependent` makes it one that is shared"
             );
-            return Err(invalid(format!(
+            return Err(wrong_state(format!(
                 "volume {name} is independent-nonpersistent and can't be shared: {why}; {way}"
             )));
         }
         if volume.stack_revision.0 > u32::MAX - STACKS_PER_ATTACHMENT {
-            return Err(invalid(format!("volume {name} has had all the stacks that can be counted")));
+            return Err(limit(format!("volume {name} has had all the stacks that can be counted")));
         }
         Ok(())
     }
@@ -180,7 +180,7 @@ impl ClusterState {
         let name = &volume.name;
         if let Some(holder) = volume.own_attachments().next() {
             let way = format!("flatten it when nobody has it; `volume detach {name}` takes it from there");
-            return Err(invalid(format!(
+            return Err(wrong_state(format!(
                 "volume {name} is attached to {}, and all it has goes then; {way}",
                 holder.gateway
             )));

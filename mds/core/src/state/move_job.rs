@@ -2,7 +2,7 @@
 //! The setting makes the planner move copies; the job counts them, holds them back, and remembers the setting before.
 //! M1: at most one job for an OSD or a pool; a newer wish replaces it. M2: a pause never holds back a PG that has lost a copy.
 
-use super::{ClusterState, Outcome, invalid, not_found};
+use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlReply;
 use ashlar_types::layout::{MoveReason, OsdPlace, Out, PgMove};
 use ashlar_types::recovery::{MoveGoal, MoveJob};
@@ -89,7 +89,7 @@ impl ClusterState {
             return Err(invalid(format!("{osd} can't replace itself; `ashlar osd create` makes a new OSD")));
         }
         if !self.is_up(with) {
-            return Err(invalid(format!("{with} is down; start its daemon first")));
+            return Err(wrong_state(format!("{with} is down; start its daemon first")));
         }
         if !self.stand_together(osd, with) {
             return Err(invalid(format!(
@@ -140,7 +140,7 @@ impl ClusterState {
                 }
                 Setting::Pool(PoolInfo { name, replicas, min_size, .. }) => {
                     self.pool_set_copies(&name, Some(replicas), Some(min_size), None).map_err(|refusal| {
-                        invalid(format!(
+                        wrong_state(format!(
                             "pool {name} can't go back to {replicas} copies with a min-size of {min_size} at once ({refusal}); `ashlar pool set` changes one after the other"
                         ))
                     })?;

@@ -1,7 +1,7 @@
 //! OSDs and their processes. A boot id is one process; a newer one proves the older dead (R5, R7), so a boot that was
 //! replaced never comes back, however late its messages arrive.
 
-use super::{ClusterState, Outcome, Revised, check_text, invalid, not_found};
+use super::{ClusterState, Outcome, Revised, check_text, invalid, limit, not_found};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::history::OsdProcess;
 use ashlar_types::view::OsdInfo;
@@ -24,7 +24,7 @@ impl ClusterState {
     pub(super) fn osd_create(&mut self, host: String) -> Outcome {
         check_text("the host's name", &host, false)?;
         if self.osds.len() >= OSDS_MAX {
-            return Err(invalid(format!("there are {OSDS_MAX} OSDs already, which is the most a cluster has")));
+            return Err(limit(format!("there are {OSDS_MAX} OSDs already, which is the most a cluster has")));
         }
         let id = OsdId(self.next.osd);
         self.next.osd += 1;

@@ -2,7 +2,7 @@
 
 use super::format::placement_v9;
 use super::reserve::check_over_commit;
-use super::{ClusterState, Command, Outcome, PoolRecord, Revised, exists, invalid};
+use super::{ClusterState, Command, Outcome, PoolRecord, Revised, exists, invalid, limit, wrong_state};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::PoolSpec;
@@ -71,7 +71,7 @@ impl ClusterState {
             return Err(exists("pool", name));
         }
         if self.pools.len() >= POOLS_MAX {
-            return Err(invalid(format!("there are {POOLS_MAX} pools already, which is the most a cluster has")));
+            return Err(limit(format!("there are {POOLS_MAX} pools already, which is the most a cluster has")));
         }
         self.check_scope(&spec.scope, code.map_or(spec.replicas, Code::data), spec.failure_domain)?;
         let osds: BTreeMap<_, _> = self.osds_for(&spec.scope).map(|o| (o.id, o.clone())).collect();
@@ -91,7 +91,7 @@ impl ClusterState {
         }
         let mut pools = self.pools.keys();
         match (pools.next(), pools.next()) {
-            (None, _) => Err(invalid("there is no pool; make one with `ashlar pool create`")),
+            (None, _) => Err(wrong_state("there is no pool; make one with `ashlar pool create`")),
             (Some(only), None) => Ok(*only),
             _ => by_name(DEFAULT_POOL).ok_or_else(|| {
                 let names: Vec<_> = self.pools.values().map(|p| p.value.info.name.as_str()).collect();
@@ -125,7 +125,7 @@ pub(super) fn check_copies(replicas: u8, min_size: u8, osds: usize) -> Result<()
         return Err(invalid(format!("min_size must be 1 to {replicas} (the number of copies), not {min_size}")));
     }
     if osds < usize::from(replicas) {
-        return Err(invalid(format!(
+        return Err(wrong_state(format!(
             "{replicas} copies need {replicas} OSDs, but only {osds} have started and are in; start more OSDs or use fewer copies"
         )));
     }

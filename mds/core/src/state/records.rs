@@ -6,7 +6,7 @@
 //! K4: nothing here is part of the cluster view: its watchers are not woken.
 //! What is asked before each read, and checked before each change, costs as much as there are changes since, however many records there are.
 
-use super::{ClusterState, Outcome, invalid};
+use super::{ClusterState, Outcome, invalid, limit};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::records::{Condition, Record, RecordKey, RecordsChange, RecordsDelta};
@@ -207,10 +207,10 @@ impl Records {
         count += change.put.len();
         bytes += change.put.iter().map(|(key, value)| key.as_str().len() + value.len()).sum::<usize>();
         if count > RECORDS_MAX.max(self.live.len()) {
-            return Err(invalid(format!("there are {} records; at most {RECORDS_MAX} are kept", self.live.len())));
+            return Err(limit(format!("there are {} records; at most {RECORDS_MAX} are kept", self.live.len())));
         }
         if bytes > BYTES_MAX.max(self.bytes) {
-            return Err(invalid(format!("all records have {} bytes; at most {BYTES_MAX} are kept", self.bytes)));
+            return Err(limit(format!("all records have {} bytes; at most {BYTES_MAX} are kept", self.bytes)));
         }
         Ok(())
     }

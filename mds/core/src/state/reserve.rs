@@ -6,7 +6,7 @@
 
 use super::command::Verdict;
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, invalid};
+use super::{ClusterState, Outcome, invalid, limit, unavailable};
 use ashlar_types::control::{ControlError, ControlReply, OverCommit, PoolSpace, Provision, SpaceReport, SpaceUse};
 use ashlar_types::view::{Reservations, place_chunk, reserved_blocks};
 use ashlar_types::{BLOCK_BYTES, CHUNK_BYTES, ChunkIndex, LayerId, Name, OsdId, PgId, PoolId, Revision, VolumeId};
@@ -88,7 +88,7 @@ impl ClusterState {
         check_bytes(size)?;
         if self.reserves.volumes.len() >= RESERVED_VOLUMES_MAX {
             let most = format!("at most {RESERVED_VOLUMES_MAX} volumes of a cluster have their space reserved");
-            return Err(invalid(format!("{most}; make a thin one")));
+            return Err(limit(format!("{most}; make a thin one")));
         }
         Ok(())
     }
@@ -107,7 +107,7 @@ impl ClusterState {
         let volume = self.open_volume(name)?;
         let id = volume.id;
         if self.is_being_created(id) {
-            return Err(invalid(format!("volume {name} is still being created")));
+            return Err(unavailable(format!("volume {name} is still being created")));
         }
         let was = self.provision_of(id);
         if provision == Provision::Eager && was != Provision::Eager {
@@ -305,7 +305,7 @@ impl ClusterState {
             0 => String::new(),
             bytes => format!(", {bytes} of them to volumes in the bin (`bin purge` gives them back),"),
         };
-        Err(invalid(format!(
+        Err(limit(format!(
             "{more} bytes more are too many for pool {name}: {promised} are promised already{in_bin} and its over-commit ratio of {ratio} allows \
              {most}; `pool set {name} --over-commit` sets it"
         )))

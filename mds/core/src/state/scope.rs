@@ -1,7 +1,7 @@
 //! Device classes of OSDs, and pools that keep to one class or one zone. To the planner an OSD outside a pool's scope is one that is to hold
 //! nothing of it.
 
-use super::{ClusterState, Outcome, invalid, not_found};
+use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::layout::{FailureDomain, Scope};
 use ashlar_types::view::OsdInfo;
@@ -53,7 +53,7 @@ impl ClusterState {
         }
         let osds = self.osds_for(scope).count();
         if *scope != Scope::default() && osds < usize::from(replicas) {
-            return Err(invalid(format!(
+            return Err(wrong_state(format!(
                 "{replicas} copies need {replicas} {scope}, but there are {osds}; `ashlar osd place` sets class and zone"
             )));
         }

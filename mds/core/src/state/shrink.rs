@@ -8,7 +8,7 @@
 
 use super::attachment::AttachmentRecord;
 use super::volume::{VolumeRecord, check_size};
-use super::{ClusterState, Outcome, check_text, invalid, not_found};
+use super::{ClusterState, Outcome, check_text, invalid, not_found, unavailable, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::job::{JobKind, Shrink};
 use ashlar_types::{AttachmentId, BootId, JobId, Name, SessionId, VolumeId};
@@ -170,16 +170,16 @@ fn sole_writer(volume: &VolumeRecord) -> Result<&AttachmentRecord, ControlError>
     match holders[..] {
         [holder] if holder.read_only => {
             let way = format!("`volume detach {name}` takes it from there");
-            Err(invalid(format!(
+            Err(wrong_state(format!(
                 "volume {name} is attached to {} read-only and can't be shrunk there; {way}",
                 holder.gateway
             )))
         }
         [holder] => Ok(holder),
-        [] => Err(invalid(format!("volume {name} is attached to no gateway that could shrink it; try again"))),
+        [] => Err(unavailable(format!("volume {name} is attached to no gateway that could shrink it; try again"))),
         _ => {
             let all = holders.len();
-            Err(invalid(format!(
+            Err(wrong_state(format!(
                 "volume {name} is shared by {all} gateways and can't be shrunk; detach it from all but one"
             )))
         }

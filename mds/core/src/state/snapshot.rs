@@ -4,7 +4,7 @@
 //! P1: a snapshot's layer is nobody's top. P2: a snapshot is available once the floor with its revision holds, and stays so.
 
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, exists, invalid, not_found};
+use super::{ClusterState, Outcome, exists, limit, not_found, unavailable};
 use ashlar_types::control::{ControlError, ControlReply, SnapshotInfo, SnapshotState};
 use ashlar_types::view::PgConfig;
 use ashlar_types::{DiskName, LayerId, Name, PoolId, STACK_LAYERS_MAX, SnapshotId, StackRevision, VolumeId};
@@ -69,10 +69,12 @@ impl ClusterState {
     pub(super) fn check_freeze(&self, volume: &VolumeRecord, refusal: &str) -> Result<(), ControlError> {
         if self.chain(volume.top).count() >= STACK_LAYERS_MAX {
             let most = format!("it has {STACK_LAYERS_MAX} layers, which is the most that one is made of");
-            return Err(invalid(format!("{refusal}: {most}")));
+            return Err(limit(format!("{refusal}: {most}")));
         }
         if self.is_leaving(volume.id) {
-            return Err(invalid(format!("{refusal} now: it is changing over to another pool; try again in a moment")));
+            return Err(unavailable(format!(
+                "{refusal} now: it is changing over to another pool; try again in a moment"
+            )));
         }
         self.check_new_top(volume)?;
         self.check_all_serve(volume.pool, refusal)
@@ -106,7 +108,7 @@ impl ClusterState {
         self.check_persistent(record, "reverted: it falls back by itself when it is detached")?;
         if record.snapshot_state(snapshot) == SnapshotState::Creating {
             let state = "is still being created; revert to it when it is available";
-            return Err(invalid(format!("snapshot {volume}@{} {state}", snapshot.name)));
+            return Err(unavailable(format!("snapshot {volume}@{} {state}", snapshot.name)));
         }
         let holder = record.own_attachments().next();
         if let Some(holder) = holder.filter(|_| !force) {
@@ -133,7 +135,7 @@ impl ClusterState {
 
     fn check_new_top(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
         if volume.stack_revision == StackRevision(u32::MAX) {
-            return Err(invalid(format!("volume {} has had all the stacks that can be counted", volume.name)));
+            return Err(limit(format!("volume {} has had all the stacks that can be counted", volume.name)));
         }
         self.check_room_for_layers(volume.pool, 1)
     }
@@ -150,8 +152,9 @@ impl ClusterState {
         };
         let of_pool = self.pgs.of_pool(pool);
         let in_trouble = of_pool.filter_map(|config| trouble(config).map(|trouble| (config.pg, trouble))).next();
-        in_trouble
-            .map_or(Ok(()), |(pg, trouble)| Err(invalid(format!("{refusal} now: {pg} {trouble}; see `ashlar status`"))))
+        in_trouble.map_or(Ok(()), |(pg, trouble)| {
+            Err(unavailable(format!("{refusal} now: {pg} {trouble}; see `ashlar status`")))
+        })
     }
 
     /// Gives a volume a new, empty top. The caller has checked that it can, and raises the floor.

@@ -4,7 +4,7 @@
 
 use super::attachment::AttachmentRecord;
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, invalid, not_found};
+use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::export::{ExportPolicy, Terms};
 use ashlar_types::iscsi::{TARGETS, target_name};
@@ -70,7 +70,7 @@ impl ClusterState {
         // Initiators that are logged in would go on. Gateways refuse new ones by themselves.
         let target = format!("{TARGETS}{}", target_name(self.cluster, self.first_id(volume)));
         if !policy.allow.is_empty() && name.snapshot.is_none() && self.record(&target).is_some() {
-            return Err(invalid(format!(
+            return Err(wrong_state(format!(
                 "volume {name} is an iSCSI target, which no access list covers; --initiator and --chap of `volume attach` do that"
             )));
         }
@@ -96,7 +96,7 @@ impl ClusterState {
         if has == *asked || (*asked == ExportPolicy::default() && has.allow.is_empty()) {
             return Ok(());
         }
-        Err(invalid(format!(
+        Err(wrong_state(format!(
             "{name} is attached to this gateway with another access list or other options; change these by `volume access` and `qos set`, or detach it there first"
         )))
     }

@@ -2,7 +2,7 @@
 
 use super::attachment::AttachmentRecord;
 use super::snapshot::SnapshotRecord;
-use super::{ClusterState, Outcome, exists, invalid, not_found};
+use super::{ClusterState, Outcome, exists, invalid, limit, not_found, unavailable, wrong_state};
 use ashlar_types::control::{BaseLayer, ControlError, ControlReply, Provision, VolumeInfo, VolumeState};
 use ashlar_types::view::Floor;
 use ashlar_types::{AttachmentId, DiskName, LayerId, Name, PoolId, SECTOR_BYTES, StackRevision, VolumeId};
@@ -113,14 +113,14 @@ impl ClusterState {
         if all + more > VOLUMES_MAX {
             let kept = self.kept_text(|_| true);
             let most = format!("a cluster has at most {VOLUMES_MAX}");
-            return Err(invalid(format!("there are {all} volumes already{kept} and no room for {more} more: {most}")));
+            return Err(limit(format!("there are {all} volumes already{kept} and no room for {more} more: {most}")));
         }
         let in_pool = self.census.volumes.of(pool);
         if in_pool + more > VOLUMES_PER_POOL_MAX {
             let kept = self.kept_text(|v| v.pool == pool);
             let most = format!("one has at most {VOLUMES_PER_POOL_MAX}; make another pool");
             let have = format!("there are {in_pool} volumes in the pool already{kept}");
-            return Err(invalid(format!("{have} and no room for {more} more: {most}")));
+            return Err(limit(format!("{have} and no room for {more} more: {most}")));
         }
         self.check_room_for_layers(pool, more)
     }
@@ -199,7 +199,7 @@ impl ClusterState {
         if snapshots > 0 && !with_snapshots {
             let plural = if snapshots == 1 { "" } else { "s" };
             let way = "`volume delete --snapshots` deletes them with it";
-            return Err(invalid(format!("volume {name} has {snapshots} snapshot{plural}; {way}")));
+            return Err(wrong_state(format!("volume {name} has {snapshots} snapshot{plural}; {way}")));
         }
         Ok(())
     }
@@ -247,7 +247,7 @@ impl ClusterState {
         if volume.settled < volume.stack_revision && size > volume.size {
             // Who still has the old stack could write beyond the snapshot's end into the layer that it freezes.
             let why = "a snapshot or a revert of it is under way; extend it when that is done";
-            return Err(invalid(format!("volume {name} keeps its size for now: {why}")));
+            return Err(unavailable(format!("volume {name} keeps its size for now: {why}")));
         }
         let (id, pool, before, more) = (volume.id, volume.pool, volume.size, size - volume.size);
         if more > 0 {
@@ -278,7 +278,7 @@ impl ClusterState {
             let is_theirs = matches!(holders[..], [a] if a.gateway == gateway && !a.read_only && a.active);
             if !is_theirs {
                 let how = "is shrunk by the gateway that alone has it";
-                return Err(invalid(format!("volume {name} {how}; {gateway} has it not")));
+                return Err(wrong_state(format!("volume {name} {how}; {gateway} has it not")));
             }
             self.volumes.get_mut(&id).expect("looked up above").size = size;
             self.revise_reserve(id, false);
@@ -296,7 +296,7 @@ impl ClusterState {
     pub(super) fn open_volume(&self, name: &Name) -> Result<&VolumeRecord, ControlError> {
         let volume = self.volume(name)?;
         if volume.floor.closed {
-            return Err(invalid(format!("volume {name} is being deleted")));
+            return Err(wrong_state(format!("volume {name} is being deleted")));
         }
         Ok(volume)
     }
@@ -305,7 +305,7 @@ impl ClusterState {
     pub(super) fn usable_volume(&self, name: &Name) -> Result<&VolumeRecord, ControlError> {
         let volume = self.open_volume(name)?;
         if self.is_being_created(volume.id) {
-            return Err(invalid(format!("volume {name} is being created: its space is being reserved")));
+            return Err(unavailable(format!("volume {name} is being created: its space is being reserved")));
         }
         Ok(volume)
     }

@@ -3,7 +3,7 @@
 //! V1: a record that waits has its volume; one that has begun has none. V2: it is asked for in the view as long as an OSD that is waited for has not told.
 //! No clock here: who asks says when that is.
 
-use super::{ClusterState, Outcome, invalid, not_found};
+use super::{ClusterState, Outcome, not_found, unavailable, wrong_state};
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::wipe::{Wipe, WipeInfo, WipePart, WipeReport, WipeState};
 use ashlar_types::{Name, OsdId, PoolId, VolumeId, WipeId};
@@ -124,7 +124,7 @@ impl ClusterState {
         let done = self.wipes.all.values().filter(|record| record.is_done());
         let oldest: Vec<WipeId> = done.map(|record| record.id).take(needed).collect();
         if oldest.len() < needed {
-            return Err(invalid(format!("{WIPES_MAX} volumes are being wiped, which is the most")));
+            return Err(unavailable(format!("{WIPES_MAX} volumes are being wiped, which is the most")));
         }
         self.wipes.all.retain(|id, _| !oldest.contains(id));
         Ok(())
@@ -161,7 +161,7 @@ impl ClusterState {
         let record = self.wipes.all.get(&id).ok_or_else(|| not_found("wipe", id))?;
         let name = record.name.clone();
         let Some(parts) = &record.parts else {
-            return Err(invalid(format!("volume {name} of {id} is not gone yet: nothing of it is wiped")));
+            return Err(wrong_state(format!("volume {name} of {id} is not gone yet: nothing of it is wiped")));
         };
         if record.is_done() {
             self.wipes.all.remove(&id);
@@ -170,7 +170,7 @@ impl ClusterState {
         if !give_up {
             let left: Vec<String> = record.awaited().map(|osd| osd.to_string()).collect();
             let way = "--give-up ends it as it is, with a record that names them";
-            return Err(invalid(format!("{id} (volume {name}) waits for {}; {way}", left.join(", "))));
+            return Err(wrong_state(format!("{id} (volume {name}) waits for {}; {way}", left.join(", "))));
         }
         let given_up = |part: Part| if matches!(part, Part::Awaited) { Part::GivenUp } else { part };
         let parts = parts.iter().map(|(osd, part)| (*osd, given_up(*part))).collect();
