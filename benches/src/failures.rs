@@ -75,7 +75,7 @@ fn measure(sandbox: &Sandbox, settings: &Settings, rounds: u8) -> Result<Verdict
 
 fn create(name: &str) -> ControlRequest {
     let name = Name::new(name).expect("letters, digits and dashes");
-    ControlRequest::VolumeCreate { name, size: 1 << 30, pool: None, provision: Provision::Thin }
+    ControlRequest::VolumeCreate { name, size: 1 << 30, pool: None, provision: Provision::Thin, wipe_freed: false }
 }
 
 /// Seconds, since the last call.

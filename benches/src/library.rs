@@ -136,7 +136,13 @@ pub fn create_volumes(mds: &[String], names: Vec<String>, bytes: u64) -> Result<
             async move {
                 let name = Name::new(&name).map_err(ashlar_client::OpenError::from)?;
                 control
-                    .request(ControlRequest::VolumeCreate { name, size: bytes, pool: None, provision: Provision::Thin })
+                    .request(ControlRequest::VolumeCreate {
+                        name,
+                        size: bytes,
+                        pool: None,
+                        provision: Provision::Thin,
+                        wipe_freed: false,
+                    })
                     .await?;
                 Ok::<(), BenchError>(())
             }
@@ -222,8 +228,13 @@ async fn open_all(
         let (cluster, control, gateway) = (cluster.clone(), control.clone(), gateway.to_owned());
         async move {
             let name: DiskName = name.parse().map_err(ashlar_client::OpenError::from)?;
-            let request =
-                ControlRequest::Attach { name: name.clone(), gateway: gateway.clone(), mode, read_only: false };
+            let request = ControlRequest::Attach {
+                name: name.clone(),
+                gateway: gateway.clone(),
+                mode,
+                read_only: false,
+                policy: Box::default(),
+            };
             control.request(request).await?;
             Ok::<_, BenchError>(Volume::open(&cluster, &name, &gateway, boot, PATIENCE).await?)
         }

@@ -39,7 +39,10 @@ pub fn run(hosts: u32, volumes: u32) -> Result<Value, BenchError> {
     sheet.note("placing a new pool, ms", seconds * 1e3 / f64::from(pools));
     let create = |volume| {
         let (name, pool) = (name("volume", volume), Some(name("pool", volume % pools)));
-        ask(&mut state, ControlRequest::VolumeCreate { name, size: 20 << 30, pool, provision: Provision::Thin })
+        ask(
+            &mut state,
+            ControlRequest::VolumeCreate { name, size: 20 << 30, pool, provision: Provision::Thin, wipe_freed: false },
+        )
     };
     let (made, seconds) = timed(|| (0..volumes).try_for_each(create));
     made?;

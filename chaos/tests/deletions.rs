@@ -25,7 +25,13 @@ impl Cluster {
     fn create(&mut self, number: u64, pool: &str) -> VolumeInfo {
         let name = Name::new(&format!("v{number}")).expect("a good name");
         let pool = Some(Name::new(pool).expect("a good name"));
-        match self.ask(ControlRequest::VolumeCreate { name, size: 512, pool, provision: Provision::Thin }) {
+        match self.ask(ControlRequest::VolumeCreate {
+            name,
+            size: 512,
+            pool,
+            provision: Provision::Thin,
+            wipe_freed: false,
+        }) {
             ControlReply::Volume(info) => info,
             other => panic!("{other:?}"),
         }
@@ -64,7 +70,7 @@ fn two_hundred_thousand_deletions_leave_a_few_ranges() {
     cluster.ask(ControlRequest::OsdRegister { osd, boot, address, host: host(), capacity: 1 << 40 });
     for name in ["a", "b"] {
         let name = Name::new(name).expect("a good name");
-        cluster.ask(ControlRequest::PoolCreate { name, replicas: 1, min_size: None, over_commit: None });
+        cluster.ask(ControlRequest::pool_create(name, 1, None, None));
     }
     let mut x = 3u64;
     let mut below = move |n: usize| {

@@ -62,7 +62,10 @@ impl Control {
     }
 
     pub async fn ask(&self, request: ControlRequest) -> Result<ControlReply, CliError> {
-        Ok(self.client.request_within(request, self.patience).await?)
+        let notice = crate::owner_notice::prepare(&self.client, &request, self.patience).await?;
+        let reply = self.client.request_within(request, self.patience).await?;
+        notice.print();
+        Ok(reply)
     }
 
     pub async fn status(&self) -> Result<ServiceStatus, CliError> {

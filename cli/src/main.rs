@@ -18,6 +18,7 @@ mod name_template;
 mod nbd_probe;
 mod openrc;
 mod output;
+mod owner_notice;
 mod place;
 mod placement;
 mod private_file;

@@ -121,8 +121,6 @@ pub struct Coding {
     pub positions: BTreeMap<OsdId, u8>,
     /// It has lost more than `m` members and an operator has accepted that: fewer than `k` may be in sync, and any number of its blocks lost. Until a deep
     /// scrub finds none.
-    // State version 11 keeps it apart, behind what version 10 has.
-    #[serde(skip)]
     pub is_salvaged: bool,
 }
 

@@ -150,6 +150,11 @@ impl PoolSpec {
     pub fn coded(name: Name, code: Code, over_commit: Option<OverCommit>) -> PoolSpec {
         PoolSpec::new(name, code.shards(), Some(code.data()), over_commit)
     }
+
+    /// Whether the failure domain or the scope differs from that of [`PoolSpec::new`].
+    pub fn has_rule(&self) -> bool {
+        self.failure_domain != FailureDomain::Host || self.scope != Scope::default()
+    }
 }
 
 /// How the members of a PG have changed since it was made.

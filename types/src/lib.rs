@@ -30,6 +30,7 @@ pub mod history;
 pub mod iscsi;
 pub mod job;
 pub mod layout;
+pub mod owner;
 pub mod perf;
 pub mod qos;
 pub mod records;
@@ -37,6 +38,7 @@ pub mod recovery;
 pub mod scrub;
 pub mod split;
 pub mod survey;
+pub mod tagged;
 pub mod view;
 pub mod wipe;
 

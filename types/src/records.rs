@@ -182,7 +182,7 @@ impl RecordsChange {
                 return Err(E::Prefix { prefix: prefix.chars().take(40).collect() });
             }
         }
-        if self.command.as_ref().is_some_and(|command| !goes_with_records(command)) {
+        if self.command.as_ref().is_some_and(|command| !command.properties().goes_with_records) {
             return Err(E::Command);
         }
         Ok(())
@@ -190,120 +190,6 @@ impl RecordsChange {
 
     fn keys(&self) -> impl Iterator<Item = &RecordKey> {
         self.put.iter().map(|(key, _)| key).chain(&self.delete)
-    }
-}
-
-/// Not what daemons say, what only reads, what the leader makes another command of, nor another change of records.
-fn goes_with_records(command: &ControlRequest) -> bool {
-    use ControlRequest as R;
-    match command {
-        R::PoolCreate { .. }
-        | R::PoolSet { .. }
-        | R::PoolSetCopies { .. }
-        | R::PoolKeepDeleted { .. }
-        | R::VolumeCreate { .. }
-        | R::VolumeDelete { .. }
-        | R::VolumeExtend { .. }
-        | R::VolumeSet { .. }
-        | R::VolumeSetMode { .. }
-        | R::VolumeSetWipeFreed { .. }
-        | R::VolumeCreateWiping { .. }
-        | R::VolumeRevert { .. }
-        | R::VolumeClone { .. }
-        | R::VolumeFlatten { .. }
-        | R::VolumeMigrate { .. }
-        | R::VolumeToBin { .. }
-        | R::VolumeWipe { .. }
-        | R::BinRestore { .. }
-        | R::BinPurge { .. }
-        | R::BinWipe { .. }
-        | R::WipeForget { .. }
-        | R::SnapshotCreate { .. }
-        | R::SnapshotDelete { .. }
-        | R::SnapshotGroupCreate { .. }
-        | R::SnapshotGroupDelete { .. }
-        | R::Attach { .. }
-        | R::Detach { .. }
-        | R::MoveAttachment { .. }
-        | R::AttachWithPolicy { .. }
-        | R::AttachmentSetPolicy { .. }
-        | R::VolumeSetQos { .. }
-        | R::JobSet { .. }
-        | R::JobCancel { .. }
-        | R::ShrinkStart { .. }
-        | R::ScrubStart { .. }
-        | R::ScrubCancel { .. } => true,
-        R::PoolList
-        | R::VolumeList
-        | R::VolumeShow { .. }
-        | R::VolumeShrink { .. }
-        | R::SnapshotList { .. }
-        | R::SnapshotShow { .. }
-        | R::SnapshotGroupList
-        | R::SnapshotGroupShow { .. }
-        | R::BinList
-        | R::BinPurgeExpired { .. }
-        | R::WipeList
-        | R::WipeDone { .. }
-        | R::OpenAttachment { .. }
-        | R::AttachmentList { .. }
-        | R::RegisterGateway { .. }
-        | R::OsdCreate { .. }
-        | R::OsdRegister { .. }
-        | R::OsdStart { .. }
-        | R::OsdResync { .. }
-        | R::OsdHeartbeat(_)
-        | R::OsdStopping { .. }
-        | R::PgChange { .. }
-        | R::BarrierPassed { .. }
-        | R::MergeDone { .. }
-        | R::ViewSince { .. }
-        | R::ServiceStatus
-        | R::PerfStatus
-        | R::LevelStatus
-        | R::LevelRaise { .. }
-        | R::AuditList { .. }
-        | R::MdsBackup
-        | R::GatewayHeartbeat { .. }
-        | R::GatewayList
-        | R::ClientsReport { .. }
-        | R::ClientsOf { .. }
-        | R::PoolCreateWithRule(_)
-        | R::PoolCreateCoded { .. }
-        | R::PoolSetScope { .. }
-        | R::OsdSetClass { .. }
-        | R::SpaceUse { .. }
-        | R::ScrubDone { .. }
-        | R::BaseGrant { .. }
-        | R::LayersGrant { .. }
-        | R::CapabilityKeys
-        | R::KeysRotate
-        | R::DataTlsSet { .. }
-        | R::SessionGrant { .. }
-        | R::JobList
-        | R::JobTake { .. }
-        | R::JobGrant { .. }
-        | R::JobProgress { .. }
-        | R::JobDone { .. }
-        | R::ShrinkEnd { .. }
-        | R::RecordsChange(_)
-        | R::RecordsSince { .. }
-        | R::RecordsOf { .. }
-        | R::OsdSet { .. }
-        | R::OsdRemove { .. }
-        | R::OsdReplace { .. }
-        | R::OsdAbandon { .. }
-        | R::OsdsUnreachable { .. }
-        | R::PeersFailing { .. }
-        | R::RecoveryStatus
-        | R::PoolSetPgs { .. }
-        | R::LayerVolumes { .. }
-        | R::BalancePause { .. }
-        | R::MovePlan { .. }
-        | R::MdsList
-        | R::MdsAdd { .. }
-        | R::MdsRemove { .. }
-        | R::MdsLead { .. } => false,
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{
     PgId, PoolId, Revision, StackRevision, VolumeId,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Everything that the data path needs to know of the cluster. Also a difference: [`ClusterView::apply`] takes a view that holds
 /// only what changed since an earlier revision.
@@ -29,7 +29,7 @@ pub struct ClusterView {
     pub barriers: Vec<Barrier>,
     /// Layers that are being merged into those above them. Always complete, like barriers.
     pub merges: Vec<Merge>,
-    /// PGs that were scrubbed or are to be. Nothing is ever taken out.
+    /// PGs that were scrubbed or are to be. Entries go only with their pool.
     pub scrubs: BTreeMap<PgId, PgScrub>,
     /// Complete; in a difference `None` if it is as before.
     pub reservations: Option<Reservations>,
@@ -39,18 +39,20 @@ pub struct ClusterView {
     pub wipe_freed: Option<FreedWipes>,
     /// Complete; in a difference `None` if it is as before.
     pub layout: Option<Layout>,
-    /// PGs whose members have changed. Nothing is ever taken out. Of the same moment as `pgs`.
+    /// PGs whose members have changed. Entries go only with their pool. Of the same moment as `pgs`.
     pub turnovers: BTreeMap<PgId, Turnover>,
-    /// PGs that were split from another, with the epoch of the split. Nothing is ever taken out. Of the same moment as `pgs` and `pools`.
+    /// PGs that were split from another, with the epoch of the split. Entries go only with their pool. Of the same moment as `pgs` and `pools`.
     pub splits: BTreeMap<PgId, Epoch>,
     /// When the [`Terms`](crate::export::Terms) of any attachment last changed; gateways ask for those of their own.
     pub terms_revision: Revision,
     /// Complete; in a difference `None` if it is as before.
     pub shares: Option<Shares>,
-    /// Of the PGs of erasure-coded pools. Nothing is ever taken out. Of the same moment as `pgs`.
+    /// Of the PGs of erasure-coded pools. Entries go only with their pool. Of the same moment as `pgs`.
     pub codings: BTreeMap<PgId, Coding>,
     /// In order; a difference begins with the era of the revision that it builds on. Empty below level 5.
     pub eras: Vec<Era>,
+    /// Tombstones: applying one removes the pool and its PGs from all the maps above.
+    pub deleted_pools: BTreeSet<PoolId>,
 }
 
 impl ClusterView {
@@ -92,7 +94,20 @@ impl ClusterView {
             self.shares = newer.shares;
         }
         self.codings.extend(newer.codings);
+        if !newer.deleted_pools.is_empty() {
+            self.remove_pools(newer.deleted_pools);
+        }
         true
+    }
+
+    fn remove_pools(&mut self, deleted: BTreeSet<PoolId>) {
+        self.pools.retain(|pool, _| !deleted.contains(pool));
+        self.pgs.retain(|pg, _| !deleted.contains(&pg.pool));
+        self.scrubs.retain(|pg, _| !deleted.contains(&pg.pool));
+        self.turnovers.retain(|pg, _| !deleted.contains(&pg.pool));
+        self.splits.retain(|pg, _| !deleted.contains(&pg.pool));
+        self.codings.retain(|pg, _| !deleted.contains(&pg.pool));
+        self.deleted_pools.extend(deleted);
     }
 
     pub fn position(&self) -> Position {

@@ -36,7 +36,7 @@ impl Control {
 
     pub fn create(&self, volume: &str, bytes: u64, provision: Provision) -> Result<VolumeInfo, BenchError> {
         let name = name(volume)?;
-        match self.ask(ControlRequest::VolumeCreate { name, size: bytes, pool: None, provision })? {
+        match self.ask(ControlRequest::VolumeCreate { name, size: bytes, pool: None, provision, wipe_freed: false })? {
             ControlReply::Volume(volume) => Ok(volume),
             reply => Err(unexpected("a volume", &reply)),
         }

@@ -53,7 +53,13 @@ impl Served {
             async move {
                 let name = DiskName::from(volume);
                 let mode = AttachMode::Exclusive;
-                let attach = ControlRequest::Attach { name: name.clone(), gateway: holder, mode, read_only: false };
+                let attach = ControlRequest::Attach {
+                    name: name.clone(),
+                    gateway: holder,
+                    mode,
+                    read_only: false,
+                    policy: Box::default(),
+                };
                 control.request(attach).await?;
                 let device = gateway.open(&name.to_string()).await?;
                 Ok::<_, BenchError>((name, device))

@@ -56,13 +56,8 @@ impl World {
     pub(super) fn coded_pool(&self) -> Option<ControlRequest> {
         let (name, code) = (super::operator::pool_name(), self.shape.code?);
         Some(match self.plant {
-            Some(Plant::InsyncBelowK) => ControlRequest::PoolCreate {
-                name,
-                replicas: code.shards().min(5),
-                min_size: Some(1),
-                over_commit: None,
-            },
-            _ => ControlRequest::PoolCreateCoded { spec: Box::new(PoolSpec::coded(name, code, None)), code },
+            Some(Plant::InsyncBelowK) => ControlRequest::pool_create(name, code.shards().min(5), Some(1), None),
+            _ => ControlRequest::PoolCreate { spec: Box::new(PoolSpec::coded(name, code, None)), code: Some(code) },
         })
     }
 

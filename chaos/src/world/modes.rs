@@ -79,7 +79,7 @@ impl World {
         let Some(gateway) = holders.rfind(|c| c.is_running()).map(|c| c.gateway.clone()) else { return };
         self.trace(|| format!("{gateway} takes volume {volume} again"));
         let (name, mode) = (volume_name(volume).into(), AttachMode::Force);
-        self.ask_as_operator(ControlRequest::Attach { name, gateway, mode, read_only: false });
+        self.ask_as_operator(ControlRequest::Attach { name, gateway, mode, read_only: false, policy: Box::default() });
     }
 
     fn detach_and_attach(&mut self, volume: u32, rng: &mut Rng) {

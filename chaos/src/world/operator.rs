@@ -124,12 +124,9 @@ impl World {
         for name in std::iter::once(pool_name()).chain(self.shape.has_other_pool.then(other_pool_name)) {
             let coded = self.coded_pool().filter(|_| name == pool_name());
             let replicas = if self.shape.code.is_some() { 3 } else { self.shape.replicas };
-            self.operator.script.push_back(coded.unwrap_or(ControlRequest::PoolCreate {
-                name,
-                replicas,
-                min_size,
-                over_commit: None,
-            }));
+            self.operator
+                .script
+                .push_back(coded.unwrap_or(ControlRequest::pool_create(name, replicas, min_size, None)));
         }
         self.push_failure_domain();
         for volume in 0..self.shape.volumes {
@@ -141,6 +138,7 @@ impl World {
                 size,
                 pool: Some(pool_name()),
                 provision,
+                wipe_freed: false,
             });
             self.wipe_what_it_frees(name.clone());
             self.give_share(name.clone());
@@ -163,7 +161,13 @@ impl World {
 
     pub(super) fn push_attach(&mut self, volume: u32, mode: AttachMode) {
         let gateway = self.operator.next_gateway();
-        let request = ControlRequest::Attach { name: volume_name(volume).into(), gateway, mode, read_only: false };
+        let request = ControlRequest::Attach {
+            name: volume_name(volume).into(),
+            gateway,
+            mode,
+            read_only: false,
+            policy: Box::default(),
+        };
         self.operator.script.push_back(request);
     }
 
@@ -251,7 +255,13 @@ impl World {
             SnapshotProgress::Made => {
                 let gateway = self.operator.next_gateway();
                 let (name, mode) = (snapshot.disk_name(), AttachMode::Shared);
-                self.ask_as_operator(ControlRequest::Attach { name, gateway, mode, read_only: true });
+                self.ask_as_operator(ControlRequest::Attach {
+                    name,
+                    gateway,
+                    mode,
+                    read_only: true,
+                    policy: Box::default(),
+                });
             }
             SnapshotProgress::Asked | SnapshotProgress::Attached | SnapshotProgress::Deleting => {}
         }
@@ -324,6 +334,7 @@ impl World {
             size,
             pool: Some(pool_name()),
             provision: Provision::Thin,
+            wipe_freed: false,
         };
         let delete = match self.operator.last_scratch.is_multiple_of(3) {
             true => self.delete_request(name, false),
@@ -397,7 +408,7 @@ impl World {
                 if self.aim() == Some(Aim::DiskModes) =>
             {
                 let (name, gateway, mode) = (name.clone(), gateway.clone(), AttachMode::Force);
-                let by_force = ControlRequest::Attach { name, gateway, mode, read_only: false };
+                let by_force = ControlRequest::Attach { name, gateway, mode, read_only: false, policy: Box::default() };
                 self.operator.script.insert(1, by_force);
             }
             (ControlRequest::MoveAttachment { name, to, .. }, Ok(ControlReply::Attachment(info))) => {
@@ -493,12 +504,7 @@ impl World {
             (ControlRequest::JobList, Ok(ControlReply::Jobs(jobs))) => self.on_jobs(&jobs),
             (ControlRequest::ScrubStart { .. }, Ok(ControlReply::Scrub { number, .. })) => self.on_scrub_wished(number),
             (ControlRequest::ScrubCancel { .. }, Ok(ControlReply::Scrub { .. })) => {}
-            (
-                ControlRequest::PoolCreate { .. }
-                | ControlRequest::PoolCreateCoded { .. }
-                | ControlRequest::VolumeCreate { .. },
-                Ok(_),
-            ) => {}
+            (ControlRequest::PoolCreate { .. } | ControlRequest::VolumeCreate { .. }, Ok(_)) => {}
             (ControlRequest::VolumeSetWipeFreed { .. }, Ok(ControlReply::Volumes(_))) => {}
             (ControlRequest::VolumeSetQos { .. }, Ok(ControlReply::Done { .. })) => {}
             (
@@ -516,9 +522,7 @@ impl World {
             // Nobody had it; or it was asked twice.
             (ControlRequest::Detach { .. }, Ok(_) | Err(ControlError::NotFound { .. })) => {}
             (
-                ControlRequest::PoolCreate { .. }
-                | ControlRequest::PoolCreateCoded { .. }
-                | ControlRequest::VolumeCreate { .. },
+                ControlRequest::PoolCreate { .. } | ControlRequest::VolumeCreate { .. },
                 Err(ControlError::Exists { .. }),
             ) => {}
             (request, result) => {

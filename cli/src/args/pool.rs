@@ -19,6 +19,19 @@ pub enum PoolCommand {
     },
     /// Change a pool
     Set(PoolSetArgs),
+    /// Rename a pool; its volumes stay in use
+    Rename {
+        #[arg(value_parser = name)]
+        name: Name,
+        /// The new name
+        #[arg(value_name = "NEW_NAME", value_parser = name)]
+        to: Name,
+    },
+    /// Delete a pool; refused while it has volumes, including those in the bin
+    Delete {
+        #[arg(value_parser = name)]
+        name: Name,
+    },
 }
 
 #[derive(Debug, Args)]

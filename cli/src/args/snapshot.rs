@@ -33,6 +33,14 @@ pub enum SnapshotCommand {
     },
     /// What has changed between two snapshots of a volume
     Diff(SnapshotDiffArgs),
+    /// Rename a snapshot; refused while it is attached or belongs to a group
+    Rename {
+        #[arg(value_name = "VOLUME@SNAPSHOT", value_parser = disk)]
+        snapshot: DiskName,
+        /// The new name
+        #[arg(value_name = "NEW_NAME", value_parser = name)]
+        to: Name,
+    },
     /// Delete a snapshot, whichever; its space is given back in the background. Refused while it is attached
     Delete {
         #[command(flatten)]

@@ -60,6 +60,25 @@ pub enum VolumeCommand {
     Delete(DeleteArgs),
     /// Change when a volume gets its space, also while it is in use, its size, or its disk mode
     Set(VolumeSetArgs),
+    /// Rename a volume; refused while it or one of its snapshots is attached
+    Rename {
+        #[arg(value_parser = name)]
+        name: Name,
+        /// The new name
+        #[arg(value_name = "NEW_NAME", value_parser = name)]
+        to: Name,
+    },
+    /// Set or remove labels of a volume, and print its labels
+    Label {
+        #[arg(value_parser = name)]
+        name: Name,
+        /// Labels to set
+        #[arg(value_name = "KEY=VALUE", value_parser = label)]
+        set: Vec<(String, String)>,
+        /// Label to remove; may be repeated
+        #[arg(long, value_name = "KEY")]
+        remove: Vec<String>,
+    },
     /// Give a clone what it reads from its origin, so that it needs that no more; also while it is in use
     Flatten(FlattenArgs),
     /// Move a volume to another pool, also while it is in use. Refused while it has snapshots
@@ -141,6 +160,11 @@ impl CloneArgs {
             _ => Err(CliError::Conflict { what: "give the clone a name, or --count and --name-template".into() }),
         }
     }
+}
+
+fn label(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("write a label as KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
 }
 
 fn initiator(text: &str) -> Result<String, String> {

@@ -19,7 +19,6 @@ use crate::place::Place;
 use crate::up::nbd_tls;
 use ashlar_gateway::documents;
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlError, ControlReply, ControlRequest};
-use ashlar_types::export::ExportPolicy;
 use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::{Generation, Name};
 use ashlar_wire_control::ControlClientError;
@@ -69,10 +68,7 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
 /// Without a policy it is a request that clusters below level 3 know too.
 fn request(args: &AttachArgs, gateway: String) -> Result<ControlRequest, CliError> {
     let (name, mode, read_only, policy) = (args.name.clone(), mode(args), args.read_only, args.policy()?);
-    Ok(match policy == ExportPolicy::default() {
-        true => ControlRequest::Attach { name, gateway, mode, read_only },
-        false => ControlRequest::AttachWithPolicy { name, gateway, mode, read_only, policy: Box::new(policy) },
-    })
+    Ok(ControlRequest::Attach { name, gateway, mode, read_only, policy: Box::new(policy) })
 }
 
 fn mode(args: &AttachArgs) -> AttachMode {
@@ -100,12 +96,8 @@ async fn alone(control: &Control, name: &Name, attach: ControlRequest) -> Result
 /// A takeover for the gateway that has the volume is made twice. That gateway may be restarting in place, and takes one step of the generation
 /// for its own: it would go on with the connections that were to be fenced (docs/decisions/066-restart-in-place.md).
 async fn carry_out(control: &Control, change: RecordsChange) -> Result<Option<ControlReply>, CliError> {
-    use ControlRequest::{Attach, AttachWithPolicy};
     let (revision, reply) = documents::change(control.client(), change.clone()).await?;
-    let is_forced = matches!(
-        change.command,
-        Some(Attach { mode: AttachMode::Force, .. } | AttachWithPolicy { mode: AttachMode::Force, .. })
-    );
+    let is_forced = matches!(change.command, Some(ControlRequest::Attach { mode: AttachMode::Force, .. }));
     let was_in_use = matches!(&reply, Some(ControlReply::Attachment(kept)) if kept.generation > Generation(1));
     if !(is_forced && was_in_use) {
         return Ok(reply);

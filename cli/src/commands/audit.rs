@@ -5,11 +5,13 @@ use super::time::utc;
 use crate::args::AuditCommand;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table, note};
+use crate::output::{Output, Table, note, to_value};
+use ashlar_mds::AuditChange;
 use ashlar_types::audit::{AuditEntry, AuditHash, AuditPage, ChainError};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_wire_control::ControlClientError;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -43,14 +45,19 @@ async fn list(control: &Control, last: usize, matching: Option<String>) -> Resul
         None => page(control, u64::MAX).await?.newest.saturating_sub(last as u64),
     };
     let mut entries = entries(control, after).await?;
-    entries.retain(|entry| matching.as_ref().is_none_or(|text| entry.by.contains(text) || entry.what.contains(text)));
+    entries.retain(|entry| {
+        matching
+            .as_ref()
+            .is_none_or(|text| entry.by.contains(text) || entry.what.contains(text) || describe(entry).contains(text))
+    });
     let shown = &entries[entries.len().saturating_sub(last)..];
     let mut table = Table::new(&["ENTRY", "TIME", "BY", "OUTCOME", "CHANGE"]);
     for entry in shown {
         let outcome = if entry.refused { "refused" } else { "done" };
-        table.row([entry.number.to_string(), utc(entry.at), entry.by.clone(), outcome.into(), entry.what.clone()]);
+        table.row([entry.number.to_string(), utc(entry.at), entry.by.clone(), outcome.into(), describe(entry)]);
     }
-    Ok(Output::new(table.render(), shown.iter().map(to_json).collect::<Vec<_>>()))
+    let listed = shown.iter().map(|entry| Listed { entry: Exported::of(entry), change: parse_change(entry) });
+    Ok(Output::new(table.render(), to_value(listed.collect::<Vec<_>>())))
 }
 
 async fn export(control: &Control, path: &Path, follow: bool) -> Result<Output, CliError> {
@@ -65,10 +72,9 @@ async fn export(control: &Control, path: &Path, follow: bool) -> Result<Output, 
     } else {
         export.catch_up(control).await?;
     }
-    let mut output = export.chain.report();
-    output.human = format!("{} entries appended to {}; {}", export.appended, path.display(), output.human);
-    output.json["appended"] = export.appended.into();
-    Ok(output)
+    let (text, verified) = export.chain.summary();
+    let text = format!("{} entries appended to {}; {text}", export.appended, path.display());
+    Ok(Output::new(text, to_value(Verified { appended: Some(export.appended), ..verified })))
 }
 
 /// A file that is verified up to its end, and locked: two exports at once would both append the same.
@@ -99,7 +105,7 @@ impl Export<'_> {
         if new.is_empty() {
             return Ok(());
         }
-        let lines: String = new.iter().map(|entry| format!("{}\n", to_json(entry))).collect();
+        let lines: String = new.iter().map(|entry| format!("{}\n", to_value(Exported::of(entry)))).collect();
         let length = self.file.metadata().map_err(failed)?.len();
         if let Err(error) = self.file.write_all(lines.as_bytes()).and_then(|()| self.file.sync_all()) {
             // Half a line would look like tampering. Where this fails too, the first error is the one to tell.
@@ -166,8 +172,13 @@ impl Chain {
     }
 
     fn report(&self) -> Output {
+        let (text, verified) = self.summary();
+        Output::new(text, to_value(verified))
+    }
+
+    fn summary(&self) -> (String, Verified) {
         let (Some(first), Some(last)) = (self.first, &self.last) else {
-            return Output::new("the trail is empty", json!({ "first": null, "last": null, "hash": null }));
+            return ("the trail is empty".into(), Verified::default());
         };
         let (last, hash) = (last.number, hex(&last.hash));
         let mut text = format!("entries {first} to {last} are one chain, which ends in {hash}");
@@ -176,7 +187,7 @@ impl Chain {
                 "; those before {first} are gone and not verified: only an earlier export has them"
             ));
         }
-        Output::new(text, json!({ "first": first, "last": last, "hash": hash }))
+        (text, Verified { first: Some(first), last: Some(last), hash: Some(hash), appended: None })
     }
 }
 
@@ -219,10 +230,53 @@ async fn page(control: &Control, after: u64) -> Result<AuditPage, CliError> {
     }
 }
 
-fn to_json(entry: &AuditEntry) -> Value {
-    let mut value = json!(entry);
-    (value["previous"], value["hash"]) = (hex(&entry.previous).into(), hex(&entry.hash).into());
-    value
+/// A line of an export. It has only what the hash covers, so that all of it can be verified.
+#[derive(Serialize)]
+struct Exported<'a> {
+    number: u64,
+    at: u64,
+    by: &'a str,
+    what: &'a str,
+    refused: bool,
+    previous: String,
+    hash: String,
+}
+
+impl Exported<'_> {
+    fn of(entry: &AuditEntry) -> Exported<'_> {
+        let AuditEntry { number, at, ref by, ref what, refused, previous, hash } = *entry;
+        Exported { number, at, by, what, refused, previous: hex(&previous), hash: hex(&hash) }
+    }
+}
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    entry: Exported<'a>,
+    /// `what`, parsed; `None` for the free text of older entries.
+    change: Option<AuditChange>,
+}
+
+#[derive(Default, Serialize)]
+struct Verified {
+    first: Option<u64>,
+    last: Option<u64>,
+    hash: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    appended: Option<usize>,
+}
+
+fn parse_change(entry: &AuditEntry) -> Option<AuditChange> {
+    serde_json::from_str(&entry.what).ok()
+}
+
+/// The action and its arguments as `key=value`, leaving out those that are null.
+fn describe(entry: &AuditEntry) -> String {
+    let Some(change) = parse_change(entry) else { return entry.what.clone() };
+    let args = change.args.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| format!(" {key}={value}"));
+    let text = format!("{}{}{}", change.action, args.collect::<String>(), if change.truncated { " ..." } else { "" });
+    // JSON leaves the C1 control characters unescaped, and callers choose some of this text.
+    text.replace(char::is_control, "?")
 }
 
 fn from_json(line: &[u8]) -> Option<AuditEntry> {

@@ -132,7 +132,13 @@ async fn create(
     pool: Option<Name>,
     provision: Provision,
 ) -> Result<(), CliError> {
-    let request = ControlRequest::VolumeCreate { name: name.clone(), size, pool, provision: before_copy(provision) };
+    let request = ControlRequest::VolumeCreate {
+        name: name.clone(),
+        size,
+        pool,
+        provision: before_copy(provision),
+        wipe_freed: false,
+    };
     let volume = match control.ask(request).await? {
         ControlReply::Volume(volume) => volume,
         reply => return Err(CliError::unexpected("volume create", &reply)),

@@ -43,6 +43,8 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
             Ok(Output::new(describe(pool, &view) + &space::describe_pool(&used), value))
         }
         PoolCommand::Set(args) => set(control, args).await,
+        PoolCommand::Rename { name, to } => super::rename::pool(control, name, to).await,
+        PoolCommand::Delete { name } => super::pool_delete::run(control, name).await,
     }
 }
 
@@ -58,15 +60,15 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
         let domain = failure_domain.map_or(usual.failure_domain, Into::into);
         let spec = Box::new(PoolSpec { failure_domain: domain, scope: scope.over(Scope::default()), ..usual });
         match ec {
-            Some(code) if degraded_ok => ControlRequest::PoolCreateCoded { spec, code },
+            Some(code) if degraded_ok => ControlRequest::PoolCreate { spec, code: Some(code) },
             Some(code) => {
                 check_domains(&control.view().await?, &spec, code, failure_domain.is_some())?;
-                ControlRequest::PoolCreateCoded { spec, code }
+                ControlRequest::PoolCreate { spec, code: Some(code) }
             }
-            None => ControlRequest::PoolCreateWithRule(spec),
+            None => ControlRequest::PoolCreate { spec, code: None },
         }
     } else {
-        ControlRequest::PoolCreate { name, replicas, min_size, over_commit }
+        ControlRequest::pool_create(name, replicas, min_size, over_commit)
     };
     let reply = control.ask(request).await?;
     let ControlReply::Pool(pool) = reply else { return Err(CliError::unexpected("pool create", &reply)) };

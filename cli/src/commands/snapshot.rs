@@ -43,6 +43,7 @@ pub async fn run(control: &Control, command: SnapshotCommand, json: bool) -> Res
         SnapshotCommand::Diff(args) => diff::run(control, args.compared()?, json).await,
         SnapshotCommand::Delete { snapshot } => delete(control, &snapshot).await,
         SnapshotCommand::Revert { snapshot, force } => revert(control, &snapshot, force).await,
+        SnapshotCommand::Rename { snapshot, to } => super::rename::snapshot(control, snapshot, to).await,
         SnapshotCommand::Group(command) => group::run(control, command).await,
     }
 }

@@ -328,6 +328,8 @@ use serde_json::{json};
         VolumeInfo {
             id: VolumeId(1),
             first_id: VolumeId(1),
+            owner: None,
+            properties: Box::default(),
             name: name("v"),
             size: 1 << 30,
             pool: PoolId(1),

@@ -1,5 +1,10 @@
 //! `ashlar volume`, but for `attach` and `detach`.
 
+mod json;
+mod label;
+
+pub use json::{attachment_json, origin_json, volume_json};
+
 use super::merges::{self, Merging};
 use super::{
     access, attach, bin, clone, detach, diff, export, flatten, import, job, migrate, mode, qos, reserve, set, snapshot,
@@ -8,15 +13,14 @@ use super::{
 use crate::args::{NewSize, VolumeCommand};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, to_value};
 use crate::place::Place;
 use crate::tenant::TenantError;
 use ashlar_types::control::{
     AttachmentInfo, ControlReply, ControlRequest, OriginInfo, Provision, SnapshotInfo, SpaceUse, VolumeInfo,
     VolumeState,
 };
-use ashlar_types::format_bytes;
-use serde_json::{Value, json};
+use ashlar_types::{Name, format_bytes};
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -38,10 +42,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             mode::check(provision.into(), disk_mode.into())?;
             let patience = Duration::from_secs(reserve.timeout);
             let provision = provision.into();
-            let request = match wipe_freed {
-                false => ControlRequest::VolumeCreate { name, size, pool, provision },
-                true => ControlRequest::VolumeCreateWiping { name, size, pool, provision },
-            };
+            let request = ControlRequest::VolumeCreate { name, size, pool, provision, wipe_freed };
             let volume = ask_volume(control, "volume create", request).await?;
             let volume = reserve::wait(control, volume, patience).await?;
             let volume = mode::set_new(control, volume, disk_mode.into(), patience).await?;
@@ -55,40 +56,14 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Set(args) => set::run(control, args).await,
         VolumeCommand::Diff(args) => diff::run(control, args.compared()?, json).await,
         VolumeCommand::Clone(args) => clone::run(control, args).await,
-        VolumeCommand::List => {
-            let volumes = control.volumes().await?;
-            let mut table = Table::new(&["NAME", "SIZE", "POOL", "STATE", "GATEWAYS", "CLONE OF"]);
-            for volume in &volumes {
-                let own = volume.attachments.iter().filter(|a| a.name.snapshot.is_none());
-                let gateways: Vec<&str> = own.map(|a| a.gateway.as_str()).collect();
-                let (size, state) = (format_bytes(volume.size), state_word(volume.state).to_owned());
-                let cells = [volume.name.to_string(), size, volume.pool_name.to_string(), state, gateways.join(",")];
-                table.row(cells.into_iter().chain(volume.origin.as_deref().map(describe_origin)));
-            }
-            Ok(Output::new(table.render(), volumes.iter().map(volume_json).collect::<Vec<_>>()))
+        VolumeCommand::List => list(control).await,
+        VolumeCommand::Show { name } => show(control, name).await,
+        VolumeCommand::Rename { name, to } => {
+            let text = format!("volume {name} renamed to {to}");
+            let volume = ask_volume(control, "volume rename", ControlRequest::VolumeRename { name, to }).await?;
+            Ok(Output::new(text, volume_json(&volume)))
         }
-        VolumeCommand::Show { name } => {
-            let volume = ask_volume(control, "volume show", ControlRequest::VolumeShow { name }).await?;
-            let snapshots = snapshot::list(control, Some(volume.name.clone())).await?;
-            let mut value = volume_json(&volume);
-            value["snapshots"] = snapshots.iter().map(snapshot::snapshot_json).collect();
-            let merges = merges::of(&control.view().await?, volume.id);
-            value["merges"] = merges.iter().map(merges::merge_json).collect();
-            let used = space::of_volume(control, &volume.name, volume.id).await?;
-            value["space"] = space::space_json(&used);
-            let work = job::of_volume(control, volume.id).await?;
-            value["job"] = work.as_ref().map_or(Value::Null, job::job_json);
-            let mut text = describe(&volume, &snapshots, &merges, &used);
-            if volume.wipe_freed {
-                let waiting = wipe_freed::waiting(&control.view().await?, &control.status().await?);
-                value["unwiped"] = wipe_freed::waiting_json(&waiting);
-                let _ = writeln!(text, "wipe freed  on; {}", wipe_freed::describe(&waiting));
-            }
-            if let Some(work) = &work {
-                let _ = writeln!(text, "job         {}", job::summary(work));
-            }
-            Ok(Output::new(text, value))
-        }
+        VolumeCommand::Label { name, set, remove } => label::run(control, name, set, remove).await,
         VolumeCommand::Tree { name } => tree::run(control, name).await,
         VolumeCommand::Delete(args) => bin::delete(control, args).await,
         VolumeCommand::Extend { name, size } => {
@@ -113,6 +88,55 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Access(args) => access::run(control, args).await,
         VolumeCommand::Detach { name, gateway, initiator } => detach::run(control, name, gateway, initiator).await,
     }
+}
+
+async fn list(control: &Control) -> Result<Output, CliError> {
+    let volumes = control.volumes().await?;
+    let has_owners = volumes.iter().any(|volume| volume.owner.is_some());
+    let mut head = vec!["NAME", "SIZE", "POOL", "STATE", "GATEWAYS", "CLONE OF"];
+    if has_owners {
+        head.extend(["PROJECT", "DISPLAY NAME"]);
+    }
+    let mut table = Table::new(&head);
+    for volume in &volumes {
+        let own = volume.attachments.iter().filter(|a| a.name.snapshot.is_none());
+        let gateways: Vec<&str> = own.map(|a| a.gateway.as_str()).collect();
+        let (size, state) = (format_bytes(volume.size), state_word(volume.state).to_owned());
+        let origin = volume.origin.as_deref().map(describe_origin).unwrap_or_default();
+        let cells = [volume.name.to_string(), size, volume.pool_name.to_string(), state, gateways.join(","), origin];
+        let owner = match &volume.owner {
+            Some(owner) => [owner.project.clone(), owner.printable_name()],
+            None => ["-".to_owned(), "-".to_owned()],
+        };
+        table.row(cells.into_iter().chain(owner).take(head.len()));
+    }
+    Ok(Output::new(table.render(), to_value(volumes.iter().map(json::VolumeJson::from).collect::<Vec<_>>())))
+}
+
+async fn show(control: &Control, name: Name) -> Result<Output, CliError> {
+    let volume = ask_volume(control, "volume show", ControlRequest::VolumeShow { name }).await?;
+    let snapshots = snapshot::list(control, Some(volume.name.clone())).await?;
+    let view = control.view().await?;
+    let merges = merges::of(&view, volume.id);
+    let used = space::of_volume(control, &volume.name, volume.id).await?;
+    let work = job::of_volume(control, volume.id).await?;
+    let waiting = if volume.wipe_freed { Some(wipe_freed::waiting(&view, &control.status().await?)) } else { None };
+    let mut text = describe(&volume, &snapshots, &merges, &used);
+    if let Some(waiting) = &waiting {
+        let _ = writeln!(text, "wipe freed  on; {}", wipe_freed::describe(waiting));
+    }
+    if let Some(work) = &work {
+        let _ = writeln!(text, "job         {}", job::summary(work));
+    }
+    let details = json::Details {
+        volume: (&volume).into(),
+        snapshots: snapshots.iter().map(snapshot::snapshot_json).collect(),
+        merges: merges.iter().map(merges::merge_json).collect(),
+        space: space::space_json(&used),
+        job: work.as_ref().map(job::job_json),
+        unwiped: waiting.as_deref().map(wipe_freed::waiting_json),
+    };
+    Ok(Output::new(text, to_value(details)))
 }
 
 /// The answer to create, show and extend: some of them may only say that they are done.
@@ -164,6 +188,12 @@ fn describe(volume: &VolumeInfo, snapshots: &[SnapshotInfo], merges: &[Merging],
     let being = if volume.is_reserving { ", being reserved" } else { "" };
     let _ = writeln!(text, "provision   {}{being}", provision_word(volume.provision));
     let _ = writeln!(text, "disk mode   {}", volume.disk_mode.word());
+    if let Some(owner) = &volume.owner {
+        let _ = writeln!(text, "owner       {owner}");
+    }
+    for (key, value) in &volume.properties.labels {
+        let _ = writeln!(text, "label       {key}={value}");
+    }
     let settings = volume.qos.settings();
     if !settings.is_empty() {
         let _ = writeln!(text, "qos         {}", qos::describe(&settings));
@@ -226,53 +256,4 @@ pub fn describe_attachment(attachment: &AttachmentInfo) -> String {
         let _ = write!(text, ", only for {}", access::allowed(policy).join(" "));
     }
     text
-}
-
-pub fn volume_json(volume: &VolumeInfo) -> Value {
-    json!({
-        "id": volume.id.0,
-        "first_id": volume.first_id.0,
-        "name": volume.name,
-        "size": volume.size,
-        "pool": volume.pool_name,
-        "state": state_word(volume.state),
-        "provision": provision_word(volume.provision),
-        "reserving": volume.is_reserving,
-        "disk_mode": volume.disk_mode.word(),
-        "wipe_freed": volume.wipe_freed,
-        "qos": qos::settings_json(&volume.qos.settings()),
-        "layers": volume.layers.iter().map(|layer| layer.0).collect::<Vec<_>>(),
-        "attachments": volume.attachments.iter().map(attachment_json).collect::<Vec<_>>(),
-        "origin": volume.origin.as_deref().map(origin_json),
-        "clones": volume.clones,
-    })
-}
-
-pub fn origin_json(origin: &OriginInfo) -> Value {
-    json!({
-        "volume": origin.volume_name,
-        "volume_id": origin.base.volume.0,
-        "snapshot": origin.snapshot,
-        "layer": origin.base.layer.0,
-        "size": origin.base.size,
-        "deleted": origin.deleted,
-    })
-}
-
-pub fn attachment_json(attachment: &AttachmentInfo) -> Value {
-    json!({
-        "id": attachment.id.0,
-        "volume": attachment.name.volume,
-        "snapshot": attachment.name.snapshot,
-        "gateway": attachment.gateway,
-        "generation": attachment.generation.0,
-        "shared": attachment.shared,
-        "read_only": attachment.read_only,
-        "active": attachment.active,
-        "nbd_address": attachment.nbd_address,
-        "nbd_socket": attachment.nbd_socket,
-        "allow": access::allowed(&attachment.terms.policy),
-        "resizable": attachment.terms.policy.resizable,
-        "limits": qos::settings_json(&attachment.terms.policy.limits.settings()),
-    })
 }

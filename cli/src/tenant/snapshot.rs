@@ -55,7 +55,7 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<Output, 
             let text = format!("volume {name} is what {name}@{} is: {size}", snapshot.label());
             Ok(Output::new(text, volume_json(&volume)))
         }
-        SnapshotCommand::Diff(_) | SnapshotCommand::Group(_) => unreachable!("way::check refuses them"),
+        _ => unreachable!("way::check refuses other commands"),
     }
 }
 

@@ -333,7 +333,7 @@ async fn make_default_pool(services: &Services<'_>, control: &Control, code: Opt
     if let Some(code) = code {
         if pools.is_empty() {
             let spec = Box::new(PoolSpec::coded(name, code, None));
-            return control.ask(ControlRequest::PoolCreateCoded { spec, code }).await.map(|_| ());
+            return control.ask(ControlRequest::PoolCreate { spec, code: Some(code) }).await.map(|_| ());
         }
         let view = control.view().await?;
         if !pools.iter().any(|pool| pool.name == name && view.code_of(pool.id) == Some(code)) {
@@ -354,7 +354,7 @@ async fn make_default_pool(services: &Services<'_>, control: &Control, code: Opt
         ));
     }
     let replicas = u8::try_from(replicas).expect("at most three");
-    control.ask(ControlRequest::PoolCreate { name, replicas, min_size: None, over_commit: None }).await.map(|_| ())
+    control.ask(ControlRequest::pool_create(name, replicas, None, None)).await.map(|_| ())
 }
 
 async fn wait_for_primaries(control: &Control) -> Result<(), CliError> {

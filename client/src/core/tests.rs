@@ -99,6 +99,7 @@ fn view(revision: u64, pg_count: u32, epoch: u32, primary: Option<u32>) -> Clust
         shares: None,
         codings: BTreeMap::new(),
         eras: Vec::new(),
+        deleted_pools: Default::default(),
     }
 }
 

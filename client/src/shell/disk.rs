@@ -80,7 +80,8 @@ impl Disk {
         mode: AttachMode,
         read_only: bool,
     ) -> Result<Disk, AttachError> {
-        let request = ControlRequest::Attach { name: name.clone(), gateway: id.clone(), mode, read_only };
+        let request =
+            ControlRequest::Attach { name: name.clone(), gateway: id.clone(), mode, read_only, policy: Box::default() };
         match control.request(request).await {
             Ok(_) => {}
             Err(ControlClientError::Refused(ControlError::Attached { holder, .. })) if holder == id => {}

@@ -172,6 +172,7 @@ impl FakeMds {
             shares: None,
             codings: BTreeMap::new(),
             eras: Vec::new(),
+            deleted_pools: Default::default(),
         };
         state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
         state.view = view;

@@ -180,7 +180,7 @@ impl Export for Served {
                 return Err(Failure::new(NBD_EPERM, "the export is resizable no longer"));
             }
             self.gateway.extend(&self.volume, size).await.map_err(|error| {
-                let code = match error {
+                let code = match &error {
                     ControlClientError::Refused(refusal) if refusal.is_failed_check() => NBD_EINVAL,
                     _ => NBD_EIO,
                 };

@@ -191,9 +191,7 @@ fn a_silent_osd_goes_down_and_a_heard_one_stays_up() {
         group.request(create_osd()).expect("decided");
         group.request(register(osd, 10 + u64::from(osd))).expect("decided");
     }
-    group
-        .request(ControlRequest::PoolCreate { name: name("p"), replicas: 3, min_size: None, over_commit: None })
-        .expect("decided");
+    group.request(ControlRequest::pool_create(name("p"), 3, None, None)).expect("decided");
     for _ in 0..20 {
         group.send_request(MdsId(1), heartbeat(1, 11, vec![]));
         group.send_request(MdsId(1), heartbeat(2, 12, vec![]));
@@ -230,7 +228,7 @@ fn with_a_pool_on_three_osds() -> Group {
         group.request(create_osd()).expect("decided");
         group.request(register(osd, 10 + u64::from(osd))).expect("decided");
     }
-    let pool = ControlRequest::PoolCreate { name: name("p"), replicas: 3, min_size: None, over_commit: None };
+    let pool = ControlRequest::pool_create(name("p"), 3, None, None);
     group.request(pool).expect("decided");
     group
 }
@@ -343,7 +341,7 @@ fn primaries_are_put_back_when_the_cluster_is_quiet() {
             group.request(register(osd, boot + u64::from(osd))).expect("decided");
         }
         if boot == 10 {
-            let pool = ControlRequest::PoolCreate { name: name("p"), replicas: 3, min_size: None, over_commit: None };
+            let pool = ControlRequest::pool_create(name("p"), 3, None, None);
             group.request(pool).expect("decided");
         }
     }

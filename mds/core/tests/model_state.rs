@@ -102,7 +102,8 @@ fn target(d: &mut Digits) -> ScrubTarget {
 fn use_of_one(d: &mut Digits, view: &ClusterView) -> ControlRequest {
     use ControlRequest as R;
     let name = || Name::new("a").expect("a good name");
-    let attach = |gateway, mode| R::Attach { name: name().into(), gateway, mode, read_only: false };
+    let attach =
+        |gateway, mode| R::Attach { name: name().into(), gateway, mode, read_only: false, policy: Box::default() };
     match d.next(15) {
         13 | 14 => R::MoveAttachment { name: name().into(), from: d.gateway(), to: d.gateway() },
         10 | 11 => R::ShrinkStart { name: name(), size: d.size(), force: d.next(2) == 0 },
@@ -164,7 +165,7 @@ fn command(number: u64, view: &ClusterView) -> Command {
         97..105 => return placement(&mut d, view),
         95 => {
             let (pool, provision) = (None, Provision::Thin);
-            R::VolumeCreateWiping { name: d.name(), size: d.size(), pool, provision }
+            R::VolumeCreate { name: d.name(), size: d.size(), pool, provision, wipe_freed: true }
         }
         96 => R::MoveAttachment { name: d.disk(), from: d.gateway(), to: d.gateway() },
         94 => R::VolumeSetWipeFreed { names: vec![d.name()], on: d.next(3) > 0 },
@@ -274,9 +275,15 @@ fn command(number: u64, view: &ClusterView) -> Command {
         6 => R::OsdStopping { osd: d.osd(), boot: d.boot() },
         7 => {
             let (replicas, min_size) = (d.next(5) as u8, Some(d.next(4) as u8));
-            R::PoolCreate { name: d.name(), replicas, min_size, over_commit: d.over_commit() }
+            R::pool_create(d.name(), replicas, min_size, d.over_commit())
         }
-        8 | 9 => R::VolumeCreate { name: d.name(), size: d.size(), pool: Some(d.name()), provision: d.provision() },
+        8 | 9 => R::VolumeCreate {
+            name: d.name(),
+            size: d.size(),
+            pool: Some(d.name()),
+            provision: d.provision(),
+            wipe_freed: false,
+        },
         46 => R::VolumeShrink { name: d.name(), size: d.size(), gateway: d.gateway() },
         47 => R::PoolSet { name: d.name(), over_commit: d.over_commit() },
         48..51 => R::VolumeSet { name: d.name(), provision: d.provision() },
@@ -290,7 +297,7 @@ fn command(number: u64, view: &ClusterView) -> Command {
         11 => R::VolumeExtend { name: d.name(), size: d.size() },
         12 | 13 => {
             let mode = [AttachMode::Exclusive, AttachMode::Shared, AttachMode::Force][d.next(3) as usize];
-            R::Attach { name: d.disk(), gateway: d.gateway(), mode, read_only: false }
+            R::Attach { name: d.disk(), gateway: d.gateway(), mode, read_only: false, policy: Box::default() }
         }
         14 => R::Detach { name: d.disk(), gateway: (d.next(2) == 0).then(|| "g1".to_owned()) },
         15 | 16 => R::OpenAttachment { name: d.disk(), gateway: d.gateway(), boot: d.boot() },
@@ -322,10 +329,10 @@ fn prelude() -> Vec<Command> {
     let osd =
         |id| R::OsdRegister { osd: OsdId(id), boot: BootId(1), address: "a:1".into(), host: "h".into(), capacity: 1 };
     let created = || R::OsdCreate { host: "h".into() };
-    let pool = R::PoolCreate { name: name(), replicas: 2, min_size: None, over_commit: None };
-    let volume = R::VolumeCreate { name: name(), size: 512, pool: None, provision: Provision::Thin };
+    let pool = R::pool_create(name(), 2, None, None);
+    let volume = R::VolumeCreate { name: name(), size: 512, pool: None, provision: Provision::Thin, wipe_freed: false };
     let other = Name::new("default").expect("a good name");
-    let other = R::PoolCreate { name: other, replicas: 2, min_size: None, over_commit: None };
+    let other = R::pool_create(other, 2, None, None);
     let requests = [created(), created(), created(), osd(1), osd(2), osd(3), pool, volume, other];
     requests.into_iter().map(Command::Request).collect()
 }
@@ -578,5 +585,41 @@ proptest! {
         prop_assert_eq!(ask(&state, ControlRequest::JobList), ControlReply::Jobs(vec![]));
         prop_assert!(volumes(&state).is_empty() && state.volumes_kept() == 0, "nothing is kept for nobody");
         prop_assert_eq!(state.bin_usage(), (0, 0));
+    }
+}
+
+/// Renames and pool deletions, which [`World`] cannot follow because it goes by names.
+fn name_change(number: u64) -> Command {
+    use ControlRequest as R;
+    let mut d = Digits(number);
+    Command::Request(match d.next(5) {
+        0 => R::VolumeRename { name: d.name(), to: d.name() },
+        1 => R::SnapshotRename { volume: d.name(), name: d.snapshot(), to: d.snapshot() },
+        2 => R::PoolRename { name: d.name(), to: d.name() },
+        3 => R::PoolDelete { name: Name::new("default").expect("a good name") },
+        _ => R::PoolDelete { name: d.name() },
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
+    #[test]
+    fn every_level_stores_all_of_its_state(level in 1..=5_u32, numbers in prop::collection::vec(any::<u64>(), 1..400)) {
+        let level = ashlar_types::Level(level);
+        let mut state = ClusterState::at_level(ClusterId(1), level);
+        prelude().into_iter().for_each(|command| drop(state.apply(state.applied() + 1, command)));
+        let mut watcher = state.view_since(Revision(0));
+        for number in numbers {
+            let command = if number % 16 == 0 { name_change(number / 16) } else { command(number, &watcher) };
+            if command.level() > level {
+                continue;
+            }
+            prop_assert_eq!(&Command::decode(&command.encode_at(level)).expect("readable"), &command);
+            let _ = state.apply(state.applied() + 1, command);
+            state.assert_invariants();
+            watcher.apply(state.view_since(watcher.revision));
+            prop_assert_eq!(&watcher, &state.view_since(Revision(0)));
+            prop_assert_eq!(&ClusterState::decode(&state.encode()).expect("readable"), &state);
+        }
     }
 }

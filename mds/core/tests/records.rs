@@ -38,7 +38,7 @@ fn with_pool(seed: u64) -> Group {
     let (osd, boot, address, host) = (OsdId(1), BootId(11), "h:1".to_owned(), "h".to_owned());
     group.request(ControlRequest::OsdRegister { osd, boot, address, host, capacity: 1 << 30 }).expect("known");
     let name = Name::new("p").expect("a good name");
-    group.request(ControlRequest::PoolCreate { name, replicas: 1, min_size: None, over_commit: None }).expect("made");
+    group.request(ControlRequest::pool_create(name, 1, None, None)).expect("made");
     group
 }
 
@@ -67,7 +67,8 @@ fn a_change_that_can_only_lose_costs_no_entry_of_the_log() {
 fn what_a_change_carries_is_judged_and_stamped_as_if_it_came_alone() {
     let mut group = with_pool(2);
     let name = || Name::new("v").expect("a good name");
-    let create = |provision| ControlRequest::VolumeCreate { name: name(), size: 512, pool: None, provision };
+    let create =
+        |provision| ControlRequest::VolumeCreate { name: name(), size: 512, pool: None, provision, wipe_freed: false };
     let with = |command| RecordsChange { command: Some(command), ..put("v", 1) };
     assert_eq!(change(&mut group, with(create(Provision::Lazy))), Err(ControlError::Busy), "no OSD has told its space");
     change(&mut group, with(create(Provision::Thin))).expect("made");

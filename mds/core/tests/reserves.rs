@@ -25,7 +25,7 @@ fn group(seed: u64) -> Group {
     group.request(ControlRequest::OsdCreate { host: "h".into() }).expect("made");
     let (osd, boot, address, host) = (OsdId(1), BootId(11), "h:1".to_owned(), "h".to_owned());
     group.request(ControlRequest::OsdRegister { osd, boot, address, host, capacity: 1 << 30 }).expect("known");
-    let pool = ControlRequest::PoolCreate { name: name("p"), replicas: 1, min_size: None, over_commit: None };
+    let pool = ControlRequest::pool_create(name("p"), 1, None, None);
     group.request(pool).expect("made");
     group
 }
@@ -48,7 +48,7 @@ fn tell(group: &mut Group, view: Revision, free: u64, unfilled: u64, layers: Vec
 
 fn lazy(group: &mut Group, volume: &str, size: u64) -> Result<ControlReply, ControlError> {
     let (name, pool, provision) = (name(volume), None, Provision::Lazy);
-    group.request(ControlRequest::VolumeCreate { name, size, pool, provision })
+    group.request(ControlRequest::VolumeCreate { name, size, pool, provision, wipe_freed: false })
 }
 
 fn show(group: &mut Group, volume: &str) -> Option<VolumeInfo> {
@@ -144,6 +144,7 @@ fn a_reserved_volume_becomes_nonpersistent_where_what_it_has_written_has_room_ag
         gateway: gateway(),
         mode: AttachMode::Exclusive,
         read_only: false,
+        policy: Box::default(),
     };
     group.request(attach).expect("free");
     group
@@ -187,8 +188,13 @@ fn of_a_group_the_sum_has_to_have_room() {
 fn space_is_told_by_what_it_is_for() {
     let mut group = group(5);
     tell(&mut group, Revision(1), 100 * MIB, 0, vec![]);
-    let create =
-        ControlRequest::VolumeCreate { name: name("v"), size: 40 * MIB, pool: None, provision: Provision::Thin };
+    let create = ControlRequest::VolumeCreate {
+        name: name("v"),
+        size: 40 * MIB,
+        pool: None,
+        provision: Provision::Thin,
+        wipe_freed: false,
+    };
     group.request(create).expect("made");
     let top = show(&mut group, "v").expect("is there").layers[0];
     tell(&mut group, Revision(1), 100 * MIB, 0, vec![(top, 5), (LayerId(99), 7)]);

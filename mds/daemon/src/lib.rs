@@ -18,6 +18,7 @@ mod store;
 mod transport;
 mod views;
 
+pub use ashlar_mds_core::state::AuditChange;
 pub use config::{ConfigError, MdsConfig, PeerConfig, bin_window_default, osd_out_after_default};
 pub use store::StoreError;
 

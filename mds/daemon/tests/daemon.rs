@@ -142,10 +142,15 @@ async fn a_group_of_one_answers_and_restarts_with_its_state() {
     client.request(create_osd()).await.expect("made");
     assert!(begin.elapsed() < Duration::from_secs(3), "a group of one waits for nobody: {:?}", begin.elapsed());
     client.request(register(1, 11)).await.expect("registered");
-    let pool = ControlRequest::PoolCreate { name: name("p"), replicas: 1, min_size: None, over_commit: None };
+    let pool = ControlRequest::pool_create(name("p"), 1, None, None);
     client.request(pool).await.expect("made");
-    let volume =
-        ControlRequest::VolumeCreate { name: name("v"), size: 1 << 30, pool: None, provision: Provision::Thin };
+    let volume = ControlRequest::VolumeCreate {
+        name: name("v"),
+        size: 1 << 30,
+        pool: None,
+        provision: Provision::Thin,
+        wipe_freed: false,
+    };
     let ControlReply::Volume(made) = client.request(volume.clone()).await.expect("made") else { panic!("a volume") };
     let before = view_with_key(&client).await;
     daemons[0].stop().await;

@@ -70,6 +70,10 @@ pub(crate) fn has_useless<P: Policy>(env: &Env<P>, pg: PgId) -> bool {
 
 /// The last epoch of those for which what this OSD has of a PG is of no use; `None`: it is of use.
 fn useless_until<P: Policy>(env: &Env<P>, pg: PgId) -> Option<Epoch> {
+    if env.view.deleted_pools.contains(&pg.pool) {
+        // No volume is left whose writes Q1 would protect, so the present promise is enough.
+        return env.store.pg(pg).map(|state| state.promised);
+    }
     // Before its splits the chunks may be of a PG that this OSD has not left (X1 in splitting.rs).
     let config = env.view.pgs.get(&pg).filter(|_| !crate::splitting::is_behind(env, pg))?;
     let promised = env.store.pg(pg).map_or(Epoch(0), |state| state.promised);

@@ -2,11 +2,13 @@
 //! (gRPC); the metadata core takes and gives them as they are.
 //!
 //! A [`ControlRequest`] is answered by a [`ControlReply`] or a [`ControlError`]; the other types are what these carry. Where one is
-//! stored, it is by position: moving a variant or a field changes a format.
+//! stored, changing it changes a format: see docs/internals/control-plane.md.
 
 mod attachment;
 mod error;
+mod handling;
 mod osd;
+mod properties;
 mod reply;
 mod request;
 mod service;
@@ -16,7 +18,9 @@ mod volume;
 
 pub use attachment::{AttachGrant, AttachMode, AttachmentInfo};
 pub use error::ControlError;
+pub use handling::{Access, Handling, RequestProperties};
 pub use osd::{OsdHeartbeat, OsdUsage, PgChange};
+pub use properties::{PropertyChange, VolumeProperties};
 pub use reply::ControlReply;
 pub use request::ControlRequest;
 pub use service::{MdsNode, ServiceStatus};

@@ -1,11 +1,12 @@
 //! All that can be asked of the metadata service.
 //!
-//! Variants and their fields are serialized by position, in the Raft log too: their order is a format. That is why this is one list,
-//! and not sorted by subject.
+//! The Raft log stores variants and fields by name, so renaming one changes a format; their order does not matter.
+//! [`ControlRequest::properties`] is the table of how each request is handled.
 
-use super::{AttachMode, DiskMode, OsdHeartbeat, OverCommit, PgChange, Provision};
+use super::{AttachMode, DiskMode, OsdHeartbeat, OverCommit, PgChange, PropertyChange, Provision, RequestProperties};
 #[cfg(doc)]
 use super::{ControlError, ControlReply};
+use crate::erasure::Code;
 use crate::export::ExportPolicy;
 use crate::layout::{FailureDomain, OsdChange, PoolSpec, Scope, Supposition};
 use crate::qos::Qos;
@@ -23,11 +24,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ControlRequest {
     PoolCreate {
+        spec: Box<PoolSpec>,
+        /// The erasure code, if any. The spec's `replicas` and `min_size` are then `k + m` and `k`.
+        code: Option<Code>,
+    },
+    /// Answered by [`ControlReply::Pool`].
+    PoolRename {
         name: Name,
-        replicas: u8,
-        min_size: Option<u8>,
-        /// `None`: any number of volumes of any size.
-        over_commit: Option<OverCommit>,
+        to: Name,
+    },
+    /// Deletes a pool and its PGs. Refused while the pool has volumes, including deleted ones that are still kept.
+    PoolDelete {
+        name: Name,
     },
     /// Read.
     PoolList,
@@ -38,6 +46,18 @@ pub enum ControlRequest {
         size: u64,
         pool: Option<Name>,
         provision: Provision,
+        /// Whether blocks are zeroed when they are freed, from the first block on.
+        wipe_freed: bool,
+    },
+    /// Refused while the volume or one of its snapshots is attached, or a job works on it. Answered by [`ControlReply::Volume`].
+    VolumeRename {
+        name: Name,
+        to: Name,
+    },
+    /// Applies all the changes in order, or none. Answered by [`ControlReply::Volume`].
+    VolumeUpdate {
+        name: Name,
+        changes: Vec<PropertyChange>,
     },
     /// Read.
     VolumeList,
@@ -63,6 +83,12 @@ pub enum ControlRequest {
         taken_at: u64,
         /// A volume that has its space reserved keeps that for what it overwrites, so a snapshot needs as much again. With this it becomes thin instead.
         thin: bool,
+    },
+    /// Refused while the snapshot is attached or belongs to a group. Answered by [`ControlReply::Snapshot`].
+    SnapshotRename {
+        volume: Name,
+        name: Name,
+        to: Name,
     },
     /// Read: of one volume, or of all.
     SnapshotList {
@@ -94,6 +120,8 @@ pub enum ControlRequest {
         gateway: String,
         mode: AttachMode,
         read_only: bool,
+        /// An attachment that is taken over gets this policy; one that already exists must have it.
+        policy: Box<ExportPolicy>,
     },
     Detach {
         name: DiskName,
@@ -374,13 +402,6 @@ pub enum ControlRequest {
         names: Vec<Name>,
         on: bool,
     },
-    /// As `VolumeCreate`, of a volume that wipes as it frees from its first block on.
-    VolumeCreateWiping {
-        name: Name,
-        size: u64,
-        pool: Option<Name>,
-        provision: Provision,
-    },
     /// Read: the records whose keys begin with this, by key, from behind `after` on. Answered by [`ControlReply::Records`].
     RecordsOf {
         prefix: String,
@@ -453,8 +474,6 @@ pub enum ControlRequest {
     },
     /// Read, of the leader's memory. Answered by [`ControlReply::Gateways`].
     GatewayList,
-    /// As `PoolCreate`, with the rule that its copies follow from the start. The leader makes another command of it: in no log.
-    PoolCreateWithRule(Box<PoolSpec>),
     /// Copies on other OSDs move in the background.
     PoolSetScope {
         name: Name,
@@ -510,15 +529,6 @@ pub enum ControlRequest {
     LayerVolumes {
         layers: Vec<LayerId>,
     },
-    /// As `Attach`, with a policy from the attachment's first moment. An attachment that is taken over gets it; one that is merely there already
-    /// has to have it.
-    AttachWithPolicy {
-        name: DiskName,
-        gateway: String,
-        mode: AttachMode,
-        read_only: bool,
-        policy: Box<ExportPolicy>,
-    },
     /// Replaces the policy of an attachment, also while it is in use. Answered by [`ControlReply::Attachment`].
     AttachmentSetPolicy {
         name: DiskName,
@@ -551,11 +561,6 @@ pub enum ControlRequest {
         /// As in `VolumeFlatten`.
         rate: Option<u64>,
     },
-    /// As `PoolCreateWithRule`, of an erasure-coded pool; `replicas` and `min_size` of the spec are `k + m` and `k`. In no log either.
-    PoolCreateCoded {
-        spec: Box<PoolSpec>,
-        code: crate::erasure::Code,
-    },
     /// Registers an OSD process after the leader has compared its disk with the metadata. In no log. Older nodes read
     /// it as `OsdRegister`.
     OsdStart {
@@ -567,4 +572,140 @@ pub enum ControlRequest {
         osd: OsdId,
         pg: Option<PgId>,
     },
+}
+
+impl ControlRequest {
+    /// A request for a replicated pool with the default placement rule.
+    pub fn pool_create(name: Name, replicas: u8, min_size: Option<u8>, over_commit: Option<OverCommit>) -> Self {
+        ControlRequest::PoolCreate { spec: Box::new(PoolSpec::new(name, replicas, min_size, over_commit)), code: None }
+    }
+
+    /// One row for each request: how it is handled, the cluster level that it needs, and who may send it.
+    pub fn properties(&self) -> RequestProperties {
+        use super::handling::Access::{Admin, ByRule, Volumes};
+        use super::handling::{leader, logged, read};
+        use ControlRequest as R;
+        match self {
+            R::Attach { policy, .. } if **policy != ExportPolicy::default() => logged(3, Volumes).with_records(),
+            R::Attach { .. } => logged(1, Volumes).with_records(),
+            R::AttachmentList { .. } => read(1, Volumes),
+            R::AttachmentSetPolicy { .. } => logged(3, Volumes).repeatable().with_records(),
+            R::AuditList { .. } => read(2, Admin),
+            R::BalancePause { .. } => logged(1, Admin).repeatable(),
+            R::BarrierPassed { .. } => logged(1, ByRule).repeatable(),
+            R::BaseGrant { .. } => read(1, ByRule),
+            R::BinList => read(1, Volumes),
+            R::BinPurge { .. } => logged(1, Volumes).with_records(),
+            R::BinPurgeExpired { .. } => leader(1, Admin),
+            R::BinRestore { .. } => logged(1, Volumes).with_records(),
+            R::BinWipe { .. } => logged(1, Volumes).with_records(),
+            R::CapabilityKeys => read(2, ByRule),
+            R::ClientsOf { .. } => leader(3, Admin).repeatable(),
+            R::ClientsReport { .. } => leader(3, ByRule).repeatable(),
+            R::DataTlsSet { .. } => logged(2, Admin).repeatable(),
+            R::Detach { .. } => logged(1, Volumes).with_records(),
+            R::GatewayHeartbeat { .. } => leader(2, ByRule).repeatable(),
+            R::GatewayList => leader(2, Volumes).repeatable(),
+            R::JobCancel { .. } => logged(1, Volumes).with_records(),
+            R::JobDone { .. } => logged(1, ByRule),
+            R::JobGrant { .. } => read(1, ByRule),
+            R::JobList => read(1, Volumes),
+            R::JobProgress { .. } => logged(1, ByRule).repeatable(),
+            R::JobSet { .. } => logged(1, Volumes).repeatable().with_records(),
+            R::JobTake { .. } => leader(1, ByRule),
+            R::KeysRotate => leader(2, Admin),
+            R::LayerVolumes { .. } => read(2, ByRule),
+            R::LayersGrant { .. } => read(2, Volumes),
+            R::LevelRaise { .. } => logged(2, Admin).repeatable(),
+            R::LevelStatus => leader(2, Admin).repeatable(),
+            R::MdsAdd { .. } => leader(1, ByRule).repeatable(),
+            R::MdsBackup => read(2, Admin),
+            R::MdsLead { .. } => leader(1, Admin).repeatable(),
+            R::MdsList => leader(1, ByRule).repeatable(),
+            R::MdsRemove { .. } => leader(1, Admin),
+            R::MergeDone { .. } => logged(1, ByRule).repeatable(),
+            R::MoveAttachment { .. } => logged(1, Volumes).repeatable().with_records(),
+            R::MovePlan { .. } => read(1, Admin),
+            R::OpenAttachment { .. } => logged(1, ByRule).repeatable(),
+            R::OsdAbandon { .. } => logged(2, Admin),
+            R::OsdCreate { .. } => logged(1, ByRule),
+            R::OsdHeartbeat(_) => leader(1, ByRule).repeatable(),
+            R::OsdRegister { .. } => logged(1, ByRule).repeatable(),
+            R::OsdRemove { .. } => logged(1, ByRule),
+            R::OsdReplace { .. } => logged(2, Admin).repeatable(),
+            R::OsdResync { .. } => logged(5, Admin).repeatable(),
+            R::OsdSet { .. } => logged(1, ByRule).repeatable(),
+            R::OsdSetClass { .. } => logged(2, ByRule).repeatable(),
+            R::OsdStart { .. } => leader(5, ByRule).repeatable(),
+            R::OsdStopping { .. } => logged(1, ByRule).repeatable(),
+            R::OsdsUnreachable { .. } => leader(2, ByRule).repeatable(),
+            // Soon out of date; the sender repeats what still holds.
+            R::PeersFailing { .. } => leader(2, ByRule),
+            R::PerfStatus => leader(1, Admin).repeatable(),
+            R::PgChange { .. } => logged(1, ByRule).repeatable(),
+            R::PoolCreate { code: Some(_), .. } => leader(3, Admin),
+            R::PoolCreate { spec, .. } if spec.has_rule() => leader(2, Admin),
+            R::PoolCreate { .. } => logged(1, Admin).with_records(),
+            R::PoolDelete { .. } => logged(5, Admin).with_records(),
+            R::PoolKeepDeleted { .. } => logged(1, Admin).repeatable().with_records(),
+            R::PoolList => read(1, ByRule),
+            R::PoolRename { .. } => logged(5, Admin).with_records(),
+            R::PoolSet { .. } => logged(1, Admin).repeatable().with_records(),
+            R::PoolSetCopies { .. } => logged(1, Admin).repeatable().with_records(),
+            R::PoolSetPgs { .. } => logged(2, Admin).repeatable(),
+            R::PoolSetScope { .. } => logged(2, Admin).repeatable(),
+            R::RecordsChange(change) => {
+                logged(change.command.as_ref().map_or(1, |inner| inner.properties().level.0), ByRule)
+            }
+            R::RecordsOf { .. } => read(1, ByRule),
+            R::RecordsSince { .. } => read(1, ByRule),
+            R::RecoveryStatus => read(2, Admin),
+            R::RegisterGateway { .. } => logged(1, ByRule).repeatable(),
+            R::ScrubCancel { .. } => logged(1, Admin).repeatable().with_records(),
+            R::ScrubDone { .. } => logged(1, ByRule).repeatable(),
+            // A repetition replaces the first request.
+            R::ScrubStart { .. } => logged(1, ByRule).repeatable().with_records(),
+            R::ServiceStatus => leader(1, ByRule).repeatable(),
+            R::SessionGrant { .. } => read(1, ByRule),
+            R::ShrinkEnd { .. } => logged(1, ByRule),
+            // A repetition finds the running job.
+            R::ShrinkStart { .. } => logged(1, Volumes).repeatable().with_records(),
+            R::SnapshotCreate { .. } => logged(1, Volumes).with_records(),
+            R::SnapshotDelete { .. } => logged(1, Volumes).with_records(),
+            R::SnapshotGroupCreate { .. } => logged(1, Volumes).with_records(),
+            R::SnapshotGroupDelete { .. } => logged(1, Volumes).with_records(),
+            R::SnapshotGroupList => read(1, Volumes),
+            R::SnapshotGroupShow { .. } => read(1, Volumes),
+            R::SnapshotList { .. } => read(1, Volumes),
+            R::SnapshotRename { .. } => logged(5, Volumes).with_records(),
+            R::SnapshotShow { .. } => read(1, ByRule),
+            R::SpaceUse { .. } => leader(1, ByRule).repeatable(),
+            R::ViewSince { .. } => read(1, ByRule),
+            R::VolumeClone { .. } => logged(1, Volumes).with_records(),
+            R::VolumeCreate { .. } => logged(1, Volumes).with_records(),
+            R::VolumeDelete { .. } => logged(1, Volumes).with_records(),
+            R::VolumeExtend { .. } => logged(1, ByRule).repeatable().with_records(),
+            R::VolumeFlatten { .. } => logged(1, Volumes).repeatable().with_records(),
+            R::VolumeList => read(1, Volumes),
+            R::VolumeMigrate { .. } => logged(3, Volumes).repeatable().with_records(),
+            R::VolumeRename { .. } => logged(5, Volumes).with_records(),
+            R::VolumeRevert { .. } => logged(1, Volumes).with_records(),
+            R::VolumeSet { .. } => logged(1, Volumes).repeatable().with_records(),
+            R::VolumeSetMode { .. } => logged(1, Volumes).repeatable().with_records(),
+            R::VolumeSetQos { .. } => logged(3, Volumes).repeatable().with_records(),
+            R::VolumeSetWipeFreed { .. } => logged(1, Volumes).repeatable().with_records(),
+            R::VolumeShow { .. } => read(1, ByRule),
+            R::VolumeShrink { .. } => logged(1, Volumes).repeatable(),
+            R::VolumeToBin { .. } => logged(1, Volumes).with_records(),
+            R::VolumeUpdate { changes, .. } => {
+                logged(changes.iter().map(|change| change.level().0).fold(5, u32::max), Volumes)
+                    .repeatable()
+                    .with_records()
+            }
+            R::VolumeWipe { .. } => logged(1, Volumes).with_records(),
+            R::WipeDone { .. } => logged(1, ByRule).repeatable(),
+            R::WipeForget { .. } => logged(1, Admin).with_records(),
+            R::WipeList => read(1, Volumes),
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Volumes as the metadata service tells of them: their settings, what a clone stands on, and those in the bin.
 
-use super::{AttachmentInfo, SnapshotInfo};
+use super::{AttachmentInfo, SnapshotInfo, VolumeProperties};
+use crate::owner::Owner;
 use crate::qos::Qos;
 use crate::{LayerId, Name, PoolId, StackRevision, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,9 @@ pub struct VolumeInfo {
     /// What it gives up is overwritten soon.
     pub wipe_freed: bool,
     pub qos: Box<Qos>,
+    /// The tenant that has the volume through the volume API.
+    pub owner: Option<Box<Owner>>,
+    pub properties: Box<VolumeProperties>,
 }
 
 /// What a volume was cloned from.

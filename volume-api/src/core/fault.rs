@@ -85,7 +85,8 @@ impl From<ControlError> for Fault {
         let code = match &error {
             ControlError::NotFound { .. } => 404,
             ControlError::Exists { .. } | ControlError::WrongEpoch { .. } => 409,
-            ControlError::Invalid(_) | ControlError::Attached { .. } => 400,
+            ControlError::Invalid(_) | ControlError::WrongState(_) | ControlError::Attached { .. } => 400,
+            ControlError::Limit(_) => 413,
             _ => 503,
         };
         Fault::new(code, error.to_string())

@@ -61,7 +61,13 @@ impl Site {
     /// A volume of 8 MiB, for what moves all of it.
     async fn small_volume(&self) -> String {
         let name: ashlar_types::Name = "volume-small".parse().expect("a name");
-        let create = ControlRequest::VolumeCreate { name, size: 8 << 20, pool: None, provision: Provision::Thin };
+        let create = ControlRequest::VolumeCreate {
+            name,
+            size: 8 << 20,
+            pool: None,
+            provision: Provision::Thin,
+            wipe_freed: false,
+        };
         self.cloud.cluster.ask(create).expect("made");
         self.disks.write("small", 1, 5);
         self.disks.write("small", 7, 6);

@@ -16,9 +16,7 @@ fn two_zones() -> Cloud {
         cluster.ask(ControlRequest::OsdSet { osd: OsdId(osd), change }).expect("placed");
     }
     let name = || "local".parse().expect("a name");
-    cluster
-        .ask(ControlRequest::PoolCreate { name: name(), replicas: 1, min_size: None, over_commit: None })
-        .expect("made");
+    cluster.ask(ControlRequest::pool_create(name(), 1, None, None)).expect("made");
     cluster
         .ask(ControlRequest::PoolSetScope { name: name(), scope: Scope { class: None, zone: "east".parse().ok() } })
         .expect("set");
@@ -84,7 +82,7 @@ async fn hints_keep_volumes_on_the_same_hosts_or_apart() {
     let cloud = two_zones();
     let name = || "western".parse().expect("a name");
     let scope = Scope { class: None, zone: "west".parse().ok() };
-    let pool = ControlRequest::PoolCreate { name: name(), replicas: 1, min_size: None, over_commit: None };
+    let pool = ControlRequest::pool_create(name(), 1, None, None);
     cloud.cluster.ask(pool).expect("made");
     cloud.cluster.ask(ControlRequest::PoolSetScope { name: name(), scope }).expect("set");
     let east = create(&cloud, json!({"size": 1, "availability_zone": "east"})).await;

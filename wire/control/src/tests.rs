@@ -12,6 +12,7 @@ use ashlar_types::export::{ExportPolicy, Terms};
 use ashlar_types::history::{DiskEvidence, DiskMark, Era, OsdProcess, Position, Rollback};
 use ashlar_types::job::*;
 use ashlar_types::layout::*;
+use ashlar_types::owner::Owner;
 use ashlar_types::perf::*;
 use ashlar_types::qos::{Limits, Qos, Rate, Share};
 use ashlar_types::records::*;
@@ -82,6 +83,7 @@ fn view() -> ClusterView {
     let scrub =
         PgScrub { wish: Some(ScrubWish { number: 9, deep: true }), last: Some(scrub_report()), last_deep: None };
     ClusterView {
+        deleted_pools: [PoolId(9)].into(),
         eras: vec![Era::BEFORE_RESTORE, Era { since: Revision(5), id: u64::MAX }],
         cluster: CLUSTER,
         revision: Revision(77),
@@ -277,6 +279,8 @@ fn origin(snapshot: Option<Name>) -> OriginInfo {
 fn volume(state: VolumeState) -> VolumeInfo {
     VolumeInfo {
         id: VolumeId(1),
+        owner: Some(Box::new(Owner { id: "i".into(), project: "p".into(), name: None })),
+        properties: Box::new(VolumeProperties { labels: [("k".into(), "v".into())].into() }),
         first_id: VolumeId(7),
         name: name("v"),
         size: 1 << 54,
@@ -347,11 +351,17 @@ fn requests_come_back_the_same() {
     });
     let suspects = vec![(OsdId(1), BOOT), (OsdId(2), BootId(1))];
     let mut requests = vec![
-        R::PoolCreate { name: name("p"), replicas: 3, min_size: None, over_commit: None },
-        R::PoolCreate { name: name("p"), replicas: 3, min_size: Some(1), over_commit: None },
+        R::pool_create(name("p"), 3, None, None),
+        R::pool_create(name("p"), 3, Some(1), None),
         R::PoolList,
-        R::VolumeCreate { name: name("v"), size: 512, pool: None, provision: Provision::Thin },
-        R::VolumeCreate { name: name("v"), size: 512, pool: Some(name("p")), provision: Provision::Thin },
+        R::VolumeCreate { name: name("v"), size: 512, pool: None, provision: Provision::Thin, wipe_freed: false },
+        R::VolumeCreate {
+            name: name("v"),
+            size: 512,
+            pool: Some(name("p")),
+            provision: Provision::Thin,
+            wipe_freed: false,
+        },
         R::VolumeList,
         R::VolumeShow { name: name("v") },
         R::VolumeDelete { name: name("v"), with_snapshots: false },
@@ -370,13 +380,7 @@ fn requests_come_back_the_same() {
         R::Detach { name: disk("v@s"), gateway: Some(gateway()) },
         R::OpenAttachment { name: disk("v"), gateway: gateway(), boot: BOOT },
         R::OpenAttachment { name: disk("v@s"), gateway: gateway(), boot: BOOT },
-        R::AttachWithPolicy {
-            name: disk("v"),
-            gateway: gateway(),
-            mode: AttachMode::Force,
-            read_only: true,
-            policy: policy(),
-        },
+        R::Attach { name: disk("v"), gateway: gateway(), mode: AttachMode::Force, read_only: true, policy: policy() },
         R::AttachmentSetPolicy { name: disk("v@s"), attachment: AttachmentId(4), policy: policy() },
         R::AttachmentSetPolicy { name: disk("v"), attachment: AttachmentId(4), policy: Box::default() },
         R::VolumeSetQos { names: vec![name("v"), name("w")], qos: qos() },
@@ -404,7 +408,13 @@ fn requests_come_back_the_same() {
         R::WipeList,
         R::WipeDone { osd, wipes: vec![WipeId(1), WipeId(u64::MAX)], report: wipe_report() },
         R::WipeForget { wipe: WipeId(1), give_up: true },
-        R::VolumeCreateWiping { name: name("v"), size: 512, pool: Some(name("p")), provision: Provision::Lazy },
+        R::VolumeCreate {
+            name: name("v"),
+            size: 512,
+            pool: Some(name("p")),
+            provision: Provision::Lazy,
+            wipe_freed: true,
+        },
         R::VolumeSetWipeFreed { names: vec![name("v"), name("w")], on: true },
         R::AttachmentList { gateway: None },
         R::AttachmentList { gateway: Some(String::new()) },
@@ -429,14 +439,14 @@ fn requests_come_back_the_same() {
             layers: vec![],
             perf: PerfReport::new(),
         }),
-        R::VolumeCreate { name: name("v"), size: 512, pool: None, provision: Provision::Lazy },
+        R::VolumeCreate { name: name("v"), size: 512, pool: None, provision: Provision::Lazy, wipe_freed: false },
         R::VolumeSet { name: name("v"), provision: Provision::Lazy },
         R::VolumeSet { name: name("v"), provision: Provision::Thin },
         R::VolumeShrink { name: name("v"), size: 512, gateway: gateway() },
-        R::PoolCreate { name: name("p"), replicas: 3, min_size: None, over_commit: Some(OverCommit(150)) },
+        R::pool_create(name("p"), 3, None, Some(OverCommit(150))),
         R::PoolSet { name: name("p"), over_commit: Some(OverCommit(u32::MAX)) },
         R::PoolSet { name: name("p"), over_commit: None },
-        R::VolumeCreate { name: name("v"), size: 512, pool: None, provision: Provision::Eager },
+        R::VolumeCreate { name: name("v"), size: 512, pool: None, provision: Provision::Eager, wipe_freed: false },
         R::VolumeFlatten { name: name("v"), rate: None },
         R::VolumeFlatten { name: name("v"), rate: Some(u64::MAX) },
         R::VolumeMigrate { name: name("v"), pool: name("p"), provision: None, rate: None },
@@ -496,7 +506,13 @@ fn requests_come_back_the_same() {
         requests.push(R::ScrubStart { target, deep: true });
     }
     for mode in [AttachMode::Exclusive, AttachMode::Shared, AttachMode::Force] {
-        requests.push(R::Attach { name: disk("v@s"), gateway: gateway(), mode, read_only: true });
+        requests.push(R::Attach {
+            name: disk("v@s"),
+            gateway: gateway(),
+            mode,
+            read_only: true,
+            policy: Box::default(),
+        });
     }
     for change in [PgChange::Remove(OsdId(0)), PgChange::Add(osd), PgChange::NextEpoch, PgChange::Resign] {
         requests.push(R::PgChange { pg: PG, epoch: Epoch(8), from: osd, change });
@@ -544,16 +560,21 @@ fn requests_come_back_the_same() {
         R::GatewayList,
         R::ClientsReport { gateway: "g".into(), report: vec![1, 2] },
         R::ClientsOf { gateway: "g".into() },
-        R::PoolCreateCoded { spec: Box::new(PoolSpec::coded(name("p"), code(), None)), code: code() },
-        R::PoolCreateWithRule(Box::new(PoolSpec {
-            scope: scope(),
-            ..PoolSpec::new(Name::new("p").expect("a name"), 3, Some(2), None)
-        })),
+        R::PoolCreate { spec: Box::new(PoolSpec::coded(name("p"), code(), None)), code: Some(code()) },
+        R::PoolCreate {
+            spec: Box::new(PoolSpec {
+                scope: scope(),
+                ..PoolSpec::new(Name::new("p").expect("a name"), 3, Some(2), None)
+            }),
+            code: None,
+        },
         R::PoolSetScope { name: Name::new("p").expect("a name"), scope: scope() },
         R::OsdSetClass { osd: OsdId(2), class: scope().class },
         R::MdsAdd { node: MdsId(4), address: "h:1".into() },
         R::CapabilityKeys,
         R::KeysRotate,
+        R::VolumeRename { name: name("v"), to: name("w") },
+        R::PoolDelete { name: name("p") },
         R::DataTlsSet { on: true },
         R::LayersGrant { volume: VolumeId(1), snapshot: Some(SnapshotId(2)) },
         R::MdsRemove { node: MdsId(4) },
@@ -848,4 +869,43 @@ fn the_descriptor_is_the_golden_one() {
         "proto/control.proto is not the golden one:\n{}",
         lines.join("\n")
     );
+}
+
+#[test]
+fn requests_of_released_versions_keep_their_messages() {
+    use proto::control_request::Request as Kind;
+    let sent = |request| proto::ControlRequest::from(request).request.expect("a message");
+    let create = |wipe_freed| ControlRequest::VolumeCreate {
+        name: name("v"),
+        size: 512,
+        pool: None,
+        provision: Provision::Thin,
+        wipe_freed,
+    };
+    assert!(matches!(sent(create(false)), Kind::VolumeCreate(_)));
+    assert!(matches!(sent(create(true)), Kind::VolumeCreateWiping(_)));
+    assert!(matches!(sent(ControlRequest::pool_create(name("p"), 3, None, None)), Kind::PoolCreate(_)));
+    let attach = ControlRequest::Attach {
+        name: disk("v"),
+        gateway: "g".into(),
+        mode: AttachMode::Shared,
+        read_only: false,
+        policy: Box::default(),
+    };
+    assert!(matches!(sent(attach), Kind::Attach(_)));
+}
+
+#[test]
+fn a_tagged_request_is_refused_if_it_is_malformed_or_too_deep_or_has_a_message() {
+    let received = |bytes| {
+        let request = Some(proto::control_request::Request::Tagged(bytes));
+        ControlRequest::try_from(proto::ControlRequest { level: 5, request })
+    };
+    let wrap = |inner, _| {
+        ControlRequest::RecordsChange(Box::new(RecordsChange { command: Some(inner), ..Default::default() }))
+    };
+    let deep = (0..100).fold(ControlRequest::PoolList, wrap);
+    assert!(matches!(received(ashlar_types::tagged::encode(&deep)), Err(ProtoError::Tagged { .. })));
+    assert!(matches!(received(vec![0xc1]), Err(ProtoError::Tagged { .. })));
+    assert!(received(ashlar_types::tagged::encode(&ControlRequest::PoolList)).is_err());
 }

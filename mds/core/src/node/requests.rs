@@ -2,8 +2,7 @@
 
 use super::{MetadataNode, NodeAction};
 use crate::state::Command;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat, ServiceStatus};
-use ashlar_types::layout::PoolSpec;
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling, OsdHeartbeat, ServiceStatus};
 use ashlar_types::{Level, MdsId, Tick};
 use raft::ReadState;
 use std::collections::{BTreeMap, VecDeque};
@@ -69,22 +68,6 @@ fn is_of_group(request: &ControlRequest) -> bool {
     matches!(request, R::MdsList | R::MdsAdd { .. } | R::MdsRemove { .. } | R::MdsLead { .. })
 }
 
-/// Known to be a read without working out its answer, which may be large.
-fn is_costly_read(request: &ControlRequest) -> bool {
-    use ControlRequest as R;
-    matches!(
-        request,
-        R::RecordsSince { .. }
-            | R::RecordsOf { .. }
-            | R::MovePlan { .. }
-            | R::ViewSince { .. }
-            | R::VolumeList
-            | R::RecoveryStatus
-            | R::AuditList { .. }
-            | R::MdsBackup
-    )
-}
-
 fn keep(wanted: bool, id: u64, otherwise: &mut impl FnMut(u64)) -> bool {
     if !wanted {
         otherwise(id);
@@ -146,16 +129,10 @@ impl MetadataNode {
                 return self.on_job_take(id, (gateway, boot), shrinks_only, deadline, actions);
             }
             ControlRequest::RegisterGateway { ref gateway, .. } => self.on_gateway_starts(gateway),
-            ControlRequest::PoolCreate { name, replicas, min_size, over_commit }
-                if self.state.level() >= Level::TWO =>
-            {
-                let plan = self.state.plan_pool(PoolSpec::new(name, replicas, min_size, over_commit));
-                return self.propose_pool(id, plan, deadline, actions);
-            }
-            ControlRequest::PoolCreateWithRule(spec) => {
+            ControlRequest::PoolCreate { spec, code: None } if self.state.level() >= Level::TWO || spec.has_rule() => {
                 return self.propose_pool(id, self.state.plan_pool(*spec), deadline, actions);
             }
-            ControlRequest::PoolCreateCoded { spec, code } => {
+            ControlRequest::PoolCreate { spec, code: Some(code) } => {
                 return self.propose_pool(id, self.state.plan_coded_pool(*spec, code), deadline, actions);
             }
             ControlRequest::KeysRotate => return self.on_keys_rotate(id, deadline, actions),
@@ -169,7 +146,7 @@ impl MetadataNode {
         }
         // Like a read, the evidence of a disk is compared only with a state that is known to be the newest.
         let has_evidence = matches!(request, ControlRequest::OsdStart { .. } | ControlRequest::OsdHeartbeat(_));
-        if has_evidence || is_costly_read(&request) || self.state.query(&request).is_some() {
+        if has_evidence || request.properties().handling == Handling::Read || self.state.query(&request).is_some() {
             let by = std::mem::take(&mut self.requests.caller);
             self.requests.new_reads.push(Read { id, request, by, deadline });
         } else {
@@ -228,7 +205,9 @@ impl MetadataNode {
             needed if needed > level => Err(ControlError::WrongState(format!(
                 "this needs {needed}, and the cluster is at {level}; `ashlar upgrade finish` raises it when all daemons are new"
             ))),
-            _ if level >= Level::TWO => Ok(command.audited(self.wall.unix.unwrap_or(0), by).encode()),
+            _ if level >= Level::TWO => {
+                Ok(command.audited(self.wall.unix.unwrap_or(0), by).encode_at(self.state.level()))
+            }
             _ => Ok(command.encode()),
         }
     }

@@ -19,8 +19,7 @@ impl MetadataNode {
             R::RecordsChange(change) => {
                 return change.command.as_ref().map_or(Ok(()), |command| self.check_space(command));
             }
-            R::VolumeCreate { name, size, pool, provision: Provision::Lazy | Provision::Eager }
-            | R::VolumeCreateWiping { name, size, pool, provision: Provision::Lazy | Provision::Eager } => {
+            R::VolumeCreate { name, size, pool, provision: Provision::Lazy | Provision::Eager, .. } => {
                 (format!("volume {name}"), state.demand_of_new(pool.as_ref(), *size), None)
             }
             R::VolumeSet { name, provision: Provision::Lazy | Provision::Eager }

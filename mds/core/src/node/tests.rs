@@ -217,8 +217,14 @@ fn alone_with_a_bin(window: &str) -> (MetadataNode, impl FnMut(&mut MetadataNode
     let requests = [
         ControlRequest::OsdCreate { host: "h".into() },
         ControlRequest::OsdRegister { osd, boot, address: "a:1".into(), host: "h".into(), capacity: 1 },
-        ControlRequest::PoolCreate { name: name(), replicas: 1, min_size: None, over_commit: None },
-        ControlRequest::VolumeCreate { name: name(), size: 512, pool: None, provision: Provision::Thin },
+        ControlRequest::pool_create(name(), 1, None, None),
+        ControlRequest::VolumeCreate {
+            name: name(),
+            size: 512,
+            pool: None,
+            provision: Provision::Thin,
+            wipe_freed: false,
+        },
         // Whose clock is far behind.
         ControlRequest::VolumeToBin { name: name(), with_snapshots: false, retention: Some(100), at: 5 },
     ];
@@ -275,7 +281,13 @@ fn what_is_purged_as_expired_is_so_by_the_leaders_clock() {
 fn a_job_whose_worker_is_silent_is_told_as_waiting() {
     let (mut node, mut give) = alone_with_a_bin("00:00-24:00");
     let name = || ashlar_types::Name::new("e").expect("a good name");
-    let create = ControlRequest::VolumeCreate { name: name(), size: 512, pool: None, provision: Provision::Thin };
+    let create = ControlRequest::VolumeCreate {
+        name: name(),
+        size: 512,
+        pool: None,
+        provision: Provision::Thin,
+        wipe_freed: false,
+    };
     let set = ControlRequest::VolumeSet { name: name(), provision: Provision::Eager };
     give(&mut node, NodeEvent::Request { id: 200, request: create });
     // What OSDs have told is no matter here: the state alone makes it eager.
@@ -304,7 +316,13 @@ fn a_job_whose_worker_is_silent_is_told_as_waiting() {
 fn what_all_have_passed_is_one_entry_and_one_change_of_the_view() {
     let (mut node, mut give) = alone_with_a_bin("00:00-24:00");
     let name = |name: &str| ashlar_types::Name::new(name).expect("a good name");
-    let create = ControlRequest::VolumeCreate { name: name("e"), size: 512, pool: None, provision: Provision::Thin };
+    let create = ControlRequest::VolumeCreate {
+        name: name("e"),
+        size: 512,
+        pool: None,
+        provision: Provision::Thin,
+        wipe_freed: false,
+    };
     let snapshot =
         |s: &str| ControlRequest::SnapshotCreate { volume: name("e"), name: name(s), taken_at: 0, thin: false };
     give(&mut node, NodeEvent::Request { id: 300, request: create });
@@ -342,8 +360,14 @@ fn a_shrink_is_offered_to_the_gateway_with_the_volume_and_fails_when_that_is_sil
     let name = || ashlar_types::Name::new("s").expect("a good name");
     let (gateway, mode, read_only) = ("g".to_owned(), AttachMode::Exclusive, false);
     let requests = [
-        ControlRequest::VolumeCreate { name: name(), size: 1 << 20, pool: None, provision: Provision::Thin },
-        ControlRequest::Attach { name: name().into(), gateway, mode, read_only },
+        ControlRequest::VolumeCreate {
+            name: name(),
+            size: 1 << 20,
+            pool: None,
+            provision: Provision::Thin,
+            wipe_freed: false,
+        },
+        ControlRequest::Attach { name: name().into(), gateway, mode, read_only, policy: Box::default() },
         ControlRequest::ShrinkStart { name: name(), size: 512, force: false },
     ];
     for (id, request) in (200..).zip(requests) {
@@ -380,7 +404,13 @@ fn a_shrink_is_offered_to_the_gateway_with_the_volume_and_fails_when_that_is_sil
 fn an_osd_that_has_not_heard_of_a_volume_that_wipes_has_all_its_free_space_to_wipe() {
     let (mut node, mut give) = alone_with_a_bin("00:00-24:00");
     let name = || ashlar_types::Name::new("w").expect("a good name");
-    let create = ControlRequest::VolumeCreate { name: name(), size: 512, pool: None, provision: Provision::Thin };
+    let create = ControlRequest::VolumeCreate {
+        name: name(),
+        size: 512,
+        pool: None,
+        provision: Provision::Thin,
+        wipe_freed: false,
+    };
     give(&mut node, NodeEvent::Request { id: 200, request: create });
     let beat = |view| {
         let usage = Box::new(OsdUsage { total: 100, used: 30, ..OsdUsage::default() });

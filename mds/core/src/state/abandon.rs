@@ -144,7 +144,7 @@ impl ClusterState {
     /// Who has the best of what is left of a PG: the member that was in sync last, else any, else an OSD with nothing.
     fn heir(&self, config: &PgConfig) -> Result<OsdId, ControlError> {
         let pg = config.pg;
-        let runner_up = self.level2.recovery.runners_up.get(&pg).copied().filter(|osd| config.is_member(*osd));
+        let runner_up = self.recovery.runners_up.get(&pg).copied().filter(|osd| config.is_member(*osd));
         match runner_up.or_else(|| config.joining().min_by_key(|osd| !self.is_up(*osd))) {
             Some(heir) if self.is_up(heir) => Ok(heir),
             Some(heir) => Err(wrong_state(format!(
@@ -163,9 +163,9 @@ impl ClusterState {
     pub(super) fn note_runner_up(&mut self, pg: PgId, in_sync: &[OsdId]) {
         let left = self.pgs[&pg].value.in_sync.iter().copied().find(|osd| !in_sync.contains(osd));
         if in_sync.len() > 1 {
-            self.level2.recovery.runners_up.remove(&pg);
+            self.recovery.runners_up.remove(&pg);
         } else if let Some(left) = left.filter(|_| self.level() >= Level::TWO) {
-            self.level2.recovery.runners_up.insert(pg, left);
+            self.recovery.runners_up.insert(pg, left);
         }
     }
 }

@@ -13,6 +13,7 @@ use super::{ClusterState, Outcome, check_text, invalid, limit, not_found, wrong_
 use ashlar_types::control::{AttachGrant, AttachMode, AttachmentInfo, ControlError, ControlReply};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::export::ExportPolicy;
+use ashlar_types::tagged::is_default;
 use ashlar_types::{AttachmentId, BootId, DiskName, Generation, SessionId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,22 +24,36 @@ const ATTACHMENTS_PER_VOLUME_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AttachmentRecord {
+    #[serde(rename = "i")]
     pub(super) id: AttachmentId,
+    #[serde(rename = "g")]
     pub(super) gateway: String,
     /// `None`: of the volume itself.
+    #[serde(rename = "sn", default, skip_serializing_if = "is_default")]
     pub(super) snapshot: Option<SnapshotId>,
+    #[serde(rename = "n")]
     pub(super) generation: Generation,
+    #[serde(rename = "sh", default, skip_serializing_if = "is_default")]
     pub(super) shared: bool,
+    #[serde(rename = "ro", default, skip_serializing_if = "is_default")]
     pub(super) read_only: bool,
     /// The gateway process that holds this generation; `BootId(0)` while none does.
+    #[serde(rename = "b")]
     pub(super) boot: BootId,
+    #[serde(rename = "s")]
     pub(super) session: SessionId,
     /// Whether a process was ever given a generation of this attachment: only then there is something to fence.
+    #[serde(rename = "o")]
     pub(super) opened: bool,
     /// A process holds it and the floor holds (A3).
+    #[serde(rename = "a")]
     pub(super) active: bool,
     /// Processes that were replaced; they don't take the attachment back when they wake up.
+    #[serde(rename = "re", default, skip_serializing_if = "is_default")]
     pub(super) replaced: BTreeSet<BootId>,
+    /// `None` for the default.
+    #[serde(rename = "po", default, skip_serializing_if = "is_default")]
+    pub(super) policy: Option<Box<ExportPolicy>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +81,7 @@ impl ClusterState {
         if snapshot.is_some() {
             return match present {
                 Some(present) => {
-                    self.check_same_policy(name, present, &policy)?;
+                    self.check_same_policy(name, &volume.attachments[&present], &policy)?;
                     self.attachment_reply(id, present)
                 }
                 None => self.add_attachment(id, snapshot, gateway, true, true, policy),
@@ -84,7 +99,7 @@ impl ClusterState {
                     return Err(attached(name, &holder.gateway));
                 }
                 if let Some(present) = present {
-                    self.check_same_policy(name, present, &policy)?;
+                    self.check_same_policy(name, &volume.attachments[&present], &policy)?;
                     return self.attach_again(id, present, read_only);
                 }
                 self.check_not_shrinking(volume)?;
@@ -93,7 +108,7 @@ impl ClusterState {
         }
         match present {
             Some(present) => {
-                self.set_policy(present, policy);
+                self.set_policy(id, present, policy);
                 self.attachment_reply(id, present)
             }
             None => self.add_attachment(id, None, gateway, mode == AttachMode::Shared, read_only, policy),
@@ -157,10 +172,11 @@ impl ClusterState {
             opened: false,
             active: false,
             replaced: BTreeSet::new(),
+            policy: None,
         };
         record.attachments.insert(id, attachment);
         self.census.attached.insert(volume);
-        self.set_policy(id, policy);
+        self.set_policy(volume, id, policy);
         if snapshot.is_none() {
             self.redivide_limits(volume, alike);
         }
@@ -208,7 +224,7 @@ impl ClusterState {
             // Whom another gateway has replaced may have it again.
             attachment.replaced.clear();
             attachment.gateway = to;
-            self.policy_moved(id);
+            self.policy_moved(volume, id);
         }
         self.attachment_reply(volume, id)
     }
@@ -394,7 +410,9 @@ impl ClusterState {
         if record.attachments.is_empty() {
             self.census.attached.remove(&volume);
         }
-        gone.iter().for_each(|attachment| self.set_policy(attachment.id, ExportPolicy::default()));
+        if gone.iter().any(|attachment| attachment.policy.is_some()) {
+            self.touch_terms();
+        }
         if gone.iter().any(|attachment| attachment.snapshot.is_none()) {
             self.redivide_limits(volume, self.volumes[&volume].own_attachments().count());
         }
@@ -457,6 +475,10 @@ impl VolumeRecord {
 }
 
 impl AttachmentRecord {
+    pub(super) fn policy(&self) -> ExportPolicy {
+        self.policy.as_deref().cloned().unwrap_or_default()
+    }
+
     fn is_at(&self, gateway: &str, snapshot: Option<SnapshotId>) -> bool {
         self.gateway == gateway && self.snapshot == snapshot
     }

@@ -1,10 +1,15 @@
 //! The audit trail (docs/audit.md). An entry is made by the very log entry that makes the change, so there is neither without the other.
 //! No command changes or removes one; the oldest make room when the trail is full.
 
+mod describe;
+
+pub use describe::AuditChange;
+pub(super) use describe::restore_text;
+
 use super::{ClusterState, Command, Outcome, wrong_state};
 use ashlar_types::Level;
 use ashlar_types::audit::{AuditEntry, AuditPage};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlReply};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -12,7 +17,6 @@ use std::collections::VecDeque;
 const TRAIL_BYTES_MAX: u64 = 20 << 20;
 /// Of an entry beside its texts.
 const ENTRY_BYTES: u64 = 80;
-const WHAT_BYTES_MAX: usize = 2048;
 const PAGE_ENTRIES: usize = 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +47,7 @@ impl ClusterState {
             Err(ControlError::Conflict(_) | ControlError::Busy | ControlError::WrongEpoch { .. }) => {}
             // Fencing is done, and only not in force everywhere yet.
             Ok(_) | Err(ControlError::Fencing { .. }) => self.note(at, by, what),
-            Err(_) => self.level2.trail.append(at, by, what, true),
+            Err(_) => self.trail.append(at, by, what, true),
         }
         outcome
     }
@@ -51,7 +55,7 @@ impl ClusterState {
     /// Records a change that was made. There is no trail below level 2 (U1).
     pub(crate) fn note(&mut self, at: u64, by: String, what: String) {
         if self.level() >= Level::TWO {
-            self.level2.trail.append(at, by, what, false);
+            self.trail.append(at, by, what, false);
         }
     }
 
@@ -59,48 +63,9 @@ impl ClusterState {
         if self.level() < Level::TWO {
             return Err(wrong_state("the audit trail begins with `ashlar upgrade finish`"));
         }
-        let all = &self.level2.trail.entries;
+        let all = &self.trail.entries;
         let entries =
             all.range(all.partition_point(|entry| entry.number <= after)..).take(PAGE_ENTRIES).cloned().collect();
         Ok(ControlReply::Audit(AuditPage { entries, newest: all.back().map_or(0, |entry| entry.number) }))
-    }
-}
-
-impl Command {
-    /// With its entry for the trail, unless it only tells how far work has come that the trail knows of.
-    pub fn audited(self, at: u64, by: &str) -> Command {
-        let Some(mut what) = self.describe() else { return self };
-        if let Some((end, _)) = what.char_indices().find(|(at, _)| *at >= WHAT_BYTES_MAX) {
-            what.replace_range(end.., "...");
-        }
-        Command::Audited { at, by: by.to_owned(), what, command: Box::new(self) }
-    }
-
-    /// Auditors read this: a command that carries a secret needs an arm of its own.
-    fn describe(&self) -> Option<String> {
-        use ControlRequest as R;
-        Some(match self {
-            Command::Request(
-                R::BarrierPassed { .. } | R::MergeDone { .. } | R::JobProgress { .. } | R::ScrubDone { .. },
-            ) => return None,
-            Command::Request(R::RecordsChange(change)) => {
-                let put: Vec<&str> = change.put.iter().map(|(key, _)| key.as_str()).collect();
-                let delete: Vec<&str> = change.delete.iter().map(|key| key.as_str()).collect();
-                let request = change.command.as_ref().map_or_else(String::new, |request| format!("{request:?} with "));
-                format!("{request}RecordsChange {{ put: {put:?}, delete: {delete:?} }}")
-            }
-            Command::Request(request) => format!("{request:?}"),
-            Command::PoolPlaced { spec, .. } => format!("PoolCreate({spec:?})"),
-            Command::CodedPoolPlaced { spec, code, .. } => format!("PoolCreate({spec:?}, {code})"),
-            // Repeated for as long as a fault lasts; its end is recorded.
-            Command::FaultsReported { .. } => return None,
-            Command::EraBegin { .. } | Command::MarksRecord { .. } => return None,
-            Command::OsdStarted { process, mark, reached } => {
-                let outdated = if mark < reached { " with an outdated disk" } else { "" };
-                format!("{:?}{outdated}", ControlRequest::from((**process).clone()))
-            }
-            Command::PgsMove { moves } => format!("PgsMove {{ moves: {} }}", moves.len()),
-            other => format!("{other:?}"),
-        })
     }
 }

@@ -9,41 +9,33 @@ use super::{ClusterState, Outcome, invalid, not_found};
 use ashlar_types::control::{BinInfo, ControlError, ControlReply};
 use ashlar_types::{Name, PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// Ten years, in seconds: who keeps something longer than that doesn't delete it.
 pub(super) const RETENTION_MAX: u64 = 3650 * 24 * 60 * 60;
 
 /// Seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct BinRecord {
+pub(super) struct BinRecord {
     deleted_at: u64,
     expires_at: u64,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Bin {
-    volumes: BTreeMap<VolumeId, BinRecord>,
-    /// Seconds; of pools that keep what is deleted.
-    retention: BTreeMap<PoolId, u64>,
 }
 
 impl ClusterState {
     /// Whether people see it: it is neither in the bin nor kept for its clones alone.
     pub(super) fn is_listed(&self, volume: &VolumeRecord) -> bool {
-        !volume.hidden && !self.bin.volumes.contains_key(&volume.id)
+        !volume.hidden && volume.bin.is_none()
     }
 
     /// Being purged it is not in the bin any more, but still without a name.
     fn bin_record(&self, volume: VolumeId) -> Option<&BinRecord> {
-        self.bin.volumes.get(&volume).filter(|_| !self.volumes[&volume].floor.closed)
+        self.volumes.get(&volume).filter(|record| !record.floor.closed)?.bin.as_ref()
     }
 
     /// For a restore: a volume may have been taken out of the bin since the backup, so the operator gets time to
     /// take it out again.
     pub(super) fn renew_bin(&mut self, now: u64) {
         const GRACE_SECONDS: u64 = 24 * 60 * 60;
-        for record in self.bin.volumes.values_mut() {
+        for record in self.volumes.values_mut().filter_map(|volume| volume.bin.as_mut()) {
             let grace = record.expires_at.saturating_sub(record.deleted_at).min(GRACE_SECONDS);
             record.expires_at = record.expires_at.max(now.saturating_add(grace));
         }
@@ -55,19 +47,17 @@ impl ClusterState {
 
     /// It is restored, hidden or gone.
     pub(super) fn leave_bin(&mut self, volume: VolumeId) {
-        self.bin.volumes.remove(&volume);
+        self.volume_mut(volume).bin = None;
+        self.census.binned.remove(&volume);
     }
 
     pub(super) fn retention_of(&self, pool: PoolId) -> u64 {
-        self.bin.retention.get(&pool).copied().unwrap_or(0)
+        self.pools[&pool].value.retention
     }
 
     pub(super) fn pool_keep_deleted(&mut self, name: &Name, retention: u64) -> Outcome {
         let pool = self.pool_for_volume(Some(name))?;
-        match check_retention(retention)? {
-            0 => self.bin.retention.remove(&pool),
-            seconds => self.bin.retention.insert(pool, seconds),
-        };
+        self.pool_mut(pool).retention = check_retention(retention)?;
         self.done()
     }
 
@@ -96,7 +86,9 @@ impl ClusterState {
         }
         self.check_free(volume)?;
         let id = volume.id;
-        self.bin.volumes.insert(id, BinRecord { deleted_at: at, expires_at: at.saturating_add(retention) });
+        self.touch_owned(id);
+        self.census.binned.insert(id);
+        self.volume_mut(id).bin = Some(BinRecord { deleted_at: at, expires_at: at.saturating_add(retention) });
         self.volume_names.remove(name);
         match self.is_leaving(id) {
             // It is brought back by the id that it has now.
@@ -109,7 +101,7 @@ impl ClusterState {
     /// By when they were deleted.
     pub(super) fn bin_list(&self) -> Outcome {
         let mut infos: Vec<BinInfo> =
-            self.bin.volumes.keys().filter_map(|id| self.bin_info(&self.volumes[id])).collect();
+            self.census.binned.iter().filter_map(|id| self.bin_info(&self.volumes[id])).collect();
         infos.sort_by_key(|info| (info.deleted_at, info.id));
         Ok(ControlReply::Bin(infos))
     }
@@ -133,14 +125,14 @@ impl ClusterState {
 
     /// How many there are, and their sizes together.
     pub fn bin_usage(&self) -> (u64, u64) {
-        let there = self.bin.volumes.keys().filter(|id| self.bin_record(**id).is_some());
+        let there = self.census.binned.iter().filter(|id| self.bin_record(**id).is_some());
         let sizes = there.map(|id| self.volumes[id].size);
         sizes.fold((0, 0), |(count, bytes), size| (count + 1, u64::saturating_add(bytes, size)))
     }
 
     /// The sizes of those of a pool.
     pub(super) fn bin_bytes_of(&self, pool: PoolId) -> u64 {
-        let there = self.bin.volumes.keys().filter(|id| self.bin_record(**id).is_some()).map(|id| &self.volumes[id]);
+        let there = self.census.binned.iter().filter(|id| self.bin_record(**id).is_some()).map(|id| &self.volumes[id]);
         there.filter(|volume| volume.pool == pool).map(|volume| volume.size).fold(0, u64::saturating_add)
     }
 
@@ -153,6 +145,7 @@ impl ClusterState {
         record.name = name.clone();
         self.volume_names.insert(name, id);
         self.leave_bin(id);
+        self.touch_owned(id);
         Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
     }
 
@@ -167,8 +160,7 @@ impl ClusterState {
         let mut purged = Vec::new();
         for id in volumes {
             // Restored meanwhile, or purged before: nothing to do.
-            let bin = self.bin.volumes.contains_key(id).then(|| self.bin_record(*id)).flatten();
-            if bin.is_some_and(|bin| bin.expires_at <= now) {
+            if self.bin_record(*id).is_some_and(|bin| bin.expires_at <= now) {
                 purged.extend(self.bin_info(&self.volumes[id]));
                 self.end(*id);
             }
@@ -177,14 +169,13 @@ impl ClusterState {
     }
 
     pub fn is_expired(&self, volume: VolumeId, now: u64) -> bool {
-        // Who is in there is in the state too.
-        self.bin.volumes.contains_key(&volume) && self.bin_record(volume).is_some_and(|bin| bin.expires_at <= now)
+        self.bin_record(volume).is_some_and(|bin| bin.expires_at <= now)
     }
 
     /// So many of those that have expired, the oldest ids first.
     pub fn bin_expired(&self, now: u64, most: usize) -> Vec<VolumeId> {
         let is_due = |id: &&VolumeId| self.bin_record(**id).is_some_and(|bin| bin.expires_at <= now);
-        self.bin.volumes.keys().filter(is_due).copied().take(most).collect()
+        self.census.binned.iter().filter(is_due).copied().take(most).collect()
     }
 
     pub(super) fn binned(&self, id: VolumeId) -> Result<&VolumeRecord, ControlError> {
@@ -193,14 +184,13 @@ impl ClusterState {
     }
 
     pub(super) fn assert_bin(&self) {
-        for (id, bin) in &self.bin.volumes {
-            let volume = self.volumes.get(id).expect("B1: what is in the bin exists");
+        for volume in self.volumes.values() {
+            let Some(bin) = volume.bin else { continue };
             let name = &volume.name;
             assert!(!volume.hidden, "B1: {name} is not only kept for its clones");
             assert!(volume.attachments.is_empty(), "B1: nobody has {name} while it is in the bin");
             assert!(bin.deleted_at <= bin.expires_at, "B2: {name} expires after it was deleted");
         }
-        assert!(self.bin.retention.keys().all(|pool| self.pools.contains_key(pool)), "pools that there are keep it");
     }
 }
 

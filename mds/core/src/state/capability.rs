@@ -17,11 +17,11 @@ pub(super) struct DataAccess {
 
 impl ClusterState {
     pub(crate) fn keys(&self) -> Option<&KeyRing> {
-        self.level2.data_access.keys.as_ref()
+        self.data_access.keys.as_ref()
     }
 
     pub(crate) fn data_path(&self) -> DataPath {
-        DataPath { key: self.keys().map(|keys| keys.number), tls: self.level2.data_access.tls }
+        DataPath { key: self.keys().map(|keys| keys.number), tls: self.data_access.tls }
     }
 
     /// Y2: of two rotations that were proposed from the same ring, the first counts.
@@ -29,13 +29,13 @@ impl ClusterState {
         if self.keys().is_some_and(|old| old.rotated(keys.next) != keys) {
             return self.unchanged();
         }
-        self.level2.data_access.keys = Some(keys);
+        self.data_access.keys = Some(keys);
         self.touch_view();
         self.done()
     }
 
     pub(super) fn data_tls_set(&mut self, on: bool) -> Outcome {
-        if std::mem::replace(&mut self.level2.data_access.tls, on) == on {
+        if std::mem::replace(&mut self.data_access.tls, on) == on {
             return self.unchanged();
         }
         self.touch_view();

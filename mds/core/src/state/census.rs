@@ -11,6 +11,11 @@ pub(super) struct Census {
     pub layers: PerPool,
     /// Volumes with an attachment, of their own or of a snapshot.
     pub attached: BTreeSet<VolumeId>,
+    /// Indexes of the volumes that have the matching field set, so that views and timers do not scan all volumes.
+    pub binned: BTreeSet<VolumeId>,
+    pub reserved: BTreeSet<VolumeId>,
+    pub wiping: BTreeSet<VolumeId>,
+    pub with_share: BTreeSet<VolumeId>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,8 +43,16 @@ impl ClusterState {
         let mut census = Census::default();
         for volume in self.volumes.values() {
             census.volumes.add(volume.pool);
-            if !volume.attachments.is_empty() {
-                census.attached.insert(volume.id);
+            for (index, is_member) in [
+                (&mut census.attached, !volume.attachments.is_empty()),
+                (&mut census.binned, volume.bin.is_some()),
+                (&mut census.reserved, volume.reserve.is_some()),
+                (&mut census.wiping, volume.wipe_freed),
+                (&mut census.with_share, volume.qos.as_ref().is_some_and(|qos| qos.share != Default::default())),
+            ] {
+                if is_member {
+                    index.insert(volume.id);
+                }
             }
         }
         for volume in self.layers.values().filter_map(|layer| self.volumes.get(&layer.volume)) {

@@ -135,6 +135,7 @@ impl ClusterState {
 
     /// Deletes a volume on which clones stand, as far as none of them needs it (O3). The caller has checked that nobody has it.
     pub(super) fn hide(&mut self, volume: VolumeId) {
+        self.touch_owned(volume);
         self.drop_job(volume);
         self.unreserve(volume);
         let used_before = self.layers_in_use(&self.volumes[&volume]);

@@ -15,16 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Codings {
-    pgs: BTreeMap<PgId, Revised<Coding>>,
+    pub(super) pgs: BTreeMap<PgId, Revised<Coding>>,
     /// Of the last change of any.
-    modified: Revision,
-}
-
-impl Codings {
-    /// From a snapshot. `None`: it names a PG that is not coded.
-    pub(super) fn take_salvaged(&mut self, pgs: &[PgId]) -> Option<()> {
-        pgs.iter().try_for_each(|pg| self.pgs.get_mut(pg).map(|coding| coding.value.is_salvaged = true))
-    }
+    pub(super) modified: Revision,
 }
 
 impl ClusterState {
@@ -32,7 +25,7 @@ impl ClusterState {
     pub fn plan_coded_pool(&self, spec: PoolSpec, code: Code) -> Result<Command, ControlError> {
         let osds = self.check_pool(&spec, Some(code))?;
         let members = self.place_new(&spec, super::pool::pg_count(osds.len(), spec.replicas));
-        Ok(Command::CodedPoolPlaced { spec: Box::new(spec), code, members })
+        Ok(Command::PoolPlaced { spec: Box::new(spec), code: Some(code), members })
     }
 
     pub(super) fn coded_pool_placed(&mut self, spec: PoolSpec, code: Code, map: Vec<Vec<OsdId>>) -> Outcome {
@@ -45,7 +38,7 @@ impl ClusterState {
     }
 
     pub(super) fn coding(&self, pg: PgId) -> Option<&Coding> {
-        self.level3.codings.pgs.get(&pg).map(|coding| &coding.value)
+        self.codings.pgs.get(&pg).map(|coding| &coding.value)
     }
 
     /// `None`: it is replicated.
@@ -69,7 +62,7 @@ impl ClusterState {
     }
 
     pub(super) fn codings_since(&self, revision: Revision) -> BTreeMap<PgId, Coding> {
-        let Codings { pgs, modified } = &self.level3.codings;
+        let Codings { pgs, modified } = &self.codings;
         if *modified > revision { changed(pgs, revision, Coding::clone) } else { BTreeMap::new() }
     }
 
@@ -77,13 +70,13 @@ impl ClusterState {
     pub(super) fn set_coding(&mut self, pg: PgId, value: Coding) {
         if self.coding(pg) != Some(&value) {
             let modified = self.touch_view();
-            self.level3.codings.pgs.insert(pg, Revised { modified, value });
-            self.level3.codings.modified = modified;
+            self.codings.pgs.insert(pg, Revised { modified, value });
+            self.codings.modified = modified;
         }
     }
 
     pub(super) fn salvaged_pgs(&self) -> Vec<PgId> {
-        self.level3.codings.pgs.iter().filter(|(_, coding)| coding.value.is_salvaged).map(|(pg, _)| *pg).collect()
+        self.codings.pgs.iter().filter(|(_, coding)| coding.value.is_salvaged).map(|(pg, _)| *pg).collect()
     }
 
     pub(super) fn set_salvaged(&mut self, pg: PgId, is_salvaged: bool) {

@@ -35,7 +35,8 @@ pub enum Command {
     /// A command with its entry for the audit trail. The leader words it, so that all nodes hash the same text whatever their program.
     Audited { at: u64, by: String, what: String, command: Box<Command> },
     /// A new pool with the members of each of its PGs, as the leader has planned them: the planner may change, what a log means may not.
-    PoolPlaced { spec: Box<PoolSpec>, members: Vec<Vec<OsdId>> },
+    /// With a code, a member's place in the list is the position of its shards.
+    PoolPlaced { spec: Box<PoolSpec>, code: Option<Code>, members: Vec<Vec<OsdId>> },
     /// The keys of capabilities from now on. Ignored unless they are the first ones, or follow the present ones.
     KeysRotate(KeyRing),
     /// These were reported, for the first time or again. Ignored of OSDs that are down.
@@ -46,8 +47,6 @@ pub enum Command {
     MoveJobsDone { jobs: Vec<JobId> },
     /// PGs split until the pool has so many, as far as each is ready for it.
     PoolGrow { pool: PoolId, pgs: u32 },
-    /// As `PoolPlaced`, of an erasure-coded pool. A member's place in the list is the position of its shards.
-    CodedPoolPlaced { spec: Box<PoolSpec>, code: Code, members: Vec<Vec<OsdId>> },
     /// The first command of each leader (R14).
     EraBegin { id: u64 },
     /// How far disks have got (R15). Also publishes a view if anything else has changed since the last one.

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Empty below level 5.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct History {
-    pub(super) is_kept: bool,
     /// All eras since the last restore: a disk may return after any number of elections.
     pub(super) eras: Vec<Era>,
     pub(super) marks: BTreeMap<OsdId, DiskMark>,
@@ -23,10 +22,6 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn kept() -> History {
-        History { is_kept: true, ..History::default() }
-    }
-
     pub(super) fn eras_since(&self, revision: Revision) -> Vec<Era> {
         self.eras[self.eras.partition_point(|era| era.since <= revision).saturating_sub(1)..].to_vec()
     }

@@ -22,7 +22,7 @@ impl ClusterState {
     /// Whether the gateway has the volume by an attachment whose clients may make it larger.
     pub fn may_extend(&self, gateway: &str, volume: &Name) -> bool {
         let Ok(volume) = self.volume(volume) else { return false };
-        volume.own_attachments().any(|a| a.gateway == gateway && !a.read_only && self.policy_of(a.id).resizable)
+        volume.own_attachments().any(|a| a.gateway == gateway && !a.read_only && a.policy().resizable)
     }
 
     pub fn is_worker(&self, gateway: &str, job: JobId, session: SessionId) -> bool {

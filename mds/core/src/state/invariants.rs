@@ -46,7 +46,6 @@ impl ClusterState {
         self.assert_modes();
         self.assert_records();
         self.assert_wipe_freed();
-        self.assert_terms();
         self.assert_layout();
         self.assert_history();
         for barrier in self.barriers.values() {

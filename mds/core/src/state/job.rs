@@ -62,13 +62,11 @@ pub(super) struct Jobs {
     next: u64,
     /// Z1
     all: BTreeMap<VolumeId, JobRecord>,
-    /// Volumes with reservations of which every block is to be written.
-    eager: BTreeSet<VolumeId>,
 }
 
 impl Default for Jobs {
     fn default() -> Jobs {
-        Jobs { next: 1, all: BTreeMap::new(), eager: BTreeSet::new() }
+        Jobs { next: 1, all: BTreeMap::new() }
     }
 }
 
@@ -141,7 +139,7 @@ impl ClusterState {
     }
 
     pub(super) fn is_eager(&self, volume: VolumeId) -> bool {
-        self.jobs.eager.contains(&volume)
+        self.volumes.get(&volume).is_some_and(|record| record.is_eager)
     }
 
     /// Z3
@@ -263,11 +261,12 @@ impl ClusterState {
 
     /// The caller has checked it, and reserves its space.
     pub(super) fn set_eager(&mut self, volume: VolumeId, is_eager: bool) {
+        let was_eager = std::mem::replace(&mut self.volume_mut(volume).is_eager, is_eager);
         if !is_eager {
-            if self.jobs.eager.remove(&volume) && self.jobs.of(volume).is_some_and(|job| job.kind == JobKind::Zero) {
+            if was_eager && self.jobs.of(volume).is_some_and(|job| job.kind == JobKind::Zero) {
                 self.drop_job(volume);
             }
-        } else if self.jobs.eager.insert(volume) {
+        } else if !was_eager {
             self.zero_from(volume, 0);
         }
     }
@@ -478,7 +477,7 @@ impl ClusterState {
         }
         if kind == JobKind::Zero {
             // It has its space reserved all the same.
-            self.jobs.eager.remove(&volume);
+            self.volume_mut(volume).is_eager = false;
         }
         self.end_job(job, End::GivenUp);
         self.done()
@@ -625,7 +624,7 @@ impl ClusterState {
                 assert!(worker.attachment >= volume.floor.oldest_attachment, "{id}'s worker isn't fenced by its age");
             }
         }
-        for volume in &self.jobs.eager {
+        for volume in self.volumes.values().filter(|volume| volume.is_eager).map(|volume| &volume.id) {
             assert!(self.provision_of(*volume) == Provision::Eager, "{volume} has its space reserved");
         }
     }

@@ -18,7 +18,9 @@ const LAYERS_MAX: usize = 2_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LayerRecord {
+    #[serde(rename = "v")]
     pub(super) volume: VolumeId,
+    #[serde(rename = "p")]
     pub(super) parent: Option<LayerId>,
 }
 

@@ -27,13 +27,13 @@ pub(super) struct Places {
 impl ClusterState {
     pub(super) fn layout_since(&self, revision: Revision) -> Option<Layout> {
         // A state of an older version has it, and never said so.
-        (self.places.modified.max(self.level2.splits.doubled) > revision || revision == Revision(0)).then(|| Layout {
+        (self.places.modified.max(self.splits.doubled) > revision || revision == Revision(0)).then(|| Layout {
             osds: self.places.osds.clone(),
             domains: self.pools.values().map(|p| (p.value.info.id, p.value.failure_domain)).collect(),
             is_paused: self.places.is_paused,
             pg_targets: self.pg_targets(),
-            classes: self.level2.scopes.classes.clone(),
-            scopes: self.level2.scopes.pools.clone(),
+            classes: self.classes(),
+            scopes: self.scopes(),
         })
     }
 

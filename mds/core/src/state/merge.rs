@@ -55,6 +55,7 @@ impl ClusterState {
         let used_before = self.layers_in_use(&self.volumes[&volume]);
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         let snapshot = record.snapshots.remove(name).expect("the caller looked it up");
+        self.touch_owned(volume);
         self.leave_groups(volume, [&snapshot]);
         if self.retire_unreached(volume, &used_before) {
             self.raise_floor(volume, |_| {});

@@ -16,15 +16,11 @@ use std::collections::BTreeMap;
 
 /// What a volume that has migrated was before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Past {
+pub(super) struct Past {
     first_id: VolumeId,
     /// All that still exist, and of each pool the last: whoever knows that this one is gone knows it of those before.
     formers: BTreeMap<VolumeId, PoolId>,
 }
-
-/// By the id that each has now.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Migrated(BTreeMap<VolumeId, Past>);
 
 impl ClusterState {
     pub(super) fn volume_migrate(
@@ -127,6 +123,7 @@ impl ClusterState {
         let record = self.volumes.get_mut(&former).expect("the caller looked it up");
         let (name, origin) = (record.name.clone(), BaseLayer { volume: former, layer: record.top, size: record.size });
         let (attachments, generations) = (std::mem::take(&mut record.attachments), record.floor.generations.clone());
+        let (owner, properties) = (record.owner.take(), std::mem::take(&mut record.properties));
         record.clones.entry(origin.layer).or_default().insert(id);
         self.jobs.hand_over(former, id, whole_blocks(origin.size));
         self.hide(former);
@@ -134,6 +131,7 @@ impl ClusterState {
         let added = self.add_volume(name, origin.size, pool, Some(origin));
         assert!(added == id, "O1: {former} names who stands on it");
         let record = self.volumes.get_mut(&id).expect("just added");
+        (record.owner, record.properties) = (owner, properties);
         // T2
         (record.attachments, record.floor.generations) = (attachments, generations);
         if self.census.attached.remove(&former) {
@@ -147,28 +145,24 @@ impl ClusterState {
             self.set_eager(id, provision == Provision::Eager);
         }
         self.remember_former(id, former);
+        self.touch_owned(id);
     }
 
     fn remember_former(&mut self, volume: VolumeId, former: VolumeId) {
-        let (migrated, pool) = (&mut self.level3.migrated.0, self.volumes[&former].pool);
-        let mut past = migrated.remove(&former).unwrap_or(Past { first_id: former, formers: BTreeMap::new() });
+        let (past, pool) = (self.volume_mut(former).past.take(), self.volumes[&former].pool);
+        let mut past = past.unwrap_or_else(|| Box::new(Past { first_id: former, formers: BTreeMap::new() }));
         past.formers.retain(|earlier, was_in| *was_in != pool || self.volumes.contains_key(earlier));
         past.formers.insert(former, pool);
-        migrated.insert(volume, past);
-    }
-
-    /// It is gone.
-    pub(super) fn forget_past(&mut self, volume: VolumeId) {
-        self.level3.migrated.0.remove(&volume);
+        self.volume_mut(volume).past = Some(past);
     }
 
     pub(super) fn first_id(&self, volume: VolumeId) -> VolumeId {
-        self.level3.migrated.0.get(&volume).map_or(volume, |past| past.first_id)
+        self.volumes.get(&volume).and_then(|record| record.past.as_ref()).map_or(volume, |past| past.first_id)
     }
 
     /// Under which ids, and in which pools, OSDs may still have what a volume held before it migrated.
     pub(super) fn formers(&self, volume: VolumeId) -> impl Iterator<Item = (VolumeId, PoolId)> + '_ {
-        let past = self.level3.migrated.0.get(&volume);
+        let past = self.volumes.get(&volume).and_then(|record| record.past.as_ref());
         past.into_iter().flat_map(|past| &past.formers).map(|(former, pool)| (*former, *pool))
     }
 
@@ -180,8 +174,7 @@ impl ClusterState {
             assert!(volume.snapshots.is_empty() && self.mode_base(volume.id).is_none(), "T1: all of {name} goes along");
             assert!(job.worker.is_none() && !self.is_in_bin(volume.id), "T1: nobody works on {name} yet");
         }
-        for volume in self.level3.migrated.0.keys() {
-            assert!(self.volumes.contains_key(volume), "{volume}, which has migrated, exists");
+        for volume in self.volumes.values().filter(|volume| volume.past.is_some()).map(|volume| &volume.id) {
             let is_hidden = |(former, _)| self.volumes.get(&former).is_none_or(|former| former.hidden);
             assert!(self.formers(*volume).all(is_hidden), "nobody sees what {volume} was before");
         }

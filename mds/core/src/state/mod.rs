@@ -32,11 +32,13 @@ mod migrate;
 mod mode;
 mod move_job;
 mod osd;
+mod owner;
 mod pg;
 mod pg_table;
 mod plan;
 mod planner;
 mod pool;
+mod pool_delete;
 mod records;
 mod recovery;
 mod reserve;
@@ -54,6 +56,7 @@ mod wipe_freed;
 #[cfg(test)]
 mod tests;
 
+pub use audit::AuditChange;
 pub use command::{Command, Verdict};
 pub use format::FormatError;
 pub(crate) use job::NO_GATEWAY;
@@ -61,45 +64,36 @@ pub(crate) use recovery::FAULTS_MAX;
 pub(crate) use reserve::Demand;
 pub use restore::{Finding, RestoreError, decode_survey, encode_survey};
 
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling};
 use ashlar_types::history::OsdProcess;
-use ashlar_types::layout::{FailureDomain, PoolSpec};
-use ashlar_types::view::{Barrier, ClusterView, PoolInfo};
-use ashlar_types::{ClusterId, LayerId, Name, OsdId, PoolId, Revision, VolumeId};
+use ashlar_types::view::{Barrier, ClusterView};
+use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PoolId, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use attachment::GatewayRecord;
-use bin::Bin;
 use census::Census;
 use group::Groups;
 use history::History;
 use job::Jobs;
 use layer::LayerRecord;
 use layout::Places;
-use level::{Level2, Level3};
 use merge::Merges;
-use mode::Modes;
 use osd::OsdRecord;
 use pg_table::PgTable;
+use pool::PoolRecord;
 use records::Records;
 use reserve::Reserves;
 use scrub::Scrubs;
 use volume::VolumeRecord;
 use wipe::Wipes;
-use wipe_freed::WipingVolumes;
+use wipe_freed::Sweeps;
 
 /// A value and the revision that last changed it, so that a view can be told as a difference.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Revised<T> {
     modified: Revision,
     value: T,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PoolRecord {
-    info: PoolInfo,
-    failure_domain: FailureDomain,
 }
 
 /// The ids to be given out next. None is ever used twice.
@@ -119,39 +113,51 @@ struct NextIds {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
     cluster: ClusterId,
+    level: Level,
     /// The Raft index of the last command applied.
     applied: u64,
     /// The Raft index of the last command that changed what [`ClusterView`] shows.
     view_revision: Revision,
-    osds: BTreeMap<OsdId, Revised<OsdRecord>>,
-    pools: BTreeMap<PoolId, Revised<PoolRecord>>,
-    pgs: PgTable,
-    volumes: BTreeMap<VolumeId, VolumeRecord>,
-    volume_names: BTreeMap<Name, VolumeId>,
-    layers: BTreeMap<LayerId, LayerRecord>,
-    gateways: BTreeMap<String, GatewayRecord>,
-    barriers: BTreeMap<u64, Barrier>,
     next: NextIds,
-    scrubs: Scrubs,
-    merges: Merges,
-    reserves: Reserves,
-    groups: Groups,
-    jobs: Jobs,
-    bin: Bin,
-    wipes: Wipes,
-    modes: Modes,
-    records: Records,
-    wiping: WipingVolumes,
-    places: Places,
-    /// Written behind the rest, and only once that level is reached (format.rs).
-    #[serde(skip)]
-    level2: Level2,
-    #[serde(skip)]
-    level3: Level3,
-    #[serde(skip)]
     history: History,
+
+    // OSDs, pools and placement.
+    osds: BTreeMap<OsdId, Revised<OsdRecord>>,
+    places: Places,
+    pools: BTreeMap<PoolId, Revised<PoolRecord>>,
+    /// With the name that each had, for the wipe records that outlive it.
+    deleted_pools: BTreeMap<PoolId, Revised<Name>>,
+    pgs: PgTable,
+    codings: coded::Codings,
+    splits: split::Splits,
+    recovery: recovery::Recovery,
+    scrubs: Scrubs,
+
+    // Volumes, and the work in progress on them.
+    volumes: BTreeMap<VolumeId, VolumeRecord>,
+    layers: BTreeMap<LayerId, LayerRecord>,
+    groups: Groups,
+    reserves: Reserves,
+    barriers: BTreeMap<u64, Barrier>,
+    merges: Merges,
+    jobs: Jobs,
+    wipes: Wipes,
+    wiping: Sweeps,
+
+    // Clients and their access.
+    gateways: BTreeMap<String, GatewayRecord>,
+    terms: terms::TermsRevisions,
+    data_access: capability::DataAccess,
+    records: Records,
+    trail: audit::Trail,
+
+    // Derived from the rest.
+    #[serde(skip)]
+    volume_names: BTreeMap<Name, VolumeId>,
     #[serde(skip)]
     census: Census,
+    #[serde(skip)]
+    touched: owner::Touched,
 }
 
 /// What a handler gives back.
@@ -161,8 +167,14 @@ impl ClusterState {
     /// A cluster with nothing in it: as if made by index 1, so that a watcher of revision 0 is told which cluster it is. The
     /// first command has index 2. All ids begin at 1.
     pub fn new(cluster: ClusterId) -> ClusterState {
+        ClusterState::at_level(cluster, Level::NEWEST)
+    }
+
+    /// An empty cluster at the given level, as the binary of that level creates it.
+    pub fn at_level(cluster: ClusterId, level: Level) -> ClusterState {
         ClusterState {
             cluster,
+            level,
             applied: 1,
             view_revision: Revision(1),
             osds: BTreeMap::new(),
@@ -179,15 +191,19 @@ impl ClusterState {
             reserves: Reserves::default(),
             groups: Groups::default(),
             jobs: Jobs::default(),
-            bin: Bin::default(),
             wipes: Wipes::default(),
-            modes: Modes::default(),
             records: Records::default(),
-            wiping: WipingVolumes::default(),
+            wiping: Sweeps::default(),
             places: Places::default(),
-            level2: Level2::reached(),
-            level3: Level3::passed(),
-            history: History::kept(),
+            deleted_pools: Default::default(),
+            codings: Default::default(),
+            splits: Default::default(),
+            recovery: Default::default(),
+            terms: Default::default(),
+            data_access: Default::default(),
+            trail: Default::default(),
+            history: Default::default(),
+            touched: Default::default(),
             census: Census::default(),
         }
     }
@@ -200,14 +216,16 @@ impl ClusterState {
         if publishes {
             self.touch_view();
         }
-        self.execute(command)
+        let outcome = self.execute(command);
+        self.report_touched();
+        outcome
     }
 
     fn execute(&mut self, command: Command) -> Outcome {
         match command {
             Command::Audited { at, by, what, command } => self.audited(at, by, what, *command),
-            Command::PoolPlaced { spec, members } => self.pool_placed(*spec, None, members),
-            Command::CodedPoolPlaced { spec, code, members } => self.coded_pool_placed(*spec, code, members),
+            Command::PoolPlaced { spec, code: None, members } => self.pool_placed(*spec, None, members),
+            Command::PoolPlaced { spec, code: Some(code), members } => self.coded_pool_placed(*spec, code, members),
             Command::Request(request) => self.apply_request(request),
             Command::OsdDown { osd, boot } => self.osd_down(osd, boot),
             Command::KeysRotate(keys) => self.keys_rotate(keys),
@@ -231,9 +249,9 @@ impl ClusterState {
     fn apply_request(&mut self, request: ControlRequest) -> Outcome {
         use ControlRequest as R;
         match request {
-            R::PoolCreate { name, replicas, min_size, over_commit } => {
-                self.pool_create(PoolSpec::new(name, replicas, min_size, over_commit))
-            }
+            R::PoolCreate { spec, code: None } if !spec.has_rule() => self.pool_create(*spec),
+            R::PoolRename { name, to } => self.pool_rename(&name, to),
+            R::PoolDelete { name } => self.pool_delete(&name),
             R::PoolSetScope { name, scope } => self.pool_set_scope(&name, scope),
             R::OsdSetClass { osd, class } => self.osd_set_class(osd, class),
             R::LevelRaise { level, .. } => self.level_raise(level),
@@ -247,12 +265,17 @@ impl ClusterState {
             R::OsdAbandon { osd, accept_data_loss } => self.osd_abandon(osd, accept_data_loss),
             R::OsdRemove { osd } => self.osd_remove(osd),
             R::BalancePause { paused } => self.balance_pause(paused),
-            R::VolumeCreate { name, size, pool, provision } => self.volume_create(name, size, pool, provision, false),
+            R::VolumeCreate { name, size, pool, provision, wipe_freed } => {
+                self.volume_create(name, size, pool, provision, wipe_freed)
+            }
+            R::VolumeRename { name, to } => self.volume_rename(&name, to),
+            R::VolumeUpdate { name, changes } => self.volume_update(&name, changes),
             R::VolumeSet { name, provision } => self.volume_set(&name, provision),
             R::VolumeDelete { name, with_snapshots } => self.volume_delete(&name, with_snapshots),
             R::VolumeExtend { name, size } => self.volume_extend(&name, size),
             R::VolumeShrink { name, size, gateway } => self.volume_shrink(&name, size, &gateway),
             R::SnapshotCreate { volume, name, taken_at, thin } => self.snapshot_create(&volume, name, taken_at, thin),
+            R::SnapshotRename { volume, name, to } => self.snapshot_rename(&volume, &name, to),
             R::SnapshotDelete { volume, name } => self.snapshot_delete(&volume, &name),
             R::SnapshotGroupCreate { name, volumes, taken_at } => self.snapshot_group_create(name, volumes, taken_at),
             R::SnapshotGroupDelete { name } => self.snapshot_group_delete(&name),
@@ -267,9 +290,6 @@ impl ClusterState {
             R::WipeDone { osd, wipes, report } => self.wipe_done(osd, &wipes, report),
             R::WipeForget { wipe, give_up } => self.wipe_forget(wipe, give_up),
             R::VolumeSetMode { names, mode } => self.volume_set_mode(&names, mode),
-            R::VolumeCreateWiping { name, size, pool, provision } => {
-                self.volume_create(name, size, pool, provision, true)
-            }
             R::VolumeSetWipeFreed { names, on } => self.volume_set_wipe_freed(&names, on),
             R::DataTlsSet { on } => self.data_tls_set(on),
             R::MergeDone { merge, pgs } => self.merge_done(merge, &pgs),
@@ -287,10 +307,7 @@ impl ClusterState {
             R::ShrinkEnd { job, session, disk, refusal } => self.shrink_end(job, session, disk, refusal),
             R::VolumeRevert { volume, snapshot, force } => self.volume_revert(&volume, &snapshot, force),
             R::VolumeClone { source, names, pool } => self.volume_clone(&source, names, pool.as_ref()),
-            R::Attach { name, gateway, mode, read_only } => {
-                self.attach(&name, gateway, mode, read_only, Default::default())
-            }
-            R::AttachWithPolicy { name, gateway, mode, read_only, policy } => {
+            R::Attach { name, gateway, mode, read_only, policy } => {
                 self.attach(&name, gateway, mode, read_only, *policy)
             }
             R::AttachmentSetPolicy { name, attachment, policy } => {
@@ -315,51 +332,8 @@ impl ClusterState {
             R::ScrubCancel { target } => self.scrub_cancel(&target),
             R::ScrubDone { pg, epoch, from, report } => self.scrub_done(pg, epoch, from, report),
             R::RecordsChange(change) => self.records_change(*change),
-            R::PoolList
-            | R::VolumeList
-            | R::VolumeShow { .. }
-            | R::SnapshotList { .. }
-            | R::SnapshotShow { .. }
-            | R::SnapshotGroupList
-            | R::SnapshotGroupShow { .. }
-            | R::BinList
-            | R::BinPurgeExpired { .. }
-            | R::WipeList
-            | R::SessionGrant { .. }
-            | R::JobList
-            | R::JobGrant { .. }
-            | R::JobTake { .. }
-            | R::BaseGrant { .. }
-            | R::LayersGrant { .. }
-            | R::CapabilityKeys
-            | R::KeysRotate
-            | R::AttachmentList { .. }
-            | R::ViewSince { .. }
-            | R::ServiceStatus
-            | R::PerfStatus
-            | R::LevelStatus
-            | R::AuditList { .. }
-            | R::MdsBackup
-            | R::GatewayHeartbeat { .. }
-            | R::GatewayList
-            | R::ClientsReport { .. }
-            | R::ClientsOf { .. }
-            | R::PoolCreateWithRule(_)
-            | R::PoolCreateCoded { .. }
-            | R::RecoveryStatus
-            | R::OsdsUnreachable { .. }
-            | R::PeersFailing { .. }
-            | R::SpaceUse { .. }
-            | R::RecordsSince { .. }
-            | R::RecordsOf { .. }
-            | R::LayerVolumes { .. }
-            | R::MovePlan { .. }
-            | R::MdsList
-            | R::MdsAdd { .. }
-            | R::MdsRemove { .. }
-            | R::MdsLead { .. }
-            | R::OsdStart { .. }
-            | R::OsdHeartbeat(_) => self.query(&request).unwrap_or_else(|| self.unchanged()),
+            _ if request.properties().handling == Handling::Logged => Err(invalid("the request has no handler")),
+            _ => self.query(&request).unwrap_or_else(|| self.unchanged()),
         }
     }
 
@@ -421,6 +395,7 @@ impl ClusterState {
             layout: self.layout_since(revision),
             turnovers: self.turnovers_since(revision),
             eras: self.history.eras_since(revision),
+            deleted_pools: changed(&self.deleted_pools, revision, |_| ()).into_keys().collect(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Disk modes (docs/decisions/035-disk-modes.md): independent disks are left out of snapshot groups, and what is written to a non-persistent one goes with
 //! the attachment by which it was. Such a volume has a *base*, the layer that was its top when it was made non-persistent, and above that the layer that
-//! its attachment writes. When the attachment ends that layer is given up for a new one, as a revert does it. Kept beside the volumes, as the bin is.
+//! its attachment writes. When the attachment ends that layer is given up for a new one, as a revert does it.
 //! M1: only volumes that are there are independent, neither closed nor hidden ones. M2: the top of a non-persistent volume stands on its base, which is a
 //! tip (L2). One that nobody had ever written has none, no snapshots and no clones: its top stands on nothing. M3: it has one attachment of its own at
 //! most, of which a process may have written into the top: without one the top is empty. M4: nobody writes zeroes to it, and who flattens it fills
@@ -12,7 +12,7 @@ use ashlar_types::control::{AttachMode, ControlError, ControlReply, DiskMode, Pr
 use ashlar_types::view::Floor;
 use ashlar_types::{LayerId, Name, StackRevision, VolumeId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// In one request: each may have a barrier, and every OSD and gateway is told all of them with each change of the view.
 const VOLUMES_PER_REQUEST_MAX: usize = 64;
@@ -20,21 +20,15 @@ const VOLUMES_PER_REQUEST_MAX: usize = 64;
 const STACKS_PER_ATTACHMENT: u32 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct ModeRecord {
+pub(super) struct ModeRecord {
     mode: DiskMode,
     /// M2
     base: Option<LayerId>,
 }
 
-/// Those that are not dependent.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Modes {
-    of: BTreeMap<VolumeId, ModeRecord>,
-}
-
 impl ClusterState {
     pub(super) fn mode_of(&self, volume: VolumeId) -> DiskMode {
-        self.modes.of.get(&volume).map_or(DiskMode::Dependent, |record| record.mode)
+        self.volumes.get(&volume).and_then(|record| record.mode).map_or(DiskMode::Dependent, |record| record.mode)
     }
 
     /// Whether snapshot groups leave it out.
@@ -48,7 +42,7 @@ impl ClusterState {
 
     /// M2
     pub(super) fn mode_base(&self, volume: VolumeId) -> Option<LayerId> {
-        self.modes.of.get(&volume)?.base
+        self.volumes.get(&volume)?.mode?.base
     }
 
     pub(super) fn volume_set_mode(&mut self, names: &[Name], mode: DiskMode) -> Outcome {
@@ -108,13 +102,13 @@ impl ClusterState {
         }
         if mode == DiskMode::IndependentNonpersistent {
             let base = self.was_ever_written(&self.volumes[&volume]).then(|| self.freeze_top(volume).0);
-            self.modes.of.insert(volume, ModeRecord { mode, base });
+            self.volume_mut(volume).mode = Some(ModeRecord { mode, base });
             return;
         }
         if mode == DiskMode::Dependent {
-            self.modes.of.remove(&volume);
+            self.volume_mut(volume).mode = None;
         } else {
-            self.modes.of.insert(volume, ModeRecord { mode, base: None });
+            self.volume_mut(volume).mode = Some(ModeRecord { mode, base: None });
         }
         // What was its base is no tip any more, and is merged into the top as the layer of a deleted snapshot is.
         self.revise_merges(volume);
@@ -192,7 +186,7 @@ impl ClusterState {
     pub(super) fn give_base(&mut self, volume: VolumeId) {
         if self.wants_base(volume) {
             let base = Some(self.freeze_top(volume).0);
-            self.modes.of.insert(volume, ModeRecord { mode: DiskMode::IndependentNonpersistent, base });
+            self.volume_mut(volume).mode = Some(ModeRecord { mode: DiskMode::IndependentNonpersistent, base });
         }
     }
 
@@ -202,7 +196,7 @@ impl ClusterState {
 
     /// It is being deleted, or is kept for its clones alone.
     pub(super) fn forget_mode(&mut self, volume: VolumeId) {
-        self.modes.of.remove(&volume);
+        self.volume_mut(volume).mode = None;
     }
 
     /// Whether the request freezes the top of this volume, so that one that has its space reserved needs as much again.
@@ -221,8 +215,8 @@ impl ClusterState {
     }
 
     pub(super) fn assert_modes(&self) {
-        for (id, record) in &self.modes.of {
-            let volume = self.volumes.get(id).expect("M1: an independent volume exists");
+        for (id, volume) in &self.volumes {
+            let Some(record) = volume.mode else { continue };
             let name = &volume.name;
             assert!(!volume.floor.closed && !volume.hidden, "M1: {name} is there");
             assert!(record.mode != DiskMode::Dependent, "M1: {name} is not as all are");

@@ -20,7 +20,7 @@ pub(super) struct MoveRecord {
     /// Moves that were begun for it.
     begun: u64,
     /// PGs of those that had not ended when the last one began.
-    moving: BTreeSet<PgId>,
+    pub(super) moving: BTreeSet<PgId>,
 }
 
 /// What cancelling restores.
@@ -68,13 +68,13 @@ impl ClusterState {
         }
         self.end_jobs_like(goal);
         let record = MoveRecord { goal, before, paused: false, begun: 0, moving: BTreeSet::new() };
-        self.level2.recovery.jobs.insert(self.jobs.next_id(), record);
+        self.recovery.jobs.insert(self.jobs.next_id(), record);
     }
 
     /// M1
     pub(super) fn end_jobs_like(&mut self, goal: MoveGoal) {
         let is_like = |other: MoveGoal| other == goal || (goal.osd().is_some() && other.osd() == goal.osd());
-        self.level2.recovery.jobs.retain(|_, job| !is_like(job.goal));
+        self.recovery.jobs.retain(|_, job| !is_like(job.goal));
     }
 
     pub(super) fn osd_replace(&mut self, osd: OsdId, with: OsdId) -> Outcome {
@@ -117,28 +117,30 @@ impl ClusterState {
 
     /// Whether it moves data between OSDs, rather than working on a volume.
     pub fn is_move_job(&self, job: JobId) -> bool {
-        self.level2.recovery.jobs.contains_key(&job)
+        self.recovery.jobs.contains_key(&job)
     }
 
     pub(super) fn move_job_set(&mut self, job: JobId, rate: Option<u64>, paused: bool) -> Outcome {
         if rate.is_some() {
             return Err(invalid(format!("{job} takes no rate: OSDs pace it by the latency of their clients")));
         }
-        self.level2.recovery.jobs.get_mut(&job).ok_or_else(|| not_found("job", job))?.paused = paused;
+        self.recovery.jobs.get_mut(&job).ok_or_else(|| not_found("job", job))?.paused = paused;
         // So that the leader plans again.
         self.touch_view();
         self.done()
     }
 
     pub(super) fn move_job_cancel(&mut self, job: JobId) -> Outcome {
-        let record = self.level2.recovery.jobs.get(&job).ok_or_else(|| not_found("job", job))?.clone();
+        let record = self.recovery.jobs.get(&job).ok_or_else(|| not_found("job", job))?.clone();
         for setting in record.before {
             match setting {
                 Setting::Osd { osd, .. } if self.is_removed(osd) => {}
                 Setting::Osd { osd, weight, is_out } => {
                     self.set_place(osd, OsdPlace { weight, out: is_out.then_some(Out::Asked), ..self.place(osd) });
                 }
-                Setting::Pool(PoolInfo { name, replicas, min_size, .. }) => {
+                Setting::Pool(PoolInfo { id, replicas, min_size, .. }) => {
+                    // The pool may have been renamed since.
+                    let name = self.pools[&id].value.info.name.clone();
                     self.pool_set_copies(&name, Some(replicas), Some(min_size), None).map_err(|refusal| {
                         wrong_state(format!(
                             "pool {name} can't go back to {replicas} copies with a min-size of {min_size} at once ({refusal}); `ashlar pool set` changes one after the other"
@@ -152,16 +154,16 @@ impl ClusterState {
     }
 
     pub(super) fn move_jobs_done(&mut self, jobs: &[JobId]) -> Outcome {
-        self.level2.recovery.jobs.retain(|id, _| !jobs.contains(id));
+        self.recovery.jobs.retain(|id, _| !jobs.contains(id));
         self.unchanged()
     }
 
     fn move_records(&self) -> impl Iterator<Item = &MoveRecord> {
-        self.level2.recovery.jobs.values()
+        self.recovery.jobs.values()
     }
 
     pub(super) fn on_move_begun(&mut self, next: &PgMove) {
-        let mut jobs = std::mem::take(&mut self.level2.recovery.jobs);
+        let mut jobs = std::mem::take(&mut self.recovery.jobs);
         for job in jobs.values_mut() {
             job.moving.remove(&next.pg);
             if serves(next, job.goal) {
@@ -170,7 +172,7 @@ impl ClusterState {
                 job.moving.insert(next.pg);
             }
         }
-        self.level2.recovery.jobs = jobs;
+        self.recovery.jobs = jobs;
     }
 
     fn under_way(&self, job: &MoveRecord) -> u64 {
@@ -205,12 +207,12 @@ impl ClusterState {
             let (done, left) = (job.begun - under_way, under_way + self.not_begun(job).unwrap_or_else(by_plan));
             MoveJob { id: *id, goal: job.goal, paused: job.paused, done, left, seconds_left: None }
         };
-        self.level2.recovery.jobs.iter().map(describe).collect()
+        self.recovery.jobs.iter().map(describe).collect()
     }
 
     /// Jobs that have begun and are not paused, with the copies that each has moved.
     pub(crate) fn running_move_jobs(&self) -> impl Iterator<Item = (JobId, u64)> + '_ {
-        let running = self.level2.recovery.jobs.iter().filter(|(_, job)| job.begun > 0 && !job.paused);
+        let running = self.recovery.jobs.iter().filter(|(_, job)| job.begun > 0 && !job.paused);
         running.map(|(id, job)| (*id, job.begun - self.under_way(job)))
     }
 
@@ -224,7 +226,7 @@ impl ClusterState {
             Some(left) => left + self.under_way(job) == 0,
             None => job.goal.osd().is_some_and(|osd| self.is_up(osd)) && *is_at_rest,
         };
-        self.level2.recovery.jobs.iter().filter(|(_, job)| is_finished(job)).map(|(id, _)| *id).collect()
+        self.recovery.jobs.iter().filter(|(_, job)| is_finished(job)).map(|(id, _)| *id).collect()
     }
 
     /// What jobs ask of the next plan. `full`: OSDs that have no room for more.

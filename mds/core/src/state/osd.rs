@@ -5,7 +5,7 @@ use super::{ClusterState, Outcome, Revised, check_text, invalid, limit, not_foun
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::history::OsdProcess;
 use ashlar_types::view::OsdInfo;
-use ashlar_types::{BootId, OsdId};
+use ashlar_types::{BootId, Name, OsdId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -15,9 +15,10 @@ const OSDS_MAX: usize = 10_000;
 pub(super) struct OsdRecord {
     pub(super) info: OsdInfo,
     /// Its present process said that it stops; it isn't taken for up again.
-    stopped: bool,
+    pub(super) stopped: bool,
     /// All boots that were replaced. Eight bytes for each start of a process are worth never being fooled by a late message.
-    replaced: BTreeSet<BootId>,
+    pub(super) replaced: BTreeSet<BootId>,
+    pub(super) class: Option<Name>,
 }
 
 impl ClusterState {
@@ -30,7 +31,7 @@ impl ClusterState {
         self.next.osd += 1;
         let modified = self.touch_view();
         let info = OsdInfo { id, boot: BootId(0), up: false, address: String::new(), host, capacity: 0 };
-        let value = OsdRecord { info, stopped: false, replaced: BTreeSet::new() };
+        let value = OsdRecord { info, stopped: false, replaced: BTreeSet::new(), class: None };
         self.osds.insert(id, Revised { modified, value });
         Ok(ControlReply::OsdCreated { osd: id, cluster: self.cluster })
     }
@@ -39,7 +40,7 @@ impl ClusterState {
     pub(super) fn osd_found_stopped(&mut self, osd: OsdId) {
         let info =
             OsdInfo { id: osd, boot: BootId(0), up: false, address: String::new(), host: String::new(), capacity: 0 };
-        let value = OsdRecord { info, stopped: true, replaced: BTreeSet::new() };
+        let value = OsdRecord { info, stopped: true, replaced: BTreeSet::new(), class: None };
         self.osds.entry(osd).or_insert(Revised { modified: self.view_revision, value }).value.stopped = true;
         self.next.osd = self.next.osd.max(osd.0 + 1);
         self.set_up(osd, false);

@@ -1,5 +1,5 @@
 //! The configurations of all PGs, with what is looked up at each failure and for each watcher: these cost what they concern, not what the
-//! cluster has. [`PgTable::insert`] is the only way to change one, so the indexes cannot go stale. They are not stored.
+//! cluster has. `insert` and `remove` are the only ways to change one, so the indexes cannot go stale. They are not stored.
 
 use super::Revised;
 use ashlar_types::view::PgConfig;
@@ -32,6 +32,14 @@ pub(super) struct Roles {
 
 impl PgTable {
     pub(super) fn insert(&mut self, pg: PgId, config: Revised<PgConfig>) {
+        self.remove(pg);
+        self.by_revision.insert((config.modified, pg));
+        self.by_member.extend(config.value.members.iter().map(|osd| (*osd, pg)));
+        self.count(&config.value, 1);
+        self.configs.insert(pg, config);
+    }
+
+    pub(super) fn remove(&mut self, pg: PgId) {
         if let Some(old) = self.configs.remove(&pg) {
             self.by_revision.remove(&(old.modified, pg));
             for osd in &old.value.members {
@@ -39,10 +47,6 @@ impl PgTable {
             }
             self.count(&old.value, -1);
         }
-        self.by_revision.insert((config.modified, pg));
-        self.by_member.extend(config.value.members.iter().map(|osd| (*osd, pg)));
-        self.count(&config.value, 1);
-        self.configs.insert(pg, config);
     }
 
     /// Of the last change of any.

@@ -2,12 +2,13 @@
 
 use super::format::placement_v9;
 use super::reserve::check_over_commit;
-use super::{ClusterState, Command, Outcome, PoolRecord, Revised, exists, invalid, limit, wrong_state};
-use ashlar_types::control::{ControlError, ControlReply};
+use super::{ClusterState, Command, Outcome, Revised, exists, invalid, limit, wrong_state};
+use ashlar_types::control::{ControlError, ControlReply, OverCommit};
 use ashlar_types::erasure::Code;
-use ashlar_types::layout::PoolSpec;
+use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
 use ashlar_types::view::{OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, PoolId};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const POOLS_MAX: usize = 256;
@@ -15,12 +16,30 @@ const REPLICAS_MAX: u8 = 5;
 /// The pool that is meant where a request names none and there are several.
 const DEFAULT_POOL: &str = "default";
 
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PoolRecord {
+    pub(super) info: PoolInfo,
+    pub(super) failure_domain: FailureDomain,
+    pub(super) scope: Scope,
+    pub(super) over_commit: Option<OverCommit>,
+    /// Seconds for which deleted volumes stay in the bin.
+    pub(super) retention: u64,
+    /// The PG count that an operator has set, in place of the automatic target.
+    pub(super) fixed_pgs: Option<u32>,
+}
+
+impl PoolRecord {
+    pub(super) fn new(info: PoolInfo, failure_domain: FailureDomain) -> PoolRecord {
+        PoolRecord { info, failure_domain, scope: Scope::default(), over_commit: None, retention: 0, fixed_pgs: None }
+    }
+}
+
 impl ClusterState {
     /// The command that makes this pool, for the leader to propose.
     pub fn plan_pool(&self, spec: PoolSpec) -> Result<Command, ControlError> {
         let osds = self.check_pool(&spec, None)?;
         let members = self.place_new(&spec, pg_count(osds.len(), spec.replicas));
-        Ok(Command::PoolPlaced { spec: Box::new(spec), members })
+        Ok(Command::PoolPlaced { spec: Box::new(spec), code: None, members })
     }
 
     /// An entry of level 1, which names no members.
@@ -53,10 +72,27 @@ impl ClusterState {
             }
             self.pgs.insert(pg, Revised { modified, value: config });
         }
-        self.pools.insert(id, Revised { modified, value: PoolRecord { info: info.clone(), failure_domain } });
-        self.set_scope(id, scope);
-        self.set_over_commit(id, over_commit);
+        let value = PoolRecord { scope, over_commit, ..PoolRecord::new(info.clone(), failure_domain) };
+        self.pools.insert(id, Revised { modified, value });
+        self.layout_changes();
         Ok(ControlReply::Pool(info))
+    }
+
+    pub(super) fn pool_rename(&mut self, name: &Name, to: Name) -> Outcome {
+        let id = self.pool_for_volume(Some(name))?;
+        if self.pool_for_volume(Some(&to)).is_ok() {
+            return Err(exists("pool", to));
+        }
+        let modified = self.touch_view();
+        let pool = self.pools.get_mut(&id).expect("looked up above");
+        (pool.modified, pool.value.info.name) = (modified, to.clone());
+        self.report_pool_rename(name, &to);
+        Ok(ControlReply::Pool(self.pools[&id].value.info.clone()))
+    }
+
+    /// For settings outside [`PoolInfo`]: the pool's revision in the view stays.
+    pub(super) fn pool_mut(&mut self, id: PoolId) -> &mut PoolRecord {
+        &mut self.pools.get_mut(&id).expect("the caller looked it up").value
     }
 
     /// The OSDs that a new pool may use.

@@ -251,10 +251,12 @@ impl ClusterState {
         if let Some(broken) = conditions.into_iter().find(|condition| !self.records.holds(condition, revision)) {
             return Err(ControlError::Conflict(broken));
         }
+        let claims = self.check_claims(command.is_some(), &put, &delete)?;
         // The last that can be refused, and it leaves no trace if it is (S3).
         let reply = command.map(|command| self.apply_request(command)).transpose()?.map(Box::new);
         put.into_iter().for_each(|(key, value)| self.records.put(revision, key, value));
         delete.into_iter().for_each(|key| self.records.delete(revision, key));
+        self.apply_claims(claims);
         self.records.forget_deletions(GONE_MAX);
         Ok(ControlReply::RecordsChanged { revision, reply })
     }

@@ -39,7 +39,7 @@ impl ClusterState {
         let mut faulty = BTreeSet::new();
         for report in faults {
             let is_plausible = self.is_plausible(*report);
-            let known = &mut self.level2.recovery.faults;
+            let known = &mut self.recovery.faults;
             if is_plausible && (known.len() < FAULTS_MAX || known.contains_key(report)) {
                 known.insert(*report, Revision(self.applied));
                 faulty.insert(report.0);
@@ -52,7 +52,7 @@ impl ClusterState {
     /// Primaries go back later, with [`super::Command::Rebalance`]; at once only where the present one is worse off.
     pub(super) fn faults_over(&mut self, faults: &[(OsdId, Fault)]) -> Outcome {
         for fault in faults {
-            self.level2.recovery.faults.remove(fault);
+            self.recovery.faults.remove(fault);
         }
         self.pgs_on_faults(&faults.iter().map(|(osd, _)| *osd).collect());
         self.unchanged()
@@ -64,11 +64,11 @@ impl ClusterState {
     }
 
     pub(super) fn forget_faults_of(&mut self, down: OsdId) {
-        self.level2.recovery.faults.retain(|(osd, fault), _| *osd != down && *fault != Fault::CutFrom(down));
+        self.recovery.faults.retain(|(osd, fault), _| *osd != down && *fault != Fault::CutFrom(down));
     }
 
     pub(crate) fn faults(&self) -> &BTreeMap<(OsdId, Fault), Revision> {
-        &self.level2.recovery.faults
+        &self.recovery.faults
     }
 
     pub(super) fn handicap(&self, osd: OsdId, members: &[OsdId]) -> Handicap {

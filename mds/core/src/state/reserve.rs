@@ -30,8 +30,8 @@ enum OtherwiseIs {
     Kept,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Reserve {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Reserve {
     /// Whole chunks that its size takes.
     chunks: u32,
     /// `None`: all OSDs keep it. Else what they are asked for since the view of this revision.
@@ -40,25 +40,31 @@ struct Reserve {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Reserves {
-    modified: Revision,
-    volumes: BTreeMap<VolumeId, Reserve>,
-    chunks: BTreeMap<PgId, u64>,
-    over_commit: BTreeMap<PoolId, OverCommit>,
+    pub(super) modified: Revision,
+    pub(super) chunks: BTreeMap<PgId, u64>,
 }
 
 /// What a request would take of each OSD, in blocks.
 pub(crate) type Demand = BTreeMap<OsdId, u64>;
 
 impl ClusterState {
+    fn reserve_of(&self, volume: VolumeId) -> Option<Reserve> {
+        self.volumes.get(&volume)?.reserve
+    }
+
+    fn all_reserves(&self) -> impl Iterator<Item = (&VolumeId, Reserve)> {
+        self.census.reserved.iter().filter_map(|id| Some((id, self.reserve_of(*id)?)))
+    }
+
     pub(super) fn reservations_since(&self, revision: Revision) -> Option<Reservations> {
         let reserves = &self.reserves;
-        let tops = reserves.volumes.keys().map(|volume| (*volume, self.volumes[volume].top));
+        let tops = self.census.reserved.iter().map(|volume| (*volume, self.volumes[volume].top));
         (reserves.modified > revision)
             .then(|| Reservations { chunks: reserves.chunks.clone(), volumes: tops.collect() })
     }
 
     pub(super) fn provision_of(&self, volume: VolumeId) -> Provision {
-        match self.reserves.volumes.contains_key(&volume) {
+        match self.census.reserved.contains(&volume) {
             true if self.is_eager(volume) => Provision::Eager,
             true => Provision::Lazy,
             false => Provision::Thin,
@@ -66,12 +72,12 @@ impl ClusterState {
     }
 
     pub(super) fn is_reserving(&self, volume: VolumeId) -> bool {
-        self.reserves.volumes.get(&volume).is_some_and(|reserve| reserve.asked.is_some())
+        self.reserve_of(volume).is_some_and(|reserve| reserve.asked.is_some())
     }
 
     /// V3
     pub(super) fn is_being_created(&self, volume: VolumeId) -> bool {
-        let asked = self.reserves.volumes.get(&volume).and_then(|reserve| reserve.asked);
+        let asked = self.reserve_of(volume).and_then(|reserve| reserve.asked);
         asked.is_some_and(|(_, otherwise)| otherwise == OtherwiseIs::Gone)
     }
 
@@ -86,7 +92,7 @@ impl ClusterState {
     /// Whether one more volume can have its space reserved.
     pub(super) fn check_reserve(&self, size: u64) -> Result<(), ControlError> {
         check_bytes(size)?;
-        if self.reserves.volumes.len() >= RESERVED_VOLUMES_MAX {
+        if self.census.reserved.len() >= RESERVED_VOLUMES_MAX {
             let most = format!("at most {RESERVED_VOLUMES_MAX} volumes of a cluster have their space reserved");
             return Err(limit(format!("{most}; make a thin one")));
         }
@@ -127,7 +133,7 @@ impl ClusterState {
 
     /// The size of a volume, or the layer that takes its writes, is another one.
     pub(super) fn revise_reserve(&mut self, volume: VolumeId, wants_more: bool) {
-        if let Some(reserve) = self.reserves.volumes.get(&volume) {
+        if let Some(reserve) = self.reserve_of(volume) {
             let otherwise = if wants_more { OtherwiseIs::Thin } else { OtherwiseIs::Kept };
             let otherwise = reserve.asked.map_or(otherwise, |(_, before)| before);
             self.set_reserve(volume, Some(otherwise));
@@ -145,7 +151,8 @@ impl ClusterState {
     }
 
     fn set_reserve(&mut self, volume: VolumeId, otherwise: Option<OtherwiseIs>) {
-        if let Some(before) = self.reserves.volumes.remove(&volume) {
+        if let Some(before) = self.volume_mut(volume).reserve.take() {
+            self.census.reserved.remove(&volume);
             self.reserves.modified = self.touch_view();
             for (pg, count) in self.chunks_by_pg(&self.volumes[&volume], before.chunks) {
                 let reserved = self.reserves.chunks.get_mut(&pg).expect("V1");
@@ -163,14 +170,15 @@ impl ClusterState {
             *self.reserves.chunks.entry(pg).or_default() += count;
         }
         self.reserves.modified = since;
-        self.reserves.volumes.insert(volume, Reserve { chunks, asked: Some((since, otherwise)) });
+        self.census.reserved.insert(volume);
+        self.volume_mut(volume).reserve = Some(Reserve { chunks, asked: Some((since, otherwise)) });
     }
 
     /// V1, after PGs have split. Both halves have the same members, so no OSD keeps more or less than before.
     pub(super) fn recount_reserves(&mut self, pool: PoolId) {
         let mut chunks = self.reserves.chunks.clone();
         chunks.retain(|pg, _| pg.pool != pool);
-        for (id, reserve) in self.reserves.volumes.iter().filter(|(id, _)| self.volumes[id].pool == pool) {
+        for (id, reserve) in self.all_reserves().filter(|(id, _)| self.volumes[id].pool == pool) {
             for (pg, count) in self.chunks_by_pg(&self.volumes[id], reserve.chunks) {
                 *chunks.entry(pg).or_default() += count;
             }
@@ -192,7 +200,7 @@ impl ClusterState {
 
     /// What OSDs are asked to keep: volumes, since which view, and of whom it is asked. The leader tells by [`Verdict`] what it has heard.
     pub(crate) fn asked_reserves(&self) -> impl Iterator<Item = (VolumeId, Revision, BTreeSet<OsdId>)> {
-        self.reserves.volumes.iter().filter_map(|(id, reserve)| {
+        self.all_reserves().filter_map(|(id, reserve)| {
             let (since, _) = reserve.asked?;
             let pool = self.volumes[id].pool;
             let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
@@ -203,13 +211,13 @@ impl ClusterState {
 
     pub(super) fn reserve_judged(&mut self, verdict: &Verdict) -> Outcome {
         let Verdict { volume, since, is_kept } = *verdict;
-        let asked = self.reserves.volumes.get(&volume).and_then(|reserve| reserve.asked);
+        let asked = self.reserve_of(volume).and_then(|reserve| reserve.asked);
         let Some((_, otherwise)) = asked.filter(|(of, _)| *of == since) else {
             return self.unchanged();
         };
         match (is_kept, otherwise) {
             (true, _) | (false, OtherwiseIs::Kept) => {
-                self.reserves.volumes.get_mut(&volume).expect("just seen").asked = None;
+                self.volume_mut(volume).reserve.as_mut().expect("just seen").asked = None;
             }
             (false, OtherwiseIs::Thin) => self.unreserve(volume),
             (false, OtherwiseIs::Gone) => {
@@ -243,7 +251,7 @@ impl ClusterState {
     /// What it takes that an existing volume has so many bytes reserved, beyond what it has reserved; and its top layer.
     pub(crate) fn demand_of_size(&self, name: &Name, size: u64) -> Option<(Demand, LayerId)> {
         let volume = self.volume(name).ok()?;
-        let before = self.reserves.volumes.get(&volume.id).map_or(0, |reserve| reserve.chunks);
+        let before = volume.reserve.map_or(0, |reserve| reserve.chunks);
         let mut demand = self.demand(volume, chunks_of(size.min(RESERVED_BYTES_MAX)));
         for (osd, blocks) in self.demand(volume, before) {
             let left = demand.entry(osd).or_default();
@@ -265,7 +273,7 @@ impl ClusterState {
     /// The top layer and the size of a volume that has its space reserved.
     pub(crate) fn reserved_top(&self, name: &Name) -> Option<(LayerId, u64)> {
         let volume = self.volume(name).ok()?;
-        self.reserves.volumes.contains_key(&volume.id).then_some((volume.top, volume.size))
+        self.census.reserved.contains(&volume.id).then_some((volume.top, volume.size))
     }
 
     pub(crate) fn snapshot_size(&self, volume: &Name, snapshot: &Name) -> Option<u64> {
@@ -276,23 +284,16 @@ impl ClusterState {
         Some(self.volume(name).ok()?.size)
     }
 
-    pub(super) fn set_over_commit(&mut self, pool: PoolId, over_commit: Option<OverCommit>) {
-        match over_commit {
-            Some(over_commit) => self.reserves.over_commit.insert(pool, over_commit),
-            None => self.reserves.over_commit.remove(&pool),
-        };
-    }
-
     pub(super) fn pool_set(&mut self, name: &Name, over_commit: Option<OverCommit>) -> Outcome {
         let pool = self.pool_for_volume(Some(name))?;
         check_over_commit(over_commit)?;
-        self.set_over_commit(pool, over_commit);
+        self.pool_mut(pool).over_commit = over_commit;
         self.done()
     }
 
     /// Whether volumes of so many bytes more may be promised.
     pub(super) fn check_promise(&self, pool: PoolId, more: u64) -> Result<(), ControlError> {
-        let Some(over_commit) = self.reserves.over_commit.get(&pool) else { return Ok(()) };
+        let Some(over_commit) = self.pools[&pool].value.over_commit else { return Ok(()) };
         let space = self.pool_space(pool);
         let most = self.usable_bytes(pool, over_commit.of(space.capacity));
         let promised = self.usable_bytes(pool, space.provisioned);
@@ -318,7 +319,7 @@ impl ClusterState {
         let members = self.pgs.of_pool(pool).flat_map(|config| &config.members);
         let osds: BTreeSet<&OsdId> = members.collect();
         let capacity = osds.iter().map(|osd| self.osds[osd].value.info.capacity).fold(0u64, u64::saturating_add);
-        let over_commit = self.reserves.over_commit.get(&pool).copied();
+        let over_commit = self.pools[&pool].value.over_commit;
         let retention = self.retention_of(pool);
         let in_bin = self.raw_bytes(pool, self.bin_bytes_of(pool));
         PoolSpace { used: SpaceUse::default(), provisioned, capacity, over_commit, retention, in_bin }
@@ -362,7 +363,7 @@ impl ClusterState {
         let live = top + base.as_ref().map_or(0, of);
         let frozen = self.layers_in_use(volume).into_iter().filter(|layer| !is_live(layer) && !shared.contains(layer));
         let replicas = u64::from(self.pools[&volume.pool].value.info.replicas);
-        let reserved = self.reserves.volumes.get(&volume.id).map_or(0, |reserve| {
+        let reserved = volume.reserve.map_or(0, |reserve| {
             bytes(self.blocks_for(volume.pool, reserve.chunks.into()) * replicas).saturating_sub(top)
         });
         SpaceUse {
@@ -376,7 +377,7 @@ impl ClusterState {
 
     pub(super) fn assert_reserves(&self) {
         let mut chunks: BTreeMap<PgId, u64> = BTreeMap::new();
-        for (id, reserve) in &self.reserves.volumes {
+        for (id, reserve) in self.all_reserves() {
             let volume = self.volumes.get(id).expect("V2: a volume with a reservation exists");
             assert!(!volume.floor.closed && !volume.hidden, "V2: {} has nothing reserved", volume.name);
             assert!(reserve.chunks == chunks_of(volume.size), "all of {} is reserved", volume.name);
@@ -385,7 +386,6 @@ impl ClusterState {
             }
         }
         assert!(chunks == self.reserves.chunks, "V1: what is reserved of PGs");
-        assert!(self.reserves.over_commit.keys().all(|pool| self.pools.contains_key(pool)), "ratios are of pools");
     }
 }
 

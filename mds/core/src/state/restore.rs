@@ -110,7 +110,8 @@ impl ClusterState {
             self.repeat_barriers(&self.pools.keys().copied().collect());
         }
         let losses = findings.iter().filter(|finding| finding.is_loss()).count();
-        self.note(now, "restore".into(), format!("MdsRestore {{ backup: rev.{taken_at}, losses: {losses} }}"));
+        self.report_touched();
+        self.note(now, "restore".into(), super::audit::restore_text(taken_at, losses));
         self.assert_invariants();
         Ok((self, findings))
     }
@@ -195,6 +196,7 @@ impl ClusterState {
         let end = ends.get(&volume.top).copied().unwrap_or(0);
         if !is_top_gone && end > volume.size.next_multiple_of(CHUNK_BYTES.into()) {
             self.volumes.get_mut(&id).expect("looked up above").size = end;
+            self.touch_owned(id);
             self.revise_reserve(id, true);
             findings.push(Finding::Extended(name));
         }

@@ -6,25 +6,14 @@ use ashlar_types::control::ControlError;
 use ashlar_types::layout::{FailureDomain, Scope};
 use ashlar_types::view::OsdInfo;
 use ashlar_types::{BootId, Name, OsdId, PoolId};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Scopes {
-    pub(super) classes: BTreeMap<OsdId, Name>,
-    /// Those that may not use every OSD.
-    pub(super) pools: BTreeMap<PoolId, Scope>,
-}
 
 impl ClusterState {
     pub(super) fn osd_set_class(&mut self, osd: OsdId, class: Option<Name>) -> Outcome {
         if !self.osds.contains_key(&osd) || self.is_removed(osd) {
             return Err(not_found("OSD", osd));
         }
-        match class {
-            Some(class) => self.level2.scopes.classes.insert(osd, class),
-            None => self.level2.scopes.classes.remove(&osd),
-        };
+        self.osds.get_mut(&osd).expect("looked up above").value.class = class;
         self.layout_changes();
         self.done()
     }
@@ -38,10 +27,7 @@ impl ClusterState {
     }
 
     pub(super) fn set_scope(&mut self, pool: PoolId, scope: Scope) {
-        match scope == Scope::default() {
-            true => self.level2.scopes.pools.remove(&pool),
-            false => self.level2.scopes.pools.insert(pool, scope),
-        };
+        self.pool_mut(pool).scope = scope;
         self.layout_changes();
     }
 
@@ -61,11 +47,20 @@ impl ClusterState {
     }
 
     pub(super) fn scope_of(&self, pool: PoolId) -> Scope {
-        self.level2.scopes.pools.get(&pool).cloned().unwrap_or_default()
+        self.pools.get(&pool).map(|pool| pool.value.scope.clone()).unwrap_or_default()
     }
 
     pub(super) fn class_of(&self, osd: OsdId) -> Option<&Name> {
-        self.level2.scopes.classes.get(&osd)
+        self.osds.get(&osd)?.value.class.as_ref()
+    }
+
+    pub(super) fn classes(&self) -> BTreeMap<OsdId, Name> {
+        self.osds.iter().filter_map(|(id, osd)| Some((*id, osd.value.class.clone()?))).collect()
+    }
+
+    /// The scopes of the pools that may not use every OSD.
+    pub(super) fn scopes(&self) -> BTreeMap<PoolId, Scope> {
+        self.pools.keys().map(|id| (*id, self.scope_of(*id))).filter(|(_, scope)| *scope != Scope::default()).collect()
     }
 
     /// The OSDs that take copies of a pool with this scope. One that was only given an id has no disk yet.

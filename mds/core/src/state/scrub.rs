@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Scrubs {
     last_number: u64,
-    pgs: BTreeMap<PgId, Revised<PgScrub>>,
+    pub(super) pgs: BTreeMap<PgId, Revised<PgScrub>>,
 }
 
 impl Scrubs {

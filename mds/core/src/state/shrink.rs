@@ -112,6 +112,7 @@ impl ClusterState {
         let record = self.volumes.get_mut(&volume).expect("looked up above");
         assert!(shrink.size < record.size, "H1: {volume} has had no other size");
         record.size = shrink.size;
+        self.touch_owned(volume);
         self.revise_reserve(volume, false);
         self.zero_from(volume, shrink.size);
         self.done()

@@ -4,23 +4,33 @@
 //! P1: a snapshot's layer is nobody's top. P2: a snapshot is available once the floor with its revision holds, and stays so.
 
 use super::volume::VolumeRecord;
-use super::{ClusterState, Outcome, exists, limit, not_found, unavailable};
+use super::{ClusterState, Outcome, exists, limit, not_found, unavailable, wrong_state};
 use ashlar_types::control::{ControlError, ControlReply, SnapshotInfo, SnapshotState};
+use ashlar_types::tagged::is_default;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{DiskName, LayerId, Name, PoolId, STACK_LAYERS_MAX, SnapshotId, StackRevision, VolumeId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SnapshotRecord {
+    #[serde(rename = "i")]
     pub(super) id: SnapshotId,
+    #[serde(rename = "n")]
     pub(super) name: Name,
+    #[serde(rename = "l")]
     pub(super) layer: LayerId,
     /// Bytes that the volume had.
+    #[serde(rename = "s")]
     pub(super) size: u64,
     /// By the clock of who asked for it.
+    #[serde(rename = "t")]
     pub(super) taken_at: u64,
     /// The first stack of the volume in which it is frozen.
+    #[serde(rename = "r")]
     pub(super) revision: StackRevision,
+    /// The id of the volume API's snapshot that this is, if any.
+    #[serde(rename = "ow", default, skip_serializing_if = "is_default")]
+    pub(super) owner: Option<String>,
 }
 
 impl VolumeRecord {
@@ -52,6 +62,30 @@ impl ClusterState {
         self.take_snapshot(volume, name.clone(), taken_at);
         let record = &self.volumes[&volume];
         Ok(ControlReply::Snapshot(self.snapshot_info(record, &record.snapshots[&name])))
+    }
+
+    pub(super) fn snapshot_rename(&mut self, volume: &Name, name: &Name, to: Name) -> Outcome {
+        let record = self.open_volume(volume)?;
+        let snapshot = record.snapshot(name)?;
+        if record.snapshots.contains_key(&to) {
+            return Err(exists("snapshot", format!("{volume}@{to}")));
+        }
+        let refusal = format!("cannot rename snapshot {volume}@{name}");
+        if self.group_of(record, snapshot).is_some() {
+            return Err(wrong_state(format!("{refusal}: the members of a snapshot group share the group's name")));
+        }
+        // Its creator polls it by name.
+        if record.snapshot_state(snapshot) == SnapshotState::Creating {
+            return Err(unavailable(format!("{refusal}: it is still being created; try again in a moment")));
+        }
+        self.check_detached(record, snapshot)?;
+        let (id, renamed) = (record.id, SnapshotRecord { name: to.clone(), ..snapshot.clone() });
+        let info = self.snapshot_info(record, &renamed);
+        let snapshots = &mut self.volume_mut(id).snapshots;
+        snapshots.remove(name);
+        snapshots.insert(to, renamed);
+        self.touch_owned(id);
+        Ok(ControlReply::Snapshot(info))
     }
 
     /// The volume, if a snapshot of this name can be taken of it.
@@ -86,7 +120,7 @@ impl ClusterState {
         let (layer, revision) = self.freeze_top(volume);
         let id = SnapshotId(self.next.snapshot);
         self.next.snapshot += 1;
-        let snapshot = SnapshotRecord { id, name: name.clone(), layer, size, taken_at, revision };
+        let snapshot = SnapshotRecord { id, name: name.clone(), layer, size, taken_at, revision, owner: None };
         let record = self.volumes.get_mut(&volume).expect("looked up above");
         record.snapshots.insert(name, snapshot);
         id
@@ -121,6 +155,7 @@ impl ClusterState {
         self.put_top(id, Some(layer));
         let record = self.volumes.get_mut(&id).expect("looked up above");
         record.size = size;
+        self.touch_owned(id);
         self.revise_reserve(id, false);
         let used_now = self.layers_in_use(&self.volumes[&id]);
         let record = self.volumes.get_mut(&id).expect("looked up above");

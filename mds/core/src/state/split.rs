@@ -26,13 +26,11 @@ const FIXED_FACTOR_MAX: u32 = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Splits {
     /// By the child.
-    epochs: BTreeMap<PgId, Revised<Epoch>>,
+    pub(super) epochs: BTreeMap<PgId, Revised<Epoch>>,
     /// Of the last split.
     modified: Revision,
     /// When a doubling last began, which may raise a target that the view shows.
     pub(super) doubled: Revision,
-    /// Targets that an operator has set.
-    fixed: BTreeMap<PoolId, u32>,
 }
 
 /// How many PGs a pool needs on OSDs of these sizes: the usual number, or twice that where whole PGs could not be shared out within
@@ -49,7 +47,7 @@ pub(super) fn pgs_needed(sizes: &[u64], replicas: u8) -> u32 {
 impl ClusterState {
     /// A doubling that has begun is finished: until then some PGs are twice as large as others, and placement counts all alike.
     pub(super) fn pg_target(&self, pool: PoolId, sizes: impl FnOnce() -> Vec<u64>) -> PgTarget {
-        let (info, fixed) = (&self.pools[&pool].value.info, self.level2.splits.fixed.get(&pool).copied());
+        let (info, fixed) = (&self.pools[&pool].value.info, self.pools[&pool].value.fixed_pgs);
         let may_grow = self.level() >= Level::TWO && info.pg_count < AUTOMATIC_MAX;
         let wanted = fixed.or_else(|| may_grow.then(|| pgs_needed(&sizes(), info.replicas))).unwrap_or(0);
         PgTarget { count: wanted.max(info.pg_count.next_power_of_two()), is_fixed: fixed.is_some() }
@@ -72,10 +70,7 @@ impl ClusterState {
                 info.pg_count
             )));
         }
-        let before = match pgs {
-            Some(pgs) => self.level2.splits.fixed.insert(pool, pgs),
-            None => self.level2.splits.fixed.remove(&pool),
-        };
+        let before = std::mem::replace(&mut self.pool_mut(pool).fixed_pgs, pgs);
         if before != pgs {
             self.layout_changes();
         }
@@ -115,7 +110,7 @@ impl ClusterState {
     /// change, what a log means may not.
     pub(super) fn pool_grow(&mut self, pool: PoolId, pgs: u32) -> Outcome {
         let Some(before) = self.pools.get(&pool).map(|pool| pool.value.info.pg_count) else { return self.unchanged() };
-        let target = self.level2.splits.fixed.get(&pool).copied().unwrap_or(pgs);
+        let target = self.pools[&pool].value.fixed_pgs.unwrap_or(pgs);
         for child in (before..pgs.min(target)).map(|index| PgId { pool, index }) {
             let Some(parent) = self.ready_parent(child).cloned() else { break };
             self.split(parent, child);
@@ -130,7 +125,7 @@ impl ClusterState {
     /// For a restore: a split that the disks show and the backup lacks. `promised`: the most that an OSD has promised which is yet to split.
     pub(super) fn split_again(&mut self, child: PgId, promised: Epoch) {
         let parent = self.pgs[&parent_of(child)].value.clone();
-        self.level2.splits.fixed.retain(|pool, count| *pool != child.pool || *count > child.index);
+        self.pool_mut(child.pool).fixed_pgs.take_if(|count| *count <= child.index);
         self.split(PgConfig { epoch: parent.epoch.max(promised), ..parent }, child);
     }
 
@@ -139,10 +134,10 @@ impl ClusterState {
         for pg in [parent, child] {
             self.pgs.insert(pg, Revised { modified, value: PgConfig { pg, epoch: epoch.next(), ..whole.clone() } });
         }
-        self.level2.splits.epochs.insert(child, Revised { modified, value: epoch });
-        self.level2.splits.modified = modified;
+        self.splits.epochs.insert(child, Revised { modified, value: epoch });
+        self.splits.modified = modified;
         if child.index.is_power_of_two() {
-            self.level2.splits.doubled = modified;
+            self.splits.doubled = modified;
         }
         let pool = self.pools.get_mut(&child.pool).expect("a pool with PGs is not deleted");
         (pool.modified, pool.value.info.pg_count) = (modified, child.index + 1);
@@ -169,18 +164,21 @@ impl ClusterState {
     }
 
     pub(super) fn splits_since(&self, revision: Revision) -> BTreeMap<PgId, Epoch> {
-        let Splits { epochs, modified, .. } = &self.level2.splits;
+        let Splits { epochs, modified, .. } = &self.splits;
         if *modified > revision { changed(epochs, revision, |epoch| *epoch) } else { BTreeMap::new() }
     }
 
     pub(super) fn assert_splits(&self) {
-        for (child, epoch) in &self.level2.splits.epochs {
+        for (child, epoch) in &self.splits.epochs {
             for half in [parent_of(*child), *child] {
                 assert!(self.pgs[&half].value.epoch > epoch.value, "H1: {half} has gone on after the split");
             }
         }
-        for (pool, count) in &self.level2.splits.fixed {
-            assert!(self.pg_count(*pool) <= *count, "{pool} has not grown beyond what was set");
+        for (pool, Revised { value, .. }) in &self.pools {
+            assert!(
+                value.fixed_pgs.is_none_or(|count| value.info.pg_count <= count),
+                "{pool} has not grown beyond what was set"
+            );
         }
         assert!(self.barriers.values().all(|barrier| barrier.pgs.is_sorted()), "H3: a barrier's PGs are in order");
         assert!(self.merges.pending.values().all(|merge| merge.pgs.is_sorted()), "H3: a merge's PGs are in order");

@@ -3,33 +3,23 @@
 //! Y2: whatever changes the [`Terms`] of an attachment raises `terms_revision` in the view, so that gateways ask again.
 
 use super::attachment::AttachmentRecord;
+use super::format::compact::CompactQos;
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::export::{ExportPolicy, Terms};
 use ashlar_types::iscsi::{TARGETS, target_name};
-use ashlar_types::qos::{Limits, Qos, Share, Shares};
+use ashlar_types::qos::{Qos, Shares};
+use ashlar_types::tagged::is_default;
 use ashlar_types::{AttachmentId, DiskName, Name, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 
 const VOLUMES_PER_REQUEST_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct AllTerms {
-    policies: BTreeMap<AttachmentId, ExportPolicy>,
-    limits: BTreeMap<VolumeId, Limits>,
-    shares: BTreeMap<VolumeId, Share>,
+pub(super) struct TermsRevisions {
     terms_modified: Revision,
     shares_modified: Revision,
-}
-
-/// Says whether anything has changed.
-fn keep<K: Ord, T: Clone + Default + PartialEq>(all: &mut BTreeMap<K, T>, key: K, value: T) -> bool {
-    match value == T::default() {
-        true => all.remove(&key).is_some(),
-        false => all.insert(key, value.clone()) != Some(value),
-    }
 }
 
 impl ClusterState {
@@ -45,20 +35,22 @@ impl ClusterState {
     }
 
     pub(super) fn set_qos(&mut self, volume: VolumeId, qos: &Qos) {
-        if keep(&mut self.level3.terms.limits, volume, qos.limits) && self.census.attached.contains(&volume) {
+        let (before, Qos { limits, share }) = (self.qos_of(volume), *qos);
+        self.volume_mut(volume).qos = (!is_default(qos)).then(|| Box::new(CompactQos { limits, share }));
+        if limits != before.limits && self.census.attached.contains(&volume) {
             self.touch_terms();
         }
-        if keep(&mut self.level3.terms.shares, volume, qos.share) {
-            self.level3.terms.shares_modified = self.touch_view();
+        if share != before.share {
+            match is_default(&share) {
+                true => self.census.with_share.remove(&volume),
+                false => self.census.with_share.insert(volume),
+            };
+            self.terms.shares_modified = self.touch_view();
         }
     }
 
     pub(super) fn qos_of(&self, volume: VolumeId) -> Qos {
-        let AllTerms { limits, shares, .. } = &self.level3.terms;
-        Qos {
-            limits: limits.get(&volume).copied().unwrap_or_default(),
-            share: shares.get(&volume).copied().unwrap_or_default(),
-        }
+        self.volumes[&volume].qos.as_ref().map_or_else(Qos::default, |qos| Qos { limits: qos.limits, share: qos.share })
     }
 
     pub(super) fn attachment_set_policy(&mut self, name: &DiskName, id: AttachmentId, policy: ExportPolicy) -> Outcome {
@@ -74,12 +66,15 @@ impl ClusterState {
                 "volume {name} is an iSCSI target, which no access list covers; --initiator and --chap of `volume attach` do that"
             )));
         }
-        self.set_policy(id, policy);
+        self.set_policy(volume, id, policy);
         self.attachment_reply(volume, id)
     }
 
-    pub(super) fn set_policy(&mut self, attachment: AttachmentId, policy: ExportPolicy) {
-        if keep(&mut self.level3.terms.policies, attachment, policy) {
+    pub(super) fn set_policy(&mut self, volume: VolumeId, attachment: AttachmentId, policy: ExportPolicy) {
+        let policy = (!is_default(&policy)).then(|| Box::new(policy));
+        let record = self.volume_mut(volume).attachments.get_mut(&attachment).expect("the caller looked it up");
+        if record.policy != policy {
+            record.policy = policy;
             self.touch_terms();
         }
     }
@@ -89,10 +84,10 @@ impl ClusterState {
     pub(super) fn check_same_policy(
         &self,
         name: &DiskName,
-        present: AttachmentId,
+        present: &AttachmentRecord,
         asked: &ExportPolicy,
     ) -> Result<(), ControlError> {
-        let has = self.policy_of(present);
+        let has = present.policy();
         if has == *asked || (*asked == ExportPolicy::default() && has.allow.is_empty()) {
             return Ok(());
         }
@@ -101,57 +96,45 @@ impl ClusterState {
         )))
     }
 
-    pub(super) fn policy_of(&self, attachment: AttachmentId) -> ExportPolicy {
-        self.level3.terms.policies.get(&attachment).cloned().unwrap_or_default()
-    }
-
     /// Y2: an attachment of the volume has begun or ended, so each of the others has another part of its limits.
     pub(super) fn redivide_limits(&mut self, volume: VolumeId, others: usize) {
-        if others > 0 && self.level3.terms.limits.contains_key(&volume) {
+        if others > 0 && !is_default(&self.qos_of(volume).limits) {
             self.touch_terms();
         }
     }
 
     /// Y2: another gateway has it now, and may have to offer it by itself.
-    pub(super) fn policy_moved(&mut self, attachment: AttachmentId) {
-        if self.level3.terms.policies.contains_key(&attachment) {
+    pub(super) fn policy_moved(&mut self, volume: VolumeId, attachment: AttachmentId) {
+        if self.volumes[&volume].attachments[&attachment].policy.is_some() {
             self.touch_terms();
         }
     }
 
-    fn touch_terms(&mut self) {
-        self.level3.terms.terms_modified = self.touch_view();
+    pub(super) fn touch_terms(&mut self) {
+        self.terms.terms_modified = self.touch_view();
     }
 
     pub(super) fn terms_of(&self, volume: &VolumeRecord, attachment: &AttachmentRecord) -> Box<Terms> {
-        let limits = self.level3.terms.limits.get(&volume.id).filter(|_| attachment.snapshot.is_none());
+        let limits = volume
+            .qos
+            .as_ref()
+            .map(|qos| &qos.limits)
+            .filter(|limits| !is_default(*limits) && attachment.snapshot.is_none());
         let others = limits.map_or(0, |_| volume.own_attachments().filter(|other| other.id != attachment.id).count());
         Box::new(Terms {
             revision: self.terms_revision(),
-            policy: self.policy_of(attachment.id),
+            policy: attachment.policy(),
             volume_limits: limits.copied().unwrap_or_default(),
             other_attachments: u32::try_from(others).expect("a volume has few attachments"),
         })
     }
 
     pub(super) fn terms_revision(&self) -> Revision {
-        self.level3.terms.terms_modified
+        self.terms.terms_modified
     }
 
     pub(super) fn shares_since(&self, revision: Revision) -> Option<Shares> {
-        let AllTerms { shares, shares_modified, .. } = &self.level3.terms;
-        let entry = |(volume, share): (&VolumeId, &Share)| (*volume, (self.volumes[volume].pool, *share));
-        (*shares_modified > revision).then(|| shares.iter().map(entry).collect())
-    }
-
-    pub(super) fn assert_terms(&self) {
-        let AllTerms { policies, limits, shares, .. } = &self.level3.terms;
-        for volume in limits.keys().chain(shares.keys()) {
-            assert!(self.volumes.contains_key(volume), "Y1: {volume}, which has QoS, exists");
-        }
-        let attachments: BTreeSet<_> = self.volumes.values().flat_map(|volume| volume.attachments.keys()).collect();
-        for attachment in policies.keys() {
-            assert!(attachments.contains(attachment), "Y1: {attachment}, which has a policy, exists");
-        }
+        let entry = |volume: &VolumeId| (*volume, (self.volumes[volume].pool, self.qos_of(*volume).share));
+        (self.terms.shares_modified > revision).then(|| self.census.with_share.iter().map(entry).collect())
     }
 }

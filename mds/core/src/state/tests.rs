@@ -4,7 +4,7 @@ use super::*;
 use ashlar_types::control::{
     AttachGrant, AttachMode, DiskMode, OverCommit, PgChange, Provision, VolumeInfo, VolumeState,
 };
-use ashlar_types::layout::{MoveReason, OsdChange, PgMove};
+use ashlar_types::layout::{FailureDomain, MoveReason, OsdChange, PgMove, PoolSpec};
 use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::scrub::{PgScrub, ScrubReport, ScrubTarget, ScrubWish};
 use ashlar_types::view::PgConfig;
@@ -21,6 +21,7 @@ mod clones;
 mod coded;
 mod groups;
 mod jobs;
+mod labels;
 mod layout;
 mod level_2;
 mod level_3;
@@ -29,14 +30,17 @@ mod merges;
 mod migrations;
 mod modes;
 mod pgs;
+mod pool_delete;
 mod records;
 mod recovery;
+mod renames;
 mod reserves;
 mod restores;
 mod scrubs;
 mod shrinks;
 mod snapshots;
 mod splits;
+mod tagged;
 mod terms;
 mod wipe_freed;
 mod wipes;
@@ -80,7 +84,7 @@ impl Cluster {
         let mut view = before.view_since(Revision(0));
         view.apply(self.state.view_since(view.revision));
         assert_eq!(view, self.state.view_since(Revision(0)), "a difference leads to the whole");
-        for (pg, config) in before.pgs.iter() {
+        for (pg, config) in before.pgs.iter().filter(|(pg, _)| !view.deleted_pools.contains(&pg.pool)) {
             assert!(self.state.pgs[pg].value.epoch >= config.value.epoch, "R2: epochs never fall");
             let is_split = view.splits_of(*pg).any(|split| split.parent == *pg && split.epoch > config.value.epoch);
             let epochs = self.state.pgs[pg].value.epoch.0 - config.value.epoch.0;
@@ -109,11 +113,17 @@ impl Cluster {
     }
 
     fn pool(&mut self, pool: &str, replicas: u8) -> Outcome {
-        self.ask(ControlRequest::PoolCreate { name: name(pool), replicas, min_size: None, over_commit: None })
+        self.ask(ControlRequest::pool_create(name(pool), replicas, None, None))
     }
 
     fn volume(&mut self, volume: &str, size: u64) -> Outcome {
-        self.ask(ControlRequest::VolumeCreate { name: name(volume), size, pool: None, provision: Provision::Thin })
+        self.ask(ControlRequest::VolumeCreate {
+            name: name(volume),
+            size,
+            pool: None,
+            provision: Provision::Thin,
+            wipe_freed: false,
+        })
     }
 
     fn show(&self, volume: &str) -> Result<VolumeInfo, ControlError> {
@@ -174,14 +184,8 @@ fn min_size_is_one_less_than_the_copies_but_at_least_one() {
         let Ok(ControlReply::Pool(info)) = cluster.pool(&format!("p{replicas}"), replicas) else { panic!("made") };
         assert_eq!(info.min_size, expected);
     }
-    let mut ask = |replicas, min_size| {
-        cluster.ask(ControlRequest::PoolCreate {
-            name: name("q"),
-            replicas,
-            min_size: Some(min_size),
-            over_commit: None,
-        })
-    };
+    let mut ask =
+        |replicas, min_size| cluster.ask(ControlRequest::pool_create(name("q"), replicas, Some(min_size), None));
     assert!(ask(3, 0).is_err() && ask(3, 4).is_err() && ask(0, 1).is_err() && ask(6, 2).is_err());
 }
 
@@ -208,7 +212,13 @@ fn a_volume_goes_to_the_only_pool_or_to_default_or_says_which_there_are() {
     let Ok(ControlReply::Volume(info)) = cluster.volume("b", 512) else { panic!("made") };
     assert_eq!(info.pool_name, name("default"));
     let pool = Some(name("none"));
-    let request = ControlRequest::VolumeCreate { name: name("c"), size: 512, pool, provision: Provision::Thin };
+    let request = ControlRequest::VolumeCreate {
+        name: name("c"),
+        size: 512,
+        pool,
+        provision: Provision::Thin,
+        wipe_freed: false,
+    };
     assert!(matches!(cluster.ask(request), Err(ControlError::NotFound { .. })));
 }
 
@@ -232,8 +242,13 @@ fn a_deleted_volume_is_gone_when_its_pgs_have_dropped_it() {
     cluster.ask(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: false }).expect("free");
     assert_eq!(cluster.show("v").expect("still there").state, VolumeState::Deleting);
     assert!(cluster.volume("v", 512).is_err(), "its name is not free yet");
-    let attach =
-        ControlRequest::Attach { name: disk("v"), gateway: "g".into(), mode: AttachMode::Force, read_only: false };
+    let attach = ControlRequest::Attach {
+        name: disk("v"),
+        gateway: "g".into(),
+        mode: AttachMode::Force,
+        read_only: false,
+        policy: Box::default(),
+    };
     assert!(refusal(cluster.ask(attach)).contains("being deleted"));
     let barrier = cluster.state.view_since(Revision(0)).barriers.remove(0);
     assert!(barrier.floor.closed && layers.iter().all(|l| barrier.retire.contains(*l)));
@@ -418,8 +433,7 @@ fn golden_cluster_of_version_2() -> Cluster {
 
 fn golden_cluster_of_version_1() -> Cluster {
     let mut cluster = Cluster::with_volume(1, 1);
-    (cluster.state.level2, cluster.state.level3) = (Level2::default(), Level3::default());
-    cluster.state.history = History::default();
+    cluster.state.level = Level::ONE;
     cluster.ask(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: false }).expect("free");
     cluster.ask(ControlRequest::ScrubStart { target: ScrubTarget::All, deep: true }).expect("in sync");
     cluster
@@ -472,7 +486,13 @@ fn golden_commands_of_version_3() -> Vec<Command> {
         R::VolumeDelete { name: n(), with_snapshots: true },
         R::SnapshotCreate { volume: n(), name: s(), taken_at: 1_800_000_000, thin: false },
         R::VolumeRevert { volume: n(), snapshot: s(), force: true },
-        R::Attach { name: disk("vm-1@before"), gateway: gateway(), mode: AttachMode::Shared, read_only: true },
+        R::Attach {
+            name: disk("vm-1@before"),
+            gateway: gateway(),
+            mode: AttachMode::Shared,
+            read_only: true,
+            policy: Box::default(),
+        },
         R::Detach { name: disk("vm-1@before"), gateway: None },
         R::OpenAttachment { name: disk("vm-1@before"), gateway: gateway(), boot: BootId(9) },
     ];
@@ -497,9 +517,15 @@ fn golden_commands_of_version_5() -> Vec<Command> {
     let requests = [
         R::SnapshotGroupCreate { name: name("nightly"), volumes, taken_at: 1_800_000_000 },
         R::SnapshotGroupDelete { name: name("nightly") },
-        R::PoolCreate { name: name("fast"), replicas: 3, min_size: None, over_commit: Some(OverCommit(250)) },
+        R::pool_create(name("fast"), 3, None, Some(OverCommit(250))),
         R::PoolSet { name: name("fast"), over_commit: None },
-        R::VolumeCreate { name: name("vm-1"), size: 10 << 30, pool: None, provision: Provision::Lazy },
+        R::VolumeCreate {
+            name: name("vm-1"),
+            size: 10 << 30,
+            pool: None,
+            provision: Provision::Lazy,
+            wipe_freed: false,
+        },
         R::VolumeSet { name: name("vm-1"), provision: Provision::Lazy },
         R::VolumeShrink { name: name("vm-1"), size: 5 << 30, gateway: "gw".into() },
         R::SnapshotCreate { volume: name("vm-1"), name: name("before"), taken_at: 1_800_000_000, thin: true },
@@ -513,7 +539,13 @@ fn golden_commands_of_version_6() -> Vec<Command> {
     let (job, session) = (JobId(300), SessionId(400));
     let trouble = Some("the pool is full".to_owned());
     let requests = [
-        R::VolumeCreate { name: name("vm-1"), size: 10 << 30, pool: None, provision: Provision::Eager },
+        R::VolumeCreate {
+            name: name("vm-1"),
+            size: 10 << 30,
+            pool: None,
+            provision: Provision::Eager,
+            wipe_freed: false,
+        },
         R::VolumeFlatten { name: name("vm-1"), rate: Some(50 << 20) },
         R::JobSet { job, rate: None, paused: true },
         R::JobCancel { job },
@@ -555,12 +587,18 @@ fn golden_commands_of_version_8() -> Vec<Command> {
         Condition::Unchanged { prefix: "volumes/".into(), since: Revision(400) },
     ];
     let (size, provision) = (10 << 30, Provision::Thin);
-    let command = Some(R::VolumeCreate { name: name("vm-1"), size, pool: None, provision });
+    let command = Some(R::VolumeCreate { name: name("vm-1"), size, pool: None, provision, wipe_freed: false });
     let delete = vec![records::key("volumes/2")];
     let full = RecordsChange { conditions, command, delete, ..records::put("volumes/1", "{}") };
     let records = [full, RecordsChange::default()].map(|change| R::RecordsChange(Box::new(change)));
     let set = |on| R::VolumeSetWipeFreed { names: vec![name("vm-1"), name("vm-2")], on };
-    let create = |pool| R::VolumeCreateWiping { name: name("vm-1"), size: 1 << 30, pool, provision: Provision::Lazy };
+    let create = |pool| R::VolumeCreate {
+        name: name("vm-1"),
+        size: 1 << 30,
+        pool,
+        provision: Provision::Lazy,
+        wipe_freed: true,
+    };
     let end = |refusal| R::ShrinkEnd { job: JobId(3), session: SessionId(1 << 40), disk: SessionId(9), refusal };
     let shrinks = [
         R::ShrinkStart { name: name("vm-1"), size: 5 << 30, force: true },
@@ -636,10 +674,11 @@ fn golden_commands() -> Vec<Command> {
     let (osd, boot, pg) = (OsdId(3), BootId(0x1122_3344_5566_7788), PgId { pool: PoolId(2), index: 300 });
     let (n, gateway) = (|| name("vm-1"), || "gw".to_owned());
     let change = |change| R::PgChange { pg, epoch: Epoch(9), from: osd, change };
-    let attach = |mode| R::Attach { name: n().into(), gateway: gateway(), mode, read_only: true };
+    let attach =
+        |mode| R::Attach { name: n().into(), gateway: gateway(), mode, read_only: true, policy: Box::default() };
     let requests = vec![
-        R::PoolCreate { name: n(), replicas: 3, min_size: Some(2), over_commit: None },
-        R::VolumeCreate { name: n(), size: 10 << 30, pool: None, provision: Provision::Thin },
+        R::pool_create(n(), 3, Some(2), None),
+        R::VolumeCreate { name: n(), size: 10 << 30, pool: None, provision: Provision::Thin, wipe_freed: false },
         R::VolumeDelete { name: n(), with_snapshots: false },
         R::VolumeExtend { name: n(), size: 20 << 30 },
         attach(AttachMode::Exclusive),

@@ -1,9 +1,18 @@
 //! Volumes: names and sizes, and their end. Their layers: layer.rs, snapshot.rs, clone.rs.
 
 use super::attachment::AttachmentRecord;
+use super::bin::BinRecord;
+use super::format::compact::{self, CompactQos};
+use super::migrate::Past;
+use super::mode::ModeRecord;
+use super::reserve::Reserve;
 use super::snapshot::SnapshotRecord;
 use super::{ClusterState, Outcome, exists, invalid, limit, not_found, unavailable, wrong_state};
-use ashlar_types::control::{BaseLayer, ControlError, ControlReply, Provision, VolumeInfo, VolumeState};
+use ashlar_types::control::{
+    BaseLayer, ControlError, ControlReply, PropertyChange, Provision, VolumeInfo, VolumeProperties, VolumeState,
+};
+use ashlar_types::owner::Owner;
+use ashlar_types::tagged::is_default;
 use ashlar_types::view::Floor;
 use ashlar_types::{AttachmentId, DiskName, LayerId, Name, PoolId, SECTOR_BYTES, StackRevision, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -16,37 +25,108 @@ const VOLUMES_PER_POOL_MAX: usize = 40_000;
 /// 16 PiB: chunk indexes have 32 bits.
 const VOLUME_BYTES_MAX: u64 = 1 << 54;
 
+/// The stored field names are short because a snapshot repeats them for up to a million volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct VolumeRecord {
+    #[serde(rename = "i")]
     pub(super) id: VolumeId,
+    #[serde(rename = "n")]
     pub(super) name: Name,
     /// Bytes.
+    #[serde(rename = "s")]
     pub(super) size: u64,
+    #[serde(rename = "p")]
     pub(super) pool: PoolId,
+    #[serde(rename = "k")]
     pub(super) placement_key: u64,
+    #[serde(rename = "r")]
     pub(super) stack_revision: StackRevision,
     /// The layer that takes what is written.
+    #[serde(rename = "t")]
     pub(super) top: LayerId,
+    #[serde(rename = "sn", default, skip_serializing_if = "is_default")]
     pub(super) snapshots: BTreeMap<Name, SnapshotRecord>,
     /// Layers that the PGs drop when they pass `barrier` (L3).
+    #[serde(rename = "re", default, skip_serializing_if = "is_default")]
     pub(super) retiring: BTreeSet<LayerId>,
     /// The stack that all PGs hold to: nothing is done on an older one.
+    #[serde(rename = "e")]
     pub(super) settled: StackRevision,
     /// Of the volume and of its snapshots.
+    #[serde(rename = "at", default, skip_serializing_if = "is_default")]
     pub(super) attachments: BTreeMap<AttachmentId, AttachmentRecord>,
     /// What its PGs shall refuse. Only rises.
+    #[serde(rename = "fl", default, skip_serializing_if = "is_default", with = "compact::FloorFields")]
     pub(super) floor: Floor,
     /// The barrier that carries `floor` to the PGs, until all have passed it (S2).
+    #[serde(rename = "ba", default, skip_serializing_if = "is_default")]
     pub(super) barrier: Option<u64>,
     /// Of a clone: what it stands on.
+    #[serde(rename = "or", default, skip_serializing_if = "is_default")]
     pub(super) origin: Option<BaseLayer>,
     /// Who stands on which of its layers, as their origins say (O1).
+    #[serde(rename = "cl", default, skip_serializing_if = "is_default")]
     pub(super) clones: BTreeMap<LayerId, BTreeSet<VolumeId>>,
     /// Deleted, and kept for those who stand on it (O3).
+    #[serde(rename = "hi", default, skip_serializing_if = "is_default")]
     pub(super) hidden: bool,
+    /// Set while the volume is in the bin, or is being purged from it.
+    #[serde(rename = "bi", default, skip_serializing_if = "is_default")]
+    pub(super) bin: Option<BinRecord>,
+    /// `None` for a thin volume.
+    #[serde(rename = "rs", default, skip_serializing_if = "is_default")]
+    pub(super) reserve: Option<Reserve>,
+    /// Whether every reserved block is to be written.
+    #[serde(rename = "ea", default, skip_serializing_if = "is_default")]
+    pub(super) is_eager: bool,
+    /// `None` for a dependent disk.
+    #[serde(rename = "mo", default, skip_serializing_if = "is_default")]
+    pub(super) mode: Option<ModeRecord>,
+    #[serde(rename = "wf", default, skip_serializing_if = "is_default")]
+    pub(super) wipe_freed: bool,
+    /// `None` for the default. Boxed, like the next two, because most volumes have none.
+    #[serde(rename = "qo", default, skip_serializing_if = "is_default")]
+    pub(super) qos: Option<Box<CompactQos>>,
+    /// Set once the volume has migrated.
+    #[serde(rename = "pa", default, skip_serializing_if = "is_default")]
+    pub(super) past: Option<Box<Past>>,
+    #[serde(rename = "ow", default, skip_serializing_if = "is_default")]
+    pub(super) owner: Option<Box<Owner>>,
+    #[serde(rename = "pr", default, skip_serializing_if = "is_default")]
+    pub(super) properties: VolumeProperties,
 }
 
 impl VolumeRecord {
+    pub(super) fn new(id: VolumeId, name: Name, size: u64, pool: PoolId, placement_key: u64, top: LayerId) -> Self {
+        VolumeRecord {
+            id,
+            name,
+            size,
+            pool,
+            placement_key,
+            stack_revision: StackRevision(1),
+            top,
+            snapshots: BTreeMap::new(),
+            retiring: BTreeSet::new(),
+            settled: StackRevision(1),
+            attachments: BTreeMap::new(),
+            floor: Floor::default(),
+            barrier: None,
+            origin: None,
+            clones: BTreeMap::new(),
+            hidden: false,
+            bin: None,
+            reserve: None,
+            is_eager: false,
+            mode: None,
+            wipe_freed: false,
+            qos: None,
+            past: None,
+            owner: None,
+            properties: VolumeProperties::default(),
+        }
+    }
+
     /// Those of the volume itself, not of its snapshots.
     pub(super) fn own_attachments(&self) -> impl Iterator<Item = &AttachmentRecord> {
         self.attachments.values().filter(|attachment| attachment.snapshot.is_none())
@@ -138,24 +218,8 @@ impl ClusterState {
         let id = VolumeId(self.next.volume);
         self.next.volume += 1;
         let top = self.add_layer_in(pool, id, None);
-        let record = VolumeRecord {
-            id,
-            name: name.clone(),
-            size,
-            pool,
-            placement_key: ashlar_types::split::placement_key(self.cluster, id),
-            stack_revision: StackRevision(1),
-            top,
-            snapshots: BTreeMap::new(),
-            retiring: BTreeSet::new(),
-            settled: StackRevision(1),
-            attachments: BTreeMap::new(),
-            floor: Floor::default(),
-            barrier: None,
-            origin,
-            clones: BTreeMap::new(),
-            hidden: false,
-        };
+        let key = ashlar_types::split::placement_key(self.cluster, id);
+        let record = VolumeRecord { origin, ..VolumeRecord::new(id, name.clone(), size, pool, key, top) };
         self.volumes.insert(id, record);
         self.census.volumes.add(pool);
         self.volume_names.insert(name, id);
@@ -165,17 +229,16 @@ impl ClusterState {
     /// The floor that closed it holds, and its layers are gone.
     pub(super) fn remove_volume(&mut self, volume: VolumeId) {
         let is_listed = self.is_listed(&self.volumes[&volume]);
+        self.leave_bin(volume);
+        self.forget_wipe_freed(volume);
+        self.set_qos(volume, &Default::default());
         let record = self.volumes.remove(&volume).expect("the caller looked it up");
         self.census.volumes.remove(record.pool);
         // The name of one that was hidden or in the bin may be another's by now.
         if is_listed {
             self.volume_names.remove(&record.name);
         }
-        self.leave_bin(volume);
         self.begin_wipe(volume);
-        self.forget_wipe_freed(volume);
-        self.set_qos(volume, &Default::default());
-        self.forget_past(volume);
         if let Some(origin) = record.origin {
             self.clone_gone(volume, origin);
         }
@@ -223,6 +286,7 @@ impl ClusterState {
 
     /// The volume ends: nobody has it or stands on it.
     pub(super) fn close(&mut self, volume: VolumeId) {
+        self.touch_owned(volume);
         let layers = self.layers_in_use(&self.volumes[&volume]);
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         assert!(record.clones.is_empty(), "O2: nobody stands on {volume}");
@@ -256,6 +320,7 @@ impl ClusterState {
         self.check_reserved_size(id, size)?;
         let record = self.volumes.get_mut(&id).expect("looked up above");
         record.size = size;
+        self.touch_owned(id);
         if more > 0 {
             self.revise_reserve(id, true);
             self.zero_from(id, before);
@@ -281,10 +346,36 @@ impl ClusterState {
                 return Err(wrong_state(format!("volume {name} {how}; {gateway} has it not")));
             }
             self.volumes.get_mut(&id).expect("looked up above").size = size;
+            self.touch_owned(id);
             self.revise_reserve(id, false);
             self.zero_from(id, size);
         }
         Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+    }
+
+    pub(super) fn volume_rename(&mut self, name: &Name, to: Name) -> Outcome {
+        let volume = self.usable_volume(name)?;
+        self.check_new_name(&to)?;
+        // Gateways export a volume, and renew their grants, by its name.
+        self.check_free(volume)?;
+        self.check_no_job(volume)?;
+        let id = volume.id;
+        self.volume_names.remove(name);
+        self.volume_names.insert(to.clone(), id);
+        self.volume_mut(id).name = to;
+        self.touch_owned(id);
+        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+    }
+
+    pub(super) fn volume_update(&mut self, name: &Name, changes: Vec<PropertyChange>) -> Outcome {
+        let volume = self.open_volume(name)?;
+        let (id, properties) = (volume.id, volume.properties.clone().changed(changes)?);
+        self.volume_mut(id).properties = properties;
+        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+    }
+
+    pub(super) fn volume_mut(&mut self, id: VolumeId) -> &mut VolumeRecord {
+        self.volumes.get_mut(&id).expect("the caller looked it up")
     }
 
     pub(super) fn volume(&self, name: &Name) -> Result<&VolumeRecord, ControlError> {
@@ -347,6 +438,8 @@ impl ClusterState {
             disk_mode: self.mode_of(volume.id),
             wipe_freed: self.wipes_freed(volume.id),
             qos: Box::new(self.qos_of(volume.id)),
+            owner: volume.owner.clone(),
+            properties: Box::new(volume.properties.clone()),
         }
     }
 }

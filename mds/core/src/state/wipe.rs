@@ -205,7 +205,7 @@ impl ClusterState {
             id: record.id,
             volume: record.volume,
             volume_name: record.name.clone(),
-            pool_name: self.pools.get(&record.pool).expect("pools are not deleted").value.info.name.clone(),
+            pool_name: self.last_pool_name(record.pool).clone(),
             size: record.size,
             asked_at: record.asked_at,
             state,

@@ -9,14 +9,12 @@ use ashlar_types::control::ControlReply;
 use ashlar_types::wipe::FreedWipes;
 use ashlar_types::{IdSet, LayerId, Name, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 /// In one request: its answer tells of each.
 const VOLUMES_PER_REQUEST_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct WipingVolumes {
-    volumes: BTreeSet<VolumeId>,
+pub(super) struct Sweeps {
     sweep: u64,
     /// The view that tells of it first.
     sweep_since: Revision,
@@ -26,7 +24,13 @@ pub(super) struct WipingVolumes {
 
 impl ClusterState {
     pub(super) fn wipes_freed(&self, volume: VolumeId) -> bool {
-        self.wiping.volumes.contains(&volume)
+        self.volumes.get(&volume).is_some_and(|record| record.wipe_freed)
+    }
+
+    /// Returns whether the setting has changed.
+    fn set_wipe_freed(&mut self, volume: VolumeId, on: bool) -> bool {
+        self.volume_mut(volume).wipe_freed = on;
+        if on { self.census.wiping.insert(volume) } else { self.census.wiping.remove(&volume) }
     }
 
     pub(super) fn volume_set_wipe_freed(&mut self, names: &[Name], on: bool) -> Outcome {
@@ -41,10 +45,7 @@ impl ClusterState {
         let is_news = all.iter().any(|volume| self.wipes_freed(*volume) != on);
         // W3
         for volume in &all {
-            match on {
-                true => self.wiping.volumes.insert(*volume),
-                false => self.wiping.volumes.remove(volume),
-            };
+            self.set_wipe_freed(*volume, on);
         }
         if is_news {
             self.touch_wiping();
@@ -57,7 +58,7 @@ impl ClusterState {
 
     /// It was just made: nobody has written to it.
     pub(super) fn wipe_from_the_start(&mut self, volume: VolumeId) {
-        self.wiping.volumes.insert(volume);
+        self.set_wipe_freed(volume, true);
         self.touch_wiping();
         if self.wiping.sweep == 0 {
             self.begin_sweep();
@@ -78,14 +79,14 @@ impl ClusterState {
     /// A clone was made.
     pub(super) fn inherit_wipe_freed(&mut self, clone: VolumeId, from: VolumeId) {
         if self.wipes_freed(from) {
-            self.wiping.volumes.insert(clone);
+            self.set_wipe_freed(clone, true);
             self.touch_wiping();
         }
     }
 
     /// It is gone.
     pub(super) fn forget_wipe_freed(&mut self, volume: VolumeId) {
-        if self.wiping.volumes.remove(&volume) {
+        if self.set_wipe_freed(volume, false) {
             self.touch_wiping();
         }
     }
@@ -110,10 +111,10 @@ impl ClusterState {
 
     /// W2
     pub(super) fn wipe_freed_since(&self, revision: Revision) -> Option<FreedWipes> {
-        let WipingVolumes { volumes, sweep, modified, .. } = &self.wiping;
+        let Sweeps { sweep, modified, .. } = &self.wiping;
         (*modified > revision).then(|| {
             let mut layers = IdSet::default();
-            for (layer, _) in self.layers.iter().filter(|(_, record)| volumes.contains(&record.volume)) {
+            for (layer, _) in self.layers.iter().filter(|(_, record)| self.census.wiping.contains(&record.volume)) {
                 layers.insert(*layer, *layer);
             }
             FreedWipes { layers, known_below: LayerId(self.next.layer), sweep: *sweep }
@@ -121,10 +122,6 @@ impl ClusterState {
     }
 
     pub(super) fn assert_wipe_freed(&self) {
-        let WipingVolumes { volumes, sweep, .. } = &self.wiping;
-        for volume in volumes {
-            assert!(self.volumes.contains_key(volume), "W1: {volume}, which wipes, exists");
-        }
-        assert!(volumes.is_empty() || *sweep > 0, "W3: there are volumes that wipe");
+        assert!(self.census.wiping.is_empty() || self.wiping.sweep > 0, "W3: there are volumes that wipe");
     }
 }

@@ -69,7 +69,7 @@ fn cluster() -> (Group, DurableState, DiskMark) {
         ask(&mut group, create_osd()).expect("created");
         start(&mut group, osd, 1, DiskMark::default()).expect("registered");
     }
-    let pool = ControlRequest::PoolCreate { name: name("p"), replicas: 2, min_size: None, over_commit: None };
+    let pool = ControlRequest::pool_create(name("p"), 2, None, None);
     ask(&mut group, pool).expect("created");
     let mark = work(&mut group);
     let directory = group.machines[&NODE].disk.clone();
@@ -79,8 +79,11 @@ fn cluster() -> (Group, DurableState, DiskMark) {
 /// Makes a change that is in no view, and returns the mark of the disks afterwards.
 fn go_on(group: &mut Group) -> DiskMark {
     let provision = ashlar_types::control::Provision::Thin;
-    ask(group, ControlRequest::VolumeCreate { name: name("v"), size: 1 << 20, pool: None, provision })
-        .expect("created");
+    ask(
+        group,
+        ControlRequest::VolumeCreate { name: name("v"), size: 1 << 20, pool: None, provision, wipe_freed: false },
+    )
+    .expect("created");
     work(group)
 }
 

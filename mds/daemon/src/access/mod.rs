@@ -1,5 +1,5 @@
 //! Who may ask what: one rule for each request, held against the leader's state before the node sees the request. No I/O.
-//! The table has no default, so a new request doesn't compile until it has a rule. In words: docs/security.md.
+//! A request without a rule here needs the roles that `ControlRequest::properties` names. In words: docs/security.md.
 //! P1: a session, job or base that is not the gateway's own is answered as one that doesn't exist. A gateway that has just lost it asks
 //! in good faith, and knows what that answer means.
 
@@ -13,7 +13,7 @@ use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::Role::{Admin, Api, Gateway, Mds, Osd};
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS};
 use ashlar_trust::{Identity, Role};
-use ashlar_types::control::{ControlError, ControlRequest};
+use ashlar_types::control::{Access, ControlError, ControlRequest};
 use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::{BootId, OsdId};
 
@@ -50,77 +50,11 @@ impl Asker<'_> {
         match request {
             R::ViewSince { .. } | R::MdsList | R::ServiceStatus | R::PoolList => Ok(()),
 
-            R::PoolCreate { .. }
-            | R::PoolSet { .. }
-            | R::PoolSetCopies { .. }
-            | R::PoolSetPgs { .. }
-            | R::PoolKeepDeleted { .. }
-            | R::BalancePause { .. }
-            | R::MovePlan { .. }
-            | R::PerfStatus
-            | R::ClientsOf { .. }
-            | R::ScrubCancel { .. }
-            | R::BinPurgeExpired { .. }
-            | R::WipeForget { .. }
-            | R::PoolCreateWithRule(_)
-            | R::PoolCreateCoded { .. }
-            | R::PoolSetScope { .. }
-            | R::LevelStatus
-            | R::LevelRaise { .. }
-            | R::AuditList { .. }
-            | R::MdsBackup
-            | R::KeysRotate
-            | R::DataTlsSet { .. }
-            | R::RecoveryStatus
-            | R::OsdReplace { .. }
-            | R::OsdAbandon { .. }
-            | R::OsdResync { .. }
-            | R::MdsRemove { .. }
-            | R::MdsLead { .. } => self.is(&[Admin], "administer the cluster"),
             R::MdsAdd { .. } => self.is(&[Admin, Mds], "add a metadata node"),
             R::JobSet { job, .. } | R::JobCancel { job } if state.is_move_job(*job) => {
                 self.is(&[Admin], "administer the cluster")
             }
 
-            R::VolumeCreate { .. }
-            | R::VolumeCreateWiping { .. }
-            | R::VolumeList
-            | R::VolumeDelete { .. }
-            | R::VolumeShrink { .. }
-            | R::VolumeSet { .. }
-            | R::VolumeSetMode { .. }
-            | R::VolumeSetWipeFreed { .. }
-            | R::VolumeRevert { .. }
-            | R::VolumeClone { .. }
-            | R::VolumeFlatten { .. }
-            | R::VolumeMigrate { .. }
-            | R::VolumeToBin { .. }
-            | R::VolumeWipe { .. }
-            | R::SnapshotCreate { .. }
-            | R::SnapshotList { volume: None }
-            | R::SnapshotDelete { .. }
-            | R::SnapshotGroupCreate { .. }
-            | R::SnapshotGroupList
-            | R::SnapshotGroupShow { .. }
-            | R::SnapshotGroupDelete { .. }
-            | R::BinList
-            | R::BinRestore { .. }
-            | R::BinPurge { .. }
-            | R::BinWipe { .. }
-            | R::WipeList
-            | R::GatewayList
-            | R::LayersGrant { .. }
-            | R::JobList
-            | R::JobSet { .. }
-            | R::JobCancel { .. }
-            | R::ShrinkStart { .. }
-            | R::Attach { .. }
-            | R::Detach { .. }
-            | R::MoveAttachment { .. }
-            | R::AttachWithPolicy { .. }
-            | R::AttachmentSetPolicy { .. }
-            | R::VolumeSetQos { .. }
-            | R::AttachmentList { gateway: None } => self.is(&[Admin, Api], "manage volumes"),
             R::VolumeExtend { name, .. } if role == Gateway && state.may_extend(own, name) => Ok(()),
             R::VolumeExtend { .. } => self.is(&[Admin, Api], "manage volumes"),
             R::VolumeShow { .. }
@@ -177,6 +111,12 @@ impl Asker<'_> {
             R::RecordsSince { .. } => self.is(&[Admin, Api], "read all records"),
             R::RecordsOf { prefix, .. } => self.may_read(prefix),
             R::RecordsChange(change) => self.may_change(change),
+
+            other => match other.properties().access {
+                Access::Admin => self.is(&[Admin], "administer the cluster"),
+                Access::Volumes => self.is(&[Admin, Api], "manage volumes"),
+                Access::ByRule => allow(false, || "send a request that has no access rule".into()),
+            },
         }
     }
 

@@ -21,7 +21,13 @@ fn register(osd: u32, host: &str) -> R {
 }
 
 fn attach(volume: &str, gateway: &str) -> R {
-    R::Attach { name: of(volume), gateway: gateway.into(), mode: AttachMode::Force, read_only: false }
+    R::Attach {
+        name: of(volume),
+        gateway: gateway.into(),
+        mode: AttachMode::Force,
+        read_only: false,
+        policy: Box::default(),
+    }
 }
 
 fn put(key: &str, value: &impl Serialize) -> RecordsChange {
@@ -42,8 +48,14 @@ impl World {
             world.apply(R::OsdCreate { host: host.into() });
             world.apply(register(osd, host));
         }
-        world.apply(R::PoolCreate { name: of("default"), replicas: 1, min_size: None, over_commit: None });
-        world.apply(R::VolumeCreate { name: of("v"), size: 1 << 20, pool: None, provision: Provision::Thin });
+        world.apply(R::pool_create(of("default"), 1, None, None));
+        world.apply(R::VolumeCreate {
+            name: of("v"),
+            size: 1 << 20,
+            pool: None,
+            provision: Provision::Thin,
+            wipe_freed: false,
+        });
         world
     }
 

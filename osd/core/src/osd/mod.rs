@@ -282,6 +282,13 @@ impl<P: Policy> Osd<P> {
                 self.pgs.insert(*id, Pg::new(*id, config.clone(), self.env.damaged));
             }
         }
+        self.pgs.retain(|id, pg| {
+            let is_deleted = self.env.view.deleted_pools.contains(&id.pool);
+            if is_deleted {
+                pg.on_pool_deleted(&mut self.env);
+            }
+            !is_deleted
+        });
         for pg in self.pgs.values_mut() {
             pg.on_view(&mut self.env);
         }

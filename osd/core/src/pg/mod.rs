@@ -329,6 +329,12 @@ impl Pg {
         }
     }
 
+    /// Refuses waiting requests and releases the PG's write credit, before the OSD forgets the PG.
+    pub(crate) fn on_pool_deleted<P: Policy>(&mut self, env: &mut Env<P>) {
+        self.leave_role(env);
+        env.credit.begin_epoch(self.id, Epoch::MAX);
+    }
+
     /// P1. A configuration that names an older boot of this OSD is not for this process (R7).
     fn is_mine<P: Policy>(&self, env: &Env<P>) -> bool {
         self.config.primary == Some(env.me())

@@ -267,7 +267,13 @@ fn give_to_gateway(draft: &mut Draft<'_>, gateway: &str, volume: &Volume, read_o
     if !is_connected(draft.state(), &volume.id, None) {
         let mode = if volume.is_multiattach { AttachMode::Shared } else { AttachMode::Exclusive };
         let name = DiskName::from(volume.cluster_name.clone());
-        draft.command(ControlRequest::Attach { name, gateway: gateway.to_owned(), mode, read_only });
+        draft.command(ControlRequest::Attach {
+            name,
+            gateway: gateway.to_owned(),
+            mode,
+            read_only,
+            policy: Box::default(),
+        });
     }
     Ok(())
 }

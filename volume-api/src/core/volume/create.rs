@@ -151,7 +151,7 @@ fn begin(
     let (id, name, pool) = (volume.id.clone(), volume.cluster_name.clone(), Some(pool.name.clone()));
     match origin {
         None => (
-            ControlRequest::VolumeCreate { name, size: bytes, pool, provision },
+            ControlRequest::VolumeCreate { name, size: bytes, pool, provision, wipe_freed: false },
             Work::VolumeSettle { volume: id, request: request.to_owned() },
         ),
         Some(Origin { volume: source, snapshot: Some(snapshot) }) => {

@@ -32,7 +32,8 @@ impl InCluster {
     /// How else to delete a volume that the cluster has refused to delete so.
     pub fn after(self, refusal: &ControlError) -> Option<InCluster> {
         match (self, refusal) {
-            (InCluster::Yes, ControlError::Invalid(_)) => Some(InCluster::WithSnapshots),
+            // A metadata service below level 5 may report the snapshots as `Invalid`.
+            (InCluster::Yes, ControlError::WrongState(_) | ControlError::Invalid(_)) => Some(InCluster::WithSnapshots),
             (InCluster::Yes | InCluster::WithSnapshots, ControlError::NotFound { .. }) => Some(InCluster::No),
             _ => None,
         }

@@ -139,7 +139,7 @@ impl ControlClient {
         request: ControlRequest,
         limit: Duration,
     ) -> Result<ControlReply, ControlClientError> {
-        self.persist(limit, is_repeatable(&request), || self.attempt(&request)).await
+        self.persist(limit, request.properties().is_repeatable, || self.attempt(&request)).await
     }
 
     /// Makes attempts until one decides (C1, C2).
@@ -224,9 +224,9 @@ impl ControlClient {
         match client.request(message).await {
             Ok(answer) => {
                 self.nodes.list_again(&client);
-                self.judge(address, answer.into_inner().try_into(), is_repeatable(request))
+                self.judge(address, answer.into_inner().try_into(), request.properties().is_repeatable)
             }
-            Err(status) => self.on_status(address, status, is_repeatable(request)),
+            Err(status) => self.on_status(address, status, request.properties().is_repeatable),
         }
     }
 
@@ -277,122 +277,5 @@ impl ControlClient {
             Err(ControlError::Undecided) if is_repeatable => Attempt::Again,
             decided => Attempt::Decided(decided.map_err(Into::into)),
         }
-    }
-}
-
-/// Whether doing it twice is the same as doing it once, for the state and for who asks.
-fn is_repeatable(request: &ControlRequest) -> bool {
-    use ControlRequest as R;
-    match request {
-        R::PoolList
-        | R::VolumeList
-        | R::VolumeShow { .. }
-        | R::SnapshotList { .. }
-        | R::SnapshotShow { .. }
-        | R::SnapshotGroupList
-        | R::SnapshotGroupShow { .. }
-        | R::BinList
-        | R::WipeList
-        | R::WipeDone { .. }
-        | R::AttachmentList { .. }
-        | R::ViewSince { .. }
-        | R::ServiceStatus
-        | R::PerfStatus
-        | R::LevelStatus
-        | R::LevelRaise { .. }
-        | R::AuditList { .. }
-        | R::MdsBackup
-        | R::GatewayHeartbeat { .. }
-        | R::GatewayList
-| R::ClientsReport { .. }
-| R::ClientsOf { .. }
-        | R::PoolSetScope { .. }
-        | R::OsdSetClass { .. }
-        | R::SpaceUse { .. }
-        | R::VolumeExtend { .. }
-        | R::VolumeSet { .. }
-        | R::VolumeSetMode { .. }
-        | R::VolumeSetWipeFreed { .. }
-        | R::VolumeShrink { .. }
-        | R::PoolSet { .. }
-        | R::PoolKeepDeleted { .. }
-        | R::OpenAttachment { .. }
-        | R::MoveAttachment { .. }
-        | R::AttachmentSetPolicy { .. }
-        | R::VolumeSetQos { .. }
-        | R::SessionGrant { .. }
-        | R::BaseGrant { .. }
-        | R::LayersGrant { .. }
-        | R::CapabilityKeys
-        | R::DataTlsSet { .. }
-        | R::RegisterGateway { .. }
-        | R::OsdRegister { .. }
-        | R::OsdStart { .. }
-        | R::OsdResync { .. }
-        | R::OsdHeartbeat(_)
-        | R::OsdStopping { .. }
-        | R::PgChange { .. }
-        | R::BarrierPassed { .. }
-        | R::MergeDone { .. }
-        | R::VolumeFlatten { .. }
-        | R::VolumeMigrate { .. }
-        | R::JobList
-        | R::JobSet { .. }
-        | R::JobGrant { .. }
-        | R::JobProgress { .. }
-        // While it is under way it is the same one.
-        | R::ShrinkStart { .. }
-        // A second wish takes the place of the first.
-        | R::ScrubStart { .. }
-        | R::ScrubCancel { .. }
-        | R::ScrubDone { .. }
-        | R::RecordsSince { .. }
-        | R::RecordsOf { .. }
-        | R::OsdSet { .. }
-        | R::OsdReplace { .. }
-        | R::OsdsUnreachable { .. }
-        | R::RecoveryStatus
-        | R::PoolSetCopies { .. }
-        | R::PoolSetPgs { .. }
-        | R::LayerVolumes { .. }
-        | R::BalancePause { .. }
-        | R::MovePlan { .. }
-        | R::MdsList
-        | R::MdsAdd { .. }
-        | R::MdsLead { .. } => true,
-        R::PoolCreate { .. }
-        | R::PoolCreateWithRule(_)
-| R::PoolCreateCoded { .. }
-        | R::VolumeCreate { .. }
-        | R::VolumeCreateWiping { .. }
-        | R::VolumeDelete { .. }
-        | R::SnapshotCreate { .. }
-        | R::SnapshotDelete { .. }
-        | R::SnapshotGroupCreate { .. }
-        | R::SnapshotGroupDelete { .. }
-        | R::VolumeToBin { .. }
-        | R::BinRestore { .. }
-        | R::BinPurge { .. }
-        | R::BinPurgeExpired { .. }
-        | R::VolumeWipe { .. }
-        | R::BinWipe { .. }
-        | R::WipeForget { .. }
-        | R::VolumeRevert { .. }
-        | R::VolumeClone { .. }
-        | R::Attach { .. }
-        | R::AttachWithPolicy { .. }
-        | R::Detach { .. }
-        | R::KeysRotate
-        | R::JobCancel { .. }
-        | R::JobTake { .. }
-        | R::JobDone { .. }
-        | R::ShrinkEnd { .. }
-        | R::OsdCreate { .. }
-        | R::OsdAbandon { .. }
-        // Soon out of date; its sender repeats what is still so.
-        | R::PeersFailing { .. }
-        | R::OsdRemove { .. }
-        | R::MdsRemove { .. }
-        | R::RecordsChange(_) => false,
     }
 }

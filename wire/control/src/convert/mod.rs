@@ -26,7 +26,9 @@ mod wipe;
 pub use daemon::level_from_proto;
 pub use view::view_from_bytes;
 
-use ashlar_types::{ClusterId, DiskName, Name, PgId, PoolId};
+use ashlar_types::{ClusterId, DiskName, Name, PgId, PoolId, tagged};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::proto;
 
@@ -43,6 +45,8 @@ pub enum ProtoError {
     Range { field: &'static str, found: u64 },
     #[error("{field}: {source}")]
     Name { field: &'static str, source: ashlar_types::NameError },
+    #[error("{field}: {source}")]
+    Tagged { field: &'static str, source: tagged::TaggedError },
     #[error("ExportPolicy.allow: {0}")]
     Principal(ashlar_types::export::PolicyError),
     #[error("{field}: {source}")]
@@ -93,6 +97,18 @@ fn pg_from_proto(pg: proto::PgId) -> PgId {
 
 fn pg_required(field: &'static str, pg: Option<proto::PgId>) -> Result<PgId, ProtoError> {
     required(field, pg).map(pg_from_proto)
+}
+
+/// A part of a reply in the tagged encoding. The default is empty, which is also what an older service sends.
+fn part_to_proto<T: Serialize + Default + PartialEq>(part: &T) -> Vec<u8> {
+    if tagged::is_default(part) { Vec::new() } else { tagged::encode(part) }
+}
+
+fn part_from_proto<T: DeserializeOwned + Default>(field: &'static str, bytes: &[u8]) -> Result<T, ProtoError> {
+    if bytes.is_empty() {
+        return Ok(T::default());
+    }
+    tagged::decode_known(bytes).map_err(|source| ProtoError::Tagged { field, source })
 }
 
 /// Converts each element.

@@ -213,6 +213,8 @@ impl From<VolumeInfo> for proto::VolumeInfo {
             disk_mode: proto::DiskMode::from(v.disk_mode).into(),
             wipe_freed: v.wipe_freed,
             qos: unless_default(*v.qos),
+            owner: super::part_to_proto(&v.owner),
+            properties: super::part_to_proto(&*v.properties),
         }
     }
 }
@@ -246,6 +248,8 @@ impl TryFrom<proto::VolumeInfo> for VolumeInfo {
             disk_mode: disk_mode("VolumeInfo.disk_mode", v.disk_mode)?,
             wipe_freed: v.wipe_freed,
             qos: Box::new(or_default(v.qos)),
+            owner: super::part_from_proto("VolumeInfo.owner", &v.owner)?,
+            properties: super::part_from_proto("VolumeInfo.properties", &v.properties)?,
         })
     }
 }

@@ -13,24 +13,24 @@ use ashlar_types::control::{AttachMode, ControlRequest, OsdHeartbeat, OsdUsage, 
 use ashlar_types::dropped::Dropped;
 use ashlar_types::{
     AttachmentId, BootId, DiskName, Epoch, JobId, LayerId, Level, MdsId, Name, OsdId, Revision, SessionId, SnapshotId,
-    VolumeId, WipeId,
+    VolumeId, WipeId, tagged,
 };
 
 impl From<ControlRequest> for proto::ControlRequest {
     fn from(request: ControlRequest) -> Self {
         use ControlRequest as R;
         let kind = match request {
-            R::PoolCreate { name, replicas, min_size, over_commit } => Kind::PoolCreate(proto::PoolCreate {
-                name: name.into(),
-                replicas: replicas.into(),
-                min_size: min_size.map(Into::into),
-                over_commit: over_commit.map(|ratio| ratio.0),
-            }),
-            R::PoolCreateCoded { spec, code } => Kind::PoolCreateCoded(proto::CodedPoolSpec {
+            R::PoolCreate { spec, code: Some(code) } => Kind::PoolCreateCoded(proto::CodedPoolSpec {
                 spec: Some((*spec).into()),
                 code: super::erasure::code_to_proto(code),
             }),
-            R::PoolCreateWithRule(spec) => Kind::PoolCreateWithRule((*spec).into()),
+            R::PoolCreate { spec, code: None } if spec.has_rule() => Kind::PoolCreateWithRule((*spec).into()),
+            R::PoolCreate { spec, code: None } => Kind::PoolCreate(proto::PoolCreate {
+                name: spec.name.into(),
+                replicas: spec.replicas.into(),
+                min_size: spec.min_size.map(Into::into),
+                over_commit: spec.over_commit.map(|ratio| ratio.0),
+            }),
             R::PoolSetScope { name, scope } => {
                 Kind::PoolSetScope(proto::PoolSetScope { name: name.into(), scope: Some(scope.into()) })
             }
@@ -51,10 +51,10 @@ impl From<ControlRequest> for proto::ControlRequest {
                 Kind::PoolSet(proto::PoolSet { name: name.into(), over_commit: over_commit.map(|ratio| ratio.0) })
             }
             R::PoolList => Kind::PoolList(proto::PoolList {}),
-            R::VolumeCreate { name, size, pool, provision } => {
+            R::VolumeCreate { name, size, pool, provision, wipe_freed: false } => {
                 Kind::VolumeCreate(create_to_proto(name, size, pool, provision))
             }
-            R::VolumeCreateWiping { name, size, pool, provision } => {
+            R::VolumeCreate { name, size, pool, provision, wipe_freed: true } => {
                 Kind::VolumeCreateWiping(create_to_proto(name, size, pool, provision))
             }
             R::VolumeSet { name, provision } => Kind::VolumeSet(proto::VolumeSet {
@@ -90,10 +90,10 @@ impl From<ControlRequest> for proto::ControlRequest {
                 names: names.into_iter().map(Into::into).collect(),
                 pool: pool.map(Into::into),
             }),
-            R::Attach { name, gateway, mode, read_only } => {
+            R::Attach { name, gateway, mode, read_only, policy } if tagged::is_default(&*policy) => {
                 Kind::Attach(attach_to_proto(&name, gateway, mode, read_only))
             }
-            R::AttachWithPolicy { name, gateway, mode, read_only, policy } => {
+            R::Attach { name, gateway, mode, read_only, policy } => {
                 let attach = Some(attach_to_proto(&name, gateway, mode, read_only));
                 Kind::AttachWithPolicy(proto::AttachWithPolicy { attach, policy: Some((*policy).into()) })
             }
@@ -267,8 +267,19 @@ impl From<ControlRequest> for proto::ControlRequest {
                 Kind::JobProgress(proto::JobProgress { job, session, position, filled, trouble })
             }
             R::JobDone { job, session } => Kind::JobDone(proto::JobDone { job: job.0, session: session.0 }),
+            other => Kind::Tagged(tagged::encode(&other)),
         };
         proto::ControlRequest { level: Level::NEWEST.0, request: Some(kind) }
+    }
+}
+
+/// A request that has a message of its own must use it, so that the checks of its conversion always apply.
+fn from_tagged(bytes: &[u8]) -> Result<ControlRequest, ProtoError> {
+    let field = "ControlRequest.tagged";
+    let request: ControlRequest = tagged::decode(bytes).map_err(|source| ProtoError::Tagged { field, source })?;
+    match proto::ControlRequest::from(request.clone()).request {
+        Some(Kind::Tagged(_)) => Ok(request),
+        _ => Err(ProtoError::Missing(field)),
     }
 }
 
@@ -296,17 +307,18 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
     fn try_from(request: proto::ControlRequest) -> Result<Self, ProtoError> {
         use ControlRequest as R;
         Ok(match required("ControlRequest.request", request.request)? {
-            Kind::PoolCreate(r) => R::PoolCreate {
-                name: name("PoolCreate.name", &r.name)?,
-                replicas: byte("PoolCreate.replicas", r.replicas)?,
-                min_size: r.min_size.map(|m| byte("PoolCreate.min_size", m)).transpose()?,
-                over_commit: r.over_commit.map(OverCommit),
-            },
-            Kind::PoolCreateCoded(r) => R::PoolCreateCoded {
+            Kind::Tagged(bytes) => from_tagged(&bytes)?,
+            Kind::PoolCreate(r) => R::pool_create(
+                name("PoolCreate.name", &r.name)?,
+                byte("PoolCreate.replicas", r.replicas)?,
+                r.min_size.map(|m| byte("PoolCreate.min_size", m)).transpose()?,
+                r.over_commit.map(OverCommit),
+            ),
+            Kind::PoolCreateCoded(r) => R::PoolCreate {
                 spec: Box::new(required("CodedPoolSpec.spec", r.spec)?.try_into()?),
-                code: super::erasure::code_from_proto("CodedPoolSpec.code", r.code)?,
+                code: Some(super::erasure::code_from_proto("CodedPoolSpec.code", r.code)?),
             },
-            Kind::PoolCreateWithRule(spec) => R::PoolCreateWithRule(Box::new(spec.try_into()?)),
+            Kind::PoolCreateWithRule(spec) => R::PoolCreate { spec: Box::new(spec.try_into()?), code: None },
             Kind::PoolSetScope(r) => R::PoolSetScope {
                 name: name("PoolSetScope.name", &r.name)?,
                 scope: required("PoolSetScope.scope", r.scope)?.try_into()?,
@@ -330,11 +342,11 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
             Kind::PoolList(_) => R::PoolList,
             Kind::VolumeCreate(r) => {
                 let (name, size, pool, provision) = create_from_proto(r)?;
-                R::VolumeCreate { name, size, pool, provision }
+                R::VolumeCreate { name, size, pool, provision, wipe_freed: false }
             }
             Kind::VolumeCreateWiping(r) => {
                 let (name, size, pool, provision) = create_from_proto(r)?;
-                R::VolumeCreateWiping { name, size, pool, provision }
+                R::VolumeCreate { name, size, pool, provision, wipe_freed: true }
             }
             Kind::VolumeSet(r) => R::VolumeSet {
                 name: name("VolumeSet.name", &r.name)?,
@@ -381,7 +393,7 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
             Kind::VolumeExtend(r) => R::VolumeExtend { name: name("VolumeExtend.name", &r.name)?, size: r.size },
             Kind::Attach(r) => {
                 let (name, gateway, mode, read_only) = attach_from_proto(r)?;
-                R::Attach { name, gateway, mode, read_only }
+                R::Attach { name, gateway, mode, read_only, policy: Box::default() }
             }
             Kind::Detach(r) => R::Detach { name: disk_name("Detach.name", &r.name)?, gateway: r.gateway },
             Kind::OsdSet(r) => {
@@ -420,7 +432,7 @@ impl TryFrom<proto::ControlRequest> for ControlRequest {
                 let (name, gateway, mode, read_only) =
                     attach_from_proto(required("AttachWithPolicy.attach", r.attach)?)?;
                 let policy = Box::new(required("AttachWithPolicy.policy", r.policy)?.try_into()?);
-                R::AttachWithPolicy { name, gateway, mode, read_only, policy }
+                R::Attach { name, gateway, mode, read_only, policy }
             }
             Kind::AttachmentSetPolicy(r) => R::AttachmentSetPolicy {
                 name: disk_name("AttachmentSetPolicy.name", &r.name)?,

@@ -52,6 +52,7 @@ impl From<ClusterView> for proto::ClusterView {
             layout: v.layout.map(Into::into),
             turnovers: v.turnovers.into_iter().map(turnover_to_proto).collect(),
             eras: v.eras.into_iter().map(|era| proto::Era { since: era.since.0, id: era.id }).collect(),
+            deleted_pools: v.deleted_pools.into_iter().map(|pool| pool.0).collect(),
         }
     }
 }
@@ -79,6 +80,7 @@ impl TryFrom<proto::ClusterView> for ClusterView {
             layout: v.layout.map(TryInto::try_into).transpose()?,
             turnovers: v.turnovers.into_iter().map(turnover_from_proto).collect::<Result<_, _>>()?,
             eras: v.eras.into_iter().map(|era| Era { since: Revision(era.since), id: era.id }).collect(),
+            deleted_pools: v.deleted_pools.into_iter().map(PoolId).collect(),
         })
     }
 }

@@ -64,7 +64,7 @@ fn nothing_new_is_written_before_the_level_is_raised() {
     let mut old = Old::new();
     let name = ashlar_types::Name::new("q").expect("a name");
     let new = ControlRequest::OsdSetClass { osd: OsdId(1), class: Some(name.clone()) };
-    old.ask(ControlRequest::PoolCreate { name, replicas: 1, min_size: None, over_commit: None }).expect("made");
+    old.ask(ControlRequest::pool_create(name, 1, None, None)).expect("made");
     assert!(old.ask(new.clone()).expect_err("too early").contains("upgrade finish"));
     assert_eq!(old.versions(), (Some(10), 8));
     old.osds_support(Level::TWO);

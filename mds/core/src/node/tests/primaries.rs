@@ -19,8 +19,14 @@ fn restarted() -> ClusterState {
     };
     (1..=3).for_each(|_| ask(ControlRequest::OsdCreate { host: "h".into() }));
     (1..=3).for_each(|osd| ask(register(osd, 10)));
-    ask(ControlRequest::PoolCreate { name: name("v"), replicas: 3, min_size: None, over_commit: None });
-    ask(ControlRequest::VolumeCreate { name: name("v"), size: 512, pool: None, provision: Provision::Thin });
+    ask(ControlRequest::pool_create(name("v"), 3, None, None));
+    ask(ControlRequest::VolumeCreate {
+        name: name("v"),
+        size: 512,
+        pool: None,
+        provision: Provision::Thin,
+        wipe_freed: false,
+    });
     (1..=3).for_each(|osd| ask(register(osd, 20)));
     assert!(state.out_of_place().count() > 8, "more than one round");
     state

@@ -5,7 +5,13 @@ use ashlar_types::control::AttachmentInfo;
 
 impl Cluster {
     pub(super) fn attach(&mut self, gateway: &str, mode: AttachMode) -> Outcome {
-        self.ask(ControlRequest::Attach { name: disk("v"), gateway: gateway.into(), mode, read_only: false })
+        self.ask(ControlRequest::Attach {
+            name: disk("v"),
+            gateway: gateway.into(),
+            mode,
+            read_only: false,
+            policy: Box::default(),
+        })
     }
 
     pub(super) fn open(&mut self, gateway: &str, boot: u64) -> Result<AttachGrant, ControlError> {
@@ -82,7 +88,7 @@ fn a_shared_attachment_is_not_taken_for_one_of_the_other_kind() {
     let mut cluster = Cluster::with_volume(1, 1);
     let mut attach = |gateway: &str, read_only| {
         let (mode, gateway) = (AttachMode::Shared, gateway.to_owned());
-        cluster.ask(ControlRequest::Attach { name: disk("v"), gateway, mode, read_only })
+        cluster.ask(ControlRequest::Attach { name: disk("v"), gateway, mode, read_only, policy: Box::default() })
     };
     attach("a", false).expect("free");
     let refused = attach("a", true).expect_err("it would be written to").to_string();
@@ -225,7 +231,7 @@ fn an_attachment_that_moves_stays_the_same_and_fences_who_had_it() {
     let mut cluster = Cluster::with_volume(3, 3);
     let mut floor = ashlar_types::view::Floor::default();
     let (name, gateway, mode) = (disk("v"), "a".to_owned(), AttachMode::Exclusive);
-    cluster.ask(ControlRequest::Attach { name, gateway, mode, read_only: true }).expect("free");
+    cluster.ask(ControlRequest::Attach { name, gateway, mode, read_only: true, policy: Box::default() }).expect("free");
     let first = cluster.open("a", 1).expect("fresh");
     let moved = cluster.move_to("a", "b").expect("free there");
     assert_eq!((moved.id, moved.gateway.as_str(), moved.generation), (first.attachment, "b", Generation(2)));

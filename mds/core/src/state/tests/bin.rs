@@ -267,7 +267,9 @@ fn what_is_in_the_bin_keeps_its_reservation_and_counts_for_its_pool() {
 fn a_volume_whose_space_is_still_being_reserved_is_deleted_for_good() {
     let mut cluster = Cluster::with_pool(1, 1);
     let (pool, provision) = (None, Provision::Lazy);
-    cluster.ask(ControlRequest::VolumeCreate { name: name("v"), size: 8 << 20, pool, provision }).expect("made");
+    cluster
+        .ask(ControlRequest::VolumeCreate { name: name("v"), size: 8 << 20, pool, provision, wipe_freed: false })
+        .expect("made");
     assert!(cluster.put_in_bin("v", Some(60)).expect("free").is_empty());
     assert!(cluster.bin().is_empty());
     cluster.pass_barriers();

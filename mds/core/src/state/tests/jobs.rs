@@ -26,7 +26,13 @@ impl Cluster {
     }
 
     pub(super) fn eager(&mut self, volume: &str, size: u64) -> Outcome {
-        self.ask(ControlRequest::VolumeCreate { name: name(volume), size, pool: None, provision: Provision::Eager })
+        self.ask(ControlRequest::VolumeCreate {
+            name: name(volume),
+            size,
+            pool: None,
+            provision: Provision::Eager,
+            wipe_freed: false,
+        })
     }
 
     /// The OSDs keep what was reserved.
@@ -137,7 +143,13 @@ fn a_worker_is_not_fenced_with_who_detaches() {
     let (mut cluster, job) = Cluster::with_flatten();
     let session = cluster.take(job.id, None).expect("nobody has it");
     let (gateway, mode) = ("g".to_owned(), AttachMode::Exclusive);
-    let attach = ControlRequest::Attach { name: disk("c"), gateway: gateway.clone(), mode, read_only: false };
+    let attach = ControlRequest::Attach {
+        name: disk("c"),
+        gateway: gateway.clone(),
+        mode,
+        read_only: false,
+        policy: Box::default(),
+    };
     cluster.ask(attach).expect("nobody has it");
     cluster
         .ask(ControlRequest::OpenAttachment { name: disk("c"), gateway: gateway.clone(), boot: BootId(9) })

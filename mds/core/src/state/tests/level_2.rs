@@ -7,7 +7,7 @@ use ashlar_types::recovery::Fault;
 use ashlar_types::{KeyNumber, Level};
 
 /// In an order in which they leave something in each part of the state.
-fn commands() -> Vec<Command> {
+pub(super) fn commands() -> Vec<Command> {
     use ControlRequest as R;
     let (osd, other, scope) = (OsdId(1), OsdId(2), Scope { class: Some(name("ssd")), zone: None });
     let spec = Box::new(PoolSpec::new(name("p"), 1, Some(1), Some(OverCommit(250))));
@@ -17,7 +17,7 @@ fn commands() -> Vec<Command> {
     let drain = Box::new(Command::Request(R::OsdSet { osd, change: OsdChange::Out(true) }));
     vec![
         Command::Request(R::LevelRaise { level: Level::TWO, force: true }),
-        Command::PoolPlaced { spec, members: vec![vec![osd]; 2] },
+        Command::PoolPlaced { spec, code: None, members: vec![vec![osd]; 2] },
         Command::Request(R::OsdSetClass { osd, class: scope.class.clone() }),
         Command::Request(R::PoolSetScope { name: name("p"), scope }),
         Command::Request(R::PoolSetPgs { name: name("p"), pgs: Some(4) }),
@@ -52,8 +52,7 @@ fn golden_bytes_of_log_entries() {
 fn golden_bytes_of_a_snapshot() {
     let golden: String = include_str!("../../../golden/snapshot-v9.hex").lines().collect();
     let mut state = Cluster::with_osds(2).state;
-    state.level3 = Level3::default();
-    state.history = History::default();
+    state.level = Level::TWO;
     commands().into_iter().for_each(|command| drop(state.apply(state.applied() + 1, command)));
     assert!(hex(&state.encode()) == golden, "the snapshot is not the golden one:\n{}", hex(&state.encode()));
     assert_eq!(ClusterState::decode(&bytes_of(&golden)), Ok(state));

@@ -9,7 +9,7 @@ use ashlar_types::layout::PoolSpec;
 use ashlar_types::qos::{Limits, Qos, Rate, Share};
 
 /// In an order in which they leave something in each part of the state.
-fn commands() -> Vec<Command> {
+pub(super) fn commands() -> Vec<Command> {
     let (provision, rate) = (Some(Provision::Lazy), Some(1 << 20));
     let migrate = ControlRequest::VolumeMigrate { name: name("m"), pool: name("q"), provision, rate };
     [terms_commands(), vec![Command::Request(migrate)], coded_commands()].concat()
@@ -26,7 +26,7 @@ fn terms_commands() -> Vec<Command> {
     let policy = Box::new(ExportPolicy { allow, vhost_user: false, resizable: true, limits });
     let (gateway, mode) = ("g".into(), AttachMode::Shared);
     let requests = [
-        R::AttachWithPolicy { name: disk("v"), gateway, mode, read_only: false, policy: first },
+        R::Attach { name: disk("v"), gateway, mode, read_only: false, policy: first },
         R::AttachmentSetPolicy { name: disk("v"), attachment: AttachmentId(1), policy },
         R::VolumeSetQos { names: vec![name("v")], qos },
     ];
@@ -36,7 +36,7 @@ fn terms_commands() -> Vec<Command> {
 fn coded_commands() -> Vec<Command> {
     let code: Code = "2+1".parse().expect("a code");
     let members = (0..32).map(|pg| (0..3).map(|member| OsdId(1 + (pg + member) % 3)).collect()).collect();
-    vec![Command::CodedPoolPlaced { spec: Box::new(PoolSpec::coded(name("coded"), code, None)), code, members }]
+    vec![Command::PoolPlaced { spec: Box::new(PoolSpec::coded(name("coded"), code, None)), code: Some(code), members }]
 }
 
 #[test]
@@ -59,8 +59,7 @@ fn golden_bytes_of_a_snapshot() {
     commands().into_iter().for_each(|command| drop(cluster.state.apply(cluster.state.applied() + 1, command)));
     cluster.pass_barriers();
     let mut state = cluster.state;
-    state.history = History::default();
-    state.level3.is_passed = false;
+    state.level = Level::THREE;
     assert!(hex(&state.encode()) == golden, "the snapshot is not the golden one:\n{}", hex(&state.encode()));
     assert_eq!(ClusterState::decode(&bytes_of(&golden)), Ok(state));
 }
@@ -71,7 +70,7 @@ fn golden_bytes_of_a_snapshot_of_level_4() {
     let mut cluster = Cluster::with_osds(3);
     coded_commands().into_iter().for_each(|command| drop(cluster.command(command)));
     let mut state = cluster.state;
-    state.history = History::default();
+    state.level = Level::FOUR;
     let pg = *state.pgs.keys().nth(5).expect("it has 32");
     state.set_salvaged(pg, true);
     assert!(hex(&state.encode()) == golden, "the snapshot is not the golden one:\n{}", hex(&state.encode()));

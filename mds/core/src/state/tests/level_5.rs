@@ -14,6 +14,7 @@ fn commands() -> Vec<Command> {
         Command::MarksRecord { marks: vec![(osd, BootId(11), mark(5))] },
         Command::OsdStarted { process, mark: mark(4), reached: mark(6) },
         Command::Request(ControlRequest::OsdResync { osd: OsdId(2), pg: Some(PgId { pool: PoolId(1), index: 0 }) }),
+        Command::Request(ControlRequest::PoolRename { name: name("p"), to: name("q") }),
     ]
 }
 

@@ -46,7 +46,10 @@ fn a_volume_is_dependent_until_it_is_told_otherwise() {
         assert_eq!(infos[0].disk_mode, mode);
         assert_eq!(cluster.show("v").expect("is there").disk_mode, mode);
     }
-    assert_eq!(cluster.state.modes, Modes::default(), "nothing is kept of those that are as all are");
+    assert!(
+        cluster.state.volumes.values().all(|volume| volume.mode.is_none()),
+        "nothing is kept of those that are as all are"
+    );
 }
 
 #[test]
@@ -243,7 +246,7 @@ fn its_older_snapshots_are_read_cloned_and_deleted() {
     assert_eq!(cluster.layers(), [6, 3, 2], "5 is the clone's");
     cluster.delete_all_of("v").expect("nobody has it");
     cluster.pass_all_barriers();
-    assert_eq!(cluster.state.modes, Modes::default(), "M1: hidden it is no disk any more");
+    assert!(cluster.state.volumes.values().all(|volume| volume.mode.is_none()), "M1: hidden it is no disk any more");
     assert_eq!(cluster.show("c").expect("is there").disk_mode, Dependent);
     cluster.delete_all_of("c").expect("nobody has it");
     cluster.pass_all_barriers();
@@ -263,7 +266,7 @@ fn it_keeps_its_mode_in_the_bin_and_nothing_is_left_when_it_is_purged() {
     cluster.ask(ControlRequest::BinPurge { volume: id }).expect("in the bin");
     cluster.pass_all_barriers();
     cluster.assert_nothing_left();
-    assert_eq!(cluster.state.modes, Modes::default());
+    assert!(cluster.state.volumes.values().all(|volume| volume.mode.is_none()));
 }
 
 #[test]

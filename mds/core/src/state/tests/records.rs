@@ -12,7 +12,13 @@ pub(super) fn put(text: &str, value: &str) -> RecordsChange {
 }
 
 fn create(volume: &str) -> Option<ControlRequest> {
-    Some(ControlRequest::VolumeCreate { name: name(volume), size: 512, pool: None, provision: Provision::Thin })
+    Some(ControlRequest::VolumeCreate {
+        name: name(volume),
+        size: 512,
+        pool: None,
+        provision: Provision::Thin,
+        wipe_freed: false,
+    })
 }
 
 impl Cluster {

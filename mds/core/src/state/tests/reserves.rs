@@ -7,7 +7,13 @@ const CHUNK: u64 = 4 << 20;
 
 impl Cluster {
     pub(super) fn lazy(&mut self, volume: &str, size: u64) -> Outcome {
-        self.ask(ControlRequest::VolumeCreate { name: name(volume), size, pool: None, provision: Provision::Lazy })
+        self.ask(ControlRequest::VolumeCreate {
+            name: name(volume),
+            size,
+            pool: None,
+            provision: Provision::Lazy,
+            wipe_freed: false,
+        })
     }
 
     pub(super) fn set(&mut self, volume: &str, provision: Provision) -> Outcome {

@@ -22,7 +22,7 @@ impl Cluster {
 
     fn attach_writable(&mut self, gateway: &str, mode: AttachMode) -> Outcome {
         let (name, gateway) = (disk("v"), gateway.to_owned());
-        self.ask(ControlRequest::Attach { name, gateway, mode, read_only: false })
+        self.ask(ControlRequest::Attach { name, gateway, mode, read_only: false, policy: Box::default() })
     }
 
     fn open_by(&mut self, gateway: &str, boot: u64) -> Result<AttachGrant, ControlError> {
@@ -232,7 +232,9 @@ fn a_volume_of_several_gateways_or_of_none_or_read_only_is_not_shrunk_in_use() {
     let refused = cluster.shrink(HALF).expect_err("two").to_string();
     assert!(refused.contains("shared by 2 gateways"), "{refused}");
     let (name, mode) = (disk("v"), AttachMode::Force);
-    cluster.ask(ControlRequest::Attach { name, gateway: "g".into(), mode, read_only: true }).expect("taken over");
+    cluster
+        .ask(ControlRequest::Attach { name, gateway: "g".into(), mode, read_only: true, policy: Box::default() })
+        .expect("taken over");
     assert!(cluster.shrink(HALF).expect_err("read-only").to_string().contains("read-only"));
 }
 

@@ -23,7 +23,13 @@ impl Cluster {
 
     pub(super) fn attach_disk(&mut self, text: &str, gateway: &str) -> Outcome {
         let mode = AttachMode::Exclusive;
-        self.ask(ControlRequest::Attach { name: disk(text), gateway: gateway.into(), mode, read_only: false })
+        self.ask(ControlRequest::Attach {
+            name: disk(text),
+            gateway: gateway.into(),
+            mode,
+            read_only: false,
+            policy: Box::default(),
+        })
     }
 
     pub(super) fn open_disk(&mut self, text: &str, gateway: &str, boot: u64) -> Result<AttachGrant, ControlError> {
@@ -254,7 +260,8 @@ fn who_shares_a_volume_is_told_its_new_stack_when_nobody_can_use_the_old_one() {
     let mut cluster = Cluster::with_volume(1, 1);
     for gateway in ["g", "h"] {
         let (name, mode) = (disk("v"), AttachMode::Shared);
-        let request = ControlRequest::Attach { name, gateway: gateway.into(), mode, read_only: false };
+        let request =
+            ControlRequest::Attach { name, gateway: gateway.into(), mode, read_only: false, policy: Box::default() };
         cluster.ask(request).expect("by many");
         cluster.open_disk("v", gateway, 1).expect("fresh");
     }
@@ -319,8 +326,13 @@ fn who_is_being_fenced_is_told_no_stack() {
     let mut cluster = Cluster::with_volume(1, 1);
     cluster.attach_disk("v", "g").expect("free");
     cluster.open_disk("v", "g", 1).expect("fresh");
-    let request =
-        ControlRequest::Attach { name: disk("v"), gateway: "g".into(), mode: AttachMode::Force, read_only: false };
+    let request = ControlRequest::Attach {
+        name: disk("v"),
+        gateway: "g".into(),
+        mode: AttachMode::Force,
+        read_only: false,
+        policy: Box::default(),
+    };
     cluster.ask(request).expect("taken over, for the same gateway");
     cluster.snapshot("v", "s").expect("taken");
     assert!(is_fencing(&cluster.open_disk("v", "g", 1)), "its generation has risen");
@@ -347,8 +359,13 @@ fn a_snapshot_is_attached_read_only_by_many_and_makes_no_volume_attached() {
     assert_eq!((volume.state, volume.attachments.len()), (VolumeState::Available, 2));
     cluster.attach_disk("v", "g").expect("nobody has the volume itself");
     assert!(cluster.attach_disk("v", "h").is_err());
-    let force =
-        ControlRequest::Attach { name: disk("v"), gateway: "h".into(), mode: AttachMode::Force, read_only: false };
+    let force = ControlRequest::Attach {
+        name: disk("v"),
+        gateway: "h".into(),
+        mode: AttachMode::Force,
+        read_only: false,
+        policy: Box::default(),
+    };
     cluster.ask(force).expect("taken over");
     assert_eq!(cluster.show("v").expect("exists").attachments.len(), 3, "the snapshot's stay");
     cluster.detach_disk("v").expect("attached");

@@ -74,7 +74,13 @@ fn the_child_owes_what_the_parent_owes() {
     let mut cluster = Cluster::with_pool(3, 3);
     let (volume, provision) = (name("v"), Provision::Lazy);
     cluster
-        .ask(ControlRequest::VolumeCreate { name: name("thick"), size: 1 << 32, pool: None, provision })
+        .ask(ControlRequest::VolumeCreate {
+            name: name("thick"),
+            size: 1 << 32,
+            pool: None,
+            provision,
+            wipe_freed: false,
+        })
         .expect("made");
     cluster.volume("v", 1 << 30).expect("made");
     let snapshot =
@@ -132,8 +138,7 @@ fn a_number_that_is_set_is_checked_and_kept() {
 #[test]
 fn nothing_splits_while_older_programs_may_run() {
     let mut cluster = Cluster::with_pool(3, 3);
-    (cluster.state.level2, cluster.state.level3) = (Level2::default(), Level3::default());
-    cluster.state.history = History::default();
+    cluster.state.level = Level::ONE;
     cluster.add_osd(4);
     assert_eq!(cluster.grow(100), 32);
 }

@@ -30,7 +30,7 @@ impl Cluster {
         policy: ExportPolicy,
     ) -> Result<AttachmentInfo, ControlError> {
         let (name, gateway, policy) = (disk("v"), gateway.into(), Box::new(policy));
-        attachment(self.ask(ControlRequest::AttachWithPolicy { name, gateway, mode, read_only: false, policy }))
+        attachment(self.ask(ControlRequest::Attach { name, gateway, mode, read_only: false, policy }))
     }
 
     fn set_policy(&mut self, id: AttachmentId, policy: ExportPolicy) -> Result<AttachmentInfo, ControlError> {

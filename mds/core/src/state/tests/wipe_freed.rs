@@ -64,7 +64,7 @@ fn all_free_space_is_wiped_once_more_when_a_volume_that_is_there_becomes_one() {
     cluster.set_wipe_freed(&["v"], true).expect("it is one");
     assert_eq!(cluster.told().sweep, 1);
     let (name, pool, provision) = (name("w"), None, Provision::Thin);
-    let made = cluster.ask(ControlRequest::VolumeCreateWiping { name, size: 1 << 30, pool, provision });
+    let made = cluster.ask(ControlRequest::VolumeCreate { name, size: 1 << 30, pool, provision, wipe_freed: true });
     assert!(matches!(made, Ok(ControlReply::Volume(info)) if info.wipe_freed));
     assert!(cluster.told().layers.contains(cluster.top("w")));
     assert_eq!(cluster.told().sweep, 1, "it has given up nothing");

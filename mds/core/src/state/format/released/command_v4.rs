@@ -1,7 +1,7 @@
 //! Log entries of version 4, as they were: no reservations, and no limits of pools. Frozen, as command_v2.rs is.
 
-use crate::state::Command;
-use ashlar_types::control::{AttachMode, ControlRequest, OsdHeartbeat, PgChange, Provision};
+use super::command_v12::{CommandV12, RequestV12};
+use ashlar_types::control::{AttachMode, OsdHeartbeat, PgChange, Provision};
 use ashlar_types::scrub::{ScrubReport, ScrubTarget};
 use ashlar_types::{BootId, DiskName, Epoch, LayerId, Name, OsdId, PgId, Revision, SessionId, VolumeId};
 use serde::Deserialize;
@@ -52,21 +52,21 @@ pub(super) enum RequestV4 {
     MergeDone { merge: u64, pgs: Vec<PgId> },
 }
 
-impl From<CommandV4> for Command {
-    fn from(old: CommandV4) -> Command {
+impl From<CommandV4> for CommandV12 {
+    fn from(old: CommandV4) -> CommandV12 {
         match old {
-            CommandV4::Request(request) => Command::Request(request.into()),
-            CommandV4::OsdDown { osd, boot } => Command::OsdDown { osd, boot },
-            CommandV4::OsdUp { osd, boot } => Command::OsdUp { osd, boot },
-            CommandV4::Rebalance { pgs } => Command::Rebalance { pgs },
+            CommandV4::Request(request) => CommandV12::Request(request.into()),
+            CommandV4::OsdDown { osd, boot } => CommandV12::OsdDown { osd, boot },
+            CommandV4::OsdUp { osd, boot } => CommandV12::OsdUp { osd, boot },
+            CommandV4::Rebalance { pgs } => CommandV12::Rebalance { pgs },
         }
     }
 }
 
-impl From<RequestV4> for ControlRequest {
-    fn from(old: RequestV4) -> ControlRequest {
-        use ControlRequest as R;
+impl From<RequestV4> for RequestV12 {
+    fn from(old: RequestV4) -> RequestV12 {
         use RequestV4 as V4;
+        use RequestV12 as R;
         match old {
             V4::PoolCreate { name, replicas, min_size } => {
                 R::PoolCreate { name, replicas, min_size, over_commit: None }

@@ -1,8 +1,8 @@
 //! Log entries of versions 1 and 2, as they were: names of volumes where disks are named now, and no snapshots. Frozen: the order and the fields
 //! are the format. Types that have not changed since are used as they are; whoever changes one of them freezes it here first.
 
-use crate::state::Command;
-use ashlar_types::control::{AttachMode, ControlRequest, OsdHeartbeat, PgChange, Provision};
+use super::command_v12::{CommandV12, RequestV12};
+use ashlar_types::control::{AttachMode, OsdHeartbeat, PgChange, Provision};
 use ashlar_types::scrub::{ScrubReport, ScrubTarget};
 use ashlar_types::{BootId, Epoch, Name, OsdId, PgId, Revision};
 use serde::Deserialize;
@@ -44,21 +44,21 @@ pub(super) enum RequestV2 {
     PerfStatus,
 }
 
-impl From<CommandV2> for Command {
-    fn from(old: CommandV2) -> Command {
+impl From<CommandV2> for CommandV12 {
+    fn from(old: CommandV2) -> CommandV12 {
         match old {
-            CommandV2::Request(request) => Command::Request(request.into()),
-            CommandV2::OsdDown { osd, boot } => Command::OsdDown { osd, boot },
-            CommandV2::OsdUp { osd, boot } => Command::OsdUp { osd, boot },
-            CommandV2::Rebalance { pgs } => Command::Rebalance { pgs },
+            CommandV2::Request(request) => CommandV12::Request(request.into()),
+            CommandV2::OsdDown { osd, boot } => CommandV12::OsdDown { osd, boot },
+            CommandV2::OsdUp { osd, boot } => CommandV12::OsdUp { osd, boot },
+            CommandV2::Rebalance { pgs } => CommandV12::Rebalance { pgs },
         }
     }
 }
 
-impl From<RequestV2> for ControlRequest {
-    fn from(old: RequestV2) -> ControlRequest {
-        use ControlRequest as R;
+impl From<RequestV2> for RequestV12 {
+    fn from(old: RequestV2) -> RequestV12 {
         use RequestV2 as V2;
+        use RequestV12 as R;
         match old {
             V2::PoolCreate { name, replicas, min_size } => {
                 R::PoolCreate { name, replicas, min_size, over_commit: None }

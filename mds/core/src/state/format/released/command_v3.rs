@@ -1,7 +1,7 @@
 //! Log entries of version 3, as they were: no clones, and what came behind `VolumeRevert` one place earlier. Frozen, as command_v2.rs is.
 
-use crate::state::Command;
-use ashlar_types::control::{AttachMode, ControlRequest, OsdHeartbeat, PgChange, Provision};
+use super::command_v12::{CommandV12, RequestV12};
+use ashlar_types::control::{AttachMode, OsdHeartbeat, PgChange, Provision};
 use ashlar_types::scrub::{ScrubReport, ScrubTarget};
 use ashlar_types::{BootId, DiskName, Epoch, Name, OsdId, PgId, Revision, SessionId};
 use serde::Deserialize;
@@ -48,21 +48,21 @@ pub(super) enum RequestV3 {
     SessionGrant { name: DiskName, session: SessionId },
 }
 
-impl From<CommandV3> for Command {
-    fn from(old: CommandV3) -> Command {
+impl From<CommandV3> for CommandV12 {
+    fn from(old: CommandV3) -> CommandV12 {
         match old {
-            CommandV3::Request(request) => Command::Request(request.into()),
-            CommandV3::OsdDown { osd, boot } => Command::OsdDown { osd, boot },
-            CommandV3::OsdUp { osd, boot } => Command::OsdUp { osd, boot },
-            CommandV3::Rebalance { pgs } => Command::Rebalance { pgs },
+            CommandV3::Request(request) => CommandV12::Request(request.into()),
+            CommandV3::OsdDown { osd, boot } => CommandV12::OsdDown { osd, boot },
+            CommandV3::OsdUp { osd, boot } => CommandV12::OsdUp { osd, boot },
+            CommandV3::Rebalance { pgs } => CommandV12::Rebalance { pgs },
         }
     }
 }
 
-impl From<RequestV3> for ControlRequest {
-    fn from(old: RequestV3) -> ControlRequest {
-        use ControlRequest as R;
+impl From<RequestV3> for RequestV12 {
+    fn from(old: RequestV3) -> RequestV12 {
         use RequestV3 as V3;
+        use RequestV12 as R;
         match old {
             V3::PoolCreate { name, replicas, min_size } => {
                 R::PoolCreate { name, replicas, min_size, over_commit: None }

@@ -1,0 +1,198 @@
+//! Reads state versions 1 to 11. From version 3 on, each version appended sections to the one before. They keep most
+//! properties of volumes and pools in tables of their own, which are folded into the records here.
+
+use crate::state::attachment::AttachmentRecord;
+use crate::state::layer::LayerRecord;
+use crate::state::osd::OsdRecord;
+use crate::state::pool::PoolRecord;
+use crate::state::snapshot::SnapshotRecord;
+use crate::state::volume::VolumeRecord;
+use crate::state::{ClusterState, FormatError, NextIds, Revised};
+use ashlar_types::erasure::Coding;
+use ashlar_types::layout::FailureDomain;
+use ashlar_types::{AttachmentId, LayerId, Level};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+
+type Result<T> = std::result::Result<T, FormatError>;
+
+const CONTRADICTION: FormatError = FormatError::Contradiction { what: "snapshot" };
+
+pub(in crate::state::format) fn read_state(version: u16, payload: &[u8]) -> Result<ClusterState> {
+    let mut reader = Reader { version, rest: payload };
+    let level = match version {
+        ..=8 => Level::ONE,
+        9 => Level::TWO,
+        10 => Level::THREE,
+        _ => Level::FOUR,
+    };
+    let mut state = ClusterState::at_level(reader.take()?, level);
+    reader.first_sections(&mut state)?;
+    (3..=version).try_for_each(|added_in| reader.appended_sections(added_in, &mut state))?;
+    Ok(state)
+}
+
+struct Reader<'a> {
+    version: u16,
+    rest: &'a [u8],
+}
+
+impl Reader<'_> {
+    fn take<T: DeserializeOwned>(&mut self) -> Result<T> {
+        let (value, rest) = postcard::take_from_bytes(self.rest)
+            .map_err(|source| FormatError::Contents { what: "snapshot", source })?;
+        self.rest = rest;
+        Ok(value)
+    }
+
+    fn map<K: DeserializeOwned + Ord, V>(&mut self, value: impl Fn(&mut Self) -> Result<V>) -> Result<BTreeMap<K, V>> {
+        let mut map = BTreeMap::new();
+        for _ in 0..self.take::<usize>()? {
+            map.insert(self.take()?, value(self)?);
+        }
+        Ok(map)
+    }
+
+    /// Reads a table, and stores each value in the record with the same key. A set is a table of `()`.
+    fn fold<K: DeserializeOwned + Ord, R, V: DeserializeOwned>(
+        &mut self,
+        records: &mut BTreeMap<K, R>,
+        store: impl Fn(&mut R, V),
+    ) -> Result<()> {
+        for (key, value) in self.take::<Vec<(K, V)>>()? {
+            store(records.get_mut(&key).ok_or(CONTRADICTION)?, value);
+        }
+        Ok(())
+    }
+
+    fn first_sections(&mut self, state: &mut ClusterState) -> Result<()> {
+        (state.applied, state.view_revision) = self.take()?;
+        state.osds = self.map(|reader| {
+            let (modified, info, stopped, replaced) = reader.take()?;
+            Ok(Revised { modified, value: OsdRecord { info, stopped, replaced, class: None } })
+        })?;
+        state.pools = self.map(|reader| {
+            let (modified, info, stored) = reader.take()?;
+            // It could not be chosen before version 8, and a node that applies those pools from the log has `Host`.
+            let domain = if reader.version < 8 { FailureDomain::Host } else { stored };
+            Ok(Revised { modified, value: PoolRecord::new(info, domain) })
+        })?;
+        state.pgs = self.take()?;
+        state.volumes = self.map(Self::volume)?;
+        state.volume_names = self.take()?;
+        state.layers = match self.version {
+            1 => state.volumes.values().map(|v| (v.top, LayerRecord { volume: v.id, parent: None })).collect(),
+            _ => self.take()?,
+        };
+        (state.gateways, state.barriers) = self.take()?;
+        let (osd, pool, volume, layer) = self.take()?;
+        let snapshot = if self.version == 1 { 1 } else { self.take()? };
+        let (attachment, session, barrier) = self.take()?;
+        state.next = NextIds { osd, pool, volume, layer, snapshot, attachment, session, barrier };
+        state.scrubs = self.take()?;
+        Ok(())
+    }
+
+    fn volume(&mut self) -> Result<VolumeRecord> {
+        let (id, name, size, pool, placement_key, stack_revision) = self.take()?;
+        // Version 1 has a list of layers, which always had one entry.
+        if self.version == 1 && self.take::<usize>()? != 1 {
+            return Err(CONTRADICTION);
+        }
+        let top: LayerId = self.take()?;
+        let mut volume = VolumeRecord::new(id, name, size, pool, placement_key, top);
+        (volume.stack_revision, volume.settled) = (stack_revision, stack_revision);
+        if self.version >= 2 {
+            volume.snapshots = self.map(|reader| {
+                let (id, name, layer, size, taken_at, revision) = reader.take()?;
+                Ok(SnapshotRecord { id, name, layer, size, taken_at, revision, owner: None })
+            })?;
+            (volume.retiring, volume.settled) = self.take()?;
+        }
+        volume.attachments = self.map(Self::attachment)?;
+        (volume.floor, volume.barrier) = self.take()?;
+        if self.version == 1 && volume.floor.closed {
+            volume.retiring.insert(top);
+        }
+        if self.version >= 3 {
+            (volume.origin, volume.clones, volume.hidden) = self.take()?;
+        }
+        Ok(volume)
+    }
+
+    fn attachment(&mut self) -> Result<AttachmentRecord> {
+        let (id, gateway) = self.take()?;
+        let snapshot = if self.version == 1 { None } else { self.take()? };
+        let (generation, shared, read_only, boot, session, opened, active, replaced) = self.take()?;
+        Ok(AttachmentRecord {
+            id,
+            gateway,
+            snapshot,
+            generation,
+            shared,
+            read_only,
+            boot,
+            session,
+            opened,
+            active,
+            replaced,
+            policy: None,
+        })
+    }
+
+    fn appended_sections(&mut self, added_in: u16, state: &mut ClusterState) -> Result<()> {
+        let (volumes, pools) = (&mut state.volumes, &mut state.pools);
+        match added_in {
+            3 => state.merges = self.take()?,
+            4 => {
+                state.reserves.modified = self.take()?;
+                self.fold(volumes, |volume, reserve| volume.reserve = Some(reserve))?;
+                state.reserves.chunks = self.take()?;
+                self.fold(pools, |pool, ratio| pool.value.over_commit = Some(ratio))?;
+                state.groups = self.take()?;
+            }
+            5 => {
+                state.jobs = self.take()?;
+                self.fold(volumes, |volume, ()| volume.is_eager = true)?;
+                self.fold(volumes, |volume, bin| volume.bin = Some(bin))?;
+                self.fold(pools, |pool, seconds| pool.value.retention = seconds)?;
+            }
+            6 => {
+                state.wipes = self.take()?;
+                self.fold(volumes, |volume, mode| volume.mode = Some(mode))?;
+            }
+            7 => {
+                state.records = self.take()?;
+                self.fold(volumes, |volume, ()| volume.wipe_freed = true)?;
+                state.wiping = self.take()?;
+            }
+            8 => state.places = self.take()?,
+            9 => {
+                let _is_level_reached: bool = self.take()?;
+                state.trail = self.take()?;
+                self.fold(&mut state.osds, |osd, class| osd.value.class = Some(class))?;
+                self.fold(pools, |pool, scope| pool.value.scope = scope)?;
+                (state.data_access, state.recovery, state.splits) = self.take()?;
+                self.fold(pools, |pool, count| pool.value.fixed_pgs = Some(count))?;
+            }
+            10 => {
+                let _is_level_reached: bool = self.take()?;
+                let mut attachments: BTreeMap<AttachmentId, _> =
+                    volumes.values_mut().flat_map(|v| v.attachments.values_mut()).map(|a| (a.id, a)).collect();
+                self.fold(&mut attachments, |attachment, policy| attachment.policy = Some(policy))?;
+                self.fold(volumes, |volume, limits| volume.qos.get_or_insert_default().limits = limits)?;
+                self.fold(volumes, |volume, share| volume.qos.get_or_insert_default().share = share)?;
+                state.terms = self.take()?;
+                self.fold(volumes, |volume, past| volume.past = Some(past))?;
+                state.codings.pgs = self.map(|reader| {
+                    let (modified, code, positions) = reader.take()?;
+                    Ok(Revised { modified, value: Coding { code, positions, is_salvaged: false } })
+                })?;
+                state.codings.modified = self.take()?;
+            }
+            11 => self.fold(&mut state.codings.pgs, |coding, ()| coding.value.is_salvaged = true)?,
+            _ => unreachable!("state version {added_in} is not positional"),
+        }
+        Ok(())
+    }
+}

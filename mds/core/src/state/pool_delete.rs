@@ -1,0 +1,52 @@
+//! Deleting a pool. A tombstone stays for good: views are differences, and an OSD may return after any time with
+//! chunks of the pool. Pool ids are never reused, so a tombstone cannot match a later pool.
+
+use super::{ClusterState, Outcome, Revised, unavailable, wrong_state};
+use ashlar_types::control::ControlError;
+use ashlar_types::recovery::MoveGoal;
+use ashlar_types::{Name, PgId, PoolId};
+
+impl ClusterState {
+    pub(super) fn pool_delete(&mut self, name: &Name) -> Outcome {
+        let pool = self.pool_for_volume(Some(name))?;
+        self.check_pool_unused(pool, name)?;
+        for pg in (0..self.pg_count(pool)).map(|index| PgId { pool, index }) {
+            self.pgs.remove(pg);
+            self.codings.pgs.remove(&pg);
+            self.splits.epochs.remove(&pg);
+            self.scrubs.pgs.remove(&pg);
+            self.places.turnovers.remove(&pg);
+            self.recovery.runners_up.remove(&pg);
+        }
+        self.end_jobs_like(MoveGoal::Replicas(pool));
+        self.recovery.jobs.values_mut().for_each(|job| job.moving.retain(|pg| pg.pool != pool));
+        self.pools.remove(&pool);
+        self.layout_changes();
+        self.deleted_pools.insert(pool, Revised { modified: self.view_revision, value: name.clone() });
+        self.done()
+    }
+
+    fn check_pool_unused(&self, pool: PoolId, name: &Name) -> Result<(), ControlError> {
+        let refusal = format!("cannot delete pool {name}");
+        if let Some(volume) = self.volumes.values().find(|volume| volume.pool == pool && !volume.floor.closed) {
+            let next_step = match (volume.hidden, volume.bin) {
+                (true, _) => ", which a clone or a migrated volume still reads; flatten or delete that first",
+                (false, Some(_)) => " in the bin; remove it with `ashlar bin purge` first",
+                (false, None) => "; delete or migrate the pool's volumes first",
+            };
+            return Err(wrong_state(format!("{refusal}: it has volume {}{next_step}", volume.name)));
+        }
+        if let Some(job) = self.jobs.all().find(|job| job.migration().is_some_and(|to| to.pool == pool)) {
+            return Err(wrong_state(format!("{refusal}: {} is migrating a volume to it", job.id)));
+        }
+        if self.census.volumes.of(pool) > 0 {
+            return Err(unavailable(format!("{refusal}: its volumes are still being deleted; try again in a moment")));
+        }
+        Ok(())
+    }
+
+    /// The name of a pool that exists or has existed.
+    pub(super) fn last_pool_name(&self, pool: PoolId) -> &Name {
+        self.pools.get(&pool).map_or_else(|| &self.deleted_pools[&pool].value, |pool| &pool.value.info.name)
+    }
+}

@@ -1,0 +1,105 @@
+//! The tagged log and snapshot. The golden files pin the stored names of variants and fields: only add to them.
+
+use super::level_2::hex;
+use super::*;
+use ashlar_types::control::PropertyChange;
+use ashlar_types::tagged::TaggedError;
+
+fn level_5_requests() -> Vec<Command> {
+    use ControlRequest as R;
+    let changes = vec![
+        PropertyChange::SetLabel { key: "k".into(), value: "v".into() },
+        PropertyChange::RemoveLabel { key: "old".into() },
+    ];
+    let requests = [
+        R::VolumeUpdate { name: name("v"), changes },
+        R::VolumeRename { name: name("a"), to: name("c") },
+        R::SnapshotRename { volume: name("x"), name: name("one"), to: name("first") },
+        R::PoolDelete { name: name("coded") },
+    ];
+    requests.map(Command::Request).to_vec()
+}
+
+/// The golden states of the released levels, raised to level 5.
+fn raised_states() -> Vec<ClusterState> {
+    let released = [
+        include_str!("../../../golden/snapshot-v8.hex"),
+        include_str!("../../../golden/snapshot-v9.hex"),
+        include_str!("../../../golden/snapshot-v10.hex"),
+        include_str!("../../../golden/snapshot-v11.hex"),
+    ];
+    let raise = |golden: &str| {
+        let state = ClusterState::decode(&bytes_of(&golden.replace('\n', ""))).expect("readable");
+        let mut cluster = Cluster { state };
+        cluster.ask(ControlRequest::LevelRaise { level: Level::FIVE, force: false }).expect("raised");
+        cluster.state
+    };
+    let mut states = released.map(raise).to_vec();
+    level_5_requests().into_iter().for_each(|command| {
+        let index = states[2].applied() + 1;
+        drop(states[2].apply(index, command));
+    });
+    states
+}
+
+#[test]
+fn golden_bytes_of_all_kinds_of_log_entries() {
+    let commands = [
+        golden_commands_until_version_9(),
+        golden_commands_of_version_10(),
+        level_2::commands(),
+        level_3::commands(),
+        level_5_requests(),
+    ]
+    .concat();
+    let encoded: Vec<_> = commands.iter().map(|command| hex(&command.encode_at(Level::FIVE))).collect();
+    let golden = include_str!("../../../golden/command-v13-all.hex");
+    assert!(golden.lines().eq(&encoded), "log entries are not the golden ones:\n{}", encoded.join("\n"));
+    for (line, command) in golden.lines().zip(commands) {
+        assert_eq!(Command::decode(&bytes_of(line)), Ok(command));
+    }
+}
+
+#[test]
+fn golden_bytes_of_raised_states() {
+    let encoded: Vec<_> = raised_states().iter().map(|state| hex(&state.encode())).collect();
+    let golden = include_str!("../../../golden/snapshot-v12-raised.hex");
+    assert!(golden.lines().eq(&encoded), "snapshots are not the golden ones:\n{}", encoded.join("\n"));
+    for (line, state) in golden.lines().zip(raised_states()) {
+        assert_eq!(ClusterState::decode(&bytes_of(line)), Ok(state));
+    }
+}
+
+/// Renames an optional field, as if a newer binary had written another one.
+fn with_unknown_field(mut bytes: Vec<u8>, field: &str) -> Vec<u8> {
+    let at = bytes.windows(field.len()).position(|window| window == field.as_bytes()).expect("the field is stored");
+    bytes[at] = b'_';
+    let checksum = crc32c::crc32c(&bytes[8..]);
+    bytes[4..8].copy_from_slice(&checksum.to_le_bytes());
+    bytes
+}
+
+#[test]
+fn what_a_newer_binary_has_written_is_refused() {
+    let is_unknown = |error| matches!(error, FormatError::Tagged { source: TaggedError::UnknownField(_), .. });
+    let entry = Command::Request(ControlRequest::pool_create(name("p"), 3, None, None)).encode_at(Level::FIVE);
+    assert!(Command::decode(&with_unknown_field(entry, "min_size")).is_err_and(is_unknown));
+    for field in ["labels", "fixed_pgs"] {
+        assert!(ClusterState::decode(&with_unknown_field(raised_states()[2].encode(), field)).is_err_and(is_unknown));
+    }
+    let level = Level(Level::NEWEST.0 + 1);
+    assert_eq!(
+        ClusterState::decode(&ClusterState::at_level(ClusterId(7), level).encode()),
+        Err(FormatError::Level(level))
+    );
+}
+
+#[test]
+fn new_requests_need_level_5_also_with_records() {
+    for command in level_5_requests() {
+        assert_eq!(command.level(), Level::FIVE);
+        let Command::Request(request) = command else { unreachable!("all are requests") };
+        let change = RecordsChange { command: Some(request), ..RecordsChange::default() };
+        assert_eq!(ControlRequest::RecordsChange(Box::new(change)).properties().level, Level::FIVE);
+    }
+}
