@@ -6,6 +6,7 @@ use super::state::{Document, State, key};
 use super::task::{Task, Work};
 use super::{Fault, Time};
 use ashlar_types::control::ControlRequest;
+use ashlar_types::records::RecordsChange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -72,6 +73,20 @@ impl<'a> Draft<'a> {
     pub fn command(&mut self, command: ControlRequest) {
         assert!(self.command.is_none(), "a change carries one command at most");
         self.command = Some(command);
+    }
+
+    pub fn has_command(&self) -> bool {
+        self.command.is_some()
+    }
+
+    /// Whether a batch may take another document. Leaves room for two of the largest size, and for the records that go with a volume.
+    pub fn has_room(&self) -> bool {
+        self.records.len() < RecordsChange::KEYS_MAX / 2 && self.sizes().sum::<usize>() < RecordsChange::BYTES_MAX / 4
+    }
+
+    /// The sizes of the documents put so far, in bytes.
+    pub fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.records.values().flatten().map(Vec::len)
     }
 
     /// What takes longer than one change: this instance goes on with it once the change has taken effect, and another one if this dies.

@@ -7,6 +7,7 @@ use super::volume::{self, Delete, Status, check_metadata, check_text, is_copied}
 use super::{Caller, Document, Draft, Fault, Snapshot, State, Volume, backup, quota, snapshot, volume_type};
 use ashlar_types::Name;
 use ashlar_types::control::{SnapshotInfo, SnapshotState, VolumeInfo, VolumeState};
+use ashlar_types::owner::gibibytes;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -40,10 +41,6 @@ impl Listed for Manageable {
     }
 }
 
-fn gigabytes(bytes: u64) -> u64 {
-    bytes.div_ceil(1 << 30).max(1)
-}
-
 fn obstacle_of_volume(info: &VolumeInfo, id: Option<&str>) -> Option<&'static str> {
     match info.state {
         _ if id.is_some() => Some("already managed"),
@@ -62,7 +59,7 @@ pub fn volumes(state: &State, infos: &[VolumeInfo], pool: &Name) -> Vec<Manageab
         Manageable {
             name: info.name.to_string(),
             volume_name: None,
-            size: gigabytes(info.size),
+            size: gibibytes(info.size),
             obstacle: obstacle_of_volume(info, id),
             id: id.map(str::to_owned),
         }
@@ -80,7 +77,7 @@ pub fn snapshots(state: &State, infos: &[SnapshotInfo], pool: &Name) -> Vec<Mana
         Some(Manageable {
             name: info.name.to_string(),
             volume_name: Some(info.volume_name.to_string()),
-            size: gigabytes(info.size),
+            size: gibibytes(info.size),
             obstacle: match info.state {
                 _ if known.is_some() => Some("already managed"),
                 _ if backup::is_taken_for(state, volume, &info.name) => Some("kept for backups"),
@@ -150,7 +147,7 @@ pub fn manage_volume(
         user_id: caller.user_id.clone(),
         name: request.described.name.clone(),
         description: request.described.description.clone(),
-        size: gigabytes(info.size),
+        size: gibibytes(info.size),
         status: Status::Available,
         cluster_name: info.name.clone(),
         pool: info.pool_name.to_string(),
@@ -196,7 +193,7 @@ pub fn manage_snapshot(
         name: request.name.clone(),
         description: request.description.clone(),
         metadata: request.metadata.clone(),
-        size: gigabytes(info.size),
+        size: gibibytes(info.size),
         status: snapshot::Status::Available,
         cluster_name: info.name.clone(),
         ..snapshot::of_volume(volume, id, draft.now())

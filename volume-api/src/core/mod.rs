@@ -24,6 +24,7 @@ pub mod metadata;
 pub mod microversion;
 pub mod qos;
 pub mod quota;
+pub mod report;
 pub mod scheduler;
 pub mod secret;
 pub mod service;
@@ -50,6 +51,9 @@ fn register(state: &mut State) {
     state.knows::<task::Task>();
     state.knows::<Volume>();
     state.knows::<Snapshot>();
+    state.knows::<report::Binned<Volume>>();
+    state.knows::<report::Binned<Snapshot>>();
+    state.knows::<ashlar_types::owner::Report>();
     state.knows::<transfer::Transfer>();
     state.knows::<attachment::Attachment>();
     state.knows::<ashlar_types::iscsi::IscsiTarget>();

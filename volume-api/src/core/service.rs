@@ -96,6 +96,16 @@ pub fn must_not_be_frozen(state: &State, pool: &str) -> Result<(), Fault> {
     }
 }
 
+/// Keeps a backend disabled or frozen when its pool is renamed, and drops any setting that a deleted pool left under the new name.
+pub(super) fn rename_backend(draft: &mut Draft<'_>, from: &Name, to: &Name) {
+    let [from, to] = [from, to].map(|pool| id(Binary::Volume, &backend(pool.as_str())));
+    draft.delete::<Setting>(&from);
+    match draft.state().get::<Setting>(&from) {
+        Some(setting) => draft.put(&Setting { id: to, ..(**setting).clone() }),
+        None => draft.delete::<Setting>(&to),
+    }
+}
+
 /// Disabled, it makes and restores no backups.
 pub fn must_make_backups(state: &State) -> Result<(), Fault> {
     let setting = state.get::<Setting>(&id(Binary::Backup, HOST));

@@ -5,7 +5,7 @@ use crate::core::draft::Changes;
 use crate::core::qos::back_end;
 use crate::core::state::{Document, key};
 use crate::core::task::Task;
-use crate::core::{Draft, Fault, Time};
+use crate::core::{Draft, Fault, Time, report};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
@@ -16,6 +16,9 @@ use uuid::Uuid;
 
 /// Whoever loses so often against other instances is told to come again. Each time somebody else got on.
 const TRIES_MAX: u32 = 100;
+
+/// Leaves room for longer names. A report that made a record too large could never be applied, and would block all changes.
+const DOCUMENT_BYTES_MAX: usize = RecordsChange::VALUE_BYTES_MAX - 4096;
 
 /// An instance that has changed nothing for a day has no change whose answer it waits for, if there still is one: what it left can go.
 const SILENT: Time = Time(24 * 3600 * 1_000_000);
@@ -56,6 +59,9 @@ pub enum ChangeError {
     /// The cluster refused the command that went with the change; nothing has changed.
     #[error(transparent)]
     Refused(ControlError),
+    /// The cluster cannot do it now. Nothing has changed, and the same change may succeed later.
+    #[error("{0}")]
+    Transient(String),
 }
 
 impl From<ChangeError> for Fault {
@@ -63,6 +69,7 @@ impl From<ChangeError> for Fault {
         match error {
             ChangeError::Fault(fault) => fault,
             ChangeError::Refused(error) => error.into(),
+            ChangeError::Transient(reason) => Fault::unavailable(reason),
         }
     }
 }
@@ -73,6 +80,29 @@ impl Service {
         &self,
         mut make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>,
     ) -> Result<Changed<T>, ChangeError> {
+        for _ in 0..TRIES_MAX {
+            // Callers would take a refusal for that of their own command.
+            self.apply_reports().await.map_err(|error| Fault::unavailable(Fault::from(error).message))?;
+            let committed = self.commit(|draft| {
+                if report::oldest(draft.state()).is_some() {
+                    return Ok(None);
+                }
+                let value = make(draft)?;
+                check_sizes(draft)?;
+                Ok(Some(value))
+            });
+            if let Some(changed) = committed.await? {
+                return Ok(changed);
+            }
+        }
+        Err(contended())
+    }
+
+    /// Like [`Service::change`], but ignores pending reports. If `make` returns `None`, nothing is sent and the result is `None`.
+    pub(super) async fn commit<T>(
+        &self,
+        mut make: impl FnMut(&mut Draft<'_>) -> Result<Option<T>, Fault>,
+    ) -> Result<Option<Changed<T>>, ChangeError> {
         let mut last_number = self.changing.lock().await;
         let is_first = *last_number == 0;
         // Sent, and not known whether they took effect.
@@ -101,7 +131,10 @@ impl Service {
                 (state.revision(), value.map(|value| (value, draft.finish())))
             };
             let (value, changes) = match made {
-                Ok(made) => made,
+                Ok((Some(value), changes)) => (value, changes),
+                Ok((None, _)) => {
+                    return Ok(self.took_effect(&mut uncertain).map(|value| Changed { value, reply: None }));
+                }
                 // It may be refused for what is no longer so.
                 Err(fault) => {
                     self.refresh().await?;
@@ -109,7 +142,7 @@ impl Service {
                         return Err(fault.into());
                     }
                     if let Some(value) = self.took_effect(&mut uncertain) {
-                        return Ok(Changed { value, reply: None });
+                        return Ok(Some(Changed { value, reply: None }));
                     }
                     continue;
                 }
@@ -117,22 +150,25 @@ impl Service {
             match self.cluster.request(request(revision, &changes)?).await {
                 Ok(ControlReply::RecordsChanged { revision, reply }) => {
                     self.take_over(revision, &changes);
-                    return Ok(Changed { value, reply: reply.map(|reply| *reply) });
+                    return Ok(Some(Changed { value, reply: reply.map(|reply| *reply) }));
                 }
                 Ok(_) => unreachable!("the control client gives each request its own kind of answer"),
                 Err(ControlClientError::Refused(ControlError::Conflict { .. })) => {}
                 Err(ControlClientError::Refused(ControlError::Undecided) | ControlClientError::Broken { .. }) => {
                     uncertain.push((number, value));
                 }
+                Err(ControlClientError::Refused(ControlError::Unavailable(reason))) => {
+                    return Err(ChangeError::Transient(reason));
+                }
                 Err(ControlClientError::Refused(refusal)) => return Err(ChangeError::Refused(refusal)),
                 Err(error) => return Err(unreachable(&error).into()),
             }
             self.refresh().await?;
             if let Some(value) = self.took_effect(&mut uncertain) {
-                return Ok(Changed { value, reply: None });
+                return Ok(Some(Changed { value, reply: None }));
             }
         }
-        Err(Fault::unavailable("Too many others change something at the same time. Try again.").into())
+        Err(contended())
     }
 
     /// At most one of them can have: each was to take effect on the state that the one before would have changed.
@@ -161,6 +197,19 @@ impl Service {
         if changes.records.keys().any(|key| key.starts_with(&tasks)) {
             self.tasks_changed.notify_one();
         }
+    }
+}
+
+fn contended() -> ChangeError {
+    Fault::unavailable("Too many others change something at the same time. Try again.").into()
+}
+
+fn check_sizes(draft: &Draft<'_>) -> Result<(), Fault> {
+    match draft.sizes().find(|bytes| *bytes > DOCUMENT_BYTES_MAX) {
+        Some(bytes) => Err(Fault::bad_request(format!(
+            "Invalid input: the record would have {bytes} bytes; at most {DOCUMENT_BYTES_MAX} are kept."
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -12,6 +12,7 @@ mod identity;
 mod keys;
 mod pools;
 mod readings;
+mod reports;
 mod repository;
 mod snapshots;
 mod tasks;

@@ -29,18 +29,21 @@ pub(super) struct Report {
 
 impl Service {
     pub async fn pools(&self) -> Result<Arc<[Pool]>, Fault> {
+        let ask = |request| async { self.cluster.request(request).await.map_err(|error| unreachable(&error)) };
+        // The list is cheap, and a volume scheduled to a pool that was just renamed or deleted would fail.
+        let ControlReply::Pools(infos) = ask(ControlRequest::PoolList).await? else {
+            unreachable!("the control client gives each request its own kind of answer")
+        };
         let mut reported = self.pools.lock().await;
         if let Some(Report { at, pools, .. }) = &*reported
             && at.elapsed() < AGE_MAX
+            && pools.iter().map(|pool| &pool.name).eq(infos.iter().map(|info| &info.name))
         {
             return Ok(pools.clone());
         }
-        let ask = |request| async { self.cluster.request(request).await.map_err(|error| unreachable(&error)) };
-        let (infos, space) =
-            match (ask(ControlRequest::PoolList).await?, ask(ControlRequest::SpaceUse { volume: None }).await?) {
-                (ControlReply::Pools(infos), ControlReply::Space(space)) => (infos, space),
-                _ => unreachable!("the control client gives each request its own kind of answer"),
-            };
+        let ControlReply::Space(space) = ask(ControlRequest::SpaceUse { volume: None }).await? else {
+            unreachable!("the control client gives each request its own kind of answer")
+        };
         let revision = reported.as_ref().map_or(Revision(0), |report| report.revision);
         let ControlReply::View(view) = ask(ControlRequest::ViewSince { revision }).await? else {
             unreachable!("the control client gives each request its own kind of answer")

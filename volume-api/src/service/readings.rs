@@ -1,7 +1,7 @@
 //! Readings: questions to the metadata service for what is new, which keep V1 (mod.rs). All requests that wait share one.
 //! V4: an answer never takes the state back. It may come after that to a later question, or to a change of this instance.
 
-use super::{Service, unreachable};
+use super::{ChangeError, Service, unreachable};
 use crate::core::{Fault, State};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply, ControlRequest};
@@ -59,6 +59,13 @@ impl Service {
     pub async fn read<T>(&self, look: impl FnOnce(&State) -> T) -> Result<T, Fault> {
         loop {
             self.refresh().await?;
+            match self.apply_reports().await {
+                // A metadata service with a full disk still serves reads, and so should the API.
+                Err(refusal @ (ChangeError::Refused(_) | ChangeError::Transient(_))) => {
+                    tracing::warn!(%refusal, "cannot record an operator's change; answers may be outdated");
+                }
+                applied => applied?,
+            }
             if let Some(state) = self.whole_state() {
                 return Ok(look(&state));
             }

@@ -12,11 +12,15 @@ use uuid::Uuid;
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
+const OUTDATED: &str = "a volume, snapshot or pool of the task was renamed or deleted";
+
 /// A task in the hands of its worker.
 #[derive(Clone, Debug)]
 pub(crate) struct Held {
     pub service: Arc<Service>,
     pub id: String,
+    /// Set for each run of the work. Heartbeats have none, since they use no names.
+    names: Option<Arc<work::Names>>,
 }
 
 /// Why a step did not come to its end.
@@ -40,7 +44,14 @@ impl Held {
         let mut lost = false;
         let result = self.service.change(|draft| {
             lost = Task::held(draft.state(), &self.id, worker).is_err();
-            if lost { Err(Fault::conflict("the task is somebody else's")) } else { make(draft) }
+            if lost {
+                return Err(Fault::conflict("the task is somebody else's"));
+            }
+            let made = make(draft);
+            if self.names.as_ref().is_some_and(|names| names.are_outdated(draft.state(), draft.has_command())) {
+                return Err(Fault::unavailable(OUTDATED));
+            }
+            made
         });
         let result = result.await;
         if lost {
@@ -49,6 +60,7 @@ impl Held {
         match result {
             Ok(changed) => Ok(Ok(changed.value)),
             Err(ChangeError::Fault(fault)) if fault.code == 503 => Err(StepError::Again(fault.message)),
+            Err(ChangeError::Transient(reason)) => Err(StepError::Again(reason)),
             Err(error) => Ok(Err(error)),
         }
     }
@@ -60,6 +72,17 @@ impl Held {
             make(draft)
         });
         ended.await?.map_err(|error| StepError::Again(error.to_string()))
+    }
+
+    /// Restarts the task if a name that it uses is outdated. An attached volume cannot be renamed, so a task that calls this after opening
+    /// a volume knows that it writes to the right one.
+    pub async fn check_names(&self) -> Result<(), StepError> {
+        let is_outdated = |state: &State| self.names.as_ref().is_some_and(|names| names.are_outdated(state, true));
+        match self.service.read(is_outdated).await {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(StepError::Again(OUTDATED.to_owned())),
+            Err(fault) => Err(StepError::Again(fault.message)),
+        }
     }
 
     /// K3: then its documents have their status already, or that of another task by now.
@@ -149,11 +172,11 @@ impl Service {
         if !lock(running, &|running| running.insert(task.id().to_owned())) {
             return;
         }
-        let held = Held { service: self.clone(), id: task.id().to_owned() };
-        let (work, running) = (task.work.clone(), running.clone());
+        let held = Held { service: self.clone(), id: task.id().to_owned(), names: None };
+        let running = running.clone();
         tokio::spawn(async move {
             tokio::select! {
-                () = until_done(&held, &work) => {}
+                () = until_done(&held) => {}
                 () = give_signs(&held) => {}
             }
             lock(&running, &|running| running.remove(&held.id));
@@ -171,10 +194,17 @@ fn is_silent(seen: &mut Seen, task: &Task, silence_max: Duration) -> bool {
     now - entry.2 > silence_max
 }
 
-async fn until_done(held: &Held, work: &crate::core::task::Work) {
+/// Runs the work once, with the names that its volumes have now.
+async fn run(held: &Held) -> Result<(), StepError> {
+    let names = held.service.look(|state| Some(work::Names::of(state, state.get::<Task>(&held.id)?)));
+    let names = Arc::new(names.ok_or(StepError::Lost)?);
+    work::run(&Held { names: Some(names.clone()), ..held.clone() }, &names.work).await
+}
+
+async fn until_done(held: &Held) {
     let mut pause = PAUSE_FIRST;
     loop {
-        match work::run(held, work).await {
+        match run(held).await {
             Ok(()) | Err(StepError::Lost) => return,
             Err(StepError::Again(reason)) => tracing::warn!(task = held.id, reason, "a step is tried again"),
         }

@@ -5,8 +5,8 @@ use crate::snapshots::snapshot;
 use crate::support::disks::MemoryDisks;
 use crate::support::glance::{StandIn, Trouble};
 use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER, TestCluster};
-use ashlar_types::Name;
-use ashlar_types::control::{ControlRequest, Provision};
+use ashlar_types::control::ControlRequest;
+use ashlar_types::{Level, Name};
 use ashlar_volume_api::core::secret::seal::MasterKey;
 use ashlar_volume_api::service::{Parts, Repository, Service};
 use serde_json::{Value, json};
@@ -272,9 +272,37 @@ async fn a_backup_is_restored_elsewhere_by_who_has_the_master_key() {
 /// 8 MiB in the cluster, since all of it is moved.
 fn make_small(cloud: &Cloud, volume: &str) {
     let name: Name = format!("volume-{volume}").parse().expect("a name");
-    let delete = ControlRequest::VolumeDelete { name: name.clone(), with_snapshots: false };
-    let create = ControlRequest::VolumeCreate { name, size: 8 << 20, pool: None, provision: Provision::Thin };
-    [delete, create].into_iter().for_each(|request| drop(cloud.cluster.ask(request).expect("done")));
+    cloud.cluster.shrink(name, 8 << 20).expect("shrunk");
+}
+
+#[tokio::test]
+async fn a_volume_that_is_not_found_at_the_upgrade_to_level_5_keeps_its_key() {
+    let cloud = cloud(Arc::new(TestCluster::at_level(Level::FOUR)), with_keys(1)).await;
+    let (id, key_id) = volume(&cloud, json!({"size": 1, "volume_type": "luks"})).await;
+    let restore = ControlRequest::BinRestore { volume: crate::owners::to_bin(&cloud, &id), name: "other".parse().ok() };
+    cloud.cluster.ask(restore).expect("restored");
+    cloud.cluster.ask(ControlRequest::LevelRaise { level: Level::FIVE, force: false }).expect("raised");
+    cloud.until("error", "volumes", &id).await;
+    key(&cloud, MEMBER, &key_id).await;
+}
+
+#[tokio::test]
+async fn a_volume_keeps_its_key_and_its_type_until_it_is_purged_from_the_bin() {
+    let cloud = cloud(Arc::new(TestCluster::new()), with_keys(1)).await;
+    let (id, key_id) = volume(&cloud, json!({"size": 1, "volume_type": "luks"})).await;
+    let content = key(&cloud, MEMBER, &key_id).await;
+    let shown = cloud.until("available", "volumes", &id).await;
+    let delete_type = format!("DELETE /v3/types/{}", shown["volume_type_id"].as_str().expect("an id"));
+    let binned = crate::owners::to_bin(&cloud, &id);
+    cloud.expect(400, ADMIN, &delete_type, Value::Null).await;
+    cloud.cluster.ask(ControlRequest::BinRestore { volume: binned, name: None }).expect("restored");
+    assert_eq!(key(&cloud, MEMBER, &key_id).await, content);
+
+    crate::owners::to_bin(&cloud, &id);
+    cloud.until_gone("volumes", &id).await;
+    cloud.cluster.ask(ControlRequest::BinPurge { volume: binned }).expect("purged");
+    has_no_key(&cloud, &key_id).await;
+    cloud.expect(202, ADMIN, &delete_type, Value::Null).await;
 }
 
 #[tokio::test]

@@ -371,6 +371,7 @@ async fn an_image_that_one_instance_was_reading_another_one_reads() {
     let made = first.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1, "imageRef": image}})).await;
     let volume = made["volume"]["id"].as_str().expect("an id");
     first.until("downloading", "volumes", volume).await;
+    glance.until_gone_wrong().await;
     way.is_dead.store(true, Ordering::SeqCst);
     let second = Parts { pace, ..parts(&glance, disks.clone(), true).await };
     let second = Cloud::of(Service::with(cluster.clone(), second), cluster);

@@ -1,8 +1,9 @@
 use crate::snapshots::{snapshot, volume};
-use crate::support::{ADMIN, Cloud, MEMBER, STRANGER};
-use ashlar_types::Name;
+use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster};
 use ashlar_types::control::{ControlReply, ControlRequest, Provision};
+use ashlar_types::{Level, Name};
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::time::Duration;
 
 async fn make(cloud: &Cloud, volume: Value) -> String {
@@ -157,8 +158,8 @@ async fn force_deletes_from_any_status_and_is_for_administrators() {
 }
 
 #[tokio::test]
-async fn what_the_cluster_has_lost_can_still_be_deleted() {
-    let cloud = Cloud::new();
+async fn what_the_cluster_has_lost_can_still_be_deleted_below_level_5() {
+    let cloud = Cloud::on(Arc::new(TestCluster::at_level(Level::FOUR)));
     let source = volume(&cloud).await;
     let snapshot = snapshot(&cloud, &source, "s").await;
     let name = format!("volume-{source}").parse().expect("a name");

@@ -9,9 +9,9 @@ pub mod s3;
 pub mod site;
 
 use ashlar_mds_core::state::{ClusterState, Command, Verdict};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, PoolSpace, SpaceReport};
+use ashlar_types::control::{AttachMode, ControlError, ControlReply, ControlRequest, PoolSpace, SpaceReport};
 use ashlar_types::job::JobState;
-use ashlar_types::{BootId, ClusterId, Revision};
+use ashlar_types::{BootId, ClusterId, Level, Name, Revision};
 use ashlar_volume_api::core::{Caller, Fault};
 use ashlar_volume_api::http::{Api, AuthFuture, Authenticate, app, key_manager_routes, whole};
 use ashlar_volume_api::service::{Cluster, ClusterFuture, Disks, Repository, Service};
@@ -80,7 +80,11 @@ pub struct TestCluster(Mutex<Node>);
 
 impl TestCluster {
     pub fn new() -> TestCluster {
-        let mut node = Node { state: ClusterState::new(ClusterId(1)), index: 1, is_busy: false };
+        TestCluster::at_level(Level::NEWEST)
+    }
+
+    pub fn at_level(level: Level) -> TestCluster {
+        let mut node = Node { state: ClusterState::at_level(ClusterId(1), level), index: 1, is_busy: false };
         for osd in 1..=3 {
             let host = format!("host{osd}");
             let Ok(ControlReply::OsdCreated { osd, .. }) = node.apply(ControlRequest::OsdCreate { host: host.clone() })
@@ -104,10 +108,20 @@ impl TestCluster {
         cluster
     }
 
-    /// An instance of the API may have heard of it a second later.
     pub fn add_pool(&self, name: &str) {
         let name = name.parse().expect("a name");
-        self.ask(ControlRequest::PoolCreate { name, replicas: 3, min_size: None, over_commit: None }).expect("a pool");
+        self.ask(ControlRequest::pool_create(name, 3, None, None)).expect("a pool");
+    }
+
+    /// Shrinks a detached volume with the requests of `ashlar volume shrink`.
+    pub fn shrink(&self, name: Name, size: u64) -> Result<ControlReply, ControlError> {
+        let (disk, gateway, mode) = (|| name.clone().into(), || GATEWAY.to_owned(), AttachMode::Exclusive);
+        let policy = Box::default();
+        self.ask(ControlRequest::Attach { name: disk(), gateway: gateway(), mode, read_only: false, policy })?;
+        self.ask(ControlRequest::OpenAttachment { name: disk(), gateway: gateway(), boot: BootId(1) })?;
+        let shrunk = self.ask(ControlRequest::VolumeShrink { name: name.clone(), size, gateway: gateway() });
+        self.ask(ControlRequest::Detach { name: disk(), gateway: None })?;
+        shrunk
     }
 
     /// Whether the gateway has time for jobs.

@@ -56,8 +56,14 @@ fn admit(draft: &Draft<'_>, volume: &Volume, size: u64) -> Result<(), Fault> {
 
 /// It has its new size with this change, and is again what its attachments say.
 pub fn grow(draft: &mut Draft<'_>, volume: &Volume, size: u64) -> Result<(), Fault> {
-    admit(draft, volume, size)?;
-    draft.command(ControlRequest::VolumeExtend { name: volume.cluster_name.clone(), size: bytes(size)? });
+    // An operator may have extended the volume while the request was waiting.
+    if size > volume.size {
+        admit(draft, volume, size)?;
+    }
+    if size >= volume.size {
+        draft.command(ControlRequest::VolumeExtend { name: volume.cluster_name.clone(), size: bytes(size)? });
+    }
+    let size = size.max(volume.size);
     let status = match volume.status {
         Status::Extending => {
             attachment::status_of(draft.state().of_parent::<Attachment>(&volume.id).map(|attachment| attachment.status))

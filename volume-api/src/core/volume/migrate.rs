@@ -32,6 +32,13 @@ pub struct Destination {
     pub zone: Option<String>,
 }
 
+impl Destination {
+    /// Whether the volume's record has this pool and type. A report from the cluster changes the pool alone.
+    pub fn is_recorded_in(&self, volume: &Volume) -> bool {
+        volume.pool == self.pool.as_str() && (self.volume_type.is_none() || self.volume_type == volume.volume_type_id)
+    }
+}
+
 /// M1: the clone that was to take the place of a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Successor {
@@ -119,14 +126,14 @@ pub(in crate::core) fn is_changing_over(state: &State, id: &str) -> bool {
 pub fn leave(draft: &mut Draft<'_>, id: &str, to: &Destination) -> Result<(), Fault> {
     let volume = draft.find::<Volume>(id)?;
     let new_type = to.volume_type.as_ref().map(|new_type| draft.find::<VolumeType>(new_type)).transpose()?;
-    if volume.pool != to.pool.as_str() {
+    if !to.is_recorded_in(volume) {
         let mut next = Volume {
             pool: to.pool.to_string(),
             availability_zone: to.zone.as_ref().unwrap_or(&volume.availability_zone).clone(),
             updated_at: Some(draft.now()),
             ..volume.clone()
         };
-        if let Some(new_type) = new_type {
+        if let Some(new_type) = new_type.filter(|_| to.volume_type != volume.volume_type_id) {
             next.former_type_id = next.volume_type_id.replace(new_type.id.clone());
             next.is_multiattach = new_type.is_multiattach();
             quota::admit_type(draft, &volume.project_id, &next.uses())?;

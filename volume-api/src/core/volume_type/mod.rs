@@ -18,6 +18,7 @@ use specs::check_specs;
 
 use super::group::Group;
 use super::listing::{Listed, Value};
+use super::report::Binned;
 use super::volume::check_text;
 use super::{Caller, Document, Draft, Fault, State, Time, Volume, quota};
 use serde::{Deserialize, Serialize};
@@ -112,7 +113,10 @@ impl VolumeType {
     }
 
     fn is_in_use(&self, state: &State) -> bool {
-        state.all::<Volume>().any(|volume| volume.volume_type_id.as_ref() == Some(&self.id))
+        let has_it = |volume: &Volume| volume.volume_type_id.as_ref() == Some(&self.id);
+        // A restored volume needs its type, which says how it is encrypted.
+        state.all::<Volume>().any(|volume| has_it(volume))
+            || state.all::<Binned<Volume>>().any(|binned| has_it(&binned.0))
     }
 }
 

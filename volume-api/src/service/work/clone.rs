@@ -26,7 +26,7 @@ pub(super) struct Goal {
 /// `None`: it was deleted.
 pub(super) async fn goal(held: &Held, id: &str) -> Result<Option<Goal>, StepError> {
     let goal = held.service.read(|state| {
-        let volume = (**state.get::<Volume>(id)?).clone();
+        let volume = (**state.get::<Volume>(id).filter(|volume| volume.is_placed())?).clone();
         let volume_type = volume_type::of_volume(state, &volume);
         let provision = volume_type.map_or(Provision::Thin, |of| volume_type::provision_at_first(of));
         Some(Goal { bytes: volume.size << 30, provision, volume })
@@ -120,7 +120,8 @@ pub(super) async fn grow(held: &Held, goal: &Goal) -> Result<Status, StepError> 
 async fn is_done(held: &Held, goal: &Goal, command: ControlRequest) -> Result<bool, StepError> {
     let id = &goal.volume.id;
     let done = held.change(|draft| {
-        draft.find::<Volume>(id)?;
+        // Writing the record with the command gives a new clone its owner.
+        draft.put(draft.find::<Volume>(id)?);
         draft.command(command.clone());
         Ok(())
     });

@@ -1,10 +1,10 @@
 //! Volumes that the cluster would not extend at once: for a moment it can't while a snapshot of them is under way.
 
-use crate::core::Volume;
 use crate::core::compute::{self, Event};
 use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::task::Task;
 use crate::core::volume::{self, Status};
+use crate::core::{Draft, Volume};
 use crate::service::tasks::{Held, StepError};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -39,13 +39,18 @@ pub(super) async fn extend(held: &Held, id: &str, size: u64) -> Result<(), StepE
     }
     let told = Uuid::new_v4();
     held.end(|draft| {
-        let volume = draft.state().get::<Volume>(id);
-        if let Some(volume) = volume.filter(|volume| volume.status == Status::Extending) {
-            draft.put(&Volume { status: Status::ErrorExtending, updated_at: Some(draft.now()), ..(**volume).clone() });
-            let to = To { project: &volume.project_id, request: "" };
-            message::add(draft, told, to, (Action::EXTEND_VOLUME, Detail::EXTEND_FAILED), (Subject::Volume, id));
-        }
+        fail(draft, id, told);
         Ok(())
     })
     .await
+}
+
+/// Marks the extension as failed. `told`: the id of the user message.
+pub(super) fn fail(draft: &mut Draft<'_>, id: &str, told: Uuid) {
+    let volume = draft.state().get::<Volume>(id);
+    if let Some(volume) = volume.filter(|volume| volume.status == Status::Extending) {
+        draft.put(&Volume { status: Status::ErrorExtending, updated_at: Some(draft.now()), ..(**volume).clone() });
+        let to = To { project: &volume.project_id, request: "" };
+        message::add(draft, told, to, (Action::EXTEND_VOLUME, Detail::EXTEND_FAILED), (Subject::Volume, id));
+    }
 }

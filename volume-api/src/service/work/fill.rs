@@ -45,6 +45,10 @@ fn find<'a>(state: &'a State, id: &str, name: &Name) -> Option<&'a Arc<Volume>> 
 }
 
 async fn next(held: &Held, id: &str, name: &Name) -> Result<Option<ControlRequest>, StepError> {
+    // The name of a deleted volume may belong to another one by now.
+    if held.service.look(|state| find(state, id, name).is_none()) {
+        return Ok(None);
+    }
     let Some(info) = show(held, name).await?.filter(|info| info.state != VolumeState::Deleting) else {
         return Ok(None);
     };

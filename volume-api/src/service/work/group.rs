@@ -127,20 +127,22 @@ fn clone_volume(draft: &mut Draft<'_>, group: &Group, id: &str) -> Result<(), Fa
     if new.status != volume::Status::Creating {
         return Ok(());
     }
-    let source = match (&new.snapshot_id, &new.source_volume_id) {
+    let (parent, source) = match (&new.snapshot_id, &new.source_volume_id) {
         (Some(snapshot), _) => {
             let snapshot = state.find::<Snapshot>(snapshot)?;
             let volume = state.find::<Volume>(&snapshot.volume_id)?;
-            snapshot.disk_name(volume)
+            (volume, snapshot.disk_name(volume))
         }
         (None, Some(source)) => {
             let volume = state.find::<Volume>(source)?;
-            DiskName { volume: volume.cluster_name.clone(), snapshot: Some(passing_name(&group.id)) }
+            (volume, DiskName { volume: volume.cluster_name.clone(), snapshot: Some(passing_name(&group.id)) })
         }
         (None, None) => return Err(Fault::conflict(format!("volume {id} is not made from another one"))),
     };
     draft.command(ControlRequest::VolumeClone { source, names: vec![new.cluster_name.clone()], pool: None });
-    draft.put(&Volume { status: volume::Status::Available, updated_at: Some(draft.now()), ..(**new).clone() });
+    // The clone is created in its parent's pool, which an operator may have changed since the request.
+    let pool = parent.pool.clone();
+    draft.put(&Volume { status: volume::Status::Available, pool, updated_at: Some(draft.now()), ..(**new).clone() });
     Ok(())
 }
 
@@ -201,7 +203,9 @@ pub(super) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
         let mut there = InCluster::Yes;
         let deleted = loop {
             let delete = held.change(|draft| {
-                volume::remove(draft, &volume, false, there);
+                if let Some(current) = draft.state().get::<Volume>(&volume.id) {
+                    volume::remove(draft, current, false, there);
+                }
                 Ok(())
             });
             let deleted = delete.await?;
@@ -213,7 +217,9 @@ pub(super) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
             tracing::warn!(group = id, volume = volume.id, %error, "a volume of a group can't be deleted");
             let kept = held.change(|draft| {
                 let status = volume::Status::ErrorDeleting;
-                draft.put(&Volume { status, updated_at: Some(draft.now()), ..(*volume).clone() });
+                if let Some(current) = draft.state().get::<Volume>(&volume.id) {
+                    draft.put(&Volume { status, updated_at: Some(draft.now()), ..(**current).clone() });
+                }
                 Ok(())
             });
             kept.await?.map_err(|error| StepError::Again(error.to_string()))?;

@@ -2,7 +2,7 @@
 
 use super::clone::{self, Goal, grow, show};
 use crate::core::backup::Release;
-use crate::core::volume::{self, Destination, Status, Successor, is_copied};
+use crate::core::volume::{self, Destination, Status, Successor, Volume, is_copied};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Provision};
@@ -34,12 +34,12 @@ pub(super) async fn migrate(held: &Held, id: &str, to: &Destination) -> Result<(
         let Some(info) = show(held, &goal.volume.cluster_name).await? else {
             return fail(held, id, None, "the cluster has no such volume").await;
         };
-        if info.pool_name == to.pool && goal.volume.pool == to.pool.as_str() {
+        if info.pool_name == to.pool && to.is_recorded_in(&goal.volume) {
             return settle(held, id, to, goal).await;
         }
         // Only now: it may have been refused because it had just arrived.
         if let Some(refusal) = refusal {
-            return fail(held, id, Some(&info.pool_name), refusal).await;
+            return fail(held, id, Some((&goal.volume.pool, &info.pool_name)), refusal).await;
         }
         if !is_being_filled(held, info.id).await? {
             refusal = held.change(|draft| volume::leave(draft, id, to)).await?.err();
@@ -71,10 +71,14 @@ async fn settle(held: &Held, id: &str, to: &Destination, goal: Goal) -> Result<(
     .await
 }
 
-async fn fail(held: &Held, id: &str, pool: Option<&Name>, reason: impl ToString) -> Result<(), StepError> {
+/// `pools`: the pool in the volume's record and the pool in the cluster, as last read.
+async fn fail(held: &Held, id: &str, pools: Option<(&String, &Name)>, reason: impl ToString) -> Result<(), StepError> {
     tracing::warn!(volume = id, reason = reason.to_string(), "a migration has failed");
     let next = Uuid::new_v4();
     held.end(|draft| {
+        // If a report has changed the record since, the record is newer than what was read from the cluster.
+        let recorded = draft.state().get::<Volume>(id).map(|volume| &volume.pool);
+        let pool = pools.filter(|(read, _)| recorded == Some(*read)).map(|(_, actual)| actual);
         volume::fail(draft, id, pool, next);
         Ok(())
     })

@@ -9,6 +9,7 @@ mod fill;
 mod group;
 mod image;
 mod migrate;
+mod names;
 mod overdue;
 mod qos;
 mod remove;
@@ -16,11 +17,13 @@ mod retype;
 mod snapshot;
 mod volume;
 
+pub(super) use names::Names;
 pub(super) use overdue::{give_up, is_due};
 
 use super::tasks::{Held, StepError};
 use crate::core::task::Work;
 use ashlar_client::{AttachError, OpenError};
+use ashlar_types::control::ControlError;
 use ashlar_wire_control::ControlClientError;
 
 pub(super) async fn run(held: &Held, work: &Work) -> Result<(), StepError> {
@@ -52,9 +55,10 @@ pub(super) async fn run(held: &Held, work: &Work) -> Result<(), StepError> {
     }
 }
 
-/// Whether a volume could not be opened only because the metadata service was away.
+/// Whether a volume could not be opened only because the metadata service was away or refused for the moment.
 fn may_open_later(error: &AttachError) -> bool {
     match error {
+        AttachError::Control(ControlClientError::Refused(ControlError::Unavailable(_))) => true,
         AttachError::Control(error) => !matches!(error, ControlClientError::Refused(_)),
         AttachError::Open(error) => matches!(**error, OpenError::Control { .. }),
     }

@@ -1,7 +1,7 @@
 //! Deadlines (K3 in core/task.rs): what a task's documents say when it has not come to its end in time. Mostly it waits for a cluster that has lost
 //! too many disks, and whatever is left in that goes when the user deletes what has failed.
 
-use super::{backup, clone, group, retype, snapshot};
+use super::{backup, clone, extend, group, retype, snapshot};
 use crate::core::backup::Backup;
 use crate::core::compute::{self, Event};
 use crate::core::message::{Action, Detail};
@@ -27,6 +27,7 @@ fn allowed(state: &State, work: &Work, pace: &Pace) -> Option<Duration> {
         | Work::VolumeFit { .. }
         | Work::VolumeCopy { .. }
         | Work::VolumeRetype { .. }
+        | Work::VolumeExtend { .. }
         | Work::SnapshotSettle { .. }
         | Work::GroupFill { .. }
         | Work::GroupSnapshotSettle { .. } => Some(pace.patience),
@@ -42,7 +43,6 @@ fn allowed(state: &State, work: &Work, pace: &Pace) -> Option<Duration> {
         Work::VolumeMigrate { .. }
         | Work::VolumeStay { .. }
         | Work::VolumeFill { .. }
-        | Work::VolumeExtend { .. }
         | Work::GroupDelete { .. }
         | Work::ComputeTell { .. }
         | Work::QosApply { .. } => None,
@@ -74,6 +74,10 @@ pub(in crate::service) fn give_up(draft: &mut Draft<'_>, task: &Task, next: Uuid
         // Where the cluster was asked already, it still moves the volume to the pool that its document names.
         Work::VolumeMove { volume, .. } => {
             volume::fail(draft, volume, None, next);
+            false
+        }
+        Work::VolumeExtend { volume, .. } => {
+            extend::fail(draft, volume, next);
             false
         }
         Work::SnapshotSettle { snapshot } => {
@@ -117,7 +121,6 @@ pub(in crate::service) fn give_up(draft: &mut Draft<'_>, task: &Task, next: Uuid
         Work::VolumeMigrate { .. }
         | Work::VolumeStay { .. }
         | Work::VolumeFill { .. }
-        | Work::VolumeExtend { .. }
         | Work::GroupDelete { .. }
         | Work::ComputeTell { .. }
         | Work::QosApply { .. } => true,

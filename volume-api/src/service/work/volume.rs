@@ -14,12 +14,13 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// Waits until the OSDs keep its space free; if they can't, the cluster has no such volume any more.
 pub(super) async fn settle(held: &Held, id: &str, request: &str) -> Result<(), StepError> {
-    let Ok(Some(volume)) = held.service.read(|state| state.get::<Volume>(id).cloned()).await else {
+    let volume = held.service.read(|state| state.get::<Volume>(id).cloned()).await;
+    let Some(volume) = volume.map_err(|fault| StepError::Again(fault.message))? else {
         return held.end(|_| Ok(())).await;
     };
     let is_there = is_made(held, &volume.cluster_name).await?;
     held.end(|draft| {
-        if let Some(volume) = draft.state().get::<Volume>(id) {
+        if let Some(volume) = draft.state().get::<Volume>(id).filter(|volume| volume.is_placed()) {
             let mut volume = Volume { status: Status::Available, ..(**volume).clone() };
             if !is_there {
                 volume.status = Status::Error;

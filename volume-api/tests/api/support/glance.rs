@@ -152,6 +152,16 @@ impl StandIn {
         self.site().trouble = Some(trouble);
     }
 
+    /// Waits until a request has run into the trouble, which affects only one.
+    pub async fn until_gone_wrong(&self) {
+        let met = async {
+            while self.site().trouble.is_some() {
+                tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(30), met).await.expect("a request for the data");
+    }
+
     /// Of who has read or written data last.
     pub fn last_token(&self) -> String {
         self.site().tokens.last().expect("somebody has").clone()

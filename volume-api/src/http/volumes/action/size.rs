@@ -28,7 +28,7 @@ pub(super) async fn extend(call: &Call, id: &str, body: ExtendBody) -> Result<Re
         Ok(())
     });
     if let Err(error) = grown.await {
-        let ChangeError::Refused(_) = error else { return Err(error.into()) };
+        let (ChangeError::Refused(_) | ChangeError::Transient(_)) = error else { return Err(error.into()) };
         let later = Grow::Later(Uuid::new_v4());
         call.change(|draft| volume::extend(draft, &call.caller, id, extend, later)).await?;
     }

@@ -83,8 +83,12 @@ async fn copy_in(held: &Held, backup: &Backup, name: &Name, gateway: &str) -> Re
     let (disks, repository) = held.service.backups().ok_or(CopyError::NoRepository)?;
     let root = backup.root.as_deref().ok_or(CopyError::Gone)?.parse()?;
     let manifest = repository.manifest(&backup.volume_id, root).await?;
+    held.check_names().await?;
     let disk = disks.open(&name.clone().into(), gateway).await?;
-    let written = write_all(repository, &backup.volume_id, &manifest, &disk).await;
+    let written = match held.check_names().await {
+        Ok(()) => write_all(repository, &backup.volume_id, &manifest, &disk).await,
+        Err(error) => Err(error.into()),
+    };
     let detached = disk.detach().await;
     written?;
     detached.map_err(|error| StepError::Again(error.to_string()).into())

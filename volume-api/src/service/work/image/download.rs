@@ -104,8 +104,12 @@ async fn copy_in(held: &Held, name: &Name, image: &str, asker: &Asker) -> Result
     let token = token(held, images, asker).await?;
     let image = images.glance.show(&token, image).await?.ok_or(CopyError::NoImage)?;
     let format = image.format().map_err(CopyError::Format)?;
+    held.check_names().await?;
     let disk = disks.open(&name.clone().into(), &gateway(held)).await?;
-    let written = write(images, &token, &image, format, &disk).await;
+    let written = match held.check_names().await {
+        Ok(()) => write(images, &token, &image, format, &disk).await,
+        Err(error) => Err(error.into()),
+    };
     disk.detach().await.map_err(|error| StepError::Again(error.to_string()))?;
     written.map(|()| image)
 }

@@ -1,0 +1,134 @@
+//! Requests and tasks whose commands the cluster refuses for a while, and operators' changes during that time.
+
+use crate::snapshots::volume;
+use crate::support::{Cloud, MEMBER, TestCluster};
+use ashlar_types::Name;
+use ashlar_types::control::{ControlError, ControlRequest as R};
+use ashlar_volume_api::core::task::Pace;
+use ashlar_volume_api::service::{Cluster, ClusterFuture, Service};
+use serde_json::{Value, json};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+type Hook = Box<dyn FnMut(&R) -> Result<(), ControlError> + Send>;
+
+/// Calls a hook before each command of the API reaches the cluster.
+struct Intercepted(Arc<TestCluster>, Mutex<Hook>);
+
+impl Intercepted {
+    fn set(&self, hook: impl FnMut(&R) -> Result<(), ControlError> + Send + 'static) {
+        *self.1.lock().expect("no panic") = Box::new(hook);
+    }
+}
+
+fn busy() -> Result<(), ControlError> {
+    Err(ControlError::Unavailable("try again in a moment".to_owned()))
+}
+
+impl Cluster for Intercepted {
+    fn request(&self, request: R) -> ClusterFuture<'_> {
+        if let R::RecordsChange(change) = &request
+            && let Some(command) = &change.command
+            && let Err(refusal) = self.1.lock().expect("no panic")(command)
+        {
+            return Box::pin(async { Err(refusal.into()) });
+        }
+        self.0.request(request)
+    }
+}
+
+fn cloud() -> (Cloud, Arc<Intercepted>) {
+    cloud_at(Pace::default())
+}
+
+fn cloud_at(pace: Pace) -> (Cloud, Arc<Intercepted>) {
+    let cluster = Arc::new(TestCluster::new());
+    let link = Arc::new(Intercepted(cluster.clone(), Mutex::new(Box::new(|_| Ok(())))));
+    (Cloud::of(Service::with_pace(link.clone(), pace), cluster), link)
+}
+
+fn name_of(id: &str) -> Name {
+    format!("volume-{id}").parse().expect("a name")
+}
+
+async fn copy(cloud: &Cloud, source: &str) -> String {
+    let made = cloud.expect(202, MEMBER, "POST /v3/volumes", json!({"volume": {"source_volid": source, "size": 2}}));
+    made.await["volume"]["id"].as_str().expect("an id").to_owned()
+}
+
+async fn extend(cloud: &Cloud, id: &str) {
+    cloud.expect(202, MEMBER, &format!("POST /v3/volumes/{id}/action"), json!({"os-extend": {"new_size": 2}})).await;
+}
+
+#[tokio::test]
+async fn a_transient_refusal_is_a_503_and_leaves_nothing_behind() {
+    let (cloud, link) = cloud();
+    let id = volume(&cloud).await;
+    link.set(|_| busy());
+    cloud.expect(503, MEMBER, "POST /v3/volumes", json!({"volume": {"size": 1}})).await;
+    cloud.expect(503, MEMBER, "POST /v3/snapshots", json!({"snapshot": {"volume_id": id}})).await;
+    cloud.expect(503, MEMBER, &format!("DELETE /v3/volumes/{id}"), Value::Null).await;
+    let limits = cloud.expect(200, MEMBER, "GET /v3/limits", Value::Null).await;
+    assert_eq!(limits["limits"]["absolute"]["totalGigabytesUsed"], 1);
+}
+
+#[tokio::test]
+async fn a_task_outlasts_transient_refusals() {
+    let (cloud, link) = cloud();
+    let mut refusals = 0..3;
+    link.set(move |command| match command {
+        R::VolumeClone { .. } if refusals.next().is_some() => busy(),
+        _ => Ok(()),
+    });
+    let id = copy(&cloud, &volume(&cloud).await).await;
+    cloud.until("available", "volumes", &id).await;
+}
+
+#[tokio::test]
+async fn a_waiting_extension_ends_when_an_operator_overtakes_it_or_at_its_deadline() {
+    let pace = Pace { sign_every: Duration::from_millis(20), patience: Duration::from_secs(1), ..Pace::default() };
+    let (cloud, link) = cloud_at(pace);
+    let (overtaken, late) = (volume(&cloud).await, volume(&cloud).await);
+    link.set(|_| busy());
+    extend(&cloud, &overtaken).await;
+    extend(&cloud, &late).await;
+    cloud.cluster.ask(R::VolumeExtend { name: name_of(&overtaken), size: 5 << 30 }).expect("extended");
+    assert_eq!(cloud.until("available", "volumes", &overtaken).await["size"], 5);
+    assert_eq!(cloud.until("error_extending", "volumes", &late).await["size"], 1);
+}
+
+#[tokio::test]
+async fn a_running_task_follows_its_volume_when_another_volume_takes_the_name() {
+    let (cloud, link) = cloud();
+    let (source, cluster) = (volume(&cloud).await, cloud.cluster.clone());
+    let mut other = Some(name_of(&source));
+    link.set(move |command| {
+        if let R::VolumeExtend { name, .. } = command
+            && let Some(other) = other.take()
+        {
+            cluster.ask(R::VolumeRename { name: name.clone(), to: "moved".parse().expect("a name") })?;
+            cluster.ask(R::VolumeRename { name: other, to: name.clone() })?;
+        }
+        Ok(())
+    });
+    let id = copy(&cloud, &source).await;
+    cloud.until("available", "volumes", &id).await;
+    assert_eq!(cloud.cluster.sizes(), [("moved".to_owned(), 2 << 30), (format!("volume-{id}"), 1 << 30)].into());
+    assert!(cloud.cluster.snapshots().is_empty());
+}
+
+#[tokio::test]
+async fn a_volume_that_the_cluster_deletes_during_its_creation_is_an_error() {
+    let (cloud, link) = cloud();
+    let cluster = cloud.cluster.clone();
+    link.set(move |command| match command {
+        R::VolumeExtend { name, .. } => {
+            cluster.ask(R::VolumeDelete { name: name.clone(), with_snapshots: false }).map(drop)
+        }
+        _ => Ok(()),
+    });
+    let id = copy(&cloud, &volume(&cloud).await).await;
+    cloud.until("error", "volumes", &id).await;
+    cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{id}"), Value::Null).await;
+    assert_eq!(cloud.cluster.sizes().len(), 1);
+}
