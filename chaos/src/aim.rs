@@ -1,4 +1,4 @@
-//! What a seed aims its faults at (design.md §5): uniform ones find little.
+//! What a seed aims its faults at: uniform ones find little.
 
 use crate::plant::Plant;
 use crate::rng::Rng;

@@ -1,4 +1,5 @@
-//! Capabilities (design.md §7): what the metadata service signs and OSDs verify, and the keys for it.
+//! Capabilities (docs/internals/replication.md#fencing): what the metadata service signs and OSDs verify, and the keys
+//! for it.
 //! A capability expires with the key that signed it, so no two clocks are ever compared and nothing expires while the metadata service is down.
 //! The signed bytes: `ashlar_wire::Claim`. Why so: docs/decisions/055-capabilities.md.
 

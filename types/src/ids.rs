@@ -34,7 +34,7 @@ id!(/// A pool.
     PoolId(u32), "pool.");
 id!(/// A volume.
     VolumeId(u64), "vol.");
-id!(/// A layer of a volume: a map from blocks to data (design.md §1.1). Never used again after it is purged.
+id!(/// A layer of a volume: a map from blocks to data (docs/internals/replication.md#layers-and-jobs). Never used again after it is purged.
     LayerId(u64), "layer.");
 id!(/// A snapshot of a volume.
     SnapshotId(u64), "snap.");
@@ -44,7 +44,7 @@ id!(/// A volume that is deleted securely, with the record of that.
     WipeId(u64), "wipe.");
 id!(/// An attachment of a volume to a gateway. It keeps its id while its generation rises.
     AttachmentId(u64), "att.");
-id!(/// Rises each time an attachment is taken over; below the floor of a PG, requests are refused (design.md §7).
+id!(/// Rises each time an attachment is taken over; below the floor of a PG, requests are refused (docs/internals/replication.md#fencing).
     Generation(u32), "gen.");
 id!(/// Rises each time the stack of layers of a volume changes.
     StackRevision(u32), "stack.");

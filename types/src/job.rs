@@ -1,4 +1,5 @@
-//! Jobs: what takes its time and is done by a worker, some gateway's process, that may change while it is done (design.md §6).
+//! Jobs: what takes its time and is done by a worker, some gateway's process, that may change while it is done
+//! (docs/internals/replication.md#layers-and-jobs).
 
 use crate::control::{AttachGrant, Provision};
 use crate::{AttachmentId, JobId, Name, PoolId, SessionId, VolumeId};

@@ -1,4 +1,5 @@
-//! Where OSDs stand and how much they take, which members PGs exchange, and what a change of that would do (design.md §6).
+//! Where OSDs stand and how much they take, which members PGs exchange, and what a change of that would do
+//! (docs/decisions/052-members-come-and-go.md).
 
 use crate::control::OverCommit;
 use crate::erasure::Code;

@@ -1,4 +1,4 @@
-//! Epochs of placement groups and versions of chunks (design.md §5).
+//! Epochs of placement groups and versions of chunks (docs/internals/replication.md#placement-groups).
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

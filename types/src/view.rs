@@ -129,8 +129,8 @@ impl ClusterView {
         self.code_of(pool).map_or(1, Code::data)
     }
 
-    /// The PG that serves a chunk of a volume (design.md §6): by the volume's placement key, so that all layers of one
-    /// volume meet in one PG.
+    /// The PG that serves a chunk of a volume (docs/internals/replication.md#layers-and-jobs): by the volume's
+    /// placement key, so that all layers of one volume meet in one PG.
     pub fn pg_of(&self, pool: PoolId, placement_key: u64, chunk: ChunkIndex) -> Option<PgId> {
         let pg_count = self.pools.get(&pool)?.pg_count;
         Some(PgId { pool, index: place_chunk(placement_key, chunk, pg_count) })
@@ -240,7 +240,8 @@ impl PgConfig {
     }
 }
 
-/// The lowest generation that each attachment of a volume may have, and the lowest revision of its stack (design.md §7).
+/// The lowest generation that each attachment of a volume may have, and the lowest revision of its stack
+/// (docs/internals/replication.md#fencing).
 /// Floors only rise: [`Floor::raise`] takes the higher of each part.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Floor {
@@ -273,8 +274,9 @@ impl Floor {
     }
 }
 
-/// What a PG refuses for good (design.md §7). It only grows, and stays small however many volumes come and go: of a volume that
-/// is gone only its place in a range of ids is kept (docs/decisions/023-volumes-that-are-gone.md).
+/// What a PG refuses for good (docs/internals/replication.md#fencing). It only grows, and stays small however many
+/// volumes come and go: of a volume that is gone only its place in a range of ids is kept
+/// (docs/decisions/023-volumes-that-are-gone.md).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fences {
     /// Of volumes that are not gone.

@@ -1,5 +1,6 @@
 //! The messages of the data protocol, grouped by who speaks: clients, then OSDs among themselves. Each exchange has its file. The
-//! R-numbers are the invariants of design.md §5. The order of fields means nothing here: the bytes are in body.rs.
+//! R-numbers are the invariants of docs/internals/replication.md. The order of fields means nothing here: the bytes are
+//! in body.rs.
 
 mod activation;
 mod floor;

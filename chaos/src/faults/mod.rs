@@ -1,7 +1,7 @@
 //! What goes wrong, and when. Each seed has one aim and draws the rest.
 //!
 //! F1: disks are damaged at one OSD at a time, and only while every PG has all its members in sync: the failure model
-//! (design.md §9) promises nothing for more.
+//! (docs/internals/replication.md#failure-model) promises nothing for more.
 //! F2: a cut, a pause or a stop ends by itself; the last of them when the load ends.
 
 mod clones;

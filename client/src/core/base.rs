@@ -1,5 +1,6 @@
-//! What a linked clone reads where none of its layers was ever written: the same place of its base (design.md §6), which is another disk to this
-//! core. It asks its shell for it, and goes on with the part when it has come.
+//! What a linked clone reads where none of its layers was ever written: the same place of its base
+//! (docs/internals/replication.md#layers-and-jobs), which is another disk to this core. It asks its shell for it, and
+//! goes on with the part when it has come.
 //! B1: a base never changes, so what it has may be fetched after the clone's own answer; what counts is the moment of that one.
 //! B2: beyond the end of its base a clone reads as zeroes.
 //! B3: a base that is gone ([`BlockError::Fenced`]) was needed no more when it went: the clone was flattened, and its PGs refuse who doesn't know

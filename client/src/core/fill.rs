@@ -1,5 +1,6 @@
-//! The worker of a job that fills a disk (design.md §6): chunk by chunk it looks what was never written, and fills that with what a clone's base has
-//! there, or with zeroes. No I/O and no clock; it asks for the operations of a disk.
+//! The worker of a job that fills a disk (docs/internals/replication.md#layers-and-jobs): chunk by chunk it looks what
+//! was never written, and fills that with what a clone's base has there, or with zeroes. No I/O and no clock; it asks
+//! for the operations of a disk.
 //!
 //! J1: whatever anybody writes meanwhile stays: each fill is done only where nothing is written, by the OSD's own judgement. J2: all below
 //! [`Filler::position`] is filled; who goes on from there, in another process, misses nothing. J3: a chunk is looked at again after a failure

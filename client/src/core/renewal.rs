@@ -1,4 +1,5 @@
-//! A session's capability, and when it is renewed (design.md §7). It expires two rotations after its key began to sign; the view tells of each.
+//! A session's capability, and when it is renewed (docs/decisions/055-capabilities.md). It expires two rotations after
+//! its key began to sign; the view tells of each.
 //! A session whose capability is refused waits for a new one: its requests take longer and never fail for it.
 
 use ashlar_types::capability::Capability;

@@ -1,6 +1,7 @@
-//! The stacks of layers that a session knows (design.md §7): the newest one, with which everything is sent that was not sent before, and older
-//! ones while a part that went out with one of them has no answer. K1: a number is sent with one revision only, so that a refusal says which one
-//! is too old, however late it comes; and a write that is sent anew, under another number, is not there by the older one: the PG said so.
+//! The stacks of layers that a session knows (docs/internals/replication.md#fencing): the newest one, with which
+//! everything is sent that was not sent before, and older ones while a part that went out with one of them has no
+//! answer. K1: a number is sent with one revision only, so that a refusal says which one is too old, however late it
+//! comes; and a write that is sent anew, under another number, is not there by the older one: the PG said so.
 
 use ashlar_types::capability::Signature;
 use ashlar_types::{LayerId, StackRevision};

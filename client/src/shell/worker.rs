@@ -1,5 +1,6 @@
-//! Works on jobs (design.md §6): a gateway's process asks for one that nobody works on, fills what the job is about, and tells how far it is. What is
-//! to be filled with what, core/fill.rs knows; when nothing is heard of a worker any more, another one gets its job.
+//! Works on jobs (docs/internals/replication.md#layers-and-jobs): a gateway's process asks for one that nobody works
+//! on, fills what the job is about, and tells how far it is. What is to be filled with what, core/fill.rs knows; when
+//! nothing is heard of a worker any more, another one gets its job.
 
 use super::base::Bases;
 use super::cluster::{Cluster, wrong_answer};

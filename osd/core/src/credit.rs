@@ -1,4 +1,5 @@
-//! Space credit, the granter's side: how much of this disk each placement group may still fill (design.md §4).
+//! Space credit, the granter's side: how much of this disk each placement group may still fill
+//! (docs/internals/replication.md#store).
 //! C1: the free blocks of the store are never fewer than what is granted and not yet used.
 //! So a prepare within its credit never fails for space, on any member.
 

@@ -44,7 +44,8 @@ pub enum DiskOp {
 /// The bytes of a read; empty for everything else.
 pub type DiskResult = Result<Bytes, DiskError>;
 
-/// What the operating system said. Never retried: a failed write or flush latches the store (design.md §4).
+/// What the operating system said. Never retried: a failed write or flush latches the store
+/// (docs/internals/replication.md#store).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind:?} (os error {code:?})")]
 pub struct DiskError {

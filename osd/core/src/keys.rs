@@ -1,5 +1,5 @@
-//! The keys with which this OSD verifies capabilities and signs its own hellos (design.md §7). The view says which key is current; the keys
-//! themselves are asked for, and kept in memory only.
+//! The keys with which this OSD verifies capabilities and signs its own hellos (docs/internals/replication.md#fencing).
+//! The view says which key is current; the keys themselves are asked for, and kept in memory only.
 //! Z1: before the first view nobody is let in, since it is not known yet whether signatures are needed.
 
 use crate::env::Env;

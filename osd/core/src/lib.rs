@@ -1,6 +1,6 @@
 //! The OSD without I/O: the store, the replication core, recovery and scrub, as one state machine.
 //!
-//! The daemon (`osd/daemon`) and the simulator (`chaos`) drive the same [`Osd`] (conventions §2).
+//! The daemon (`osd/daemon`) and the simulator (`chaos`) drive the same [`Osd`] (CONTRIBUTING.md#cores-and-shells).
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 #![forbid(unsafe_code)]

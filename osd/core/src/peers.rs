@@ -18,7 +18,7 @@ const LOOKS_TO_REPORT: u32 = 8;
 const LOOKS_TO_GIVE_UP: u32 = 11;
 const REPORT_EVERY: Duration = Duration::from_millis(1000);
 
-/// A member lags with a write if it takes so many times as long as all others (design.md §5), and this much longer.
+/// A member lags with a write if it takes so many times as long as all others, and this much longer.
 const LAG_FACTOR: u64 = 5;
 const LAG_MIN: Duration = Duration::from_millis(5);
 /// It is slow if it lags with most writes, during this time and at least so many.

@@ -1,4 +1,5 @@
-//! The places where the simulator plants bugs (conventions §2). Daemons are built with [`Honest`], which has none, and the compiler drops the branches.
+//! The places where the simulator plants bugs (CONTRIBUTING.md#cores-and-shells). Daemons are built with [`Honest`],
+//! which has none, and the compiler drops the branches.
 
 /// One planted bug each; the names are those of `ashlar chaos sim --plant`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +27,7 @@ pub enum Bug {
     /// R7: a restarted primary goes on in the epoch it held, and by the name of the process that held it: clients and peers refuse
     /// any other.
     BootIdIgnored,
-    /// §7: barriers are reported as passed without a floor.
+    /// Fencing: barriers are reported as passed without a floor.
     FloorSkipped,
     /// A wipe is told as done at once, of which nothing was done.
     WipeToldEarly,
@@ -34,17 +35,17 @@ pub enum Bug {
     ReplacedNotWiped,
     /// L2: reads by an older stack are served when a newer one is.
     StaleStackRead,
-    /// §6: a write that covers an unwritten block of a clone partly takes the rest for zeroes.
+    /// Layers: a write that covers an unwritten block of a clone partly takes the rest for zeroes.
     ForgottenBase,
     /// M2: a read through the stack that a merge has overtaken is answered all the same.
     ReadAcrossMerge,
     /// A primary says that nothing is left of a layer that it has begun to merge.
     LayerPurgedEarly,
-    /// §6: a fill is done by what its worker knew, over what was written meanwhile.
+    /// Jobs: a fill is done by what its worker knew, over what was written meanwhile.
     StaleJobWorker,
     /// W2: what a compare-and-write expects is compared before its turn has come.
     ComparedTooEarly,
-    /// §4: credit out of what is reserved is granted for any volume.
+    /// Space: credit out of what is reserved is granted for any volume.
     ReservationGivenAway,
     /// R4: a member reports without waiting for the prepares that it has under way.
     LatePrepareAfterReport,

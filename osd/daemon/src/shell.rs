@@ -236,8 +236,8 @@ pub(crate) struct Shell<C> {
     stop_at: Option<Tick>,
 }
 
-/// Design.md §5: digests daily, the medium weekly, of the PGs that this OSD leads. Counts from the process's start, spread by OSD id so
-/// that not all of them begin together.
+/// docs/internals/replication.md#placement-groups: digests daily, the medium weekly, of the PGs that this OSD leads.
+/// Counts from the process's start, spread by OSD id so that not all of them begin together.
 struct ScrubSchedule {
     next: Tick,
     count: u32,

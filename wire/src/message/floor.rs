@@ -1,4 +1,4 @@
-//! A barrier's floor is made durable at the members (design.md §7).
+//! A barrier's floor is made durable at the members (docs/internals/replication.md#fencing).
 
 use super::Outcome;
 use ashlar_types::view::Fences;

@@ -34,8 +34,8 @@ pub struct IoRequest {
     pub payload: Bytes,
 }
 
-/// A request for a volume that stands on a base: a layer of another volume, which this PG doesn't have (a linked clone, design.md §6). Where no layer of
-/// its own was ever written, the block is the base's.
+/// A request for a volume that stands on a base: a layer of another volume, which this PG doesn't have (a linked clone,
+/// docs/internals/replication.md#layers-and-jobs). Where no layer of its own was ever written, the block is the base's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverRequest {
     /// Its payload ends with the blocks that `base` is of.
@@ -164,7 +164,7 @@ pub enum IoStatus {
     Retry,
     /// The pool is full; nothing was done.
     NoSpace,
-    /// Below the floor (design.md §7).
+    /// Below the floor (docs/internals/replication.md#fencing).
     Fenced,
     /// The stack revision is below the floor: fetch the new stack.
     StaleStack,

@@ -1,4 +1,5 @@
-//! Attachments: which gateway has which volume or snapshot, and the generations that fence (design.md §7).
+//! Attachments: which gateway has which volume or snapshot, and the generations that fence
+//! (docs/internals/replication.md#fencing).
 //! A1: an attachment id or session id is never used twice. A2: a generation that a process was given is given to no other
 //! process: a new process of the gateway, or another gateway, gets the next one, behind a barrier. A3: nobody becomes the holder of a grant while the
 //! volume's floor is still on its way to the PGs. Who holds one already asks again for the present stack and is answered at once: what is

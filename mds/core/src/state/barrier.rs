@@ -1,4 +1,5 @@
-//! Floors and barriers (design.md §7): a volume's floor rises, and a barrier carries it to all PGs of its pool.
+//! Floors and barriers (docs/internals/replication.md#fencing): a volume's floor rises, and a barrier carries it to all
+//! PGs of its pool.
 //! A volume has at most one pending barrier. Where the floor rises meanwhile, a new barrier over all PGs takes its place:
 //! its floor includes the old one, and so do the layers to drop, so nothing is forgotten.
 

@@ -1,4 +1,5 @@
-//! Who may use the data path: the keys that sign grants (design.md §7), and whether it runs over TLS.
+//! Who may use the data path: the keys that sign grants (docs/internals/replication.md#fencing), and whether it runs
+//! over TLS.
 //! Y1: keys leave in one answer only, that to `CapabilityKeys`. The view has the number of the current one.
 //! Y2: a key is in the ring for one rotation before it signs, and for one after.
 //! When keys are rotated: node/keys.rs.

@@ -1,4 +1,5 @@
-//! Erasure-coded pools: which member of a PG keeps which shard, and that enough of them stay in sync (design.md §5).
+//! Erasure-coded pools: which member of a PG keeps which shard, and that enough of them stay in sync
+//! (docs/internals/replication.md#erasure-coding).
 //! C1: `in_sync` has at least `k` members, down if need be: fewer can read nothing, and a write to them could never be decoded. Only an
 //!     operator who accepts the loss makes them fewer (abandon.rs); the PG is *salvaged* then, and serves nobody until others have joined.
 //! C2: each member has a position and keeps it while it is one. Those in sync differ in it, and so do those that stay.

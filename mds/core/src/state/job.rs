@@ -1,5 +1,6 @@
-//! Jobs (design.md §6): filling clones with what they read from their bases, and volumes with zeroes. A worker is a gateway's process; each has an
-//! attachment of its own, of which nobody else ever has the id, and a new one is granted nothing before the last one is fenced.
+//! Jobs (docs/internals/replication.md#layers-and-jobs): filling clones with what they read from their bases, and
+//! volumes with zeroes. A worker is a gateway's process; each has an attachment of its own, of which nobody else ever
+//! has the id, and a new one is granted nothing before the last one is fenced.
 //! Z1: a volume has at most one job; one that is deleted, or only kept for its clones, has none. Z2: a worker has the layers that it fills once the
 //! floor holds that fences those before it. Z3: from the lowest layer of a clone that is being flattened nothing is merged away. Z4: a clone that
 //! is flattened stands on its origin until all its PGs hold to the stack of those who don't know of the origin any more; till then an older answer

@@ -1,5 +1,6 @@
-//! Layers: which exist, and what lies below each (design.md §1.1). A volume's layers are a tree: its top and its snapshots each name one, and
-//! what is read there is that layer and the chain of its parents, the stack.
+//! Layers: which exist, and what lies below each (docs/internals/replication.md#layers-and-jobs). A volume's layers are
+//! a tree: its top and its snapshots each name one, and what is read there is that layer and the chain of its parents,
+//! the stack.
 //! L1: a parent is older than its child, of the same volume, and frozen: nobody's top. L2: each layer is in the stack of a tip (the top, a
 //! snapshot's layer, one on which clones stand, or the base of a non-persistent volume), or is being retired. L3: a layer that is being retired stays known until its volume's barrier has passed, and is in no stack.
 

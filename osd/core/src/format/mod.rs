@@ -1,4 +1,5 @@
-//! The bytes on an OSD's disk: one file per structure, hand-written little-endian, fixed sizes (conventions §3).
+//! The bytes on an OSD's disk: one file per structure, hand-written little-endian, fixed sizes
+//! (CONTRIBUTING.md#stored-formats).
 //! F1: every structure begins with the same [`prefix`]: magic, version, CRC32C of the whole, cluster, OSD. F2: it carries its own place
 //! or sequence too, so that a misdirected or lost write is caught. F3: reserved bytes are zero and checked. F4: `decode` never panics and
 //! allocates nothing from an unchecked length.

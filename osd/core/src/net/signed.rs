@@ -1,4 +1,5 @@
-//! Signatures on connections (design.md §7). They are checked when a connection begins, names a stack or is renewed, never for a request.
+//! Signatures on connections (docs/internals/replication.md#fencing). They are checked when a connection begins, names
+//! a stack or is renewed, never for a request.
 //! N4: once this OSD has keys, every connection that it serves is vouched for by one that has not expired.
 //! N5: a request is done only by a stack that was signed for its session. A stack whose signature has expired, or that is older than the
 //! cluster's keys, is kept as unproven: its client may have an unanswered write by it, and has to hear whether that was done.

@@ -1,6 +1,7 @@
-//! Space credit at the primary (design.md §4): each participant grants a PG so many blocks, and a write takes what it needs out of what all of them have granted
-//! before any of it is applied. What is kept free for volumes that have their space reserved is granted only for them, by name, and just as much as
-//! their next writes need (docs/decisions/033-reservations.md). The granter's side: credit.rs above, member.rs.
+//! Space credit at the primary (docs/internals/replication.md#store): each participant grants a PG so many blocks, and
+//! a write takes what it needs out of what all of them have granted before any of it is applied. What is kept free for
+//! volumes that have their space reserved is granted only for them, by name, and just as much as their next writes need
+//! (docs/decisions/033-reservations.md). The granter's side: credit.rs above, member.rs.
 
 use super::Pg;
 use super::join::Join;
@@ -21,7 +22,8 @@ const CREDIT_IDLE: Duration = Duration::from_millis(1000);
 /// A request for so much asks for nothing. Answers keep the order of requests, so its answer ends those to all earlier ones.
 const MARK: u64 = 0;
 
-/// Credit that one member has given (design.md §4), in blocks of this epoch. C2: `granted` includes nothing that was given back.
+/// Credit that one member has given (docs/internals/replication.md#store), in blocks of this epoch. C2: `granted`
+/// includes nothing that was given back.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CreditLine {
     pub granted: u64,
@@ -322,7 +324,8 @@ impl Pg {
     }
 
     /// Goes on with writes that wait for credit. `refused_by` has just said what it gives, with or without what is reserved: a write that finds it
-    /// short is refused for space before any of it is applied (design.md §4); one that has space reserved asks for that first.
+    /// short is refused for space before any of it is applied (docs/internals/replication.md#store); one that has space
+    /// reserved asks for that first.
     fn retry_uncredited<P: Policy>(&mut self, mut refused_by: Option<(OsdId, Refused)>, env: &mut Env<P>) {
         while let Some(proposal) = self.primary().and_then(|p| p.uncredited.pop_front()) {
             let (chunk, op) = (proposal.request.chunk, proposal.request.op);

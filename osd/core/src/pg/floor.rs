@@ -1,5 +1,6 @@
-//! Barriers at the primary (design.md §7): from the moment a barrier is known nothing below its floor is admitted; it is passed when no
-//! older write is undecided and the floor is durable on everybody who is awaited.
+//! Barriers at the primary (docs/internals/replication.md#fencing): from the moment a barrier is known nothing below
+//! its floor is admitted; it is passed when no older write is undecided and the floor is durable on everybody who is
+//! awaited.
 //!
 //! Below `min_size` older writes cannot be decided. They need not be waited for then: all in-sync members hold them already, nothing below
 //! the floor can be prepared any more, and R6 lets nobody read past them, so they count as written before the barrier. Not so where a layer is
@@ -227,7 +228,7 @@ impl Pg {
         }
     }
 
-    /// A member that was proposed for `in_sync` must have every floor before its barrier is passed (§7).
+    /// A member that was proposed for `in_sync` must have every floor before its barrier is passed.
     pub(super) fn await_floors_of<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let Some(primary) = self.primary() else { return };
         for op in primary.floors.values_mut() {

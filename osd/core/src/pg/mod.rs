@@ -1,6 +1,7 @@
-//! One placement group on one OSD (design.md §5). Every member answers the primary (`member`); one of them, by the configuration,
-//! is the primary: it first settles what is undecided (`activation`, R4), then serves (`primary`, `write`, `read`), brings
-//! back members (`join`, R8) and passes barriers (`floor`). What is different in an erasure-coded one is in `coded`.
+//! One placement group on one OSD (docs/internals/replication.md#placement-groups). Every member answers the primary
+//! (`member`); one of them, by the configuration, is the primary: it first settles what is undecided (`activation`,
+//! R4), then serves (`primary`, `write`, `read`), brings back members (`join`, R8) and passes barriers (`floor`). What
+//! is different in an erasure-coded one is in `coded`.
 //!
 //! P1: a PG acts as primary only in the newest configuration it knows, in which it is named with this boot (R7).
 //! P2: what a primary does ends with its epoch: a newer configuration drops the whole role; clients ask again.

@@ -1,6 +1,7 @@
-//! Requests for a volume that stands on a base, a layer of another volume that this PG doesn't have (a linked clone, design.md §6): what was never written
-//! is the base's, and only the client can get it from there. So a read says which blocks that are, and a write that covers such a block partly brings the
-//! base's block along, used only if the block is still unwritten when the write's turn comes.
+//! Requests for a volume that stands on a base, a layer of another volume that this PG doesn't have (a linked clone,
+//! docs/internals/replication.md#layers-and-jobs): what was never written is the base's, and only the client can get it
+//! from there. So a read says which blocks that are, and a write that covers such a block partly brings the base's
+//! block along, used only if the block is still unwritten when the write's turn comes.
 
 use super::write::edges;
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, Crc, Version};

@@ -1,5 +1,6 @@
 //! Read-repair: a block whose medium failed is fetched from another member, verified, written to a fresh place, counted, reported.
-//! A copy is good if it has the version and the checksum that this OSD's index expects; nothing else is taken (design.md §4).
+//! A copy is good if it has the version and the checksum that this OSD's index expects; nothing else is taken
+//! (docs/internals/replication.md#store).
 
 use super::primary::Queued;
 use super::{Pending, Pg};

@@ -1,5 +1,6 @@
-//! Reads through a stack of layers (design.md §1.1): what the top layer has never written is looked for in the layers below, one after the
-//! other, all in this OSD, since the layers of a volume share its placement key.
+//! Reads through a stack of layers (docs/internals/replication.md#layers-and-jobs): what the top layer has never
+//! written is looked for in the layers below, one after the other, all in this OSD, since the layers of a volume share
+//! its placement key.
 //! The layers below are frozen and have nothing undecided (L1), so the moment of such a read is the one at which the top layer was read. After a
 //! failover below `min_size` they may: a write that was committed elsewhere and is only prepared here. Then the read waits (R6).
 //! Which layers are looked at the store's resolved index says, as far as it is in memory (store/resolved.rs).

@@ -120,7 +120,7 @@ impl Allocator {
     /// Takes `count` blocks, in as few runs as a bounded search finds.
     ///
     /// # Panics
-    /// If fewer are free: callers account for space before they promise it (design.md §4).
+    /// If fewer are free: callers account for space before they promise it (docs/internals/replication.md#store).
     pub(super) fn allocate(&mut self, count: u32, near: Near, out: &mut Vec<Run>) {
         assert!(u64::from(count) <= self.free, "space was promised that is not there: {count} of {}", self.free);
         if count == 0 {

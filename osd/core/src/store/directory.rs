@@ -20,7 +20,7 @@ pub(super) struct Entry {
     pub pages: [PageRef; QUARTERS],
 }
 
-const _: () = assert!(size_of::<Entry>() == 56, "design.md §4: at most 64 bytes for each chunk");
+const _: () = assert!(size_of::<Entry>() == 56, "at most 64 bytes for each chunk");
 
 impl Entry {
     pub(super) fn new(chunk: ChunkId, generation: u32) -> Entry {

@@ -1,5 +1,6 @@
-//! What a log ring says after a crash. Tells three cases apart (design.md §4): a torn tail, which was never acknowledged and is dropped;
-//! records beyond the last known flush, whose data must be looked at; and damage to what was durable, which is reported.
+//! What a log ring says after a crash. Tells three cases apart (docs/internals/replication.md#store): a torn tail,
+//! which was never acknowledged and is dropped; records beyond the last known flush, whose data must be looked at; and
+//! damage to what was durable, which is reported.
 //! Used by mount, `inspect` and `fsck`.
 
 use crate::format::log_batch::{BatchHeader, HEADER_BYTES};

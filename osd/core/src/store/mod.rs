@@ -1,4 +1,4 @@
-//! The store of one disk (design.md §4): log, index, blocks, as a state machine without I/O.
+//! The store of one disk (docs/internals/replication.md#store): log, index, blocks, as a state machine without I/O.
 //! O1: `Stored` is told only when the operation's records and data are on stable storage. O2: what reads see is committed.
 //! O3: after a failed write or flush nothing more is done. The letters L, S, K, P, D, A, C stand in the files of the parts.
 //! Called by the replication core (`pg`), which also hands the disk's completions in.

@@ -1,4 +1,4 @@
-//! Only what the metadata service has signed is served (design.md §7).
+//! Only what the metadata service has signed is served (docs/internals/replication.md#fencing).
 
 use crate::support::MIB;
 use crate::support::node::{CLUSTER, ME, Node, PG, in_layer};

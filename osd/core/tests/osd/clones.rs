@@ -1,4 +1,5 @@
-//! Volumes that stand on a base, a layer of another volume (linked clones, design.md §6).
+//! Volumes that stand on a base, a layer of another volume (linked clones,
+//! docs/internals/replication.md#layers-and-jobs).
 
 use crate::support::MIB;
 use crate::support::node::{Node, PG, chunk};

@@ -1,4 +1,4 @@
-//! Members hear of every commit, whatever becomes of the connections (design.md §5).
+//! Members hear of every commit, whatever becomes of the connections (docs/internals/replication.md#placement-groups).
 
 use crate::support::MIB;
 use crate::support::node::{Node, PG, chunk, good_answers};

@@ -1,4 +1,5 @@
-//! Fills: writes that are done where nothing was ever written, and nowhere else (design.md §6).
+//! Fills: writes that are done where nothing was ever written, and nowhere else
+//! (docs/internals/replication.md#layers-and-jobs).
 
 use crate::support::MIB;
 use crate::support::node::{Node, PG, in_layer};

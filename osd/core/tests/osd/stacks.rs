@@ -1,4 +1,5 @@
-//! Reads and writes through a stack of layers, and what changes when the stack does (design.md §1.1, §7).
+//! Reads and writes through a stack of layers, and what changes when the stack does
+//! (docs/internals/replication.md#layers-and-jobs and #fencing).
 
 use crate::support::MIB;
 use crate::support::node::{Node, PG, chunk, in_layer};

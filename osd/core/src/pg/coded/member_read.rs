@@ -6,8 +6,9 @@
 //! MR2: that holds while this member is in sync. It knows so by leases of all others in sync, checked when the data is in hand: who has granted one
 //!      promises no epoch that leaves the holder out until it has run out (L4 in lease.rs). An epoch that has it needs its own promise (R4).
 //! MR3: only in an epoch whose activation this process took part in: before, it may lack what it doesn't know of.
-//! MR4: a barrier passes only when its floor is here (§7), so the floors here judge a request. That a layer has no reader left only the primary knows
-//!      in time (M4): those who name no attachment are not served.
+//! MR4: a barrier passes only when its floor is here (docs/internals/replication.md#fencing), so the floors here judge
+//! a request. That a layer has no reader left only the primary knows      in time (M4): those who name no attachment
+//! are not served.
 
 use crate::env::Env;
 use crate::lease::{ASK_AGAIN, GRANT, LEASE};

@@ -1,5 +1,6 @@
-//! What is different in an erasure-coded PG (design.md §5, docs/decisions/063-one-index-for-all-shards.md). R1 to R12 hold as they are: every member
-//! takes every record and has the whole index. Only the data is divided.
+//! What is different in an erasure-coded PG (docs/internals/replication.md#erasure-coding,
+//! docs/decisions/063-one-index-for-all-shards.md). R1 to R12 hold as they are: every member takes every record and has
+//! the whole index. Only the data is divided.
 //!
 //! EC1: `in_sync` never has fewer than `k` members (the metadata service sees to it), and at most `k - 1` members have a block of the overlay without its
 //!      data. So those in sync can give every block. The exception is a PG that is salvaged: while it is *stranded* with fewer, it serves no client

@@ -77,7 +77,8 @@ impl Pg {
         self.start_queued(chunk, env);
     }
 
-    /// Fencing comes first (design.md §7), then epochs, then the request itself. Gives the layers below the one it names.
+    /// Fencing comes first (docs/internals/replication.md#fencing), then epochs, then the request itself. Gives the
+    /// layers below the one it names.
     fn judge_request<P: Policy>(
         &self,
         conn: ConnId,
@@ -135,7 +136,7 @@ impl Pg {
         Ok(stack.below.clone())
     }
 
-    /// Design.md §7: by what is durable, and by what is about to be.
+    /// docs/internals/replication.md#fencing: by what is durable, and by what is about to be.
     pub(in crate::pg) fn judge_floors<P: Policy>(&self, request: &IoRequest, env: &Env<P>) -> Result<(), IoStatus> {
         let coming = match &self.role {
             Role::Active(primary) => Some(&primary.floors),
