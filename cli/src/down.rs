@@ -1,7 +1,5 @@
 //! `ashlar down`: SIGTERM, patience, then SIGKILL. Those who need others stop first. Data stays.
 
-use std::path::PathBuf;
-use serde::Serialize;
 use crate::args::DownArgs;
 use crate::cluster_file::ClusterFile;
 use crate::error::CliError;
@@ -11,6 +9,8 @@ use crate::place::Place;
 use crate::process::{self, Running};
 use crate::up::{inventory, origin};
 use rustix::process::Signal;
+use serde::Serialize;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// How long each process may take, unless told otherwise.
@@ -86,7 +86,6 @@ pub fn stop(layout: &Layout, services: &[Service], patience: Duration) -> Result
 
 #[derive(Serialize)]
 struct DownJson {
-folder: PathBuf,
-killed: Vec<String>,
+    folder: PathBuf,
+    killed: Vec<String>,
 }
-

@@ -4,6 +4,7 @@
 //! The signed bytes: `ashlar_wire::Claim`. Why so: docs/decisions/055-capabilities.md.
 
 use crate::KeyNumber;
+use crate::history::Era;
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 
@@ -71,11 +72,22 @@ pub struct Capability {
     pub stack: Signature,
 }
 
-/// What OSDs demand of whoever connects. Part of the cluster view, so nothing in it is secret.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What OSDs demand of whoever connects, and of the metadata. Part of the cluster view, so nothing in it is secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataPath {
     /// The key that signs. `None` below level 2: no signature is asked for.
     pub key: Option<KeyNumber>,
     /// Mutual TLS on every connection.
     pub tls: bool,
+    /// In order; a difference begins with the era of the revision that it builds on. Empty below level 5.
+    pub eras: Vec<Era>,
+}
+
+impl DataPath {
+    pub(crate) fn apply(&mut self, newer: DataPath) {
+        let DataPath { key, tls, eras } = newer;
+        (self.key, self.tls) = (key, tls);
+        self.eras.retain(|era| eras.first().is_some_and(|first| era.since < first.since));
+        self.eras.extend(eras);
+    }
 }

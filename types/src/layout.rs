@@ -87,6 +87,8 @@ pub struct Layout {
     /// Of the pools that may not use every OSD.
     pub scopes: BTreeMap<PoolId, Scope>,
     pub pg_targets: BTreeMap<PoolId, PgTarget>,
+    /// Tombstones: a view that takes one over forgets the pool and its PGs.
+    pub deleted_pools: BTreeSet<PoolId>,
 }
 
 impl Layout {

@@ -2,7 +2,7 @@
 
 use crate::capability::DataPath;
 use crate::erasure::{Code, Coding};
-use crate::history::{Era, Position};
+use crate::history::Position;
 use crate::layout::{Layout, Turnover};
 use crate::qos::Shares;
 use crate::scrub::PgScrub;
@@ -16,11 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Everything that the data path needs to know of the cluster. Also a difference: [`ClusterView::apply`] takes a view that holds
 /// only what changed since an earlier revision.
+///
+/// Implementations of `ashlar_client::Control` construct this structure, so new data goes into its parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
     pub cluster: ClusterId,
     pub revision: Revision,
-    /// Always complete.
     pub data_path: DataPath,
     pub osds: BTreeMap<OsdId, OsdInfo>,
     pub pools: BTreeMap<PoolId, PoolInfo>,
@@ -49,10 +50,6 @@ pub struct ClusterView {
     pub shares: Option<Shares>,
     /// Of the PGs of erasure-coded pools. Entries go only with their pool. Of the same moment as `pgs`.
     pub codings: BTreeMap<PgId, Coding>,
-    /// In order; a difference begins with the era of the revision that it builds on. Empty below level 5.
-    pub eras: Vec<Era>,
-    /// Tombstones: applying one removes the pool and its PGs from all the maps above.
-    pub deleted_pools: BTreeSet<PoolId>,
 }
 
 impl ClusterView {
@@ -62,11 +59,9 @@ impl ClusterView {
         if newer.revision <= self.revision || !newer.continues(self.position()) {
             return false;
         }
-        self.eras.retain(|era| newer.eras.first().is_some_and(|first| era.since < first.since));
-        self.eras.extend(newer.eras);
         self.cluster = newer.cluster;
         self.revision = newer.revision;
-        self.data_path = newer.data_path;
+        self.data_path.apply(newer.data_path);
         self.osds.extend(newer.osds);
         self.pools.extend(newer.pools);
         for (pg, config) in newer.pgs {
@@ -84,9 +79,6 @@ impl ClusterView {
         if newer.wipe_freed.is_some() {
             self.wipe_freed = newer.wipe_freed;
         }
-        if newer.layout.is_some() {
-            self.layout = newer.layout;
-        }
         self.turnovers.extend(newer.turnovers);
         self.splits.extend(newer.splits);
         self.terms_revision = newer.terms_revision;
@@ -94,29 +86,33 @@ impl ClusterView {
             self.shares = newer.shares;
         }
         self.codings.extend(newer.codings);
-        if !newer.deleted_pools.is_empty() {
-            self.remove_pools(newer.deleted_pools);
+        if let Some(layout) = newer.layout {
+            self.remove_pools(&layout.deleted_pools);
+            self.layout = Some(layout);
         }
         true
     }
 
-    fn remove_pools(&mut self, deleted: BTreeSet<PoolId>) {
+    pub fn is_deleted(&self, pool: PoolId) -> bool {
+        self.layout.as_ref().is_some_and(|layout| layout.deleted_pools.contains(&pool))
+    }
+
+    fn remove_pools(&mut self, deleted: &BTreeSet<PoolId>) {
         self.pools.retain(|pool, _| !deleted.contains(pool));
         self.pgs.retain(|pg, _| !deleted.contains(&pg.pool));
         self.scrubs.retain(|pg, _| !deleted.contains(&pg.pool));
         self.turnovers.retain(|pg, _| !deleted.contains(&pg.pool));
         self.splits.retain(|pg, _| !deleted.contains(&pg.pool));
         self.codings.retain(|pg, _| !deleted.contains(&pg.pool));
-        self.deleted_pools.extend(deleted);
     }
 
     pub fn position(&self) -> Position {
-        self.eras.last().map(|era| Position { revision: self.revision, era: era.id }).unwrap_or_default()
+        self.data_path.eras.last().map(|era| Position { revision: self.revision, era: era.id }).unwrap_or_default()
     }
 
     /// Whether the metadata that published this view has passed through `earlier`.
     pub fn continues(&self, earlier: Position) -> bool {
-        earlier.is_in(&self.eras, self.revision)
+        earlier.is_in(&self.data_path.eras, self.revision)
     }
 
     /// `None`: the pool is replicated.

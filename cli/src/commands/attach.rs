@@ -5,8 +5,6 @@ mod vhost;
 
 pub use iscsi::{dismiss, forget, leave};
 
-use serde_json::{Value};
-use serde::Serialize;
 use super::barrier;
 use super::volume::attachment_json;
 use crate::args::AttachArgs;
@@ -23,6 +21,8 @@ use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::{Generation, Name};
 use ashlar_wire_control::ControlClientError;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
+use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -164,12 +164,11 @@ fn percent_encode(text: &str) -> String {
 
 #[derive(Serialize)]
 struct NbdAttachmentJson {
-#[serde(flatten)]
-attachment: Value,
-uri: String,
-unix_uri: String,
+    #[serde(flatten)]
+    attachment: Value,
+    uri: String,
+    unix_uri: String,
 }
-
 
 #[cfg(test)]
 mod tests {

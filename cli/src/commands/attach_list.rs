@@ -1,7 +1,5 @@
 //! `ashlar attach list`: the attachments, as the metadata service has them, with their clients, as the gateways said last.
 
-use serde_json::{Value};
-use serde::Serialize;
 use super::volume::attachment_json;
 use crate::control::Control;
 use crate::error::CliError;
@@ -10,6 +8,8 @@ use ashlar_gateway::report::{Client, Report, SLOW_MS, SlowRequest, Traffic};
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::iscsi::{IscsiTarget, TARGETS};
 use ashlar_types::{Name, VolumeId, format_bytes};
+use serde::Serialize;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 const HEAD: [&str; 14] = [
@@ -73,7 +73,11 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
         slow.extend(
             seen.iter().flat_map(|(_, client)| client.slow.iter().map(|request| slow_row(&disk, client, request))),
         );
-        let value = AttachmentJson { attachment: attachment_json(attachment), clients: seen.into_iter().map(client_json).collect(), clients_complete: is_complete };
+        let value = AttachmentJson {
+            attachment: attachment_json(attachment),
+            clients: seen.into_iter().map(client_json).collect(),
+            clients_complete: is_complete,
+        };
         values.push(value);
     }
     let mut text = table.render();
@@ -158,16 +162,15 @@ fn printable(text: &str) -> String {
 
 #[derive(Serialize)]
 struct AttachmentJson {
-#[serde(flatten)]
-attachment: Value,
-clients: Vec<ClientJson>,
-clients_complete: bool,
+    #[serde(flatten)]
+    attachment: Value,
+    clients: Vec<ClientJson>,
+    clients_complete: bool,
 }
 
 #[derive(Serialize)]
 struct ClientJson {
-#[serde(flatten)]
-client: Client,
-gateway: String,
+    #[serde(flatten)]
+    client: Client,
+    gateway: String,
 }
-

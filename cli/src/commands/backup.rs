@@ -1,6 +1,5 @@
 //! `ashlar backup verify`: whether what is kept of backups is what was written.
 
-use serde::Serialize;
 use crate::args::VerifyArgs;
 use crate::config::{self, ApiConfig};
 use crate::error::{CliError, reasons};
@@ -12,6 +11,7 @@ use ashlar_types::format_bytes;
 use ashlar_volume_api::core::backup::Backup;
 use ashlar_volume_api::core::backup::manifest::{Hash, PIECE_BYTES};
 use ashlar_volume_api::service::{Checked, Repository, RepositoryError, S3Options, Wrong};
+use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -119,7 +119,13 @@ impl Report {
         }
         let backups = format!("{} backup{}", self.backups, if self.backups == 1 { "" } else { "s" });
         text.push_str(&format!("\n{backups} verified, {} of data are as they were written", format_bytes(self.bytes)));
-        let json = VerificationJson { backups: self.backups, bytes: self.bytes, damaged: self.damaged.clone(), fault_count: self.faults, faults };
+        let json = VerificationJson {
+            backups: self.backups,
+            bytes: self.bytes,
+            damaged: self.damaged.clone(),
+            fault_count: self.faults,
+            faults,
+        };
         let failure = format!("{} of {backups} can't be restored as they were", self.damaged.len());
         Output::new(text.trim_start(), json).failed((self.faults > 0).then_some(failure))
     }
@@ -127,25 +133,24 @@ impl Report {
 
 #[derive(Debug, Serialize)]
 struct FaultJson {
-backups: Vec<String>,
-offset: Option<u64>,
-reason: String,
+    backups: Vec<String>,
+    offset: Option<u64>,
+    reason: String,
 }
 
 #[derive(Serialize)]
 struct VerificationJson {
-backups: usize,
-bytes: u64,
-damaged: BTreeSet<String>,
-fault_count: usize,
-faults: Vec<FaultJson>,
+    backups: usize,
+    bytes: u64,
+    damaged: BTreeSet<String>,
+    fault_count: usize,
+    faults: Vec<FaultJson>,
 }
-
 
 #[cfg(test)]
 mod tests {
-use serde_json::{json};
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn faults_are_told_with_their_place_and_make_the_command_fail() {

@@ -1,6 +1,5 @@
 //! `ashlar balance`: what moves between OSDs, what is still to move, and how evenly they are filled.
 
-use serde::Serialize;
 use super::plan::{self, CopyBytes, Summary, balance_text, count, time_text};
 use crate::args::BalanceCommand;
 use crate::control::Control;
@@ -9,6 +8,7 @@ use crate::output::Output;
 use crate::placement::{self, Moving};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::{OsdId, PgId, format_bytes};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -55,7 +55,13 @@ async fn status(control: &Control) -> Result<Output, CliError> {
     if is_paused {
         let _ = writeln!(text, "paused   nothing moves for balance; `ashlar balance resume` goes on with it");
     }
-    let json = BalanceStatusJson { paused: is_paused, moving: moving_json(&moving), bytes_per_second: rate, planned: summary.json(), balance: summary.balance_json() };
+    let json = BalanceStatusJson {
+        paused: is_paused,
+        moving: moving_json(&moving),
+        bytes_per_second: rate,
+        planned: summary.json(),
+        balance: summary.balance_json(),
+    };
     Ok(Output::new(text, json))
 }
 
@@ -79,33 +85,36 @@ pub fn moving_json(moving: &Moving) -> MovingJson {
     let by_osd = |copies: &BTreeMap<OsdId, usize>| -> Vec<OsdCopiesJson> {
         copies.iter().map(|(osd, copies)| OsdCopiesJson { osd: osd.0, copies: *copies }).collect()
     };
-    MovingJson { pgs: moving.pgs.iter().map(PgId::to_string).collect(), arriving: by_osd(&moving.arriving), leaving: by_osd(&moving.leaving) }
+    MovingJson {
+        pgs: moving.pgs.iter().map(PgId::to_string).collect(),
+        arriving: by_osd(&moving.arriving),
+        leaving: by_osd(&moving.leaving),
+    }
 }
 
 #[derive(Serialize)]
 struct PausedJson {
-paused: bool,
+    paused: bool,
 }
 
 #[derive(Serialize)]
 struct BalanceStatusJson {
-paused: bool,
-moving: MovingJson,
-bytes_per_second: Option<u64>,
-planned: plan::PlanJson,
-balance: plan::BalanceJson,
+    paused: bool,
+    moving: MovingJson,
+    bytes_per_second: Option<u64>,
+    planned: plan::PlanJson,
+    balance: plan::BalanceJson,
 }
 
 #[derive(Serialize)]
 struct OsdCopiesJson {
-osd: u32,
-copies: usize,
+    osd: u32,
+    copies: usize,
 }
 
 #[derive(Serialize)]
 pub struct MovingJson {
-pgs: Vec<String>,
-arriving: Vec<OsdCopiesJson>,
-leaving: Vec<OsdCopiesJson>,
+    pgs: Vec<String>,
+    arriving: Vec<OsdCopiesJson>,
+    leaving: Vec<OsdCopiesJson>,
 }
-

@@ -1,6 +1,5 @@
 //! `ashlar volume delete` and `ashlar bin`: what was deleted and is kept for a while.
 
-use serde::Serialize;
 use super::scrub::unix_now;
 use super::time::utc;
 use super::volume::volume_json;
@@ -12,6 +11,7 @@ use crate::output::{Output, Table};
 use ashlar_types::control::{BinInfo, ControlError, ControlReply, ControlRequest};
 use ashlar_types::{Name, VolumeId, format_bytes};
 use ashlar_wire_control::ControlClientError;
+use serde::Serialize;
 
 pub async fn delete(control: &Control, args: DeleteArgs) -> Result<Output, CliError> {
     let DeleteArgs { name, snapshots: with_snapshots, defer: retention, now, secure, no_wait } = args;
@@ -171,34 +171,42 @@ fn told(purged: &[&BinInfo]) -> Output {
 }
 
 fn bin_json(info: &BinInfo) -> BinEntryJson {
-    BinEntryJson { name: info.name.clone(), id: info.id.0, size: info.size, pool: info.pool_name.clone(), deleted_at: info.deleted_at, expires_at: info.expires_at, snapshots: info.snapshots, clones: info.clones }
+    BinEntryJson {
+        name: info.name.clone(),
+        id: info.id.0,
+        size: info.size,
+        pool: info.pool_name.clone(),
+        deleted_at: info.deleted_at,
+        expires_at: info.expires_at,
+        snapshots: info.snapshots,
+        clones: info.clones,
+    }
 }
 
 #[derive(Serialize)]
 struct DeletedJson {
-name: Name,
-deleted: bool,
+    name: Name,
+    deleted: bool,
 }
 
 #[derive(Serialize)]
 struct PurgedJson {
-name: Name,
-id: u64,
-deleted: bool,
+    name: Name,
+    id: u64,
+    deleted: bool,
 }
 
 #[derive(Serialize)]
 struct BinEntryJson {
-name: Name,
-id: u64,
-size: u64,
-pool: Name,
-deleted_at: u64,
-expires_at: u64,
-snapshots: u64,
-clones: u64,
+    name: Name,
+    id: u64,
+    size: u64,
+    pool: Name,
+    deleted_at: u64,
+    expires_at: u64,
+    snapshots: u64,
+    clones: u64,
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -1,10 +1,10 @@
 //! `ashlar chaos`: the simulator.
 
-use serde::Serialize;
 use crate::args::SimArgs;
 use crate::error::CliError;
 use crate::output::{Output, print_line};
 use ashlar_chaos::{Options, SeedReport};
+use serde::Serialize;
 
 pub fn sim(args: &SimArgs, as_json: bool) -> Result<Output, CliError> {
     let (first, count) = args.seed.map_or((args.first_seed, args.seeds), |seed| (seed, 1));
@@ -25,9 +25,22 @@ pub fn sim(args: &SimArgs, as_json: bool) -> Result<Output, CliError> {
     let failures: Vec<_> = summary
         .failures
         .iter()
-        .map(|report| FailureJson { seed: report.seed, replay: report.replay(), reason: report.failure.as_ref().map(ToString::to_string) })
+        .map(|report| FailureJson {
+            seed: report.seed,
+            replay: report.replay(),
+            reason: report.failure.as_ref().map(ToString::to_string),
+        })
         .collect();
-    let value = SimulationJson { first_seed: first, seeds: summary.seeds, failed: summary.failures.len(), failures, events: summary.events, requests: summary.requests, crashes: summary.crashes, blocks_checked: summary.registers };
+    let value = SimulationJson {
+        first_seed: first,
+        seeds: summary.seeds,
+        failed: summary.failures.len(),
+        failures,
+        events: summary.events,
+        requests: summary.requests,
+        crashes: summary.crashes,
+        blocks_checked: summary.registers,
+    };
     let failure =
         (!summary.failures.is_empty()).then(|| format!("{} of {} seeds failed", summary.failures.len(), summary.seeds));
     Ok(Output::new(summary.to_string(), value).failed(failure))
@@ -35,20 +48,19 @@ pub fn sim(args: &SimArgs, as_json: bool) -> Result<Output, CliError> {
 
 #[derive(Serialize)]
 struct FailureJson {
-seed: u64,
-replay: String,
-reason: Option<String>,
+    seed: u64,
+    replay: String,
+    reason: Option<String>,
 }
 
 #[derive(Serialize)]
 struct SimulationJson {
-first_seed: u64,
-seeds: u64,
-failed: usize,
-failures: Vec<FailureJson>,
-events: u64,
-requests: u64,
-crashes: u64,
-blocks_checked: u64,
+    first_seed: u64,
+    seeds: u64,
+    failed: usize,
+    failures: Vec<FailureJson>,
+    events: u64,
+    requests: u64,
+    crashes: u64,
+    blocks_checked: u64,
 }
-

@@ -1,14 +1,14 @@
 //! `ashlar data-path`: what OSDs demand of whoever connects to them.
 
-use ashlar_types::KeyNumber;
-use serde::Serialize;
 use crate::args::{DataPathCommand, TlsState};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
+use ashlar_types::KeyNumber;
 use ashlar_types::capability::DataPath;
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_wire_control::ControlClientError::{Broken, Refused};
+use serde::Serialize;
 use std::time::Duration;
 
 /// An election, and the time for which the leader waits for OSDs.
@@ -24,7 +24,7 @@ pub async fn run(control: &Control, command: DataPathCommand) -> Result<Output, 
         }
         DataPathCommand::RotateKey => rotate(control, 1).await?,
     }
-    let DataPath { key, tls } = control.view().await?.data_path;
+    let DataPath { key, tls, .. } = control.view().await?.data_path;
     let capabilities = match key {
         Some(key) => format!("required, signed with {key}"),
         None => "not required until the cluster is at level 2".to_owned(),
@@ -54,7 +54,6 @@ pub async fn rotate(control: &Control, times: usize) -> Result<(), CliError> {
 
 #[derive(Serialize)]
 struct DataPathJson {
-key: Option<KeyNumber>,
-tls: bool,
+    key: Option<KeyNumber>,
+    tls: bool,
 }
-

@@ -1,6 +1,5 @@
 //! `ashlar volume detach`: takes a volume or a snapshot from its gateways, and returns when none of them can write to it any more.
 
-use serde::Serialize;
 use super::{attach, barrier};
 use crate::control::Control;
 use crate::error::CliError;
@@ -8,6 +7,7 @@ use crate::output::Output;
 use ashlar_gateway::documents;
 use ashlar_types::DiskName;
 use ashlar_types::control::ControlRequest;
+use serde::Serialize;
 
 pub async fn run(
     control: &Control,
@@ -42,7 +42,6 @@ pub async fn run(
 
 #[derive(Serialize)]
 struct DetachedJson {
-name: String,
-detached: bool,
+    name: String,
+    detached: bool,
 }
-

@@ -1,8 +1,5 @@
 //! `ashlar osd create`: makes a disk an OSD's.
 
-use std::path::PathBuf;
-use serde_json::{Value};
-use serde::Serialize;
 use super::{mds, osd_set};
 use crate::args::OsdCreateArgs;
 use crate::cluster_file::replace_file;
@@ -19,7 +16,10 @@ use crate::up::host_name;
 use ashlar_trust::Role;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::{ClusterId, OsdId};
+use serde::Serialize;
+use serde_json::Value;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 pub async fn create(control: &Control, place: &Place, mut args: OsdCreateArgs) -> Result<Output, CliError> {
     let absolute = |source| CliError::File { action: "find", path: args.disk.clone(), source };
@@ -83,9 +83,8 @@ fn check_id_is_new(place: &Place, id: OsdId, cluster: ClusterId) -> Result<(), C
 
 #[derive(Serialize)]
 struct CreatedOsdJson {
-osd: u32,
-disk: PathBuf,
-config: Value,
-config_toml: String,
+    osd: u32,
+    disk: PathBuf,
+    config: Value,
+    config_toml: String,
 }
-

@@ -1,7 +1,6 @@
 //! `ashlar osd drain` and `replace`: has an OSD hold nothing, if its copies have a place elsewhere, and waits until that is so. The wish lives in the metadata
 //! service, so the command may end while it goes on.
 
-use serde::Serialize;
 use super::move_job;
 use super::osd_set::{out, set};
 use super::plan::{self, CopyBytes, count, time_text};
@@ -14,6 +13,7 @@ use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{OsdChange, Supposition};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, format_bytes};
+use serde::Serialize;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -149,28 +149,26 @@ impl Drain {
             ),
         };
         let seconds = self.begun.elapsed().as_secs_f64();
-        let json =
-            DrainJson { osd: id.0, empty: left == 0, copies_moved: moved, copies_left: left, seconds };
+        let json = DrainJson { osd: id.0, empty: left == 0, copies_moved: moved, copies_left: left, seconds };
         Output::new(text, json)
     }
 }
 
 #[derive(Serialize)]
 struct ReplacementJson {
-osd: u32,
-with: u32,
-copies: usize,
+    osd: u32,
+    with: u32,
+    copies: usize,
 }
 
 #[derive(Serialize)]
 struct DrainJson {
-osd: u32,
-empty: bool,
-copies_moved: usize,
-copies_left: usize,
-seconds: f64,
+    osd: u32,
+    empty: bool,
+    copies_moved: usize,
+    copies_left: usize,
+    seconds: f64,
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -1,8 +1,6 @@
 //! `ashlar init` and `ashlar join`: make this machine a host of a cluster. They write files and start nothing.
 //! `host.toml` is written last, so an `init` that was interrupted can be run again.
 
-use serde_json::{json};
-use serde::Serialize;
 use crate::args::{InitArgs, JoinArgs, SiteArgs};
 use crate::cluster_file::to_toml;
 use crate::daemon::mds::first_start;
@@ -15,6 +13,8 @@ use crate::up::{API_PORT, MDS_PORT, NBD_PORT, host_name, random_u128};
 use ashlar_trust::{Credentials, JoinToken, Role, unix_now};
 use ashlar_types::{ClusterId, Name};
 use ashlar_wire_control::{ControlClient, Joined};
+use serde::Serialize;
+use serde_json::json;
 use std::io::Read;
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -191,17 +191,23 @@ fn report(folder: &HostFolder, host: &HostFile, roles: &[Role], mut next: Vec<St
     if !next.is_empty() {
         text.push_str(&format!("\nNext, as needed:\n  {}", next.join("\n  ")));
     }
-    let value = EnrolmentJson { cluster: cluster.clone(), name: name.clone(), roles: roles.to_vec(), folder: folder.root().to_owned(), mds: mds.clone(), storage_address: *storage_address };
+    let value = EnrolmentJson {
+        cluster: cluster.clone(),
+        name: name.clone(),
+        roles: roles.to_vec(),
+        folder: folder.root().to_owned(),
+        mds: mds.clone(),
+        storage_address: *storage_address,
+    };
     Output::new(text, value)
 }
 
 #[derive(Serialize)]
 struct EnrolmentJson {
-cluster: String,
-name: Name,
-roles: Vec<Role>,
-folder: PathBuf,
-mds: Vec<String>,
-storage_address: IpAddr,
+    cluster: String,
+    name: Name,
+    roles: Vec<Role>,
+    folder: PathBuf,
+    mds: Vec<String>,
+    storage_address: IpAddr,
 }
-

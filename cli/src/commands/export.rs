@@ -1,6 +1,5 @@
 //! `ashlar volume export`: makes a file of a volume or a snapshot.
 
-use serde::Serialize;
 use crate::args::{ExportArgs, ExportFormat};
 use crate::control::Control;
 use crate::error::{CliError, reasons};
@@ -9,6 +8,7 @@ use crate::transfer::{CopyError, Disk, Progress, Sink, SinkError, attach, export
 use ashlar_images::{ImageFormat, Piece, TransferError, WINDOW, drain};
 use ashlar_types::control::AttachMode;
 use ashlar_types::format_bytes;
+use serde::Serialize;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::signal::unix::Signal;
@@ -54,7 +54,8 @@ pub async fn run(control: &Control, args: ExportArgs) -> Result<Output, CliError
         note(&text);
         return Ok(Output::silent());
     }
-    let value = ExportJson { name: name.to_string(), file, size, format: format.to_string(), data_bytes: data, seconds };
+    let value =
+        ExportJson { name: name.to_string(), file, size, format: format.to_string(), data_bytes: data, seconds };
     Ok(Output::new(text, value))
 }
 
@@ -107,11 +108,10 @@ async fn copy(disk: &Disk, mut sink: Sink, interrupt: &mut Signal, progress: &mu
 
 #[derive(Serialize)]
 struct ExportJson {
-name: String,
-file: PathBuf,
-size: u64,
-format: String,
-data_bytes: u64,
-seconds: f64,
+    name: String,
+    file: PathBuf,
+    size: u64,
+    format: String,
+    data_bytes: u64,
+    seconds: f64,
 }
-

@@ -1,6 +1,5 @@
 //! `ashlar gateway list` and `restart`, and which gateway gets a volume when none is named.
 
-use serde::Serialize;
 use super::osd::or_dash;
 use crate::args::{AttachArgs, RestartArgs};
 use crate::config::{self, GatewayConfig};
@@ -17,6 +16,7 @@ use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway};
 use ashlar_types::view::ClusterView;
 use ashlar_wire_control::ControlClientError;
+use serde::Serialize;
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
     let gateways = all(control).await?;
@@ -107,12 +107,11 @@ async fn all(control: &Control) -> Result<Vec<GatewayInfo>, CliError> {
 
 #[derive(Serialize)]
 struct RestartJson {
-gateway: String,
-connections: usize,
-vhost_user_connections: usize,
-milliseconds: u128,
+    gateway: String,
+    connections: usize,
+    vhost_user_connections: usize,
+    milliseconds: u128,
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,5 @@
 //! `ashlar snapshot group`: what several volumes held at one moment.
 
-use serde_json::{Value};
-use serde::Serialize;
 use super::barrier;
 use super::scrub::unix_now;
 use super::snapshot::{disk_name, snapshot_json, state_word};
@@ -12,6 +10,8 @@ use crate::error::CliError;
 use crate::output::{self, Output, Table};
 use ashlar_types::control::{ControlReply, ControlRequest, SnapshotGroupInfo, SnapshotState};
 use ashlar_types::{Name, format_bytes};
+use serde::Serialize;
+use serde_json::Value;
 use std::fmt::Write as _;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -110,28 +110,33 @@ fn describe(group: &SnapshotGroupInfo) -> String {
 }
 
 fn group_json(group: &SnapshotGroupInfo) -> GroupJson {
-    GroupJson { name: group.name.clone(), taken_at: group.taken_at, state: state_word(group.state), snapshots: group.snapshots.iter().map(snapshot_json).collect(), in_bin: group.in_bin }
+    GroupJson {
+        name: group.name.clone(),
+        taken_at: group.taken_at,
+        state: state_word(group.state),
+        snapshots: group.snapshots.iter().map(snapshot_json).collect(),
+        in_bin: group.in_bin,
+    }
 }
 
 #[derive(Serialize)]
 struct DeletedJson {
-name: Name,
-deleted: bool,
+    name: Name,
+    deleted: bool,
 }
 
 #[derive(Serialize)]
 struct CreatedGroupJson {
-#[serde(flatten)]
-group: GroupJson,
-left_out: Vec<Name>,
+    #[serde(flatten)]
+    group: GroupJson,
+    left_out: Vec<Name>,
 }
 
 #[derive(Serialize)]
 struct GroupJson {
-name: Name,
-taken_at: u64,
-state: &'static str,
-snapshots: Vec<Value>,
-in_bin: u64,
+    name: Name,
+    taken_at: u64,
+    state: &'static str,
+    snapshots: Vec<Value>,
+    in_bin: u64,
 }
-

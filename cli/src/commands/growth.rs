@@ -1,9 +1,9 @@
 //! How far a pool grows and which of its placement groups have split, for the commands that show it.
 
-use serde::Serialize;
 use ashlar_types::PgId;
 use ashlar_types::split::{PgTarget, Split, ancestor_of, lineage, parent_of};
 use ashlar_types::view::{ClusterView, PoolInfo};
+use serde::Serialize;
 use std::collections::BTreeSet;
 
 pub fn target(view: &ClusterView, pool: &PoolInfo) -> PgTarget {
@@ -62,8 +62,7 @@ pub fn with_children(before: &ClusterView, now: &ClusterView, pgs: &[PgId]) -> V
 
 #[derive(Serialize)]
 pub struct SplitJson {
-parent: String,
-child: String,
-epoch: u32,
+    parent: String,
+    child: String,
+    epoch: u32,
 }
-

@@ -1,7 +1,5 @@
 //! `ashlar host list|add|revoke|assign|refresh`: which hosts the cluster lets in (`ashlar_trust::hosts`).
 
-use std::collections::BTreeSet;
-use serde::Serialize;
 use super::{barrier, data_path, mds};
 use crate::args::{HostAddArgs, HostCommand};
 use crate::control::Control;
@@ -15,6 +13,8 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::RecordsChange;
 use ashlar_types::{Name, OsdId};
 use ashlar_wire_control::{ControlClient, ControlClientError};
+use serde::Serialize;
+use std::collections::BTreeSet;
 
 /// Previous, current and next. An OSD's host knows them all, and they are in a backup of the metadata.
 const KEYS_VALID: usize = 3;
@@ -97,9 +97,13 @@ async fn list(control: &Control, own: &Credentials) -> Result<Output, CliError> 
         let jobs = if host.takes_jobs { "yes" } else { "no" };
         table.row([host.name.to_string(), state.into(), words(&host.roles), jobs.into(), token]);
         let token = open.map(|token| TokenJson { roles: token.roles.clone(), expires_at: token.expires_at });
-        values.push(
-            HostJson { name: host.name.clone(), state, roles: host.roles.clone(), jobs: host.takes_jobs, token },
-        );
+        values.push(HostJson {
+            name: host.name.clone(),
+            state,
+            roles: host.roles.clone(),
+            jobs: host.takes_jobs,
+            token,
+        });
     }
     Ok(Output::new(table.render(), values))
 }
@@ -251,45 +255,44 @@ async fn refresh(control: &Control, place: &Place) -> Result<Output, CliError> {
 
 #[derive(Serialize)]
 struct MovedOsdJson {
-osd: u32,
-host: Name,
+    osd: u32,
+    host: Name,
 }
 
 #[derive(Serialize)]
 struct TokenJson {
-roles: BTreeSet<Role>,
-expires_at: u64,
+    roles: BTreeSet<Role>,
+    expires_at: u64,
 }
 
 #[derive(Serialize)]
 struct HostJson {
-name: Name,
-state: &'static str,
-roles: BTreeSet<Role>,
-jobs: bool,
-token: Option<TokenJson>,
+    name: Name,
+    state: &'static str,
+    roles: BTreeSet<Role>,
+    jobs: bool,
+    token: Option<TokenJson>,
 }
 
 #[derive(Serialize)]
 struct InvitationJson {
-name: Name,
-roles: Vec<Role>,
-expires_at: u64,
-token: String,
+    name: Name,
+    roles: Vec<Role>,
+    expires_at: u64,
+    token: String,
 }
 
 #[derive(Serialize)]
 struct RevocationJson {
-name: Name,
-revoked: bool,
-fenced: Vec<String>,
-osds_down: Vec<String>,
-had_authority: bool,
+    name: Name,
+    revoked: bool,
+    fenced: Vec<String>,
+    osds_down: Vec<String>,
+    had_authority: bool,
 }
 
 #[derive(Serialize)]
 struct RenewalJson {
-renewed: Vec<Role>,
-mds: Vec<String>,
+    renewed: Vec<Role>,
+    mds: Vec<String>,
 }
-

@@ -1,7 +1,5 @@
 //! `ashlar identity restore-admin`: the way back to an administrator who may do everything, for who has the machine.
 
-use std::path::PathBuf;
-use serde::Serialize;
 use crate::args::RestoreAdminArgs;
 use crate::config::{self, ApiConfig};
 use crate::control::Control;
@@ -14,6 +12,8 @@ use crate::up::host_name;
 use ashlar_trust::Role;
 use ashlar_volume_api::core::Fault;
 use ashlar_volume_api::service::{Identity, Service};
+use serde::Serialize;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Result<Output, CliError> {
@@ -41,6 +41,5 @@ pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Res
 
 #[derive(Serialize)]
 struct RestoredAdminJson {
-openrc: PathBuf,
+    openrc: PathBuf,
 }
-

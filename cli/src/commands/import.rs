@@ -1,6 +1,5 @@
 //! `ashlar volume import`: makes a volume of a file.
 
-use serde::Serialize;
 use super::volume::ask_volume;
 use super::{job, mode, reserve};
 use crate::args::{ImportArgs, JobArgs};
@@ -14,6 +13,7 @@ use ashlar_types::control::{
 };
 use ashlar_types::{BlockError, DiskName, Name, format_bytes};
 use ashlar_wire_control::ControlClientError;
+use serde::Serialize;
 use std::time::Duration;
 
 /// As long as a takeover may take.
@@ -195,10 +195,9 @@ async fn check_volume(control: &Control, name: &Name, size: u64, pool: Option<&N
 
 #[derive(Serialize)]
 struct ImportJson {
-name: Name,
-size: u64,
-format: String,
-written_bytes: u64,
-seconds: f64,
+    name: Name,
+    size: u64,
+    format: String,
+    written_bytes: u64,
+    seconds: f64,
 }
-

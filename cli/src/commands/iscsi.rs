@@ -1,6 +1,5 @@
 //! `ashlar iscsi`: targets, who is logged in, and what initiators have reserved.
 
-use serde::Serialize;
 use crate::args::IscsiCommand;
 use crate::control::Control;
 use crate::error::CliError;
@@ -11,6 +10,7 @@ use ashlar_types::Name;
 use ashlar_types::iscsi::{
     GATEWAYS, IscsiGateway, IscsiInitiator, IscsiSessions, IscsiTarget, RESERVATIONS, SESSIONS, TARGETS,
 };
+use serde::Serialize;
 use std::collections::BTreeMap;
 
 pub async fn run(control: &Control, command: IscsiCommand) -> Result<Output, CliError> {
@@ -41,7 +41,14 @@ async fn targets(control: &Control) -> Result<Output, CliError> {
         let at: Vec<String> = at.collect();
         let who: Vec<String> = target.initiators.iter().map(describe_initiator).collect();
         table.row([target.volume_name.to_string(), target.name.clone(), at.join(","), who.join(",")]);
-        values.push(TargetJson { volume: target.volume_name.clone(), target: target.name.clone(), lun: 0, gateways: target.gateways.clone(), portals: at, initiators: target.initiators.iter().map(initiator_json).collect() });
+        values.push(TargetJson {
+            volume: target.volume_name.clone(),
+            target: target.name.clone(),
+            lun: 0,
+            gateways: target.gateways.clone(),
+            portals: at,
+            initiators: target.initiators.iter().map(initiator_json).collect(),
+        });
     }
     Ok(Output::new(table.render(), values))
 }
@@ -68,7 +75,14 @@ async fn sessions(control: &Control) -> Result<Output, CliError> {
         for session in sessions {
             let volume = names.get(&session.target).map_or_else(|| session.target.clone(), Name::to_string);
             table.row([volume.clone(), session.initiator.clone(), session.address.clone(), gateway.clone()]);
-            values.push(SessionJson { volume, target: session.target.clone(), initiator: session.initiator.clone(), address: session.address.clone(), gateway: gateway.clone(), since: session.since });
+            values.push(SessionJson {
+                volume,
+                target: session.target.clone(),
+                initiator: session.initiator.clone(),
+                address: session.address.clone(),
+                gateway: gateway.clone(),
+                since: session.since,
+            });
         }
         if left_out > 0 {
             table.row([format!("and {left_out} more"), String::new(), String::new(), gateway]);
@@ -100,7 +114,23 @@ async fn reservations(control: &Control, name: Option<Name>) -> Result<Output, C
                 held.unwrap_or_default(),
             ]);
         }
-        values.push(ReservationsJson { volume: target.volume_name.clone(), generation, registrations: registrations.iter().map(|r| RegistrationJson { initiator: r.nexus.initiator.name.clone(), port: r.nexus.port.0, key: format!("{:#018x}", r.key) }).collect(), reservation: reservation.as_ref().map(|held| ReservationJson { r#type: format!("{:?}", held.kind), initiator: held.holder.initiator.name.clone(), port: held.holder.port.0 }) });
+        values.push(ReservationsJson {
+            volume: target.volume_name.clone(),
+            generation,
+            registrations: registrations
+                .iter()
+                .map(|r| RegistrationJson {
+                    initiator: r.nexus.initiator.name.clone(),
+                    port: r.nexus.port.0,
+                    key: format!("{:#018x}", r.key),
+                })
+                .collect(),
+            reservation: reservation.as_ref().map(|held| ReservationJson {
+                r#type: format!("{:?}", held.kind),
+                initiator: held.holder.initiator.name.clone(),
+                port: held.holder.port.0,
+            }),
+        });
     }
     Ok(Output::new(table.render(), values))
 }
@@ -111,49 +141,48 @@ fn names(nexus: &Nexus) -> (String, String) {
 
 #[derive(Serialize)]
 struct TargetJson {
-volume: Name,
-target: String,
-lun: u16,
-gateways: Vec<String>,
-portals: Vec<String>,
-initiators: Vec<InitiatorJson>,
+    volume: Name,
+    target: String,
+    lun: u16,
+    gateways: Vec<String>,
+    portals: Vec<String>,
+    initiators: Vec<InitiatorJson>,
 }
 
 #[derive(Serialize)]
 struct InitiatorJson {
-name: Option<String>,
-chap_user: Option<String>,
+    name: Option<String>,
+    chap_user: Option<String>,
 }
 
 #[derive(Serialize)]
 struct SessionJson {
-volume: String,
-target: String,
-initiator: String,
-address: String,
-gateway: String,
-since: u64,
+    volume: String,
+    target: String,
+    initiator: String,
+    address: String,
+    gateway: String,
+    since: u64,
 }
 
 #[derive(Serialize)]
 struct ReservationsJson {
-volume: Name,
-generation: u32,
-registrations: Vec<RegistrationJson>,
-reservation: Option<ReservationJson>,
+    volume: Name,
+    generation: u32,
+    registrations: Vec<RegistrationJson>,
+    reservation: Option<ReservationJson>,
 }
 
 #[derive(Serialize)]
 struct RegistrationJson {
-initiator: String,
-port: u16,
-key: String,
+    initiator: String,
+    port: u16,
+    key: String,
 }
 
 #[derive(Serialize)]
 struct ReservationJson {
-r#type: String,
-initiator: String,
-port: u16,
+    r#type: String,
+    initiator: String,
+    port: u16,
 }
-

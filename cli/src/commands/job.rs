@@ -1,7 +1,5 @@
 //! `ashlar job`, and waiting for one.
 
-use serde_json::{Value};
-use serde::Serialize;
 use super::move_job;
 use super::volume::ask_volume;
 use crate::args::{JobArgs, JobCommand};
@@ -12,7 +10,9 @@ use crate::output::{Output, Table, note, to_value};
 use crate::transfer::Progress;
 use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo};
 use ashlar_types::job::{JobInfo, JobKind, JobState};
-use ashlar_types::{JobId, VolumeId, format_bytes, Name};
+use ashlar_types::{JobId, Name, VolumeId, format_bytes};
+use serde::Serialize;
+use serde_json::Value;
 use std::fmt::Write as _;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -275,32 +275,45 @@ fn describe(job: &JobInfo) -> String {
 }
 
 pub fn job_json(job: &JobInfo) -> Value {
-    to_value(JobJson { id: job.id.0, kind: kind_word(job.kind), volume: job.volume_name.clone(), state: state_word(job.state), position: job.position, total: job.total, filled: job.filled, rate: job.rate, gateway: job.gateway.clone(), trouble: job.trouble.clone(), paused: job.paused, waits_for: job.waits_for.clone(), new_size: match job.kind {
+    to_value(JobJson {
+        id: job.id.0,
+        kind: kind_word(job.kind),
+        volume: job.volume_name.clone(),
+        state: state_word(job.state),
+        position: job.position,
+        total: job.total,
+        filled: job.filled,
+        rate: job.rate,
+        gateway: job.gateway.clone(),
+        trouble: job.trouble.clone(),
+        paused: job.paused,
+        waits_for: job.waits_for.clone(),
+        new_size: match job.kind {
             JobKind::Shrink(shrink) => Some(shrink.size),
             JobKind::Flatten | JobKind::Zero | JobKind::Migrate(_) => None,
-        } })
+        },
+    })
 }
 
 #[derive(Serialize)]
 struct CancelledJson {
-id: u64,
-cancelled: bool,
+    id: u64,
+    cancelled: bool,
 }
 
 #[derive(Serialize)]
 struct JobJson {
-id: u64,
-kind: &'static str,
-volume: Name,
-state: &'static str,
-position: u64,
-total: u64,
-filled: u64,
-rate: Option<u64>,
-gateway: Option<String>,
-trouble: Option<String>,
-paused: bool,
-waits_for: Option<String>,
-new_size: Option<u64>,
+    id: u64,
+    kind: &'static str,
+    volume: Name,
+    state: &'static str,
+    position: u64,
+    total: u64,
+    filled: u64,
+    rate: Option<u64>,
+    gateway: Option<String>,
+    trouble: Option<String>,
+    paused: bool,
+    waits_for: Option<String>,
+    new_size: Option<u64>,
 }
-

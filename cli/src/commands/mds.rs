@@ -1,7 +1,5 @@
 //! `ashlar mds list|add|remove|transfer-leader`: the group of metadata nodes.
 
-use serde_json::{Value};
-use serde::Serialize;
 use crate::args::MdsAddArgs;
 use crate::config::{ConfigFile as _, MdsConfig, PeerConfig};
 use crate::control::Control;
@@ -14,6 +12,8 @@ use crate::up::site::Site;
 use ashlar_trust::{Role, local};
 use ashlar_types::MdsId;
 use ashlar_types::control::{ControlReply, ControlRequest, MdsNode};
+use serde::Serialize;
+use serde_json::Value;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
@@ -99,7 +99,14 @@ fn record_nodes(place: &Place, nodes: &[MdsNode]) -> Result<(), CliError> {
 }
 
 fn node_json(node: &MdsNode) -> NodeJson {
-    NodeJson { id: node.id.0, address: node.address.clone(), votes: node.votes, leads: node.leads, behind: node.behind, heard: node.heard }
+    NodeJson {
+        id: node.id.0,
+        address: node.address.clone(),
+        votes: node.votes,
+        leads: node.leads,
+        behind: node.behind,
+        heard: node.heard,
+    }
 }
 
 fn describe(nodes: &[MdsNode]) -> String {
@@ -130,33 +137,32 @@ fn describe(nodes: &[MdsNode]) -> String {
 
 #[derive(Serialize)]
 struct RemovedJson {
-mds: u64,
-removed: bool,
+    mds: u64,
+    removed: bool,
 }
 
 #[derive(Serialize)]
 struct LeaderJson {
-mds: u64,
-leads: bool,
+    mds: u64,
+    leads: bool,
 }
 
 #[derive(Serialize)]
 struct AddedNodeJson {
-mds: u64,
-config: Value,
-config_toml: String,
+    mds: u64,
+    config: Value,
+    config_toml: String,
 }
 
 #[derive(Serialize)]
 struct NodeJson {
-id: u64,
-address: String,
-votes: bool,
-leads: bool,
-behind: u64,
-heard: bool,
+    id: u64,
+    address: String,
+    votes: bool,
+    leads: bool,
+    behind: u64,
+    heard: bool,
 }
-
 
 #[cfg(test)]
 mod tests {

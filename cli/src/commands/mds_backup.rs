@@ -2,7 +2,6 @@
 
 mod tasks;
 
-use serde::Serialize;
 use super::inspect;
 use crate::args::MdsRestoreArgs;
 use crate::cluster_file::ClusterFile;
@@ -18,6 +17,7 @@ use crate::{private_file, process};
 use ashlar_mds::backup::{self, ClusterState, Finding, FormatError};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::survey::Survey;
+use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -151,23 +151,22 @@ fn unreadable(path: &Path, error: &FormatError) -> CliError {
 
 #[derive(Serialize)]
 struct BackupJson {
-file: PathBuf,
-cluster: String,
-revision: u64,
-bytes: usize,
+    file: PathBuf,
+    cluster: String,
+    revision: u64,
+    bytes: usize,
 }
 
 #[derive(Serialize)]
 struct SurveyJson {
-file: PathBuf,
-osd: u32,
-pgs: usize,
-damaged: bool,
+    file: PathBuf,
+    osd: u32,
+    pgs: usize,
+    damaged: bool,
 }
 
 #[derive(Serialize)]
 struct RestoreJson {
-restored: bool,
-findings: Vec<String>,
+    restored: bool,
+    findings: Vec<String>,
 }
-

@@ -1,10 +1,10 @@
 //! Layers that are being merged into those above them, as the view tells it.
 
-use serde_json::{Value};
-use serde::Serialize;
 use crate::output::to_value;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{LayerId, VolumeId};
+use serde::Serialize;
+use serde_json::Value;
 
 /// A layer on its way into another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,9 +37,8 @@ pub fn merge_json(merge: &Merging) -> Value {
 
 #[derive(Serialize)]
 struct MergeJson {
-from: u64,
-into: u64,
-pgs_done: usize,
-pgs: usize,
+    from: u64,
+    into: u64,
+    pgs_done: usize,
+    pgs: usize,
 }
-

@@ -1,7 +1,5 @@
 //! The jobs that move copies between OSDs, as `ashlar job` and `ashlar status` show them.
 
-use serde_json::{Value};
-use serde::Serialize;
 use super::plan::{count, time_text};
 use crate::args::JobCommand;
 use crate::control::Control;
@@ -11,6 +9,8 @@ use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::recovery::{MoveGoal, MoveJob, RecoveryStatus};
 use ashlar_types::view::ClusterView;
 use ashlar_wire_control::ControlClientError;
+use serde::Serialize;
+use serde_json::Value;
 
 pub async fn status(control: &Control) -> Result<RecoveryStatus, CliError> {
     match control.ask(ControlRequest::RecoveryStatus).await {
@@ -118,24 +118,32 @@ pub fn table(jobs: &[MoveJob], view: &ClusterView) -> Table {
 }
 
 pub fn job_json(job: &MoveJob, view: &ClusterView) -> Value {
-    to_value(MoveJobJson { id: job.id.0, kind: kind(job.goal), of: subject(job.goal, view), state: state(job, view), paused: job.paused, copies_done: job.done, copies_left: job.left, seconds_left: job.seconds_left })
+    to_value(MoveJobJson {
+        id: job.id.0,
+        kind: kind(job.goal),
+        of: subject(job.goal, view),
+        state: state(job, view),
+        paused: job.paused,
+        copies_done: job.done,
+        copies_left: job.left,
+        seconds_left: job.seconds_left,
+    })
 }
 
 #[derive(Serialize)]
 struct CancelledJson {
-id: u64,
-cancelled: bool,
+    id: u64,
+    cancelled: bool,
 }
 
 #[derive(Serialize)]
 struct MoveJobJson {
-id: u64,
-kind: &'static str,
-of: String,
-state: &'static str,
-paused: bool,
-copies_done: u64,
-copies_left: u64,
-seconds_left: Option<u64>,
+    id: u64,
+    kind: &'static str,
+    of: String,
+    state: &'static str,
+    paused: bool,
+    copies_done: u64,
+    copies_left: u64,
+    seconds_left: Option<u64>,
 }
-

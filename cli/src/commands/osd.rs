@@ -1,6 +1,5 @@
 //! `ashlar osd`: the OSDs of the cluster, those of this machine, and their disks.
 
-use serde::Serialize;
 use super::space;
 use crate::cluster_file::ClusterFile;
 use crate::control::{Control, ServiceStatus};
@@ -14,6 +13,7 @@ use ashlar_types::layout::{OsdPlace, Out};
 use ashlar_types::view::{ClusterView, OsdInfo};
 use ashlar_types::{OsdId, format_bytes};
 use rustix::process::Signal;
+use serde::Serialize;
 use std::time::Duration;
 
 const FOLDER_PATIENCE: Duration = Duration::from_secs(90);
@@ -75,7 +75,23 @@ pub fn osds_json(view: &ClusterView, service: &ServiceStatus) -> Vec<OsdJson> {
     let describe = |osd: &OsdInfo| {
         let usage = service.usage.get(&osd.id);
         let place = placement::place(view, osd.id);
-        OsdJson { id: osd.id.0, up: osd.up, address: osd.address.clone(), host: osd.host.clone(), rack: place.rack.clone(), zone: place.zone.clone(), class: placement::class(view, osd.id), weight: place.weight, out: place.out.map(out_word), capacity: osd.capacity, used: usage.map(|usage| usage.used), repaired_blocks: usage.map(|usage| usage.repaired_blocks), space: usage.map(space::osd_json), lost_blocks: usage.map(|usage| usage.lost_blocks), pgs: placement::copies_on(view, osd.id) }
+        OsdJson {
+            id: osd.id.0,
+            up: osd.up,
+            address: osd.address.clone(),
+            host: osd.host.clone(),
+            rack: place.rack.clone(),
+            zone: place.zone.clone(),
+            class: placement::class(view, osd.id),
+            weight: place.weight,
+            out: place.out.map(out_word),
+            capacity: osd.capacity,
+            used: usage.map(|usage| usage.used),
+            repaired_blocks: usage.map(|usage| usage.repaired_blocks),
+            space: usage.map(space::osd_json),
+            lost_blocks: usage.map(|usage| usage.lost_blocks),
+            pgs: placement::copies_on(view, osd.id),
+        }
     };
     view.osds.values().map(describe).collect()
 }
@@ -92,7 +108,10 @@ pub fn kill(place: Option<Place>, id: OsdId) -> Result<Output, CliError> {
         written => written.map_err(|source| CliError::File { action: "write", path: stopped, source })?,
     }
     let Some(running) = process::running(&layout.pid_file(service))? else {
-        return Ok(Output::new(format!("{service} was not running"), KilledJson { osd: id.0, killed: false, pid: None }));
+        return Ok(Output::new(
+            format!("{service} was not running"),
+            KilledJson { osd: id.0, killed: false, pid: None },
+        ));
     };
     running.signal(Signal::KILL)?;
     running.wait(KILL_PATIENCE)?;
@@ -121,34 +140,33 @@ pub fn load(layout: &Layout) -> Result<ClusterFile, CliError> {
 
 #[derive(Serialize)]
 pub struct OsdJson {
-id: u32,
-up: bool,
-address: String,
-host: String,
-rack: String,
-zone: String,
-class: String,
-weight: u32,
-out: Option<&'static str>,
-capacity: u64,
-used: Option<u64>,
-repaired_blocks: Option<u64>,
-space: Option<space::OsdSpaceJson>,
-lost_blocks: Option<u64>,
-pgs: usize,
+    id: u32,
+    up: bool,
+    address: String,
+    host: String,
+    rack: String,
+    zone: String,
+    class: String,
+    weight: u32,
+    out: Option<&'static str>,
+    capacity: u64,
+    used: Option<u64>,
+    repaired_blocks: Option<u64>,
+    space: Option<space::OsdSpaceJson>,
+    lost_blocks: Option<u64>,
+    pgs: usize,
 }
 
 #[derive(Serialize)]
 struct KilledJson {
-osd: u32,
-killed: bool,
-#[serde(skip_serializing_if = "Option::is_none")]
-pid: Option<i32>,
+    osd: u32,
+    killed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pid: Option<i32>,
 }
 
 #[derive(Serialize)]
 struct StartedJson {
-osd: u32,
-started: bool,
+    osd: u32,
+    started: bool,
 }
-

@@ -1,6 +1,5 @@
 //! What an operator says of an OSD: that it is to hold nothing, how much it takes, where it stands, and that it is gone.
 
-use serde::Serialize;
 use super::move_job::announce;
 use super::osd::load;
 use super::plan::{CopyBytes, count};
@@ -15,6 +14,7 @@ use crate::{placement, process};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::OsdChange;
 use ashlar_types::{Name, OsdId, PgId, format_bytes};
+use serde::Serialize;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -200,43 +200,42 @@ fn forget(layout: &Layout, id: OsdId) -> Result<Option<PathBuf>, CliError> {
 
 #[derive(Serialize)]
 struct MarkedOutJson {
-osd: u32,
-out: &'static str,
-copies: usize,
-bytes: u64,
+    osd: u32,
+    out: &'static str,
+    copies: usize,
+    bytes: u64,
 }
 
 #[derive(Serialize)]
 struct MarkedInJson {
-osd: u32,
-out: Option<&'static str>,
+    osd: u32,
+    out: Option<&'static str>,
 }
 
 #[derive(Serialize)]
 struct RebuildJson {
-osd: u32,
-pg: Option<String>,
+    osd: u32,
+    pg: Option<String>,
 }
 
 #[derive(Serialize)]
 struct WeightJson {
-osd: u32,
-weight: u32,
+    osd: u32,
+    weight: u32,
 }
 
 #[derive(Serialize)]
 struct LocationJson {
-osd: u32,
-rack: String,
-zone: String,
-class: String,
+    osd: u32,
+    rack: String,
+    zone: String,
+    class: String,
 }
 
 #[derive(Serialize)]
 struct RemovedJson {
-osd: u32,
-removed: bool,
-#[serde(skip_serializing_if = "Option::is_none")]
-disk: Option<Option<PathBuf>>,
+    osd: u32,
+    removed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disk: Option<Option<PathBuf>>,
 }
-

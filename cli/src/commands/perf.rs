@@ -1,8 +1,6 @@
 //! `ashlar perf`: where the time of requests goes, by the histograms that OSDs keep and tell the metadata service. What the stages mean stands
 //! in docs/operate.md.
 
-use serde_json::{Value};
-use serde::Serialize;
 use crate::args::PerfArgs;
 use crate::control::Control;
 use crate::error::CliError;
@@ -10,6 +8,8 @@ use crate::output::{Output, Table, print_to_reader};
 use ashlar_types::perf::{OsdPerf, PerfReport, Stage, Unit};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, Histogram, OsdId};
+use serde::Serialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -112,7 +112,7 @@ impl Snapshot {
             OsdJson { id: id.0, up: osd.is_up, boot, stages: stages_json(&osd.stages) }
         });
         let cluster = self.only.is_none().then(|| stages_json(&self.sum()));
-let json = PerfJson { seconds, osds: osds.collect(), cluster };
+        let json = PerfJson { seconds, osds: osds.collect(), cluster };
         Output::new(parts.join("\n"), json)
     }
 }
@@ -157,7 +157,16 @@ fn stages_json(stages: &PerfReport) -> BTreeMap<String, StageJson> {
             Unit::Microseconds => "us",
             Unit::Messages => "messages",
         };
-        let value = StageJson { unit, count: histogram.count(), sum: histogram.sum(), mean: histogram.mean(), p50: histogram.quantile(500), p99: histogram.quantile(990), p999: histogram.quantile(999), max: histogram.max() };
+        let value = StageJson {
+            unit,
+            count: histogram.count(),
+            sum: histogram.sum(),
+            mean: histogram.mean(),
+            p50: histogram.quantile(500),
+            p99: histogram.quantile(990),
+            p999: histogram.quantile(999),
+            max: histogram.max(),
+        };
         (stage.name().to_owned(), value)
     };
     Stage::ALL.into_iter().map(of).collect()
@@ -165,38 +174,37 @@ fn stages_json(stages: &PerfReport) -> BTreeMap<String, StageJson> {
 
 #[derive(Serialize)]
 struct OsdJson {
-id: u32,
-up: bool,
-boot: Option<String>,
-stages: BTreeMap<String, StageJson>,
+    id: u32,
+    up: bool,
+    boot: Option<String>,
+    stages: BTreeMap<String, StageJson>,
 }
 
 #[derive(Serialize)]
 struct PerfJson {
-seconds: Option<u64>,
-osds: Vec<OsdJson>,
-#[serde(skip_serializing_if = "Option::is_none")]
-cluster: Option<BTreeMap<String, StageJson>>,
+    seconds: Option<u64>,
+    osds: Vec<OsdJson>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<BTreeMap<String, StageJson>>,
 }
 
 #[derive(Serialize)]
 struct StageJson {
-unit: &'static str,
-count: u64,
-sum: u64,
-mean: f64,
-p50: u64,
-p99: u64,
-p999: u64,
-max: u64,
+    unit: &'static str,
+    count: u64,
+    sum: u64,
+    mean: f64,
+    p50: u64,
+    p99: u64,
+    p999: u64,
+    max: u64,
 }
-
 
 #[cfg(test)]
 mod tests {
-use serde_json::{json};
     use super::*;
     use ashlar_types::view::OsdInfo;
+    use serde_json::json;
 
     fn histogram(values: &[u64]) -> Histogram {
         let mut histogram = Histogram::default();

@@ -1,6 +1,5 @@
 //! What is to move, by the code that decides it: asked of the metadata service, counted, and weighed by what OSDs tell of their space.
 
-use serde::Serialize;
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
 use crate::placement::{self, Candidate};
@@ -8,6 +7,7 @@ use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::layout::{MovePlan, MoveReason, OsdChange, OsdPlace, Out, PgMove, Supposition};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, PgId, format_bytes};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -164,7 +164,14 @@ impl Summary {
 
     pub fn json(&self) -> PlanJson {
         let reasons: BTreeMap<&str, usize> = self.reasons.iter().map(|(r, moves)| (reason_word(*r), *moves)).collect();
-        PlanJson { copies: self.copies, given_up: self.dropped, bytes: self.bytes, reasons, no_place: self.stuck, pg_targets: self.grown.iter().map(|(pool, _, then)| (pool.clone(), *then)).collect() }
+        PlanJson {
+            copies: self.copies,
+            given_up: self.dropped,
+            bytes: self.bytes,
+            reasons,
+            no_place: self.stuck,
+            pg_targets: self.grown.iter().map(|(pool, _, then)| (pool.clone(), *then)).collect(),
+        }
     }
 
     pub fn balance_json(&self) -> BalanceJson {
@@ -240,33 +247,32 @@ pub fn time_text(bytes: u64, rate: u64) -> String {
 
 #[derive(Serialize)]
 pub struct MoveJson {
-pg: String,
-from: Option<u32>,
-to: Option<u32>,
-reason: &'static str,
+    pg: String,
+    from: Option<u32>,
+    to: Option<u32>,
+    reason: &'static str,
 }
 
 #[derive(Serialize)]
 pub struct PlanJson {
-copies: usize,
-given_up: usize,
-bytes: u64,
-reasons: BTreeMap<&'static str, usize>,
-no_place: u32,
-pg_targets: BTreeMap<String, u32>,
+    copies: usize,
+    given_up: usize,
+    bytes: u64,
+    reasons: BTreeMap<&'static str, usize>,
+    no_place: u32,
+    pg_targets: BTreeMap<String, u32>,
 }
 
 #[derive(Serialize)]
 pub struct BalanceJson {
-now: Option<f64>,
-then: Option<f64>,
+    now: Option<f64>,
+    then: Option<f64>,
 }
-
 
 #[cfg(test)]
 pub mod tests {
-use crate::output::to_value;
     use super::*;
+    use crate::output::to_value;
     use crate::placement::tests::{PG, view};
     use ashlar_types::control::OsdUsage;
     use ashlar_types::layout::FailureDomain;

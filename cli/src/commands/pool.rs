@@ -1,6 +1,5 @@
 //! `ashlar pool`.
 
-use serde::Serialize;
 use super::{growth, move_job, space};
 use crate::args::{OverCommitArg, PoolCommand, PoolCreateArgs, PoolSetArgs};
 use crate::control::Control;
@@ -13,6 +12,7 @@ use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
 use ashlar_types::recovery::MoveGoal;
 use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{Level, Name};
+use serde::Serialize;
 use std::fmt::Write as _;
 
 pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliError> {
@@ -135,7 +135,8 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         return Err(CliError::Conflict { what });
     }
     let mut said = Vec::new();
-let mut json = ChangesJson { pool: ChangedPoolJson::Name { name: name.clone() }, over_commit: None, bin_retention: None };
+    let mut json =
+        ChangesJson { pool: ChangedPoolJson::Name { name: name.clone() }, over_commit: None, bin_retention: None };
     let mut begun: Option<MoveGoal> = None;
     if scope.is_given() {
         let view = control.view().await?;
@@ -217,48 +218,59 @@ pub fn span_text(seconds: u64) -> String {
 
 pub fn pool_json(pool: &PoolInfo, view: &ClusterView) -> PoolJson {
     let apart = placement::apart(view, pool.id);
-    PoolJson { id: pool.id.0, name: pool.name.clone(), replicas: pool.replicas, ec: view.code_of(pool.id).map(|code| code.to_string()), min_size: pool.min_size, pg_count: pool.pg_count, scope: placement::scope(view, pool.id), pg_target: growth::target(view, pool).count, pgs_fixed: growth::target(view, pool).is_fixed, failure_domain: apart.wanted.word(), failure_domain_met: apart.is_met() }
+    PoolJson {
+        id: pool.id.0,
+        name: pool.name.clone(),
+        replicas: pool.replicas,
+        ec: view.code_of(pool.id).map(|code| code.to_string()),
+        min_size: pool.min_size,
+        pg_count: pool.pg_count,
+        scope: placement::scope(view, pool.id),
+        pg_target: growth::target(view, pool).count,
+        pgs_fixed: growth::target(view, pool).is_fixed,
+        failure_domain: apart.wanted.word(),
+        failure_domain_met: apart.is_met(),
+    }
 }
 
 #[derive(Serialize)]
 struct PoolDetailsJson {
-#[serde(flatten)]
-pool: PoolJson,
-space: space::PoolSpaceJson,
+    #[serde(flatten)]
+    pool: PoolJson,
+    space: space::PoolSpaceJson,
 }
 
 #[derive(Serialize)]
 pub struct PoolJson {
-id: u32,
-name: Name,
-replicas: u8,
-ec: Option<String>,
-min_size: u8,
-pg_count: u32,
-scope: Scope,
-pg_target: u32,
-pgs_fixed: bool,
-failure_domain: &'static str,
-failure_domain_met: bool,
+    id: u32,
+    name: Name,
+    replicas: u8,
+    ec: Option<String>,
+    min_size: u8,
+    pg_count: u32,
+    scope: Scope,
+    pg_target: u32,
+    pgs_fixed: bool,
+    failure_domain: &'static str,
+    failure_domain_met: bool,
 }
 
 /// The result of `pool set`, which leaves out settings that were not given.
 #[derive(Serialize)]
 struct ChangesJson {
-#[serde(flatten)]
-pool: ChangedPoolJson,
-/// Null if the limit was removed.
-#[serde(skip_serializing_if = "Option::is_none")]
-over_commit: Option<Option<f64>>,
-#[serde(skip_serializing_if = "Option::is_none")]
-bin_retention: Option<u64>,
+    #[serde(flatten)]
+    pool: ChangedPoolJson,
+    /// Null if the limit was removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    over_commit: Option<Option<f64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bin_retention: Option<u64>,
 }
 
 #[derive(Serialize)]
 #[serde(untagged)]
 enum ChangedPoolJson {
-Name { name: Name },
-Scope { name: Name, scope: Scope },
-Whole(PoolJson),
+    Name { name: Name },
+    Scope { name: Name, scope: Scope },
+    Whole(PoolJson),
 }
-

@@ -1,16 +1,16 @@
 //! `ashlar qos`: the limits and the share of a volume, and the limits of an attachment.
 
-use ashlar_types::Name;
-use serde_json::{Value};
-use serde::Serialize;
 use super::access;
 use crate::args::{QosCommand, QosTarget};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
+use ashlar_types::Name;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::qos::{Limits, Qos, Setting};
+use serde::Serialize;
+use serde_json::Value;
 
 pub async fn run(control: &Control, command: QosCommand) -> Result<Output, CliError> {
     match command {
@@ -66,7 +66,11 @@ fn show(volumes: &[VolumeInfo]) -> Output {
         let attachments = attachments.map(|a| (a.name.to_string(), Some(&a.gateway), a.terms.policy.limits.settings()));
         let all = [(volume.name.to_string(), None, volume.qos.settings())].into_iter().chain(attachments);
         for (name, gateway, settings) in all.filter(|(.., settings)| !settings.is_empty()) {
-            rows.push(SettingsJson { name: name.clone(), gateway: gateway.cloned(), settings: settings_json(&settings) });
+            rows.push(SettingsJson {
+                name: name.clone(),
+                gateway: gateway.cloned(),
+                settings: settings_json(&settings),
+            });
             table.row([name, gateway.map_or("all", String::as_str).to_owned(), describe(&settings)]);
         }
     }
@@ -84,14 +88,13 @@ pub fn settings_json(settings: &[(String, u64)]) -> Value {
 
 #[derive(Serialize)]
 struct VolumeQosJson {
-volume: Name,
-qos: Value,
+    volume: Name,
+    qos: Value,
 }
 
 #[derive(Serialize)]
 struct SettingsJson {
-name: String,
-gateway: Option<String>,
-settings: Value,
+    name: String,
+    gateway: Option<String>,
+    settings: Value,
 }
-

@@ -1,7 +1,6 @@
 //! `ashlar scrub`: asks for a comparison of all copies, waits for it, says what it found. The wish lives in the metadata service, so
 //! the command may end, and OSDs and metadata nodes may restart, while it goes on.
 
-use serde::Serialize;
 use crate::args::ScrubArgs;
 use crate::control::Control;
 use crate::error::CliError;
@@ -11,6 +10,7 @@ use ashlar_types::PgId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::scrub::{PgScrub, ScrubReport};
 use ashlar_types::view::ClusterView;
+use serde::Serialize;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// How often the view is looked at.
@@ -122,7 +122,21 @@ impl Outcome {
             let names = name_some(self.degraded.iter().copied());
             text.push_str(&format!("\nnot all members were up, and compared, in {names}"));
         }
-        let json = ResultJson { number, deep, pgs: self.reports.len() + self.withdrawn.len(), done: self.reports.len(), withdrawn: self.withdrawn.len(), seconds: took.as_secs_f64(), chunks, mismatches, bad_blocks: bad, repaired_blocks: repaired, unrepaired_blocks: left, inconsistent_pgs: inconsistent.iter().map(PgId::to_string).collect(), degraded_pgs: self.degraded.iter().map(PgId::to_string).collect() };
+        let json = ResultJson {
+            number,
+            deep,
+            pgs: self.reports.len() + self.withdrawn.len(),
+            done: self.reports.len(),
+            withdrawn: self.withdrawn.len(),
+            seconds: took.as_secs_f64(),
+            chunks,
+            mismatches,
+            bad_blocks: bad,
+            repaired_blocks: repaired,
+            unrepaired_blocks: left,
+            inconsistent_pgs: inconsistent.iter().map(PgId::to_string).collect(),
+            degraded_pgs: self.degraded.iter().map(PgId::to_string).collect(),
+        };
         let failure = if !inconsistent.is_empty() {
             let names = name_some(inconsistent.into_iter());
             Some(format!("inconsistencies are left in {names}; `ashlar status` says what to do"))
@@ -177,79 +191,93 @@ fn span(seconds: u64) -> String {
 }
 
 pub fn scrubs_json(view: &ClusterView) -> ScrubsJson {
-    let report = |r: &ScrubReport| {
-        ReportJson { number: r.number, deep: r.deep, ended_at: r.ended_at, copies: r.copies, chunks: r.chunks, mismatches: r.mismatches, bad_blocks: r.bad_blocks, repaired_blocks: r.repaired_blocks }
+    let report = |r: &ScrubReport| ReportJson {
+        number: r.number,
+        deep: r.deep,
+        ended_at: r.ended_at,
+        copies: r.copies,
+        chunks: r.chunks,
+        mismatches: r.mismatches,
+        bad_blocks: r.bad_blocks,
+        repaired_blocks: r.repaired_blocks,
     };
-    let of_pg = |(pg, scrub): (&PgId, &PgScrub)| {
-        PgScrubJson { pg: pg.to_string(), wish: scrub.wish.map(|wish| RequestJson { number: wish.number, deep: wish.deep }), last: scrub.last.as_ref().map(report), last_deep: scrub.last_deep.as_ref().map(report) }
+    let of_pg = |(pg, scrub): (&PgId, &PgScrub)| PgScrubJson {
+        pg: pg.to_string(),
+        wish: scrub.wish.map(|wish| RequestJson { number: wish.number, deep: wish.deep }),
+        last: scrub.last.as_ref().map(report),
+        last_deep: scrub.last_deep.as_ref().map(report),
     };
     let sum = |of: &dyn Fn(&PgScrub) -> u64| view.scrubs.values().map(of).sum::<u64>();
-    ScrubsJson { to_go: view.scrubs.values().filter(|scrub| scrub.wish.is_some()).count(), mismatches: sum(&PgScrub::mismatches), unrepaired_blocks: sum(&PgScrub::unrepaired_blocks), pgs: view.scrubs.iter().map(of_pg).collect() }
+    ScrubsJson {
+        to_go: view.scrubs.values().filter(|scrub| scrub.wish.is_some()).count(),
+        mismatches: sum(&PgScrub::mismatches),
+        unrepaired_blocks: sum(&PgScrub::unrepaired_blocks),
+        pgs: view.scrubs.iter().map(of_pg).collect(),
+    }
 }
 
 #[derive(Serialize)]
 struct WithdrawnJson {
-withdrawn: usize,
+    withdrawn: usize,
 }
 
 #[derive(Serialize)]
 struct RequestedJson {
-number: u64,
-deep: bool,
-pgs: usize,
+    number: u64,
+    deep: bool,
+    pgs: usize,
 }
 
 #[derive(Serialize)]
 struct ResultJson {
-number: u64,
-deep: bool,
-pgs: usize,
-done: usize,
-withdrawn: usize,
-seconds: f64,
-chunks: u64,
-mismatches: u64,
-bad_blocks: u64,
-repaired_blocks: u64,
-unrepaired_blocks: u64,
-inconsistent_pgs: Vec<String>,
-degraded_pgs: Vec<String>,
+    number: u64,
+    deep: bool,
+    pgs: usize,
+    done: usize,
+    withdrawn: usize,
+    seconds: f64,
+    chunks: u64,
+    mismatches: u64,
+    bad_blocks: u64,
+    repaired_blocks: u64,
+    unrepaired_blocks: u64,
+    inconsistent_pgs: Vec<String>,
+    degraded_pgs: Vec<String>,
 }
 
 #[derive(Serialize)]
 struct ReportJson {
-number: u64,
-deep: bool,
-ended_at: u64,
-copies: u8,
-chunks: u64,
-mismatches: u64,
-bad_blocks: u64,
-repaired_blocks: u64,
+    number: u64,
+    deep: bool,
+    ended_at: u64,
+    copies: u8,
+    chunks: u64,
+    mismatches: u64,
+    bad_blocks: u64,
+    repaired_blocks: u64,
 }
 
 #[derive(Serialize)]
 struct PgScrubJson {
-pg: String,
-wish: Option<RequestJson>,
-last: Option<ReportJson>,
-last_deep: Option<ReportJson>,
+    pg: String,
+    wish: Option<RequestJson>,
+    last: Option<ReportJson>,
+    last_deep: Option<ReportJson>,
 }
 
 #[derive(Serialize)]
 struct RequestJson {
-number: u64,
-deep: bool,
+    number: u64,
+    deep: bool,
 }
 
 #[derive(Serialize)]
 pub struct ScrubsJson {
-to_go: usize,
-mismatches: u64,
-unrepaired_blocks: u64,
-pgs: Vec<PgScrubJson>,
+    to_go: usize,
+    mismatches: u64,
+    unrepaired_blocks: u64,
+    pgs: Vec<PgScrubJson>,
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,5 @@
 //! `ashlar snapshot`: what a volume held at a moment, under a name.
 
-use serde_json::{Value};
-use serde::Serialize;
 use super::scrub::unix_now;
 use super::time::utc;
 use super::volume::{ask_volume, volume_json};
@@ -13,6 +11,8 @@ use crate::output::{Output, Table, to_value};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Provision, SnapshotInfo, SnapshotState};
 use ashlar_types::{DiskName, Name, format_bytes};
 use ashlar_wire_control::ControlClientError;
+use serde::Serialize;
+use serde_json::Value;
 use std::fmt::Write as _;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -161,25 +161,33 @@ pub fn describe_briefly(snapshot: &SnapshotInfo) -> String {
 }
 
 pub fn snapshot_json(snapshot: &SnapshotInfo) -> Value {
-    to_value(SnapshotJson { id: snapshot.id.0, name: snapshot.name.clone(), volume: snapshot.volume_name.clone(), size: snapshot.size, taken_at: snapshot.taken_at, state: state_word(snapshot.state), layers: snapshot.layers.iter().map(|layer| layer.0).collect(), group: snapshot.group.clone() })
+    to_value(SnapshotJson {
+        id: snapshot.id.0,
+        name: snapshot.name.clone(),
+        volume: snapshot.volume_name.clone(),
+        size: snapshot.size,
+        taken_at: snapshot.taken_at,
+        state: state_word(snapshot.state),
+        layers: snapshot.layers.iter().map(|layer| layer.0).collect(),
+        group: snapshot.group.clone(),
+    })
 }
 
 #[derive(Serialize)]
 struct DeletedJson {
-volume: Name,
-name: Name,
-deleted: bool,
+    volume: Name,
+    name: Name,
+    deleted: bool,
 }
 
 #[derive(Serialize)]
 struct SnapshotJson {
-id: u64,
-name: Name,
-volume: Name,
-size: u64,
-taken_at: u64,
-state: &'static str,
-layers: Vec<u64>,
-group: Option<Name>,
+    id: u64,
+    name: Name,
+    volume: Name,
+    size: u64,
+    taken_at: u64,
+    state: &'static str,
+    layers: Vec<u64>,
+    group: Option<Name>,
 }
-

@@ -1,14 +1,14 @@
 //! What is used, for what, and what is reserved.
 
-use serde_json::{Value};
-use serde::Serialize;
-use crate::output::to_value;
 use super::pool;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::health::Problem;
+use crate::output::to_value;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, PoolSpace, SpaceReport, SpaceUse};
 use ashlar_types::{Name, PoolId, VolumeId, format_bytes};
+use serde::Serialize;
+use serde_json::Value;
 use std::fmt::Write as _;
 
 /// From this part of what a pool may promise on people are warned.
@@ -57,13 +57,32 @@ fn parts(used: &SpaceUse) -> String {
 }
 
 pub fn space_json(used: &SpaceUse) -> Value {
-    to_value(SpaceJson { live: used.live, snapshots: used.snapshots, shared: used.shared, garbage: used.garbage, reserved: used.reserved })
+    to_value(SpaceJson {
+        live: used.live,
+        snapshots: used.snapshots,
+        shared: used.shared,
+        garbage: used.garbage,
+        reserved: used.reserved,
+    })
 }
 
 /// What the used bytes of an OSD are.
 pub fn osd_json(usage: &OsdUsage) -> OsdSpaceJson {
     let parts = usage.fixed + usage.index + usage.data;
-    OsdSpaceJson { free: usage.free, unfilled: usage.unfilled, fixed: usage.fixed, index: usage.index, data: usage.data, garbage: usage.used.saturating_sub(parts), overlay: usage.overlay, overlay_max: usage.overlay_max, overlay_full_pgs: usage.overlay_full_pgs, recoded_rows: usage.recoded_rows, unwiped: usage.unwiped, wipe_unverified: usage.wipe_unverified }
+    OsdSpaceJson {
+        free: usage.free,
+        unfilled: usage.unfilled,
+        fixed: usage.fixed,
+        index: usage.index,
+        data: usage.data,
+        garbage: usage.used.saturating_sub(parts),
+        overlay: usage.overlay,
+        overlay_max: usage.overlay_max,
+        overlay_full_pgs: usage.overlay_full_pgs,
+        recoded_rows: usage.recoded_rows,
+        unwiped: usage.unwiped,
+        wipe_unverified: usage.wipe_unverified,
+    }
 }
 
 pub fn describe_pool(space: &PoolSpace) -> String {
@@ -84,7 +103,15 @@ pub fn describe_pool(space: &PoolSpace) -> String {
 }
 
 pub fn pool_space_json(space: &PoolSpace) -> PoolSpaceJson {
-    PoolSpaceJson { used: space_json(&space.used), capacity: space.capacity, provisioned: space.provisioned, provisioned_max: space.provisioned_max(), over_commit: space.over_commit.map(|ratio| f64::from(ratio.0) / 100.0), bin_retention: space.retention, in_bin: space.in_bin }
+    PoolSpaceJson {
+        used: space_json(&space.used),
+        capacity: space.capacity,
+        provisioned: space.provisioned,
+        provisioned_max: space.provisioned_max(),
+        over_commit: space.over_commit.map(|ratio| f64::from(ratio.0) / 100.0),
+        bin_retention: space.retention,
+        in_bin: space.in_bin,
+    }
 }
 
 /// What people should know before volumes or writes are refused.
@@ -134,41 +161,40 @@ pub fn problems(report: &SpaceReport, name_of: impl Fn(PoolId) -> String) -> Vec
 
 #[derive(Serialize)]
 struct SpaceJson {
-live: u64,
-snapshots: u64,
-shared: u64,
-garbage: u64,
-reserved: u64,
+    live: u64,
+    snapshots: u64,
+    shared: u64,
+    garbage: u64,
+    reserved: u64,
 }
 
 #[derive(Serialize)]
 pub struct OsdSpaceJson {
-free: u64,
-unfilled: u64,
-fixed: u64,
-index: u64,
-data: u64,
-garbage: u64,
-overlay: u64,
-overlay_max: u64,
-overlay_full_pgs: u64,
-recoded_rows: u64,
-unwiped: u64,
-wipe_unverified: u64,
+    free: u64,
+    unfilled: u64,
+    fixed: u64,
+    index: u64,
+    data: u64,
+    garbage: u64,
+    overlay: u64,
+    overlay_max: u64,
+    overlay_full_pgs: u64,
+    recoded_rows: u64,
+    unwiped: u64,
+    wipe_unverified: u64,
 }
 
 #[derive(Serialize)]
 pub struct PoolSpaceJson {
-#[serde(flatten)]
-used: Value,
-capacity: u64,
-provisioned: u64,
-provisioned_max: Option<u64>,
-over_commit: Option<f64>,
-bin_retention: u64,
-in_bin: u64,
+    #[serde(flatten)]
+    used: Value,
+    capacity: u64,
+    provisioned: u64,
+    provisioned_max: Option<u64>,
+    over_commit: Option<f64>,
+    bin_retention: u64,
+    in_bin: u64,
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -1,8 +1,5 @@
 //! `ashlar status` and `ashlar health`: how the cluster is, what is wrong, what it means and what to do.
 
-use std::collections::BTreeMap;
-use serde_json::{Value};
-use serde::Serialize;
 use super::osd::{osd_table, osds_json};
 use super::pool::pool_json;
 use super::volume::{attachment_json, describe_attachment};
@@ -23,6 +20,9 @@ use ashlar_types::view::ClusterView;
 use ashlar_types::wipe::{WipeInfo, WipeState};
 use ashlar_types::{Level, OsdId, PoolId, format_bytes};
 use ashlar_wire_control::ControlClientError;
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 /// `ashlar job list` shows all.
@@ -269,60 +269,87 @@ fn for_programs(facts: &Facts) -> StatusJson {
         })
         .collect();
     let full_pgs: u64 = full_overlays(facts).iter().map(|(_, pgs)| pgs).sum();
-    StatusJson { cluster: view.cluster.to_string(), revision: view.revision.0, healthy: facts.problems.is_empty(), level: facts.level, mds_leader: facts.service.leader.clone(), osds: osds_json(view, &facts.service), gateways: facts.gateways.as_ref().map(|all| all.iter().map(gateway_json).collect::<Vec<_>>()), pools: view.pools.values().map(|pool| pool_json(pool, view)).collect(), pgs: facts.pgs, overlay: (!view.codings.is_empty()).then(|| overlay(facts)).map(|(bytes, most)| OverlayJson { bytes, max: most, full_pgs }), moving: balance::moving_json(&facts.moving), volumes: facts.volumes.len(), volumes_kept: facts.service.volumes_kept, volumes_in_bin: facts.service.volumes_in_bin, bin_bytes: facts.service.bin_bytes, attachments: attachments(&facts.volumes).map(attachment_json).collect(), dropped_messages: dropped_json(&facts.service), barriers, jobs: facts.jobs.iter().map(job::job_json).chain(moves).collect(), unwiped: facts.wipes_freed().then(|| wipe_freed::waiting_json(&wipe_freed::waiting(view, &facts.service))), wipes: facts.wipes.iter().map(wipe::wipe_json).collect(), scrub: scrub::scrubs_json(view), problems: facts.problems.clone() }
+    StatusJson {
+        cluster: view.cluster.to_string(),
+        revision: view.revision.0,
+        healthy: facts.problems.is_empty(),
+        level: facts.level,
+        mds_leader: facts.service.leader.clone(),
+        osds: osds_json(view, &facts.service),
+        gateways: facts.gateways.as_ref().map(|all| all.iter().map(gateway_json).collect::<Vec<_>>()),
+        pools: view.pools.values().map(|pool| pool_json(pool, view)).collect(),
+        pgs: facts.pgs,
+        overlay: (!view.codings.is_empty()).then(|| overlay(facts)).map(|(bytes, most)| OverlayJson {
+            bytes,
+            max: most,
+            full_pgs,
+        }),
+        moving: balance::moving_json(&facts.moving),
+        volumes: facts.volumes.len(),
+        volumes_kept: facts.service.volumes_kept,
+        volumes_in_bin: facts.service.volumes_in_bin,
+        bin_bytes: facts.service.bin_bytes,
+        attachments: attachments(&facts.volumes).map(attachment_json).collect(),
+        dropped_messages: dropped_json(&facts.service),
+        barriers,
+        jobs: facts.jobs.iter().map(job::job_json).chain(moves).collect(),
+        unwiped: facts.wipes_freed().then(|| wipe_freed::waiting_json(&wipe_freed::waiting(view, &facts.service))),
+        wipes: facts.wipes.iter().map(wipe::wipe_json).collect(),
+        scrub: scrub::scrubs_json(view),
+        problems: facts.problems.clone(),
+    }
 }
 
 #[derive(Serialize)]
 struct HealthJson {
-healthy: bool,
-problems: Vec<Problem>,
+    healthy: bool,
+    problems: Vec<Problem>,
 }
 
 #[derive(Serialize)]
 struct GatewayStatusJson {
-#[serde(flatten)]
-gateway: crate::up::GatewayJson,
-up: bool,
+    #[serde(flatten)]
+    gateway: crate::up::GatewayJson,
+    up: bool,
 }
 
 #[derive(Serialize)]
 struct BarrierJson {
-id: u64,
-volume: u64,
-waits_for: Vec<String>,
+    id: u64,
+    volume: u64,
+    waits_for: Vec<String>,
 }
 
 #[derive(Serialize)]
 struct StatusJson {
-cluster: String,
-revision: u64,
-healthy: bool,
-level: Level,
-mds_leader: String,
-osds: Vec<super::osd::OsdJson>,
-gateways: Option<Vec<GatewayStatusJson>>,
-pools: Vec<super::pool::PoolJson>,
-pgs: PgSummary,
-overlay: Option<OverlayJson>,
-moving: balance::MovingJson,
-volumes: usize,
-volumes_kept: u64,
-volumes_in_bin: u64,
-bin_bytes: u64,
-attachments: Vec<Value>,
-dropped_messages: BTreeMap<String, BTreeMap<&'static str, u64>>,
-barriers: Vec<BarrierJson>,
-jobs: Vec<Value>,
-unwiped: Option<Value>,
-wipes: Vec<wipe::WipeJson>,
-scrub: scrub::ScrubsJson,
-problems: Vec<Problem>,
+    cluster: String,
+    revision: u64,
+    healthy: bool,
+    level: Level,
+    mds_leader: String,
+    osds: Vec<super::osd::OsdJson>,
+    gateways: Option<Vec<GatewayStatusJson>>,
+    pools: Vec<super::pool::PoolJson>,
+    pgs: PgSummary,
+    overlay: Option<OverlayJson>,
+    moving: balance::MovingJson,
+    volumes: usize,
+    volumes_kept: u64,
+    volumes_in_bin: u64,
+    bin_bytes: u64,
+    attachments: Vec<Value>,
+    dropped_messages: BTreeMap<String, BTreeMap<&'static str, u64>>,
+    barriers: Vec<BarrierJson>,
+    jobs: Vec<Value>,
+    unwiped: Option<Value>,
+    wipes: Vec<wipe::WipeJson>,
+    scrub: scrub::ScrubsJson,
+    problems: Vec<Problem>,
 }
 
 #[derive(Serialize)]
 struct OverlayJson {
-bytes: u64,
-max: u64,
-full_pgs: u64,
+    bytes: u64,
+    max: u64,
+    full_pgs: u64,
 }
-

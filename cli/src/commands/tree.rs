@@ -1,7 +1,5 @@
 //! `ashlar volume tree`: the layers of volumes, each below the one that it was put on, with what names it and who was cloned from it.
 
-use serde_json::{Value};
-use serde::Serialize;
 use super::kept::{self, Kept, KeptForClones};
 use super::merges::{self, Merging};
 use super::time::utc;
@@ -14,6 +12,8 @@ use ashlar_types::control::{BinInfo, ControlError, ControlReply, ControlRequest,
 use ashlar_types::view::ClusterView;
 use ashlar_types::{LayerId, Name, VolumeId, format_bytes};
 use ashlar_wire_control::ControlClientError;
+use serde::Serialize;
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
@@ -165,7 +165,11 @@ impl<'a> Tree<'a> {
     /// Of a deleted volume, what clones read.
     fn of_kept(id: VolumeId, kept: &'a Kept, facts: &'a Facts) -> Tree<'a> {
         let (parents, children) = family(kept.stacks.iter());
-        let base = |base: ashlar_types::control::BaseLayer| BaseJson { volume_id: base.volume.0, layer: base.layer.0, size: base.size };
+        let base = |base: ashlar_types::control::BaseLayer| BaseJson {
+            volume_id: base.volume.0,
+            layer: base.layer.0,
+            size: base.size,
+        };
         Tree {
             id,
             name: &kept.name,
@@ -249,9 +253,26 @@ impl<'a> Tree<'a> {
     fn json(&self) -> TreeJson {
         let layer = |(layer, parent): (&LayerId, &Option<LayerId>)| {
             let clones = self.clones_on(*layer).iter();
-            LayerJson { id: layer.0, parent: parent.map(|parent| parent.0), snapshot: self.snapshots.get(layer).map(|snapshot| snapshot.name.clone()), top: self.top == Some(*layer), base: self.base == Some(*layer), clones: clones.map(|c| CloneJson { name: c.name.clone(), deleted: c.deleted, in_bin: c.in_bin }).collect(), merging: self.merges.get(layer).map(merges::merge_json) }
+            LayerJson {
+                id: layer.0,
+                parent: parent.map(|parent| parent.0),
+                snapshot: self.snapshots.get(layer).map(|snapshot| snapshot.name.clone()),
+                top: self.top == Some(*layer),
+                base: self.base == Some(*layer),
+                clones: clones
+                    .map(|c| CloneJson { name: c.name.clone(), deleted: c.deleted, in_bin: c.in_bin })
+                    .collect(),
+                merging: self.merges.get(layer).map(merges::merge_json),
+            }
         };
-        TreeJson { volume: self.name.clone(), volume_id: self.id.0, deleted: self.deleted, in_bin: self.in_bin, origin: self.origin.clone(), layers: self.parents.iter().map(layer).collect() }
+        TreeJson {
+            volume: self.name.clone(),
+            volume_id: self.id.0,
+            deleted: self.deleted,
+            in_bin: self.in_bin,
+            origin: self.origin.clone(),
+            layers: self.parents.iter().map(layer).collect(),
+        }
     }
 }
 
@@ -278,47 +299,46 @@ fn family<'a>(stacks: impl Iterator<Item = &'a Vec<LayerId>>) -> (Parents, Child
 
 #[derive(Serialize)]
 struct BaseJson {
-volume_id: u64,
-layer: u64,
-size: u64,
+    volume_id: u64,
+    layer: u64,
+    size: u64,
 }
 
 #[derive(Serialize)]
 struct LayerJson {
-id: u64,
-parent: Option<u64>,
-snapshot: Option<Name>,
-top: bool,
-base: bool,
-clones: Vec<CloneJson>,
-merging: Option<Value>,
+    id: u64,
+    parent: Option<u64>,
+    snapshot: Option<Name>,
+    top: bool,
+    base: bool,
+    clones: Vec<CloneJson>,
+    merging: Option<Value>,
 }
 
 #[derive(Serialize)]
 struct CloneJson {
-name: Name,
-deleted: bool,
-in_bin: bool,
+    name: Name,
+    deleted: bool,
+    in_bin: bool,
 }
 
 #[derive(Serialize)]
 struct TreeJson {
-volume: Name,
-volume_id: u64,
-deleted: bool,
-in_bin: bool,
-origin: Value,
-layers: Vec<LayerJson>,
+    volume: Name,
+    volume_id: u64,
+    deleted: bool,
+    in_bin: bool,
+    origin: Value,
+    layers: Vec<LayerJson>,
 }
-
 
 #[cfg(test)]
 mod tests {
-use serde_json::{json};
     use super::*;
     use ashlar_types::control::{BaseLayer, OriginInfo, Provision, SnapshotState, VolumeState};
     use ashlar_types::view::{Merge, PoolInfo};
     use ashlar_types::{PgId, PoolId, SnapshotId, StackRevision};
+    use serde_json::json;
 
     fn name(text: &str) -> Name {
         Name::new(text).expect("a good name")

@@ -1,6 +1,5 @@
 //! `ashlar upgrade status|finish`.
 
-use serde::Serialize;
 use crate::args::UpgradeCommand;
 use crate::control::Control;
 use crate::error::CliError;
@@ -9,6 +8,7 @@ use ashlar_types::Level;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::daemon::LevelReport;
 use ashlar_wire_control::ControlClientError;
+use serde::Serialize;
 
 pub async fn run(control: &Control, command: UpgradeCommand) -> Result<Output, CliError> {
     if let UpgradeCommand::Finish { force } = command {
@@ -19,7 +19,8 @@ pub async fn run(control: &Control, command: UpgradeCommand) -> Result<Output, C
     for (name, level) in &report.daemons {
         table.row([name.clone(), level.map_or("not heard".to_owned(), |level| level.to_string())]);
     }
-    let daemons: Vec<_> = report.daemons.iter().map(|(name, level)| DaemonJson { name: name.clone(), level: *level }).collect();
+    let daemons: Vec<_> =
+        report.daemons.iter().map(|(name, level)| DaemonJson { name: name.clone(), level: *level }).collect();
     Ok(Output::new(
         table.render() + &describe(report.cluster),
         LevelsJson { level: report.cluster, newest: Level::NEWEST, daemons },
@@ -53,14 +54,13 @@ async fn report(control: &Control) -> Result<LevelReport, CliError> {
 
 #[derive(Serialize)]
 struct DaemonJson {
-name: String,
-level: Option<Level>,
+    name: String,
+    level: Option<Level>,
 }
 
 #[derive(Serialize)]
 struct LevelsJson {
-level: Level,
-newest: Level,
-daemons: Vec<DaemonJson>,
+    level: Level,
+    newest: Level,
+    daemons: Vec<DaemonJson>,
 }
-

@@ -1,6 +1,5 @@
 //! `ashlar what-if`: what would move if something were so, how much and how long, and what could not be used meanwhile. Changes nothing.
 
-use serde::Serialize;
 use super::plan::{self, CopyBytes, Summary, balance_text, count, time_text};
 use crate::args::WhatIfArgs;
 use crate::control::Control;
@@ -10,6 +9,7 @@ use crate::output::Output;
 use ashlar_types::PgId;
 use ashlar_types::format_bytes;
 use ashlar_types::layout::MovePlan;
+use serde::Serialize;
 use std::fmt::Write as _;
 
 /// Bytes a second that an OSD gives recovery however busy its clients are (docs/decisions/059-pacing-recovery.md).
@@ -22,7 +22,17 @@ pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError
     let summary = Summary::new(&view, &plan, &suppose, &CopyBytes::new(&view, &service));
     let rate = if summary.bytes > 0 { plan::rate(control, &view).await? } else { None };
     let text = describe(&plan, &summary, rate);
-    let json = WhatIfJson { planned: summary.json(), bytes_per_second: rate, seconds: rate.map(|rate| summary.bytes / rate), seconds_at_least_pace: summary.osd_bytes_max / OSD_RATE_MIN, balance: summary.balance_json(), unavailable: names(&plan.unavailable), read_only: names(&plan.read_only), failure_domain_unmet: names(&plan.unmet), moves: plan.moves.iter().map(plan::move_json).collect() };
+    let json = WhatIfJson {
+        planned: summary.json(),
+        bytes_per_second: rate,
+        seconds: rate.map(|rate| summary.bytes / rate),
+        seconds_at_least_pace: summary.osd_bytes_max / OSD_RATE_MIN,
+        balance: summary.balance_json(),
+        unavailable: names(&plan.unavailable),
+        read_only: names(&plan.read_only),
+        failure_domain_unmet: names(&plan.unmet),
+        moves: plan.moves.iter().map(plan::move_json).collect(),
+    };
     Ok(Output::new(text, json))
 }
 
@@ -69,17 +79,16 @@ fn describe(plan: &MovePlan, summary: &Summary, rate: Option<u64>) -> String {
 
 #[derive(Serialize)]
 struct WhatIfJson {
-planned: plan::PlanJson,
-bytes_per_second: Option<u64>,
-seconds: Option<u64>,
-seconds_at_least_pace: u64,
-balance: plan::BalanceJson,
-unavailable: Vec<String>,
-read_only: Vec<String>,
-failure_domain_unmet: Vec<String>,
-moves: Vec<plan::MoveJson>,
+    planned: plan::PlanJson,
+    bytes_per_second: Option<u64>,
+    seconds: Option<u64>,
+    seconds_at_least_pace: u64,
+    balance: plan::BalanceJson,
+    unavailable: Vec<String>,
+    read_only: Vec<String>,
+    failure_domain_unmet: Vec<String>,
+    moves: Vec<plan::MoveJson>,
 }
-
 
 #[cfg(test)]
 mod tests {

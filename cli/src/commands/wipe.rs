@@ -1,6 +1,5 @@
 //! `ashlar volume delete --secure`, `bin purge --secure` and `ashlar wipe`: nothing is left of what a volume held, and the record that says so.
 
-use serde::Serialize;
 use super::time::utc;
 use crate::args::WipeCommand;
 use crate::control::Control;
@@ -10,7 +9,8 @@ use crate::output::{Output, Table, note, to_value};
 use crate::transfer::Progress;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::wipe::{WipeInfo, WipePart, WipeState};
-use ashlar_types::{OsdId, WipeId, format_bytes, Name};
+use ashlar_types::{Name, OsdId, WipeId, format_bytes};
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -240,43 +240,59 @@ pub fn problems(wipes: &[WipeInfo]) -> impl Iterator<Item = Problem> + '_ {
 }
 
 pub fn wipe_json(wipe: &WipeInfo) -> WipeJson {
-    let part = |part: &WipePart| {
-        WipePartJson { osd: part.osd.0, up: part.up, given_up: part.given_up, ended_at: part.report.map(|report| report.ended_at), overwritten: part.report.map(|report| report.overwritten), found_zero: part.report.map(|report| report.found_zero), unverified: part.report.map(|report| report.unverified), damaged_pages: part.report.map(|report| report.damaged_pages) }
+    let part = |part: &WipePart| WipePartJson {
+        osd: part.osd.0,
+        up: part.up,
+        given_up: part.given_up,
+        ended_at: part.report.map(|report| report.ended_at),
+        overwritten: part.report.map(|report| report.overwritten),
+        found_zero: part.report.map(|report| report.found_zero),
+        unverified: part.report.map(|report| report.unverified),
+        damaged_pages: part.report.map(|report| report.damaged_pages),
     };
-    WipeJson { id: wipe.id.0, volume: wipe.volume_name.clone(), volume_id: wipe.volume.0, pool: wipe.pool_name.clone(), size: wipe.size, asked_at: wipe.asked_at, state: state_word(wipe.state), clones: wipe.clones, osds: wipe.parts.iter().map(part).collect() }
+    WipeJson {
+        id: wipe.id.0,
+        volume: wipe.volume_name.clone(),
+        volume_id: wipe.volume.0,
+        pool: wipe.pool_name.clone(),
+        size: wipe.size,
+        asked_at: wipe.asked_at,
+        state: state_word(wipe.state),
+        clones: wipe.clones,
+        osds: wipe.parts.iter().map(part).collect(),
+    }
 }
 
 #[derive(Serialize)]
 struct ForgottenJson {
-id: u64,
-forgotten: bool,
+    id: u64,
+    forgotten: bool,
 }
 
 #[derive(Serialize)]
 struct WipePartJson {
-osd: u32,
-up: bool,
-given_up: bool,
-ended_at: Option<u64>,
-overwritten: Option<u64>,
-found_zero: Option<u64>,
-unverified: Option<u64>,
-damaged_pages: Option<u64>,
+    osd: u32,
+    up: bool,
+    given_up: bool,
+    ended_at: Option<u64>,
+    overwritten: Option<u64>,
+    found_zero: Option<u64>,
+    unverified: Option<u64>,
+    damaged_pages: Option<u64>,
 }
 
 #[derive(Serialize)]
 pub struct WipeJson {
-id: u64,
-volume: Name,
-volume_id: u64,
-pool: Name,
-size: u64,
-asked_at: u64,
-state: &'static str,
-clones: u64,
-osds: Vec<WipePartJson>,
+    id: u64,
+    volume: Name,
+    volume_id: u64,
+    pool: Name,
+    size: u64,
+    asked_at: u64,
+    state: &'static str,
+    clones: u64,
+    osds: Vec<WipePartJson>,
 }
-
 
 #[cfg(test)]
 mod tests {

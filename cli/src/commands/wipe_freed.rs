@@ -1,14 +1,14 @@
 //! Volumes that wipe as they free: setting that, and what still waits to be wiped on which OSD.
 
-use serde_json::{Value};
-use serde::Serialize;
-use crate::output::to_value;
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
 use crate::health::Problem;
+use crate::output::to_value;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, format_bytes};
+use serde::Serialize;
+use serde_json::Value;
 
 pub async fn set(control: &Control, volume: VolumeInfo, on: bool) -> Result<VolumeInfo, CliError> {
     if volume.wipe_freed == on {
@@ -76,16 +76,15 @@ pub fn problems(service: &ServiceStatus) -> impl Iterator<Item = Problem> + '_ {
 
 #[derive(Serialize)]
 struct WaitingJson {
-osd: u32,
-up: bool,
-unwiped: Option<u64>,
+    osd: u32,
+    up: bool,
+    unwiped: Option<u64>,
 }
-
 
 #[cfg(test)]
 mod tests {
-use serde_json::{json};
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn each_osd_that_has_something_to_overwrite_is_named() {

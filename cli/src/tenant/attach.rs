@@ -1,12 +1,12 @@
 //! `ashlar volume attach` and `detach` through the API: attachments of a host, which belong to no server.
 
-use serde_json::{Value, json};
-use serde::Serialize;
 use super::volume::{self, Volume, belonging_to};
 use super::{Session, TenantError};
 use crate::args::AttachArgs;
 use crate::output::{Output, note};
 use ashlar_types::DiskName;
+use serde::Serialize;
+use serde_json::{Value, json};
 use std::fmt::Write as _;
 
 pub async fn attach(session: &Session, args: &AttachArgs) -> Result<Output, TenantError> {
@@ -75,8 +75,8 @@ async fn complete(
         }
     };
     session.post(&format!("{path}/action"), &json!({ "os-complete": {} })).await?;
-let value = AttachmentJson { volume: volume.label(), read_only: info["access_mode"] == "ro", connection };
-Ok(Output::new(lines, value))
+    let value = AttachmentJson { volume: volume.label(), read_only: info["access_mode"] == "ro", connection };
+    Ok(Output::new(lines, value))
 }
 
 /// The URI has no login: the user is the initiator's name, and libiscsi has no escape for its colon.
@@ -92,7 +92,15 @@ fn describe_iscsi(info: &Value) -> Result<(String, ConnectionJson), TenantError>
     if let Some((user, secret)) = user.zip(secret) {
         let _ = write!(lines, "\nCHAP   user {user}, secret {secret}");
     }
-    let value = IscsiJson { uri, portal: portal.to_owned(), portals: portals.into_iter().map(str::to_owned).collect(), target: target.to_owned(), lun: lun.clone(), chap_user: user.map(str::to_owned), chap_secret: secret.map(str::to_owned) };
+    let value = IscsiJson {
+        uri,
+        portal: portal.to_owned(),
+        portals: portals.into_iter().map(str::to_owned).collect(),
+        target: target.to_owned(),
+        lun: lun.clone(),
+        chap_user: user.map(str::to_owned),
+        chap_secret: secret.map(str::to_owned),
+    };
     Ok((lines, ConnectionJson::Iscsi(value)))
 }
 
@@ -102,30 +110,32 @@ fn text<'a>(value: &'a Value, field: &'static str) -> Result<&'a str, TenantErro
 
 #[derive(Serialize)]
 struct DetachedJson {
-name: Option<String>,
-detached: bool,
+    name: Option<String>,
+    detached: bool,
 }
 
 #[derive(Serialize)]
 struct AttachmentJson {
-volume: String,
-read_only: bool,
-#[serde(flatten)]
-connection: ConnectionJson,
+    volume: String,
+    read_only: bool,
+    #[serde(flatten)]
+    connection: ConnectionJson,
 }
 
 #[derive(Serialize)]
 struct IscsiJson {
-uri: String,
-portal: String,
-portals: Vec<String>,
-target: String,
-lun: Value,
-chap_user: Option<String>,
-chap_secret: Option<String>,
+    uri: String,
+    portal: String,
+    portals: Vec<String>,
+    target: String,
+    lun: Value,
+    chap_user: Option<String>,
+    chap_secret: Option<String>,
 }
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum ConnectionJson { Nbd { uri: String }, Iscsi(IscsiJson) }
-
+enum ConnectionJson {
+    Nbd { uri: String },
+    Iscsi(IscsiJson),
+}

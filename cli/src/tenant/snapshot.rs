@@ -1,7 +1,5 @@
 //! `ashlar snapshot` through the API. The options that are not read here are refused by `way::check`.
 
-use serde_json::{json};
-use serde::{Deserialize, Serialize};
 use super::resource::{Kind, PATIENCE, Resource};
 use super::volume::{self, Volume, belonging_to, volume_json};
 use super::{Session, TenantError};
@@ -10,6 +8,8 @@ use crate::commands::time::{parse_utc, utc};
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use ashlar_types::{Name, format_bytes};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -114,23 +114,29 @@ pub fn taken(snapshot: &Snapshot) -> String {
 }
 
 pub fn snapshot_json(snapshot: &Snapshot, volume: &str) -> SnapshotJson {
-    SnapshotJson { id: snapshot.id.clone(), name: snapshot.name.clone(), volume: volume.to_owned(), size: snapshot.bytes(), taken_at: parse_utc(&snapshot.own.created_at), state: snapshot.status.clone() }
+    SnapshotJson {
+        id: snapshot.id.clone(),
+        name: snapshot.name.clone(),
+        volume: volume.to_owned(),
+        size: snapshot.bytes(),
+        taken_at: parse_utc(&snapshot.own.created_at),
+        state: snapshot.status.clone(),
+    }
 }
 
 #[derive(Serialize)]
 struct DeletedJson {
-volume: String,
-name: Option<String>,
-deleted: bool,
+    volume: String,
+    name: Option<String>,
+    deleted: bool,
 }
 
 #[derive(Serialize)]
 pub struct SnapshotJson {
-id: String,
-name: Option<String>,
-volume: String,
-size: u64,
-taken_at: Option<u64>,
-state: String,
+    id: String,
+    name: Option<String>,
+    volume: String,
+    size: u64,
+    taken_at: Option<u64>,
+    state: String,
 }
-

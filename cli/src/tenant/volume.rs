@@ -1,7 +1,5 @@
 //! `ashlar volume` through the API. The options that are not read here are refused by `way::check`.
 
-use serde_json::{Value, json};
-use serde::{Deserialize, Serialize};
 use super::resource::{GIB, Kind, PATIENCE, Resource};
 use super::{Session, TenantError, attach, snapshot};
 use crate::args::{CloneArgs, NewSize, VolumeCommand, VolumeSetArgs};
@@ -9,6 +7,8 @@ use crate::commands::clone::stopped;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
 use ashlar_types::{Name, format_bytes};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -126,7 +126,10 @@ async fn show(session: &Session, name: &Name) -> Result<Output, CliError> {
             snapshot::taken(one)
         );
     }
-    let value = VolumeDetailsJson { volume: volume_json(&volume), snapshots: snapshots.iter().map(|one| snapshot::snapshot_json(one, &volume.label())).collect() };
+    let value = VolumeDetailsJson {
+        volume: volume_json(&volume),
+        snapshots: snapshots.iter().map(|one| snapshot::snapshot_json(one, &volume.label())).collect(),
+    };
     Ok(Output::new(text, value))
 }
 
@@ -156,30 +159,37 @@ fn state_word(volume: &Volume) -> &str {
 }
 
 pub fn volume_json(volume: &Volume) -> VolumeJson {
-    VolumeJson { id: volume.id.clone(), name: volume.name.clone(), size: volume.bytes(), state: state_word(volume).to_owned(), r#type: volume.own.volume_type.clone(), source_snapshot_id: volume.own.snapshot_id.clone(), source_volume_id: volume.own.source_volid.clone() }
+    VolumeJson {
+        id: volume.id.clone(),
+        name: volume.name.clone(),
+        size: volume.bytes(),
+        state: state_word(volume).to_owned(),
+        r#type: volume.own.volume_type.clone(),
+        source_snapshot_id: volume.own.snapshot_id.clone(),
+        source_volume_id: volume.own.source_volid.clone(),
+    }
 }
 
 #[derive(Serialize)]
 struct DeletedJson {
-name: Option<String>,
-deleted: bool,
+    name: Option<String>,
+    deleted: bool,
 }
 
 #[derive(Serialize)]
 struct VolumeDetailsJson {
-#[serde(flatten)]
-volume: VolumeJson,
-snapshots: Vec<snapshot::SnapshotJson>,
+    #[serde(flatten)]
+    volume: VolumeJson,
+    snapshots: Vec<snapshot::SnapshotJson>,
 }
 
 #[derive(Serialize)]
 pub struct VolumeJson {
-id: String,
-name: Option<String>,
-size: u64,
-state: String,
-r#type: Option<String>,
-source_snapshot_id: Option<String>,
-source_volume_id: Option<String>,
+    id: String,
+    name: Option<String>,
+    size: u64,
+    state: String,
+    r#type: Option<String>,
+    source_snapshot_id: Option<String>,
+    source_volume_id: Option<String>,
 }
-

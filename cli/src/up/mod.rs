@@ -21,7 +21,6 @@ pub use ashlar_trust::hosts::host_name;
 pub use ports::{API_PORT, MDS_PORT, NBD_PORT};
 pub use services::Services;
 
-use serde::Serialize;
 use crate::args::UpArgs;
 use crate::cluster_file::{ApiEntry, ClusterFile, GatewayEntry, MdsEntry, OsdEntry, PendingOsd};
 use crate::control::Control;
@@ -38,6 +37,7 @@ use ashlar_types::erasure::Code;
 use ashlar_types::layout::PoolSpec;
 use ashlar_types::{BootId, ClusterId, MdsId, Name, OsdId, format_bytes};
 use plan::Wish;
+use serde::Serialize;
 use site::Site;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -379,9 +379,30 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
     let osds: Vec<_> = cluster
         .osd
         .iter()
-        .map(|osd| OsdJson { id: osd.id.0, address: osd.address.clone(), disk: osd.disk.clone(), bytes: disk::bytes(&osd.disk).ok() })
+        .map(|osd| OsdJson {
+            id: osd.id.0,
+            address: osd.address.clone(),
+            disk: osd.disk.clone(),
+            bytes: disk::bytes(&osd.disk).ok(),
+        })
         .collect();
-    let value = ClusterJson { folder: layout.root().to_owned(), cluster: cluster.cluster.clone(), mds: cluster.mds_addresses(), tls: cluster.tls, nbd_address: cluster.gateway.nbd.clone(), nbd_socket: cluster.gateway.nbd_socket.clone(), nbd_certificates: nbd_tls::folder(layout), iscsi_address: cluster.gateway.iscsi.clone(), gateway: cluster.gateway.name.clone(), gateways: cluster.gateways().map(|(_, gateway)| gateway_json(gateway)).collect(), api: api.clone(), openrc: layout.openrc(), osds, pools: pools.iter().map(|pool| PoolJson { name: pool.name.clone(), replicas: pool.replicas }).collect(), started: started.clone() };
+    let value = ClusterJson {
+        folder: layout.root().to_owned(),
+        cluster: cluster.cluster.clone(),
+        mds: cluster.mds_addresses(),
+        tls: cluster.tls,
+        nbd_address: cluster.gateway.nbd.clone(),
+        nbd_socket: cluster.gateway.nbd_socket.clone(),
+        nbd_certificates: nbd_tls::folder(layout),
+        iscsi_address: cluster.gateway.iscsi.clone(),
+        gateway: cluster.gateway.name.clone(),
+        gateways: cluster.gateways().map(|(_, gateway)| gateway_json(gateway)).collect(),
+        api: api.clone(),
+        openrc: layout.openrc(),
+        osds,
+        pools: pools.iter().map(|pool| PoolJson { name: pool.name.clone(), replicas: pool.replicas }).collect(),
+        started: started.clone(),
+    };
     let mut text = String::new();
     let what =
         if started.is_empty() { "runs already".to_owned() } else { format!("is up after {:.1} s", took.as_secs_f64()) };
@@ -423,7 +444,12 @@ pub fn describe_gateway(gateway: &GatewayEntry) -> String {
 }
 
 pub fn gateway_json(gateway: &GatewayEntry) -> GatewayJson {
-    GatewayJson { name: gateway.name.clone(), nbd_address: gateway.nbd.clone(), nbd_socket: gateway.nbd_socket.clone(), iscsi_address: gateway.iscsi.clone() }
+    GatewayJson {
+        name: gateway.name.clone(),
+        nbd_address: gateway.nbd.clone(),
+        nbd_socket: gateway.nbd_socket.clone(),
+        iscsi_address: gateway.iscsi.clone(),
+    }
 }
 
 fn describe_disk(_id: OsdId, path: &Path) -> String {
@@ -441,45 +467,44 @@ fn shell_word(path: &Path) -> String {
 
 #[derive(Serialize)]
 struct OsdJson {
-id: u32,
-address: String,
-disk: PathBuf,
-bytes: Option<u64>,
+    id: u32,
+    address: String,
+    disk: PathBuf,
+    bytes: Option<u64>,
 }
 
 #[derive(Serialize)]
 struct ClusterJson {
-folder: PathBuf,
-cluster: String,
-mds: Vec<String>,
-tls: bool,
-nbd_address: String,
-nbd_socket: PathBuf,
-nbd_certificates: Option<PathBuf>,
-iscsi_address: Option<String>,
-gateway: String,
-gateways: Vec<GatewayJson>,
-api: Option<String>,
-openrc: PathBuf,
-osds: Vec<OsdJson>,
-pools: Vec<PoolJson>,
-started: Vec<String>,
+    folder: PathBuf,
+    cluster: String,
+    mds: Vec<String>,
+    tls: bool,
+    nbd_address: String,
+    nbd_socket: PathBuf,
+    nbd_certificates: Option<PathBuf>,
+    iscsi_address: Option<String>,
+    gateway: String,
+    gateways: Vec<GatewayJson>,
+    api: Option<String>,
+    openrc: PathBuf,
+    osds: Vec<OsdJson>,
+    pools: Vec<PoolJson>,
+    started: Vec<String>,
 }
 
 #[derive(Serialize)]
 struct PoolJson {
-name: Name,
-replicas: u8,
+    name: Name,
+    replicas: u8,
 }
 
 #[derive(Serialize)]
 pub struct GatewayJson {
-name: String,
-nbd_address: String,
-nbd_socket: PathBuf,
-iscsi_address: Option<String>,
+    name: String,
+    nbd_address: String,
+    nbd_socket: PathBuf,
+    iscsi_address: Option<String>,
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -3,7 +3,6 @@
 //! F1: from the first daemon on that it starts, a signal stops them all.
 //! F2: nothing that it finds in the folder ends it.
 
-use serde::Serialize;
 use super::Services;
 use crate::cluster_file::ClusterFile;
 use crate::down;
@@ -11,6 +10,7 @@ use crate::error::CliError;
 use crate::layout::Service;
 use crate::output::{Output, note};
 use crate::process;
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -155,7 +155,6 @@ async fn start_again(services: &mut Services<'_>, memory: &mut Memory, service: 
 
 #[derive(Serialize)]
 struct StoppedJson {
-stopped: bool,
-killed: Vec<String>,
+    stopped: bool,
+    killed: Vec<String>,
 }
-

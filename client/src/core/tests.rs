@@ -98,8 +98,6 @@ fn view(revision: u64, pg_count: u32, epoch: u32, primary: Option<u32>) -> Clust
         terms_revision: Revision(0),
         shares: None,
         codings: BTreeMap::new(),
-        eras: Vec::new(),
-        deleted_pools: Default::default(),
     }
 }
 

@@ -171,8 +171,6 @@ impl FakeMds {
             terms_revision: state.view.terms_revision,
             shares: None,
             codings: BTreeMap::new(),
-            eras: Vec::new(),
-            deleted_pools: Default::default(),
         };
         state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
         state.view = view;

@@ -114,7 +114,7 @@ async fn view_with_key(client: &ControlClient) -> ClusterView {
 /// A new leader begins an era, and may change nothing else.
 fn assert_unchanged(mut after: ClusterView, before: &ClusterView) {
     assert!(after.revision >= before.revision);
-    after.eras.retain(|era| era.since <= before.revision);
+    after.data_path.eras.retain(|era| era.since <= before.revision);
     after.revision = before.revision;
     assert_eq!(after, *before);
 }

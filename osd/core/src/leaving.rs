@@ -70,7 +70,7 @@ pub(crate) fn has_useless<P: Policy>(env: &Env<P>, pg: PgId) -> bool {
 
 /// The last epoch of those for which what this OSD has of a PG is of no use; `None`: it is of use.
 fn useless_until<P: Policy>(env: &Env<P>, pg: PgId) -> Option<Epoch> {
-    if env.view.deleted_pools.contains(&pg.pool) {
+    if env.view.is_deleted(pg.pool) {
         // No volume is left whose writes Q1 would protect, so the present promise is enough.
         return env.store.pg(pg).map(|state| state.promised);
     }

@@ -133,7 +133,7 @@ fn is_gone<P: Policy>(wipe: &Wipe, env: &Env<P>) -> bool {
     // A PG that this OSD has left is told nothing any more, and counts as long as it has something of it.
     let is_here = |pg: &PgId| {
         let is_member = env.view.pgs.get(pg).is_none_or(|config| config.is_member(env.me()));
-        (is_member && !env.view.deleted_pools.contains(&pg.pool)) || !env.store.chunks(*pg, None, 1).is_empty()
+        (is_member && !env.view.is_deleted(pg.pool)) || !env.store.chunks(*pg, None, 1).is_empty()
     };
     let of_pool = env.store.pgs().filter(|pg| pg.pool == wipe.pool).filter(is_here);
     of_pool.filter_map(|pg| env.store.pg(pg)).all(|state| state.fences.gone.contains(wipe.volume))

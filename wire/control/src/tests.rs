@@ -83,8 +83,6 @@ fn view() -> ClusterView {
     let scrub =
         PgScrub { wish: Some(ScrubWish { number: 9, deep: true }), last: Some(scrub_report()), last_deep: None };
     ClusterView {
-        deleted_pools: [PoolId(9)].into(),
-        eras: vec![Era::BEFORE_RESTORE, Era { since: Revision(5), id: u64::MAX }],
         cluster: CLUSTER,
         revision: Revision(77),
         osds: BTreeMap::from([(OsdId(1), osd)]),
@@ -107,6 +105,7 @@ fn view() -> ClusterView {
             sweep: 3,
         }),
         layout: Some(Layout {
+            deleted_pools: [PoolId(9)].into(),
             classes: [(OsdId(1), Name::new("ssd").expect("a name"))].into(),
             scopes: [(PoolId(1), scope())].into(),
             osds: BTreeMap::from([
@@ -117,7 +116,11 @@ fn view() -> ClusterView {
             is_paused: true,
             pg_targets: BTreeMap::from([(PoolId(3), ashlar_types::split::PgTarget { count: 64, is_fixed: true })]),
         }),
-        data_path: DataPath { key: Some(KeyNumber(3)), tls: true },
+        data_path: DataPath {
+            key: Some(KeyNumber(3)),
+            tls: true,
+            eras: vec![Era::BEFORE_RESTORE, Era { since: Revision(5), id: u64::MAX }],
+        },
         splits: BTreeMap::from([(PG, Epoch(4))]),
         terms_revision: Revision(70),
         shares: Some(BTreeMap::from([(VolumeId(1), (PoolId(3), qos().share))])),

@@ -1,6 +1,5 @@
 //! `ashlar volume attach --iscsi`: makes a volume a target. The volume's attachment and the target's record change together, so neither is ever there alone.
 
-use serde::Serialize;
 use super::{carry_out, request};
 use crate::args::AttachArgs;
 use crate::commands::barrier;
@@ -16,6 +15,7 @@ use ashlar_types::iscsi::{
 };
 use ashlar_types::records::RecordsChange;
 use ashlar_types::{ClusterId, Name, VolumeId};
+use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -159,7 +159,21 @@ fn describe(
     if let Some(mutual) = mutual {
         text.push_str(&format!("\nand it proves itself as {}, secret {}", mutual.user, mutual.secret));
     }
-    let value = IscsiAttachmentJson { volume: volume.name.clone(), gateway: target.gateways.first().cloned(), read_only, uri, portal: first.to_owned(), portals: portals.iter().copied().cloned().collect(), target: target.name.clone(), lun: 0, chap_user: login.map(|login| login.user.clone()), chap_secret: login.map(|login| login.secret.clone()), chap_mutual_user: mutual.map(|login| login.user.clone()), chap_mutual_secret: mutual.map(|login| login.secret.clone()), initiators: target.initiators.iter().map(|entry| entry.name.clone()).collect() };
+    let value = IscsiAttachmentJson {
+        volume: volume.name.clone(),
+        gateway: target.gateways.first().cloned(),
+        read_only,
+        uri,
+        portal: first.to_owned(),
+        portals: portals.iter().copied().cloned().collect(),
+        target: target.name.clone(),
+        lun: 0,
+        chap_user: login.map(|login| login.user.clone()),
+        chap_secret: login.map(|login| login.secret.clone()),
+        chap_mutual_user: mutual.map(|login| login.user.clone()),
+        chap_mutual_secret: mutual.map(|login| login.secret.clone()),
+        initiators: target.initiators.iter().map(|entry| entry.name.clone()).collect(),
+    };
     Output::new(text, value)
 }
 
@@ -224,18 +238,17 @@ pub async fn leave(control: &Control, volume: &VolumeInfo, gateway: &str) -> Res
 
 #[derive(Serialize)]
 struct IscsiAttachmentJson {
-volume: Name,
-gateway: Option<String>,
-read_only: bool,
-uri: String,
-portal: String,
-portals: Vec<String>,
-target: String,
-lun: u16,
-chap_user: Option<String>,
-chap_secret: Option<String>,
-chap_mutual_user: Option<String>,
-chap_mutual_secret: Option<String>,
-initiators: Vec<Option<String>>,
+    volume: Name,
+    gateway: Option<String>,
+    read_only: bool,
+    uri: String,
+    portal: String,
+    portals: Vec<String>,
+    target: String,
+    lun: u16,
+    chap_user: Option<String>,
+    chap_secret: Option<String>,
+    chap_mutual_user: Option<String>,
+    chap_mutual_secret: Option<String>,
+    initiators: Vec<Option<String>>,
 }
-

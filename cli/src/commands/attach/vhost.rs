@@ -1,13 +1,13 @@
 //! `ashlar volume attach --vhost-user`: waits for the socket and prints it.
 
-use serde_json::{Value};
-use serde::Serialize;
 use super::PATIENCE;
 use crate::commands::volume::attachment_json;
 use crate::error::CliError;
 use crate::output::{Output, note};
 use ashlar_gateway::vhost_socket;
 use ashlar_types::control::AttachmentInfo;
+use serde::Serialize;
+use serde_json::Value;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -47,8 +47,7 @@ async fn wait_for(socket: &Path) -> std::io::Result<()> {
 
 #[derive(Serialize)]
 struct VhostAttachmentJson {
-#[serde(flatten)]
-attachment: Value,
-vhost_user_socket: String,
+    #[serde(flatten)]
+    attachment: Value,
+    vhost_user_socket: String,
 }
-

@@ -1,9 +1,9 @@
 //! What is printed, as it is found: a difference may have more parts than memory should hold.
 
-use serde::Serialize;
 use super::compare::{ChangeKind, Changed};
 use crate::output::{print_raw, to_value};
 use ashlar_types::format_bytes;
+use serde::Serialize;
 use std::fmt::Write as _;
 use std::io;
 
@@ -74,19 +74,18 @@ impl Sheet {
 
 #[derive(Serialize)]
 struct HeadJson {
-from: String,
-from_size: u64,
-to: String,
-to_size: u64,
+    from: String,
+    from_size: u64,
+    to: String,
+    to_size: u64,
 }
 
 #[derive(Serialize)]
 struct ExtentJson {
-offset: u64,
-length: u64,
-kind: &'static str,
+    offset: u64,
+    length: u64,
+    kind: &'static str,
 }
-
 
 #[cfg(test)]
 mod tests {

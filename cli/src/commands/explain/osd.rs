@@ -1,6 +1,5 @@
 //! Of an OSD: what it has, what it would have by its size, and what comes and goes.
 
-use serde::Serialize;
 use crate::commands::osd::{or_dash, out_reason, out_word};
 use crate::commands::plan::{self, CopyBytes, rounded};
 use crate::commands::space;
@@ -11,6 +10,7 @@ use crate::placement;
 use ashlar_types::layout::{OsdPlace, PgMove};
 use ashlar_types::view::{ClusterView, OsdInfo};
 use ashlar_types::{OsdId, format_bytes};
+use serde::Serialize;
 use std::fmt::Write as _;
 
 struct Facts<'a> {
@@ -77,29 +77,42 @@ fn describe(facts: &Facts<'_>) -> String {
 }
 
 fn to_json(facts: &Facts<'_>) -> OsdJson {
-    OsdJson { osd: facts.info.id.0, up: facts.info.up, host: facts.info.host.clone(), rack: facts.place.rack.clone(), zone: facts.place.zone.clone(), weight: facts.place.weight, out: facts.place.out.map(out_word), copies: facts.copies, copies_by_size: rounded(facts.share), leads: facts.leads, space: facts.service.usage.get(&facts.info.id).map(space::osd_json), moving: MovingJson { arriving: facts.arriving, leaving: facts.leaving }, planned: facts.planned.iter().map(plan::move_json).collect() }
+    OsdJson {
+        osd: facts.info.id.0,
+        up: facts.info.up,
+        host: facts.info.host.clone(),
+        rack: facts.place.rack.clone(),
+        zone: facts.place.zone.clone(),
+        weight: facts.place.weight,
+        out: facts.place.out.map(out_word),
+        copies: facts.copies,
+        copies_by_size: rounded(facts.share),
+        leads: facts.leads,
+        space: facts.service.usage.get(&facts.info.id).map(space::osd_json),
+        moving: MovingJson { arriving: facts.arriving, leaving: facts.leaving },
+        planned: facts.planned.iter().map(plan::move_json).collect(),
+    }
 }
 
 #[derive(Serialize)]
 struct OsdJson {
-osd: u32,
-up: bool,
-host: String,
-rack: String,
-zone: String,
-weight: u32,
-out: Option<&'static str>,
-copies: usize,
-copies_by_size: f64,
-leads: usize,
-space: Option<space::OsdSpaceJson>,
-moving: MovingJson,
-planned: Vec<plan::MoveJson>,
+    osd: u32,
+    up: bool,
+    host: String,
+    rack: String,
+    zone: String,
+    weight: u32,
+    out: Option<&'static str>,
+    copies: usize,
+    copies_by_size: f64,
+    leads: usize,
+    space: Option<space::OsdSpaceJson>,
+    moving: MovingJson,
+    planned: Vec<plan::MoveJson>,
 }
 
 #[derive(Serialize)]
 struct MovingJson {
-arriving: usize,
-leaving: usize,
+    arriving: usize,
+    leaving: usize,
 }
-

@@ -1,6 +1,5 @@
 //! Of a placement group: its members, how each came or why it goes, and where its copies would go.
 
-use serde::Serialize;
 use crate::commands::osd::{or_dash, out_reason};
 use crate::commands::{growth, plan};
 use crate::control::Control;
@@ -11,6 +10,7 @@ use crate::placement;
 use ashlar_types::layout::{OsdChange, PgMove, Supposition};
 use ashlar_types::view::{ClusterView, PgConfig};
 use ashlar_types::{OsdId, PgId};
+use serde::Serialize;
 use std::fmt::Write as _;
 
 /// What the code that decides says of it.
@@ -77,10 +77,31 @@ fn to_json(view: &ClusterView, config: &PgConfig, future: &Future) -> PgJson {
     let wanted = placement::apart(view, config.pg.pool).wanted;
     let member = |osd: &OsdId| {
         let place = placement::place(view, *osd);
-        MemberJson { osd: osd.0, state: member_state(view, config, *osd), shard: shard_of(view, config, *osd), in_sync: config.is_in_sync(*osd), leaving: placement::leaving(view, config.pg).contains(osd), host: view.osds.get(osd).map(|info| info.host.clone()), rack: place.rack.clone(), zone: place.zone.clone(), why: why_member(view, config, *osd) }
+        MemberJson {
+            osd: osd.0,
+            state: member_state(view, config, *osd),
+            shard: shard_of(view, config, *osd),
+            in_sync: config.is_in_sync(*osd),
+            leaving: placement::leaving(view, config.pg).contains(osd),
+            host: view.osds.get(osd).map(|info| info.host.clone()),
+            rack: place.rack.clone(),
+            zone: place.zone.clone(),
+            why: why_member(view, config, *osd),
+        }
     };
     let substitute = |(osd, to): &(OsdId, Option<OsdId>)| SubstituteJson { osd: osd.0, to: to.map(|to| to.0) };
-    PgJson { pg: config.pg.to_string(), pool: pool_name(view, config), epoch: config.epoch.0, splits: growth::splits_json(view, config.pg), state: pg_state(config, view).word(), failure_domain: wanted.word(), failure_domain_met: !placement::is_shared(view, &placement::staying(view, config), wanted), members: config.members.iter().map(member).collect(), planned: future.planned.iter().map(plan::move_json).collect(), if_out: future.substitutes.iter().map(substitute).collect() }
+    PgJson {
+        pg: config.pg.to_string(),
+        pool: pool_name(view, config),
+        epoch: config.epoch.0,
+        splits: growth::splits_json(view, config.pg),
+        state: pg_state(config, view).word(),
+        failure_domain: wanted.word(),
+        failure_domain_met: !placement::is_shared(view, &placement::staying(view, config), wanted),
+        members: config.members.iter().map(member).collect(),
+        planned: future.planned.iter().map(plan::move_json).collect(),
+        if_out: future.substitutes.iter().map(substitute).collect(),
+    }
 }
 
 /// In an erasure-coded PG.
@@ -147,46 +168,45 @@ fn why_leaving(view: &ClusterView, config: &PgConfig, osd: OsdId) -> &'static st
 
 #[derive(Serialize)]
 struct MemberJson {
-osd: u32,
-state: &'static str,
-shard: Option<String>,
-in_sync: bool,
-leaving: bool,
-host: Option<String>,
-rack: String,
-zone: String,
-why: String,
+    osd: u32,
+    state: &'static str,
+    shard: Option<String>,
+    in_sync: bool,
+    leaving: bool,
+    host: Option<String>,
+    rack: String,
+    zone: String,
+    why: String,
 }
 
 #[derive(Serialize)]
 struct SubstituteJson {
-osd: u32,
-to: Option<u32>,
+    osd: u32,
+    to: Option<u32>,
 }
 
 #[derive(Serialize)]
 struct PgJson {
-pg: String,
-pool: String,
-epoch: u32,
-splits: Vec<growth::SplitJson>,
-state: &'static str,
-failure_domain: &'static str,
-failure_domain_met: bool,
-members: Vec<MemberJson>,
-planned: Vec<plan::MoveJson>,
-if_out: Vec<SubstituteJson>,
+    pg: String,
+    pool: String,
+    epoch: u32,
+    splits: Vec<growth::SplitJson>,
+    state: &'static str,
+    failure_domain: &'static str,
+    failure_domain_met: bool,
+    members: Vec<MemberJson>,
+    planned: Vec<plan::MoveJson>,
+    if_out: Vec<SubstituteJson>,
 }
-
 
 #[cfg(test)]
 mod tests {
-use serde_json::{Value};
-use crate::output::to_value;
     use super::*;
+    use crate::output::to_value;
     use crate::placement::tests::{PG, set_place, view};
     use ashlar_types::Epoch;
     use ashlar_types::layout::{FailureDomain, MoveReason, Out, Turnover};
+    use serde_json::Value;
     use std::collections::{BTreeMap, BTreeSet};
 
     #[test]

@@ -1,6 +1,5 @@
 //! Of a volume: on which OSDs its chunks lie, and which of its placement groups lack something.
 
-use serde::Serialize;
 use crate::commands::osd::or_dash;
 use crate::commands::plan::count;
 use crate::control::Control;
@@ -11,6 +10,7 @@ use crate::placement;
 use ashlar_types::control::VolumeInfo;
 use ashlar_types::view::{ClusterView, PgConfig};
 use ashlar_types::{CHUNK_BYTES, ChunkIndex, Name, OsdId, PgId, format_bytes};
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -97,32 +97,40 @@ fn to_json(view: &ClusterView, volume: &VolumeInfo, lies: &Lies<'_>) -> VolumeJs
         let members: Vec<u32> = config.members.iter().map(|osd| osd.0).collect();
         PgJson { pg: config.pg.to_string(), chunks: *chunks, state: pg_state(config, view).word(), members }
     };
-    VolumeJson { volume: volume.name.clone(), pool: volume.pool_name.clone(), chunks: lies.chunks, failure_domain: apart.wanted.word(), failure_domain_met: apart.is_met(), osds: lies.osds.iter().map(|(osd, chunks)| OsdChunksJson { osd: osd.0, chunks: *chunks }).collect(), pgs: lies.pgs.iter().map(pg).collect(), origin: volume.origin.as_ref().map(|origin| origin.volume_name.clone()) }
+    VolumeJson {
+        volume: volume.name.clone(),
+        pool: volume.pool_name.clone(),
+        chunks: lies.chunks,
+        failure_domain: apart.wanted.word(),
+        failure_domain_met: apart.is_met(),
+        osds: lies.osds.iter().map(|(osd, chunks)| OsdChunksJson { osd: osd.0, chunks: *chunks }).collect(),
+        pgs: lies.pgs.iter().map(pg).collect(),
+        origin: volume.origin.as_ref().map(|origin| origin.volume_name.clone()),
+    }
 }
 
 #[derive(Serialize)]
 struct PgJson {
-pg: String,
-chunks: u64,
-state: &'static str,
-members: Vec<u32>,
+    pg: String,
+    chunks: u64,
+    state: &'static str,
+    members: Vec<u32>,
 }
 
 #[derive(Serialize)]
 struct VolumeJson {
-volume: Name,
-pool: Name,
-chunks: u64,
-failure_domain: &'static str,
-failure_domain_met: bool,
-osds: Vec<OsdChunksJson>,
-pgs: Vec<PgJson>,
-origin: Option<Name>,
+    volume: Name,
+    pool: Name,
+    chunks: u64,
+    failure_domain: &'static str,
+    failure_domain_met: bool,
+    osds: Vec<OsdChunksJson>,
+    pgs: Vec<PgJson>,
+    origin: Option<Name>,
 }
 
 #[derive(Serialize)]
 struct OsdChunksJson {
-osd: u32,
-chunks: u64,
+    osd: u32,
+    chunks: u64,
 }
-

@@ -12,7 +12,7 @@ fn signed_by(key: u64) -> AttachGrant {
 }
 
 fn rotated_to(key: u64) -> ClientEvent {
-    let data_path = DataPath { key: Some(KeyNumber(key)), tls: false };
+    let data_path = DataPath { key: Some(KeyNumber(key)), ..DataPath::default() };
     ClientEvent::View(Arc::new(ClusterView { data_path, ..view(10 + key, 1, 1, Some(0)) }))
 }
 

@@ -21,7 +21,7 @@ pub(super) struct Rotation {
 
 impl MetadataNode {
     pub(super) fn on_key_tick(&mut self, now: Tick) {
-        let key = self.state.data_path().key;
+        let key = self.state.keys().map(|keys| keys.number);
         if key != self.rotation.key {
             self.rotation = Rotation { entropy: self.rotation.entropy, key, ..Rotation::default() };
         }

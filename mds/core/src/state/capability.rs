@@ -7,7 +7,7 @@
 use super::{ClusterState, Outcome, not_found};
 use ashlar_types::capability::{DataPath, KeyRing};
 use ashlar_types::control::{AttachGrant, ControlReply};
-use ashlar_types::{SnapshotId, VolumeId};
+use ashlar_types::{Revision, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,8 +21,12 @@ impl ClusterState {
         self.data_access.keys.as_ref()
     }
 
-    pub(crate) fn data_path(&self) -> DataPath {
-        DataPath { key: self.keys().map(|keys| keys.number), tls: self.data_access.tls }
+    pub(super) fn data_path_since(&self, revision: Revision) -> DataPath {
+        DataPath {
+            key: self.keys().map(|keys| keys.number),
+            tls: self.data_access.tls,
+            eras: self.history.eras_since(revision),
+        }
     }
 
     /// Y2: of two rotations that were proposed from the same ring, the first counts.

@@ -34,6 +34,7 @@ impl ClusterState {
             pg_targets: self.pg_targets(),
             classes: self.classes(),
             scopes: self.scopes(),
+            deleted_pools: self.deleted_pools.keys().copied().collect(),
         })
     }
 

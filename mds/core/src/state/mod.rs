@@ -126,7 +126,7 @@ pub struct ClusterState {
     places: Places,
     pools: BTreeMap<PoolId, Revised<PoolRecord>>,
     /// With the name that each had, for the wipe records that outlive it.
-    deleted_pools: BTreeMap<PoolId, Revised<Name>>,
+    deleted_pools: BTreeMap<PoolId, Name>,
     pgs: PgTable,
     codings: coded::Codings,
     splits: split::Splits,
@@ -378,7 +378,7 @@ impl ClusterState {
         ClusterView {
             cluster: self.cluster,
             revision: self.view_revision,
-            data_path: self.data_path(),
+            data_path: self.data_path_since(revision),
             osds: changed(&self.osds, revision, |o| o.info.clone()),
             pools: changed(&self.pools, revision, |p| p.info.clone()),
             pgs: self.pgs.since(revision),
@@ -394,8 +394,6 @@ impl ClusterState {
             codings: self.codings_since(revision),
             layout: self.layout_since(revision),
             turnovers: self.turnovers_since(revision),
-            eras: self.history.eras_since(revision),
-            deleted_pools: changed(&self.deleted_pools, revision, |_| ()).into_keys().collect(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Deleting a pool. A tombstone stays for good: views are differences, and an OSD may return after any time with
 //! chunks of the pool. Pool ids are never reused, so a tombstone cannot match a later pool.
 
-use super::{ClusterState, Outcome, Revised, unavailable, wrong_state};
+use super::{ClusterState, Outcome, unavailable, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::recovery::MoveGoal;
 use ashlar_types::{Name, PgId, PoolId};
@@ -22,7 +22,7 @@ impl ClusterState {
         self.recovery.jobs.values_mut().for_each(|job| job.moving.retain(|pg| pg.pool != pool));
         self.pools.remove(&pool);
         self.layout_changes();
-        self.deleted_pools.insert(pool, Revised { modified: self.view_revision, value: name.clone() });
+        self.deleted_pools.insert(pool, name.clone());
         self.done()
     }
 
@@ -47,6 +47,6 @@ impl ClusterState {
 
     /// The name of a pool that exists or has existed.
     pub(super) fn last_pool_name(&self, pool: PoolId) -> &Name {
-        self.pools.get(&pool).map_or_else(|| &self.deleted_pools[&pool].value, |pool| &pool.value.info.name)
+        self.pools.get(&pool).map_or_else(|| &self.deleted_pools[&pool], |pool| &pool.value.info.name)
     }
 }

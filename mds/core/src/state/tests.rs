@@ -84,7 +84,7 @@ impl Cluster {
         let mut view = before.view_since(Revision(0));
         view.apply(self.state.view_since(view.revision));
         assert_eq!(view, self.state.view_since(Revision(0)), "a difference leads to the whole");
-        for (pg, config) in before.pgs.iter().filter(|(pg, _)| !view.deleted_pools.contains(&pg.pool)) {
+        for (pg, config) in before.pgs.iter().filter(|(pg, _)| !view.is_deleted(pg.pool)) {
             assert!(self.state.pgs[pg].value.epoch >= config.value.epoch, "R2: epochs never fall");
             let is_split = view.splits_of(*pg).any(|split| split.parent == *pg && split.epoch > config.value.epoch);
             let epochs = self.state.pgs[pg].value.epoch.0 - config.value.epoch.0;

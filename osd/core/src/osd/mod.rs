@@ -283,7 +283,7 @@ impl<P: Policy> Osd<P> {
             }
         }
         self.pgs.retain(|id, pg| {
-            let is_deleted = self.env.view.deleted_pools.contains(&id.pool);
+            let is_deleted = self.env.view.is_deleted(id.pool);
             if is_deleted {
                 pg.on_pool_deleted(&mut self.env);
             }

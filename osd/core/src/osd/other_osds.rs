@@ -156,7 +156,7 @@ impl<P: Policy> Osd<P> {
     /// A PG that this OSD has not heard of yet is taken up with the configuration that the request names.
     pub(super) fn on_promise(&mut self, conn: ConnId, promise: Promise) {
         let config = &promise.config;
-        if self.env.view.deleted_pools.contains(&config.pg.pool) {
+        if self.env.view.is_deleted(config.pg.pool) {
             return self.env.dropped.count(DropReason::UnknownPg);
         }
         if !splitting::may_promise(&self.env, config.pg, config.epoch) {

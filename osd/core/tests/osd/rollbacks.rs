@@ -164,11 +164,11 @@ fn a_member_does_not_answer_the_scrub_of_a_superseded_primary() {
 #[test]
 fn nothing_is_deleted_on_the_word_of_metadata_that_was_rolled_back() {
     let mut node = with_two_writes();
-    node.change_view(|view| view.eras = vec![Era { since: Revision(1), id: 5 }]);
+    node.change_view(|view| view.data_path.eras = vec![Era { since: Revision(1), id: 5 }]);
     node.settle();
     let seen = node.osd.usage().mark.seen;
     assert_eq!(seen.era, 5);
-    node.change_view(|view| view.eras.push(Era { since: seen.revision, id: 6 }));
+    node.change_view(|view| view.data_path.eras.push(Era { since: seen.revision, id: 6 }));
     node.delete_volume();
     node.pass(1000);
     assert_eq!((node.versions(chunk(0)), node.osd.usage().mark.seen), (version(2), seen));

@@ -56,6 +56,7 @@ impl From<Layout> for proto::Layout {
         proto::Layout {
             osds: layout.osds.into_iter().map(osd).collect(),
             pg_targets: layout.pg_targets.into_iter().map(target_to_proto).collect(),
+            deleted_pools: layout.deleted_pools.into_iter().map(|pool| pool.0).collect(),
             pools: layout.domains.into_iter().map(pool).collect(),
             classes: layout.classes.into_iter().map(|(osd, class)| (osd.0, class.into())).collect(),
             scopes: layout.scopes.into_iter().map(|(pool, scope)| (pool.0, scope.into())).collect(),
@@ -87,6 +88,7 @@ impl TryFrom<proto::Layout> for Layout {
             scopes: layout.scopes.into_iter().map(scope).collect::<Result<_, ProtoError>>()?,
             osds: layout.osds.into_iter().map(osd).collect::<Result<_, _>>()?,
             pg_targets: layout.pg_targets.into_iter().map(target_from_proto).collect(),
+            deleted_pools: layout.deleted_pools.into_iter().map(PoolId).collect(),
             domains: layout.pools.into_iter().map(pool).collect::<Result<_, ProtoError>>()?,
             is_paused: layout.is_paused,
         })

@@ -51,8 +51,7 @@ impl From<ClusterView> for proto::ClusterView {
             codings: v.codings.into_iter().map(coding_to_proto).collect(),
             layout: v.layout.map(Into::into),
             turnovers: v.turnovers.into_iter().map(turnover_to_proto).collect(),
-            eras: v.eras.into_iter().map(|era| proto::Era { since: era.since.0, id: era.id }).collect(),
-            deleted_pools: v.deleted_pools.into_iter().map(|pool| pool.0).collect(),
+            eras: v.data_path.eras.into_iter().map(|era| proto::Era { since: era.since.0, id: era.id }).collect(),
         }
     }
 }
@@ -63,7 +62,11 @@ impl TryFrom<proto::ClusterView> for ClusterView {
         Ok(ClusterView {
             cluster: cluster_from_bytes("ClusterView.cluster", &v.cluster)?,
             revision: Revision(v.revision),
-            data_path: DataPath { key: v.capability_key.map(KeyNumber), tls: v.data_tls },
+            data_path: DataPath {
+                key: v.capability_key.map(KeyNumber),
+                tls: v.data_tls,
+                eras: v.eras.into_iter().map(|era| Era { since: Revision(era.since), id: era.id }).collect(),
+            },
             osds: v.osds.into_iter().map(|o| (OsdId(o.id), o.into())).collect(),
             pools: each::<_, PoolInfo>(v.pools)?.into_iter().map(|p| (p.id, p)).collect(),
             pgs: each::<_, PgConfig>(v.pgs)?.into_iter().map(|p| (p.pg, p)).collect(),
@@ -79,8 +82,6 @@ impl TryFrom<proto::ClusterView> for ClusterView {
             codings: v.codings.into_iter().map(coding_from_proto).collect::<Result<_, _>>()?,
             layout: v.layout.map(TryInto::try_into).transpose()?,
             turnovers: v.turnovers.into_iter().map(turnover_from_proto).collect::<Result<_, _>>()?,
-            eras: v.eras.into_iter().map(|era| Era { since: Revision(era.since), id: era.id }).collect(),
-            deleted_pools: v.deleted_pools.into_iter().map(PoolId).collect(),
         })
     }
 }

@@ -44,7 +44,7 @@ impl Issuer {
 }
 
 fn turn(shell: &Running, revision: u64, tls: bool) {
-    let (revision, data_path) = (Revision(revision), DataPath { key: None, tls });
+    let (revision, data_path) = (Revision(revision), DataPath { tls, ..DataPath::default() });
     shell.port.send(ToData::View(Box::new(ClusterView { revision, data_path, ..ClusterView::default() })));
     shell.hears(Heard::View);
 }
