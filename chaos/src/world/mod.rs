@@ -35,6 +35,7 @@ mod shrink;
 mod sizes;
 mod splits;
 pub mod steps;
+mod teardown;
 mod trace;
 mod verify;
 mod wipe_freed;
@@ -107,6 +108,8 @@ pub enum Phase {
     Settle,
     /// The volumes are deleted; their space comes back.
     Delete,
+    /// Instead of that, volumes and pools are renamed and deleted under faults.
+    Teardown,
     Done,
 }
 

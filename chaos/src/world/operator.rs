@@ -361,7 +361,7 @@ impl World {
         }
     }
 
-    fn ask_next(&mut self) {
+    pub(super) fn ask_next(&mut self) {
         if let Some(request) = self.operator.script.front().cloned() {
             self.before_mode(&request);
             self.call(ProcId::Operator, Purpose::Shell, request);
@@ -372,7 +372,10 @@ impl World {
         match input {
             Input::Answer { call, result } => {
                 if let Some((_, request, result)) = self.on_answer(ProcId::Operator, call, *result) {
-                    self.on_operator_answer(&request, result);
+                    match self.phase {
+                        Phase::Teardown => self.on_teardown_answer(&request, result),
+                        _ => self.on_operator_answer(&request, result),
+                    }
                 }
             }
             Input::CallTimeout(of) => self.on_call_timeout(ProcId::Operator, of),

@@ -92,6 +92,12 @@ impl World {
                 }
                 true
             }
+            Phase::Teardown => {
+                if self.teardown_remainder().is_none() {
+                    self.phase = Phase::Done;
+                }
+                true
+            }
             Phase::Done => false,
         };
         if next && self.phase != Phase::Load {
@@ -148,6 +154,8 @@ impl World {
                     self.phase = Phase::Delete;
                     self.phase_until = self.now + self.delete_time();
                     self.delete_volumes();
+                } else if self.rng.permille(super::teardown::PERMILLE) {
+                    self.begin_teardown();
                 } else {
                     self.phase = Phase::Done;
                 }
@@ -160,6 +168,7 @@ impl World {
                 let seconds = self.delete_time() / SECOND;
                 Err(Reason::Stores(format!("{seconds} s after all volumes were deleted: {what}")))
             }
+            Phase::Teardown => self.teardown_remainder().map_or(Ok(()), |left| Err(Reason::Stuck(left))),
             Phase::Done => Ok(()),
         }
     }
