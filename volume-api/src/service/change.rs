@@ -17,8 +17,8 @@ use uuid::Uuid;
 /// Whoever loses so often against other instances is told to come again. Each time somebody else got on.
 const TRIES_MAX: u32 = 100;
 
-/// Leaves room for longer names. A report that made a record too large could never be applied, and would block all changes.
-const DOCUMENT_BYTES_MAX: usize = RecordsChange::VALUE_BYTES_MAX - 4096;
+/// The metadata service accepts a little more, which is reserved for reports.
+const DOCUMENT_BYTES_MAX: usize = RecordsChange::VALUE_BYTES_MAX;
 
 /// An instance that has changed nothing for a day has no change whose answer it waits for, if there still is one: what it left can go.
 const SILENT: Time = Time(24 * 3600 * 1_000_000);

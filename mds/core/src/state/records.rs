@@ -1,4 +1,4 @@
-//! Records: what the volume API keeps here, by key. Nothing in this service looks into them.
+//! Records: what the volume API keeps here, by key. Only owner.rs looks into them.
 //! K1: a record stands among the changes once, at the revision of its last one; so does a deletion, for as long as it is remembered.
 //! K2: no deletion after `forgotten` is forgotten. Who has all changes up to a later revision can be told the difference; anybody else begins from
 //! nothing, and a condition on what changed since an earlier revision doesn't hold.
@@ -236,7 +236,7 @@ impl ClusterState {
 
     /// Refuses what the log would refuse as well, without an entry that has to be written for it. It may be asked of a state that is not the newest.
     pub(crate) fn check_records_change(&self, change: &RecordsChange) -> Result<(), ControlError> {
-        change.check().map_err(|error| invalid(error.to_string()))?;
+        change.check(self.level).map_err(|error| invalid(error.to_string()))?;
         match change.conditions.iter().find(|condition| self.records.is_lost(condition)) {
             Some(lost) => Err(ControlError::Conflict(lost.clone())),
             None => Ok(()),
@@ -244,7 +244,7 @@ impl ClusterState {
     }
 
     pub(super) fn records_change(&mut self, change: RecordsChange) -> Outcome {
-        change.check().map_err(|error| invalid(error.to_string()))?;
+        change.check(self.level).map_err(|error| invalid(error.to_string()))?;
         self.records.check_room(&change)?;
         let revision = Revision(self.applied);
         let RecordsChange { conditions, command, put, delete } = change;
