@@ -60,7 +60,10 @@ impl Reader<'_> {
         store: impl Fn(&mut R, V),
     ) -> Result<()> {
         for (key, value) in self.take::<Vec<(K, V)>>()? {
-            store(records.get_mut(&key).ok_or(CONTRADICTION)?, value);
+            // An entry without a record had no effect, since ids are never reused.
+            if let Some(record) = records.get_mut(&key) {
+                store(record, value);
+            }
         }
         Ok(())
     }
