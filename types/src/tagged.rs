@@ -1,10 +1,9 @@
 //! The tagged encoding of the control plane: MessagePack, with fields and variants identified by name.
 
+mod strict;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-/// Bounds recursion, since requests can nest and come from the network.
-const DEPTH_MAX: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TaggedError {
@@ -20,26 +19,12 @@ pub fn encode(value: &impl Serialize) -> Vec<u8> {
 
 /// Decodes a value, and refuses an unknown field at any depth: a node that skipped one would diverge from the others.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaggedError> {
-    match read(bytes)? {
-        (value, None) => Ok(value),
-        (_, Some(path)) => Err(TaggedError::UnknownField(path)),
-    }
+    strict::decode(bytes)
 }
 
 /// Decodes part of a reply and skips unknown fields, so that a client keeps working with a newer service.
 pub fn decode_known<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TaggedError> {
-    read(bytes).map(|(value, _)| value)
-}
-
-/// Returns the value and the path of its first unknown field.
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, Option<String>), TaggedError> {
-    let mut reader = rmp_serde::Deserializer::from_read_ref(bytes);
-    reader.set_max_depth(DEPTH_MAX);
-    let mut unknown = None;
-    let value = serde_ignored::deserialize(&mut reader, |path| {
-        unknown.get_or_insert_with(|| path.to_string());
-    });
-    Ok((value.map_err(|error| TaggedError::Malformed(error.to_string()))?, unknown))
+    rmp_serde::from_slice(bytes).map_err(|error| TaggedError::Malformed(error.to_string()))
 }
 
 /// For `#[serde(default, skip_serializing_if = "is_default")]`, the attribute of every added field.
@@ -51,6 +36,7 @@ pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 mod tests {
     use super::*;
     use serde::Deserialize;
+    use std::collections::BTreeMap;
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     enum Old {
@@ -72,6 +58,41 @@ mod tests {
         let (old, new) = (encode(&Old::Create { size: 1 }), New::Create { added: false, size: 1 });
         assert_eq!(encode(&new), old);
         assert_eq!(decode(&old), Ok(new));
+    }
+
+    #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    enum Tree {
+        Leaf,
+        Pair(u64, i64),
+        Named { name: String, is_set: bool },
+        Inner(Box<Tree>),
+    }
+
+    type Sample = (BTreeMap<Tree, Option<u128>>, Vec<()>, f64);
+
+    fn sample(length: u16) -> Sample {
+        let named = Tree::Named { name: "é".repeat(length.into()), is_set: true };
+        let pairs = (0..length).map(|n| Tree::Pair(u64::MAX >> (n % 64), -i64::from(n)));
+        let keys = pairs.chain([Tree::Leaf, Tree::Inner(Box::new(named))]);
+        (keys.zip([None, Some(u128::MAX)].into_iter().cycle()).collect(), vec![(); 2 * usize::from(length)], 0.5)
+    }
+
+    #[test]
+    fn values_of_all_widths_and_structured_keys_are_read_back() {
+        for length in [0, 7, 8, 15, 16, 127, 128, u16::MAX] {
+            assert_eq!(decode(&encode(&sample(length))), Ok(sample(length)));
+        }
+    }
+
+    #[test]
+    fn truncated_overlong_and_deeply_nested_input_is_refused() {
+        let bytes = encode(&sample(20));
+        assert!((0..bytes.len()).all(|length| decode::<Sample>(&bytes[..length]).is_err()));
+        assert!(decode::<Sample>(&[bytes, vec![0]].concat()).is_err());
+        assert!(decode::<(u8, u8)>(&encode(&(1, 2, 3))).is_err());
+        assert!(decode::<Vec<u64>>(&[0xdd, 0xff, 0xff, 0xff, 0xff]).is_err());
+        let nested = |depth| encode(&(0..depth).fold(Tree::Leaf, |tree, _| Tree::Inner(Box::new(tree))));
+        assert!(decode::<Tree>(&nested(32)).is_ok() && decode::<Tree>(&nested(33)).is_err());
     }
 
     #[test]
