@@ -197,6 +197,15 @@ impl World {
         states.max_by_key(|state| state.applied()).filter(|_| !self.is_metadata_old())
     }
 
+    /// A snapshot must hold the whole state, including the jobs and barriers that faults have left unfinished.
+    pub(super) fn check_state_encoding(&self) -> Result<(), Reason> {
+        let Some(state) = self.newest_state() else { return Ok(()) };
+        match ClusterState::decode(&state.encode()) {
+            Ok(decoded) if decoded == *state => Ok(()),
+            other => Err(Reason::Stores(format!("a metadata snapshot does not hold the state: {:?}", other.err()))),
+        }
+    }
+
     pub(super) fn volumes_alive(&self) -> Vec<VolumeInfo> {
         match self.newest_state().and_then(|state| state.query(&ControlRequest::VolumeList)) {
             Some(Ok(ControlReply::Volumes(volumes))) => volumes,

@@ -120,6 +120,7 @@ impl World {
             Phase::Setup => Err(Reason::Setup(format!("no cluster after {} s", SETUP_TIME / SECOND))),
             Phase::Load => {
                 self.check_positions()?;
+                self.check_state_encoding()?;
                 self.begin_heal();
                 Ok(())
             }
