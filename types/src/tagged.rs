@@ -14,7 +14,13 @@ pub enum TaggedError {
 }
 
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).expect("maps, strings and numbers in memory always encode")
+    append(Vec::new(), value)
+}
+
+/// Encodes a value after a header, which saves copying a large one.
+pub fn append(mut bytes: Vec<u8>, value: &impl Serialize) -> Vec<u8> {
+    rmp_serde::encode::write_named(&mut bytes, value).expect("maps, strings and numbers in memory always encode");
+    bytes
 }
 
 /// Decodes a value, and refuses an unknown field at any depth: a node that skipped one would diverge from the others.

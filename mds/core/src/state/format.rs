@@ -48,10 +48,10 @@ impl Command {
 
     /// As the log of a cluster at this level stores it.
     pub fn encode_at(&self, level: Level) -> Vec<u8> {
-        let (version, payload) = match level.max(self.level()) < Level::FIVE {
-            true => released::write_command(self),
-            false => (COMMAND_VERSION, tagged::encode(self)),
-        };
+        if level.max(self.level()) >= Level::FIVE {
+            return seal_tagged(COMMAND_MAGIC, COMMAND_VERSION, self);
+        }
+        let (version, payload) = released::write_command(self);
         envelope(COMMAND_MAGIC, version, &payload)
     }
 
@@ -69,10 +69,10 @@ impl Command {
 impl ClusterState {
     /// The whole state, for a Raft snapshot.
     pub fn encode(&self) -> Vec<u8> {
-        let (version, payload) = match self.level < Level::FIVE {
-            true => released::write_state(self),
-            false => (SNAPSHOT_VERSION, tagged::encode(self)),
-        };
+        if self.level >= Level::FIVE {
+            return seal_tagged(SNAPSHOT_MAGIC, SNAPSHOT_VERSION, self);
+        }
+        let (version, payload) = released::write_state(self);
         envelope(SNAPSHOT_MAGIC, version, &payload)
     }
 
@@ -101,12 +101,20 @@ pub(crate) fn seal(magic: [u8; 2], version: u16, value: &impl Serialize) -> Vec<
     envelope(magic, version, &postcard::to_stdvec(value).expect("maps, strings and numbers in memory always encode"))
 }
 
+fn seal_tagged(magic: [u8; 2], version: u16, value: &impl Serialize) -> Vec<u8> {
+    fill_envelope(magic, version, tagged::append(vec![0; ENVELOPE_BYTES], value))
+}
+
 fn envelope(magic: [u8; 2], version: u16, payload: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(ENVELOPE_BYTES + payload.len());
-    bytes.extend_from_slice(&magic);
-    bytes.extend_from_slice(&version.to_le_bytes());
-    bytes.extend_from_slice(&crc32c::crc32c(payload).to_le_bytes());
-    bytes.extend_from_slice(payload);
+    fill_envelope(magic, version, [&[0; ENVELOPE_BYTES], payload].concat())
+}
+
+/// `bytes` is room for the envelope, followed by the payload.
+fn fill_envelope(magic: [u8; 2], version: u16, mut bytes: Vec<u8>) -> Vec<u8> {
+    let (head, payload) = bytes.split_at_mut(ENVELOPE_BYTES);
+    head[..2].copy_from_slice(&magic);
+    head[2..4].copy_from_slice(&version.to_le_bytes());
+    head[4..].copy_from_slice(&crc32c::crc32c(payload).to_le_bytes());
     bytes
 }
 
