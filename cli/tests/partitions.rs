@@ -122,12 +122,17 @@ impl Rig {
     /// While a fault lasts, these gateways serve, and configurations come to rest.
     fn endure(&mut self, gateways: &[u8]) -> Result<()> {
         self.served(gateways)?;
-        let mut revision = self.cluster.ask("status")?["revision"].take();
+        // The revision never comes to rest: the report of a lasting fault is renewed every two seconds.
+        let mut epochs = self.pg_epochs()?;
         wait_until("configurations stop changing", || {
             self.served(gateways)?;
-            let before = std::mem::replace(&mut revision, self.cluster.ask("status")?["revision"].take());
-            Ok((before != revision).then(|| format!("revision {revision}")))
+            let before = std::mem::replace(&mut epochs, self.pg_epochs()?);
+            Ok((before != epochs).then(|| format!("{epochs} epochs")))
         })
+    }
+
+    fn pg_epochs(&mut self) -> Result<u64> {
+        Ok(self.cluster.ask("status")?["pg_epochs"].as_u64().expect("a number"))
     }
 
     fn wait_for_problem(&mut self, words: &str) -> Result<()> {

@@ -272,6 +272,7 @@ fn for_programs(facts: &Facts) -> StatusJson {
     StatusJson {
         cluster: view.cluster.to_string(),
         revision: view.revision.0,
+        pg_epochs: view.pgs.values().map(|pg| u64::from(pg.epoch.0)).sum(),
         healthy: facts.problems.is_empty(),
         level: facts.level,
         mds_leader: facts.service.leader.clone(),
@@ -324,6 +325,8 @@ struct BarrierJson {
 struct StatusJson {
     cluster: String,
     revision: u64,
+    /// The sum of all PGs' epochs. Unlike the revision, it changes only when PGs are reconfigured.
+    pg_epochs: u64,
     healthy: bool,
     level: Level,
     mds_leader: String,
