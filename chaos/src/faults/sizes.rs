@@ -35,8 +35,9 @@ impl Faults {
             2 | 3 => world.mute(id, self.sizes.between(300, 1000), span),
             4 => self.cut_from_mds(world, id, span),
             5 => world.net.hold(id, world.now + span / 8),
-            // F1: these aims damage as many shards as a stripe can spare.
-            6 if world.shape.code.is_some() && matches!(self.aim, Aim::BadDisk | Aim::BitRot | Aim::DamagedTail) => {}
+            // F1: these aims damage as many shards or replicas as such a pool can spare.
+            6 if (world.shape.code.is_some() || world.shape.replicas == 2)
+                && matches!(self.aim, Aim::BadDisk | Aim::BitRot | Aim::DamagedTail) => {}
             6 => {
                 let at = world.now + self.sizes.below(100 * MS);
                 let osds: Vec<_> = world.osds.keys().copied().collect();
