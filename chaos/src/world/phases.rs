@@ -8,7 +8,7 @@ use crate::faults::TICK;
 use crate::net::ProcId;
 use crate::run::Reason;
 use ashlar_types::view::PgConfig;
-use ashlar_types::{BLOCKS_PER_CHUNK, ChunkIndex, MdsId, OsdId};
+use ashlar_types::{BLOCK_BYTES, BLOCKS_PER_CHUNK, ChunkIndex, MdsId, OsdId};
 use std::collections::BTreeSet;
 
 /// Two disks that are nearly full, each with what was written while it was alone, have no room for what the other one has. After so long without
@@ -314,7 +314,9 @@ impl World {
         let readers: Vec<u32> = self.clients.iter().filter(|(_, c)| c.is_running()).map(|(id, _)| *id).collect();
         for id in readers {
             let register = self.clients[&id].register;
-            let blocks: Vec<u64> = self.history.blocks_of(register).into_iter().collect();
+            // A snapshot may be much smaller than its volume, and a client pauses after each refusal. One is enough.
+            let end = self.clients[&id].sizing.served.div_ceil(u64::from(BLOCK_BYTES));
+            let blocks: Vec<u64> = self.history.blocks_of(register).range(..=end).copied().collect();
             self.clients.get_mut(&id).expect("it is running").last_reads = blocks;
             self.submit_in(id, 0);
         }
