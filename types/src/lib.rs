@@ -66,3 +66,6 @@ pub use payload::aligned_payload;
 pub use size::{SizeError, format_bytes, parse_bytes, parse_size, size_text};
 pub use time::{Duration, Tick};
 pub use version::{Epoch, Seq, Version};
+
+/// The version of the product, as `ashlar --version` prints it.
+pub const VERSION: &str = "0.2.0";

@@ -12,7 +12,10 @@ use ashlar_mds_core::node::{DurableState, LogEntry, NodeConfig, Persist};
 use ashlar_mds_core::state::ClusterState;
 use ashlar_types::{ClusterId, MdsId};
 use format::{Damage, Identity, Key, Value};
-use rocksdb::{DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode, LogLevel, Options, WriteBatch, WriteOptions};
+use rocksdb::{
+    BlockBasedOptions, DB, DBCompressionType, DBRecoveryMode, Direction, ErrorKind, IteratorMode, LogLevel, Options,
+    WriteBatch, WriteOptions,
+};
 use rustix::fs::{FlockOperation, flock};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -153,6 +156,11 @@ fn open_db(path: &Path) -> Result<DB, StoreError> {
     options.set_max_manifest_file_size(1);
     options.set_write_buffer_size(8 << 20);
     options.set_max_open_files(64);
+    // Binaries link different versions of RocksDB, whose defaults differ, and each has to read what the others wrote.
+    let mut tables = BlockBasedOptions::default();
+    tables.set_format_version(5);
+    options.set_block_based_table_factory(&tables);
+    options.set_compression_type(DBCompressionType::Snappy);
     // RocksDB's own log file stays empty: Debian's build of it asserts when it cannot be written, so a full disk would end
     // the process before anybody is told why. What goes wrong is in the errors that it returns.
     options.set_log_level(LogLevel::Fatal);
