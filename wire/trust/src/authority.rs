@@ -1,12 +1,13 @@
 //! The cluster's certificate authority. Its key lies beside the credentials of each metadata node, and nowhere else.
 
 use crate::certificate::BACKDATED;
-use crate::{Credentials, Fingerprint, Identity, TrustError, pem_file, unix_now};
+use crate::{Credentials, Fingerprint, HttpsNames, Identity, TrustError, pem_file, unix_now};
 use ashlar_types::ClusterId;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SignatureAlgorithm, date_time_ymd,
 };
+use rustls::pki_types::PrivateKeyDer;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -26,6 +27,11 @@ impl Key {
 
     pub fn public(&self) -> &[u8] {
         self.0.public_key_raw()
+    }
+
+    /// Returns the private key in the form that rustls takes.
+    pub fn into_der(self) -> PrivateKeyDer<'static> {
+        PrivateKeyDer::Pkcs8(self.0.serialize_der().into())
     }
 }
 
@@ -52,6 +58,13 @@ impl PublicKeyData for PublicKey<'_> {
 pub struct Issued {
     pub certificate: Vec<u8>,
     pub authority: Vec<u8>,
+}
+
+impl Issued {
+    /// Returns the CA's certificate in PEM, for HTTPS clients.
+    pub fn authority_pem(&self) -> String {
+        pem_file::section("CERTIFICATE", &self.authority)
+    }
 }
 
 #[derive(Debug)]
@@ -104,20 +117,47 @@ impl Authority {
     }
 
     pub fn sign(&self, identity: &Identity, public_key: &[u8], now: u64, lifetime: u64) -> Result<Issued, TrustError> {
+        let mut params = named(identity.to_string());
+        params.subject_alt_names = vec![SanType::URI(identity.to_uri().try_into()?)];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        self.sign_leaf(identity.cluster, params, public_key, now, lifetime)
+    }
+
+    /// Signs an HTTPS server certificate. It grants no role: it has neither an identity nor the client authentication
+    /// usage, and the daemons require both of every peer.
+    pub fn sign_https(
+        &self,
+        cluster: ClusterId,
+        names: &HttpsNames,
+        public_key: &[u8],
+        now: u64,
+        lifetime: u64,
+    ) -> Result<Issued, TrustError> {
+        let mut params = named("Ashlar volume API".to_owned());
+        params.subject_alt_names = CertificateParams::new(names.to_vec())?.subject_alt_names;
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        self.sign_leaf(cluster, params, public_key, now, lifetime)
+    }
+
+    fn sign_leaf(
+        &self,
+        cluster: ClusterId,
+        mut params: CertificateParams,
+        public_key: &[u8],
+        now: u64,
+        lifetime: u64,
+    ) -> Result<Issued, TrustError> {
         // SEC 1, 2.3.3.
         if public_key.len() != 65 || public_key[0] != 4 {
             return Err(TrustError::PublicKey);
         }
         let at = |seconds: u64| date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds.min(TIME_MAX));
-        let mut params = named(identity.to_string());
         params.not_before = at(now.saturating_sub(BACKDATED));
         params.not_after = at(now.saturating_add(lifetime));
-        params.subject_alt_names = vec![SanType::URI(identity.to_uri().try_into()?)];
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        let issuer = Issuer::new(own_params(identity.cluster), &self.key.0);
+        let issuer = Issuer::new(own_params(cluster), &self.key.0);
         let certificate = params.signed_by(&PublicKey(public_key), &issuer)?.der().to_vec();
         Ok(Issued { certificate, authority: self.certificate.clone() })
     }

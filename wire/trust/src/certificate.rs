@@ -52,7 +52,7 @@ impl Certificate {
 }
 
 /// Returns `notBefore` and `notAfter`. webpki checks them, but does not expose them.
-fn validity(der: &[u8]) -> x509_cert::der::Result<(u64, u64)> {
+pub fn validity(der: &[u8]) -> x509_cert::der::Result<(u64, u64)> {
     let certificate = x509_cert::Certificate::from_der(der)?;
     let validity = certificate.tbs_certificate().validity();
     Ok((validity.not_before.to_unix_duration().as_secs(), validity.not_after.to_unix_duration().as_secs()))

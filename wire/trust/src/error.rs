@@ -57,6 +57,10 @@ pub enum TrustError {
     Unfit { path: PathBuf, source: Box<Distrust> },
     #[error("a public key is an uncompressed point of the curve P-256")]
     PublicKey,
+    #[error("{0:?} is not a host name or an IP address; write it without a scheme, port, brackets or wildcard")]
+    HttpsName(String),
+    #[error("an HTTPS certificate must have 1 to {count_max} names, with at most {bytes_max} bytes in total")]
+    HttpsNameCount { count_max: usize, bytes_max: usize },
     #[error("cannot make a key or a certificate: {0}")]
     Make(#[from] rcgen::Error),
     #[error("the system gives no random numbers")]

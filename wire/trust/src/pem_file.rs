@@ -15,13 +15,14 @@ const BYTES_MAX: u64 = 64 << 10;
 const LINE_BYTES: usize = 48;
 
 pub(crate) fn encode(key: &[u8], certificates: &[&[u8]]) -> Vec<u8> {
-    let line = |bytes| base64::engine::general_purpose::STANDARD.encode(bytes) + "\n";
     let sections = [("PRIVATE KEY", key)].into_iter().chain(certificates.iter().map(|der| ("CERTIFICATE", *der)));
-    let sections = sections.flat_map(|(label, der)| {
-        let lines: String = der.chunks(LINE_BYTES).map(line).collect();
-        format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n").into_bytes()
-    });
-    sections.collect()
+    sections.flat_map(|(label, der)| section(label, der).into_bytes()).collect()
+}
+
+pub(crate) fn section(label: &str, der: &[u8]) -> String {
+    let line = |bytes| base64::engine::general_purpose::STANDARD.encode(bytes) + "\n";
+    let lines: String = der.chunks(LINE_BYTES).map(line).collect();
+    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }
 
 pub(crate) fn decode<const N: usize>(
