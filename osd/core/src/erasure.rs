@@ -4,17 +4,81 @@
 use ashlar_types::erasure::Code;
 use ashlar_types::{BLOCK_BYTES, aligned_payload};
 use bytes::Bytes;
-use reed_solomon_erasure::galois_8::ReedSolomon;
+use reed_solomon_erasure::{Field, ReedSolomon, galois_8};
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 
 /// The shard of a block that is not in its stripe: never written, zeroed, or past the end of the chunk.
 pub static ZERO_SHARD: [u8; BLOCK] = [0; BLOCK];
 
+/// The library's field, with a check before its vector kernel, which on x86-64 is compiled for Haswell.
+#[derive(Debug)]
+struct Portable;
+
+impl Field for Portable {
+    const ORDER: usize = galois_8::Field::ORDER;
+    type Elem = u8;
+
+    fn add(a: u8, b: u8) -> u8 {
+        galois_8::add(a, b)
+    }
+
+    fn mul(a: u8, b: u8) -> u8 {
+        galois_8::mul(a, b)
+    }
+
+    fn div(a: u8, b: u8) -> u8 {
+        galois_8::div(a, b)
+    }
+
+    fn exp(a: u8, n: usize) -> u8 {
+        galois_8::exp(a, n)
+    }
+
+    fn zero() -> u8 {
+        0
+    }
+
+    fn one() -> u8 {
+        1
+    }
+
+    fn nth_internal(n: usize) -> u8 {
+        galois_8::Field::nth_internal(n)
+    }
+
+    fn mul_slice(factor: u8, input: &[u8], out: &mut [u8]) {
+        if has_vector_kernel() {
+            return galois_8::mul_slice(factor, input, out);
+        }
+        out.fill(0);
+        mul_add_bytes(factor, input, out);
+    }
+
+    fn mul_slice_add(factor: u8, input: &[u8], out: &mut [u8]) {
+        if has_vector_kernel() {
+            return galois_8::mul_slice_xor(factor, input, out);
+        }
+        mul_add_bytes(factor, input, out);
+    }
+}
+
+fn has_vector_kernel() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return is_x86_feature_detected!("avx2") && is_x86_feature_detected!("bmi1") && is_x86_feature_detected!("bmi2");
+    #[cfg(not(target_arch = "x86_64"))]
+    true
+}
+
+fn mul_add_bytes(factor: u8, input: &[u8], out: &mut [u8]) {
+    let products = &galois_8::MUL_TABLE[usize::from(factor)];
+    out.iter_mut().zip(input).for_each(|(sum, byte)| *sum ^= products[usize::from(*byte)]);
+}
+
 #[derive(Debug)]
 pub struct Codec {
     code: Code,
-    matrix: ReedSolomon,
+    matrix: ReedSolomon<Portable>,
 }
 
 impl Codec {
@@ -86,6 +150,17 @@ mod tests {
         }
         let doubled = stripe(&Codec::new("2+1".parse().expect("a code")), vec![vec![0; BLOCK], vec![0x80; BLOCK]]);
         assert_eq!(doubled[2], [0x1d; BLOCK]);
+    }
+
+    #[test]
+    fn both_kernels_give_the_same_bytes() {
+        let input: Vec<u8> = (0..=255).collect();
+        for factor in 0..=255 {
+            let (mut chosen, mut portable) = ([0x5a; 256], [0x5a; 256]);
+            Portable::mul_slice_add(factor, &input, &mut chosen);
+            mul_add_bytes(factor, &input, &mut portable);
+            assert_eq!(chosen, portable);
+        }
     }
 
     #[test]
