@@ -9,7 +9,12 @@ use ashlar_types::view::PgConfig;
 
 impl Drill {
     /// Small disks, and scattered blocks all over one chunk unless `change` says otherwise.
-    fn coded(aim: Aim, (k, m): (u8, u8), destage_after: Instant, change: impl FnOnce(&mut WorkloadProfile)) -> Drill {
+    pub(super) fn coded(
+        aim: Aim,
+        (k, m): (u8, u8),
+        destage_after: Instant,
+        change: impl FnOnce(&mut WorkloadProfile),
+    ) -> Drill {
         let options = Options { aim: Some(aim), ..Options::default() };
         let world = World::shaped(0, options, |shape, load| {
             (shape.mds_nodes, shape.osds, shape.replicas, shape.volumes, shape.sharers) =

@@ -279,7 +279,8 @@ impl Pg {
         let fences = highest_fences(&reports);
         commit_finished_merges(&mut decisions, env.store.prepared(self.id).map(|p| &p.write), &fences.retired);
         let torn = Torn::find(&reports, &decisions);
-        let leaving = if in_sync_min > 1 { torn.any_member() } else { torn.removable_replica() };
+        let arrival = |chunk, version| env.store.arrival(self.id, chunk, version);
+        let leaving = if in_sync_min > 1 { torn.earliest_member(arrival) } else { torn.removable_replica() };
         if let Some(member) = leaving.filter(|_| can_spare_one) {
             activation.stage = Stage::Stuck { change: PgChange::Remove(member) };
             return self.drive_activation(env);

@@ -347,9 +347,9 @@ impl Pg {
         }
     }
 
-    /// A member's link is ready again: what it has not answered is sent again, in the order of each chain.
+    /// A member's link is ready again: what it has not answered is sent again.
     pub(super) fn resend_to<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
-        let pg = self.id;
+        let (pg, is_coded) = (self.id, self.scheme.is_some());
         let has_heard_first = self.hears_commits_first();
         if has_heard_first {
             self.tell_again(member, env);
@@ -357,10 +357,14 @@ impl Pg {
         }
         let Some(primary) = self.primary() else { return };
         let epoch = primary.epoch;
-        for ops in primary.chunks.values() {
-            for in_flight in ops.chain.iter().filter(|w| w.waiting.contains(&member)) {
-                env.net.send(member, in_flight.prepare_for(member, pg, epoch), env.now, &mut env.actions);
-            }
+        let unanswered = primary.chunks.values().flat_map(|ops| &ops.chain).filter(|w| w.waiting.contains(&member));
+        let mut unanswered: Vec<&InFlight> = unanswered.collect();
+        if is_coded {
+            // All members must log the writes in one order (torn.rs). A merge that is not logged here yet is the newest.
+            unanswered.sort_by_key(|w| env.store.arrival(pg, w.write.chunk, w.write.version).unwrap_or(u64::MAX));
+        }
+        for in_flight in unanswered {
+            env.net.send(member, in_flight.prepare_for(member, pg, epoch), env.now, &mut env.actions);
         }
         if !has_heard_first {
             self.tell_again(member, env);

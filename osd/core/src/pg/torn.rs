@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 struct TornCopy {
     member: OsdId,
     chunk: ChunkId,
+    version: Version,
     prev: Version,
     intact_at: Vec<OsdId>,
     is_committed_elsewhere: bool,
@@ -36,6 +37,7 @@ impl Torn {
                 found.push(TornCopy {
                     member,
                     chunk,
+                    version,
                     prev: write.prev,
                     intact_at: intact.map(|(other, _)| other).collect(),
                     is_committed_elsewhere: of_chunk().any(|(_, other)| version <= other.committed),
@@ -47,8 +49,13 @@ impl Torn {
     }
 
     /// EC4: while such a member is in sync, its stripe has one shard fewer than it seems to have.
-    pub(super) fn any_member(&self) -> Option<OsdId> {
-        self.0.first().map(|copy| copy.member)
+    ///
+    /// Its removal can leave another write with fewer than `k` intact shards, which is then rolled back. So the member
+    /// with the earliest bad write leaves first. A member acknowledges in order: if that write is really torn, no later
+    /// one was acknowledged. If it has rotted instead, only a second damaged disk can lose an acknowledged write.
+    /// `arrival` is the order in the primary's log, and `None` for a write that the primary has committed.
+    pub(super) fn earliest_member(&self, arrival: impl Fn(ChunkId, Version) -> Option<u64>) -> Option<OsdId> {
+        self.0.iter().min_by_key(|copy| arrival(copy.chunk, copy.version)).map(|copy| copy.member)
     }
 
     /// A replica that should leave `in_sync` instead of committing. One with the only intact copy of another write
@@ -114,6 +121,22 @@ mod tests {
     fn a_replica_with_torn_data_leaves_unless_it_has_the_only_intact_copy_of_another_write() {
         assert_eq!(plan(&[(1, &[]), (1, &[2])]).0, Some(OsdId(2)));
         assert_eq!(plan(&[(1, &[3]), (1, &[2]), (1, &[2])]).0, Some(OsdId(2)));
+    }
+
+    #[test]
+    fn the_shard_with_the_earliest_bad_write_leaves_whatever_its_chunk() {
+        let chunk = |index| ChunkId { index: ChunkIndex(index), ..CHUNK };
+        let report = |torn| {
+            let write = |index| ReportedWrite { version: version(2), prev: version(1), data_good: index != torn };
+            let copy =
+                |index| ReportedChunk { chunk: chunk(index), committed: version(1), undecided: vec![write(index)] };
+            Report { chunks: vec![copy(1), copy(2)], ..Report::default() }
+        };
+        let reports = (1..).map(OsdId).zip([1, 2, 3].map(report)).collect();
+        let keep = |index| Decision { chunk: chunk(index), keep: version(2), commit: version(2), rolled_back: vec![] };
+        let torn = Torn::find(&reports, &[keep(1), keep(2)]);
+        assert_eq!(torn.earliest_member(|of, _| Some(u64::from(of == chunk(1)))), Some(OsdId(2)));
+        assert_eq!(torn.earliest_member(|of, _| Some(u64::from(of == chunk(2)))), Some(OsdId(1)));
     }
 
     #[test]

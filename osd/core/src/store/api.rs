@@ -192,6 +192,8 @@ pub struct PreparedWrite {
     pub write: WriteMeta,
     /// After a crash: whether its data passed its CRC.
     pub data_good: bool,
+    /// Orders the writes of a PG as they were logged. A restart changes the numbers, but not their order.
+    pub arrival: u64,
 }
 
 /// The versions of one chunk. `newest >= committed`; equal when nothing is prepared.
@@ -267,8 +269,8 @@ pub enum StoreError {
     #[error("{op} of {len} bytes at {at} failed: {source}; the disk is taken out of service")]
     Device { op: &'static str, at: u64, len: u64, source: DiskError },
     #[error(
-        "a checkpoint needs {need} blocks and {free} of {total} are free: the index has outgrown the reserve; this OSD cannot go on \
-         before it is moved to a larger disk"
+        "a checkpoint needs {need} blocks and {free} of {total} are free: the index has outgrown the reserve; this \
+         OSD cannot continue until it is moved to a larger disk"
     )]
     Full { need: u64, free: u64, total: u64 },
     #[error("this disk is not an Ashlar OSD (no superblock): {detail}")]
@@ -277,7 +279,7 @@ pub enum StoreError {
     Foreign { cluster: ClusterId, osd: OsdId, found_cluster: ClusterId, found_osd: OsdId },
     #[error("the {structure} at {at} is damaged: {detail}")]
     Corrupt { structure: &'static str, at: u64, detail: String },
-    #[error("format version {found} is not one that this program reads ({known})")]
+    #[error("format version {found} is not supported by this binary (supported: {known})")]
     UnknownVersion { found: u32, known: u32 },
     #[error("the disk has {have} bytes, the store needs {need}")]
     TooSmall { have: u64, need: u64 },

@@ -148,7 +148,10 @@ impl Checkpoint {
             assert!(mem.frozen.is_empty(), "the last checkpoint has ended");
             mem.frozen = std::mem::take(&mut mem.active);
             assert!(mem.moved_away.is_empty(), "the last checkpoint has ended");
-            for entry in mem.prepared.values() {
+            // Activation needs this order after a crash (pg/torn.rs).
+            let mut prepared: Vec<_> = mem.prepared.values().collect();
+            prepared.sort_unstable_by_key(|entry| entry.public.arrival);
+            for entry in prepared {
                 put_prepared(&mut body, *pg, entry.public.data_good, &entry.public.write, &entry.runs, &entry.moved);
             }
             for Leaf { entries, stored } in mem.directory.leaves() {

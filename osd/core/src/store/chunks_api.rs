@@ -29,6 +29,11 @@ impl<P: Policy> Store<P> {
         self.state.pgs.get(&pg).into_iter().flat_map(move |m| m.prepared_of(chunk))
     }
 
+    /// The [`PreparedWrite::arrival`] of a write. `None` if it is not undecided here.
+    pub fn arrival(&self, pg: PgId, chunk: ChunkId, version: Version) -> Option<u64> {
+        Some(self.state.pgs.get(&pg)?.prepared.get(&(chunk, version))?.public.arrival)
+    }
+
     /// Whether a merge can be prepared: both chunks are at the versions that it names, and of the one below nothing is undecided.
     pub fn merge_fits(&self, pg: PgId, write: &WriteMeta) -> bool {
         self.state.merge_fits(pg, write)

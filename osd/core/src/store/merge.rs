@@ -193,6 +193,7 @@ impl PgMem {
         if let Some(below) = write.merged_chunk() {
             self.merges.insert(below, key);
         }
+        self.arrivals += 1;
         self.prepared.insert(key, entry);
     }
 

@@ -101,7 +101,7 @@ impl Replay {
                 let detail = format!("a prepared write of {} does not follow the one before it", write.chunk);
                 return Err(StoreError::Corrupt { structure: "checkpoint", at, detail });
             }
-            let public = PreparedWrite { write: write.clone(), data_good: *data_good };
+            let public = PreparedWrite { write: write.clone(), data_good: *data_good, arrival: mem.arrivals };
             mem.insert_prepared(PreparedEntry { public, runs: runs.clone(), moved: moved.clone() });
         }
         self.records = 0;

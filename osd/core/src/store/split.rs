@@ -123,6 +123,6 @@ impl PgMem {
         (active, self.active) = std::mem::take(&mut self.active).into_iter().partition(|((c, _), _)| moves(c));
         (merges, self.merges) = std::mem::take(&mut self.merges).into_iter().partition(|(below, _)| moves(below));
         let (directory, lone) = (self.directory.split_off(&moves), self.lone.split_off(&moves));
-        PgMem { state, directory, prepared, active, lone, merges, ..PgMem::default() }
+        PgMem { state, directory, prepared, arrivals: self.arrivals, active, lone, merges, ..PgMem::default() }
     }
 }

@@ -49,6 +49,8 @@ pub(super) struct PgMem {
     pub state: PgState,
     pub directory: Directory,
     pub prepared: BTreeMap<(ChunkId, Version), PreparedEntry>,
+    /// The `arrival` of the next prepared write.
+    pub arrivals: u64,
     /// Changes since the beginning of the last checkpoint.
     pub active: Deltas,
     /// Changes that checkpoints carry along.
@@ -287,7 +289,8 @@ impl State {
             mem.remember_id(&id, ids_max);
         }
         let pages = pages_of(&write);
-        mem.insert_prepared(PreparedEntry { public: PreparedWrite { write, data_good }, runs, moved });
+        let public = PreparedWrite { write, data_good, arrival: mem.arrivals };
+        mem.insert_prepared(PreparedEntry { public, runs, moved });
         self.prepared_pages += pages;
     }
 
