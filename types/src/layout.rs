@@ -3,6 +3,7 @@
 
 use crate::control::OverCommit;
 use crate::erasure::Code;
+use crate::operations::Operations;
 use crate::split::PgTarget;
 use crate::{Epoch, Name, OsdId, PgId, PoolId};
 use serde::{Deserialize, Serialize};
@@ -89,6 +90,7 @@ pub struct Layout {
     pub pg_targets: BTreeMap<PoolId, PgTarget>,
     /// Tombstones: a view that takes one over forgets the pool and its PGs.
     pub deleted_pools: BTreeSet<PoolId>,
+    pub operations: Operations,
 }
 
 impl Layout {

@@ -17,6 +17,7 @@ mod payload;
 mod size;
 mod time;
 mod version;
+mod window;
 
 pub mod audit;
 pub mod capability;
@@ -30,6 +31,7 @@ pub mod history;
 pub mod iscsi;
 pub mod job;
 pub mod layout;
+pub mod operations;
 pub mod owner;
 pub mod perf;
 pub mod qos;
@@ -66,6 +68,7 @@ pub use payload::aligned_payload;
 pub use size::{SizeError, format_bytes, parse_bytes, parse_size, size_text};
 pub use time::{Duration, Tick};
 pub use version::{Epoch, Seq, Version};
+pub use window::{DailyWindow, WindowError};
 
 /// The version of the product, as `ashlar --version` prints it.
 pub const VERSION: &str = "0.2.0";

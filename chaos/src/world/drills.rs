@@ -2,6 +2,8 @@
 //! what recovery costs. Each drill ends like any seed, with all its checks.
 
 mod coded;
+mod operations;
+mod torn;
 
 use super::{Happening, Phase, World};
 use crate::aim::Aim;

@@ -113,7 +113,7 @@ impl World {
         }
     }
 
-    fn step_mds(&mut self, id: MdsId, event: NodeEvent) {
+    pub(super) fn step_mds(&mut self, id: MdsId, event: NodeEvent) {
         let now = self.tick_of(ProcId::Mds(id));
         let Some(node) = self.mds.get_mut(&id).and_then(|m| m.node.as_mut()) else { return };
         let mut actions = Vec::new();

@@ -269,12 +269,17 @@ impl World {
     /// # Errors
     /// What was found.
     pub fn run(&mut self) -> Result<(), Reason> {
+        self.run_with(|_| {})
+    }
+
+    fn run_with(&mut self, mut after_event: impl FnMut(&mut World)) -> Result<(), Reason> {
         while self.phase != Phase::Done {
             let Some((at, happening)) = self.queue.take() else {
                 return Err(Reason::Stuck("nothing is going to happen any more".to_owned()));
             };
             self.now = at;
             self.handle(happening);
+            after_event(self);
             if self.stats.events > EVENTS_MAX {
                 return Err(Reason::Stuck(format!("no end after {EVENTS_MAX} events")));
             }

@@ -1,6 +1,7 @@
 //! What a metadata daemon is told. Checked whole before anything is touched.
 
 use ashlar_mds_core::node::DailyWindow;
+use ashlar_types::operations::OSD_OUT_AFTER_MAX;
 use ashlar_types::{ClusterId, Duration, MdsId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,8 +48,6 @@ pub struct MdsConfig {
 pub fn osd_out_after_default() -> u64 {
     600
 }
-
-const OSD_OUT_AFTER_MAX: u64 = 366 * 24 * 60 * 60;
 
 /// The whole day.
 pub fn bin_window_default() -> String {

@@ -67,6 +67,7 @@ pub enum ControlReply {
     Levels(LevelReport),
     Audit(AuditPage),
     MdsBackup(Vec<u8>),
+    Settings(crate::operations::Settings),
     Gateways(Vec<GatewayInfo>),
     Recovery(RecoveryStatus),
     /// `None`: the layer is retired.

@@ -9,6 +9,7 @@ use super::{ControlError, ControlReply};
 use crate::erasure::Code;
 use crate::export::ExportPolicy;
 use crate::layout::{FailureDomain, OsdChange, PoolSpec, Scope, Supposition};
+use crate::operations::SettingChange;
 use crate::qos::Qos;
 use crate::records::{RecordKey, RecordsChange};
 use crate::scrub::{ScrubReport, ScrubTarget};
@@ -36,6 +37,23 @@ pub enum ControlRequest {
     /// Deletes a pool and its PGs. Refused while the pool has volumes, including deleted ones that are still kept.
     PoolDelete {
         name: Name,
+    },
+    /// Like `SpaceUse`, with an entry for every volume.
+    SpaceUseOfAll,
+    SettingSet {
+        change: SettingChange,
+    },
+    /// Answered by [`ControlReply::Settings`] with the values in force. The view tells which of them are set.
+    SettingList,
+    /// Begins a host's maintenance, or sets its expiry again. Refused if a PG could not take writes without the host.
+    MaintenanceEnter {
+        host: String,
+        seconds: u64,
+        /// Seconds since 1970. The leader replaces it with its own time.
+        at: u64,
+    },
+    MaintenanceExit {
+        host: String,
     },
     /// Read.
     PoolList,
@@ -646,6 +664,11 @@ impl ControlRequest {
             R::PoolCreate { code: Some(_), .. } => leader(3, Admin),
             R::PoolCreate { spec, .. } if spec.has_rule() => leader(2, Admin),
             R::PoolCreate { .. } => logged(1, Admin).with_records(),
+            R::SpaceUseOfAll => leader(1, Admin).repeatable(),
+            R::SettingSet { .. } => logged(5, Admin).repeatable(),
+            R::SettingList => leader(1, Admin).repeatable(),
+            R::MaintenanceEnter { .. } => logged(5, Admin).repeatable(),
+            R::MaintenanceExit { .. } => logged(5, Admin).repeatable(),
             R::PoolDelete { .. } => logged(5, Admin).with_records(),
             R::PoolKeepDeleted { .. } => logged(1, Admin).repeatable().with_records(),
             R::PoolList => read(1, ByRule),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// What is used on the OSDs that the leader has heard, over all copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpaceReport {
-    /// The one that was asked for.
+    /// The requested volumes.
     pub volumes: Vec<(VolumeId, SpaceUse)>,
     /// Of all volumes of a pool, deleted ones too.
     pub pools: Vec<(PoolId, PoolSpace)>,

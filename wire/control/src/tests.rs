@@ -106,6 +106,7 @@ fn view() -> ClusterView {
         }),
         layout: Some(Layout {
             deleted_pools: [PoolId(9)].into(),
+            operations: Default::default(),
             classes: [(OsdId(1), Name::new("ssd").expect("a name"))].into(),
             scopes: [(PoolId(1), scope())].into(),
             osds: BTreeMap::from([

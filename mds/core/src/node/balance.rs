@@ -97,8 +97,10 @@ impl MetadataNode {
     }
 
     fn give_up_silent(&mut self, now: Tick) -> Vec<Command> {
-        let patience = self.config.osd_out_after;
+        let set = self.state.settings().osd_out_after;
+        let patience = set.map_or(self.config.osd_out_after, |seconds| Duration::from_millis(seconds * 1000));
         if patience == Duration::ZERO {
+            self.balance.down.clear();
             return Vec::new();
         }
         let before = std::mem::take(&mut self.balance.down);

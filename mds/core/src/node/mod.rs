@@ -29,7 +29,7 @@ mod work;
 #[cfg(test)]
 mod tests;
 
-pub use bin::{DailyWindow, WindowError};
+pub use ashlar_types::{DailyWindow, WindowError};
 pub use config::{ConfigError, NodeConfig};
 pub use durable::{DurableState, EntryKind, HardState, LogEntry, Persist, SnapshotRecord};
 pub use members::Members;
@@ -220,7 +220,12 @@ impl MetadataNode {
             NodeEvent::PeerLevel { peer, level } => self.on_peer_level(peer, level),
             NodeEvent::OsdLevel { osd, boot, level } => self.on_osd_level(osd, boot, level),
             NodeEvent::Entropy(entropy) => self.rotation.entropy = Some(entropy),
-            NodeEvent::WallClock { unix } => self.on_wall_clock(unix),
+            NodeEvent::WallClock { unix } => {
+                self.on_wall_clock(unix);
+                if self.is_leader() && self.state.is_behind_clock(unix) {
+                    self.propose_own(crate::state::Command::ClockReached { now: unix });
+                }
+            }
             NodeEvent::OsdConnectionLost { osd, boot } => self.detector.on_suspicion(&self.state, osd, boot),
         }
         if self.next_tick.is_none_or(|at| now >= at) {

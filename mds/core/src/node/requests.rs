@@ -2,7 +2,10 @@
 
 use super::{MetadataNode, NodeAction};
 use crate::state::Command;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling, OsdHeartbeat, ServiceStatus};
+use ashlar_types::control::{
+    ControlError, ControlReply, ControlRequest, Handling, OsdHeartbeat, ServiceStatus, SpaceReport,
+};
+use ashlar_types::operations::Settings;
 use ashlar_types::{Level, MdsId, Tick};
 use raft::ReadState;
 use std::collections::{BTreeMap, VecDeque};
@@ -164,7 +167,13 @@ impl MetadataNode {
         Some(match request {
             R::ServiceStatus => Ok(ControlReply::Status(self.status())),
             R::PerfStatus => Ok(ControlReply::Perf(self.detector.perf().collect())),
-            R::SpaceUse { volume } => self.space_use(volume.as_ref()),
+            R::SettingList => self.check_up_to_date().map(|()| ControlReply::Settings(self.settings_in_force())),
+            // Gateways poll this for the pools alone.
+            R::SpaceUse { volume: None } => {
+                self.space_use(None).map(|report| ControlReply::Space(SpaceReport { volumes: Vec::new(), ..report }))
+            }
+            R::SpaceUse { volume } => self.space_use(volume.as_ref()).map(ControlReply::Space),
+            R::SpaceUseOfAll => self.space_use(None).map(ControlReply::Space),
             R::GatewayHeartbeat { gateway, host, level } => self.on_gateway_heartbeat(now, gateway, host, *level),
             R::ClientsReport { gateway, report } => self.on_clients_report(now, gateway, report),
             R::ClientsOf { gateway } => Ok(ControlReply::Clients(self.clients_of(now, gateway))),
@@ -219,8 +228,13 @@ impl MetadataNode {
             change.command = change.command.take().map(|command| self.stamped(command));
             return request;
         }
-        if let (R::VolumeToBin { at, .. } | R::VolumeWipe { at, .. } | R::BinWipe { at, .. }, Some(unix)) =
-            (&mut request, self.wall.unix)
+        if let (
+            R::VolumeToBin { at, .. }
+            | R::VolumeWipe { at, .. }
+            | R::BinWipe { at, .. }
+            | R::MaintenanceEnter { at, .. },
+            Some(unix),
+        ) = (&mut request, self.wall.unix)
         {
             *at = unix;
         }
@@ -272,6 +286,16 @@ impl MetadataNode {
             volumes_in_bin,
             bin_bytes,
             rollbacks: self.rollbacks(),
+        }
+    }
+
+    fn settings_in_force(&self) -> Settings {
+        let set = self.state.settings();
+        Settings {
+            osd_out_after: set.osd_out_after.or(Some(self.config.osd_out_after.as_micros() / 1_000_000)),
+            bin_window: set.bin_window.or(Some(self.config.bin_window)),
+            scrub_window: Some(set.window_of_scrub(false)),
+            deep_scrub_window: Some(set.window_of_scrub(true)),
         }
     }
 

@@ -5,7 +5,7 @@
 use super::MetadataNode;
 use super::detector::Heard;
 use crate::state::{Command, Demand, Verdict};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Provision};
+use ashlar_types::control::{ControlError, ControlRequest, Provision, SpaceReport};
 use ashlar_types::view::RESERVED_HEADROOM_BLOCKS;
 use ashlar_types::{BLOCK_BYTES, LayerId, Name, OsdId};
 use std::collections::BTreeMap;
@@ -129,13 +129,13 @@ impl MetadataNode {
         due.into_iter().for_each(|verdict| self.propose_own(Command::ReserveJudged(verdict)));
     }
 
-    pub(super) fn space_use(&self, volume: Option<&Name>) -> Result<ControlReply, ControlError> {
+    pub(super) fn space_use(&self, volume: Option<&Name>) -> Result<SpaceReport, ControlError> {
         let mut blocks: BTreeMap<LayerId, u64> = BTreeMap::new();
         for (layer, count) in self.detector.heard().flat_map(|(_, heard)| &heard.layers) {
             *blocks.entry(*layer).or_default() += count;
         }
         let mut report = self.state.space_report(volume, &blocks)?;
         report.osds = self.osd_usage().collect();
-        Ok(ControlReply::Space(report))
+        Ok(report)
     }
 }

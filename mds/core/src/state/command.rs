@@ -53,6 +53,8 @@ pub enum Command {
     MarksRecord { marks: Vec<(OsdId, BootId, DiskMark)> },
     /// Registers a process whose disk is at `mark`, and which the leader has last known to be at `reached`.
     OsdStarted { process: Box<OsdProcess>, mark: DiskMark, reached: DiskMark },
+    /// The leader's clock says `now`, in seconds since 1970: maintenance expires, and scrub windows open or close.
+    ClockReached { now: u64 },
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

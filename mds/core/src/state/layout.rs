@@ -26,8 +26,9 @@ pub(super) struct Places {
 
 impl ClusterState {
     pub(super) fn layout_since(&self, revision: Revision) -> Option<Layout> {
+        let modified = self.places.modified.max(self.splits.doubled).max(self.operations.modified);
         // A state of an older version has it, and never said so.
-        (self.places.modified.max(self.splits.doubled) > revision || revision == Revision(0)).then(|| Layout {
+        (modified > revision || revision == Revision(0)).then(|| Layout {
             osds: self.places.osds.clone(),
             domains: self.pools.values().map(|p| (p.value.info.id, p.value.failure_domain)).collect(),
             is_paused: self.places.is_paused,
@@ -35,6 +36,7 @@ impl ClusterState {
             classes: self.classes(),
             scopes: self.scopes(),
             deleted_pools: self.deleted_pools.keys().copied().collect(),
+            operations: self.operations.value.clone(),
         })
     }
 
@@ -80,7 +82,8 @@ impl ClusterState {
     /// It was down for as long as the leader is patient.
     pub(super) fn osd_silent(&mut self, osd: OsdId, boot: BootId) -> Outcome {
         let place = self.place(osd);
-        if self.is_present(osd, boot) && !self.is_up(osd) && place.out.is_none() && self.may_be_silent() {
+        let is_missed = self.is_present(osd, boot) && !self.is_up(osd) && !self.is_in_maintenance(osd);
+        if is_missed && place.out.is_none() && self.may_be_silent() {
             self.set_place(osd, OsdPlace { out: Some(Out::Silent), ..place });
             return self.done();
         }
@@ -93,10 +96,13 @@ impl ClusterState {
         (known - silent - 1) * 3 >= known * IN_OF_THREE
     }
 
-    /// The OSDs that the leader may declare silent: down, and not out yet.
+    /// The OSDs that the leader may declare silent: down, not out yet, and not in maintenance.
     pub(crate) fn missed(&self) -> Vec<(OsdId, BootId)> {
         let infos = self.osds.values().map(|o| &o.value.info).filter(|o| !o.up && o.boot != BootId(0));
-        infos.filter(|o| self.place(o.id).out.is_none()).map(|o| (o.id, o.boot)).collect()
+        infos
+            .filter(|o| self.place(o.id).out.is_none() && !self.is_in_maintenance(o.id))
+            .map(|o| (o.id, o.boot))
+            .collect()
     }
 
     pub(super) fn heard_again(&mut self, osd: OsdId) {

@@ -48,7 +48,7 @@ impl Command {
             | C::MoveJobsDone { .. }
             | C::PoolGrow { .. } => Level::TWO,
             C::PoolPlaced { code: Some(_), .. } => Level::THREE,
-            C::EraBegin { .. } | C::MarksRecord { .. } | C::OsdStarted { .. } => Level::FIVE,
+            C::EraBegin { .. } | C::MarksRecord { .. } | C::OsdStarted { .. } | C::ClockReached { .. } => Level::FIVE,
         }
     }
 }

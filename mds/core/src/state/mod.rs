@@ -31,6 +31,7 @@ mod merge;
 mod migrate;
 mod mode;
 mod move_job;
+mod operations;
 mod osd;
 mod owner;
 mod pg;
@@ -66,6 +67,8 @@ pub use restore::{Finding, RestoreError, decode_survey, encode_survey};
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling};
 use ashlar_types::history::OsdProcess;
+use ashlar_types::operations::Operations;
+use ashlar_types::tagged::is_default;
 use ashlar_types::view::{Barrier, ClusterView};
 use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PoolId, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -90,7 +93,7 @@ use wipe::Wipes;
 use wipe_freed::Sweeps;
 
 /// A value and the revision that last changed it, so that a view can be told as a difference.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Revised<T> {
     modified: Revision,
     value: T,
@@ -132,6 +135,8 @@ pub struct ClusterState {
     splits: split::Splits,
     recovery: recovery::Recovery,
     scrubs: Scrubs,
+    #[serde(default, skip_serializing_if = "is_default")]
+    operations: Revised<Operations>,
 
     // Volumes, and the work in progress on them.
     volumes: BTreeMap<VolumeId, VolumeRecord>,
@@ -199,6 +204,7 @@ impl ClusterState {
             codings: Default::default(),
             splits: Default::default(),
             recovery: Default::default(),
+            operations: Default::default(),
             terms: Default::default(),
             data_access: Default::default(),
             trail: Default::default(),
@@ -240,6 +246,7 @@ impl ClusterState {
             Command::PoolGrow { pool, pgs } => self.pool_grow(pool, pgs),
             Command::PgsMove { moves } => self.pgs_move(&moves),
             Command::OsdSilent { osd, boot } => self.osd_silent(osd, boot),
+            Command::ClockReached { now } => self.clock_reached(now),
             Command::EraBegin { id } => self.era_begin(id),
             Command::MarksRecord { marks } => self.marks_record(&marks),
             Command::OsdStarted { process, mark, reached } => self.osd_started(*process, mark, reached),
@@ -252,6 +259,9 @@ impl ClusterState {
             R::PoolCreate { spec, code: None } if !spec.has_rule() => self.pool_create(*spec),
             R::PoolRename { name, to } => self.pool_rename(&name, to),
             R::PoolDelete { name } => self.pool_delete(&name),
+            R::SettingSet { change } => self.setting_set(change),
+            R::MaintenanceEnter { host, seconds, at } => self.maintenance_enter(host, seconds, at),
+            R::MaintenanceExit { host } => self.maintenance_exit(&host),
             R::PoolSetScope { name, scope } => self.pool_set_scope(&name, scope),
             R::OsdSetClass { osd, class } => self.osd_set_class(osd, class),
             R::LevelRaise { level, .. } => self.level_raise(level),

@@ -58,7 +58,7 @@ impl ClusterState {
         let sites = self.sites();
         let mut disks = self.disks(&sites);
         for disk in &mut disks {
-            disk.takes = self.is_up(disk.osd) && !full.contains(&disk.osd);
+            disk.takes = self.is_up(disk.osd) && !full.contains(&disk.osd) && !self.is_in_maintenance(disk.osd);
         }
         let steering = self.steering(full, ARRIVING_MAX);
         let balance = balance && !self.places.is_paused && !steering.holds_balance;

@@ -27,6 +27,7 @@ pub(super) struct Recovery {
 pub(super) struct Handicap {
     is_cut_from_gateway: bool,
     members_cut_off: usize,
+    is_in_maintenance: bool,
     is_slow: bool,
 }
 
@@ -78,6 +79,7 @@ impl ClusterState {
         Handicap {
             is_cut_from_gateway: has(osd, Fault::CutFromGateway),
             members_cut_off: members.iter().filter(is_cut_off).count(),
+            is_in_maintenance: self.is_in_maintenance(osd),
             is_slow: has(osd, Fault::Slow),
         }
     }

@@ -339,7 +339,7 @@ impl ClusterState {
             let used = self.space_use(volume, blocks);
             let of_pool = &mut pools.get_mut(&volume.pool).expect("a pool with volumes is not deleted").used;
             add(of_pool, &used);
-            if wanted == Some(volume.id) {
+            if wanted.is_none_or(|id| id == volume.id) {
                 report.volumes.push((volume.id, used));
             }
         }

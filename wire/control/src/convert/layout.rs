@@ -1,7 +1,10 @@
 //! `ashlar_types::layout`, and nodes of the metadata service.
 
 use super::split::{target_from_proto, target_to_proto};
-use super::{ProtoError, byte, each, name, optional_name, pg_from_proto, pg_required, pg_to_proto, required};
+use super::{
+    ProtoError, byte, each, name, optional_name, part_from_proto, part_to_proto, pg_from_proto, pg_required,
+    pg_to_proto, required,
+};
 use crate::proto;
 use ashlar_types::control::{MdsNode, OverCommit};
 use ashlar_types::layout::{
@@ -57,6 +60,7 @@ impl From<Layout> for proto::Layout {
             osds: layout.osds.into_iter().map(osd).collect(),
             pg_targets: layout.pg_targets.into_iter().map(target_to_proto).collect(),
             deleted_pools: layout.deleted_pools.into_iter().map(|pool| pool.0).collect(),
+            operations: part_to_proto(&layout.operations),
             pools: layout.domains.into_iter().map(pool).collect(),
             classes: layout.classes.into_iter().map(|(osd, class)| (osd.0, class.into())).collect(),
             scopes: layout.scopes.into_iter().map(|(pool, scope)| (pool.0, scope.into())).collect(),
@@ -89,6 +93,7 @@ impl TryFrom<proto::Layout> for Layout {
             osds: layout.osds.into_iter().map(osd).collect::<Result<_, _>>()?,
             pg_targets: layout.pg_targets.into_iter().map(target_from_proto).collect(),
             deleted_pools: layout.deleted_pools.into_iter().map(PoolId).collect(),
+            operations: part_from_proto("Layout.operations", &layout.operations)?,
             domains: layout.pools.into_iter().map(pool).collect::<Result<_, ProtoError>>()?,
             is_paused: layout.is_paused,
         })

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// Returns the version and the payload.
 pub(in crate::state::format) fn write_state(state: &ClusterState) -> (u16, Vec<u8>) {
-    assert!(is_default(&state.history) && state.deleted_pools.is_empty(), "U1");
+    assert!(is_default(&state.history) && is_default(&state.operations) && state.deleted_pools.is_empty(), "U1");
     let levels = [Writer::level_1, Writer::level_2, Writer::level_3, Writer::level_4];
     let (reached, above) = levels.split_at(state.level.0 as usize);
     let write = |sections: &[fn(&mut Writer, &ClusterState)], state: &ClusterState| {
