@@ -1,0 +1,1 @@
+"""Checks of the manual against the repository and the binary. `run` is the entry point."""
