@@ -90,7 +90,7 @@ impl OsdDaemonConfig {
             return refuse("cluster", "is zero".into());
         }
         if self.mds.is_empty() {
-            return refuse("mds", "names no endpoint".into());
+            return refuse("mds", "must list at least one address".into());
         }
         if let Some(bad) = self.mds.iter().find(|e| !is_host_port(e)) {
             return refuse("mds", format!("{bad:?} is not HOST:PORT"));
@@ -101,7 +101,7 @@ impl OsdDaemonConfig {
                 return refuse("advertise", format!("{address:?} is not HOST:PORT"));
             }
             None if listen.ip().is_unspecified() => {
-                return refuse("advertise", format!("is needed, because nobody can connect to {}", listen.ip()));
+                return refuse("advertise", format!("is required, because clients cannot connect to {}", listen.ip()));
             }
             _ => {}
         }

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// What a Unix socket may hold of what its peer hasn't read: else a payload of 1 MiB wakes both of them half a dozen times. The system may grant less.
 const SAME_HOST_BUFFER_BYTES: usize = 1 << 20;
 /// A Unix socket says nothing of who connected it.
-const SAME_HOST: &str = "a process of this host";
+const SAME_HOST: &str = "a local process";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -49,7 +49,7 @@ pub(crate) enum StreamError {
     Frame(#[from] FrameError),
     #[error("TLS: {0}")]
     Tls(#[from] io::Error),
-    #[error("its hello doesn't fit the role in the certificate of {0}")]
+    #[error("the peer's hello does not match the role in the certificate of {0}")]
     Role(Box<Identity>),
 }
 
@@ -300,6 +300,6 @@ fn prepare_socket(socket: &Descriptor) {
         ],
     };
     for error in results.into_iter().filter_map(Result::err) {
-        tracing::debug!(%error, "a socket option was refused");
+        tracing::debug!(%error, "cannot set a socket option");
     }
 }

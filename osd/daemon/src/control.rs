@@ -122,7 +122,7 @@ impl Control {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let result = match runtime {
             Ok(runtime) => runtime.block_on(self.clone().serve(inbox, shutdown)),
-            Err(source) => Err(OsdError::System { what: "the control thread's runtime", source }),
+            Err(source) => Err(OsdError::System { what: "cannot start the control thread's runtime", source }),
         };
         self.port.send(ToData::Stop);
         result
@@ -139,7 +139,10 @@ impl Control {
                 message = inbox.recv() => match message {
                     Some(ToControl::Mounted { damaged, evidence }) => {
                         if damaged {
-                            tracing::warn!(osd = self.identity.osd.0, "the log is damaged: other members decide what is kept");
+                            tracing::warn!(
+                                osd = self.identity.osd.0,
+                                "the log is damaged: this OSD recovers from the other members of its placement groups"
+                            );
                         }
                         alive = Some(tokio::spawn(self.clone().stay_registered(evidence)));
                     }
@@ -224,7 +227,7 @@ impl Control {
             Ok(reply) => Ok(reply),
             Err(ControlClientError::Refused(error)) => Err(error),
             Err(error) => {
-                tracing::debug!(osd = self.identity.osd.0, %error, "a request to the metadata service was lost");
+                tracing::debug!(osd = self.identity.osd.0, %error, "a request to the metadata service failed");
                 return;
             }
         };
@@ -261,7 +264,7 @@ impl Control {
         loop {
             match self.client.request(request.clone()).await {
                 Ok(_) => {
-                    tracing::info!(osd = osd.0, %boot, "registered");
+                    tracing::info!(osd = osd.0, %boot, "registered with the metadata service");
                     return Ok(());
                 }
                 Err(ControlClientError::Refused(
@@ -272,7 +275,7 @@ impl Control {
                 Err(ControlClientError::Denied { reason }) => return Err(ControlError::Invalid(reason)),
                 Err(ControlClientError::Rollback(why)) => self.on_rollback(why).await,
                 Err(error) if !has_warned => {
-                    tracing::warn!(osd = osd.0, %error, "cannot register yet");
+                    tracing::warn!(osd = osd.0, %error, "cannot register with the metadata service yet");
                     has_warned = true;
                 }
                 Err(_) => {}
@@ -299,7 +302,7 @@ impl Control {
             if self.shared.alive.load(Ordering::Acquire) < beat {
                 missed += 1;
                 if missed == MISSED_BEATS {
-                    tracing::warn!(osd = self.identity.osd.0, "the data thread is busy or hangs: no heartbeat is sent");
+                    tracing::warn!(osd = self.identity.osd.0, "the data thread is busy or hung; no heartbeat is sent");
                 }
                 continue;
             }
@@ -333,7 +336,7 @@ impl Control {
                 true
             }
             Err(error) => {
-                tracing::debug!(osd = osd.0, %error, "a heartbeat was lost");
+                tracing::debug!(osd = osd.0, %error, "cannot send a heartbeat");
                 tokio::time::sleep(HEARTBEAT_RETRY).await;
                 true
             }
@@ -373,8 +376,8 @@ impl Control {
         let request = ControlRequest::OsdStopping { osd, boot };
         let told = self.client.request_within(request, STOPPING_LIMIT).await;
         match &told {
-            Ok(_) => tracing::info!(osd = osd.0, %boot, "stopping"),
-            Err(error) => tracing::info!(osd = osd.0, %boot, %error, "stopping; the metadata service was not told"),
+            Ok(_) => tracing::info!(osd = osd.0, %boot, "stopping the OSD"),
+            Err(error) => tracing::info!(osd = osd.0, %boot, %error, "stopping; could not notify the metadata service"),
         }
         told.is_ok()
     }

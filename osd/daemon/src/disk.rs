@@ -65,7 +65,7 @@ impl Disk {
         let size = fs::seek(&file, SeekFrom::End(0)).map_err(|e| failed("measured", e))?;
         let (memory_align, piece_align) = if is_direct { direct_alignment(&file) } else { (1, 1) };
         if !is_direct {
-            tracing::warn!(disk = %path.display(), "the file system refuses direct I/O: going through the page cache");
+            tracing::warn!(disk = %path.display(), "the file system does not support direct I/O; using the page cache");
         }
         let has_volatile_cache = !is_block_device || block_device_has_volatile_cache(status.st_rdev);
         let is_sparse = !is_block_device && u64::try_from(status.st_blocks).unwrap_or(0) * 512 < size;

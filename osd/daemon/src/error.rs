@@ -34,7 +34,7 @@ pub enum OsdError {
     #[error("disk {}: {reason}", disk.display())]
     Failed { disk: PathBuf, reason: String },
 
-    #[error("listening on {address}: {source}")]
+    #[error("cannot listen on {address}: {source}")]
     Listen { address: String, source: io::Error },
     #[error(
         "the kernel refuses io_uring ({source}); it may be disabled by kernel.io_uring_disabled or a seccomp filter"

@@ -35,10 +35,10 @@ pub(crate) enum Side {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
     #[error(
-        "the cluster demands TLS and this OSD has no `credentials`; give it some, or say `ashlar data-path tls off`"
+        "the cluster requires TLS and this OSD has no `credentials`; configure them, or run `ashlar data-path tls off`"
     )]
     NoCredentials,
-    #[error("{HANDSHAKES_MAX} handshakes are under way already")]
+    #[error("{HANDSHAKES_MAX} handshakes are already in progress")]
     TooMany,
     #[error(transparent)]
     Distrust(Box<Distrust>),

@@ -27,7 +27,7 @@ pub use config::OsdDaemonConfig;
 pub use control::Shutdown;
 pub use counters::Counters;
 pub use error::OsdError;
-pub use locate::{owner, why_disk_is_absent};
+pub use locate::{locate, owner, why_disk_is_absent};
 pub use mkfs::{check_disk, check_size, create_disk_file, mkfs};
 
 use ashlar_osd_core::{Action, Event, Honest, Osd, OsdConfig, Perf, Policy, SpaceNews};
@@ -88,13 +88,13 @@ pub fn run(config: OsdDaemonConfig, shutdown: Shutdown) -> Result<(), OsdError> 
 /// [`run`] with a bug planted in the core: only for the tests that have to find it. No shipped program calls this.
 pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Result<(), OsdError> {
     config.check()?;
-    tracing::info!(osd = config.osd.0, ?config, "configuration");
+    tracing::info!(osd = config.osd.0, ?config, "loaded the OSD configuration");
     let credentials = config.load_credentials()?;
     allow_many_descriptors();
     let disk = Disk::open(&locate::locate(&config)?)?;
     if disk.path != config.disk {
         let (configured, found) = (config.disk.display(), disk.path.display());
-        tracing::warn!(osd = config.osd.0, %configured, %found, "the disk has another kernel name now");
+        tracing::warn!(osd = config.osd.0, %configured, %found, "the disk's kernel name has changed");
     }
     let store = mkfs::store_config(&config, &disk)?;
     let boot = draw_boot_id()?;
@@ -107,7 +107,13 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
         host: config.host.clone(),
         capacity: store.capacity,
     };
-    tracing::info!(osd = config.osd.0, %boot, address = identity.address, disk = %config.disk.display(), "starts");
+    tracing::info!(
+        osd = config.osd.0,
+        %boot,
+        address = identity.address,
+        disk = %config.disk.display(),
+        "starting the OSD"
+    );
 
     let client = ControlClient::with_credentials(config.mds.clone(), credentials.clone())
         .map_err(|source| OsdError::Control { source })?;
@@ -118,7 +124,7 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     let control = std::thread::Builder::new()
         .name("control".into())
         .spawn(move || control.run(control_inbox, shutdown))
-        .map_err(|source| OsdError::System { what: "the control thread", source })?;
+        .map_err(|source| OsdError::System { what: "cannot start the control thread", source })?;
 
     let share_depth = config.share_depth.unwrap_or(OsdConfig::SHARE_DEPTH_DEFAULT);
     let (unix_at_tick_0, destage_after, lost_after) =
@@ -142,7 +148,9 @@ fn listen(config: &OsdDaemonConfig, boot: BootId) -> Result<(Vec<Descriptor>, So
     let mut listeners: Vec<Descriptor> = vec![Arc::new(listener.into())];
     match same_host::listen(&same_host::name(config.cluster, config.osd, boot)) {
         Ok(listener) => listeners.push(Arc::new(listener.into())),
-        Err(error) => tracing::warn!(osd = config.osd.0, %error, "who is on this host connects by TCP, too"),
+        Err(error) => {
+            tracing::warn!(osd = config.osd.0, %error, "cannot listen on the Unix socket; local clients will use TCP")
+        }
     }
     for listener in &listeners {
         // The standard library asks for 128 waiting connections; all clients of a restarted OSD come at once.
@@ -154,7 +162,7 @@ fn listen(config: &OsdDaemonConfig, boot: BootId) -> Result<(Vec<Descriptor>, So
 /// At random, so that no two processes ever share one (R7); zero stands for none.
 fn draw_boot_id() -> Result<BootId, OsdError> {
     let mut bytes = [0; 8];
-    let failed = |e: rustix::io::Errno| OsdError::System { what: "random numbers", source: e.into() };
+    let failed = |e: rustix::io::Errno| OsdError::System { what: "cannot generate a boot id", source: e.into() };
     let drawn = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty()).map_err(failed)?;
     assert!(drawn == bytes.len(), "R7: up to 256 bytes come whole");
     Ok(BootId(u64::from_ne_bytes(bytes).max(1)))
@@ -165,6 +173,6 @@ fn allow_many_descriptors() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        tracing::warn!(%error, "the limit of open files stays low");
+        tracing::warn!(%error, "cannot raise the open file limit");
     }
 }

@@ -31,7 +31,7 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 /// The path to open: the configured one, unless that is a kernel name and the OSD is now on another device.
-pub(crate) fn locate(config: &OsdDaemonConfig) -> Result<PathBuf, OsdError> {
+pub fn locate(config: &OsdDaemonConfig) -> Result<PathBuf, OsdError> {
     let Some(family) = family(&config.disk).filter(|_| !holds(&config.disk, config)) else {
         return Ok(config.disk.clone());
     };

@@ -58,7 +58,7 @@ pub fn mkfs(config: &OsdDaemonConfig, force: bool) -> Result<(), OsdError> {
         maker.perform(op, is_zeroed)?;
     }
     maker.perform(DiskOp::Flush, is_zeroed)?;
-    tracing::info!(osd = config.osd.0, disk = %config.disk.display(), capacity = store.capacity, "formatted");
+    tracing::info!(osd = config.osd.0, disk = %config.disk.display(), capacity = store.capacity, "formatted the disk");
     Ok(())
 }
 
@@ -159,7 +159,7 @@ impl Maker {
     fn release(&mut self, len: u64) -> bool {
         if self.disk.is_block_device {
             if let Err(error) = self.disk.discard_blocks(0, len) {
-                tracing::info!(disk = %self.disk.path.display(), %error, "the disk was not discarded");
+                tracing::info!(disk = %self.disk.path.display(), %error, "cannot discard the disk's blocks");
             }
             false
         } else if self.disk.is_sparse {

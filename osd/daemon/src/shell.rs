@@ -268,9 +268,9 @@ impl<C: Core> Shell<C> {
     /// To be called on the data thread: the ring belongs to it.
     pub(crate) fn new(parts: Parts<C>) -> Result<Shell<C>, OsdError> {
         let ring = Ring::new().map_err(|source| OsdError::Ring { source })?;
-        tracing::info!(osd = parts.osd.0, mode = ring.mode(), direct = parts.disk.is_direct, "data thread starts");
+        tracing::info!(osd = parts.osd.0, mode = ring.mode(), direct = parts.disk.is_direct, "data thread started");
         let disk_jobs = disk_thread::start(parts.disk.clone(), parts.port.clone())
-            .map_err(|source| OsdError::System { what: "the disk's thread", source })?;
+            .map_err(|source| OsdError::System { what: "cannot start the disk thread", source })?;
         Ok(Shell {
             core: parts.core,
             osd: parts.osd,
@@ -431,13 +431,13 @@ impl<C: Core> Shell<C> {
             self.accept();
         }
         if let Some(deep) = self.scrub.due(self.now) {
-            tracing::info!(osd = self.osd.0, deep, "time for a scrub");
+            tracing::info!(osd = self.osd.0, deep, "starting a scheduled scrub");
             self.event(Event::Scrub { deep });
         }
         while let Some((at, key)) = self.deadlines.first().copied().filter(|(at, _)| *at <= self.now) {
             self.deadlines.remove(&(at, key));
             if self.connections.get(&key).is_some_and(|c| c.deadline() == Some(at)) {
-                self.end(key, "took too long");
+                self.end(key, "timed out");
             }
         }
     }

@@ -62,7 +62,7 @@ impl PackedChange {
             return Err(FormatError::Invalid("a block past the end of its chunk"));
         }
         if change.checked_slot()?.addr().is_none() {
-            return Err(FormatError::Invalid("a lone change without data"));
+            return Err(FormatError::Invalid("a single-block index delta without data"));
         }
         Ok(change)
     }

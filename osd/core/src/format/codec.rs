@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
     pub(super) fn version(&mut self) -> Result<Version, FormatError> {
         let version = Version::from_bits(self.u64()?);
         if version.epoch() > Epoch::MAX || version.seq().0 > ashlar_types::Seq::MAX.0 {
-            return Err(FormatError::Invalid("a version that no index entry can hold"));
+            return Err(FormatError::Invalid("a version too large for an index entry"));
         }
         Ok(version)
     }
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
             let word = r.u64()?;
             let run = Run { first: BlockAddr(word & ((1 << 48) - 1)), count: (word >> 48) as u32 };
             if run.count == 0 || run.first.is_none() || run.end() > BlockAddr::MAX.0 + 1 {
-                return Err(FormatError::Invalid("a run outside every disk"));
+                return Err(FormatError::Invalid("a block run beyond the maximum disk size"));
             }
             Ok(run)
         })

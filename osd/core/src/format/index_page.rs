@@ -174,7 +174,7 @@ impl IndexPage {
         check_zero(&page[END..ENTRIES_AT])?;
         let quarter = u32_at(page, QUARTER_AT);
         if quarter as usize >= QUARTERS {
-            return Err(FormatError::Invalid("a chunk has four quarters"));
+            return Err(FormatError::Invalid("a quarter number out of range"));
         }
         let mut slots = Box::new([Slot::Never; SLOTS]);
         for (entry, slot) in page[ENTRIES_AT..].chunks_exact(ENTRY_BYTES).zip(slots.iter_mut()) {

@@ -87,7 +87,7 @@ impl BatchHeader {
         };
         let used = header.used as usize;
         if used < HEADER_BYTES || padded(used) != bytes.len() {
-            return Err(FormatError::Invalid("a batch of another length"));
+            return Err(FormatError::Invalid("a batch with the wrong length"));
         }
         check_zero(&bytes[used..])?;
         if header.flushed >= header.seq {

@@ -308,7 +308,7 @@ impl Record {
             PREPARE => {
                 let (write, runs) = (r.write_meta()?, r.runs()?);
                 if write.change.is_merge() {
-                    return Err(FormatError::Invalid("a merge that does not say what it moves"));
+                    return Err(FormatError::Invalid("a merge record without its list of moved blocks"));
                 }
                 check_blocks(&runs, write.change.local_blocks())?;
                 Record::Prepare { pg, write, runs }
@@ -367,7 +367,7 @@ impl Record {
         let runs = r.runs()?;
         let stripes = if is_coded { super::coded::stripes(r)? } else { PushedStripes::default() };
         if is_coded && stripes.is_empty() {
-            return Err(FormatError::Invalid("a push of stripes without any"));
+            return Err(FormatError::Invalid("a stripe push without stripes"));
         }
         if !blocks.is_sorted_by(|a, b| a.block < b.block) {
             return Err(FormatError::Invalid("pushed blocks out of order"));
@@ -385,7 +385,7 @@ pub fn pushed_crcs(blocks: &[PushedBlock], stripes: &PushedStripes) -> impl Iter
 pub(super) fn check_merge(write: &WriteMeta) -> Result<(), FormatError> {
     match write.merged_chunk() {
         Some(below) if below.layer < write.chunk.layer => Ok(()),
-        _ => Err(FormatError::Invalid("a merge of a layer that is not below")),
+        _ => Err(FormatError::Invalid("a merge whose source layer is not below its target")),
     }
 }
 

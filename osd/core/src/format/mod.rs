@@ -101,7 +101,7 @@ pub enum FormatError {
     Short { need: usize, have: usize },
     #[error("magic {found:016x} instead of {expected:016x}")]
     Magic { expected: u64, found: u64 },
-    #[error("format version {found}")]
+    #[error("unsupported format version {found}")]
     Version { found: u32 },
     #[error("checksum {found}, calculated {calculated}")]
     Checksum { found: Crc, calculated: Crc },

@@ -110,7 +110,7 @@ pub(super) fn runs(r: &mut Reader<'_>) -> Result<Vec<MovedBlock>, FormatError> {
             return Err(OUT_OF_ORDER);
         }
         if addr < RUN_STRIPED && addr > BlockAddr::MAX.0 - u64::from(count - 1) {
-            return Err(FormatError::Invalid("a moved block past the end of every disk"));
+            return Err(FormatError::Invalid("a moved block beyond the maximum disk size"));
         }
         for nth in 0..count {
             let (content, addr) = match addr {

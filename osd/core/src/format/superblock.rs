@@ -116,7 +116,7 @@ impl Superblock {
         let log_end =
             LOG_AT.checked_add(self.log_bytes).ok_or(FormatError::Invalid("a log past the end of the disk"))?;
         if !self.capacity.is_multiple_of(page) || !self.log_bytes.is_multiple_of(page) || self.log_bytes == 0 {
-            return Err(FormatError::Invalid("a size that is no multiple of 4096"));
+            return Err(FormatError::Invalid("a size that is not a multiple of 4096"));
         }
         if log_end > self.capacity || self.capacity / page > BlockAddr::MAX.0 + 1 {
             return Err(FormatError::Invalid("a log past the end of the disk"));
@@ -129,7 +129,7 @@ impl Superblock {
             || !self.log_position.is_multiple_of(page)
             || self.log_position > u64::MAX / 2
         {
-            return Err(FormatError::Invalid("a log that begins nowhere"));
+            return Err(FormatError::Invalid("an invalid log position or sequence number"));
         }
         Ok(())
     }

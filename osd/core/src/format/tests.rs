@@ -461,7 +461,7 @@ fn a_merge_that_contradicts_itself_is_refused() {
     assert!(refused(&|bytes| bytes[moved_at + 16 + 1] = 7), "a block past the end of its chunk");
     assert!(refused(&|bytes| bytes[moved_at + 28 + 9] = 1), "a block past the end of every disk");
     assert!(refused(&|bytes| bytes[moved_at - 1] = 1), "more runs than there are");
-    assert!(refused(&|bytes| bytes[0] = 1), "a merge that does not say what it moves");
+    assert!(refused(&|bytes| bytes[0] = 1), "a merge record without its list of moved blocks");
 }
 
 #[test]

@@ -142,7 +142,8 @@ impl Net {
             self.warn_not_before = now + WARN_EVERY;
             let (why, count) = (Rejection::Forged, self.forgeries);
             actions.push(Action::Warn(format!(
-                "refused {what}: {why} ({count} since the start); it is forged, or of a program that needs an upgrade"
+                "refused {what}: {why} ({count} since the start); it is forged, or comes from a binary that needs an \
+                 upgrade"
             )));
         }
     }

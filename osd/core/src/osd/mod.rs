@@ -148,7 +148,7 @@ impl<P: Policy> Osd<P> {
         }
         self.env.now = self.env.now.max(now);
         for osd in self.env.net.silent(now) {
-            self.env.warn(format!("{osd} has answered nothing for long; opening a new connection"));
+            self.env.warn(format!("{osd} is not responding; reconnecting"));
             self.on_link_down(osd);
         }
         if self.env.look_at_peers() {

@@ -336,7 +336,7 @@ impl Pg {
                 }
             }
             Pending::OwnPrepare { epoch, chunk, .. } if epoch == own_epoch && why == MergeRefusal::Mismatch => {
-                env.warn(format!("{pg}: the primary itself cannot merge into {chunk}; beginning another epoch"));
+                env.warn(format!("{pg}: the primary cannot merge into {chunk}; starting a new epoch"));
                 env.ask(pg, epoch, PgChange::NextEpoch);
             }
             _ => {}

@@ -254,7 +254,7 @@ impl Pg {
     fn doubt<P: Policy>(&mut self, env: &mut Env<P>) {
         if !std::mem::replace(&mut self.in_doubt, true) {
             env.warn(format!(
-                "{}: part of its index is lost on this disk; leaving in_sync to be brought back whole",
+                "{}: part of its index is lost on this disk; leaving in_sync for a full rebuild",
                 self.id
             ));
         }

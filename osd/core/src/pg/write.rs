@@ -404,7 +404,7 @@ impl Pg {
             // Another primary has taken over, or the member has not heard of this epoch: the view will tell.
             Outcome::Ok | Outcome::WrongEpoch { .. } | Outcome::NotYet | Outcome::Missing => {}
             Outcome::BadChecksum => {
-                env.warn(format!("{pg}: what {from} received was damaged on the way; opening a new connection"));
+                env.warn(format!("{pg}: data sent to {from} was damaged in transit; reconnecting"));
                 env.net.reset(from, env.now);
                 env.want_link(pg, from);
             }
@@ -487,7 +487,8 @@ impl Pg {
             write.unread = Some((tries + 1, env.now + Duration::from_micros(span)));
             if tries == 0 {
                 env.warn(format!(
-                    "{}: the data of undecided write {version} of {chunk} cannot be read; trying again, nobody can join before",
+                    "{}: the data of undecided write {version} of {chunk} cannot be read; retrying, and no member \
+                     can join until the read succeeds",
                     self.id
                 ));
             }

@@ -133,7 +133,7 @@ impl Checker<'_> {
     fn own(&mut self, addr: BlockAddr, owner: Owner) {
         let first = (LOG_AT + self.superblock.log_bytes) / PAGE_BYTES as u64;
         if addr.0 < first || addr.byte_offset() >= self.superblock.capacity {
-            return self.problem(format!("{owner} is said to be at {addr}, which is no block for it"));
+            return self.problem(format!("{owner} points to {addr}, which is outside the data area"));
         }
         if let Some(other) = self.owners.insert(addr, owner) {
             return self.problem(format!("{addr} belongs to {other} and to {owner}"));
@@ -185,7 +185,7 @@ impl Checker<'_> {
             for entry in mem.directory.iter() {
                 self.report.chunks += u64::from(!entry.chunk().is_shards());
                 let Some(owner) = mem.directory.get(entry.chunk().owner()) else {
-                    self.problem(format!("there are shards of {} ({pg}), and no such chunk", entry.chunk().owner()));
+                    self.problem(format!("shards of {} ({pg}) exist, but the chunk does not", entry.chunk().owner()));
                     continue;
                 };
                 if entry.is_lost() {
@@ -197,7 +197,9 @@ impl Checker<'_> {
             }
         }
         for (pg, chunk, block) in std::mem::take(&mut self.moved).into_keys() {
-            self.problem(format!("a prepared merge moves block {block} of {chunk} ({pg}), which is not as it says"));
+            self.problem(format!(
+                "a prepared merge moves block {block} of {chunk} ({pg}), which does not match the merge record"
+            ));
         }
     }
 
@@ -226,7 +228,9 @@ impl Checker<'_> {
                 let Some(Slot::Present { addr, crc, stamp }) = slot else { continue };
                 self.own(addr, Owner::Index(pg, chunk, block));
                 if stamp > committed {
-                    self.problem(format!("block {block} of {chunk} ({pg}) is of {stamp}, the chunk at {committed}"));
+                    self.problem(format!(
+                        "block {block} of {chunk} ({pg}) has version {stamp}, but the chunk is only at {committed}"
+                    ));
                 }
                 if is_current {
                     let is_carried = self.carried.get(&addr) == in_delta.as_ref();
@@ -257,7 +261,7 @@ impl Checker<'_> {
         }
         if unproven > 0 {
             self.report.notes.push(format!(
-                "{unproven} blocks written since the last checkpoint are bad, as a power failure may leave them"
+                "{unproven} blocks written since the last checkpoint are bad, which can happen after a power failure"
             ));
         }
     }

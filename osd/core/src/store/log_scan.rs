@@ -67,7 +67,7 @@ impl<'a> Ring<'a> {
             records.push(Record::decode(&mut rest)?);
         }
         if records.len() != batch.header.records as usize {
-            return Err(FormatError::Invalid("a batch with another number of records"));
+            return Err(FormatError::Invalid("a batch with the wrong number of records"));
         }
         Ok(records)
     }
@@ -127,7 +127,8 @@ fn look_behind(ring: &Ring<'_>, superblock: &Superblock, scan: &mut LogScan, end
             scan.torn_bytes += bytes as u64;
             if header.flushed >= scan.seq && scan.damage.is_none() {
                 scan.damage = Some(format!(
-                    "log batch {} at position {chain_end} is damaged or missing, but batch {} knows that {} was on stable storage",
+                    "log batch {} at position {chain_end} is damaged or missing, but batch {} records that {} was on \
+                     stable storage",
                     scan.seq, header.seq, header.flushed
                 ));
             }

@@ -273,11 +273,11 @@ impl State {
     /// At mount: the changes of a page that a checkpoint names.
     pub(super) fn append_changes(&mut self, leaf: &LeafRef, page: ChangePage, crc: Crc) -> Result<(), FormatError> {
         if crc != leaf.crc || page.pg != leaf.pg {
-            return Err(FormatError::Invalid("it is not the one that the checkpoint names"));
+            return Err(FormatError::Invalid("it does not match the checkpoint"));
         }
         let mem = self.pg_mut(leaf.pg);
         if page.changes.iter().any(|change| mem.directory.get(change.quarter().0).is_none()) {
-            return Err(FormatError::Invalid("a change of a chunk that is not there"));
+            return Err(FormatError::Invalid("a change to a chunk that does not exist"));
         }
         if !mem.lone.append(page.changes, Stored { addr: leaf.addr, crc }) {
             return Err(FormatError::Invalid("its changes are out of order"));

@@ -248,7 +248,7 @@ impl Mount {
             return Err(self::corrupt(
                 "checkpoint",
                 leaf.addr,
-                FormatError::Invalid("it names a page outside the disk"),
+                FormatError::Invalid("it refers to a page outside the disk"),
             ));
         }
         let reads = self.body.leaves.iter().map(|l| (l.addr.byte_offset(), PAGE_BYTES as u32)).collect();
@@ -262,11 +262,11 @@ impl Mount {
             let bytes = result.as_ref().map_err(|_| corrupt(FormatError::Short { need: PAGE_BYTES, have: 0 }))?;
             let (page, crc) = DirectoryPage::decode(bytes, cx.identity()).map_err(corrupt)?;
             if crc != leaf.crc || page.pg != leaf.pg {
-                return Err(corrupt(FormatError::Invalid("it is not the one that the checkpoint names")));
+                return Err(corrupt(FormatError::Invalid("it does not match the checkpoint")));
             }
             let capacity = self.superblock.expect("superblocks are read first").capacity;
             if page.entries.iter().any(|e| e.pages.iter().any(|p| p.addr().byte_offset() >= capacity)) {
-                return Err(corrupt(FormatError::Invalid("it names a page outside the disk")));
+                return Err(corrupt(FormatError::Invalid("it refers to a page outside the disk")));
             }
             let entries = page.entries.into_iter().map(Into::into).collect();
             let stored = Stored { addr: leaf.addr, crc };
@@ -340,8 +340,10 @@ impl Mount {
         let ring = std::mem::take(&mut self.ring);
         let scan = scan(&Ring(&ring), &superblock);
         if scan.checkpoint_seen > superblock.seq {
-            let detail =
-                format!("the log knows checkpoint {}, the best superblock {}", scan.checkpoint_seen, superblock.seq);
+            let detail = format!(
+                "the log refers to checkpoint {}, but the newest valid superblock has checkpoint {}",
+                scan.checkpoint_seen, superblock.seq
+            );
             return Err(StoreError::Corrupt { structure: "superblock", at: superblock.slot(), detail });
         }
         if let Some(damage) = &scan.damage {
@@ -514,7 +516,7 @@ fn take(allocator: &mut Allocator, addr: BlockAddr) -> Result<(), StoreError> {
     if allocator.take(addr) {
         return Ok(());
     }
-    let detail = "it is named twice, or lies outside the disk".to_owned();
+    let detail = "it is referenced twice, or lies outside the disk".to_owned();
     Err(StoreError::Corrupt { structure: "block", at: addr.byte_offset(), detail })
 }
 
@@ -526,7 +528,7 @@ pub(super) fn choose_superblock(results: &[DiskResult], identity: Identity) -> R
         let Some(result) = results.get(nth) else { continue };
         match result.as_ref().map(|bytes| Superblock::decode(bytes)) {
             Ok(Ok(superblock)) if superblock.slot() == *at => found.push(superblock),
-            Ok(Ok(_)) => details.push(format!("at {at}: it belongs into the other slot")),
+            Ok(Ok(_)) => details.push(format!("at {at}: it belongs in the other slot")),
             Ok(Err(FormatError::Version { found })) => {
                 return Err(StoreError::UnknownVersion { found, known: VERSION_MAX });
             }

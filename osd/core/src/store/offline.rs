@@ -54,7 +54,7 @@ impl Offline {
         let slots = SLOTS.map(|at| {
             let page = read(at, PAGE_BYTES as u32).map_err(|e| e.to_string())?;
             let superblock = Superblock::decode(&page).map_err(|e| e.to_string())?;
-            if superblock.slot() == at { Ok(superblock) } else { Err("it belongs into the other slot".to_owned()) }
+            if superblock.slot() == at { Ok(superblock) } else { Err("it belongs in the other slot".to_owned()) }
         });
         let superblock = slots.iter().flatten().max_by_key(|s| s.seq).copied();
         let mut offline = Offline {
@@ -72,9 +72,9 @@ impl Offline {
         };
         match superblock {
             Some(superblock) => offline.load_from(read, superblock),
-            None => offline
-                .problems
-                .push("there is no good superblock: this is not an Ashlar OSD, or its beginning is lost".into()),
+            None => offline.problems.push(
+                "there is no valid superblock: this is not an Ashlar OSD, or the start of the disk is damaged".into(),
+            ),
         }
         offline
     }
@@ -88,14 +88,14 @@ impl Offline {
             if let Err(why) = slot
                 && superblock.seq > 0
             {
-                self.notes.push(format!("the superblock slot at {at} holds none: {why}"));
+                self.notes.push(format!("the superblock slot at {at} holds no valid superblock: {why}"));
             }
         }
         self.state.damaged = superblock.damaged;
         self.state.seen = superblock.seen;
         if superblock.damaged {
             self.notes
-                .push("the store remembers damage that its placement groups have not all been repaired from".into());
+                .push("the store is marked as damaged, and not all of its placement groups have been repaired".into());
         }
         if !superblock.checkpoint.is_none() && self.load_chain(read, superblock) {
             self.load_leaves(read, superblock);
@@ -145,8 +145,7 @@ impl Offline {
             let page = match decoded {
                 Ok((page, crc)) if crc == leaf.crc && page.pg == leaf.pg => page,
                 Ok(_) => {
-                    self.problems
-                        .push(format!("directory page at {}: it is not the one that the checkpoint names", leaf.addr));
+                    self.problems.push(format!("directory page at {}: it does not match the checkpoint", leaf.addr));
                     continue;
                 }
                 Err(why) => {
@@ -188,11 +187,17 @@ impl Offline {
         if let Some(damage) = &self.scan.damage {
             self.problems.push(damage.clone());
         } else if self.scan.torn_bytes > 0 {
-            self.notes.push(format!("{} bytes of a torn tail of the log, never acknowledged", self.scan.torn_bytes));
+            self.notes.push(format!(
+                "the log has a torn tail of {} bytes, which was never acknowledged",
+                self.scan.torn_bytes
+            ));
         }
         if self.scan.checkpoint_seen > superblock.seq {
             let seen = self.scan.checkpoint_seen;
-            self.problems.push(format!("the log knows checkpoint {seen}, the best superblock {}", superblock.seq));
+            self.problems.push(format!(
+                "the log refers to checkpoint {seen}, but the newest valid superblock has checkpoint {}",
+                superblock.seq
+            ));
         }
     }
 
@@ -212,7 +217,7 @@ impl Offline {
         let (ring, scan) = (std::mem::take(&mut self.ring), std::mem::take(&mut self.scan));
         let mut replay = Replay::new(ring, scan, self.body.clone(), &self.state);
         if let Err(error) = replay.run(&superblock, &mut self.state) {
-            self.problems.push(format!("replay stops: {error}"));
+            self.problems.push(format!("log replay failed: {error}"));
         }
         (self.ring, self.scan) = replay.into_parts();
     }

@@ -42,7 +42,11 @@ impl<C: Core> Shell<C> {
             }
             Ok(_) => {
                 add(&self.shared.counters.connections_refused_total, 1);
-                tracing::warn!(osd = self.osd.0, open = self.connections.len(), "too many connections: one is refused");
+                tracing::warn!(
+                    osd = self.osd.0,
+                    open = self.connections.len(),
+                    "refused a connection: too many connections"
+                );
                 self.accept();
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => self.accept(),
@@ -95,7 +99,7 @@ impl<C: Core> Shell<C> {
             return self.forget_if_over(key);
         }
         match result {
-            Ok(Done::Bytes(0)) => return self.end(key, "ended by the peer"),
+            Ok(Done::Bytes(0)) => return self.end(key, "closed by the peer"),
             Ok(Done::Bytes(bytes)) => add(&self.shared.counters.bytes_received_total, bytes as u64),
             Ok(Done::Accepted(_)) => unreachable!("a receive gives bytes"),
             Err(error) => return self.end(key, &error.to_string()),
@@ -186,7 +190,7 @@ impl<C: Core> Shell<C> {
                 osd = self.osd.0,
                 peer = connection.peer,
                 queued,
-                "the peer does not read: the connection is closed"
+                "closing a connection: the peer is not reading"
             );
             self.end(key, "the peer does not read");
         }
@@ -246,7 +250,7 @@ impl<C: Core> Shell<C> {
     /// A connection broke or must not go on: tells the core, and ends it.
     pub(super) fn end(&mut self, key: u64, why: &str) {
         let Some(connection) = self.connections.get(&key) else { return };
-        tracing::debug!(osd = self.osd.0, peer = connection.peer, role = ?connection.role, why, "connection ends");
+        tracing::debug!(osd = self.osd.0, peer = connection.peer, role = ?connection.role, why, "connection closed");
         if connection.is_usable() {
             match connection.role {
                 Role::Inbound if connection.is_greeted() => self.deferred.push(Event::Closed(ConnId(key))),
@@ -301,7 +305,7 @@ impl<C: Core> Shell<C> {
         match result {
             Ok(socket) => self.on_socket(Side::Dialed { osd, serial }, socket),
             Err(error) => {
-                tracing::debug!(osd = self.osd.0, to = osd.0, %error, "no connection");
+                tracing::debug!(osd = self.osd.0, to = osd.0, %error, "cannot connect to an OSD");
                 self.link_down(osd);
             }
         }

@@ -18,7 +18,7 @@ impl<C: Core> Shell<C> {
         }
         self.view_revision = view.revision;
         if std::mem::replace(&mut self.has_tls, view.data_path.tls) != self.has_tls {
-            tracing::info!(osd = self.osd.0, on = self.has_tls, "TLS on the data path");
+            tracing::info!(osd = self.osd.0, on = self.has_tls, "applied the data path TLS setting");
             let keys: Vec<u64> = self.connections.keys().copied().collect();
             keys.into_iter().for_each(|key| self.end(key, "TLS was turned on or off"));
         }
@@ -51,9 +51,9 @@ impl<C: Core> Shell<C> {
         add(&self.shared.counters.handshakes_failed_total, 1);
         // A peer that hangs up, or whose view is behind, is no news.
         if matches!(error, HandshakeError::Io(_)) || self.now < self.handshake_warning_at {
-            return tracing::debug!(osd = self.osd.0, ?side, %error, "no TLS connection");
+            return tracing::debug!(osd = self.osd.0, ?side, %error, "cannot establish a TLS connection");
         }
         self.handshake_warning_at = self.now + WARN_EVERY;
-        tracing::warn!(osd = self.osd.0, ?side, %error, "no TLS connection");
+        tracing::warn!(osd = self.osd.0, ?side, %error, "cannot establish a TLS connection");
     }
 }

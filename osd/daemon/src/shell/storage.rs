@@ -68,7 +68,7 @@ impl<C: Core> Shell<C> {
     pub(super) fn on_discarded(&mut self, id: IoId, result: io::Result<()>) {
         let Err(error) = result else { return self.event(Event::Disk(id, Ok(Bytes::new()))) };
         if is_unsupported(&error) {
-            tracing::info!(osd = self.osd.0, disk = %self.disk.path.display(), "the disk takes no discards");
+            tracing::info!(osd = self.osd.0, disk = %self.disk.path.display(), "the disk does not support discard");
         } else {
             add(&self.shared.counters.disk_errors_total, 1);
             tracing::error!(osd = self.osd.0, "{}", self.disk.describe("discard", &error));

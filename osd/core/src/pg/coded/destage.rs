@@ -367,7 +367,8 @@ impl Pg {
         if round.has_unreadable && !overlay.is_stuck(round.chunk) {
             let (rows, chunk) = (planned - plan.rows.len(), round.chunk);
             env.warn(format!(
-                "{pg}: {rows} rows of {chunk} can't be read, and stay as they are until they are written again"
+                "{pg}: cannot destage {rows} unreadable rows of {chunk}; they stay unchanged until they are \
+                 overwritten"
             ));
         }
         if round.has_unreadable && plan.rows.is_empty() {

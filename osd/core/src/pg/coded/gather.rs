@@ -333,7 +333,7 @@ impl Pg {
         let mut next = |state: BlockState| (state, payload.split_to(state.crc.map_or(0, |_| BLOCK.min(payload.len()))));
         let blocks: Vec<(BlockState, Bytes)> = states.into_iter().map(&mut next).collect();
         if blocks.iter().any(|(state, data)| state.crc.is_some_and(|crc| Crc::of(data) != crc)) {
-            env.warn(format!("{}: what {from} sent was damaged on the way; opening a new connection", self.id));
+            env.warn(format!("{}: data from {from} was damaged in transit; reconnecting", self.id));
             env.net.reset(from, env.now);
             return env.want_link(self.id, from);
         }

@@ -276,7 +276,7 @@ impl Pg {
         join.unreadable.on_done(chunk, lacking);
         if lacking > 0 {
             env.warn(format!(
-                "{pg}: {member} joins without {lacking} blocks or shards of {chunk} that nobody can read"
+                "{pg}: {member} joins without {lacking} blocks or shards of {chunk} that no member can read"
             ));
         }
         if from == to {
