@@ -126,7 +126,9 @@ impl IscsiConfig {
             return Err("iscsi.discovery_mutual: needs iscsi.discovery".to_owned());
         }
         match self.advertise.is_none() && self.listen.ip().is_unspecified() {
-            true => Err(format!("iscsi.advertise: is needed, because nobody can connect to {}", self.listen.ip())),
+            true => {
+                Err(format!("iscsi.advertise: is required, because initiators cannot connect to {}", self.listen.ip()))
+            }
             false => Ok(()),
         }
     }
@@ -163,7 +165,7 @@ impl GatewayConfig {
         self.nbd_advertise.iter().try_for_each(|address| check_address("nbd_advertise", address))?;
         if self.nbd_advertise.is_none() && self.nbd_listen.ip().is_unspecified() {
             let ip = self.nbd_listen.ip();
-            return Err(format!("nbd_advertise: is needed, because nobody can connect to {ip}"));
+            return Err(format!("nbd_advertise: is required, because clients cannot connect to {ip}"));
         }
         if !self.nbd_socket.is_absolute() {
             return Err(format!("nbd_socket: {} is not an absolute path", self.nbd_socket.display()));
@@ -177,10 +179,10 @@ impl GatewayConfig {
         self.nbd_tls.iter().try_for_each(NbdTlsConfig::check)?;
         self.iscsi.iter().try_for_each(IscsiConfig::check)?;
         if self.clone_cache_bytes.is_some_and(|bytes| bytes > 1 << 40) {
-            return Err("clone_cache_bytes: at most 1 TiB".to_owned());
+            return Err("clone_cache_bytes: must be at most 1 TiB".to_owned());
         }
         match self.jobs_max.is_some_and(|jobs| jobs > 64) {
-            true => Err("jobs_max: at most 64".to_owned()),
+            true => Err("jobs_max: must be at most 64".to_owned()),
             false => Ok(()),
         }
     }

@@ -23,18 +23,18 @@ pub enum GatewayError {
     #[error(transparent)]
     Control(#[from] ControlClientError),
     /// The metadata node has another version, or one side has a bug.
-    #[error("the metadata service answered {request} with something else: {reply}")]
+    #[error("unexpected reply from the metadata service to {request}: {reply}")]
     Unexpected { request: &'static str, reply: String },
     /// The record was written by a newer version, or is damaged.
     #[error("the cluster's record {key} is not readable: {source}")]
     Document { key: String, source: serde_json::Error },
     #[error(transparent)]
     DocumentKey(#[from] ashlar_types::records::RecordKeyError),
-    #[error("there are {} gateways that serve iSCSI, which is the most a cluster has", u16::MAX)]
+    #[error("the cluster has reached the limit of {} iSCSI gateways", u16::MAX)]
     TooManyPortals,
     #[error("{gateway} was not restarted: {reason}")]
     Restart { gateway: String, reason: String },
-    #[error("this program takes connections over in versions {oldest} to {newest}, not {version}")]
+    #[error("this binary supports handover versions {oldest} to {newest}, not {version}")]
     HandoverVersion { version: u32, oldest: u32, newest: u32 },
     #[error("{what}")]
     System { what: &'static str, source: io::Error },

@@ -40,7 +40,10 @@ pub fn take() -> Kept {
 pub fn keep(listeners: io::Result<Vec<OwnedFd>>) {
     let Some(address) = std::env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = listeners.and_then(|listeners| tell(&address, &listeners)) {
-        tracing::warn!(%error, "the service manager does not keep NBD's sockets: after a crash, clients will wait longer");
+        tracing::warn!(
+            %error,
+            "cannot store the NBD sockets with the service manager; clients will wait longer after a crash"
+        );
     }
 }
 

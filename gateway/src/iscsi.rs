@@ -140,13 +140,16 @@ async fn look(volumes: &Arc<Volumes>, server: &Server, sessions: &[IscsiSession]
     tenures.retain(|name, _| in_use.contains(name.as_str()));
     for &name in &in_use {
         let Some(target) = targets.iter().find(|target| target.name == name) else {
-            tracing::info!(target_name = name, "no longer served here; its sessions end");
+            tracing::info!(target_name = name, "this gateway no longer serves the iSCSI target; closing its sessions");
             server.close_target(name).await;
             continue;
         };
         let is_out = |initiator: &str| target.entry(initiator).is_none();
         if sessions.iter().any(|session| session.target == name && is_out(&session.initiator)) {
-            tracing::info!(target_name = name, "some hosts may no longer use it; their sessions end");
+            tracing::info!(
+                target_name = name,
+                "some initiators have lost access to the iSCSI target; closing their sessions"
+            );
             server.expel(name, is_out);
         }
         let has_stayed = tenures.insert(name.to_owned(), target.tenure) == Some(target.tenure);

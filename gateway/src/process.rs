@@ -60,7 +60,7 @@ fn raise_open_files_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "cannot raise the open file limit");
     }
 }
 
@@ -70,6 +70,6 @@ fn grow_descriptor_table() {
     let allowed = getrlimit(Resource::Nofile).current.and_then(|limit| i32::try_from(limit).ok());
     let last = allowed.unwrap_or(i32::MAX).min(DESCRIPTORS_EXPECTED) - 1;
     if let Err(error) = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), last) {
-        tracing::debug!(%error, "the table of descriptors grows when it has to");
+        tracing::debug!(%error, "cannot preallocate the file descriptor table");
     }
 }

@@ -84,11 +84,11 @@ pub async fn ask(name: &str, nbd_socket: &Path) -> Result<Restarted, GatewayErro
     let reason = match timeout(ANSWER_PATIENCE, exchange).await {
         Ok(Ok(text)) => match serde_json::from_slice::<Answer>(&text) {
             Ok(Ok(restarted)) => return Ok(restarted),
-            Ok(Err(reason)) => format!("{reason}; it serves on as before"),
-            Err(_) => "it ended without an answer; its log says why".to_owned(),
+            Ok(Err(reason)) => format!("{reason}; the gateway keeps running as before"),
+            Err(_) => "the gateway closed the connection without a reply; see its log".to_owned(),
         },
-        Ok(Err(error)) => format!("{}: {error}; does it run, on this machine?", path.display()),
-        Err(_) => format!("no answer within {ANSWER_PATIENCE:?}; its log says what it waits for"),
+        Ok(Err(error)) => format!("{}: {error}; is the gateway running on this host?", path.display()),
+        Err(_) => format!("no reply within {ANSWER_PATIENCE:?}; the gateway's log shows what it is waiting for"),
     };
     Err(GatewayError::Restart { gateway: name.to_owned(), reason })
 }
@@ -113,7 +113,13 @@ impl Door {
         let path = socket_beside(&config.nbd_socket);
         // Of a killed process, if there is one; else binding says what is wrong.
         let _ = std::fs::remove_file(&path);
-        let warn = |error: &io::Error| tracing::warn!(%error, socket = %path.display(), "can't be restarted in place");
+        let warn = |error: &io::Error| {
+            tracing::warn!(
+                %error,
+                socket = %path.display(),
+                "cannot listen on the control socket; this gateway cannot be restarted in place"
+            );
+        };
         Some(Door { listener: UnixListener::bind(&path).inspect_err(warn).ok()?, path, invocation: invocation.clone() })
     }
 
@@ -127,13 +133,13 @@ impl Door {
             };
             let checked = match may {
                 true => check(&door.invocation, config, control).await,
-                false => Err("only its own user and root may ask for that".to_owned()),
+                false => Err("only the gateway's own user and root may restart it".to_owned()),
             };
             let reason = match checked {
                 Ok(version) => return Wish { asker, takes_vhost_user: version > parcel::VERSION_NBD_ONLY },
                 Err(reason) => reason,
             };
-            tracing::warn!(reason, "not restarting");
+            tracing::warn!(reason, "refused a request to restart in place");
             tell(asker, &Err(reason));
         }
     }
@@ -175,18 +181,18 @@ fn identity(config: &GatewayConfig) -> String {
 
 /// Gives the newest version of the parcel that the successor reads.
 async fn check(invocation: &Invocation, config: &GatewayConfig, control: &ControlClient) -> Result<u32, String> {
-    let program = (invocation.find_binary)().map_err(|error| format!("its program is not found: {error}"))?;
+    let program = (invocation.find_binary)().map_err(|error| format!("cannot find the gateway's binary: {error}"))?;
     let version = match try_successor(&program, invocation, config, parcel::VERSION).await {
         Ok(version) => version,
         Err(reason) => {
             let older = try_successor(&program, invocation, config, parcel::VERSION_NBD_ONLY).await?;
-            tracing::warn!(reason, "the successor takes over NBD only; vhost-user connections will be closed");
+            tracing::warn!(reason, "the new binary takes over NBD only; vhost-user connections will be closed");
             older
         }
     };
     let request = ControlRequest::AttachmentList { gateway: Some(config.name.clone()) };
     let answer = control.request_within(request, CONTROL_PATIENCE).await;
-    answer.map(|_| version).map_err(|error| format!("it needs the metadata service for that: {}", reasons(&error)))
+    answer.map(|_| version).map_err(|error| format!("a restart needs the metadata service: {}", reasons(&error)))
 }
 
 /// Gives the version back if it will do.
@@ -202,11 +208,13 @@ async fn try_successor(
     let ran = ran.map_err(|error| format!("{} can't be run: {error}", program.display()))?;
     if !ran.status.success() {
         let said = String::from_utf8_lossy(&ran.stderr);
-        let said = said.lines().next().unwrap_or("it says nothing");
+        let said = said.lines().next().unwrap_or("no error message");
         return Err(format!("{} can't take over ({}): {said}", program.display(), ran.status));
     }
     if String::from_utf8_lossy(&ran.stdout).trim_end() != identity(config) {
-        return Err("name, nbd_listen or nbd_socket has changed, which takes a stop and a start".to_owned());
+        return Err(
+            "name, nbd_listen or nbd_socket has changed, which requires stopping and starting the gateway".to_owned()
+        );
     }
     Ok(version)
 }
@@ -234,7 +242,7 @@ pub(crate) fn execute(invocation: &Invocation, parcel: &Parcel) -> GatewayError 
         Err(error) => error,
     };
     let error = (invocation.find_binary)().map_or_else(|error| error, |program| attempt(&program));
-    tracing::error!(%error, "the program can't be executed; going on with the old one");
+    tracing::error!(%error, "cannot execute the new binary; continuing with the old one");
     GatewayError::System { what: "cannot restart in place", source: attempt(Path::new("/proc/self/exe")) }
 }
 
@@ -253,7 +261,9 @@ pub(crate) async fn still_granted(
     vhost: Vec<Left>,
 ) -> (Granted, Vec<(Left, Option<AttachmentInfo>)>) {
     // First: a session that holds afterwards is of the generation that is listed.
-    let warn = |error| tracing::warn!(error = reasons(&error), "all connections are closed");
+    let warn = |error| {
+        tracing::warn!(error = reasons(&error), "cannot list attachments after the restart; closing all connections")
+    };
     let attachments = gateway.list().await.map_err(warn).unwrap_or_default();
     let of_nbd = all.iter().map(|(_, parked)| (parked.export.clone(), parked.grant));
     let of_vhost = vhost.iter().filter_map(|left| Some((left.name.to_string(), left.session?.0)));
@@ -263,7 +273,13 @@ pub(crate) async fn still_granted(
         let (Ok(name), gateway) = (export.parse::<DiskName>(), gateway.clone()) else { continue };
         asking.spawn(async move {
             let granted = gateway.is_granted(&name, SessionId(session)).await;
-            let warn = |error| tracing::warn!(volume = %name, error = reasons(&error), "its connections are closed");
+            let warn = |error| {
+                tracing::warn!(
+                    volume = %name,
+                    error = reasons(&error),
+                    "cannot reopen the volume after the restart; closing its connections"
+                );
+            };
             (session, granted.map_err(warn).unwrap_or(false))
         });
     }
@@ -313,11 +329,17 @@ async fn adopt_of_volume(
     all: Vec<(OwnedFd, Parked)>,
 ) -> usize {
     let name = before.name.to_string();
-    let warn = |error| tracing::warn!(volume = %name, %error, "its connections are closed");
+    let warn = |error| {
+        tracing::warn!(
+            volume = %name,
+            %error,
+            "cannot reopen the volume after the restart; closing its connections"
+        );
+    };
     let Ok(volume) = volumes.gateway.open(&name).await.map_err(warn) else { return 0 };
     // G2: opening waits for a barrier, and claims whatever is attached under that name when it has passed.
     if !volume.succeeds(&before) {
-        tracing::warn!(volume = %name, "it was attached anew during the restart; its connections are closed");
+        tracing::warn!(volume = %name, "the volume was reattached during the restart; closing its connections");
         return 0;
     }
     let mut count = 0;
@@ -326,7 +348,9 @@ async fn adopt_of_volume(
         let export = volumes.export(volume.clone(), &name, &peer).await.map_err(Into::into);
         match export.and_then(|export| server.adopt(socket, parked, export)) {
             Ok(()) => count += 1,
-            Err(error) => tracing::warn!(volume = %name, %peer, %error, "an NBD connection is closed"),
+            Err(error) => {
+                tracing::warn!(volume = %name, %peer, %error, "cannot resume an NBD connection after the restart")
+            }
         }
     }
     count

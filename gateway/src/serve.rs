@@ -126,7 +126,10 @@ pub async fn serve(
                 serving = iscsi::serve(portal, iscsi, SHUTDOWN_GRACE) => match serving {
                     // An older metadata node doesn't know what it takes. NBD goes on without.
                     Err(GatewayError::Control(error)) => {
-                        tracing::error!(%error, "iSCSI is not served: renew the metadata nodes first, then restart this gateway");
+                        tracing::error!(
+                            %error,
+                            "iSCSI is not served: upgrade the metadata nodes first, then restart this gateway"
+                        );
                         None
                     }
                     serving => Some(serving?),
@@ -138,7 +141,10 @@ pub async fn serve(
             tokio::select! {
                 // An older metadata node keeps no such record.
                 withdrawn = iscsi::withdraw(&control, &config.name) => if let Err(error) = withdrawn {
-                    tracing::warn!(error = %error.one_line(), "the cluster may still know an iSCSI portal of this gateway");
+                    tracing::warn!(
+                        error = %error.one_line(),
+                        "cannot unregister this gateway's iSCSI portal; the cluster may still list it"
+                    );
                 },
                 () = &mut ended => return Ok(None),
             }
@@ -229,7 +235,7 @@ async fn heartbeat(config: &GatewayConfig, control: &ControlClient) {
     let host = config.host.clone().unwrap_or_else(host_name);
     let request = ControlRequest::GatewayHeartbeat { gateway: config.name.clone(), host, level: Level::NEWEST };
     if let Err(error) = control.request_within(request, HEARTBEAT_PERIOD).await {
-        tracing::debug!(%error, "a heartbeat was lost");
+        tracing::debug!(%error, "cannot send a heartbeat");
     }
 }
 

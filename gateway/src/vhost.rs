@@ -84,7 +84,7 @@ enum Refusal {
     NotAllowed(u32),
     #[error("{0} is no longer attached over vhost-user")]
     Withdrawn(DiskName),
-    #[error("{0} was detached or taken over, or the metadata service doesn't say")]
+    #[error("{0} was detached or taken over, or the metadata service cannot confirm the attachment")]
     Fenced(DiskName),
 }
 
@@ -108,7 +108,7 @@ impl Sockets {
             let is_done = match self.gateway.list().await {
                 Ok(attachments) => self.serve(attachments).await,
                 Err(error) => {
-                    tracing::debug!(%error, "no list of attachments for vhost-user");
+                    tracing::debug!(%error, "cannot list the vhost-user attachments");
                     false
                 }
             };
@@ -130,7 +130,7 @@ impl Sockets {
             if wanted.get(&key).is_some_and(|policy| served.disk.user().is_none_or(|(peer, _)| admits(policy, peer))) {
                 self.served.insert(key, served);
             } else {
-                tracing::info!(volume = %key.1, "its vhost-user socket is closed");
+                tracing::info!(volume = %key.1, "closed the volume's vhost-user socket");
                 self.ending.spawn(served.export.shutdown(self.grace));
             }
         }
@@ -148,7 +148,7 @@ impl Sockets {
                 Err(error) => {
                     is_complete = false;
                     if self.failed.insert(key.clone()) {
-                        tracing::warn!(volume = %key.1, %error, "not served over vhost-user yet");
+                        tracing::warn!(volume = %key.1, %error, "cannot serve the volume over vhost-user yet");
                     }
                 }
             }
@@ -191,7 +191,9 @@ impl Sockets {
             };
             match adopting.await {
                 Ok(served) => drop(self.served.insert((volume, name), served)),
-                Err(error) => tracing::warn!(volume = %name, %error, "its vhost-user socket is closed"),
+                Err(error) => {
+                    tracing::warn!(volume = %name, %error, "cannot resume the volume's vhost-user socket; closing it")
+                }
             }
         }
         resuming

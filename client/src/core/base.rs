@@ -288,7 +288,7 @@ impl Base {
             Ok(BlockReply::Layers(mut extents)) => {
                 let said = extents.iter().map(|extent| extent.len).sum::<u64>();
                 if said < u64::from(inside) {
-                    let detail = "what the clone stands on told of less than it was asked for".to_owned();
+                    let detail = "the clone's parent reported the status of fewer bytes than requested".to_owned();
                     waiting.error.get_or_insert(BlockError::Medium { detail });
                 }
                 if beyond > 0 {

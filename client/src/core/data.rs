@@ -59,17 +59,17 @@ pub(super) fn zero_crcs(offset: u32, len: u32) -> Vec<Crc> {
 /// What is wrong with an answer that doesn't say what was asked or whose data isn't what its checksums say.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum DamagedReply {
-    #[error("an answer with {found} blocks where {expected} were asked for")]
+    #[error("the reply has {found} blocks, expected {expected}")]
     BlockCount { expected: usize, found: usize },
-    #[error("an answer with {found} bytes where its blocks have {expected}")]
+    #[error("the reply has {found} bytes, expected {expected}")]
     PayloadLength { expected: usize, found: usize },
-    #[error("block {block} is said to be unwritten and to be there")]
+    #[error("the reply marks block {block} as both unwritten and present")]
     Unwritten { block: u16 },
-    #[error("an answer to another question")]
+    #[error("the reply does not match the request")]
     Form,
-    #[error("an answer that names a layer below the {layers} of the stack")]
+    #[error("the reply refers to a layer beyond the {layers} layers of the stack")]
     Layer { layers: usize },
-    #[error("an answer that names a difference where there is none")]
+    #[error("the reply reports a miscompare but its data matches")]
     Same,
     #[error("block {block}: checksum {found}, expected {expected}")]
     Checksum { block: u16, expected: Crc, found: Crc },

@@ -211,7 +211,7 @@ impl Filler {
             }
             // An answer that is short, or to another question, says nothing.
             (_, result) => {
-                let strange = || BlockError::Medium { detail: "an answer to another question".to_owned() };
+                let strange = || BlockError::Medium { detail: "the reply does not match the request".to_owned() };
                 self.trouble = Some(result.err().unwrap_or_else(strange));
                 chunk.step = Step::Look;
                 chunk.not_before = now + AGAIN;

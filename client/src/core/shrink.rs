@@ -27,9 +27,9 @@ pub enum ShrinkAction {
 /// Why the disk keeps its size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShrinkRefusal {
-    #[error("has data behind {end} bytes, the first at {at}; --force shrinks it all the same")]
+    #[error("has data beyond {end} bytes, starting at {at}; use --force to shrink it anyway")]
     Data { end: u64, at: u64 },
-    #[error("keeps its size: what lies behind the new end cannot be discarded: {0}")]
+    #[error("keeps its size: cannot discard the data beyond the new end: {0}")]
     Failed(BlockError),
 }
 

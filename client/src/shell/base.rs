@@ -443,7 +443,7 @@ impl Completions for BaseDisk {
             Err(error) => vec![Err(error); count as usize],
         };
         // Whoever waits hears of each block.
-        let short = BlockError::Medium { detail: "what the clone stands on gave less than was asked for".to_owned() };
+        let short = BlockError::Medium { detail: "the clone's parent returned less data than requested".to_owned() };
         blocks.resize(count as usize, Err(short));
         let mut done = Vec::new();
         for (block, data) in (first..).zip(&blocks) {

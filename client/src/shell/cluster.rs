@@ -161,7 +161,7 @@ impl Inner {
         loop {
             let osds: Vec<OsdId> = std::mem::take(&mut self.lock().unreachable).into_iter().collect();
             if !osds.is_empty() && self.lock().osd_warning.take_turn() {
-                tracing::warn!(?osds, "OSDs that are up do not answer; asking for other primaries");
+                tracing::warn!(?osds, "OSDs that are up do not answer; requesting other primaries");
             }
             let revision = self.lock().view.revision;
             match self.control.request_anywhere(ControlRequest::OsdsUnreachable { osds, revision }).await {
@@ -181,7 +181,7 @@ impl Inner {
     /// The watch goes on trying, and volumes ask again.
     fn on_no_view(&self, error: &ControlClientError) {
         if self.lock().mds_warning.take_turn() {
-            tracing::warn!(%error, "no newer view");
+            tracing::warn!(%error, "cannot refresh the cluster view");
         }
     }
 
@@ -203,7 +203,7 @@ impl Inner {
 
 /// The metadata service answered something else than what was asked for.
 pub(super) fn wrong_answer(expected: &str) -> ControlClientError {
-    ControlError::Invalid(format!("the metadata service answered something else than {expected}")).into()
+    ControlError::Invalid(format!("unexpected reply from the metadata service; expected {expected}")).into()
 }
 
 /// Hands on what the watch brings, and asks at once when a volume wants to know. Both at a time: the node that is asked may

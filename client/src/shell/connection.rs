@@ -24,9 +24,9 @@ pub(super) enum LinkError {
     Io(io::Error),
     #[error("{}", explained(.0))]
     Tls(Box<rustls::Error>),
-    #[error("the cluster demands TLS on the data path, and this process has no `credentials`")]
+    #[error("the cluster requires TLS on the data path, and this process has no `credentials`")]
     NoCredentials,
-    #[error("closed by the other side")]
+    #[error("closed by the peer")]
     Closed,
     #[error(transparent)]
     Frame(#[from] FrameError),

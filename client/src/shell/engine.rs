@@ -377,15 +377,22 @@ impl Engine {
     fn on_link_error(&mut self, osd: OsdId, error: &LinkError) {
         match error {
             LinkError::Io(_) | LinkError::Closed => {
-                tracing::debug!(volume = %self.shared.name, %osd, %error, "connection lost");
+                tracing::debug!(volume = %self.shared.name, %osd, %error, "lost the connection to an OSD");
             }
             LinkError::Tls(_) | LinkError::NoCredentials => {
                 if self.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
                     self.warned_at = Some(Instant::now());
-                    tracing::warn!(volume = %self.shared.name, %osd, %error, "no TLS connection");
+                    tracing::warn!(
+                        volume = %self.shared.name,
+                        %osd,
+                        %error,
+                        "cannot establish a TLS connection to an OSD"
+                    );
                 }
             }
-            LinkError::Frame(_) => tracing::warn!(volume = %self.shared.name, %osd, %error, "connection closed"),
+            LinkError::Frame(_) => {
+                tracing::warn!(volume = %self.shared.name, %osd, %error, "closed the connection to an OSD")
+            }
         }
         self.connections.remove(&osd);
         self.step(ClientEvent::LinkDown(osd));
@@ -442,7 +449,11 @@ impl Engine {
             ClientAction::Unreachable(osds) => self.cluster.report_unreachable(osds),
             ClientAction::WantStack => self.ask_for_stack(),
             ClientAction::ChangedOver(base) => {
-                tracing::info!(volume = %self.shared.name, id = %self.core.volume(), "changed over to another pool");
+                tracing::info!(
+                    volume = %self.shared.name,
+                    id = %self.core.volume(),
+                    "completed the cutover to the new pool"
+                );
                 self.connections.clear();
                 let mut bases = std::mem::take(&mut self.next_bases);
                 self.base = base.and_then(|base| bases.remove(&base));
@@ -494,16 +505,23 @@ async fn ask(cluster: Cluster, shared: Arc<Shared>, known: VolumeId) -> Option<T
         Ok(grant) => grant?,
         Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Some(Told::Gone),
         Err(error) => {
-            tracing::debug!(%volume, %error, "no newer stack");
+            tracing::debug!(%volume, %error, "cannot refresh the layer stack");
             return None;
         }
     };
-    tracing::debug!(%volume, revision = %grant.stack_revision, layers = grant.layers.len(), "granted again");
+    tracing::debug!(
+        %volume,
+        revision = %grant.stack_revision,
+        layers = grant.layers.len(),
+        "refreshed the layer stack"
+    );
     let base = match &shared.granted_by {
         // A base that is gone by now is named by no later grant.
-        GrantedBy::Attachment(bases) if grant.volume > known => {
-            bases.under(&grant).await.inspect_err(|error| tracing::debug!(%volume, %error, "no base yet")).ok()?
-        }
+        GrantedBy::Attachment(bases) if grant.volume > known => bases
+            .under(&grant)
+            .await
+            .inspect_err(|error| tracing::debug!(%volume, %error, "cannot open the clone's parent yet"))
+            .ok()?,
         _ => None,
     };
     Some(Told::Grant(Box::new(grant), base))

@@ -313,7 +313,7 @@ async fn close(slot: Arc<Slot>, patience: Duration, is_right: impl Fn(&SlotState
     if let Some(progress) = volume.close(patience).await {
         slot.lock().used = Some((volume.session(), progress));
     }
-    tracing::info!(volume = %volume.name(), "closed");
+    tracing::info!(volume = %volume.name(), "volume closed");
 }
 
 /// A volume in use by one connection.

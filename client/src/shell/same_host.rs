@@ -35,7 +35,7 @@ impl Target {
     pub(super) async fn connect(self) -> io::Result<Box<dyn Stream>> {
         if let Ok(stream) = UnixStream::connect(format!("\0{}", self.name())).await {
             if let Err(error) = rustix::net::sockopt::set_socket_send_buffer_size(&stream, BUFFER_BYTES) {
-                tracing::debug!(%error, "a socket option was refused");
+                tracing::debug!(%error, "cannot set a socket option");
             }
             return Ok(Box::new(Near::new(stream.into_std()?)?));
         }

@@ -58,7 +58,7 @@ impl<'a> Shrinking<'a> {
                     }
                     ShrinkJobAction::Release(size) => {
                         volume.release(size);
-                        tracing::info!(volume = %volume.name(), size, "serves this size from now on");
+                        tracing::info!(volume = %volume.name(), size, "serving the volume at its new size");
                     }
                 }
             }
@@ -98,7 +98,7 @@ impl<'a> Shrinking<'a> {
             Ok(reply) => Some(Ok(reply)),
             Err(ControlClientError::Refused(error)) => Some(Err(error)),
             Err(error) => {
-                tracing::debug!(job = %self.job, %error, "not heard");
+                tracing::debug!(job = %self.job, %error, "a shrink request did not reach the metadata service");
                 None
             }
         }

@@ -35,7 +35,7 @@ pub(super) async fn follow(gateway: WeakGateway, mut revisions: watch::Receiver<
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, "no newer policies and limits");
+                tracing::debug!(%error, "cannot refresh export policies and QoS limits");
                 opened.notify_one();
             }
         }

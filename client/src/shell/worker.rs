@@ -113,8 +113,10 @@ impl Worker {
             let (worker, mut place) = (worker.clone(), places.place());
             jobs.spawn(async move {
                 match worker.work(job, session, &mut place).await {
-                    Ok(()) => tracing::info!(%job, "done"),
-                    Err(Lost) => tracing::info!(%job, "given up: it was taken over, cancelled or paused"),
+                    Ok(()) => tracing::info!(%job, "finished a job"),
+                    Err(Lost) => {
+                        tracing::info!(%job, "stopped working on the job: it was taken over, cancelled or paused")
+                    }
                 }
             });
         }
@@ -127,7 +129,7 @@ impl Worker {
             Ok(ControlReply::JobTaken(taken)) => taken,
             Ok(_) => None,
             Err(error) => {
-                tracing::debug!(%error, "no job");
+                tracing::debug!(%error, "cannot claim a job");
                 None
             }
         }
@@ -135,7 +137,13 @@ impl Worker {
 
     async fn work(&self, job: JobId, session: SessionId, place: &mut Place) -> Result<(), Lost> {
         let JobWork { job: info, grant } = self.granted(job, session, place).await?;
-        tracing::info!(%job, kind = ?info.kind, volume = %info.volume_name, position = info.position, "working");
+        tracing::info!(
+            %job,
+            kind = ?info.kind,
+            volume = %info.volume_name,
+            position = info.position,
+            "working on a job"
+        );
         let kind = match info.kind {
             JobKind::Flatten | JobKind::Migrate(_) => {
                 FillKind::Base { own_layers: u32::try_from(grant.layers.len()).unwrap_or(u32::MAX) }
@@ -152,7 +160,7 @@ impl Worker {
             match self.bases.under(&grant).await {
                 Ok(base) => break base,
                 Err(error) => {
-                    tracing::warn!(%job, %error, "what the clone stands on cannot be opened");
+                    tracing::warn!(%job, %error, "cannot open the clone's parent");
                     place.set_stuck(true);
                     tokio::time::sleep(TELL_PAUSE).await;
                     tell(&self.cluster, job, session, &filler, Some(error.to_string())).await?;
@@ -172,7 +180,7 @@ impl Worker {
                 Ok(_) => return Ok(()),
                 // Done before, and the answer was lost; or somebody else's.
                 Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Err(Lost),
-                Err(error) => tracing::debug!(%job, %error, "not told yet that it is done"),
+                Err(error) => tracing::debug!(%job, %error, "cannot report the job's completion yet"),
             }
             tokio::time::sleep(AGAIN_PAUSE).await;
         }
@@ -188,7 +196,7 @@ impl Worker {
                 }
                 Err(ControlClientError::Refused(ControlError::NotFound { .. })) => return Err(Lost),
                 Ok(_) => {}
-                Err(error) => tracing::debug!(%job, %error, "not granted yet"),
+                Err(error) => tracing::debug!(%job, %error, "cannot get the job's grant yet"),
             }
             place.set_stuck(began.elapsed() >= GRANT_PATIENCE);
             tokio::time::sleep(AGAIN_PAUSE).await;
@@ -203,7 +211,7 @@ pub(super) async fn request_work(
 ) -> Result<JobWork, ControlClientError> {
     match cluster.control().request(ControlRequest::JobGrant { job, session }).await? {
         ControlReply::JobWork(work) => Ok(*work),
-        _ => Err(wrong_answer("what a job needs")),
+        _ => Err(wrong_answer("a job assignment")),
     }
 }
 
@@ -223,7 +231,7 @@ async fn tell(
         Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Err(Lost),
         Ok(_) => Ok(None),
         Err(error) => {
-            tracing::debug!(%job, %error, "not told how far it is");
+            tracing::debug!(%job, %error, "cannot report the job's progress");
             Ok(None)
         }
     }

@@ -79,7 +79,7 @@ async fn a_volume_shrinks_under_its_connections_and_grows_again_with_zeroes() {
 #[tokio::test]
 async fn data_behind_the_new_end_is_told_and_served_on() {
     let (setup, _gateway, open, caller) = serving(FakeShrink::to(MIB, false)).await;
-    let says = format!("volume disk has data behind {MIB} bytes, the first at {}; --force", MIB + 8192);
+    let says = format!("volume disk has data beyond {MIB} bytes, starting at {}; use --force", MIB + 8192);
     let (_, refusal) = ended(&setup).await;
     assert!(refusal.as_ref().is_some_and(|text| text.starts_with(&says)), "{refusal:?}");
     until_held(&caller, false).await;

@@ -90,17 +90,17 @@ const CHALLENGE_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChapError {
-    #[error("no method that both may use was offered")]
+    #[error("the initiator offered no acceptable authentication method")]
     NoMethod,
-    #[error("nothing is to be proved here, and the initiator doesn't offer AuthMethod=None")]
+    #[error("this target uses no authentication, and the initiator does not offer AuthMethod=None")]
     NothingToProve,
     #[error("the initiator's name or secret is wrong")]
     Wrong,
-    #[error("a CHAP key is missing or makes no sense")]
+    #[error("a CHAP key is missing or malformed")]
     Malformed,
-    #[error("the initiator sent our own challenge back")]
+    #[error("the initiator reflected the target's CHAP challenge")]
     Reflected,
-    #[error("the initiator wants a proof that this target has not got")]
+    #[error("the initiator requires mutual CHAP, which is not configured for this target")]
     NoTargetSecret,
 }
 

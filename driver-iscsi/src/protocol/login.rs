@@ -153,7 +153,7 @@ impl Login {
         // One that neither says more nor wants to go on is seldom needed.
         self.requests += if self.request.is_final() || self.request.flags() & CONTINUE != 0 { 1 } else { 4 };
         if self.requests > REQUESTS_MAX {
-            return Err(Refusal::InitiatorError("a login without end"));
+            return Err(Refusal::InitiatorError("too many login requests"));
         }
         self.text.push(&data[..length])?;
         if self.request.flags() & CONTINUE != 0 {
@@ -199,7 +199,7 @@ impl Login {
             return Err(Refusal::InitiatorError("a login request that is too long"));
         }
         if request.is_final() && request.flags() & CONTINUE != 0 {
-            return Err(Refusal::InitiatorError("a transition in the middle of text"));
+            return Err(Refusal::InitiatorError("a stage transition in the middle of continued text"));
         }
         let is_stage = match &self.first {
             None => matches!(current, SECURITY_NEGOTIATION | LOGIN_OPERATIONAL_NEGOTIATION),
@@ -208,11 +208,11 @@ impl Login {
         let leads_on = matches!(self.next_stage(), LOGIN_OPERATIONAL_NEGOTIATION | FULL_FEATURE_PHASE)
             && self.next_stage() > current;
         if !is_stage || request.is_final() && !leads_on {
-            return Err(Refusal::InitiatorError("a stage out of turn"));
+            return Err(Refusal::InitiatorError("a login stage out of sequence"));
         }
         // ISID, TSIH, InitiatorTaskTag and CID.
         if self.first.is_some_and(|first| first.0[8..22] != request.0[8..22]) {
-            return Err(Refusal::InitiatorError("one login with two names for itself"));
+            return Err(Refusal::InitiatorError("a name or session identifier changed during login"));
         }
         Ok(())
     }
@@ -262,7 +262,7 @@ impl Login {
             self.on_operational(&pairs, &mut answers)?;
         }
         if answers.len() > ANSWERS_BYTES_MAX {
-            return Err(Refusal::InitiatorError("more keys than can be answered"));
+            return Err(Refusal::InitiatorError("too many keys"));
         }
         if answers.len() > LOGIN_SEGMENT_BYTES_MAX {
             self.rest = answers;
@@ -302,7 +302,7 @@ impl Login {
     fn without_names<'a>(&mut self, mut pairs: Vec<(&'a str, &'a str)>) -> Result<Vec<(&'a str, &'a str)>, Refusal> {
         let named = places(&NAMES, &pairs);
         if self.named & named != 0 {
-            return Err(Refusal::InitiatorError("a name that was told before"));
+            return Err(Refusal::InitiatorError("a repeated name key"));
         }
         self.named |= named;
         let names = self.names.as_ref().ok_or(Refusal::MissingParameter)?;
@@ -313,7 +313,7 @@ impl Login {
             _ => true,
         };
         if !pairs.iter().all(is_same) {
-            return Err(Refusal::InitiatorError("one login with two names for itself"));
+            return Err(Refusal::InitiatorError("a name or session identifier changed during login"));
         }
         // What answers a declaration of ours wants no answer. As offers these words are like any other that makes no sense.
         let is_answer = |key: &str, value: &str| {
@@ -359,7 +359,7 @@ impl Login {
 
     fn on_algorithms(&mut self, offer: &str, answers: &mut Vec<u8>) -> Result<(), Refusal> {
         let Proof::Agreed(chap) = std::mem::replace(&mut self.proof, Proof::Unknown) else {
-            return Err(Refusal::InitiatorError("CHAP_A out of turn"));
+            return Err(Refusal::InitiatorError("CHAP_A out of sequence"));
         };
         let algorithm =
             Algorithm::choose(offer, self.manners.allows_md5).ok_or(Refusal::NotAuthenticated(ChapError::NoMethod))?;
@@ -372,7 +372,7 @@ impl Login {
 
     fn on_proof(&mut self, pairs: &[(&str, &str)], answers: &mut Vec<u8>) -> Result<(), Refusal> {
         let Proof::Challenged(chap, algorithm) = std::mem::replace(&mut self.proof, Proof::Unknown) else {
-            return Err(Refusal::InitiatorError("CHAP_N out of turn"));
+            return Err(Refusal::InitiatorError("CHAP_N out of sequence"));
         };
         let find = |key: &str| pairs.iter().find(|(name, _)| *name == key).map(|(_, value)| (*value).to_owned());
         let ours = chap::verify(&chap, algorithm, &self.challenge, find).map_err(Refusal::NotAuthenticated)?;
@@ -403,7 +403,7 @@ impl Login {
             match self.parameters.on_offer(key, value, self.is_discovery()) {
                 Answer::Value(value) => text::put(answers, key, &value),
                 Answer::Nothing => {}
-                Answer::Invalid => return Err(Refusal::InitiatorError("a length that can't be")),
+                Answer::Invalid => return Err(Refusal::InitiatorError("an invalid length")),
             }
         }
         if !std::mem::replace(&mut self.has_told_segment, true) {

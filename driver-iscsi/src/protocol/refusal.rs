@@ -8,7 +8,7 @@ use super::text::TextError;
 pub enum Refusal {
     #[error("the target is at {address}")]
     Moved { address: String, for_good: bool },
-    #[error("the initiator broke a rule: {0}")]
+    #[error("initiator protocol error: {0}")]
     InitiatorError(&'static str),
     #[error("authentication failed: {0}")]
     NotAuthenticated(ChapError),
@@ -16,22 +16,22 @@ pub enum Refusal {
     NotAuthorized,
     #[error("there is no such target")]
     NotFound,
-    #[error("the target is gone for good")]
+    #[error("the target was removed")]
     Removed,
-    #[error("no version of iSCSI that both know")]
+    #[error("unsupported iSCSI version")]
     Version,
-    #[error("a session has one connection here")]
+    #[error("only one connection per session is supported")]
     TooManyConnections,
-    #[error("the initiator or the target is not named")]
+    #[error("the initiator name or target name is missing")]
     MissingParameter,
-    #[error("an unknown type of session")]
+    #[error("unknown session type")]
     SessionType,
     #[error("there is no such session")]
     NoSession,
-    #[error("a request that is no login")]
+    #[error("a request other than login arrived during login")]
     NotALogin,
     /// The text is for our log.
-    #[error("the target can't be used now: {0}")]
+    #[error("the target is temporarily unavailable: {0}")]
     Unavailable(String),
     #[error("too many sessions")]
     OutOfResources,
@@ -63,8 +63,8 @@ impl From<TextError> for Refusal {
     fn from(error: TextError) -> Refusal {
         Refusal::InitiatorError(match error {
             TextError::TooLong => "too much text",
-            TextError::Repeated => "a key that comes twice",
-            TextError::Endless | TextError::NoValue | TextError::Key | TextError::Value => "text that is no key=value",
+            TextError::Repeated => "a duplicate key",
+            TextError::Endless | TextError::NoValue | TextError::Key | TextError::Value => "text that is not key=value",
         })
     }
 }

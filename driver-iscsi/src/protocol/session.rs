@@ -58,13 +58,13 @@ pub struct Manage {
 /// After this the connection is closed, and the session with it: that is what `ErrorRecoveryLevel` 0 means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
-    #[error("a header's digest is wrong")]
+    #[error("header digest mismatch")]
     HeaderDigest,
-    #[error("the data that came with a command are damaged")]
+    #[error("data digest mismatch in a command's immediate data")]
     DataDigest,
-    #[error("a segment of {0} bytes")]
+    #[error("a data segment of {0} bytes is too long")]
     Segment(usize),
-    #[error("long requests out of turn")]
+    #[error("large requests arrived out of sequence")]
     OutOfTurn,
 }
 

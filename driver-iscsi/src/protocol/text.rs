@@ -12,7 +12,7 @@ const KEY_BYTES_MAX: usize = 63;
 pub enum TextError {
     #[error("more than 16 KiB of keys")]
     TooLong,
-    #[error("the last pair has no end")]
+    #[error("the last key=value pair is not terminated")]
     Endless,
     #[error("a pair has no \"=\"")]
     NoValue,
@@ -20,7 +20,7 @@ pub enum TextError {
     Key,
     #[error("a value is not UTF-8")]
     Value,
-    #[error("a key comes twice")]
+    #[error("a key is repeated")]
     Repeated,
 }
 

@@ -167,9 +167,9 @@ pub type Answers = Result<Vec<Result<BlockReply, BlockError>>, Unreached>;
 /// Why another disk was asked nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreached {
-    #[error("the initiator has no session with that disk at this gateway, or the disk is at another one")]
+    #[error("the initiator has no session with that disk on this gateway, or another gateway owns the disk")]
     NotHere,
-    #[error("the initiator's session there may not do that")]
+    #[error("the initiator's session with that disk does not permit the operation")]
     Refused,
 }
 
@@ -181,7 +181,7 @@ pub enum KeepError {
     #[error("another gateway has changed the reservations")]
     Stale(Box<Reservations>),
     /// Maybe it was made durable, maybe not.
-    #[error("the reservations can't be kept now")]
+    #[error("the reservations cannot be stored at the moment")]
     Unavailable,
 }
 

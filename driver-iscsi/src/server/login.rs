@@ -64,7 +64,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             tracing::info!(%peer, reason = %failed, "an iSCSI login failed");
             return close(socket).await;
         }
-        Err(_) => return tracing::debug!(%peer, "an iSCSI login took too long"),
+        Err(_) => return tracing::debug!(%peer, "an iSCSI login timed out"),
     };
     let Entered { record, settled, target, response, input } = entered;
     let initiator = InitiatorPort { name: settled.names.initiator.clone(), isid: settled.isid };
@@ -78,7 +78,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let local = SocketAddr::new(route.local.ip().to_canonical(), route.local.port());
     let portal = Portal { address: local.to_string(), group: route.portal_group };
     let (initiator, target) = (record.names.initiator.clone(), record.names.target.clone());
-    tracing::debug!(%peer, initiator, target_name = target, "iSCSI session begun");
+    tracing::debug!(%peer, initiator, target_name = target, "iSCSI session started");
     let service = Service::new(session, out, shared.targets.clone(), record, portal, seat, account);
     let connection = Connection::new(socket, service, input, shared.settings.patience);
     let on_end = |ended: Ended| {

@@ -93,11 +93,11 @@ enum Ended {
     Violation(#[from] Violation),
     #[error("the connection broke: {0}")]
     Socket(io::ErrorKind),
-    #[error("the initiator gave no sign of life")]
+    #[error("the initiator stopped responding")]
     Silent,
-    #[error("the initiator held memory that others may need, and went on too slowly")]
+    #[error("the initiator was too slow while holding shared buffer memory")]
     Stalled,
-    #[error("the initiator has begun another session in its place")]
+    #[error("the initiator replaced the session with a new one")]
     Replaced,
     #[error("the target was reset")]
     Reset,

@@ -186,7 +186,11 @@ impl OpenTarget {
         }
         if function != spec::ABORT_TASK_SET {
             if let Err(refusal) = self.fetch().await {
-                tracing::warn!(target_name = %self.name, reason = %refusal, "a reset can't reach the volume at its other gateway");
+                tracing::warn!(
+                    target_name = %self.name,
+                    reason = %refusal,
+                    "rejected an iSCSI reset: cannot take over the volume from its current gateway"
+                );
                 return spec::FUNCTION_REJECTED;
             }
             let others: Vec<NexusId> = self.members().keys().copied().filter(|nexus| *nexus != by).collect();
@@ -239,7 +243,11 @@ impl OpenTarget {
                 Err(KeepError::Stale(current)) if current.revision < reservations.revision => return, // they were deleted
                 Err(KeepError::Stale(current)) => *current,
                 Err(error @ KeepError::Unavailable) => {
-                    tracing::warn!(target_name = %self.name, %error, "the end of a reservation, or a reset, can't be told yet");
+                    tracing::warn!(
+                        target_name = %self.name,
+                        %error,
+                        "cannot store a reservation release or a reset; retrying"
+                    );
                     tokio::time::sleep(KEEP_PAUSE).await;
                     continue;
                 }

@@ -51,7 +51,7 @@ impl Service {
             (_, _) => {
                 if self.footing == Footing::Lost {
                     let (target_name, cdb) = (&seat.target.name, request.cdb);
-                    tracing::debug!(%target_name, ?cdb, "a command needs the disk, which is at another gateway");
+                    tracing::debug!(%target_name, ?cdb, "a SCSI command needs a volume that another gateway owns");
                 }
                 self.hold(task, request);
                 self.take_disk();
@@ -98,7 +98,10 @@ impl Service {
                 self.take_disk();
             }
             Err(refusal) => {
-                tracing::warn!(reason = %refusal, "a command about reservations has to be tried again: the cluster doesn't answer");
+                tracing::warn!(
+                    reason = %refusal,
+                    "the initiator must retry a reservation command: the cluster does not respond"
+                );
                 for (task, _) in self.held(asked) {
                     self.refuse(task, Response::bare(Status::Busy));
                 }
@@ -166,7 +169,11 @@ impl Service {
                 self.footing = Footing::Proving(self.session.ping(&mut self.out));
             }
             Err(refusal) => {
-                tracing::warn!(target_name = %seat.target.name, reason = %refusal, "the volume can't be had from its other gateway");
+                tracing::warn!(
+                    target_name = %seat.target.name,
+                    reason = %refusal,
+                    "cannot take over the iSCSI volume from its current gateway"
+                );
                 // An error would reach whoever uses the disk. Without an answer the initiator logs in anew, if it still may.
                 match refusal {
                     Refusal::Unavailable(_) => self.footing = Footing::Lost,

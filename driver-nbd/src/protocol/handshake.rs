@@ -19,7 +19,7 @@ use bytes::{Buf, BufMut, BytesMut};
 pub enum Violation {
     #[error("client flags {0:#x} hold unknown bits")]
     ClientFlags(u32),
-    #[error("an option starts with {0:#x}")]
+    #[error("invalid option magic {0:#x}")]
     OptionMagic(u64),
     #[error("NBD_OPT_EXPORT_NAME with {0} bytes")]
     ExportNameTooLong(u32),
@@ -32,11 +32,11 @@ pub enum Violation {
     ExportNameExtended,
     #[error("the client does not use TLS, which is required")]
     WithoutTls,
-    #[error("the client went on in plain text after NBD_OPT_STARTTLS")]
+    #[error("the client sent plain text after NBD_OPT_STARTTLS")]
     PlainTextAfterStartTls,
-    #[error("a request starts with {0:#x}")]
+    #[error("invalid request magic {0:#x}")]
     RequestMagic(u32),
-    #[error("a payload of {0} bytes")]
+    #[error("a payload of {0} bytes is too large")]
     PayloadTooLong(u64),
 }
 
@@ -304,7 +304,7 @@ impl Handshake {
             }
             NBD_OPT_STARTTLS => match self.tls {
                 Tls::Absent => no(NBD_REP_ERR_POLICY, "TLS is not configured for this address"),
-                Tls::Started => no(NBD_REP_ERR_INVALID, "TLS is in use already"),
+                Tls::Started => no(NBD_REP_ERR_INVALID, "TLS is already in use"),
                 Tls::Required => {
                     (self.tls, self.agreed) = (Tls::Started, Agreed::default()); // H3
                     Ok(Event::StartTls)
@@ -315,7 +315,7 @@ impl Handshake {
                 Ok(Event::List)
             }
             NBD_OPT_STRUCTURED_REPLY if self.agreed.headers == Headers::Extended => {
-                no(NBD_REP_ERR_EXT_HEADER_REQD, "extended headers were negotiated already")
+                no(NBD_REP_ERR_EXT_HEADER_REQD, "extended headers were already negotiated")
             }
             NBD_OPT_STRUCTURED_REPLY => {
                 self.agreed.headers = Headers::Structured;

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 pub enum OptionError {
     #[error("the option's data ends too early")]
     Short,
-    #[error("the option's data goes on after its end")]
+    #[error("the option's data has trailing bytes")]
     Long,
     #[error("a string has more than 4096 bytes")]
     StringTooLong,

@@ -141,8 +141,10 @@ impl Header {
             NBD_CMD_BLOCK_STATUS => {
                 let mut contexts = ContextIds::all(&style.contexts);
                 if self.has(payload_len) {
-                    let wrong =
-                        Failure::new(NBD_EINVAL, "the payload is no length with negotiated contexts, each once");
+                    let wrong = Failure::new(
+                        NBD_EINVAL,
+                        "the payload must be a length followed by distinct negotiated context ids",
+                    );
                     (len, contexts) = decode_filter(filter, &style.contexts).ok_or(wrong)?;
                 }
                 (self.block_status(len, contexts, style)?, NBD_CMD_FLAG_REQ_ONE | payload_len)
@@ -158,7 +160,7 @@ impl Header {
 
     fn block_status(&self, len: u64, contexts: ContextIds, style: &ReplyStyle) -> Result<Command, Failure> {
         if contexts.count() == 0 {
-            return Err(Failure::new(NBD_EINVAL, "block status was asked for without a negotiated context"));
+            return Err(Failure::new(NBD_EINVAL, "block status requires a negotiated context"));
         }
         let one = self.has(NBD_CMD_FLAG_REQ_ONE);
         // A question for layers passes over what is empty, and so gets much further at a time.
@@ -194,12 +196,16 @@ pub(super) fn check(header: &Header, request: &Request, rights: Rights) -> Resul
         Command::Read { whole: false } if is_too_long => (NBD_EINVAL, "a read of more than 32 MiB"),
         Command::Write if is_too_long => (NBD_EINVAL, "a write of more than 32 MiB"),
         Command::Flush if request.len != 0 || request.offset != 0 => {
-            (NBD_EINVAL, "a flush has no offset and no length")
+            (NBD_EINVAL, "a flush must have offset 0 and length 0")
         }
         // As any command that was not advertised.
         Command::Resize if !rights.may_resize => (NBD_EINVAL, "the export is not resizable"),
-        Command::Resize if request.len != 0 => (NBD_EINVAL, "a resize has the new size as its offset, and no length"),
-        Command::BlockStatus { .. } if request.len == 0 => (NBD_EINVAL, "the status of nothing was asked for"),
+        Command::Resize if request.len != 0 => {
+            (NBD_EINVAL, "a resize must have the new size as its offset, and length 0")
+        }
+        Command::BlockStatus { .. } if request.len == 0 => {
+            (NBD_EINVAL, "a block status request must not have length 0")
+        }
         // Zeroes that keep their space are written like data; others are only noted.
         Command::WriteZeroes { keep_allocated: true } if header.has(NBD_CMD_FLAG_FAST_ZERO) => {
             (NBD_ENOTSUP, "zeroing without a hole is no faster than writing")

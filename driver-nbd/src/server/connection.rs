@@ -54,7 +54,7 @@ pub(super) async fn serve(
             transmit(shared, place, link, established).await;
         }
         Ok(None) => {}
-        Err(_) => tracing::debug!("an NBD handshake took too long"),
+        Err(_) => tracing::debug!("an NBD handshake timed out"),
     }
 }
 
@@ -104,7 +104,9 @@ impl Haggling<'_> {
                     let peer = link.peer.clone();
                     let accepted = timeout(self.shared.limits.handshake_silence, tls.accept(link)).await.ok()?;
                     link = accepted
-                        .inspect_err(|error| tracing::info!(%peer, %error, "TLS of an NBD client failed"))
+                        .inspect_err(
+                            |error| tracing::info!(%peer, %error, "the TLS handshake with an NBD client failed"),
+                        )
                         .ok()?;
                 }
                 Err(reason) => {
@@ -194,7 +196,7 @@ impl Haggling<'_> {
         let seat = seat.ok_or_else(|| export_is_full(self.shared, &offer.name))?;
         if !self.place.make_room(&party) {
             let most = self.shared.limits.connections_max;
-            return Err(OpenError::Busy(format!("the server has {most} connections, and may have no more")));
+            return Err(OpenError::Busy(format!("the server has reached its limit of {most} connections")));
         }
         Ok((export, Some(seat), offer))
     }
@@ -222,7 +224,7 @@ impl Haggling<'_> {
 fn export_is_full(shared: &Shared, name: &str) -> OpenError {
     let most = shared.limits.connections_per_export_max;
     OpenError::Busy(format!(
-        "{name:?} has {most} connections, or requests of ended ones under way, and may have no more"
+        "{name:?} has reached its limit of {most} connections, counting closed ones with requests in flight"
     ))
 }
 

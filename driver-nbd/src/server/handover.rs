@@ -51,7 +51,7 @@ pub struct Parked {
 pub enum AdoptError {
     #[error(transparent)]
     Refused(#[from] OpenError),
-    #[error("its socket is of no use: {0}")]
+    #[error("the connection's socket is unusable: {0}")]
     Socket(#[from] io::Error),
     #[error("there are too many connections")]
     TooMany,
@@ -98,7 +98,7 @@ impl Server {
         park.send_modify(|parking| parking.exports.extend(exports.iter().cloned()));
         if timeout(limits.shutdown_grace, registry.wait_until_none_of(exports)).await.is_err() {
             let connections = registry.abort_those_of(exports);
-            tracing::warn!(connections, "NBD connections are closed: their devices do not answer");
+            tracing::warn!(connections, "closing NBD connections whose volumes do not respond");
         }
     }
 
@@ -112,7 +112,7 @@ impl Server {
         if timeout(limits.shutdown_grace, registry.wait_until_empty()).await.is_err() {
             tracing::warn!(
                 connections = registry.connections(),
-                "NBD connections are closed: their devices do not answer"
+                "closing NBD connections whose volumes do not respond"
             );
             registry.abort_all();
             registry.wait_until_empty().await;

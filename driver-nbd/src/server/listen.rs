@@ -133,7 +133,7 @@ async fn admit(shared: &Arc<Shared>, accepted: io::Result<io::Result<Link>>, tls
                 tracing::info!(
                     ?origin,
                     connections_max = shared.limits.connections_max,
-                    "NBD connection refused: too many"
+                    "NBD connection refused: too many connections"
                 );
             }
         }

@@ -42,17 +42,17 @@ pub(super) enum Ended {
     Violation(#[from] Violation),
     #[error(transparent)]
     Socket(#[from] io::Error),
-    #[error("the client went on too slowly with a request, or with taking its replies")]
+    #[error("the client was too slow to send a request or to read its replies")]
     Stalled,
     #[error("the server shut down")]
     Shutdown,
-    #[error("the client said nothing for too long")]
+    #[error("the client was idle for too long")]
     Silent,
-    #[error("the client may use the export no longer")]
+    #[error("the client's access to the export was revoked")]
     Revoked,
     #[error("the server was handed over")]
     Parked,
-    #[error("the client held a hand-over up")]
+    #[error("the client delayed a handover for too long")]
     HeldUp,
 }
 

@@ -193,7 +193,7 @@ impl State {
     fn give_way(&mut self, newcomer: &Party, among: Among) -> bool {
         let id = self.crowd.gives_way_to(newcomer, among);
         if let Some(party) = id.and_then(|id| self.connections.get(&id)?.party.as_ref()) {
-            tracing::debug!(?party, ?newcomer, "an NBD connection gives way");
+            tracing::debug!(?party, ?newcomer, "evicting an NBD connection to admit a new one");
         }
         self.push_out(id)
     }

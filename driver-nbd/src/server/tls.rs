@@ -28,9 +28,9 @@ use x509_cert::name::Name;
 pub enum TlsError {
     #[error("cannot read {what} from {}", path.display())]
     Read { what: &'static str, path: PathBuf, source: pem::Error },
-    #[error("{} is of no use for TLS", path.display())]
+    #[error("cannot use {} for TLS", path.display())]
     Unusable { path: PathBuf, source: rustls::Error },
-    #[error("clients can't be verified by {}", path.display())]
+    #[error("cannot use {} to verify client certificates", path.display())]
     Authority { path: PathBuf, source: VerifierBuilderError },
     #[error("cannot start the thread for TLS handshakes")]
     Thread(#[source] io::Error),
@@ -112,7 +112,7 @@ impl TlsServer {
 
 impl<S: AsyncWrite + Send> Outlet for WriteHalf<S> {
     fn into_socket(self: Box<Self>) -> io::Result<OwnedFd> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, "the keys of a TLS session stay in this process"))
+        Err(io::Error::new(io::ErrorKind::Unsupported, "a TLS session cannot be handed over to another process"))
     }
 }
 

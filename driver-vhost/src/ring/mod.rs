@@ -28,9 +28,11 @@ pub enum RingError {
     Index { index: u16 },
     #[error("the chain at {head} has a loop, or more than {RING_SIZE_MAX} descriptors")]
     Endless { head: u16 },
-    #[error("the chain at {head} has an indirect table that is nested, not the last, or not of whole descriptors")]
+    #[error(
+        "the chain at {head} has an indirect table that is nested, not the last, or not a whole number of descriptors"
+    )]
     Indirect { head: u16 },
-    #[error("the chain at {head} has a readable buffer behind a writable one")]
+    #[error("the chain at {head} has a readable buffer after a writable one")]
     Order { head: u16 },
     #[error("the chain at {head} has no room for a status")]
     NoStatus { head: u16 },

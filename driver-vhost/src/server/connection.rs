@@ -97,12 +97,12 @@ impl Connection {
     /// `None` if it is closed instead.
     pub async fn park(mut self, patience: Patience, descriptors: &mut Descriptors) -> Option<FrontEnd> {
         let Ok(at_rest) = tokio::time::timeout(patience.device, self.come_to_rest(patience.front_end)).await else {
-            tracing::warn!("a vhost-user connection is closed: its device does not answer");
+            tracing::warn!("closing a vhost-user connection: its volume does not respond");
             return None;
         };
         let before = descriptors.0.len();
         let parked = FrontEnd::of(&at_rest?, descriptors).inspect_err(|error| {
-            tracing::warn!(%error, "a vhost-user connection is closed");
+            tracing::warn!(%error, "cannot hand over a vhost-user connection; closing it");
             descriptors.0.truncate(before);
         });
         self.is_parked = parked.is_ok();
@@ -117,7 +117,7 @@ impl Connection {
             biased;
             control = &mut self.silent => control.ok(),
             () = self.shared.held_up(patience) => {
-                tracing::warn!("a vhost-user connection is closed: its front end does not end what it has begun");
+                tracing::warn!("closing a vhost-user connection: its front end did not finish a message in time");
                 None
             }
         };

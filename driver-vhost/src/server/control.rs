@@ -158,7 +158,10 @@ impl Control {
     fn get_inflight(&mut self, asked: &VhostUserInflight) -> Result<Reply> {
         let (told, file) = memory::create_inflight(asked)?;
         // QEMU hands it back before it starts a queue, but needn't.
-        let ours = file.try_clone().map_err(|source| SetupError::System { what: "keep the record", source })?;
+        let ours = file.try_clone().map_err(|source| SetupError::System {
+            what: "duplicate the descriptor of the in-flight region",
+            source,
+        })?;
         self.inflight = Some(memory::map_inflight(&told, ours)?);
         // Field by field, since the structure ends in padding.
         let place = [told.mmap_size, told.mmap_offset].map(u64::to_ne_bytes);

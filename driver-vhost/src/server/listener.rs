@@ -60,7 +60,9 @@ impl Listener {
             Ok(Connection::start(socket, device, self.disk.serial(), restore)?)
         };
         let resumed: Result<_, Refusal> = resuming.await;
-        self.connection = resumed.inspect_err(|error| tracing::warn!(%error, "a vhost-user connection is closed")).ok();
+        self.connection = resumed
+            .inspect_err(|error| tracing::warn!(%error, "cannot resume a vhost-user connection; closing it"))
+            .ok();
         self.connection.is_some()
     }
 
@@ -68,7 +70,7 @@ impl Listener {
     pub async fn serve(&mut self) -> Infallible {
         loop {
             let Some(connection) = &mut self.connection else {
-                let refused = |error: &Refusal| tracing::info!(%error, "a vhost-user front end is not served");
+                let refused = |error: &Refusal| tracing::info!(%error, "refused a vhost-user front end");
                 self.connection = self.connect().await.inspect_err(refused).ok();
                 continue;
             };

@@ -65,8 +65,7 @@ pub fn create_inflight(asked: &VhostUserInflight) -> Result<(VhostUserInflight, 
         fcntl_add_seals(&file, SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL)?;
         Ok(file)
     };
-    let file =
-        create().map_err(|source| SetupError::System { what: "make the record of requests in flight", source })?;
+    let file = create().map_err(|source| SetupError::System { what: "create the in-flight region", source })?;
     Ok((VhostUserInflight::new(bytes, 0, asked.num_queues, asked.queue_size), file))
 }
 

@@ -32,7 +32,9 @@ pub enum MessageError {
     Payload(FrontendReq),
     #[error("{0:?} lacks a descriptor")]
     NoDescriptor(FrontendReq),
-    #[error("a message has more than {MAX_ATTACHED_FD_ENTRIES} descriptors, or the process may open no more")]
+    #[error(
+        "a message has more than {MAX_ATTACHED_FD_ENTRIES} descriptors, or the process has reached its open file limit"
+    )]
     Descriptors,
     #[error(transparent)]
     Socket(io::Error),

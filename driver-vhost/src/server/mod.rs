@@ -76,21 +76,21 @@ pub struct Patience {
 enum SetupError {
     #[error(transparent)]
     Message(#[from] message::MessageError),
-    #[error("{0:?} is of a feature that was not offered")]
+    #[error("{0:?} requires a feature that was not offered")]
     NotOffered(FrontendReq),
-    #[error("queue {index} has no descriptor for kicks; queues are not polled")]
+    #[error("queue {index} has no kick descriptor, and polling is not supported")]
     Polling { index: u8 },
     #[error("features {unknown:#x} were not offered")]
     Features { unknown: u64 },
     #[error("there is no queue {index}; at most {QUEUES_MAX} are served")]
     Queue { index: u32 },
-    #[error("{queues} queues of {size} are too many: at most {QUEUES_MAX} of {RING_SIZE_MAX} are served")]
+    #[error("{queues} queues of size {size} exceed the limit of {QUEUES_MAX} queues of size {RING_SIZE_MAX}")]
     Shape { queues: u16, size: u16 },
-    #[error("the record of requests in flight was not made for a queue {index} of {size}")]
+    #[error("the in-flight region does not cover queue {index} of size {size}")]
     NoRecord { index: u8, size: u16 },
     #[error("queue {index}: {source}")]
     Ring { index: u8, source: RingError },
-    #[error("address {address:#x} is in no memory that is shared; QEMU needs a memory backend with share=on")]
+    #[error("address {address:#x} is not in shared memory; QEMU needs a memory backend with share=on")]
     Unmapped { address: u64 },
     #[error("{len} bytes at {offset} are not inside a memory file of {file_len}")]
     Short { offset: u64, len: u64, file_len: u64 },
@@ -145,7 +145,7 @@ impl Export {
                 listener.close().await;
                 return None;
             };
-            let warn = |error: &SetupError| tracing::warn!(%error, "a vhost-user socket is closed");
+            let warn = |error: &SetupError| tracing::warn!(%error, "cannot hand over a vhost-user socket; closing it");
             listener.hand_over(patience).await.inspect_err(warn).ok()
         };
         task.spawn(work.instrument(tracing::info_span!("vhost", socket = %path.display())));

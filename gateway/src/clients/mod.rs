@@ -136,7 +136,7 @@ impl Clients {
             };
             // An older metadata node takes none.
             if let Err(error) = control.request_within(request, REPORT_PATIENCE).await {
-                tracing::debug!(%error, "a report of clients was lost");
+                tracing::debug!(%error, "cannot send the client report to the metadata service");
             }
             tokio::time::sleep(REPORT_PERIOD).await;
         }

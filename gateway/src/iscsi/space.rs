@@ -25,7 +25,7 @@ pub async fn watch(volumes: Arc<Volumes>, server: Server) {
         {
             let targets: Vec<IscsiTarget> = targets.into_iter().filter(|t| in_use.contains(&t.name)).collect();
             if let Err(error) = look(&volumes, &server, &targets).await {
-                tracing::debug!(error = %error.one_line(), "it isn't known how much space is left");
+                tracing::debug!(error = %error.one_line(), "cannot determine the free space");
             }
         }
     }

@@ -217,7 +217,11 @@ impl Volumes {
             let put = put.map_err(|error| silence(&error))?;
             match documents::change(&self.portal.control, RecordsChange { command: Some(command), ..put }).await {
                 // It is opened next.
-                Ok(_) => tracing::info!(target_name = name, from = target.gateways.first(), "took a volume here"),
+                Ok(_) => tracing::info!(
+                    target_name = name,
+                    from = target.gateways.first(),
+                    "moved an iSCSI volume to this gateway"
+                ),
                 Err(error) if was_overtaken(&error) => {}
                 Err(error) => return Err(silence(&error)),
             }
@@ -320,7 +324,7 @@ fn refusal(error: &OpenError) -> Refusal {
 }
 
 fn taken_from_each_other() -> Refusal {
-    Refusal::Unavailable("gateways take the volume from each other".to_owned())
+    Refusal::Unavailable("several gateways are competing for the volume".to_owned())
 }
 
 fn silence(error: &GatewayError) -> Refusal {
@@ -339,7 +343,7 @@ fn was_overtaken(error: &GatewayError) -> bool {
 }
 
 fn unavailable(target: &str, error: &GatewayError) -> KeepError {
-    tracing::warn!(target_name = %target, error = %error.one_line(), "reservations can't be kept now");
+    tracing::warn!(target_name = %target, error = %error.one_line(), "cannot store SCSI reservations");
     KeepError::Unavailable
 }
 
@@ -348,7 +352,7 @@ impl Targets for Volumes {
         Box::pin(async move {
             let known = async { Ok((self.targets().await?, self.gateways().await?)) };
             let (targets, gateways) = known.await.unwrap_or_else(|error: GatewayError| {
-                tracing::warn!(error = %error.one_line(), "targets can't be listed now");
+                tracing::warn!(error = %error.one_line(), "cannot list iSCSI targets");
                 Default::default()
             });
             let visible = targets.into_iter().filter(|target| target.entry(initiator).is_some());

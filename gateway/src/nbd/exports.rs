@@ -99,7 +99,12 @@ impl Volumes {
                 Ok(Err(_)) | Err(_) => Some(known),
             },
             None => self.ask_policy(&name).await.map_err(|error| {
-                tracing::info!(volume = %name, %peer, %error, "not opened: its access list is not known");
+                tracing::info!(
+                    volume = %name,
+                    %peer,
+                    %error,
+                    "cannot open the NBD export: its access list is unavailable"
+                );
                 Refusal::Unavailable(format!("{asked} {NO_ANSWER}"))
             })?,
         };
@@ -122,7 +127,7 @@ impl Volumes {
         let name = format!("{name}{snapshot}");
         self.check_unopened(&name, asked, peer).await?;
         let volume = self.gateway.open(&name).await.map_err(|error| {
-            tracing::debug!(volume = %name, %peer, %error, "not opened by its id");
+            tracing::debug!(volume = %name, %peer, %error, "cannot open the NBD export by volume id");
             refusal(&error, format!("{asked} {}", nameless(&error)))
         })?;
         // The name may have gone to another volume meanwhile.
@@ -160,7 +165,7 @@ impl Export for Served {
     fn snapshots(&self) -> ExportFuture<'_, Vec<Snapshot>> {
         Box::pin(async {
             let found = tokio::time::timeout(SNAPSHOTS_PATIENCE, self.gateway.earlier_snapshots(&self.volume)).await;
-            let late = |_| Refusal::Unavailable("the metadata service does not say which snapshots there are".into());
+            let late = |_| Refusal::Unavailable("cannot list snapshots: the metadata service does not answer".into());
             let found = found.map_err(late)?.map_err(unavailable)?;
             Ok(found.into_iter().map(|(name, layer)| Snapshot { name: name.into(), layer }).collect())
         })
@@ -177,7 +182,7 @@ impl Export for Served {
     fn resize(&self, size: u64) -> Later<'_, Result<(), Failure>> {
         Box::pin(async move {
             if self.volume.is_fenced() || !self.is_resizable() {
-                return Err(Failure::new(NBD_EPERM, "the export is resizable no longer"));
+                return Err(Failure::new(NBD_EPERM, "the export is no longer resizable"));
             }
             self.gateway.extend(&self.volume, size).await.map_err(|error| {
                 let code = match &error {

@@ -89,7 +89,7 @@ impl InUse {
             *asked = Some(began);
         };
         if timeout(SIZE_PATIENCE, learning).await.is_err() {
-            tracing::debug!(volume = %name, "no newer size");
+            tracing::debug!(volume = %name, "timed out refreshing the volume's size");
         }
     }
 

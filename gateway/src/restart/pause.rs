@@ -40,7 +40,10 @@ pub async fn all(
 /// Says whether any further volume was slow.
 async fn round(clients: &Clients, nbd: &Server, vhost: &mut Sockets, resting: &mut BTreeSet<String>) -> bool {
     let Some(slow) = heaviest(find_slow(clients, resting).await) else { return false };
-    tracing::info!(volumes = ?slow, "the restart waits for requests of these first; the others are served meanwhile");
+    tracing::info!(
+        volumes = ?slow,
+        "the restart is waiting for in-flight requests of slow volumes; other volumes are still served"
+    );
     tokio::join!(vhost.park(|name| slow.contains(&name.to_string())), nbd.park_exports(&slow));
     resting.extend(slow);
     true

@@ -58,7 +58,7 @@ impl Router {
                 self.on_refused(now, number, reply.epoch, actions);
                 None
             }
-            IoStatus::BadChecksum => self.on_damaged(now, number, "the data was damaged on its way".into(), actions),
+            IoStatus::BadChecksum => self.on_damaged(now, number, "the data was damaged in transit".into(), actions),
             IoStatus::Written if part.kind == IoKind::Fill => {
                 self.settle(now, number, Err(BlockError::Written), actions)
             }
@@ -73,7 +73,8 @@ impl Router {
             }
             // So an OSD says that it knows no such request (body.rs of the wire).
             IoStatus::Invalid if part.kind == IoKind::CompareAndWrite => {
-                let detail = format!("{from} is of a version that cannot compare and write; it has to be renewed");
+                let detail =
+                    format!("{from} runs a version that does not support compare-and-write; it must be upgraded");
                 self.settle(now, number, Err(BlockError::Medium { detail }), actions)
             }
             IoStatus::NoSpace => self.settle(now, number, Err(BlockError::NoSpace), actions),
@@ -82,7 +83,7 @@ impl Router {
                 self.settle(now, number, Err(BlockError::Medium { detail }), actions)
             }
             IoStatus::Invalid | IoStatus::NeedsBase | IoStatus::Written | IoStatus::Differs => {
-                let detail = format!("{from} calls a request for {} invalid", self.chunk_of(part));
+                let detail = format!("{from} rejected a request for {} as invalid", self.chunk_of(part));
                 self.settle(now, number, Err(BlockError::Medium { detail }), actions)
             }
         }
@@ -293,5 +294,5 @@ impl Router {
 }
 
 fn base_is_gone() -> BlockError {
-    BlockError::Medium { detail: "what the clone stands on cannot be read".to_owned() }
+    BlockError::Medium { detail: "cannot read the clone's parent".to_owned() }
 }

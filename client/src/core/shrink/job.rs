@@ -152,7 +152,7 @@ impl ShrinkJob {
     fn begin(&mut self, size: u64, actions: &mut Vec<ShrinkJobAction>) {
         let end = self.shrink.size;
         if end >= size {
-            let refusal = format!("volume {} has {size} bytes here", self.disk);
+            let refusal = format!("volume {} has only {size} bytes on this gateway", self.disk);
             return self.go_to(Step::End(Some(cut(&refusal))), actions);
         }
         let (shrinker, first) = Shrinker::new(end, size, self.shrink.force);

@@ -76,7 +76,7 @@ fn what_is_empty_is_only_looked_at() {
 fn data_behind_the_end_is_named_and_left() {
     let mut disk = Disk::new(20, &[0, 12]);
     let (_, outcome) = disk.shrink(5 * BLOCK, false);
-    let says = "has data behind 20480 bytes, the first at 49152; --force shrinks it all the same";
+    let says = "has data beyond 20480 bytes, starting at 49152; use --force to shrink it anyway";
     assert_eq!(outcome.expect_err("data").to_string(), says);
     assert!(disk.ops.iter().all(|op| matches!(op, BlockOp::Extents { .. })), "K2: {:?}", disk.ops);
 }

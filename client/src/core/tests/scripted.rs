@@ -534,7 +534,7 @@ fn an_osd_that_cannot_compare_and_write_fails_that_and_nothing_else() {
     let [(1, Err(BlockError::Medium { detail })), (2, Ok(BlockReply::Done))] = &rig.completed[..] else {
         panic!("{:?}", rig.completed)
     };
-    assert!(detail.contains("renewed"), "{detail}");
+    assert!(detail.contains("must be upgraded"), "{detail}");
 }
 
 #[test]

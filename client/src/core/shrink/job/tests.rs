@@ -120,7 +120,7 @@ fn clients_go_on_before_a_refusal_is_told() {
     rig.run(first);
     let [.., serves, ends] = &rig.done[..] else { panic!("{:?}", rig.done) };
     assert_eq!(*serves, format!("serves {}", 2 * MIB));
-    assert!(ends.contains("ends Some(\"volume disk has data behind"), "{ends}");
+    assert!(ends.contains("ends Some(\"volume disk has data beyond"), "{ends}");
 }
 
 /// The answer to the commit is lost: the hold stays until the size is known.
