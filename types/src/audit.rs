@@ -29,11 +29,11 @@ pub struct AuditPage {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainError {
-    #[error("entry {0} was altered: its hash is not that of its contents")]
+    #[error("entry {0} was altered: its hash does not match its contents")]
     Altered(u64),
     #[error("entry {found} follows entry {after}: entries are missing or out of order")]
     Gap { after: u64, found: u64 },
-    #[error("entry {0} does not continue the entry before it: one of the two is of another history")]
+    #[error("entry {0} does not continue the entry before it: one of the two belongs to a different history")]
     Forked(u64),
 }
 

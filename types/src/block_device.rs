@@ -127,16 +127,16 @@ pub enum BlockError {
     NoSpace,
     #[error("the device is read-only")]
     ReadOnly,
-    #[error("outside the device")]
+    #[error("the request is outside the device")]
     OutOfRange,
     #[error("the attachment was taken over or the volume deleted")]
     Fenced,
     #[error("no good copy of the data is left: {detail}")]
     Medium { detail: String },
-    #[error("what was to be filled is written already")]
+    #[error("the range to fill has already been written")]
     Written,
     /// `at`: the first byte, counted from the beginning of the range.
-    #[error("byte {at} of the range is not what it was compared with")]
+    #[error("miscompare at byte {at} of the range")]
     Differs { at: u32 },
     #[error("the gateway is shutting down")]
     ShuttingDown,

@@ -17,7 +17,7 @@ pub struct Code {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no erasure code: write K+M, such as 4+2, with 2 to {data} data and 1 to {parity} parity shards",
+    "{0:?} is not a valid erasure code: use K+M, such as 4+2, with 2 to {data} data and 1 to {parity} parity shards",
     data = Code::DATA_MAX,
     parity = Code::PARITY_MAX
 )]

@@ -45,9 +45,12 @@ pub struct Terms {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
-    #[error("{0:?} is no entry of an access list; write one like 10.0.0.0/8, 10.1.2.3, fd00::/8, cert:NAME or uid:107")]
+    #[error(
+        "{0:?} is not a valid access list entry; use a form such as 10.0.0.0/8, 10.1.2.3, fd00::/8, cert:NAME or \
+         uid:107"
+    )]
     Principal(String),
-    #[error("an access list has at most {max} entries, not {0}", max = ExportPolicy::ALLOW_MAX)]
+    #[error("an access list can have at most {max} entries, not {0}", max = ExportPolicy::ALLOW_MAX)]
     Count(usize),
     #[error(transparent)]
     Limits(#[from] QosError),

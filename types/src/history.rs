@@ -146,11 +146,11 @@ impl Rollback {
                 "start the existing OSDs; if all their disks are lost, run `ashlar osd out ID` for each".into()
             }
             Rollback::DiskRefused { osd, .. } => format!(
-                "stop {osd} and start it on its current disk; if that is lost, {RESTORE}, which goes on from the \
+                "stop {osd} and start it on its current disk; if that is lost, {RESTORE}, which continues from the \
                  newest copies"
             ),
             Rollback::CopyOlder { .. } => {
-                format!("put the current disk back if it exists, and {RESTORE}, which goes on from the newest copies")
+                format!("put the current disk back if it exists, and {RESTORE}, which continues from the newest copies")
             }
         }
     }

@@ -69,11 +69,11 @@ pub type Shares = BTreeMap<VolumeId, (PoolId, Share)>;
 /// Names settings as [`Qos::settings`] does.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QosError {
-    #[error("{0:?} is no QoS setting; these are named like total_iops_sec, write_bytes_sec_max or maxReadBytes")]
+    #[error("{0:?} is not a QoS setting; use a name such as total_iops_sec, write_bytes_sec_max or maxReadBytes")]
     Unknown(String),
     #[error("{name}: {value:?} is not a whole number, or for bytes a size like 100MiB")]
     Unreadable { name: String, value: String },
-    #[error("{name} is at most {max}")]
+    #[error("{name} must be at most {max}")]
     TooLarge { name: String, max: u64 },
     #[error("{name} needs {needs}")]
     Needs { name: String, needs: String },
@@ -114,7 +114,7 @@ impl Limits {
         self.rates().iter().try_for_each(|(name, rate)| rate.check(name))?;
         let counts_operations = [self.read_iops, self.write_iops, self.total_iops].iter().any(Rate::is_set);
         if self.operation_bytes > 0 && !counts_operations {
-            return Err(QosError::Needs { name: "size_iops_sec".into(), needs: "a limit of operations".into() });
+            return Err(QosError::Needs { name: "size_iops_sec".into(), needs: "an IOPS limit".into() });
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ pub struct RecordKey(Arc<str>);
 pub enum RecordKeyError {
     #[error("the key of a record must have 1 to {max} bytes, this has {0}", max = RecordKey::BYTES_MAX)]
     Length(usize),
-    #[error("{0:?} in {1:?}: the key of a record takes printable ASCII without spaces only")]
+    #[error("{0:?} in {1:?}: the key of a record can contain only printable ASCII without spaces")]
     Character(char, String),
 }
 
@@ -110,8 +110,8 @@ pub enum Condition {
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Condition::At { key, revision: Revision(0) } => write!(f, "there is a record {key} already"),
-            Condition::At { key, revision } => write!(f, "the record {key} is not the one of {revision} any more"),
+            Condition::At { key, revision: Revision(0) } => write!(f, "the record {key} already exists"),
+            Condition::At { key, revision } => write!(f, "the record {key} is no longer at {revision}"),
             Condition::Unchanged { prefix, since } => {
                 write!(f, "records whose keys begin with {prefix:?} may have changed since {since}")
             }
@@ -133,17 +133,17 @@ pub struct RecordsChange {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordsChangeError {
-    #[error("a change has at most {max} {what}, this has {count}", max = RecordsChange::KEYS_MAX)]
+    #[error("a change can have at most {max} {what}, this has {count}", max = RecordsChange::KEYS_MAX)]
     Count { what: &'static str, count: usize },
-    #[error("the record {key} has {bytes} bytes; at most {max} are kept", max = RecordsChange::VALUE_BYTES_MAX)]
+    #[error("the record {key} has {bytes} bytes; at most {max} are allowed", max = RecordsChange::VALUE_BYTES_MAX)]
     Value { key: RecordKey, bytes: usize },
-    #[error("the records of a change have at most {max} bytes, these have {bytes}", max = RecordsChange::BYTES_MAX)]
+    #[error("the records of a change can have at most {max} bytes, these have {bytes}", max = RecordsChange::BYTES_MAX)]
     Bytes { bytes: usize },
     #[error("the record {key} is changed twice by one change")]
     Twice { key: RecordKey },
-    #[error("{prefix:?} is not the beginning of a record's key")]
+    #[error("{prefix:?} is not a valid record key prefix")]
     Prefix { prefix: String },
-    #[error("only what an operator may ask, and what changes the cluster, goes with a change of records")]
+    #[error("a change of records can include only an operator request that modifies the cluster")]
     Command,
 }
 
@@ -307,7 +307,7 @@ mod tests {
         assert_eq!(put(1000, 0).check(Level::FOUR), Ok(()));
         assert_eq!(put(4, (256 << 10) - 4).check(Level::FOUR), Ok(()));
         assert!(refusal(put(1001, 0)).contains("at most 1000 records, this has 1001"));
-        assert!(refusal(put(1, (256 << 10) + 1)).contains("at most 262144 are kept"));
+        assert!(refusal(put(1, (256 << 10) + 1)).contains("at most 262144 are allowed"));
         assert_eq!(put(1, 260 << 10).check(Level::FIVE), Ok(()));
         assert!(put(1, (260 << 10) + 1).check(Level::FIVE).is_err());
         assert!(refusal(put(4, 256 << 10)).contains("at most 1048576 bytes, these have 1048592"));
@@ -318,7 +318,7 @@ mod tests {
             ..RecordsChange::default()
         };
         assert_eq!(unchanged("").check(Level::FOUR), Ok(()));
-        assert!(refusal(unchanged("a b")).contains("not the beginning"));
+        assert!(refusal(unchanged("a b")).contains("not a valid record key prefix"));
     }
 
     #[test]

@@ -12,7 +12,7 @@ pub enum SizeError {
     Unit(String),
     #[error("a size must be more than 0")]
     Zero,
-    #[error("{0:?} is more than can be addressed")]
+    #[error("{0:?} is too large")]
     TooLarge(String),
     #[error("{0:?} has no unit and is not a multiple of 512 bytes; add a unit, as in 10GiB")]
     Unaligned(String),

@@ -15,7 +15,7 @@ pub struct DailyWindow {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("is not a part of the day as 01:00-05:00, from 00:00 up to 24:00 in UTC")]
+#[error("is not a daily time window such as 01:00-05:00 (UTC, from 00:00 to 24:00)")]
 pub struct WindowError;
 
 impl DailyWindow {

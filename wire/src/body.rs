@@ -197,22 +197,22 @@ impl Field for IoKind {
 fn runs_contradiction(runs: &[LayerRun]) -> Option<&'static str> {
     let blocks: u64 = runs.iter().map(|run| u64::from(run.count)).sum();
     if blocks > u64::from(BLOCKS_PER_CHUNK) || runs.iter().any(|run| run.count == 0) {
-        return Some("runs of no blocks, or of more than a chunk has");
+        return Some("a run is empty, or the runs exceed a chunk");
     }
     if runs.iter().any(|run| run.depth.is_none() && run.has_data) {
-        return Some("data in no layer");
+        return Some("a run has data but no layer");
     }
     let is_deep = |run: &LayerRun| run.depth.is_some_and(|depth| usize::from(depth) >= STACK_LAYERS_MAX);
-    runs.iter().any(is_deep).then_some("a layer below all that a stack has")
+    runs.iter().any(is_deep).then_some("a layer exceeds the maximum stack depth")
 }
 
 fn push_contradiction(push: &Push, stripes: &PushedStripes) -> Option<&'static str> {
     let present = push.blocks.iter().filter(|b| b.state.crc.is_some()).count() + stripes.local_crcs().count();
     if push.payload.len() != present * BLOCK_BYTES as usize {
-        return Some("the payload isn't the present blocks");
+        return Some("the payload does not match the present blocks");
     }
     let is_in_order = push.blocks.is_sorted_by(|a, b| a.block < b.block) && stripes.is_well_formed();
-    (!is_in_order).then_some("the blocks do not rise")
+    (!is_in_order).then_some("the blocks are not in ascending order")
 }
 
 /// What a message says about its payload and lists that isn't so.
@@ -226,46 +226,46 @@ fn contradiction(message: &Message) -> Option<&'static str> {
         {
             Some("more CRCs than a chunk has blocks")
         }
-        Message::OverRequest(m) if m.base.len() > 2 => Some("a base for more blocks than a write has ends"),
+        Message::OverRequest(m) if m.base.len() > 2 => Some("parent data for more than two blocks"),
         Message::OverReply(m) if !m.unwritten.is_sorted_by(|a, b| a.end() < b.first().0) => {
-            Some("the unwritten ranges do not rise or touch")
+            Some("the unwritten ranges are out of order or adjacent")
         }
         Message::IoReply(m) | Message::OverReply(OverReply { reply: m, .. }) => {
             let present = m.blocks.iter().flatten().count();
             let is_right = m.payload.is_empty() || m.payload.len() == present * block;
-            (!is_right).then_some("the payload isn't the present blocks")
+            (!is_right).then_some("the payload does not match the present blocks")
         }
         Message::LayersReply(m) => runs_contradiction(&m.runs),
         Message::Stack(m) | Message::SignedStack(SignedStack { stack: m, .. }) if m.layers.is_empty() => {
             Some("a stack without layers")
         }
         Message::Stack(m) | Message::SignedStack(SignedStack { stack: m, .. }) if m.layers.len() > STACK_LAYERS_MAX => {
-            Some("more layers than a stack has")
+            Some("too many layers for a stack")
         }
         Message::Prepare(m) => match &m.write.change {
             Change::Write { range, crcs } => {
                 let is_right = m.payload.len() == range.bytes() as usize && crcs.len() == usize::from(range.count());
-                (!is_right).then_some("the payload or its CRCs aren't those of the range")
+                (!is_right).then_some("the payload or its CRCs do not match the range")
             }
-            Change::Zero { .. } => (!m.payload.is_empty()).then_some("a zero with a payload"),
+            Change::Zero { .. } => (!m.payload.is_empty()).then_some("a zero request with a payload"),
             Change::Merge { .. } if !m.payload.is_empty() => Some("a merge with a payload"),
             Change::Merge { from, .. } => {
-                (*from >= m.write.chunk.layer).then_some("a merge of a layer that isn't below")
+                (*from >= m.write.chunk.layer).then_some("a merge whose source layer is not below its target")
             }
             Change::Coded(coded) if !coded.is_well_formed() => Some("entries out of order or out of place"),
             Change::Coded(coded) => (m.payload.len() != coded.local_crcs().count() * block)
-                .then_some("the payload isn't the present blocks"),
+                .then_some("the payload does not match the present blocks"),
         },
         Message::Push(m) => push_contradiction(m, &PushedStripes::default()),
         Message::CodedPush(m) => push_contradiction(&m.push, &m.stripes),
         Message::ShardReply(m) => {
             let present = m.states.iter().filter(|state| state.crc.is_some()).count();
             let is_right = m.states.len() == usize::from(m.request.range.count()) && m.payload.len() == present * block;
-            (!is_right).then_some("the payload or its states aren't those of the range")
+            (!is_right).then_some("the payload or its states do not match the range")
         }
         Message::FetchReply(m) => {
             let expected = if m.outcome == Outcome::Ok { block } else { 0 };
-            (m.payload.len() != expected).then_some("the payload isn't what the outcome says")
+            (m.payload.len() != expected).then_some("the payload does not match the outcome")
         }
         _ => None,
     }
@@ -504,7 +504,7 @@ impl Field for BlockRange {
     }
     fn get(from: &mut Reader<'_>) -> Result<BlockRange, FrameError> {
         let (first, count) = (BlockIndex::get(from)?, u16::get(from)?);
-        BlockRange::new(first, count).ok_or(from.bad_tag("number of blocks from there", count))
+        BlockRange::new(first, count).ok_or(from.bad_tag("block count", count))
     }
 }
 

@@ -7,11 +7,11 @@ use ashlar_types::{ClusterId, Crc};
 pub enum FrameError {
     #[error("not the data protocol: a frame begins with {found:02x?}")]
     Magic { found: [u8; 4] },
-    #[error("data protocol version {found}, known is {known}")]
+    #[error("unsupported data protocol version {found}; this binary supports {known}")]
     Version { found: u16, known: u16 },
     #[error("unknown kind of frame: {found}")]
     Kind { found: u16 },
-    #[error("a frame of cluster {found}, this is {expected}")]
+    #[error("received a frame for cluster {found}, but this is cluster {expected}")]
     WrongCluster { expected: ClusterId, found: ClusterId },
     #[error("{kind:?} before the hello")]
     NotGreeted { kind: Kind },
@@ -23,9 +23,9 @@ pub enum FrameError {
     Reserved { kind: Kind },
     #[error("{kind:?}: the body ends within a field")]
     Short { kind: Kind },
-    #[error("{kind:?}: {left} bytes behind the last field")]
+    #[error("{kind:?}: {left} bytes after the last field")]
     Trailing { kind: Kind, left: usize },
-    #[error("{kind:?}: {value} is no {what}")]
+    #[error("{kind:?}: {value} is not a valid {what}")]
     Tag { kind: Kind, what: &'static str, value: u64 },
     #[error("{kind:?}: {items} items in a list, at most {most}")]
     List { kind: Kind, items: u64, most: u64 },

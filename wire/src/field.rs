@@ -198,7 +198,7 @@ impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
         for _ in 0..count {
             let key = K::get(from)?;
             if map.last_key_value().is_some_and(|(last, _)| *last >= key) {
-                return Err(from.contradiction("the keys of a map do not rise"));
+                return Err(from.contradiction("the keys of a map are not in ascending order"));
             }
             map.insert(key, V::get(from)?);
         }

@@ -93,7 +93,7 @@ fn what_has_no_room_is_refused_before_it_is_made() {
     let mut group = group(3);
     tell(&mut group, Revision(1), 50 * MIB, 0, vec![]);
     let error = lazy(&mut group, "v", 60 * MIB).expect_err("no room").to_string();
-    assert!(error.contains("volume v: osd.1 has 52428800 bytes"), "{error}");
+    assert!(error.contains("volume v: osd.1 has 52428800 unreserved bytes"), "{error}");
     assert_eq!(show(&mut group, "v"), None);
 }
 
@@ -154,7 +154,8 @@ fn a_reserved_volume_becomes_nonpersistent_where_what_it_has_written_has_room_ag
     let view = revision(&mut group);
     tell(&mut group, view, unfilled + 20 * MIB, unfilled, vec![(top, 20 * MIB / u64::from(BLOCK_BYTES))]);
     let error = group.request(set(DiskMode::IndependentNonpersistent)).expect_err("no room").to_string();
-    let what = "no room to reserve for what volume v overwrites after it is non-persistent (`volume set --provision thin` lets one become thin)";
+    let what = "cannot reserve space for overwrites of volume v after it becomes non-persistent \
+                (`volume set --provision thin` makes a volume thin)";
     assert!(error.contains(what), "{error}");
     group.request(set(DiskMode::IndependentPersistent)).expect("overwrites nothing");
     tell(&mut group, view, unfilled + 28 * MIB, unfilled, vec![]);
@@ -179,7 +180,7 @@ fn of_a_group_the_sum_has_to_have_room() {
     };
     let error =
         group.request(snapshot(&["a", "b"])).expect_err("10, 10 and the headroom of 8 are more than 27").to_string();
-    assert!(error.contains("what volume a, b overwrites"), "{error}");
+    assert!(error.contains("overwrites of volume a, b"), "{error}");
     tell(&mut group, view, 62 * MIB, 32 * MIB, vec![]);
     group.request(snapshot(&["a", "b"])).expect("there is room");
 }

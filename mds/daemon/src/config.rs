@@ -107,11 +107,11 @@ impl MdsConfig {
             return wrong("listen", format!("{:?} is not IP:PORT", self.listen));
         };
         if listen.port() == 0 {
-            return wrong("listen", "a port must be named; 0 would give another one at each start".into());
+            return wrong("listen", "a fixed port is required; port 0 would change at each start".into());
         }
         if self.credentials.is_none() && !self.allow_plaintext && !listen.ip().is_loopback() {
-            let way =
-                "docs/security.md says how a cluster gets them; until then `allow_plaintext = true` lets everybody in";
+            let way = "see docs/security.md to set them up; until then, `allow_plaintext = true` allows \
+                       unauthenticated access";
             return wrong("credentials", format!("are needed to listen on {}; {way}", listen.ip()));
         }
         let cluster = match &self.cluster {
@@ -121,7 +121,7 @@ impl MdsConfig {
         let is_new = !self.data_dir.join("CURRENT").exists();
         let peers = self.check_peers()?;
         if is_new && !self.join && !matches!(peers.len(), 1 | 3 | 5) {
-            return wrong("peers", format!("a new group has 1, 3 or 5 nodes, not {}", peers.len()));
+            return wrong("peers", format!("a new group must have 1, 3 or 5 nodes, not {}", peers.len()));
         }
         if cluster.is_none() && is_new && (self.join || peers.len() > 1) {
             return wrong("cluster", "must be given: all nodes of a new group have to agree on it".into());
@@ -131,7 +131,7 @@ impl MdsConfig {
             Err(reason) => return wrong("bin_window", format!("{:?} {reason}", self.bin_window)),
         };
         if self.osd_out_after > OSD_OUT_AFTER_MAX {
-            return wrong("osd_out_after", format!("{} s are more than a year; 0 is never", self.osd_out_after));
+            return wrong("osd_out_after", format!("{} s is more than a year; use 0 for never", self.osd_out_after));
         }
         let osd_out_after = Duration::from_millis(self.osd_out_after * 1000);
         let (id, data_dir, join) = (MdsId(self.id), self.data_dir.clone(), self.join);
@@ -155,7 +155,7 @@ impl MdsConfig {
             }
         }
         if !peers.contains_key(&MdsId(self.id)) {
-            return wrong(format!("this node's own id {} is not among them", self.id));
+            return wrong(format!("must include this node's own id {}", self.id));
         }
         Ok(peers)
     }
@@ -165,7 +165,7 @@ fn parse_cluster(text: &str) -> Result<ClusterId, ConfigError> {
     let valid = text.len() == 32 && text.chars().all(|c| c.is_ascii_hexdigit());
     match u128::from_str_radix(text, 16) {
         Ok(id) if valid && id != 0 => Ok(ClusterId(id)),
-        _ => Err(ConfigError { key: "cluster", reason: format!("{text:?} is not 32 hexadecimal digits, not all 0") }),
+        _ => Err(ConfigError { key: "cluster", reason: format!("{text:?} must be 32 hexadecimal digits, not all 0") }),
     }
 }
 
@@ -213,7 +213,7 @@ mod tests {
         let config = MdsConfig { bin_window: "24:00-01:00".into(), ..good() };
         let refused = config.validate().expect_err("no part of a day").to_string();
         let expected =
-            "bin_window: \"24:00-01:00\" is not a part of the day as 01:00-05:00, from 00:00 up to 24:00 in UTC";
+            "bin_window: \"24:00-01:00\" is not a daily time window such as 01:00-05:00 (UTC, from 00:00 to 24:00)";
         assert_eq!(refused, expected);
     }
 

@@ -59,7 +59,7 @@ impl Door {
                 let from = stream.peer_addr().ok();
                 if let Err(error) = door.let_in(stream, server).await {
                     // No louder, or anybody could fill the log.
-                    tracing::debug!(?from, %error, "a connection that has proved nothing is dropped");
+                    tracing::debug!(?from, %error, "dropped an unauthenticated connection");
                 }
             }));
         }
@@ -91,7 +91,7 @@ impl Door {
         // Callers give a slow node up and dial again. If each that has left still cost a handshake, those that are here would wait behind
         // ever more of them, until they leave too.
         if stream.ready(Interest::READABLE).await?.is_read_closed() {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "it has left before its handshake"));
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the peer disconnected before the handshake"));
         }
         let stream = TlsAcceptor::from(credentials.open_server_config()).accept(stream).await?;
         let caller = Certificate::of_peer(stream.get_ref().1).map(Arc::new).map_or(Caller::Newcomer, Caller::Certified);

@@ -284,7 +284,7 @@ impl Driver {
         Some(match verdict.err()? {
             Refusal::Outdated(error) => Ok(self.node.check_current().and(Err(error))),
             Refusal::Forbidden(what) => {
-                tracing::info!(%caller, what, "denied");
+                tracing::info!(%caller, what, "request denied");
                 Err(Denial::Forbidden { who: who.clone(), what })
             }
         })

@@ -46,7 +46,7 @@ impl ControlService {
         let (own, needed) = (level_from_proto(told), self.node.published().borrow().level);
         if own < needed {
             return Err(ControlError::Invalid(format!(
-                "this program supports {own}, and the cluster is at {needed}; install the newer program"
+                "this binary supports {own}, and the cluster is at {needed}; install the newer version"
             )));
         }
         Ok(())
@@ -64,8 +64,8 @@ impl Control for ControlService {
         let request = ControlRequest::try_from(request.into_inner());
         let request = request.map_err(|e| Status::invalid_argument(e.to_string()))?;
         if matches!(request, ControlRequest::DataTlsSet { on: true }) && !self.demands_certificates {
-            let why =
-                "daemons that have no certificates would be shut out; change the cluster over from plaintext first";
+            let why = "daemons without certificates would be locked out; migrate the cluster from plaintext to \
+                 certificates first";
             return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/security.md)"))).into()));
         }
         let mut answer = self.node.request(caller.clone(), request).await?;

@@ -147,7 +147,13 @@ impl Peer {
                 Err(error) => {
                     if reachable {
                         let addresses = self.us.book.of(self.them).join(", ");
-                        tracing::warn!(mds = self.us.id.0, peer = self.them.0, %addresses, %error, "peer is lost");
+                        tracing::warn!(
+                            mds = self.us.id.0,
+                            peer = self.them.0,
+                            %addresses,
+                            %error,
+                            "lost the connection to a metadata peer"
+                        );
                     }
                     reachable = false;
                 }
@@ -197,7 +203,7 @@ impl Peer {
     }
 
     async fn connect(&self) -> Result<RaftTransportClient<Channel>, Failure> {
-        let mut failure = Failure::from("nobody has told its address");
+        let mut failure = Failure::from("the peer's address is not known");
         for address in self.us.book.of(self.them) {
             match self.dial(&address).await {
                 Ok(channel) => return Ok(RaftTransportClient::new(channel)),
@@ -253,6 +259,6 @@ async fn deliver_large(
     request.metadata_mut().insert(PIECES_HEADER, MetadataValue::from_static("1"));
     // Whether it has arrived Raft hears from the peer itself.
     if let Err(error) = client.deliver(request).await {
-        tracing::info!(%error, "a snapshot has not arrived; it is sent again");
+        tracing::info!(%error, "cannot deliver a Raft snapshot; it will be sent again");
     }
 }

@@ -409,7 +409,7 @@ async fn what_is_wrong_with_the_start_is_said() {
     assert!(text.contains("belongs to mds.1 of cluster 000000000000000000000000000000c1"), "{text}");
     let grown = group(folder.path(), 3).remove(0).config;
     let text = run(grown, std::future::pending()).await.expect_err("refused").to_string();
-    assert!(text.contains("mds.1 is a group of its own"), "{text}");
+    assert!(text.contains("mds.1 is a single-node group"), "{text}");
     let nobody = ControlClient::new([good.listen]).expect("a good address");
     let error = nobody.request_within(ControlRequest::PoolList, Duration::from_millis(300)).await;
     assert!(matches!(error, Err(ControlClientError::Unreachable { .. })), "{error:?}");

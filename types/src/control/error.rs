@@ -24,15 +24,15 @@ pub enum ControlError {
     /// The object's state does not allow the request. The text names the step to take first.
     #[error("{0}")]
     WrongState(String),
-    #[error("volume {name:?} is attached to {holder}; detach it there, or take it over with `volume attach --force`")]
+    #[error("volume {name:?} is attached to {holder}; detach it first")]
     Attached { name: String, holder: String },
     #[error("the volume is being taken over: waiting for {waiting_for}")]
     Fencing { waiting_for: String },
     #[error("{pg} is at {current}, not {request}")]
     WrongEpoch { pg: PgId, request: Epoch, current: Epoch },
-    #[error("not the leader; ask {leader:?}")]
+    #[error("not the leader; the leader is {leader:?}")]
     NotLeader { leader: Option<String> },
-    #[error("the request was not decided in time; it may still take effect")]
+    #[error("the request timed out before it was committed; it may still take effect")]
     Undecided,
     #[error("the metadata service has too many requests waiting; try again")]
     Busy,

@@ -52,7 +52,9 @@ impl VolumeProperties {
             }
         }
         if self.labels.len() > LABELS_MAX {
-            return Err(ControlError::Limit(format!("a volume has at most {LABELS_MAX} labels; remove some first")));
+            return Err(ControlError::Limit(format!(
+                "a volume can have at most {LABELS_MAX} labels; remove some first"
+            )));
         }
         Ok(self)
     }

@@ -207,16 +207,16 @@ mod tests {
     #[test]
     fn what_would_have_no_effect_or_is_no_number_is_refused_by_name() {
         for (given, text) in [
-            ("total_iops=5", "is no QoS setting"),
+            ("total_iops=5", "is not a QoS setting"),
             ("total_iops_sec=4KiB", "is not a whole number"),
             ("total_iops_sec=-1", "is not a whole number"),
-            ("maxReadBytes=18446744073709551615", "maxReadBytes is at most"),
-            ("weight=1000001", "weight is at most"),
+            ("maxReadBytes=18446744073709551615", "maxReadBytes must be at most"),
+            ("weight=1000001", "weight must be at most"),
             ("total_iops_sec_max=5", "needs total_iops_sec"),
             ("total_iops_sec=9 total_iops_sec_max=5", "must not be less than total_iops_sec"),
             ("total_iops_sec=9 total_iops_sec_max_length=5", "needs total_iops_sec_burst"),
             ("read_iops_sec_per_gb_min=5", "needs read_iops_sec_per_gb"),
-            ("size_iops_sec=512 total_bytes_sec=5", "needs a limit of operations"),
+            ("size_iops_sec=512 total_bytes_sec=5", "needs an IOPS limit"),
         ] {
             let refusal = read(given).expect_err(given).to_string();
             assert!(refusal.contains(text), "{given}: {refusal}");

@@ -42,7 +42,7 @@ pub enum Untrusted {
     Own(TrustError),
     #[error(transparent)]
     Peer(Box<Distrust>),
-    #[error("it doesn't speak TLS, as a metadata node without `credentials` doesn't ({0})")]
+    #[error("the peer does not use TLS; it may be a metadata node without `credentials` ({0})")]
     NoTls(rustls::Error),
     /// In the node's words.
     #[error("{0}")]
@@ -95,7 +95,7 @@ async fn handshake(address: &str, config: Arc<rustls::ClientConfig>) -> io::Resu
 async fn connect(address: &str) -> io::Result<TcpStream> {
     let candidates = resolver::SYSTEM.resolve(address).await?;
     let limit = CONNECT_LIMIT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
-    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to an address");
     for candidate in candidates {
         match tokio::time::timeout(limit, TcpStream::connect(candidate)).await {
             Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),

@@ -143,7 +143,7 @@ impl Credentials {
         if std::mem::replace(&mut seen.0, stamp) != stamp {
             match pem_file::read(&self.path).and_then(|text| Loaded::decode(&self.path, &text)) {
                 Ok(loaded) => seen.1 = Arc::new(loaded),
-                Err(error) => tracing::warn!(%error, "the credentials that were read before stay in use"),
+                Err(error) => tracing::warn!(%error, "cannot reload the credentials; the previous ones stay in use"),
             }
         }
         seen.1.clone()

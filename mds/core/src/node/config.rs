@@ -86,7 +86,7 @@ impl NodeConfig {
     pub fn check(&self) -> Result<(), ConfigError> {
         let require = |holds: bool, key, reason| if holds { Ok(()) } else { Err(ConfigError { key, reason }) };
         require(!self.peers.contains_key(&MdsId(0)), "peers", "metadata nodes are numbered from 1")?;
-        require(self.peers.contains_key(&self.id), "peers", "this node's own id is not among them")?;
+        require(self.peers.contains_key(&self.id), "peers", "must include this node's own id")?;
         require(self.tick > Duration::ZERO, "tick", "must be more than 0")?;
         require(self.heartbeat_ticks > 0, "heartbeat_ticks", "must be more than 0")?;
         require(self.election_ticks_min > self.heartbeat_ticks, "election_ticks_min", "must exceed heartbeat_ticks")?;

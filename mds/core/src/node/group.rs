@@ -323,7 +323,7 @@ impl MetadataNode {
         }
         if members.was_removed(node) {
             return invalid(format!(
-                "{node} was removed from this group, and its id is not used again: choose another one"
+                "{node} was removed from this group, and its id cannot be reused: choose another one"
             ));
         }
         if members.learners().any(|id| id == node) && members.address(node) == Some(address) {
@@ -333,10 +333,10 @@ impl MetadataNode {
             return Err(ControlError::Exists { what: "metadata node".into(), name: node.to_string() });
         }
         if let Some(other) = members.ids().find(|id| members.address(*id) == Some(address)) {
-            return invalid(format!("{other} is reached at {address} already"));
+            return invalid(format!("{other} already uses the address {address}"));
         }
         if members.ids().count() >= NODES_MAX {
-            return invalid(format!("the group has {NODES_MAX} nodes, the most that there can be; remove one first"));
+            return invalid(format!("the group has reached the limit of {NODES_MAX} nodes; remove one first"));
         }
         self.change(members::adding(node, address)).map(Step::Change)
     }
@@ -355,13 +355,14 @@ impl MetadataNode {
         let missed: Vec<String> = left.iter().filter(|id| !self.is_heard(**id)).map(ToString::to_string).collect();
         if left.is_empty() {
             return Err(ControlError::WrongState(format!(
-                "{node} is the last one that votes; add another node first, which takes its place when it has caught up"
+                "{node} is the last voting node; add another node first, which takes its place when it has caught up"
             )));
         }
         if (left.len() - missed.len()) * 2 <= left.len() {
             return Err(ControlError::WrongState(format!(
-                "without {node} no majority would be left: nothing is heard of {}; start it first, or remove it instead. \
-                 The only way to force it is `ashlar mds restore` (docs/recover.md), which interrupts all volumes",
+                "without {node} no majority would be left: there is no response from {}; start it first, or remove \
+                 it instead. The only way to force it is `ashlar mds restore` (docs/recover.md), which interrupts \
+                 all volumes",
                 missed.join(", ")
             )));
         }
@@ -386,11 +387,11 @@ impl MetadataNode {
             return Err(ControlError::NotFound { what: "metadata node".into(), name: node.to_string() });
         }
         if !members.voters().any(|id| id == node) {
-            return Err(ControlError::WrongState(format!("{node} has no vote, so it can't lead")));
+            return Err(ControlError::WrongState(format!("{node} cannot become the leader: it is not a voting node")));
         }
         if !self.is_heard(node) {
             return Err(ControlError::WrongState(format!(
-                "nothing is heard of {node}, so it can't lead; start it first"
+                "{node} cannot become the leader: it is not responding; start it first"
             )));
         }
         Ok(Step::HandOver(node))

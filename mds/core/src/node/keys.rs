@@ -48,7 +48,7 @@ impl MetadataNode {
     fn next_keys(&self) -> Result<Command, ControlError> {
         if self.state.level() < Level::TWO {
             return Err(ControlError::WrongState(
-                "capabilities are signed from level 2 on; finish the upgrade first".into(),
+                "signed capabilities require level 2; finish the upgrade first".into(),
             ));
         }
         let entropy = self.rotation.entropy.ok_or(ControlError::Busy)?;

@@ -108,17 +108,21 @@ pub enum NodeError {
     Snapshot { index: u64, source: FormatError },
     #[error("the log entry at index {index} is not readable: {source}")]
     LogEntry { index: u64, source: FormatError },
-    #[error("the log does not go on at index {expected} but at {found}")]
+    #[error("the log has a gap: expected index {expected}, found {found}")]
     Gap { expected: u64, found: u64 },
-    #[error("this is the state of cluster {found}, not of {expected}")]
+    #[error("the stored state belongs to cluster {found}, not to {expected}")]
     Cluster { expected: ashlar_types::ClusterId, found: ashlar_types::ClusterId },
-    #[error("the log entry at index {index} is no change of the group's nodes that this program knows")]
+    #[error("the log entry at index {index} is a membership change that this binary does not support")]
     Change { index: u64 },
     #[error(
-        "{id} is a group of its own, and the configuration names other nodes: {strangers:?}. Add them by `ashlar mds add`, which says how they start"
+        "{id} is a single-node group, but the configuration lists other nodes: {strangers:?}. Add them with `ashlar \
+         mds add`, which explains how to start them"
     )]
     Strangers { id: MdsId, strangers: Vec<MdsId> },
-    #[error("{id} was removed from the metadata service and stops for good; its folder is of no use any more")]
+    #[error(
+        "{id} was removed from the metadata service and is stopping permanently; its data directory is no longer \
+         needed"
+    )]
     Removed { id: MdsId },
     #[error(
         "the leader {leader} lacks entry {index}, which this node has committed: it was elected by nodes whose data \

@@ -212,7 +212,8 @@ impl MetadataNode {
         };
         match command.level() {
             needed if needed > level => Err(ControlError::WrongState(format!(
-                "this needs {needed}, and the cluster is at {level}; `ashlar upgrade finish` raises it when all daemons are new"
+                "this needs {needed}, and the cluster is at {level}; upgrade all daemons, then run `ashlar upgrade \
+                 finish`"
             ))),
             _ if level >= Level::TWO => {
                 Ok(command.audited(self.wall.unix.unwrap_or(0), by).encode_at(self.state.level()))

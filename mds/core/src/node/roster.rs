@@ -78,7 +78,7 @@ impl MetadataNode {
         report: &[u8],
     ) -> Result<ControlReply, ControlError> {
         if report.len() > CLIENTS_REPORT_BYTES_MAX {
-            return Err(ControlError::Invalid(format!("a report has at most {CLIENTS_REPORT_BYTES_MAX} bytes")));
+            return Err(ControlError::Invalid(format!("a report can have at most {CLIENTS_REPORT_BYTES_MAX} bytes")));
         }
         if !self.state.has_gateway(gateway) {
             return Err(ControlError::NotFound { what: "gateway".into(), name: gateway.to_owned() });
@@ -140,10 +140,11 @@ impl MetadataNode {
                 ))),
             }
         };
-        refuse(&|own| own.is_some_and(|own| own < level), "must be restarted with the new program first")?;
+        refuse(&|own| own.is_some_and(|own| own < level), "must be restarted with the new binary first")?;
         refuse(
             &|own| own.is_none() && !force,
-            "cannot be heard; start what is down, or use --force, after which it only starts with the new program",
+            "cannot be reached; start the daemons that are down, or use --force, after which they can start only \
+             with the new binary",
         )
     }
 }

@@ -37,22 +37,22 @@ impl MetadataNode {
             R::VolumeRevert { volume, snapshot, .. } if state.reserved_top(volume).is_some() => {
                 let Some(size) = state.snapshot_size(volume, snapshot) else { return Ok(()) };
                 let Some((demand, _)) = state.demand_of_size(volume, size) else { return Ok(()) };
-                (format!("volume {volume} as large as {volume}@{snapshot}"), demand, None)
+                (format!("volume {volume} at the size of {volume}@{snapshot}"), demand, None)
             }
             R::VolumeMigrate { name, pool, provision, .. } => {
                 let Some(demand) = state.demand_of_migration(name, pool, *provision) else { return Ok(()) };
-                (format!("volume {name} in pool {pool} (with `--provision thin` it needs none)"), demand, None)
+                (format!("volume {name} in pool {pool} (`--provision thin` needs no reservation)"), demand, None)
             }
             R::SnapshotCreate { volume, thin: false, .. } => {
                 return self.check_frozen_space("a snapshot", "`snapshot create --thin-snapshots` or ", [volume]);
             }
             R::SnapshotGroupCreate { volumes, .. } => {
                 let taken = volumes.iter().filter(|volume| state.is_dependent(volume));
-                return self.check_frozen_space("a snapshot", "`snapshot create --thin-snapshots` or ", taken);
+                return self.check_frozen_space("a snapshot", "", taken);
             }
             R::VolumeSetMode { names, mode } => {
                 let frozen = names.iter().filter(|name| state.is_frozen_by_mode(name, *mode));
-                return self.check_frozen_space("it is non-persistent", "", frozen);
+                return self.check_frozen_space("it becomes non-persistent", "", frozen);
             }
             _ => return Ok(()),
         };
@@ -78,8 +78,8 @@ impl MetadataNode {
             names.push(volume.as_str());
         }
         let names = names.join(", ");
-        let way = format!("{way}`volume set --provision thin` lets one become thin");
-        let what = format!("what volume {names} overwrites after {after} ({way})");
+        let way = format!("{way}`volume set --provision thin` makes a volume thin");
+        let what = format!("overwrites of volume {names} after {after} ({way})");
         self.check_demand(&what, &all, None)
     }
 
@@ -103,7 +103,7 @@ impl MetadataNode {
             let left = usage.free.saturating_sub(usage.unfilled);
             if wanted > left {
                 return Err(ControlError::Limit(format!(
-                    "there is no room to reserve for {what}: {osd} has {left} bytes that nobody else has reserved, and {wanted} are needed there"
+                    "cannot reserve space for {what}: {osd} has {left} unreserved bytes, and {wanted} are needed there"
                 )));
             }
         }

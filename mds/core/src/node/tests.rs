@@ -397,7 +397,7 @@ fn a_shrink_is_offered_to_the_gateway_with_the_volume_and_fails_when_that_is_sil
     rest(&mut node, 2);
     let told = job(&node);
     assert_eq!((told.state, told.gateway), (JobState::Failed, None));
-    assert!(told.trouble.is_some_and(|why| why.contains("not heard of for 10 s")));
+    assert!(told.trouble.is_some_and(|why| why.contains("not responded for 10 s")));
 }
 
 #[test]

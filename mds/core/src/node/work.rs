@@ -30,7 +30,7 @@ impl MetadataNode {
             // Not again before that has had its time.
             self.detector.worker_heard(session);
             let heard = patience.as_micros() / 1_000_000;
-            let refusal = Some(format!("the volume keeps its size: its gateway was not heard of for {heard} s"));
+            let refusal = Some(format!("the volume keeps its size: its gateway has not responded for {heard} s"));
             Command::Request(ControlRequest::ShrinkEnd { job, session, disk: SessionId(0), refusal })
         };
         silent.into_iter().map(end).collect()

@@ -17,7 +17,7 @@ impl ClusterState {
             return Err(not_found("OSD", osd));
         }
         if self.is_up(osd) {
-            let way = format!("`ashlar osd drain {} --wait` moves its copies to others without losing any", osd.0);
+            let way = format!("run `ashlar osd drain {} --wait` to move its data to other OSDs safely", osd.0);
             return Err(wrong_state(format!("{osd} is up; {way}")));
         }
         let undecodable = self.undecodable_without(osd);
@@ -91,12 +91,16 @@ impl ClusterState {
     fn refusal_for(&self, osd: OsdId, undecodable: &[PgId]) -> ControlError {
         let upgrade = if self.level() < Level::FOUR { "`ashlar upgrade finish` and then " } else { "" };
         let is_last = undecodable.iter().any(|pg| self.pgs[pg].value.in_sync == [osd]);
-        let worse =
-            if is_last { "; where it was the last in sync, they may give older data or zeroes instead" } else { "" };
+        let worse = if is_last {
+            "; where this OSD was the last in sync, reads may return older data or zeroes instead"
+        } else {
+            ""
+        };
         wrong_state(format!(
-            "{osd} has shards without which {} erasure-coded placement groups can't be decoded; start it, and nothing is lost. If its disk \
-             is gone for good, {upgrade}`ashlar osd remove {} --force --accept-data-loss` goes on with the shards that are left: in {}, \
-             reads of what they don't give will fail{worse}",
+            "{osd} has shards without which {} erasure-coded placement groups cannot be decoded; start it to avoid \
+             data loss. If its disk is permanently lost, {upgrade}`ashlar osd remove {} --force --accept-data-loss` \
+             continues with the remaining shards: in {}, reads of blocks that cannot be reconstructed will \
+             fail{worse}",
             undecodable.len(),
             osd.0,
             self.part_of_pools(undecodable)
@@ -110,8 +114,9 @@ impl ClusterState {
             return Ok(());
         }
         Err(wrong_state(format!(
-            "{osd} has outdated shards of {} erasure-coded placement groups that have too few others up; start it. If its disk is gone for \
-             good, `ashlar osd remove {} --force --accept-data-loss` gives them up: {} then depends on the others alone",
+            "{osd} has outdated shards of {} erasure-coded placement groups that have too few other members up; \
+             start it. If its disk is permanently lost, `ashlar osd remove {} --force --accept-data-loss` discards \
+             these shards: {} then depends on the other members alone",
             waiting.len(),
             osd.0,
             self.part_of_pools(&waiting)
@@ -133,8 +138,9 @@ impl ClusterState {
             return Ok(());
         }
         Err(wrong_state(format!(
-            "{osd} has the only good copy of {} placement groups; start it, and nothing is lost. If its disk is gone for good, \
-             `ashlar osd remove {} --force --accept-data-loss` goes on without it: {} may then read as older data or as zeroes, without an error",
+            "{osd} has the only good copy of {} placement groups; start it to avoid data loss. If its disk is \
+             permanently lost, `ashlar osd remove {} --force --accept-data-loss` continues without it: {} may then \
+             read as older data or as zeroes, without an error",
             last.len(),
             osd.0,
             self.part_of_pools(&last)
@@ -148,7 +154,8 @@ impl ClusterState {
         match runner_up.or_else(|| config.joining().min_by_key(|osd| !self.is_up(*osd))) {
             Some(heir) if self.is_up(heir) => Ok(heir),
             Some(heir) => Err(wrong_state(format!(
-                "{heir} has the newest other copy of {pg}, and is down; start it first, or `ashlar osd remove {} --force` if it is lost too",
+                "{heir} has the newest other copy of {pg}, and is down; start it first, or run `ashlar osd remove {} \
+                 --force` if it is lost too",
                 heir.0
             ))),
             None => {

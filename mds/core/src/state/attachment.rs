@@ -156,7 +156,7 @@ impl ClusterState {
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         let alike = record.attachments.values().filter(|a| a.snapshot.is_some() == snapshot.is_some()).count();
         if alike >= ATTACHMENTS_PER_VOLUME_MAX {
-            let of = if snapshot.is_some() { "the snapshots of a volume have" } else { "a volume has" };
+            let of = if snapshot.is_some() { "the snapshots of a volume can have" } else { "a volume can have" };
             return Err(limit(format!("{of} at most {ATTACHMENTS_PER_VOLUME_MAX} attachments")));
         }
         let id = AttachmentId(self.next.attachment);
@@ -203,7 +203,9 @@ impl ClusterState {
     pub(super) fn move_attachment(&mut self, name: &DiskName, from: &str, to: String) -> Outcome {
         check_text("the gateway's name", &to, false)?;
         if name.snapshot.is_some() {
-            return Err(invalid(format!("{name} is a snapshot: it is attached to each gateway that is to read it")));
+            return Err(invalid(format!(
+                "{name} is a snapshot: attach it separately to each gateway that needs to read it"
+            )));
         }
         let volume = self.open_volume(&name.volume)?;
         let at = |gateway: &str| volume.own_attachments().find(|a| a.gateway == gateway);
@@ -265,7 +267,7 @@ impl ClusterState {
             Err(refusal) => return Some(Err(refusal)),
         };
         if boot == BootId(0) {
-            return Some(Err(invalid(format!("{boot} stands for no process of gateway {gateway:?}"))));
+            return Some(Err(invalid(format!("{boot} is not a valid boot id for gateway {gateway:?}"))));
         }
         if attachment.replaced.contains(&boot) {
             return Some(Err(attached(name, &format!("a newer process of {gateway}"))));
@@ -312,7 +314,7 @@ impl ClusterState {
         check_text("the NBD address", &nbd_address, true)?;
         check_text("the NBD socket's path", &nbd_socket, true)?;
         if self.gateways.len() >= GATEWAYS_MAX && !self.gateways.contains_key(&gateway) {
-            return Err(limit(format!("there are {GATEWAYS_MAX} gateways already, which is the most a cluster has")));
+            return Err(limit(format!("the cluster has reached the limit of {GATEWAYS_MAX} gateways")));
         }
         self.gateways.insert(gateway, GatewayRecord { boot, nbd_address, nbd_socket });
         self.done()

@@ -61,7 +61,7 @@ impl ClusterState {
 
     pub(super) fn audit_list(&self, after: u64) -> Outcome {
         if self.level() < Level::TWO {
-            return Err(wrong_state("the audit trail begins with `ashlar upgrade finish`"));
+            return Err(wrong_state("the audit trail requires level 2; run `ashlar upgrade finish`"));
         }
         let all = &self.trail.entries;
         let entries =

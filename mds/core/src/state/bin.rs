@@ -75,7 +75,7 @@ impl ClusterState {
         }
         let of_pool = self.retention_of(volume.pool);
         let retention = match retention {
-            Some(0) => return Err(invalid("a volume is kept in the bin for at least a second")),
+            Some(0) => return Err(invalid("the retention time in the bin must be at least 1 second")),
             Some(seconds) => check_retention(seconds)?,
             None if of_pool == 0 => return self.volume_delete(name, with_snapshots),
             None => of_pool,
@@ -196,7 +196,9 @@ impl ClusterState {
 
 pub(super) fn check_retention(seconds: u64) -> Result<u64, ControlError> {
     if seconds > RETENTION_MAX {
-        return Err(invalid(format!("{seconds} s are longer than the bin keeps anything: at most {RETENTION_MAX} s")));
+        return Err(invalid(format!(
+            "a retention time of {seconds} s is too long: the bin allows at most {RETENTION_MAX} s"
+        )));
     }
     Ok(seconds)
 }

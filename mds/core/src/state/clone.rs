@@ -45,7 +45,7 @@ impl ClusterState {
         let volume = self.open_volume(&source.volume)?;
         let Some(snapshot) = &source.snapshot else {
             let way = format!("take one with `snapshot create {source}@NAME` and clone that");
-            return Err(invalid(format!("volume {source} itself can't be cloned, only a snapshot of it; {way}")));
+            return Err(invalid(format!("cannot clone volume {source}: only snapshots can be cloned; {way}")));
         };
         let snapshot = volume.snapshot(snapshot)?;
         if volume.snapshot_state(snapshot) == SnapshotState::Creating {
@@ -55,9 +55,9 @@ impl ClusterState {
         }
         let levels = self.origins(volume).count() + 1;
         if levels > LEVELS_MAX {
-            let most = format!("volume {} stands on {LEVELS_MAX} volumes, one on the other", source.volume);
-            let way = "which is the most below a clone; clone one of those, or copy the data into a new volume";
-            return Err(limit(format!("snapshot {source} can't be cloned: {most}, {way}")));
+            let most = format!("volume {} already has {LEVELS_MAX} ancestors", source.volume);
+            let way = "which is the maximum clone depth; clone an ancestor, or copy the data into a new volume";
+            return Err(limit(format!("cannot clone snapshot {source}: {most}, {way}")));
         }
         let base = BaseLayer { volume: volume.id, layer: snapshot.layer, size: snapshot.size };
         let pool = match pool {
@@ -69,7 +69,7 @@ impl ClusterState {
 
     fn check_clone_names(&self, names: &[Name]) -> Result<(), ControlError> {
         if names.is_empty() || names.len() > CLONES_PER_REQUEST_MAX {
-            let most = format!("a request makes 1 to {CLONES_PER_REQUEST_MAX} clones");
+            let most = format!("a request can create 1 to {CLONES_PER_REQUEST_MAX} clones");
             return Err(invalid(format!("{most}, not {}", names.len())));
         }
         let mut known = BTreeSet::new();

@@ -159,8 +159,8 @@ impl ClusterState {
         match self.code_of(pool).filter(|code| (code.shards(), code.data()) != (replicas, min_size)) {
             None => Ok(()),
             Some(code) => Err(invalid(format!(
-                "pool {name} is erasure-coded {code}, which can't be changed in place; make another pool, and move the volumes with \
-                 `ashlar volume migrate VOLUME --pool POOL`"
+                "pool {name} is erasure-coded {code}, which can't be changed in place; create another pool, and move \
+                 the volumes with `ashlar volume migrate VOLUME --pool POOL`"
             ))),
         }
     }
@@ -189,7 +189,7 @@ pub(super) fn check_shards(spec: &PoolSpec, code: Code, osds: usize) -> Result<(
     let (k, shards) = (code.data(), code.shards());
     if (spec.replicas, spec.min_size) != (shards, Some(k)) {
         return Err(invalid(format!(
-            "a pool that is coded {code} has {shards} members in each PG, of which writes need {k}"
+            "a pool with erasure code {code} has {shards} members in each PG, and writes need {k} of them"
         )));
     }
     if osds < usize::from(k) {

@@ -20,23 +20,23 @@ const ENVELOPE_BYTES: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    #[error("{what}: {len} bytes are too few")]
+    #[error("{what}: too short ({len} bytes)")]
     Short { what: &'static str, len: usize },
-    #[error("{what}: does not begin with its magic")]
+    #[error("{what}: wrong magic number")]
     Magic { what: &'static str },
-    #[error("{what}: format version {found} is not known here; this program knows {known}. Use a newer one")]
+    #[error("{what}: format version {found} is not supported; this binary supports {known}. Use a newer one")]
     Version { what: &'static str, found: u16, known: u16 },
     #[error("snapshot: the cluster is at {0}, which this binary does not support; use a newer one")]
     Level(Level),
-    #[error("{what}: an older program has made it; make it again with this one")]
+    #[error("{what}: created by an older version; create it again with this binary")]
     Outdated { what: &'static str },
     #[error("{what}: checksum {found:08x}, expected {expected:08x}")]
     Checksum { what: &'static str, expected: u32, found: u32 },
-    #[error("{what}: checksum is right but the contents are not readable: {source}")]
+    #[error("{what}: checksum is correct but the contents are not readable: {source}")]
     Contents { what: &'static str, source: postcard::Error },
-    #[error("{what}: checksum is right but the contents are not readable: {source}")]
+    #[error("{what}: checksum is correct but the contents are not readable: {source}")]
     Tagged { what: &'static str, source: TaggedError },
-    #[error("{what}: checksum is right but the contents contradict themselves")]
+    #[error("{what}: checksum is correct but the contents are inconsistent")]
     Contradiction { what: &'static str },
 }
 

@@ -46,7 +46,7 @@ impl ClusterState {
             return Err(exists("snapshot group", name));
         }
         if volumes.is_empty() || volumes.len() > VOLUMES_PER_GROUP_MAX {
-            let most = format!("a snapshot group is of 1 to {VOLUMES_PER_GROUP_MAX} volumes");
+            let most = format!("a snapshot group must have 1 to {VOLUMES_PER_GROUP_MAX} volumes");
             return Err(invalid(format!("{most}, not {}", volumes.len())));
         }
         let (mut ids, mut named, mut left_out) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
@@ -66,8 +66,8 @@ impl ClusterState {
         }
         if ids.is_empty() {
             let names: Vec<&str> = left_out.iter().map(Name::as_str).collect();
-            let why = "independent disks are left out, and there is no other";
-            return Err(invalid(format!("nothing of {} can be in snapshot group {name}: {why}", names.join(", "))));
+            let why = "independent disks are excluded, and no other volume is left";
+            return Err(invalid(format!("cannot create snapshot group {name} from {}: {why}", names.join(", "))));
         }
         Ok((ids, left_out))
     }

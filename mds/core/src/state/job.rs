@@ -164,10 +164,10 @@ impl ClusterState {
             };
         }
         let Some(origin) = volume.origin else {
-            return Err(wrong_state(format!("volume {name} stands on no other: there is nothing to flatten")));
+            return Err(wrong_state(format!("cannot flatten volume {name}: it is not a clone")));
         };
         if volume.stack_revision == StackRevision(u32::MAX) {
-            return Err(limit(format!("volume {name} has had all the stacks that can be counted")));
+            return Err(limit(format!("volume {name} has reached the maximum stack revision")));
         }
         self.check_room_for_jobs()?;
         self.check_base(volume)?;
@@ -196,19 +196,19 @@ impl ClusterState {
     fn has_a_job(&self, volume: &VolumeRecord, job: &JobRecord) -> ControlError {
         let what = match job.kind {
             JobKind::Flatten => "being flattened",
-            JobKind::Zero => "being written with zeroes",
+            JobKind::Zero => "being zeroed",
             JobKind::Shrink(_) => "being shrunk",
             JobKind::Migrate(_) => "migrating",
         };
         wrong_state(format!(
-            "volume {} is {what} ({}); wait for that, or end it with `job cancel`",
+            "volume {} is {what} ({}); wait for the job to finish, or cancel it with `job cancel`",
             volume.name, job.id
         ))
     }
 
     pub(super) fn check_room_for_jobs(&self) -> Result<(), ControlError> {
         match self.jobs.all().count() >= JOBS_MAX {
-            true => Err(unavailable(format!("there are {JOBS_MAX} jobs already, which is the most a cluster has"))),
+            true => Err(unavailable(format!("the cluster has reached the limit of {JOBS_MAX} jobs"))),
             false => Ok(()),
         }
     }
@@ -246,13 +246,13 @@ impl ClusterState {
     /// Whether a volume can be made eager.
     pub(super) fn check_eager(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
         if self.base_of(volume).is_some() {
-            let way = "which zeroes would hide; `volume flatten` it first";
+            let way = "run `volume flatten` first";
             return Err(wrong_state(format!(
-                "volume {} is a clone: what it has not written it reads from its origin, {way}",
+                "volume {} is a clone, and zeroing would hide its parent's data; {way}",
                 volume.name
             )));
         }
-        self.check_persistent(volume, "made eager: zeroes would go with its attachment as all that is written")?;
+        self.check_persistent(volume, "made eager: the zeroes would be discarded on detach, like all other writes")?;
         match self.jobs.of(volume.id) {
             Some(job) if job.kind != JobKind::Zero => Err(self.has_a_job(volume, job)),
             Some(_) => Ok(()),
@@ -428,7 +428,7 @@ impl ClusterState {
     ) -> Outcome {
         self.working(job, session)?;
         if let Some(trouble) = &trouble {
-            check_text("what is wrong", trouble, false)?;
+            check_text("the job's error message", trouble, false)?;
         }
         let record = self.jobs.get_mut(job).expect("looked up above");
         record.position = record.position.max(position.min(record.total));
@@ -439,7 +439,9 @@ impl ClusterState {
 
     pub(super) fn job_done(&mut self, job: JobId, session: SessionId) -> Outcome {
         if self.working(job, session)?.0.is_shrink() {
-            return Err(invalid(format!("{job} ends with what was found behind the new end of its volume")));
+            return Err(invalid(format!(
+                "{job} shrinks a volume, and must finish by reporting the result of the shrink"
+            )));
         }
         let record = self.jobs.get_mut(job).expect("looked up above");
         record.position = record.total;
@@ -453,9 +455,7 @@ impl ClusterState {
         check_rate(rate)?;
         let record = self.jobs.get_mut(job).ok_or_else(|| not_found("job", job))?;
         if record.is_shrink() {
-            return Err(invalid(format!(
-                "{job} shrinks a volume: it can be given up, but not be paused or slowed down"
-            )));
+            return Err(invalid(format!("{job} shrinks a volume: it can be cancelled, but not paused or throttled")));
         }
         (record.rate, record.paused) = (rate, paused);
         let volume = record.volume;
@@ -468,7 +468,7 @@ impl ClusterState {
     pub(super) fn job_cancel(&mut self, job: JobId) -> Outcome {
         let record = self.jobs.get(job).ok_or_else(|| not_found("job", job))?;
         if record.ending == Some(End::Done) {
-            return Err(wrong_state(format!("{job} is done already, and is ending")));
+            return Err(wrong_state(format!("{job} is already done and is finishing")));
         }
         let (kind, volume, is_shrink) = (record.kind, record.volume, record.is_shrink());
         if is_shrink {
@@ -574,7 +574,7 @@ impl ClusterState {
     fn job_trouble(&self, job: &JobRecord) -> Option<String> {
         let trouble = job.trouble.as_ref()?;
         let is_in_the_way = job.kind.flattens() && self.has_merge_held_back(job.volume);
-        let also = if is_in_the_way { "; what deleted snapshots held is freed when this job has ended" } else { "" };
+        let also = if is_in_the_way { "; the space of deleted snapshots is freed when this job ends" } else { "" };
         Some(format!("{trouble}{also}"))
     }
 
@@ -633,7 +633,7 @@ impl ClusterState {
 
 pub(super) fn check_rate(rate: Option<u64>) -> Result<(), ControlError> {
     match rate {
-        Some(rate) if rate < RATE_MIN => Err(invalid("a job's rate is at least 1 MiB a second".to_owned())),
+        Some(rate) if rate < RATE_MIN => Err(invalid("a job's rate must be at least 1 MiB per second".to_owned())),
         _ => Ok(()),
     }
 }

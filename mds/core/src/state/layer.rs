@@ -30,15 +30,13 @@ impl ClusterState {
     pub(super) fn check_room_for_layers(&self, pool: PoolId, more: usize) -> Result<(), ControlError> {
         let all = self.layers.len();
         if all + more > LAYERS_MAX {
-            let most = format!("a cluster has at most {LAYERS_MAX}");
-            return Err(limit(format!("there are {all} layers already and no room for {more} more: {most}")));
+            let most = format!("a cluster can have at most {LAYERS_MAX}");
+            return Err(limit(format!("cannot add {more} layers to the existing {all} layers: {most}")));
         }
         let in_pool = self.census.layers.of(pool);
         if in_pool + more > LAYERS_PER_POOL_MAX {
-            let most = format!("one has at most {LAYERS_PER_POOL_MAX}; delete volumes with snapshots");
-            return Err(limit(format!(
-                "there are {in_pool} layers in the pool already and no room for {more} more: {most}"
-            )));
+            let most = format!("a pool can have at most {LAYERS_PER_POOL_MAX}; delete volumes with snapshots");
+            return Err(limit(format!("cannot add {more} layers to the {in_pool} layers in the pool: {most}")));
         }
         Ok(())
     }

@@ -123,8 +123,8 @@ impl ClusterState {
         let copies = self.pgs.roles(osd).member;
         if copies > 0 {
             return Err(wrong_state(format!(
-                "{osd} is a member of {copies} placement groups; `ashlar osd drain {} --wait` moves them to others first. \
-                 With --force they have a copy less until another OSD can take it",
+                "{osd} is a member of {copies} placement groups; run `ashlar osd drain {} --wait` first to move them \
+                 to other OSDs. With --force they have one copy fewer until another OSD can take it",
                 osd.0
             )));
         }
@@ -169,7 +169,8 @@ impl ClusterState {
         let waiting = self.pgs.values().map(|pg| &pg.value).filter(needs_more).count();
         if info.min_size > before.info.min_size && waiting > 0 {
             return Err(unavailable(format!(
-                "{waiting} placement groups have fewer than {} copies now, and could not be written; wait until all are in sync",
+                "{waiting} placement groups have fewer than {} copies now, and would stop accepting writes; wait \
+                 until all are in sync",
                 info.min_size
             )));
         }
@@ -278,7 +279,7 @@ pub(super) fn changed_place(mut place: OsdPlace, change: &OsdChange) -> Result<O
         OsdChange::Out(true) => place.out = Some(Out::Asked),
         OsdChange::Out(false) => place.out = None,
         OsdChange::Weight(weight) if *weight > WEIGHT_MAX => {
-            return Err(invalid(format!("a weight is 0 to {WEIGHT_MAX} percent, not {weight}")));
+            return Err(invalid(format!("the weight must be 0 to {WEIGHT_MAX} percent, not {weight}")));
         }
         OsdChange::Weight(weight) => place.weight = *weight,
         OsdChange::Place { rack, zone } => {

@@ -46,7 +46,7 @@ impl ClusterState {
             return Ok(());
         };
         let (disk, gateway) = (volume.disk_name(attachment), &attachment.gateway);
-        let way = format!("`volume detach {disk}` takes it from there");
+        let way = format!("run `volume detach {disk}` first");
         Err(wrong_state(format!("snapshot {disk} is attached to {gateway}; {way}")))
     }
 

@@ -38,10 +38,10 @@ impl ClusterState {
         }
         self.check_no_job(volume)?;
         self.check_room_for_jobs()?;
-        self.check_persistent(volume, "migrated: what it falls back to would not go along")?;
+        self.check_persistent(volume, "migrated: its base would not be migrated with it")?;
         // One for leaving and one for being hidden, or one for being flattened.
         if volume.stack_revision.0 > u32::MAX - 2 {
-            return Err(limit(format!("volume {name} has had all the stacks that can be counted")));
+            return Err(limit(format!("volume {name} has reached the maximum stack revision")));
         }
         let id = volume.id;
         let total = if migration.pool == volume.pool {
@@ -67,25 +67,26 @@ impl ClusterState {
         let name = &volume.name;
         let is_former = |origin: &BaseLayer| self.formers(volume.id).any(|(former, _)| former == origin.volume);
         if provision.is_some_and(|provision| provision != self.provision_of(volume.id)) {
-            let way = format!("`volume set {name} --provision` changes how it gets its space");
-            return Err(wrong_state(format!("volume {name} is in pool {pool} already; {way}")));
+            let way = format!("use `volume set {name} --provision` to change its provisioning mode");
+            return Err(wrong_state(format!("volume {name} is already in pool {pool}; {way}")));
         }
-        volume.origin.filter(is_former).ok_or_else(|| wrong_state(format!("volume {name} is in pool {pool} already")))
+        volume.origin.filter(is_former).ok_or_else(|| wrong_state(format!("volume {name} is already in pool {pool}")))
     }
 
     fn check_leaving(&self, volume: &VolumeRecord, migration: Migration) -> Result<(), ControlError> {
         let (name, Migration { pool, provision }) = (&volume.name, migration);
-        let refusal = format!("volume {name} can't migrate");
+        let refusal = format!("cannot migrate volume {name}");
         if let Some(snapshot) = volume.snapshots.keys().next() {
             let way = format!(
-                "delete them first. `volume clone {name}@{snapshot} NAME --pool {}` keeps what one holds as a volume",
+                "delete them first. To keep a snapshot's data as a volume, run `volume clone {name}@{snapshot} NAME \
+                 --pool {}`",
                 self.pools[&pool].value.info.name
             );
-            return Err(wrong_state(format!("{refusal}: its snapshots would not go along; {way}")));
+            return Err(wrong_state(format!("{refusal}: its snapshots cannot be migrated; {way}")));
         }
         if self.origins(volume).count() >= clone::LEVELS_MAX {
-            let most = format!("it stands on {} volumes, which is the most", clone::LEVELS_MAX);
-            return Err(limit(format!("{refusal}: {most}; `volume flatten {name}` first")));
+            let most = format!("it has {} ancestors, which is the maximum clone depth", clone::LEVELS_MAX);
+            return Err(limit(format!("{refusal}: {most}; run `volume flatten {name}` first")));
         }
         let arriving = self.jobs.all().filter(|job| job.goes_to(pool) && self.is_leaving(job.volume)).count();
         self.check_room_for_volumes(pool, arriving + 1)?;

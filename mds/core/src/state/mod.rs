@@ -485,7 +485,7 @@ pub(crate) fn check_text(what: &str, text: &str, empty_allowed: bool) -> Result<
         return Err(invalid(format!("{what} must not be empty")));
     }
     if text.len() > BYTES_MAX {
-        return Err(invalid(format!("{what} has {} bytes; at most {BYTES_MAX} are kept", text.len())));
+        return Err(invalid(format!("{what} has {} bytes; at most {BYTES_MAX} are allowed", text.len())));
     }
     if text.chars().any(char::is_control) {
         return Err(invalid(format!("{what} {text:?} has control characters")));

@@ -54,7 +54,7 @@ impl ClusterState {
 
     fn check_set_mode(&self, names: &[Name], mode: DiskMode) -> Result<Vec<VolumeId>, ControlError> {
         if names.is_empty() || names.len() > VOLUMES_PER_REQUEST_MAX {
-            let most = format!("a request sets the mode of 1 to {VOLUMES_PER_REQUEST_MAX} volumes");
+            let most = format!("a request can set the mode of 1 to {VOLUMES_PER_REQUEST_MAX} volumes");
             return Err(invalid(format!("{most}, not {}", names.len())));
         }
         let (mut named, mut ids) = (BTreeSet::new(), Vec::new());
@@ -78,15 +78,14 @@ impl ClusterState {
     fn check_mode(&self, volume: &VolumeRecord, mode: DiskMode) -> Result<(), ControlError> {
         let name = &volume.name;
         if let Some(holder) = volume.own_attachments().next() {
-            let way =
-                format!("it becomes {} when nobody has it; `volume detach {name}` takes it from there", mode.word());
+            let way = format!("it can become {} only while detached; run `volume detach {name}` first", mode.word());
             return Err(wrong_state(format!("volume {name} is attached to {}; {way}", holder.gateway)));
         }
         if mode != DiskMode::IndependentNonpersistent {
             return Ok(());
         }
         if self.provision_of(volume.id) == Provision::Eager {
-            let way = format!("`volume set {name} --provision lazy` leaves it its space");
+            let way = format!("run `volume set {name} --provision lazy` first, which keeps its space reserved");
             return Err(wrong_state(format!("volume {name} is eager, and can't be {} as well; {way}", mode.word())));
         }
         self.check_not_zeroing(volume)?;
@@ -127,7 +126,7 @@ impl ClusterState {
             return Ok(());
         }
         let name = &volume.name;
-        let way = format!("`volume set {name} --disk-mode dependent` makes it one that can");
+        let way = format!("run `volume set {name} --disk-mode dependent` first");
         Err(wrong_state(format!("volume {name} is independent-nonpersistent and can't be {what}; {way}")))
     }
 
@@ -138,16 +137,17 @@ impl ClusterState {
         }
         let name = &volume.name;
         if mode == AttachMode::Shared {
-            let why = "what is written to it belongs to one attachment";
+            let why = "its writes belong to a single attachment";
             let way = format!(
-                "attach it without --shared, or clones of a snapshot of it to each; `volume set {name} --disk-mode dependent` makes it one that is shared"
+                "attach it without --shared, give each gateway a clone of one of its snapshots, or run `volume set \
+                 {name} --disk-mode dependent` first"
             );
             return Err(wrong_state(format!(
                 "volume {name} is independent-nonpersistent and can't be shared: {why}; {way}"
             )));
         }
         if volume.stack_revision.0 > u32::MAX - STACKS_PER_ATTACHMENT {
-            return Err(limit(format!("volume {name} has had all the stacks that can be counted")));
+            return Err(limit(format!("volume {name} has reached the maximum stack revision")));
         }
         Ok(())
     }
@@ -173,13 +173,13 @@ impl ClusterState {
         }
         let name = &volume.name;
         if let Some(holder) = volume.own_attachments().next() {
-            let way = format!("flatten it when nobody has it; `volume detach {name}` takes it from there");
+            let way = format!("run `volume detach {name}` before flattening it");
             return Err(wrong_state(format!(
-                "volume {name} is attached to {}, and all it has goes then; {way}",
+                "volume {name} is attached to {}, and its writes are discarded on detach; {way}",
                 holder.gateway
             )));
         }
-        self.check_freeze(volume, &format!("volume {name} can't be flattened"))
+        self.check_freeze(volume, &format!("cannot flatten volume {name}"))
     }
 
     /// The caller has checked that it can.

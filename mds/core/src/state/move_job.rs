@@ -86,7 +86,7 @@ impl ClusterState {
             return self.unchanged();
         }
         if osd == with {
-            return Err(invalid(format!("{osd} can't replace itself; `ashlar osd create` makes a new OSD")));
+            return Err(invalid(format!("{osd} can't replace itself; create a new OSD with `ashlar osd create`")));
         }
         if !self.is_up(with) {
             return Err(wrong_state(format!("{with} is down; start its daemon first")));
@@ -122,7 +122,7 @@ impl ClusterState {
 
     pub(super) fn move_job_set(&mut self, job: JobId, rate: Option<u64>, paused: bool) -> Outcome {
         if rate.is_some() {
-            return Err(invalid(format!("{job} takes no rate: OSDs pace it by the latency of their clients")));
+            return Err(invalid(format!("cannot set a rate for {job}: OSDs throttle it based on client latency")));
         }
         self.recovery.jobs.get_mut(&job).ok_or_else(|| not_found("job", job))?.paused = paused;
         // So that the leader plans again.
@@ -143,7 +143,8 @@ impl ClusterState {
                     let name = self.pools[&id].value.info.name.clone();
                     self.pool_set_copies(&name, Some(replicas), Some(min_size), None).map_err(|refusal| {
                         wrong_state(format!(
-                            "pool {name} can't go back to {replicas} copies with a min-size of {min_size} at once ({refusal}); `ashlar pool set` changes one after the other"
+                            "pool {name} can't go back to {replicas} copies with a min-size of {min_size} in one \
+                             step ({refusal}); change one setting at a time with `ashlar pool set`"
                         ))
                     })?;
                 }

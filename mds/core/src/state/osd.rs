@@ -25,7 +25,7 @@ impl ClusterState {
     pub(super) fn osd_create(&mut self, host: String) -> Outcome {
         check_text("the host's name", &host, false)?;
         if self.osds.len() >= OSDS_MAX {
-            return Err(limit(format!("there are {OSDS_MAX} OSDs already, which is the most a cluster has")));
+            return Err(limit(format!("the cluster has reached the limit of {OSDS_MAX} OSDs")));
         }
         let id = OsdId(self.next.osd);
         self.next.osd += 1;
@@ -55,11 +55,11 @@ impl ClusterState {
         let was = &record.info;
         if self.is_removed(osd) {
             return Err(invalid(format!(
-                "{osd} was removed from the cluster; `ashlar osd create` makes its disk a new one"
+                "{osd} was removed from the cluster; use `ashlar osd create` to reuse its disk as a new OSD"
             )));
         }
         if was.boot == boot && record.stopped {
-            return Err(invalid(format!("{osd} ({boot}) has said that it stops")));
+            return Err(invalid(format!("{osd} ({boot}) has already reported that it is stopping")));
         }
         Ok(())
     }
@@ -164,10 +164,10 @@ impl ClusterState {
 fn check_boot(record: &OsdRecord, boot: BootId) -> Result<(), ControlError> {
     let osd = record.info.id;
     if boot == BootId(0) {
-        return Err(invalid(format!("{osd}: {boot} stands for no process")));
+        return Err(invalid(format!("{osd}: {boot} is not a valid boot id")));
     }
     if record.replaced.contains(&boot) {
-        return Err(invalid(format!("R7: {osd} has been started again since {boot}")));
+        return Err(invalid(format!("{osd} has been started again since {boot}")));
     }
     Ok(())
 }

@@ -82,10 +82,10 @@ impl ClusterState {
                     return Err(invalid(format!("{osd} is not in sync in {pg} at {}", config.epoch)));
                 }
                 if config.in_sync.len() == 1 {
-                    return Err(invalid(format!("R2: {osd} is the last in-sync member of {pg} and stays")));
+                    return Err(invalid(format!("{osd} is the last in-sync member of {pg} and cannot be removed")));
                 }
                 if config.in_sync.len() <= self.in_sync_min(pg.pool) {
-                    return Err(invalid(format!("without {osd} nothing of {pg} could be decoded; it stays in sync")));
+                    return Err(invalid(format!("{osd} must stay in sync: {pg} cannot be decoded without it")));
                 }
                 let in_sync = config.in_sync.iter().copied().filter(|m| *m != osd).collect();
                 Ok(Some(Wanted { in_sync, ..wanted }))

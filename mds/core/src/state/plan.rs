@@ -202,7 +202,7 @@ impl ClusterState {
     /// The sites as they would be, and which of them would be lost.
     fn supposed<'a>(&'a self, suppose: &'a [Supposition]) -> Result<(Vec<Site<'a>>, BTreeSet<OsdId>), ControlError> {
         if suppose.len() > SUPPOSITIONS_MAX {
-            return Err(invalid(format!("at most {SUPPOSITIONS_MAX} things are supposed at a time")));
+            return Err(invalid(format!("a plan can simulate at most {SUPPOSITIONS_MAX} changes")));
         }
         let (mut sites, mut lost, mut next) = (self.sites(), BTreeSet::new(), self.next.osd);
         for supposition in suppose {

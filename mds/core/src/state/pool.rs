@@ -107,7 +107,7 @@ impl ClusterState {
             return Err(exists("pool", name));
         }
         if self.pools.len() >= POOLS_MAX {
-            return Err(limit(format!("there are {POOLS_MAX} pools already, which is the most a cluster has")));
+            return Err(limit(format!("the cluster has reached the limit of {POOLS_MAX} pools")));
         }
         self.check_scope(&spec.scope, code.map_or(spec.replicas, Code::data), spec.failure_domain)?;
         let osds: BTreeMap<_, _> = self.osds_for(&spec.scope).map(|o| (o.id, o.clone())).collect();
@@ -127,11 +127,11 @@ impl ClusterState {
         }
         let mut pools = self.pools.keys();
         match (pools.next(), pools.next()) {
-            (None, _) => Err(wrong_state("there is no pool; make one with `ashlar pool create`")),
+            (None, _) => Err(wrong_state("there is no pool; create one with `ashlar pool create`")),
             (Some(only), None) => Ok(*only),
             _ => by_name(DEFAULT_POOL).ok_or_else(|| {
                 let names: Vec<_> = self.pools.values().map(|p| p.value.info.name.as_str()).collect();
-                invalid(format!("there are several pools; say which with --pool: {}", names.join(", ")))
+                invalid(format!("there are several pools; choose one with --pool: {}", names.join(", ")))
             }),
         }
     }
@@ -155,7 +155,7 @@ pub(super) fn pg_count(osds: usize, replicas: u8) -> u32 {
 
 pub(super) fn check_copies(replicas: u8, min_size: u8, osds: usize) -> Result<(), ControlError> {
     if !(1..=REPLICAS_MAX).contains(&replicas) {
-        return Err(invalid(format!("a pool keeps 1 to {REPLICAS_MAX} copies, not {replicas}")));
+        return Err(invalid(format!("a pool must have 1 to {REPLICAS_MAX} copies, not {replicas}")));
     }
     if !(1..=replicas).contains(&min_size) {
         return Err(invalid(format!("min_size must be 1 to {replicas} (the number of copies), not {min_size}")));

@@ -70,7 +70,7 @@ impl TryFrom<Kept> for Records {
             forgotten,
         };
         let is_sound = records.live.len() == count && records.is_consistent();
-        if is_sound { Ok(records) } else { Err("a record is there twice") }
+        if is_sound { Ok(records) } else { Err("duplicate record") }
     }
 }
 
@@ -207,10 +207,10 @@ impl Records {
         count += change.put.len();
         bytes += change.put.iter().map(|(key, value)| key.as_str().len() + value.len()).sum::<usize>();
         if count > RECORDS_MAX.max(self.live.len()) {
-            return Err(limit(format!("there are {} records; at most {RECORDS_MAX} are kept", self.live.len())));
+            return Err(limit(format!("there are {} records; at most {RECORDS_MAX} are allowed", self.live.len())));
         }
         if bytes > BYTES_MAX.max(self.bytes) {
-            return Err(limit(format!("all records have {} bytes; at most {BYTES_MAX} are kept", self.bytes)));
+            return Err(limit(format!("the records total {} bytes; at most {BYTES_MAX} are allowed", self.bytes)));
         }
         Ok(())
     }

@@ -93,8 +93,8 @@ impl ClusterState {
     pub(super) fn check_reserve(&self, size: u64) -> Result<(), ControlError> {
         check_bytes(size)?;
         if self.census.reserved.len() >= RESERVED_VOLUMES_MAX {
-            let most = format!("at most {RESERVED_VOLUMES_MAX} volumes of a cluster have their space reserved");
-            return Err(limit(format!("{most}; make a thin one")));
+            let most = format!("at most {RESERVED_VOLUMES_MAX} volumes of a cluster can have reserved space");
+            return Err(limit(format!("{most}; use a thin volume")));
         }
         Ok(())
     }
@@ -304,11 +304,11 @@ impl ClusterState {
         let ratio = f64::from(over_commit.0) / 100.0;
         let in_bin = match self.usable_bytes(pool, space.in_bin) {
             0 => String::new(),
-            bytes => format!(", {bytes} of them to volumes in the bin (`bin purge` gives them back),"),
+            bytes => format!(", including {bytes} for volumes in the bin (`bin purge` frees them),"),
         };
         Err(limit(format!(
-            "{more} bytes more are too many for pool {name}: {promised} are promised already{in_bin} and its over-commit ratio of {ratio} allows \
-             {most}; `pool set {name} --over-commit` sets it"
+            "cannot provision {more} more bytes in pool {name}: {promised} are already provisioned{in_bin} and its \
+             over-commit ratio of {ratio} allows {most}; change the ratio with `pool set {name} --over-commit`"
         )))
     }
 
@@ -399,7 +399,7 @@ fn check_bytes(size: u64) -> Result<(), ControlError> {
 pub(super) fn check_over_commit(over_commit: Option<OverCommit>) -> Result<(), ControlError> {
     match over_commit {
         Some(ratio) if ratio.0 == 0 || ratio > OVER_COMMIT_MAX => {
-            Err(invalid("an over-commit ratio is 0.01 to 10000; without one a pool has no limit".to_owned()))
+            Err(invalid("the over-commit ratio must be 0.01 to 10000; without one a pool has no limit".to_owned()))
         }
         _ => Ok(()),
     }

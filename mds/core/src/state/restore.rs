@@ -32,11 +32,11 @@ pub enum Finding {
         "the disk or the survey of {0} is older than the backup or than another disk: writes that only its newer state has are lost"
     )]
     Outdated(OsdId),
-    #[error("no surveyed copy of {0} has all that the others have: the most complete one counts")]
+    #[error("no surveyed copy of {0} has all the writes of the other copies: the most complete one is used")]
     Incomplete(PgId),
-    #[error("shards of {0} have moved after the backup, and some can't be told apart: they are made anew")]
+    #[error("shards of {0} moved after the backup, and some cannot be identified: they are rebuilt")]
     Unplaced(PgId),
-    #[error("{0} layers on the disks were made after the backup: the volumes and the writes in them are lost")]
+    #[error("{0} layers on the disks were created after the backup: the volumes and the writes in them are lost")]
     UnknownLayers(usize),
     #[error("volume {0} was snapshotted or reverted after the backup: it goes back to that moment")]
     WentBack(Name),
@@ -44,7 +44,9 @@ pub enum Finding {
     LayersGone(Name),
     #[error("volume {0} was deleted after the backup, and stays deleted")]
     Deleted(Name),
-    #[error("volume {0} was extended after the backup: it gets a size that covers its data; extend it to what it was")]
+    #[error(
+        "volume {0} was extended after the backup: it gets a size that covers its data; extend it to its previous size"
+    )]
     Extended(Name),
 }
 
@@ -56,15 +58,15 @@ impl Finding {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    #[error("the survey of {osd} is of cluster {found}, the backup of cluster {expected}")]
+    #[error("the survey of {osd} belongs to cluster {found}, but the backup belongs to cluster {expected}")]
     Foreign { osd: OsdId, found: ClusterId, expected: ClusterId },
     #[error("there are two surveys of {0}")]
     Twice(OsdId),
     #[error("the backup is from before `ashlar upgrade finish`, and {0} has split off since; use a newer one")]
     Split(PgId),
     #[error(
-        "too few shards of {0}, which is erasure-coded, are whole and of a known position; survey all OSDs, or use a backup from after its \
-         shards last moved"
+        "too few shards of {0}, which is erasure-coded, are intact and have a known position; survey all OSDs, or \
+         use a backup from after its shards last moved"
     )]
     Undecodable(PgId),
 }

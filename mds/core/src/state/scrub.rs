@@ -58,14 +58,14 @@ impl ClusterState {
             return Err(invalid(format!("{from} is not the primary of {pg} at {epoch}")));
         }
         if report.number == 0 || report.number > self.scrubs.last_number {
-            return Err(invalid(format!("nobody has asked for scrub {}", report.number)));
+            return Err(invalid(format!("scrub {} was not requested", report.number)));
         }
         let before = self.scrubs.pgs.get(&pg).map(|s| s.value).unwrap_or_default();
         if report.number <= before.done() {
             return self.unchanged();
         }
         if before.wish.is_some_and(|wish| wish.number == report.number && wish.deep && !report.deep) {
-            return Err(invalid(format!("scrub {} of {pg} has to be a deep one", report.number)));
+            return Err(invalid(format!("scrub {} of {pg} must be a deep scrub", report.number)));
         }
         // Fewer than `k` members find their own shards good, whatever is lost.
         if report.deep && report.unrepaired_blocks() == 0 && config.in_sync.len() >= self.in_sync_min(pg.pool) {

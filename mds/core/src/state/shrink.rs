@@ -23,9 +23,12 @@ impl ClusterState {
             return self.job_reply(job);
         }
         if size >= volume.size {
-            return Err(invalid(format!("volume {name} has {} bytes: shrinking makes it smaller", volume.size)));
+            return Err(invalid(format!(
+                "cannot shrink volume {name}: the new size must be less than its current {} bytes",
+                volume.size
+            )));
         }
-        self.check_persistent(volume, "shrunk: what it falls back to holds its end")?;
+        self.check_persistent(volume, "shrunk: its base still covers the full size")?;
         self.check_no_job(volume)?;
         self.check_room_for_jobs()?;
         let attachment = sole_writer(volume)?.id;
@@ -98,7 +101,7 @@ impl ClusterState {
         let found = self.shrink_of(volume).filter(|(id, shrink)| (*id, shrink.session) == (job, session));
         let (_, shrink) = found.ok_or_else(unknown)?;
         if let Some(why) = refusal {
-            check_text("why it is not shrunk", &why, false)?;
+            check_text("the reason for refusing the shrink", &why, false)?;
             self.fail_shrink(volume, why);
             return self.done();
         }
@@ -118,6 +121,8 @@ impl ClusterState {
         self.done()
     }
 
+    /// `why` is stored in the replicated state. Rewording a reason that this file builds would make replicas of
+    /// different versions diverge.
     fn fail_shrink(&mut self, volume: VolumeId, why: String) {
         let Some(job) = self.jobs.of_mut(volume) else { return };
         let JobKind::Shrink(shrink) = &mut job.kind else { return };
@@ -170,14 +175,14 @@ fn sole_writer(volume: &VolumeRecord) -> Result<&AttachmentRecord, ControlError>
     let holders: Vec<&AttachmentRecord> = volume.own_attachments().collect();
     match holders[..] {
         [holder] if holder.read_only => {
-            let way = format!("`volume detach {name}` takes it from there");
+            let way = format!("run `volume detach {name}` first");
             Err(wrong_state(format!(
                 "volume {name} is attached to {} read-only and can't be shrunk there; {way}",
                 holder.gateway
             )))
         }
         [holder] => Ok(holder),
-        [] => Err(unavailable(format!("volume {name} is attached to no gateway that could shrink it; try again"))),
+        [] => Err(unavailable(format!("volume {name} is not attached to a gateway that could shrink it; try again"))),
         _ => {
             let all = holders.len();
             Err(wrong_state(format!(

@@ -94,20 +94,20 @@ impl ClusterState {
         if record.snapshots.contains_key(name) {
             return Err(exists("snapshot", DiskName { volume: volume.clone(), snapshot: Some(name.clone()) }));
         }
-        self.check_persistent(record, "kept as a snapshot: what is written to it goes with its attachment")?;
-        self.check_freeze(record, &format!("no snapshot can be taken of volume {volume}"))?;
+        self.check_persistent(record, "snapshotted: its writes are discarded on detach")?;
+        self.check_freeze(record, &format!("cannot snapshot volume {volume}"))?;
         Ok(record)
     }
 
     /// Whether the top can be frozen, and another one put on it.
     pub(super) fn check_freeze(&self, volume: &VolumeRecord, refusal: &str) -> Result<(), ControlError> {
         if self.chain(volume.top).count() >= STACK_LAYERS_MAX {
-            let most = format!("it has {STACK_LAYERS_MAX} layers, which is the most that one is made of");
+            let most = format!("it has {STACK_LAYERS_MAX} layers, which is the maximum for a volume");
             return Err(limit(format!("{refusal}: {most}")));
         }
         if self.is_leaving(volume.id) {
             return Err(unavailable(format!(
-                "{refusal} now: it is changing over to another pool; try again in a moment"
+                "{refusal} now: its cutover to another pool is in progress; try again in a moment"
             )));
         }
         self.check_new_top(volume)?;
@@ -139,7 +139,7 @@ impl ClusterState {
     pub(super) fn volume_revert(&mut self, volume: &Name, snapshot: &Name, force: bool) -> Outcome {
         let record = self.open_volume(volume)?;
         let snapshot = record.snapshot(snapshot)?;
-        self.check_persistent(record, "reverted: it falls back by itself when it is detached")?;
+        self.check_persistent(record, "reverted: it returns to its base automatically on detach")?;
         if record.snapshot_state(snapshot) == SnapshotState::Creating {
             let state = "is still being created; revert to it when it is available";
             return Err(unavailable(format!("snapshot {volume}@{} {state}", snapshot.name)));
@@ -170,7 +170,7 @@ impl ClusterState {
 
     fn check_new_top(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
         if volume.stack_revision == StackRevision(u32::MAX) {
-            return Err(limit(format!("volume {} has had all the stacks that can be counted", volume.name)));
+            return Err(limit(format!("volume {} has reached the maximum stack revision", volume.name)));
         }
         self.check_room_for_layers(volume.pool, 1)
     }
@@ -180,9 +180,7 @@ impl ClusterState {
         let up = |config: &PgConfig| config.in_sync.iter().filter(|osd| self.is_up(**osd)).count();
         let trouble = |config: &PgConfig| match (config.primary, up(config), usize::from(config.min_size)) {
             (None, ..) => Some("has no primary".to_owned()),
-            (_, have, need) if have < need => {
-                Some(format!("has {have} members in sync of the {need} that a write needs"))
-            }
+            (_, have, need) if have < need => Some(format!("has {have} members in sync, and writes need {need}")),
             _ => None,
         };
         let of_pool = self.pgs.of_pool(pool);

@@ -65,8 +65,8 @@ impl ClusterState {
         let most = (usual * FIXED_FACTOR_MAX).max(least);
         if let Some(pgs) = pgs.filter(|pgs| !pgs.is_power_of_two() || !(least..=most).contains(pgs)) {
             return Err(invalid(format!(
-                "pool {name} can't have {pgs} placement groups: it has {} and they never merge; on these OSDs give a power of two from \
-                 {least} to {most}",
+                "pool {name} can't have {pgs} placement groups: it has {} and they cannot be merged; with these \
+                 OSDs, choose a power of two from {least} to {most}",
                 info.pg_count
             )));
         }
@@ -157,7 +157,7 @@ impl ClusterState {
 
     pub(super) fn layer_volumes(&self, layers: &[LayerId]) -> Outcome {
         if layers.len() > LAYERS_ASKED_MAX {
-            return Err(invalid(format!("a request names at most {LAYERS_ASKED_MAX} layers, not {}", layers.len())));
+            return Err(invalid(format!("a request can name at most {LAYERS_ASKED_MAX} layers, not {}", layers.len())));
         }
         let volume_of = |layer: &LayerId| (*layer, self.layers.get(layer).map(|record| record.volume));
         Ok(ControlReply::LayerVolumes(layers.iter().map(volume_of).collect()))

@@ -25,7 +25,7 @@ pub(super) struct TermsRevisions {
 impl ClusterState {
     pub(super) fn volume_set_qos(&mut self, names: &[Name], qos: &Qos) -> Outcome {
         if names.is_empty() || names.len() > VOLUMES_PER_REQUEST_MAX {
-            let most = format!("a request sets the QoS of 1 to {VOLUMES_PER_REQUEST_MAX} volumes");
+            let most = format!("a request can set the QoS of 1 to {VOLUMES_PER_REQUEST_MAX} volumes");
             return Err(invalid(format!("{most}, not {}", names.len())));
         }
         qos.check().map_err(|error| invalid(error.to_string()))?;
@@ -63,7 +63,8 @@ impl ClusterState {
         let target = format!("{TARGETS}{}", target_name(self.cluster, self.first_id(volume)));
         if !policy.allow.is_empty() && name.snapshot.is_none() && self.record(&target).is_some() {
             return Err(wrong_state(format!(
-                "volume {name} is an iSCSI target, which no access list covers; --initiator and --chap of `volume attach` do that"
+                "volume {name} is an iSCSI target, and access lists do not apply to iSCSI; use --initiator and \
+                 --chap of `volume attach` instead"
             )));
         }
         self.set_policy(volume, id, policy);
@@ -92,7 +93,8 @@ impl ClusterState {
             return Ok(());
         }
         Err(wrong_state(format!(
-            "{name} is attached to this gateway with another access list or other options; change these by `volume access` and `qos set`, or detach it there first"
+            "{name} is attached to this gateway with another access list or other options; change them with `volume \
+             access` and `qos set`, or detach it there first"
         )))
     }
 

@@ -192,15 +192,17 @@ impl ClusterState {
         let all = self.volumes.len();
         if all + more > VOLUMES_MAX {
             let kept = self.kept_text(|_| true);
-            let most = format!("a cluster has at most {VOLUMES_MAX}");
-            return Err(limit(format!("there are {all} volumes already{kept} and no room for {more} more: {most}")));
+            let most = format!("a cluster can have at most {VOLUMES_MAX}");
+            return Err(limit(format!(
+                "there are already {all} volumes{kept} and there is no room for {more} more: {most}"
+            )));
         }
         let in_pool = self.census.volumes.of(pool);
         if in_pool + more > VOLUMES_PER_POOL_MAX {
             let kept = self.kept_text(|v| v.pool == pool);
-            let most = format!("one has at most {VOLUMES_PER_POOL_MAX}; make another pool");
-            let have = format!("there are {in_pool} volumes in the pool already{kept}");
-            return Err(limit(format!("{have} and no room for {more} more: {most}")));
+            let most = format!("a pool can have at most {VOLUMES_PER_POOL_MAX}; create another pool");
+            let have = format!("there are already {in_pool} volumes in the pool{kept}");
+            return Err(limit(format!("{have} and there is no room for {more} more: {most}")));
         }
         self.check_room_for_layers(pool, more)
     }
@@ -261,7 +263,7 @@ impl ClusterState {
         let (name, snapshots) = (&volume.name, volume.snapshots.len());
         if snapshots > 0 && !with_snapshots {
             let plural = if snapshots == 1 { "" } else { "s" };
-            let way = "`volume delete --snapshots` deletes them with it";
+            let way = "use `volume delete --snapshots` to delete the volume with its snapshots";
             return Err(wrong_state(format!("volume {name} has {snapshots} snapshot{plural}; {way}")));
         }
         Ok(())
@@ -305,13 +307,16 @@ impl ClusterState {
         check_size(size)?;
         self.check_not_shrinking(volume)?;
         if size < volume.size {
-            let way = "`volume set --size … --shrink` makes it smaller";
-            return Err(invalid(format!("volume {name} has {} bytes, which is more; {way}", volume.size)));
+            let way = "use `volume set --size … --shrink` to shrink it";
+            return Err(invalid(format!(
+                "volume {name} has {} bytes, which is more than the requested size; {way}",
+                volume.size
+            )));
         }
         if volume.settled < volume.stack_revision && size > volume.size {
             // Who still has the old stack could write beyond the snapshot's end into the layer that it freezes.
-            let why = "a snapshot or a revert of it is under way; extend it when that is done";
-            return Err(unavailable(format!("volume {name} keeps its size for now: {why}")));
+            let why = "a snapshot or revert is in progress; try again when it is done";
+            return Err(unavailable(format!("cannot extend volume {name} now: {why}")));
         }
         let (id, pool, before, more) = (volume.id, volume.pool, volume.size, size - volume.size);
         if more > 0 {
@@ -333,17 +338,20 @@ impl ClusterState {
         let volume = self.usable_volume(name)?;
         check_size(size)?;
         if size > volume.size {
-            return Err(invalid(format!("volume {name} has {} bytes: shrinking makes it no larger", volume.size)));
+            return Err(invalid(format!(
+                "cannot shrink volume {name}: the new size exceeds its current {} bytes",
+                volume.size
+            )));
         }
         let (id, is_smaller) = (volume.id, size < volume.size);
         if is_smaller {
-            self.check_persistent(volume, "shrunk: what it falls back to holds its end")?;
+            self.check_persistent(volume, "shrunk: its base still covers the full size")?;
             self.check_not_shrinking(volume)?;
             let holders: Vec<&AttachmentRecord> = volume.own_attachments().collect();
             let is_theirs = matches!(holders[..], [a] if a.gateway == gateway && !a.read_only && a.active);
             if !is_theirs {
-                let how = "is shrunk by the gateway that alone has it";
-                return Err(wrong_state(format!("volume {name} {how}; {gateway} has it not")));
+                let how = "can be shrunk only by the gateway that has it attached exclusively for writing";
+                return Err(wrong_state(format!("volume {name} {how}, and {gateway} does not")));
             }
             self.volumes.get_mut(&id).expect("looked up above").size = size;
             self.touch_owned(id);
@@ -446,10 +454,10 @@ impl ClusterState {
 
 pub(super) fn check_size(size: u64) -> Result<(), ControlError> {
     if size == 0 || size > VOLUME_BYTES_MAX {
-        return Err(invalid(format!("a volume has 512 bytes to 16 PiB, not {size} bytes")));
+        return Err(invalid(format!("a volume's size must be 512 bytes to 16 PiB, not {size} bytes")));
     }
     if !size.is_multiple_of(u64::from(SECTOR_BYTES)) {
-        return Err(invalid(format!("{size} bytes: a volume's size is a multiple of {SECTOR_BYTES} bytes")));
+        return Err(invalid(format!("{size} bytes: a volume's size must be a multiple of {SECTOR_BYTES} bytes")));
     }
     Ok(())
 }

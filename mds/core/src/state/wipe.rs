@@ -124,7 +124,7 @@ impl ClusterState {
         let done = self.wipes.all.values().filter(|record| record.is_done());
         let oldest: Vec<WipeId> = done.map(|record| record.id).take(needed).collect();
         if oldest.len() < needed {
-            return Err(unavailable(format!("{WIPES_MAX} volumes are being wiped, which is the most")));
+            return Err(unavailable(format!("{WIPES_MAX} volumes are being wiped, which is the limit")));
         }
         self.wipes.all.retain(|id, _| !oldest.contains(id));
         Ok(())
@@ -161,7 +161,9 @@ impl ClusterState {
         let record = self.wipes.all.get(&id).ok_or_else(|| not_found("wipe", id))?;
         let name = record.name.clone();
         let Some(parts) = &record.parts else {
-            return Err(wrong_state(format!("volume {name} of {id} is not gone yet: nothing of it is wiped")));
+            return Err(wrong_state(format!(
+                "volume {name} of {id} is not fully deleted yet, so wiping has not started"
+            )));
         };
         if record.is_done() {
             self.wipes.all.remove(&id);
@@ -169,7 +171,7 @@ impl ClusterState {
         }
         if !give_up {
             let left: Vec<String> = record.awaited().map(|osd| osd.to_string()).collect();
-            let way = "--give-up ends it as it is, with a record that names them";
+            let way = "use --give-up to end the wipe now and record these OSDs as not wiped";
             return Err(wrong_state(format!("{id} (volume {name}) waits for {}; {way}", left.join(", "))));
         }
         let given_up = |part: Part| if matches!(part, Part::Awaited) { Part::GivenUp } else { part };

@@ -35,7 +35,8 @@ impl ClusterState {
 
     pub(super) fn volume_set_wipe_freed(&mut self, names: &[Name], on: bool) -> Outcome {
         if names.is_empty() || names.len() > VOLUMES_PER_REQUEST_MAX {
-            let most = format!("a request sets this of 1 to {VOLUMES_PER_REQUEST_MAX} volumes");
+            let most =
+                format!("a request can change the wiping of freed blocks for 1 to {VOLUMES_PER_REQUEST_MAX} volumes");
             return Err(invalid(format!("{most}, not {}", names.len())));
         }
         let volumes = names.iter().map(|name| Ok(self.open_volume(name)?.id)).collect::<Result<Vec<_>, _>>()?;

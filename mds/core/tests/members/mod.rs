@@ -153,9 +153,9 @@ fn a_removed_node_stops_whoever_it_was() {
 fn the_only_node_is_replaced_by_one_that_has_caught_up() {
     let mut group = Group::new(1, 5, |_| {});
     group.request(create_osd()).expect("decided");
-    assert!(refusal(&mut group, remove(1)).contains("the last one that votes"));
+    assert!(refusal(&mut group, remove(1)).contains("the last voting node"));
     ask(&mut group, add(2)).expect("added");
-    assert!(refusal(&mut group, remove(1)).contains("the last one that votes"), "it was never heard");
+    assert!(refusal(&mut group, remove(1)).contains("the last voting node"), "it was never heard");
     join(&mut group, 2);
     group.run(Duration::from_millis(1000));
     ask(&mut group, remove(1)).expect("removed");
@@ -169,19 +169,19 @@ fn what_would_end_the_group_or_mix_up_nodes_is_refused() {
     let mut group = grown(3, 6);
     ask(&mut group, add(4)).expect("added");
     ask(&mut group, remove(4)).expect("removed");
-    assert!(refusal(&mut group, add(4)).contains("its id is not used again"));
+    assert!(refusal(&mut group, add(4)).contains("its id cannot be reused"));
     assert!(refusal(&mut group, add(2)).contains("exists already"));
     assert!(refusal(&mut group, remove(9)).contains("does not exist"));
     assert!(refusal(&mut group, ControlRequest::MdsLead { node: MdsId(9) }).contains("does not exist"));
     let elsewhere = |node, address: &str| ControlRequest::MdsAdd { node: MdsId(node), address: address.into() };
-    assert!(refusal(&mut group, elsewhere(5, &address(MdsId(1)))).contains("mds.1 is reached at"));
+    assert!(refusal(&mut group, elsewhere(5, &address(MdsId(1)))).contains("mds.1 already uses the address"));
     for (node, address) in [(0, "host:1"), (5, "host"), (5, ":1"), (5, "host:0"), (5, "host:x")] {
         assert!(refusal(&mut group, elsewhere(node, address)).contains("HOST:PORT"), "{address}");
     }
     ask(&mut group, add(5)).expect("added");
     ask(&mut group, add(6)).expect("added");
-    assert!(refusal(&mut group, add(7)).contains("the most that there can be"));
-    assert!(refusal(&mut group, ControlRequest::MdsLead { node: MdsId(5) }).contains("no vote"));
+    assert!(refusal(&mut group, add(7)).contains("has reached the limit"));
+    assert!(refusal(&mut group, ControlRequest::MdsLead { node: MdsId(5) }).contains("not a voting node"));
     let leader = group.wait_for_leader();
     let [dead, alive] = [1, 2, 3].into_iter().filter(|id| MdsId(*id) != leader).collect::<Vec<_>>()[..] else {
         panic!("three nodes")
@@ -189,7 +189,7 @@ fn what_would_end_the_group_or_mix_up_nodes_is_refused() {
     group.crash(MdsId(dead));
     group.run(Duration::from_millis(1000));
     let text = refusal(&mut group, remove(alive));
-    assert!(text.contains(&format!("nothing is heard of mds.{dead}")), "{text}");
+    assert!(text.contains(&format!("no response from mds.{dead}")), "{text}");
     assert!(refusal(&mut group, ControlRequest::MdsLead { node: MdsId(dead) }).contains("start it first"));
 }
 

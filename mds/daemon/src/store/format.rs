@@ -37,9 +37,9 @@ pub enum Damage {
     Missing { key: Key },
     #[error("{key}: checksum {found:08x}, expected {expected:08x}")]
     Checksum { key: Key, expected: u32, found: u32 },
-    #[error("{key} has format version {found}; this program knows {VERSION}")]
+    #[error("{key} has format version {found}; this binary supports {VERSION}")]
     Version { key: Key, found: u16 },
-    #[error("{key} is not readable although its checksum is right")]
+    #[error("{key} is not readable although its checksum is correct")]
     Contents { key: Key },
     #[error("there is an unknown key {0:02x?}")]
     UnknownKey(Vec<u8>),

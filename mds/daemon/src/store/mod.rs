@@ -31,19 +31,19 @@ const IF_LOST: &str = "replace this node with `ashlar mds add` and `ashlar mds r
 pub enum StoreError {
     #[error("{path}: {source}")]
     Folder { path: PathBuf, source: io::Error },
-    #[error("{path} holds other files and no metadata node; choose an empty folder")]
+    #[error("{path} holds other files and no metadata node; choose an empty directory")]
     NotOurs { path: PathBuf },
     #[error("{path} holds no metadata node; mount it or put it back. If it is lost, {IF_LOST}")]
     NoNode { path: PathBuf },
     #[error("{path} lacks {what}; put that back. If it is lost, {IF_LOST}")]
     Incomplete { path: PathBuf, what: &'static str },
-    #[error("{path} holds a metadata node; move that folder aside, a restore overwrites nothing")]
+    #[error("{path} holds a metadata node; move that directory aside, because a restore overwrites nothing")]
     Occupied { path: PathBuf },
     #[error("RocksDB in {path} cannot be opened: {source}")]
     Open { path: PathBuf, source: rocksdb::Error },
-    #[error("reading {path}: {source}")]
+    #[error("cannot read {path}: {source}")]
     Read { path: PathBuf, source: rocksdb::Error },
-    #[error("writing {path}: {source}")]
+    #[error("cannot write {path}: {source}")]
     Write { path: PathBuf, source: rocksdb::Error },
     #[error("{path} belongs to {found_id} of cluster {found_cluster}, the configuration says {expected_id}{}",
             .expected_cluster.map_or(String::new(), |c| format!(" of cluster {c}")))]

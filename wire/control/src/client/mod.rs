@@ -42,11 +42,11 @@ pub enum ControlClientError {
     #[error("no metadata node could be reached within {} ms; tried {}", .waited.as_millis(), .tried.join(", "))]
     Unreachable { tried: Vec<String>, waited: Duration },
     /// Only for requests that must not be sent twice.
-    #[error("the connection to {address} broke before an answer came; the request may have taken effect ({source})")]
+    #[error("the connection to {address} broke before a reply arrived; the request may have taken effect ({source})")]
     Broken { address: String, source: Box<tonic::Status> },
     #[error("{address} does not understand the request; upgrade the metadata nodes first")]
     NotUnderstood { address: String, source: Box<tonic::Status> },
-    #[error("an answer of {address} is not readable: {source}")]
+    #[error("cannot decode a reply from {address}: {source}")]
     Protocol { address: String, source: ProtoError },
     #[error("{address:?} is not an address like HOST:PORT")]
     Address { address: String },

@@ -35,7 +35,7 @@ use crate::proto;
 /// What a peer sent is not a message of this protocol. Either side may be newer than the other.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtoError {
-    #[error("{0} is missing, or of a kind that this program does not know")]
+    #[error("{0} is missing, or of a kind that this binary does not know")]
     Missing(&'static str),
     #[error(transparent)]
     Decode(prost::DecodeError),

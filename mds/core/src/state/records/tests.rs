@@ -156,5 +156,5 @@ fn a_full_state_still_takes_what_needs_no_more() {
     assert!(records.check_room(&change(&[(3, 90)], &[0])).is_ok());
     assert!(records.check_room(&change(&[], &[0])).is_ok());
     let refused = records.check_room(&change(&[(0, 101)], &[])).expect_err("full");
-    assert!(refused.to_string().contains("at most 201326592 are kept"), "{refused}");
+    assert!(refused.to_string().contains("at most 201326592 are allowed"), "{refused}");
 }

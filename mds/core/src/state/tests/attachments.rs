@@ -303,7 +303,7 @@ fn an_attachment_moves_only_where_the_volume_is_not_attached_yet() {
     cluster.attach_disk("v@s", "a").expect("free");
     let (from, to) = ("a".to_owned(), "b".to_owned());
     let refused = cluster.ask(ControlRequest::MoveAttachment { name: disk("v@s"), from, to }).expect_err("a snapshot");
-    assert_eq!(refused.to_string(), "v@s is a snapshot: it is attached to each gateway that is to read it");
+    assert_eq!(refused.to_string(), "v@s is a snapshot: attach it separately to each gateway that needs to read it");
     assert_eq!(cluster.state.attachment_list(Some("a"))[0].name, disk("v@s"));
     assert!(matches!(cluster.move_to("a", "d"), Err(ControlError::NotFound { .. })), "a snapshot is another disk");
 }

@@ -117,7 +117,7 @@ fn the_pool_says_how_long_unless_the_request_does() {
     cluster.set_retention("p", 0).expect("none");
     assert_eq!(cluster.bin().len(), 2, "what is in it stays as long as was said");
     let most = 3650 * 86_400;
-    assert!(refusal(cluster.set_retention("p", most + 1)).contains("longer than the bin keeps anything"));
+    assert!(refusal(cluster.set_retention("p", most + 1)).contains("is too long: the bin allows at most"));
     cluster.volume("e", 512).expect("made");
     for wrong in [0, most + 1] {
         assert!(cluster.put_in_bin("e", Some(wrong)).is_err());

@@ -172,14 +172,14 @@ fn many_clones_are_made_at_once_in_the_order_of_their_names_or_none() {
         (&["b", "a"][..], "volume \"a\" exists already"),
         (&["b", "v"], "volume \"v\" exists already"),
         (&["b", "c", "b"], "two of the clones would be named b"),
-        (&[], "a request makes 1 to 1000 clones, not 0"),
+        (&[], "a request can create 1 to 1000 clones, not 0"),
     ] {
         assert_eq!(cluster.clone_into("v@s", names, None).expect_err("refused").to_string(), text);
     }
     let many: Vec<String> = (0..=1000).map(|n| format!("c{n}")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let refused = cluster.clone_into("v@s", &many, None).expect_err("one too many").to_string();
-    assert_eq!(refused, "a request makes 1 to 1000 clones, not 1001");
+    assert_eq!(refused, "a request can create 1 to 1000 clones, not 1001");
     let nowhere = cluster.clone_into("v@s", &["b"], Some("none"));
     assert!(matches!(nowhere, Err(ControlError::NotFound { what, .. }) if what == "pool"));
     assert_eq!((before.volumes, before.layers), (cluster.state.volumes.clone(), cluster.state.layers.clone()));
@@ -193,7 +193,7 @@ fn only_an_available_snapshot_is_cloned() {
     let refused = |cluster: &mut Cluster, source| cluster.clone_one(source, "c").expect_err("refused").to_string();
     let way = "take one with `snapshot create v@NAME` and clone that";
     let text = refused(&mut cluster, "v");
-    assert_eq!(text, format!("volume v itself can't be cloned, only a snapshot of it; {way}"));
+    assert_eq!(text, format!("cannot clone volume v: only snapshots can be cloned; {way}"));
     assert_eq!(refused(&mut cluster, "w@s"), "volume \"w\" does not exist");
     assert_eq!(refused(&mut cluster, "v@s"), "snapshot \"v@s\" does not exist");
     cluster.snapshot("v", "s").expect("taken");
@@ -235,7 +235,7 @@ fn clones_of_clones_end_at_some_height() {
         source = format!("{clone}@s");
     }
     let refused = cluster.clone_one(&source, "more").expect_err("too high").to_string();
-    assert!(refused.starts_with("snapshot c64@s can't be cloned: volume c64 stands on 64 volumes"), "{refused}");
+    assert!(refused.starts_with("cannot clone snapshot c64@s: volume c64 already has 64 ancestors"), "{refused}");
     cluster.clone_one("c63@s", "beside").expect("as high as may be");
     // The bottom first, so that all of them are hidden, and the last one takes them all along.
     cluster.delete_all_of("v").expect("hidden");
@@ -387,7 +387,8 @@ fn a_full_pool_makes_no_clones_and_deletes_all_the_same() {
         apply(&mut cluster.state, clones(batch * 1000, 1000)).expect("there is room");
     }
     let refused = refusal(apply(&mut cluster.state, clones(39_000, 1000)));
-    let text = "there are 39001 volumes in the pool already and no room for 1000 more: one has at most 40000; make another pool";
+    let text = "there are already 39001 volumes in the pool and there is no room for 1000 more: \
+                a pool can have at most 40000; create another pool";
     assert_eq!(refused, text);
     apply(&mut cluster.state, clones(39_000, 999)).expect("there is room for them");
     let delete = |text: &str| ControlRequest::VolumeDelete { name: name(text), with_snapshots: true };
@@ -401,7 +402,7 @@ fn a_full_pool_makes_no_clones_and_deletes_all_the_same() {
     };
     let refused = refusal(apply(&mut cluster.state, create));
     assert!(
-        refused.contains("40000 volumes in the pool already, 1 of them deleted and kept for their clones"),
+        refused.contains("already 40000 volumes in the pool, 1 of them deleted and kept for their clones"),
         "{refused}"
     );
     apply(&mut cluster.state, delete("c5")).expect("nobody has it");

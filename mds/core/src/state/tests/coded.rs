@@ -73,7 +73,7 @@ fn a_primary_cannot_drop_a_member_without_which_nothing_decodes() {
     let primary = config.primary.expect("up");
     let other = config.in_sync.into_iter().find(|osd| *osd != primary).expect("two are in sync");
     let text = refusal(cluster.change(0, primary, PgChange::Remove(other)));
-    assert!(text.contains("could be decoded"), "{text}");
+    assert!(text.contains("cannot be decoded without it"), "{text}");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn no_snapshot_is_begun_while_too_few_shards_are_up() {
     cluster.volume("v", 1 << 30).expect("made");
     (1..=2).for_each(|osd| cluster.down(osd));
     let text = cluster.snapshot("v", "s").expect_err("refused").to_string();
-    assert!(text.contains("has 1 members in sync of the 2"), "{text}");
+    assert!(text.contains("has 1 members in sync, and writes need 2"), "{text}");
 }
 
 /// Of 2+1 on three OSDs, the first went down, then the second; the first is back.

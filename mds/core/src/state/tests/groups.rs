@@ -167,8 +167,8 @@ fn a_group_is_refused_whole() {
         ("g", &["a", "none"], "volume \"none\" does not exist"),
         ("g", &["a", "c"], "volume c is being deleted"),
         ("g", &["a", "b", "a"], "volume a is named twice"),
-        ("g", &[], "a snapshot group is of 1 to 64 volumes, not 0"),
-        ("g", &many, "a snapshot group is of 1 to 64 volumes, not 65"),
+        ("g", &[], "a snapshot group must have 1 to 64 volumes, not 0"),
+        ("g", &many, "a snapshot group must have 1 to 64 volumes, not 65"),
     ] {
         assert_eq!(cluster.group(group, volumes).expect_err("refused").to_string(), reason);
     }
@@ -203,7 +203,7 @@ fn deleting_a_group_deletes_what_is_left_of_it_or_nothing() {
     cluster.pass_barriers();
     cluster.attach_disk("b@g", "r").expect("by many");
     let refused = refusal(cluster.delete_group("g"));
-    assert_eq!(refused, "snapshot b@g is attached to r; `volume detach b@g` takes it from there");
+    assert_eq!(refused, "snapshot b@g is attached to r; run `volume detach b@g` first");
     assert_eq!(names_of(&cluster.shown_group("g").expect("there")).len(), 2);
     cluster.ask(ControlRequest::Detach { name: disk("b@g"), gateway: None }).expect("attached");
     cluster.delete_group("g").expect("nobody has one");

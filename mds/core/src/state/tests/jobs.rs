@@ -99,7 +99,7 @@ fn a_clone_that_is_flattened_lets_go_of_its_origin_when_its_pgs_know_no_older_st
     assert_eq!(cluster.show("v").expect("is there").clones, 0);
     assert!(
         refusal(cluster.ask(ControlRequest::VolumeFlatten { name: name("c"), rate: None }))
-            .contains("stands on no other")
+            .contains("it is not a clone")
     );
 }
 
@@ -387,7 +387,7 @@ fn a_job_that_waits_for_a_merge_or_holds_one_back_says_so() {
     assert_eq!(cluster.jobs()[0].trouble.as_deref(), Some("full"));
     cluster.ask(delete("b")).expect("nobody has it");
     let told = cluster.jobs()[0].trouble.clone().expect("told");
-    assert_eq!(told, "full; what deleted snapshots held is freed when this job has ended");
+    assert_eq!(told, "full; the space of deleted snapshots is freed when this job ends");
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn nobody_is_granted_the_new_pool_before_the_old_one_takes_no_more_writes() {
     assert_eq!(cluster.migrate("q", None).expect("the same").id, job.id);
     assert!(matches!(cluster.open("g", 1), Err(ControlError::Fencing { .. })));
     assert_eq!(cluster.take(job.id, None), None);
-    assert!(cluster.snapshot("v", "s").expect_err("refused").to_string().contains("changing over"));
+    assert!(cluster.snapshot("v", "s").expect_err("refused").to_string().contains("cutover"));
 
     cluster.pass_barriers();
     let new = cluster.open("g", 1).expect("granted");
@@ -100,7 +100,7 @@ fn given_up_while_it_leaves_it_stays_and_given_up_later_it_can_go_on() {
     cluster.ask(ControlRequest::JobCancel { job }).expect("given up");
     cluster.pass_all_barriers();
     assert_eq!((cluster.v().id, cluster.v().pool), (VolumeId(1), PoolId(1)));
-    assert!(cluster.migrate("p", None).expect_err("there").to_string().contains("in pool p already"));
+    assert!(cluster.migrate("p", None).expect_err("there").to_string().contains("already in pool p"));
 
     let job = cluster.migrate("q", None).expect("begun").id;
     cluster.pass_all_barriers();

@@ -165,13 +165,13 @@ fn a_mode_is_changed_while_nobody_has_the_volume() {
     for mode in [Persistent, Nonpersistent] {
         let text = refusal(cluster.set_mode("v", mode));
         assert!(text.starts_with("volume v is attached to g; it becomes independent-"), "{text}");
-        assert!(text.ends_with("when nobody has it; `volume detach v` takes it from there"), "{text}");
+        assert!(text.ends_with("only while detached; run `volume detach v` first"), "{text}");
     }
     cluster.set_mode("v", Dependent).expect("it is that");
     cluster.detach(None).expect("attached");
     cluster.set_mode("v", Nonpersistent).expect("nobody has it");
     cluster.attach("g", AttachMode::Exclusive).expect("free");
-    assert!(refusal(cluster.set_mode("v", Dependent)).contains("it becomes dependent when nobody has it"));
+    assert!(refusal(cluster.set_mode("v", Dependent)).contains("it can become dependent only while detached"));
     cluster.set_mode("v", Nonpersistent).expect("it is that");
 }
 
@@ -181,7 +181,7 @@ fn a_request_sets_all_modes_or_none() {
     cluster.volume("w", 512).expect("made");
     assert!(refusal(cluster.set_modes(&["w", "x"], Persistent)).contains("\"x\" does not exist"));
     assert_eq!(refusal(cluster.set_modes(&["w", "w"], Persistent)), "volume w is named twice");
-    assert_eq!(refusal(cluster.set_modes(&[], Persistent)), "a request sets the mode of 1 to 64 volumes, not 0");
+    assert_eq!(refusal(cluster.set_modes(&[], Persistent)), "a request can set the mode of 1 to 64 volumes, not 0");
     assert!(refusal(cluster.set_modes(&["w"; 65], Persistent)).contains("not 65"));
     cluster.ask(ControlRequest::VolumeDelete { name: name("v"), with_snapshots: false }).expect("free");
     assert_eq!(refusal(cluster.set_modes(&["w", "v"], Persistent)), "volume v is being deleted");
@@ -202,15 +202,15 @@ fn what_would_last_is_refused_of_a_nonpersistent_volume() {
     cluster.open("g", 1).expect("the floor holds");
     let shrink = ControlRequest::VolumeShrink { name: name("v"), size: 512, gateway: "g".into() };
     for (refused, what) in [
-        (shared, "can't be shared: what is written to it belongs to one attachment"),
-        (cluster.snapshot("v", "t").map(ControlReply::Snapshot), "can't be kept as a snapshot"),
+        (shared, "can't be shared: its writes belong to a single attachment"),
+        (cluster.snapshot("v", "t").map(ControlReply::Snapshot), "can't be snapshotted"),
         (cluster.revert("v", "s", true).map(ControlReply::Volume), "can't be reverted"),
         (cluster.ask(shrink), "can't be shrunk"),
         (cluster.set("v", Provision::Eager), "can't be made eager"),
     ] {
         let text = refusal(refused);
         assert!(text.starts_with("volume v is independent-nonpersistent and ") && text.contains(what), "{text}");
-        assert!(text.contains("`volume set v --disk-mode dependent` makes it one that "), "{text}");
+        assert!(text.contains("run `volume set v --disk-mode dependent` first"), "{text}");
     }
     assert_eq!(cluster.show("v").expect("is there").attachments.len(), 1);
 }
@@ -289,7 +289,7 @@ fn independent_disks_are_left_out_of_snapshot_groups() {
     let text = cluster.group("h", &["v", "b"]).expect_err("refused").to_string();
     assert_eq!(
         text,
-        "nothing of v, b can be in snapshot group h: independent disks are left out, and there is no other"
+        "cannot create snapshot group h from v, b: independent disks are excluded, and no other volume is left"
     );
     assert_eq!(cluster.group("h", &["a", "b", "b"]).expect_err("refused").to_string(), "volume b is named twice");
     cluster.snapshot("b", "alone").expect("of itself");
@@ -338,7 +338,7 @@ fn an_eager_volume_is_not_made_nonpersistent() {
     cluster.eager("v", 1 << 20).expect("made");
     cluster.keep_reserves();
     let text = refusal(cluster.set_mode("v", Nonpersistent));
-    let way = "`volume set v --provision lazy` leaves it its space";
+    let way = "run `volume set v --provision lazy` first, which keeps its space reserved";
     assert_eq!(text, format!("volume v is eager, and can't be independent-nonpersistent as well; {way}"));
     cluster.set_mode("v", Persistent).expect("it is written all the same");
     cluster.set("v", Provision::Lazy).expect("asked for");
@@ -354,7 +354,7 @@ fn what_fills_a_nonpersistent_clone_lies_below_what_goes() {
     cluster.set_mode("c", Nonpersistent).expect("nobody has it");
     cluster.attach_disk("c", "g").expect("free");
     let text = cluster.flatten("c").expect_err("refused").to_string();
-    assert!(text.contains("all it has goes then; flatten it when nobody has it"), "{text}");
+    assert!(text.contains("its writes are discarded on detach; run `volume detach c` before flattening it"), "{text}");
     cluster.ask(ControlRequest::Detach { name: disk("c"), gateway: None }).expect("attached");
     let job = cluster.flatten("c").expect("nobody has it");
     let layers = cluster.show("c").expect("is there").layers;
@@ -383,7 +383,7 @@ fn a_volume_that_has_had_all_stacks_can_be_detached_but_not_attached() {
     for revision in [u32::MAX - 1, u32::MAX] {
         let attached = cluster.attach("g", AttachMode::Exclusive);
         if revision == u32::MAX {
-            assert!(refusal(attached).contains("has had all the stacks that can be counted"));
+            assert!(refusal(attached).contains("has reached the maximum stack revision"));
             return;
         }
         cluster.open("g", 5).expect("the floor holds");

@@ -97,7 +97,10 @@ fn nobody_removes_the_last_in_sync_member() {
     let mut cluster = Cluster::with_pool(2, 2);
     let pg = cluster.pg(0);
     cluster.change(0, pg.members[0], PgChange::Remove(pg.members[1])).expect("one is left");
-    assert!(refusal(cluster.change(0, pg.members[0], PgChange::Remove(pg.members[0]))).contains("R2"));
+    assert!(
+        refusal(cluster.change(0, pg.members[0], PgChange::Remove(pg.members[0])))
+            .contains("is the last in-sync member")
+    );
     assert_eq!(cluster.pg(0).in_sync, [pg.members[0]]);
 }
 
@@ -131,7 +134,7 @@ fn a_replaced_process_never_comes_back() {
     let mut cluster = Cluster::with_pool(3, 3);
     cluster.register(1, 21).expect("registered");
     let state = cluster.state.clone();
-    assert!(refusal(cluster.register(1, 11)).contains("R7"));
+    assert!(refusal(cluster.register(1, 11)).contains("has been started again"));
     cluster.command(Command::OsdDown { osd: OsdId(1), boot: BootId(11) }).expect("ignored");
     let stopping = ControlRequest::OsdStopping { osd: OsdId(1), boot: BootId(11) };
     assert!(cluster.ask(stopping).is_err());

@@ -79,7 +79,7 @@ fn a_conflict_names_what_has_changed() {
     let at = |revision| Condition::At { key: key("quotas/p"), revision };
     let second = cluster.records(with(at(first), put("quotas/p", "2"))).expect("the newest is known");
     let text = refusal(cluster.ask(ControlRequest::RecordsChange(Box::new(with(at(first), put("x", ""))))));
-    assert!(text.contains("quotas/p is not the one of"), "{text}");
+    assert!(text.contains("quotas/p is no longer at"), "{text}");
 
     let unchanged = |prefix: &str| Condition::Unchanged { prefix: prefix.into(), since: second };
     cluster.records(put("volumes/1", "")).expect("no condition");

@@ -117,13 +117,16 @@ fn a_volume_is_shrunk_only_by_the_gateway_that_alone_has_it() {
     cluster.lazy("v", 10 * CHUNK).expect("made");
     cluster.judge(true);
     let shrink = |size, gateway: &str| ControlRequest::VolumeShrink { name: name("v"), size, gateway: gateway.into() };
-    assert!(refusal(cluster.ask(shrink(CHUNK, "g"))).contains("has it not"));
+    assert!(refusal(cluster.ask(shrink(CHUNK, "g"))).contains("attached exclusively for writing"));
     cluster.attach_disk("v", "g").expect("free");
-    assert!(refusal(cluster.ask(shrink(CHUNK, "g"))).contains("has it not"), "it has not opened it");
+    assert!(
+        refusal(cluster.ask(shrink(CHUNK, "g"))).contains("attached exclusively for writing"),
+        "it has not opened it"
+    );
     cluster.open_disk("v", "g", 7).expect("its own");
     cluster.pass_barriers();
-    assert!(refusal(cluster.ask(shrink(CHUNK, "h"))).contains("has it not"));
-    assert!(refusal(cluster.ask(shrink(11 * CHUNK, "g"))).contains("no larger"));
+    assert!(refusal(cluster.ask(shrink(CHUNK, "h"))).contains("attached exclusively for writing"));
+    assert!(refusal(cluster.ask(shrink(11 * CHUNK, "g"))).contains("the new size exceeds"));
     assert!(refusal(cluster.ask(shrink(100, "g"))).contains("multiple of 512"));
     cluster.ask(shrink(CHUNK, "g")).expect("its own");
     assert_eq!((cluster.show("v").expect("is there").size, cluster.reserved_chunks()), (CHUNK, 1));
@@ -221,7 +224,7 @@ fn a_pool_promises_no_more_than_its_ratio_allows() {
     assert!(text.contains("over-commit") && !text.contains("bin"), "{text}");
     cluster.put_in_bin("a", Some(60)).expect("nobody has it");
     let text = refusal(cluster.volume("d", tib));
-    assert!(text.contains(&format!("{tib} of them to volumes in the bin (`bin purge` gives them back)")), "{text}");
+    assert!(text.contains(&format!("including {tib} for volumes in the bin (`bin purge` frees them)")), "{text}");
     let space = cluster.state.space_report(None, &BTreeMap::new()).expect("of all").pools[0].1;
     assert_eq!((space.in_bin, space.provisioned), (3 * tib, 9 * tib / 2));
     cluster.snapshot("b", "s").expect("taken");

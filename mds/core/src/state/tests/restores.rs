@@ -125,5 +125,5 @@ fn a_split_is_made_again_beyond_what_a_disk_without_a_survey_may_have_promised()
 fn a_survey_of_an_older_program_is_refused_with_the_way_out() {
     let mut bytes = encode_survey(&Survey::default());
     bytes[2] = 1;
-    assert!(decode_survey(&bytes).expect_err("it says nothing of positions").to_string().contains("make it again"));
+    assert!(decode_survey(&bytes).expect_err("it says nothing of positions").to_string().contains("create it again"));
 }

@@ -187,8 +187,11 @@ fn a_shrink_that_is_given_up_leaves_the_volume_what_it_was() {
     let job = cluster.shrink(HALF).expect("in use");
     let work = cluster.take_shrink("g", 5).expect("its volume");
     let refused = refusal(cluster.ask(ControlRequest::JobSet { job: job.id, rate: None, paused: true }));
-    assert!(refused.contains("given up"), "{refused}");
-    assert!(refusal(cluster.ask(ControlRequest::JobDone { job: job.id, session: work.1 })).contains("ends with"));
+    assert!(refused.contains("can be cancelled"), "{refused}");
+    assert!(
+        refusal(cluster.ask(ControlRequest::JobDone { job: job.id, session: work.1 }))
+            .contains("must finish by reporting")
+    );
     cluster.ask(ControlRequest::JobCancel { job: job.id }).expect("is there");
     assert!(cluster.end(work, session(&grant), None).is_err());
     assert_eq!((cluster.size(), cluster.all_jobs().len()), (1 << 30, 0));
@@ -200,7 +203,7 @@ fn a_shrink_that_is_given_up_leaves_the_volume_what_it_was() {
 fn what_cannot_be_shrunk_is_refused_in_one_line_each() {
     let (mut cluster, _) = Cluster::in_use(5);
     for (size, says) in
-        [(0, "512 bytes"), (513, "multiple"), (1 << 30, "makes it smaller"), (2 << 30, "makes it smaller")]
+        [(0, "512 bytes"), (513, "multiple"), (1 << 30, "must be less than"), (2 << 30, "must be less than")]
     {
         let refused = cluster.shrink(size).expect_err("no size for it").to_string();
         assert!(refused.contains(says), "{refused}");
@@ -221,7 +224,7 @@ fn what_cannot_be_shrunk_is_refused_in_one_line_each() {
 #[test]
 fn a_volume_of_several_gateways_or_of_none_or_read_only_is_not_shrunk_in_use() {
     let mut cluster = Cluster::with_volume(1, 1);
-    assert!(cluster.shrink(HALF).expect_err("nobody has it").to_string().contains("no gateway"));
+    assert!(cluster.shrink(HALF).expect_err("nobody has it").to_string().contains("not attached to a gateway"));
     cluster.attach_writable("g", AttachMode::Shared).expect("free");
     cluster.shrink(HALF).expect("alone");
     let refused = refusal(cluster.attach_writable("h", AttachMode::Shared));
@@ -244,7 +247,7 @@ fn jobs_are_one_at_a_time_and_an_eager_volume_has_nothing_left_to_be_zeroed_behi
     cluster.ask(ControlRequest::VolumeSet { name: name("v"), provision: Provision::Eager }).expect("is made so");
     cluster.keep_reserves();
     let refused = cluster.shrink(HALF).expect_err("it is zeroed").to_string();
-    assert!(refused.contains("being written with zeroes (job.1)"), "{refused}");
+    assert!(refused.contains("being zeroed (job.1)"), "{refused}");
     let zeroing = cluster.take(JobId(1), None).expect("nobody has it");
     cluster.ask(ControlRequest::JobDone { job: JobId(1), session: zeroing }).expect("his");
     cluster.pass_barriers();

@@ -155,7 +155,7 @@ fn a_stack_has_so_many_layers_and_no_more() {
     };
     cluster.state.assert_invariants();
     assert_eq!(number, 1024);
-    let most = "no snapshot can be taken of volume v: it has 1024 layers, which is the most that one is made of";
+    let most = "cannot snapshot volume v: it has 1024 layers, which is the maximum for a volume";
     assert_eq!(refused, most);
     cluster.pass_barriers();
     let reverted = cluster.revert("v", "s1023", false).expect("its stack is as high as may be");
@@ -308,7 +308,7 @@ fn no_snapshot_is_begun_while_a_pg_cannot_write() {
     cluster.pass_barriers();
     cluster.down(2);
     let refused = cluster.snapshot("v", "with-one").expect_err("it would wait").to_string();
-    assert!(refused.contains("members in sync of the 2"), "{refused}");
+    assert!(refused.contains("members in sync, and writes need 2"), "{refused}");
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn a_volume_keeps_its_size_while_a_snapshot_is_being_made() {
     let mut cluster = Cluster::with_volume(1, 1);
     cluster.snapshot("v", "s").expect("taken");
     let extend = ControlRequest::VolumeExtend { name: name("v"), size: 2 << 30 };
-    assert!(refusal(cluster.ask(extend.clone())).contains("keeps its size"));
+    assert!(refusal(cluster.ask(extend.clone())).contains("a snapshot or revert is in progress"));
     cluster.pass_barriers();
     cluster.ask(extend).expect("it is there");
 }
@@ -393,10 +393,13 @@ fn a_volume_with_snapshots_is_deleted_only_with_them_and_when_nobody_has_one() {
     cluster.snapshot("v", "s").expect("taken");
     cluster.pass_barriers();
     let refused = refusal(cluster.delete("v", false));
-    assert_eq!(refused, "volume v has 1 snapshot; `volume delete --snapshots` deletes them with it");
+    assert_eq!(
+        refused,
+        "volume v has 1 snapshot; use `volume delete --snapshots` to delete the volume with its snapshots"
+    );
     cluster.attach_disk("v@s", "g").expect("attached");
     let refused = refusal(cluster.delete("v", true));
-    assert_eq!(refused, "snapshot v@s is attached to g; `volume detach v@s` takes it from there");
+    assert_eq!(refused, "snapshot v@s is attached to g; run `volume detach v@s` first");
     cluster.detach_disk("v@s").expect("attached");
     cluster.delete("v", true).expect("nobody has it");
     assert!(cluster.listed(None).expect("a list").is_empty());

@@ -93,7 +93,7 @@ fn what_clones_stand_on_is_wiped_when_the_last_is_gone() {
     cluster.pass_barriers();
     assert!(cluster.wished().is_empty());
     let text = refusal(cluster.wipe_forget(info.id, true));
-    assert!(text.contains("is not gone yet"), "{text}");
+    assert!(text.contains("is not fully deleted yet"), "{text}");
     cluster.ask(ControlRequest::VolumeDelete { name: name("c"), with_snapshots: false }).expect("nobody has it");
     for _ in 0..4 {
         cluster.pass_barriers();
