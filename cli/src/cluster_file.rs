@@ -146,18 +146,21 @@ impl ClusterFile {
         };
         let mut cluster: ClusterFile = from_toml(&path, &text)?;
         if cluster.version != VERSION {
-            let reason = format!("version {} is not known to this ashlar, which writes {VERSION}", cluster.version);
+            let reason = format!(
+                "unsupported file version {}; this version of ashlar supports version {VERSION}",
+                cluster.version
+            );
             return Err(CliError::Config { path, reason });
         }
         if cluster.more_gateways.len() >= usize::from(GATEWAYS_MAX) {
-            return Err(CliError::Config { path, reason: format!("it has more than {GATEWAYS_MAX} gateways") });
+            return Err(CliError::Config { path, reason: format!("lists more than {GATEWAYS_MAX} gateways") });
         }
         cluster.other_mds = Site::load(layout, &cluster).other_mds;
         Ok(Some(cluster))
     }
 
     pub fn save(&self, layout: &Layout) -> Result<(), CliError> {
-        let text = format!("# The parts of this cluster. Written by `ashlar up`.\n{}", to_toml(self));
+        let text = format!("# The daemons and disks of this cluster. Written by `ashlar up`.\n{}", to_toml(self));
         replace_file(&layout.cluster_file(), &text)
     }
 
@@ -277,6 +280,6 @@ mod tests {
     #[test]
     fn an_unknown_osd_is_refused_by_name() {
         let error = example().osd_service(OsdId(9)).expect_err("unknown").one_line();
-        assert_eq!(error, "osd.9 is not of this folder; it has none yet");
+        assert_eq!(error, "osd.9 is not in this cluster directory, which has none yet");
     }
 }

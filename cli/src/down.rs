@@ -29,7 +29,8 @@ pub fn run(args: &DownArgs, place: Option<Place>) -> Result<Output, CliError> {
     stop_supervisor(&layout, Duration::from_secs(args.timeout))?;
     let _lock = process::lock_folder(&layout.lock_file(), &folder, FOLDER_PATIENCE)?;
     let killed = stop_all(&layout, &cluster, Duration::from_secs(args.timeout))?;
-    let text = format!("The cluster in {} is down; its data stays. `ashlar up` brings it back.", folder.display());
+    let text =
+        format!("The cluster in {} is down; its data is kept. Start it again with `ashlar up`.", folder.display());
     Ok(Output::new(text, DownJson { folder: layout.root().to_owned(), killed }))
 }
 
@@ -39,7 +40,7 @@ fn stop_supervisor(layout: &Layout, patience: Duration) -> Result<(), CliError> 
     supervisor.signal(Signal::TERM)?;
     // Its three groups of daemons may take this long each.
     if !supervisor.wait(patience.saturating_mul(3))? {
-        note(&format!("`ashlar up --foreground` (pid {}) does not end, killing it", supervisor.pid));
+        note(&format!("`ashlar up --foreground` (pid {}) did not exit, killing it", supervisor.pid));
         supervisor.signal(Signal::KILL)?;
         supervisor.wait(Duration::from_secs(10))?;
     }
@@ -75,7 +76,7 @@ pub fn stop(layout: &Layout, services: &[Service], patience: Duration) -> Result
     let mut killed = Vec::new();
     for (service, process) in running {
         if !process.wait(deadline.saturating_duration_since(Instant::now()))? {
-            note(&format!("{service} (pid {}) did not end within {} s, killing it", process.pid, patience.as_secs()));
+            note(&format!("{service} (pid {}) did not exit within {} s, killing it", process.pid, patience.as_secs()));
             process.signal(Signal::KILL)?;
             process.wait(Duration::from_secs(10))?;
             killed.push(service.to_string());

@@ -5,7 +5,7 @@ pub use ashlar_types::error_text::reasons;
 use crate::layout::Service;
 use ashlar_client::{AttachError, OpenError};
 use ashlar_gateway::GatewayError;
-use ashlar_types::control::ControlReply;
+use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::{BlockError, JobId, Name, NameError, OsdId, WipeId};
 use ashlar_wire_control::ControlClientError;
 use std::error::Error;
@@ -19,45 +19,45 @@ pub enum CliError {
     File { action: &'static str, path: PathBuf, source: io::Error },
     #[error("{}: {reason}", path.display())]
     Config { path: PathBuf, reason: String },
-    #[error("no home folder is known; say where the cluster is with --cluster")]
+    #[error("cannot determine the home directory; specify the cluster with --cluster")]
     NoHome,
     #[error(
         "no cluster in {}; start one with `ashlar up`, or name another with --cluster DIR|HOST:PORT",
         folder.display()
     )]
     NoCluster { folder: PathBuf },
-    #[error("`{command}` works on a cluster's folder on this machine; name it with --cluster DIR")]
+    #[error("`{command}` needs a cluster directory on this machine; specify it with --cluster DIR")]
     NeedsFolder { command: &'static str },
     /// An option contradicts the cluster that is there.
     #[error("{what}")]
     Conflict { what: String },
-    #[error("{service} is not of this folder; it has {have}")]
+    #[error("{service} is not in this cluster directory, which has {have}")]
     UnknownService { service: Service, have: String },
-    #[error("another ashlar command has been working on {} for {} s", folder.display(), waited.as_secs())]
+    #[error("another ashlar command has held the lock on {} for {} s; try again when it has finished", folder.display(), waited.as_secs())]
     FolderBusy { folder: PathBuf, waited: Duration },
-    #[error("{} is held by process {holder}: it runs already", path.display())]
+    #[error("{} is locked by process {holder}, which is already running", path.display())]
     AlreadyRuns { path: PathBuf, holder: i32 },
     #[error("cannot start {service}")]
     Start { service: Service, source: io::Error },
     #[error("cannot stop {service}")]
     Stop { service: Service, source: io::Error },
-    #[error("{service} ended ({status}) right after its start: {last_line}; its log is {}", log.display())]
+    #[error("{service} exited during startup ({status}): {last_line}; its log is {}", log.display())]
     Died { service: Service, status: String, last_line: String, log: PathBuf },
     #[error(
-        "{service} can't start: {address} is taken by another program, and {told} look for it there; end that program, or move \
-         {service} with `ashlar down` and `ashlar up`, which interrupts attached volumes"
+        "cannot start {service}: {address} is taken by another program, and {told} expect it at that address; stop \
+         that program, or move {service} with `ashlar down` and `ashlar up`, which interrupts attached volumes"
     )]
     AddressTaken { service: Service, address: String, told: String },
     #[error(
-        "cannot create {id}: that id has been used, so the metadata or cluster.toml is older than the disks; no disk was \
-         formatted. Put the current state back (docs/recover.md)"
+        "cannot create {id}: that id has been used, so the metadata or cluster.toml is older than the disks; no \
+         disk was formatted. Restore the current state (see docs/recover.md)"
     )]
     OsdIdUsed { id: OsdId },
-    #[error("no free port for {service} from {first} on")]
+    #[error("no free port for {service} at or above {first}")]
     NoPort { service: Service, first: u16 },
     #[error("{what} after {} s; see {}", waited.as_secs(), log.display())]
     NotReady { what: String, waited: Duration, log: PathBuf },
-    #[error("the cluster in {} is down; `ashlar up` brings it back", folder.display())]
+    #[error("the cluster in {} is down; start it with `ashlar up`", folder.display())]
     Down { folder: PathBuf },
     #[error(transparent)]
     Control(#[from] ControlClientError),
@@ -68,93 +68,107 @@ pub enum CliError {
     #[error(transparent)]
     Token(#[from] ashlar_trust::TokenError),
     /// A peer of another version, or our bug.
-    #[error("the metadata service answered {request} with something else: {reply}")]
+    #[error("unexpected reply from the metadata service to the request for {request}: {reply}")]
     Unexpected { request: &'static str, reply: String },
-    #[error("gateway {gateway:?} serves no iSCSI: its configuration has no [iscsi], or it has not started yet")]
+    #[error(
+        "gateway {gateway:?} does not serve iSCSI: its configuration has no [iscsi] section, or it has not started \
+         yet"
+    )]
     NoPortal { gateway: String },
-    #[error("no {wanted} is up; `ashlar gateway list` lists all, --gateway names one")]
+    #[error("no {wanted} is up; see `ashlar gateway list`, and start one or choose one with --gateway")]
     NoGateway { wanted: String },
     #[error("the audit trail {of} is broken")]
     Chain { of: String, source: ashlar_types::audit::ChainError },
     #[error("the gateway at {address} does not serve {volume:?} yet: {reason}")]
     Gateway { address: String, volume: String, reason: String },
     #[error(
-        "the keys are rotated, but {osds} may still accept older ones; stop or restart these, and repeat the command"
+        "the keys were rotated, but {osds} may still accept the old keys; stop or restart these OSDs, and repeat \
+         the command"
     )]
     KeysUnconfirmed { osds: String },
     /// Whoever had it may still write to these PGs.
     #[error(
-        "volume {name:?} is {done}, but after {} s who had it before is not fenced everywhere: waiting for {pgs}",
+        "volume {name:?} was {done}, but the previous holder is still not fenced after {} s: waiting for {pgs}; see \
+         `ashlar status`",
         waited.as_secs()
     )]
     NotFenced { name: String, done: &'static str, waited: Duration, pgs: String },
     #[error(
-        "snapshot {name} is taken, but after {} s it may still change: waiting for {pgs}; `ashlar snapshot show {name}` says when it is available",
+        "snapshot {name} was created, but after {} s it is not available and may still change: waiting for {pgs}; \
+         check its state with `ashlar snapshot show {name}`",
         waited.as_secs()
     )]
     NotAvailable { name: String, waited: Duration, pgs: String },
     #[error(
-        "there is no room to reserve for volume {name}: others have taken it meanwhile; `ashlar pool show` says what is used"
+        "cannot reserve space for volume {name}: other volumes used the free space in the meantime; see `ashlar \
+         pool show`"
     )]
     NotReserved { name: String },
     #[error(
-        "after {} s not all OSDs have said that they keep the space of volume {name}: `ashlar status` says whether some are down; \
-         `ashlar volume show {name}` says when it is reserved",
+        "not all OSDs have confirmed the space reservation of volume {name} after {} s; look for down OSDs with \
+         `ashlar status`, and check the reservation with `ashlar volume show {name}`",
         waited.as_secs()
     )]
     StillReserving { name: String, waited: Duration },
     #[error(
-        "{done}, but there was no room left to reserve for it: volume {name} is thin now; `volume set {name} --provision lazy` tries again"
+        "{done}, but there was not enough space to reserve, so volume {name} is now thin; retry with `ashlar volume \
+         set {name} --provision lazy`"
     )]
     BecameThin { name: String, done: String },
-    #[error("{made}, but volume {name} is not {mode} yet; `volume set {name} --disk-mode {mode}` tries again")]
+    #[error("{made}, but volume {name} is not {mode} yet (retry with `ashlar volume set {name} --disk-mode {mode}`)")]
     ModeNotSet { made: String, name: String, mode: &'static str, source: Box<CliError> },
-    #[error("{job} does not exist: it is done or given up; `ashlar job list` lists those that are not")]
+    #[error("{job} does not exist: it may have finished or been cancelled; see `ashlar job list`")]
     NoJob { job: JobId },
-    #[error("{wipe} is not known; `ashlar wipe list` lists those that are")]
+    #[error("{wipe} does not exist; see `ashlar wipe list`")]
     NoWipe { wipe: WipeId },
-    #[error("{job} of volume {volume} was given up before it was done; what it had done stays")]
+    #[error("{job} of volume {volume} was cancelled before it finished; its completed work is kept")]
     JobGivenUp { job: JobId, volume: Name },
     #[error(
-        "{job} was given up before all of volume {volume} was in pool {pool}; nothing is lost, and `ashlar volume migrate {volume} --pool {pool}` goes on"
+        "{job} was cancelled before volume {volume} was fully migrated to pool {pool}; no data is lost; resume with \
+         `ashlar volume migrate {volume} --pool {pool}`"
     )]
     MigrationGivenUp { job: JobId, volume: Name, pool: Name },
     #[error(
-        "volume {volume} is in pool {pool}, but thin: others took the room meanwhile; `ashlar volume set {volume} --provision` tries again"
+        "volume {volume} was migrated to pool {pool}, but is now thin because other volumes used the free space; \
+         reserve space again with `ashlar volume set {volume} --provision MODE`"
     )]
     MigratedThin { volume: Name, pool: Name },
     #[error(
-        "{job}, which shrank volume {volume}, was given up; what --force allowed it to discard is lost, `ashlar volume show {volume}` says its size"
+        "{job} was cancelled while shrinking volume {volume}; any data discarded under --force is lost; check the \
+         size with `ashlar volume show {volume}`"
     )]
     ShrinkGivenUp { job: JobId, volume: Name },
-    #[error("volume {name} keeps its size: what lies behind the new end cannot be discarded: {source}")]
+    #[error("volume {name} was not shrunk: cannot discard the data beyond the new size: {source}")]
     Shrink { name: Name, source: BlockError },
     #[error("pool {name:?} does not exist")]
     NoPool { name: Name },
     #[error(
-        "snapshot group {name} is taken, but after {} s its snapshots may still change, and writes to its volumes wait: waiting for {pgs}; `ashlar snapshot group show {name}` says when it is available, `ashlar snapshot group delete {name}` gives it up",
+        "snapshot group {name} was created, but after {} s its snapshots may still change, and writes to its \
+         volumes are blocked: waiting for {pgs}; check its state with `ashlar snapshot group show {name}`, or \
+         cancel it with `ashlar snapshot group delete {name}`",
         waited.as_secs()
     )]
     GroupNotAvailable { name: String, waited: Duration, pgs: String },
     /// The first requests for many clones were done, and then one was not.
     #[error(
-        "{made} of {wanted} clones are made, up to {last}; `--first {first_left} --count {}` goes on behind them when this is mended",
+        "only {made} of {wanted} clones were created, up to {last}; continue with `--first {first_left} --count {}` \
+         after fixing this error",
         wanted - made
     )]
     Cloned { made: usize, wanted: usize, last: Name, first_left: u64, source: Box<CliError> },
-    #[error("no clone is made{}", if left.is_empty() { String::new() } else { format!(", but {} could not be deleted again", left.join(", ")) })]
+    #[error("cloning failed and was rolled back{}", if left.is_empty() { String::new() } else { format!(", but {} could not be deleted", left.join(", ")) })]
     NotCloned { left: Vec<String>, source: Box<CliError> },
-    #[error("volume {name} is not imported: {reason}{what_now}")]
+    #[error("cannot import volume {name}: {reason}{what_now}")]
     Import { name: Name, reason: String, what_now: String },
-    #[error("{name} is not exported: {reason}")]
+    #[error("cannot export {name}: {reason}")]
     Export { name: String, reason: String },
-    #[error("{place} can't be used for backups")]
+    #[error("cannot use {place} as a backup repository")]
     Repository { place: String, source: Box<dyn Error + Send + Sync> },
-    #[error("{name} cannot be compared: at byte {offset}")]
+    #[error("cannot compare {name} at byte {offset}")]
     Compare { name: String, offset: u64, source: BlockError },
-    #[error("it can't be opened here")]
+    #[error("cannot open the volume from this host")]
     Open { source: Box<OpenError> },
-    #[error("--name-template makes a name that is none")]
+    #[error("--name-template produces an invalid volume name")]
     NameTemplate { source: NameError },
     #[error(transparent)]
     Osd(#[from] ashlar_osd::OsdError),
@@ -165,7 +179,7 @@ pub enum CliError {
     /// A daemon could not begin or go on.
     #[error("{what}")]
     Daemon { what: &'static str, source: Box<dyn Error + Send + Sync> },
-    #[error("{} is in use by a running OSD; stop that first", path.display())]
+    #[error("{} is in use by a running OSD; stop the OSD first", path.display())]
     DiskInUse { path: PathBuf },
     #[error("{what}")]
     System { what: &'static str, source: io::Error },
@@ -203,6 +217,16 @@ impl CliError {
         matches!(self, CliError::Control(ControlClientError::Rollback(_)))
     }
 
+    /// Adds the running command's own `--force` to a refusal of an attached volume. Most commands have none.
+    pub fn suggest_force(self, command: &str) -> CliError {
+        match self {
+            CliError::Control(ControlClientError::Refused(refusal @ ControlError::Attached { .. })) => {
+                CliError::Conflict { what: format!("{refusal}, or fence its holder with `ashlar {command} --force`") }
+            }
+            other => other,
+        }
+    }
+
     pub fn exit_status(&self) -> u8 {
         if is_address_in_use(self) { EXIT_ADDRESS_IN_USE } else { 1 }
     }
@@ -233,6 +257,15 @@ mod tests {
         let source = io::Error::new(io::ErrorKind::PermissionDenied, "not\nyours");
         let error = CliError::File { action: "read", path: "/x".into(), source };
         assert_eq!(error.one_line(), "cannot read /x: not yours");
+    }
+
+    #[test]
+    fn force_is_suggested_only_by_the_command_that_has_it() {
+        let refusal = ControlError::Attached { name: "v".into(), holder: "g".into() };
+        let error = CliError::Control(refusal.into());
+        assert!(!error.one_line().contains("--force"), "{error}");
+        assert!(error.suggest_force("snapshot revert").one_line().ends_with("`ashlar snapshot revert --force`"));
+        assert!(matches!(CliError::NoHome.suggest_force("volume attach"), CliError::NoHome));
     }
 
     #[test]

@@ -4,6 +4,7 @@ pub mod faults;
 pub mod host_space;
 pub mod rollbacks;
 
+use crate::commands::maintenance::Maintenance;
 use crate::placement;
 use ashlar_types::layout::{FailureDomain, Out};
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig, PoolInfo};
@@ -122,9 +123,9 @@ pub fn problems(view: &ClusterView) -> Vec<Problem> {
     problems.extend(view.barriers.iter().map(|barrier| {
         let pgs: Vec<String> = barrier.pgs.iter().map(PgId::to_string).collect();
         Problem {
-            what: format!("a barrier of {} is not passed", barrier.volume),
-            means: format!("an attach, take-over or deletion of it waits for {}", pgs.join(", ")),
-            what_to_do: "wait a moment; if it stays, start the OSDs of these placement groups".into(),
+            what: format!("a fencing barrier of {} is pending", barrier.volume),
+            means: format!("an attach, takeover or deletion of the volume is waiting for {}", pgs.join(", ")),
+            what_to_do: "wait a moment; if the problem persists, start the OSDs of these placement groups".into(),
         }
     }));
     problems
@@ -146,40 +147,41 @@ fn pg_problem(view: &ClusterView, state: PgState) -> Option<Problem> {
         down.retain(|osd| pgs.iter().any(|pg| pg.is_in_sync(*osd) || (is_stranded(pg) && pg.is_member(*osd))));
     }
     let start = if down.is_empty() {
-        "wait: copies are being made, or brought up to date; `ashlar balance` shows how far it is".to_owned()
+        "wait for recovery to finish; `ashlar balance` shows its progress".to_owned()
     } else {
-        format!("start {}: `ashlar osd start ID`, or its service on its machine", join(&down))
+        format!("start {}: run `ashlar osd start ID`, or start the OSD's service on its host", join(&down))
     };
     Some(match state {
         PgState::WithoutPrimary => Problem {
-            what: format!("{count} have no primary, the first is {}", some.pg),
-            means: "reads and writes of their part of each volume wait".into(),
+            what: format!("{count} have no primary (first: {})", some.pg),
+            means: "reads and writes to these placement groups are blocked".into(),
             what_to_do: start,
         },
         PgState::TooFewShards => Problem {
-            what: format!("{count} have fewer than {} shards up, the first is {}", some.min_size, some.pg),
-            means: "reads and writes of their part of each volume wait".into(),
+            what: format!("{count} have fewer than {} shards up (first: {})", some.min_size, some.pg),
+            means: "reads and writes to these placement groups are blocked".into(),
             what_to_do: match down.is_empty() {
                 true if takers < some.min_size.into() => ADD_OSDS.into(),
                 true => start,
                 false => format!(
-                    "{start}; of a disk that is lost for good, `ashlar osd remove ID --force` says what that costs"
+                    "{start}; if a disk is permanently lost, `ashlar osd remove ID --force` reports which data \
+                     would be lost"
                 ),
             },
         },
         PgState::BelowMinSize => Problem {
-            what: format!("{count} have fewer than {} copies in sync, the first is {}", some.min_size, some.pg),
-            means: "writes to their part of each volume wait, reads go on".into(),
+            what: format!("{count} have fewer than {} copies in sync (first: {})", some.min_size, some.pg),
+            means: "writes to these placement groups are blocked; reads still work".into(),
             what_to_do: start,
         },
         PgState::Degraded if pgs.iter().any(|pg| takers < wanted_copies(pg, view)) => Problem {
-            what: format!("{count} want more copies than there are OSDs for them, the first is {}", some.pg),
-            means: "everything works, with fewer copies than wanted".into(),
+            what: format!("{count} need more copies than there are eligible OSDs (first: {})", some.pg),
+            means: "reads and writes work, but redundancy is reduced".into(),
             what_to_do: ADD_OSDS.into(),
         },
         _ => Problem {
-            what: format!("{count} are degraded, the first is {}", some.pg),
-            means: "everything works, with fewer copies than wanted".into(),
+            what: format!("{count} are degraded (first: {})", some.pg),
+            means: "reads and writes work, but redundancy is reduced".into(),
             what_to_do: start,
         },
     })
@@ -188,10 +190,13 @@ fn pg_problem(view: &ClusterView, state: PgState) -> Option<Problem> {
 fn salvage_problem(view: &ClusterView) -> Option<Problem> {
     let salvaged: Vec<PgId> = view.codings.iter().filter(|(_, coding)| coding.is_salvaged).map(|(pg, _)| *pg).collect();
     (!salvaged.is_empty()).then(|| Problem {
-        what: format!("more shards were lost than the code allows in {}", name_some(salvaged.into_iter())),
-        means: "reads fail of the blocks that the shards which are left don't give; where no member in sync was left, they may be older or zeroes".into(),
-        what_to_do: "write or discard those blocks, or restore the volumes from backups and delete them with their \
-                     snapshots; this ends when `ashlar scrub --deep --wait` finds nothing"
+        what: format!("more shards were lost than the erasure code tolerates in {}", name_some(salvaged.into_iter())),
+        means: "blocks that cannot be reconstructed from the remaining shards return I/O errors; if no in-sync \
+                member survived, they may return stale data or zeroes"
+            .into(),
+        what_to_do: "overwrite or discard those blocks, or restore the volumes from backups and delete the damaged \
+                     volumes and their snapshots; the problem clears when `ashlar scrub --deep --wait` finds no \
+                     errors"
             .into(),
     })
 }
@@ -205,10 +210,13 @@ fn scrub_problems(view: &ClusterView) -> Vec<Problem> {
         let primary = view.pgs.get(first).and_then(|pg| pg.primary).map_or("the primary".to_owned(), |p| p.to_string());
         problems.push(Problem {
             what: format!("copies differ in {chunks} chunks of {}", name_some(differ.iter().map(|(pg, _)| **pg))),
-            means: "each copy is whole by its own checksums, but they are not the same: which data is read depends on which OSD serves it".into(),
+            means: "each copy passes its own checksums, but their contents differ, so the result of a read depends \
+                    on which OSD serves it"
+                .into(),
             what_to_do: format!(
-                "`ashlar scrub --deep --pg {first} --wait` looks again and catches up older copies; if it stays, the log of {primary} names the chunks and OSDs: \
-                 copy the volumes' data elsewhere, and see \"A scrub finds something\" in docs/recover.md"
+                "run `ashlar scrub --deep --pg {first} --wait` to check again and update stale copies; if the \
+                 problem persists, find the chunks and OSDs in the log of {primary}, copy the volumes' data \
+                 elsewhere, and see the section on scrubs in docs/recover.md"
             ),
         });
     }
@@ -217,9 +225,10 @@ fn scrub_problems(view: &ClusterView) -> Vec<Problem> {
         let blocks: u64 = damaged.iter().map(|(_, scrub)| scrub.unrepaired_blocks()).sum();
         problems.push(Problem {
             what: format!("{blocks} damaged blocks are left in {}", name_some(damaged.iter().map(|(pg, _)| **pg))),
-            means: "no good copy of them could be had when they were scrubbed; where there is none, reads of them fail".into(),
+            means: "the scrub could not reach a good copy of these blocks; if none exists, reading them fails".into(),
             what_to_do: format!(
-                "bring all OSDs back, then `ashlar scrub --deep --pg {first} --wait`; what is damaged then is to be restored from a backup"
+                "start all OSDs, then run `ashlar scrub --deep --pg {first} --wait`; restore any data that is still \
+                 damaged from a backup"
             ),
         });
     }
@@ -269,19 +278,18 @@ fn domain_problem(view: &ClusterView, pool: &PoolInfo) -> Option<Problem> {
     let (name, word, many) = (&pool.name, apart.wanted.word(), placement::plural(apart.wanted));
     let say = match apart.wanted {
         FailureDomain::Osd | FailureDomain::Host => String::new(),
-        _ => format!(", say where OSDs stand (`ashlar osd place ID --{word} NAME`)"),
+        _ => format!(", set the OSDs' locations (`ashlar osd place ID --{word} NAME`)"),
     };
     Some(Problem {
         what: format!(
-            "pool {name} wants {} on different {many}, and only {} have OSDs that take them",
+            "pool {name} needs {} on different {many}, but eligible OSDs exist in only {}",
             apart.members(),
             apart.parts
         ),
-        means: format!(
-            "the loss of one {word} may take more than one copy, or copies that are lost can't be made anew"
-        ),
+        means: format!("the failure of one {word} may destroy more than one copy, or lost copies cannot be rebuilt"),
         what_to_do: format!(
-            "add OSDs on more {many}{say}, or settle for less: `ashlar pool set {name} --failure-domain osd`"
+            "add OSDs on more {many}{say}, or use a smaller failure domain: `ashlar pool set {name} \
+             --failure-domain osd`"
         ),
     })
 }
@@ -289,20 +297,32 @@ fn domain_problem(view: &ClusterView, pool: &PoolInfo) -> Option<Problem> {
 fn down_osd(osd: &OsdInfo, view: &ClusterView) -> Problem {
     let id = osd.id;
     let pgs = placement::copies_on(view, id);
-    let start = format!("`ashlar osd start {}`, or its service on its machine", id.0);
+    let start = format!("run `ashlar osd start {}`, or start the OSD's service on its host", id.0);
     let remove = format!("`ashlar osd remove {}`", id.0);
     let means = match pgs {
         0 => "it holds no data".to_owned(),
-        pgs => format!("{pgs} placement groups have a copy less"),
+        pgs => format!("{pgs} placement groups are missing a copy"),
     };
     let (what, what_to_do) = match placement::place(view, id).out {
-        _ if osd.boot.0 == 0 => (format!("{id} was never started"), format!("{start}; or {remove} forgets it")),
+        _ if osd.boot.0 == 0 => {
+            (format!("{id} was never started"), format!("{start}; if it is not needed, run {remove}"))
+        }
         Some(Out::Silent) => (
-            format!("{id} was given up, since it was down for too long: other OSDs get its copies"),
-            format!("{start}, and it takes copies again; if its disk is lost, {remove} once it holds none"),
+            format!("{id} was marked out because it was down for too long; its data is rebuilt on other OSDs"),
+            format!(
+                "{start}, and it will receive data again; if its disk is lost, run {remove} once it holds no copies"
+            ),
         ),
-        Some(_) if pgs == 0 => (format!("{id} is empty and down"), format!("{remove} takes it out of the cluster")),
-        _ => (format!("{id} is down"), format!("{start}; its log says why it ended")),
+        Some(_) if pgs == 0 => (format!("{id} is empty and down"), format!("remove it from the cluster with {remove}")),
+        _ => {
+            let advice = match Maintenance::all(view).iter().find(|host| host.osds.contains(&id)) {
+                Some(host) => {
+                    format!("{} Its data is not rebuilt until then. When the work is done, {start}", host.sentence())
+                }
+                None => format!("{start}; check its log to see why it stopped"),
+            };
+            (format!("{id} is down"), advice)
+        }
     };
     Problem { what, means, what_to_do }
 }
@@ -382,13 +402,24 @@ mod tests {
     }
 
     #[test]
+    fn maintenance_is_no_problem_and_changes_the_advice_for_its_own_osds_only() {
+        let mut view = placed::view(&["a", "b", "c", "d"], 2, FailureDomain::Host);
+        view.layout.as_mut().expect("a layout").operations.maintenance.insert("c".into(), 60);
+        assert_eq!(problems(&view), vec![]);
+        view.osds.values_mut().skip(2).for_each(|osd| osd.up = false);
+        let down = problems(&view);
+        assert!(down[0].what_to_do.starts_with("c is in maintenance until 1970-01-01 00:01:00"), "{down:?}");
+        assert!(!down[1].what_to_do.contains("maintenance"), "{down:?}");
+    }
+
+    #[test]
     fn an_osd_that_was_given_up_is_told_as_such() {
         let mut view = placed::view(&["a", "b", "c"], 2, FailureDomain::Host);
         view.osds.get_mut(&OsdId(3)).expect("there").up = false;
         let what = |view: &ClusterView| problems(view)[0].what.clone();
         assert_eq!(what(&view), "osd.3 is down");
         set_place(&mut view, 3, |place| place.out = Some(Out::Silent));
-        assert!(what(&view).contains("given up"));
+        assert!(what(&view).contains("marked out"));
         set_place(&mut view, 3, |place| place.out = Some(Out::Asked));
         assert_eq!(what(&view), "osd.3 is empty and down");
     }

@@ -115,7 +115,7 @@ impl Layout {
         let path = self.root.join("backups");
         match std::fs::create_dir_all(&path) {
             Ok(()) => Ok(path),
-            Err(source) => Err(CliError::File { action: "make folder", path, source }),
+            Err(source) => Err(CliError::File { action: "create directory", path, source }),
         }
     }
 
@@ -136,7 +136,11 @@ impl Layout {
     pub fn make_folders(&self) -> Result<(), CliError> {
         for folder in ["run", "logs"] {
             let path = self.root.join(folder);
-            std::fs::create_dir_all(&path).map_err(|source| CliError::File { action: "make folder", path, source })?;
+            std::fs::create_dir_all(&path).map_err(|source| CliError::File {
+                action: "create directory",
+                path,
+                source,
+            })?;
         }
         Ok(())
     }

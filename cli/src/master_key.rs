@@ -16,16 +16,17 @@ pub fn read(path: &Path) -> Result<MasterKey, CliError> {
     let text = match std::fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Err(wrong(
-                "the master key (master_key_file) is not there. It opens the keys of encrypted volumes: put it back from your backup",
+                "the master key (master_key_file) is missing; encrypted volumes need it, so restore it from your \
+                 backup",
             ));
         }
         text => text.map_err(file)?,
     };
     if path.metadata().map_err(file)?.permissions().mode() & OTHERS != 0 {
-        return Err(wrong("others may read the master key; `chmod o=` takes that away"));
+        return Err(wrong("the master key is accessible to other users; restrict it with `chmod o=`"));
     }
     parse(text.trim()).map(|key| MasterKey::new(&key)).ok_or_else(|| {
-        wrong("is no master key: that is 64 hexadecimal digits and nothing else, as `openssl rand -hex 32` prints them")
+        wrong("is not a valid master key: expected exactly 64 hexadecimal digits, as printed by `openssl rand -hex 32`")
     })
 }
 

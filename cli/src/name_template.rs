@@ -14,9 +14,9 @@ pub struct NameTemplate {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    #[error("a template names the place of the number once, as %d or, with leading zeroes, %04d; {0:?} does not")]
+    #[error("template {0:?} must contain exactly one number placeholder: %d, or %04d for leading zeroes")]
     Place(String),
-    #[error("a template that makes no names: {0}")]
+    #[error("the template produces an invalid name: {0}")]
     Name(#[from] NameError),
 }
 

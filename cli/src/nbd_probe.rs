@@ -27,12 +27,12 @@ const RESTART: Duration = Duration::from_secs(10);
 pub enum ProbeError {
     #[error("{0}")]
     Socket(#[from] io::Error),
-    #[error("it is no NBD server")]
+    #[error("the peer is not an NBD server")]
     NotNbd,
     #[error("{text}")]
     Refused { reply: u32, text: String },
     /// It may still come; `last` is what stood in its way.
-    #[error("not within {waited:?}: {}", last.as_ref().map_or_else(|| "no answer".to_owned(), ToString::to_string))]
+    #[error("timed out after {waited:?}: {}", last.as_ref().map_or_else(|| "no answer".to_owned(), ToString::to_string))]
     Patience { waited: Duration, last: Option<Box<ProbeError>> },
 }
 
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn who_waits_in_vain_is_told_what_for() {
         let late = wait(NBD_REP_ERR_POLICY, "waiting for pg.1.0 (no primary)").expect_err("never served");
-        assert_eq!(late.to_string(), "not within 200ms: waiting for pg.1.0 (no primary)");
+        assert_eq!(late.to_string(), "timed out after 200ms: waiting for pg.1.0 (no primary)");
     }
 
     #[test]

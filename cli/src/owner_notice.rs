@@ -34,7 +34,9 @@ pub async fn prepare(client: &ControlClient, request: &ControlRequest, timeout: 
         R::VolumeRename { name: volume, .. } | R::SnapshotRename { volume, .. } => {
             (lookup.named(volume).await?, "ids and display names in the API stay the same")
         }
-        R::VolumeMigrate { name, .. } => (lookup.named(name).await?, "the API follows it, and its volume type stays"),
+        R::VolumeMigrate { name, .. } => {
+            (lookup.named(name).await?, "the API shows the new pool, and the volume type is unchanged")
+        }
         R::VolumeRevert { volume, .. } => (lookup.named(volume).await?, "the project now sees the snapshot's data"),
         R::SnapshotDelete { volume, .. } => (lookup.named(volume).await?, SNAPSHOT_DELETED),
         R::SnapshotGroupDelete { name } => (lookup.of_group(name).await?, SNAPSHOT_DELETED),

@@ -109,7 +109,7 @@ impl Apart {
                 let those = if self.parts == 1 { self.wanted.word() } else { wanted };
                 format!("{copies} on different {now}, since {there_are} {those}")
             }
-            _ => format!("{copies} on different {now}, on their way to different {wanted}"),
+            _ => format!("{copies} on different {now}, moving to different {wanted}"),
         }
     }
 }

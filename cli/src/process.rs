@@ -25,7 +25,7 @@ pub struct HeldPidFile {
 
 /// Takes the lock for this process and writes its pid and start time, for people and for other programs.
 pub fn hold_pid_file(path: &Path) -> Result<HeldPidFile, CliError> {
-    let wrap = |source| CliError::File { action: "hold pid file", path: path.to_owned(), source };
+    let wrap = |source| CliError::File { action: "lock pid file", path: path.to_owned(), source };
     let mut file = open_pid_file(path).map_err(wrap)?;
     match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
@@ -50,7 +50,7 @@ pub fn hold_pid_file(path: &Path) -> Result<HeldPidFile, CliError> {
 /// The same for a daemon, which stays the holder when it executes another program in its place.
 pub fn hold_pid_file_across_exec(path: &Path) -> Result<HeldPidFile, CliError> {
     let held = hold_pid_file(path)?;
-    let failed = |errno: Errno| CliError::File { action: "hold pid file", path: path.to_owned(), source: errno.into() };
+    let failed = |errno: Errno| CliError::File { action: "lock pid file", path: path.to_owned(), source: errno.into() };
     rustix::io::fcntl_setfd(&held.file, FdFlags::empty()).map_err(failed)?;
     Ok(held)
 }
@@ -72,7 +72,7 @@ pub struct Running {
 
 /// Who holds a pid file, if anyone does.
 pub fn running(pid_file: &Path) -> Result<Option<Running>, CliError> {
-    let wrap = |source| CliError::File { action: "ask who holds", path: pid_file.to_owned(), source };
+    let wrap = |source| CliError::File { action: "check the lock on", path: pid_file.to_owned(), source };
     let file = match open_pid_file_to_ask(pid_file) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -199,7 +199,7 @@ pub fn last_line(log: &Path) -> String {
     };
     match read() {
         Ok(line) if !line.is_empty() => line,
-        _ => "it left no message".to_owned(),
+        _ => "no message was logged".to_owned(),
     }
 }
 
@@ -290,7 +290,7 @@ mod tests {
     fn the_last_line_of_a_log_is_found() {
         let folder = tempfile::tempdir().expect("temporary folder");
         let path = folder.path().join("log");
-        assert_eq!(last_line(&path), "it left no message");
+        assert_eq!(last_line(&path), "no message was logged");
         std::fs::write(&path, "one\ntwo\n\n").expect("writable");
         assert_eq!(last_line(&path), "two");
     }

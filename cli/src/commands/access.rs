@@ -17,7 +17,9 @@ pub async fn run(control: &Control, args: AccessArgs) -> Result<Output, CliError
     }
     match args.resizable {
         Some(SwitchArg::On) if attachment.read_only => {
-            return Err(CliError::Conflict { what: format!("{} is attached read-only", args.name) });
+            return Err(CliError::Conflict {
+                what: format!("cannot let clients resize {}: it is attached read-only", args.name),
+            });
         }
         Some(switch) => policy.resizable = switch.is_on(),
         None => {}

@@ -32,6 +32,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const ELSEWHERE_PATIENCE: Duration = Duration::from_secs(3);
 
 pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<Output, CliError> {
+    attach(control, place, args).await.map_err(|error| error.suggest_force("volume attach"))
+}
+
+async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Output, CliError> {
     let ours: Vec<String> = place.gateways().into_iter().flatten().map(|(entry, _)| entry.name).collect();
     let gateway = match (&args.gateway, &args.host, &ours[..]) {
         (Some(gateway), ..) | (None, None, [gateway]) => gateway.clone(),
@@ -87,7 +91,8 @@ async fn alone(control: &Control, name: &Name, attach: ControlRequest) -> Result
     let had_list = volume.attachments.iter().any(|old| old.name.snapshot.is_none() && !is_open(old));
     if had_list && matches!(&reply, ControlReply::Attachment(new) if is_open(new)) {
         note(&format!(
-            "{name} had an access list and has none now; `ashlar volume access {name} --allow ...` sets one"
+            "the previous access list of {name} was removed; set a new one with `ashlar volume access {name} \
+             --allow ...`"
         ));
     }
     Ok(reply)
@@ -119,7 +124,9 @@ async fn wait_until_served(control: &Control, attachment: &AttachmentInfo, is_ou
     let failed = |reason| CliError::Gateway { address: address.clone(), volume: export.clone(), reason };
     if address.is_empty() {
         let gateway = &attachment.gateway;
-        return Err(failed(format!("gateway {gateway:?} has not started yet; it serves the volume when it does")));
+        return Err(failed(format!(
+            "gateway {gateway:?} has not started yet; it will serve the volume once it starts"
+        )));
     }
     if attachment.terms.policy.vhost_user {
         // Its own socket is waited for.
@@ -139,7 +146,9 @@ async fn wait_until_served(control: &Control, attachment: &AttachmentInfo, is_ou
         Err(error) if is_ours => return Err(failed(error.to_string())),
         Err(error) => {
             let what = if name.snapshot.is_some() { "snapshot" } else { "volume" };
-            note(&format!("{what} {name} is attached; from here its gateway at {address} can't be asked: {error}"));
+            note(&format!(
+                "{what} {name} is attached, but its gateway at {address} cannot be checked from this host: {error}"
+            ));
         }
     }
     Ok(false)

@@ -84,7 +84,7 @@ pub async fn run(control: &Control, name: Option<Name>) -> Result<Output, CliErr
     if !slow.is_empty() {
         let mut table = Table::new(&["VOLUME", "CLIENT", "REQUEST", "TOOK", "ENDED", "WAITED FOR"]);
         slow.into_iter().for_each(|row| table.row(row));
-        text = format!("{}\n\nRequests of {SLOW_MS} ms and more:\n{}", text.trim_end(), table.render());
+        text = format!("{}\n\nRequests that took {SLOW_MS} ms or longer:\n{}", text.trim_end(), table.render());
     }
     Ok(Output::new(text, values))
 }
@@ -109,15 +109,15 @@ async fn report_of(control: &Control, gateway: &str) -> Result<Option<Report>, C
     match serde_json::from_slice::<Report>(&bytes) {
         Ok(report) if report.left_out == 0 => return Ok(Some(report)),
         Ok(report) => {
-            note(&format!("gateway {gateway:?} has {} more clients, the least busy ones", report.left_out));
+            note(&format!("gateway {gateway:?} has {} more clients; only the busiest are shown", report.left_out));
             return Ok(Some(report));
         }
         Err(_) if bytes.is_empty() => {
             note(&format!(
-                "gateway {gateway:?} has not told of its clients: it is down, starting, or an older program"
+                "gateway {gateway:?} has not reported its clients: it is down, is starting, or runs an older version"
             ));
         }
-        Err(error) => note(&format!("what gateway {gateway:?} tells of its clients can't be read: {error}")),
+        Err(error) => note(&format!("cannot parse the client report of gateway {gateway:?}: {error}")),
     }
     Ok(None)
 }

@@ -156,13 +156,16 @@ impl Chain {
             let why = match entries.iter().find(|entry| entry.number >= number) {
                 Some(entry) if entry == last || entry.verify(Some(last)).is_ok() => None,
                 Some(entry) if entry.number - number > 1 => {
-                    Some("it no longer keeps what follows; export to a new file, with --follow")
+                    Some("the cluster has already discarded the next entries; export to a new file with --follow")
                 }
-                _ => Some("it is another cluster's, was restored from a backup, or one of the two was rewritten"),
+                _ => Some(
+                    "the file is from another cluster, the cluster was restored from a backup, or one of the two \
+                     trails was modified",
+                ),
             };
             if let Some(why) = why {
                 return Err(CliError::Conflict {
-                    what: format!("the cluster's audit trail does not continue the file's entry {number}: {why}"),
+                    what: format!("the cluster's audit trail does not continue from entry {number} of the file: {why}"),
                 });
             }
             entries.retain(|entry| entry.number > number);
@@ -178,13 +181,13 @@ impl Chain {
 
     fn summary(&self) -> (String, Verified) {
         let (Some(first), Some(last)) = (self.first, &self.last) else {
-            return ("the trail is empty".into(), Verified::default());
+            return ("the audit trail is empty".into(), Verified::default());
         };
         let (last, hash) = (last.number, hex(&last.hash));
-        let mut text = format!("entries {first} to {last} are one chain, which ends in {hash}");
+        let mut text = format!("entries {first} to {last} form an unbroken chain that ends in {hash}");
         if first > 1 {
             text.push_str(&format!(
-                "; those before {first} are gone and not verified: only an earlier export has them"
+                "; entries before {first} are gone and were not verified: only an earlier export contains them"
             ));
         }
         (text, Verified { first: Some(first), last: Some(last), hash: Some(hash), appended: None })
@@ -202,7 +205,7 @@ fn read_export(path: &Path) -> Result<Chain, CliError> {
         }
         let unreadable = || CliError::Config {
             path: path.to_owned(),
-            reason: format!("line {number} is not a whole entry of an audit trail"),
+            reason: format!("line {number} is not a complete audit trail entry"),
         };
         let entry = line.strip_suffix(b"\n").and_then(from_json).ok_or_else(unreadable)?;
         chain.push(&entry).map_err(|source| CliError::Chain { of: format!("in {}", path.display()), source })?;
@@ -310,8 +313,8 @@ mod tests {
             trail[..exported].iter().for_each(|entry| chain.push(entry).expect("a chain"));
             chain.follow(trail[2..].to_vec()).map(|_| chain.report().human).map_err(|error| error.to_string())
         };
-        assert!(verify(0).expect("a chain").contains("those before 3 are gone"));
-        assert!(verify(1).expect_err("a gap").contains("no longer keeps what follows"));
+        assert!(verify(0).expect("a chain").contains("entries before 3 are gone"));
+        assert!(verify(1).expect_err("a gap").contains("already discarded the next entries"));
         assert!(!verify(2).expect("a chain").contains("gone"));
     }
 }

@@ -65,8 +65,13 @@ fn open(place: Option<Place>, args: &VerifyArgs) -> Result<(String, Repository),
     };
     let config: ApiConfig = config::load(&path)?;
     match config.repository()? {
-        Some(repository) => Ok((format!("what {} names", path.display()), repository)),
-        None => Err(CliError::Config { path, reason: "says nothing of where backups are kept".to_owned() }),
+        Some(repository) => Ok((format!("the repository configured in {}", path.display()), repository)),
+        None => Err(CliError::Config {
+            path,
+            reason: "no backup repository is configured; set backup_folder or \
+                                                      backup_s3"
+                .to_owned(),
+        }),
     }
 }
 
@@ -104,7 +109,7 @@ impl Report {
         self.damaged.extend(wrong.backups.iter().cloned());
         if self.told.len() < TOLD_MAX {
             let reason = reasons(&wrong.reason);
-            let at = wrong.offset.map(|offset| format!(", disk from byte {offset}")).unwrap_or_default();
+            let at = wrong.offset.map(|offset| format!(", at volume offset {offset}")).unwrap_or_default();
             let line = format!("backup {}{at}: {reason}", wrong.backups.join(", "));
             let value = FaultJson { backups: wrong.backups.clone(), offset: wrong.offset, reason };
             self.told.push((line, value));
@@ -115,10 +120,10 @@ impl Report {
         let (lines, faults): (Vec<String>, Vec<FaultJson>) = self.told.into_iter().unzip();
         let mut text = lines.join("\n");
         if self.faults > faults.len() {
-            text.push_str(&format!("\nand {} faults more", self.faults - faults.len()));
+            text.push_str(&format!("\nand {} more errors", self.faults - faults.len()));
         }
         let backups = format!("{} backup{}", self.backups, if self.backups == 1 { "" } else { "s" });
-        text.push_str(&format!("\n{backups} verified, {} of data are as they were written", format_bytes(self.bytes)));
+        text.push_str(&format!("\n{backups} verified, {} of data intact", format_bytes(self.bytes)));
         let json = VerificationJson {
             backups: self.backups,
             bytes: self.bytes,
@@ -126,7 +131,7 @@ impl Report {
             fault_count: self.faults,
             faults,
         };
-        let failure = format!("{} of {backups} can't be restored as they were", self.damaged.len());
+        let failure = format!("{} of {backups} cannot be restored intact", self.damaged.len());
         Output::new(text.trim_start(), json).failed((self.faults > 0).then_some(failure))
     }
 }
@@ -161,9 +166,10 @@ mod tests {
             offset: Some(8 << 20),
         });
         let output = report.output();
-        let expected = "backup x, y, disk from byte 8388608: v/0/a is missing\n3 backups verified, 4MiB of data are as they were written";
+        let expected =
+            "backup x, y, at volume offset 8388608: v/0/a is missing\n3 backups verified, 4MiB of data intact";
         assert_eq!(output.human, expected);
-        assert_eq!(output.failure.as_deref(), Some("2 of 3 backups can't be restored as they were"));
+        assert_eq!(output.failure.as_deref(), Some("2 of 3 backups cannot be restored intact"));
         assert_eq!(output.json["damaged"], json!(["x", "y"]));
         let good = Report { backups: 1, ..Report::default() }.output();
         assert_eq!((good.human.lines().count(), good.failure), (1, None));

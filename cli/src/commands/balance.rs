@@ -17,12 +17,12 @@ pub async fn run(control: &Control, command: BalanceCommand) -> Result<Output, C
         BalanceCommand::Status => status(control).await,
         BalanceCommand::Pause => {
             control.ask(ControlRequest::BalancePause { paused: true }).await?;
-            let text = "nothing moves for balance until `ashlar balance resume`; what has begun is finished";
+            let text = "rebalancing is paused until `ashlar balance resume`; moves in progress will finish";
             Ok(Output::new(text, PausedJson { paused: true }))
         }
         BalanceCommand::Resume => {
             control.ask(ControlRequest::BalancePause { paused: false }).await?;
-            Ok(Output::new("placement groups move for balance again", PausedJson { paused: false }))
+            Ok(Output::new("rebalancing resumed", PausedJson { paused: false }))
         }
     }
 }
@@ -50,10 +50,10 @@ async fn status(control: &Control) -> Result<Output, CliError> {
     }
     let _ = writeln!(text, "balance  the fullest OSD has {}", balance_text(summary.balance));
     if summary.copies > 0 {
-        let _ = writeln!(text, "         {} when all of this is done", balance_text(summary.balance_then));
+        let _ = writeln!(text, "         {} after the planned moves", balance_text(summary.balance_then));
     }
     if is_paused {
-        let _ = writeln!(text, "paused   nothing moves for balance; `ashlar balance resume` goes on with it");
+        let _ = writeln!(text, "paused   rebalancing is paused; resume it with `ashlar balance resume`");
     }
     let json = BalanceStatusJson {
         paused: is_paused,
@@ -71,9 +71,11 @@ pub fn describe(moving: &Moving) -> String {
     match (moving.pgs.len(), moving.arriving.values().sum::<usize>()) {
         (0, 0) => "nothing".to_owned(),
         (0, copies) => {
-            format!("{} made or brought up to date: {}", count(copies, "copy is", "copies are"), to.join(", "))
+            format!("{} being created or resynchronized: {}", count(copies, "copy is", "copies are"), to.join(", "))
         }
-        (pgs, 0) => format!("{} to move to other OSDs", count(pgs, "placement group is", "placement groups are")),
+        (pgs, 0) => {
+            format!("{} waiting to move to other OSDs", count(pgs, "placement group is", "placement groups are"))
+        }
         (pgs, _) => {
             let pgs = count(pgs, "placement group is", "placement groups are");
             format!("{pgs} moving to other OSDs: {}", to.join(", "))

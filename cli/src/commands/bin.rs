@@ -30,7 +30,7 @@ pub async fn delete(control: &Control, args: DeleteArgs) -> Result<Output, CliEr
             };
             let until = utc(info.expires_at);
             let text =
-                format!("volume {name} is in the bin until {until}; `ashlar bin restore {}` brings it back", info.id);
+                format!("volume {name} is in the bin until {until}; restore it with `ashlar bin restore {}`", info.id);
             Ok(Output::new(text, bin_json(info)))
         }
         _ => Ok(Output::new(format!("volume {name} deleted"), DeletedJson { name, deleted: true })),
@@ -76,10 +76,10 @@ fn find<'a>(infos: &'a [BinInfo], text: &str) -> Result<&'a BinInfo, CliError> {
     let found: Vec<&BinInfo> = named(infos, text).collect();
     let what = match &found[..] {
         [info] => return Ok(info),
-        [] => format!("volume {text:?} is not in the bin; `ashlar bin list` says what is"),
+        [] => format!("volume {text:?} is not in the bin; see `ashlar bin list`"),
         several if several.iter().all(|info| is_named(info)) => {
             let ids: Vec<String> = several.iter().map(|info| info.id.to_string()).collect();
-            format!("{} volumes in the bin were named {text}; say which by its id: {}", ids.len(), ids.join(", "))
+            format!("{} volumes in the bin are named {text}; specify one by its id: {}", ids.len(), ids.join(", "))
         }
         several => {
             let ways =
@@ -97,12 +97,12 @@ async fn restore(control: &Control, text: &str, name: Option<Name>) -> Result<Ou
     match control.ask(ControlRequest::BinRestore { volume, name }).await {
         Ok(ControlReply::Volume(volume)) => {
             let text =
-                format!("volume {} is back: {} in pool {}", volume.name, format_bytes(volume.size), volume.pool_name);
+                format!("volume {} restored: {} in pool {}", volume.name, format_bytes(volume.size), volume.pool_name);
             Ok(Output::new(text, volume_json(&volume)))
         }
         Ok(reply) => Err(CliError::unexpected("bin restore", &reply)),
         Err(CliError::Control(ControlClientError::Refused(ControlError::Exists { what, name }))) => {
-            let way = "bring this one back under another name with --name";
+            let way = "use --name to restore the volume under another name";
             Err(CliError::Conflict { what: format!("{what} {name:?} exists already; {way}") })
         }
         Err(error) => Err(error),

@@ -20,7 +20,7 @@ pub fn sim(args: &SimArgs, as_json: bool) -> Result<Output, CliError> {
         }
     });
     if let Some(source) = reader_left {
-        return Err(CliError::System { what: "cannot print", source });
+        return Err(CliError::System { what: "cannot write to standard output", source });
     }
     let failures: Vec<_> = summary
         .failures

@@ -19,7 +19,9 @@ pub async fn run(
     let command = |gateway| ControlRequest::Detach { name: name.clone(), gateway };
     match (gateway, initiator) {
         (_, Some(_)) if name.snapshot.is_some() => {
-            return Err(CliError::Conflict { what: format!("{name} is a snapshot, which no host has over iSCSI") });
+            return Err(CliError::Conflict {
+                what: format!("--initiator does not apply to {name}: a snapshot cannot be attached over iSCSI"),
+            });
         }
         (_, Some(initiator)) => {
             let change = attach::dismiss(control, &volume, &initiator).await?;

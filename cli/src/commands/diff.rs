@@ -63,11 +63,11 @@ fn sides(compared: &Compared, from: Option<&Observer>, to: &Observer) -> Result<
     let Some((from, from_name)) = from.zip(compared.from.as_ref()) else {
         return match to.base {
             Some(_) => Ok(Sides::new(&[], to)),
-            None => Err(CliError::Conflict { what: format!("volume {} is no clone", to_name.volume) }),
+            None => Err(CliError::Conflict { what: format!("volume {} is not a clone", to_name.volume) }),
         };
     };
     if from.state().id.volume != to.id.volume {
-        let what = format!("{from_name} and {to_name} are of two volumes; only what is of one can be compared");
+        let what = format!("cannot compare {from_name} and {to_name}: they belong to different volumes");
         return Err(CliError::Conflict { what });
     }
     Ok(Sides::new(&from.state().layers, to))
@@ -136,7 +136,10 @@ async fn look_again(
     if common(from.state(), to.state()) == common(&from_now, &to_now) {
         return Ok(());
     }
-    let what = format!("volume {} was reverted meanwhile, so this is not what changed; compare again", to_name.volume);
+    let what = format!(
+        "volume {} was reverted during the comparison, so the result is invalid; compare again",
+        to_name.volume
+    );
     Err(CliError::Conflict { what })
 }
 
@@ -150,7 +153,7 @@ async fn look(cluster: &Cluster, name: &DiskName, observer: &Observer) -> Result
 
 fn gone(name: &DiskName) -> CliError {
     let kind = if name.snapshot.is_some() { "snapshot" } else { "volume" };
-    CliError::Conflict { what: format!("{kind} {name} was deleted meanwhile") }
+    CliError::Conflict { what: format!("{kind} {name} was deleted during the comparison") }
 }
 
 fn unwritten(source: std::io::Error) -> CliError {

@@ -25,5 +25,5 @@ pub async fn run(control: &Control, args: FlattenArgs) -> Result<Output, CliErro
     }
     let stood_on =
         before.origin.as_deref().map_or_else(String::new, |origin| format!(" of {}", describe_origin(origin)));
-    Ok(Output::new(format!("volume {name} is flattened: no clone{stood_on} any more"), volume_json(&volume)))
+    Ok(Output::new(format!("volume {name} is flattened and is no longer a clone{stood_on}"), volume_json(&volume)))
 }

@@ -37,14 +37,17 @@ pub async fn restart(place: Option<Place>, args: RestartArgs) -> Result<Output, 
         }
     };
     if gateways.is_empty() {
-        let what = "no such gateway runs in a cluster's folder here; name another one's file with --config".to_owned();
+        let what =
+            "no matching gateway is running in a local cluster directory; specify the gateway's configuration file \
+             with --config"
+                .to_owned();
         return Err(CliError::Conflict { what });
     }
     let (mut lines, mut values) = (Vec::new(), Vec::new());
     for (name, socket) in gateways {
         let Restarted { connections, vhost_user_connections, milliseconds } = restart::ask(&name, &socket).await?;
-        let kept = format!("{connections} of NBD, {vhost_user_connections} of vhost-user");
-        lines.push(format!("{name} is restarted after {milliseconds} ms; connections kept: {kept}"));
+        let kept = format!("{connections} NBD, {vhost_user_connections} vhost-user");
+        lines.push(format!("{name} restarted in {milliseconds} ms; connections kept: {kept}"));
         values.push(RestartJson { gateway: name, connections, vhost_user_connections, milliseconds });
     }
     Ok(Output::new(lines.join("\n"), values))
@@ -55,7 +58,7 @@ pub async fn check_registered(control: &Control, name: &str) -> Result<(), CliEr
     match all(control).await {
         Ok(gateways) if gateways.iter().any(|gateway| gateway.name == name) => Ok(()),
         Ok(_) => {
-            let what = format!("no gateway {name:?} has ever started; `ashlar gateway list` lists those that have");
+            let what = format!("no gateway {name:?} has ever started; see `ashlar gateway list`");
             Err(CliError::Conflict { what })
         }
         // An older leader doesn't list them.

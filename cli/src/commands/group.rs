@@ -57,7 +57,7 @@ async fn create(control: &Control, name: Name, volumes: Vec<Name>, patience: Dur
     let mut group = ask(control, "snapshot group create", request).await?;
     let left_out = std::mem::take(&mut group.left_out);
     for volume in &left_out {
-        output::note(&format!("ashlar: volume {volume} is an independent disk, and left out"));
+        output::note(&format!("ashlar: volume {volume} is an independent disk and was left out of the group"));
     }
     while group.state == SnapshotState::Creating {
         if Instant::now() >= deadline {
@@ -80,7 +80,7 @@ async fn pending(control: &Control, group: &SnapshotGroupInfo) -> Result<String,
             return Ok(pgs);
         }
     }
-    Ok("nothing any more".to_owned())
+    Ok("the final confirmation".to_owned())
 }
 
 async fn ask(control: &Control, what: &'static str, request: ControlRequest) -> Result<SnapshotGroupInfo, CliError> {

@@ -21,7 +21,7 @@ pub fn describe(view: &ClusterView, pool: &PoolInfo) -> String {
     let waits = if view.layout.as_ref().is_some_and(|layout| layout.is_paused) {
         "; paused until `ashlar balance resume`".to_owned()
     } else if view.pgs.get(&next).is_some_and(|config| config.joining().next().is_some()) {
-        format!("; waits until {next} is in sync")
+        format!("; waiting until {next} is in sync")
     } else {
         String::new()
     };
@@ -34,7 +34,7 @@ fn own_splits(view: &ClusterView, pg: PgId) -> impl Iterator<Item = Split> + '_ 
 }
 
 pub fn describe_splits(view: &ClusterView, pg: PgId) -> String {
-    let line = |Split { parent, child, epoch }| format!("split   {child} took half of {parent} at {epoch}\n");
+    let line = |Split { parent, child, epoch }| format!("split   {child} was split from {parent} at {epoch}\n");
     own_splits(view, pg).map(line).collect()
 }
 

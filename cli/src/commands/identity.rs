@@ -24,18 +24,22 @@ pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Res
     let config: ApiConfig = config::load(&path)?;
     let refused = |reason: &str| CliError::Config { path: path.clone(), reason: reason.to_owned() };
     if config.keystone.is_some() {
-        return Err(refused("keystone: users and their roles are there, not in the cluster"));
+        return Err(refused("keystone: users and roles are managed by Keystone; restore the administrator there"));
     }
-    let openrc = config.openrc.as_ref().ok_or_else(|| refused("openrc: must say where the new password goes"))?;
+    let openrc = config
+        .openrc
+        .as_ref()
+        .ok_or_else(|| refused("openrc: must be set to the file that receives the new password"))?;
     let control = Control::of_daemon(&config.mds, config.credentials.as_deref(), Role::Api, None)?;
     // Who can't reach the cluster keeps his old password.
     control.view().await?;
     let url = config.identity_url();
-    let password = openrc::create(openrc, &url)?;
+    let password = openrc::create(openrc, &config)?;
     let identity = Identity::new(Service::new(Arc::new(control.client().clone())), url);
     let failed = |source: Fault| CliError::Daemon { what: "cannot restore the user admin", source: source.into() };
     identity.restore_admin(&password, &host_name()).await.map_err(failed)?;
-    let text = format!("The user admin may do everything again, and has a new password: `. {}`", openrc.display());
+    let text =
+        format!("The user admin has full access again and a new password. Load it with `. {}`", openrc.display());
     Ok(Output::new(text, RestoredAdminJson { openrc: openrc.clone() }))
 }
 

@@ -41,7 +41,8 @@ fn save(bytes: &[u8], file: &Path) -> Result<Output, CliError> {
     let present = file.is_file().then(|| load(file, ClusterState::decode).ok()).flatten();
     if let Some(newer) = present.filter(|old| old.cluster() == state.cluster() && old.applied() > state.applied()) {
         let reason = format!(
-            "holds revision {} of this cluster, and is not overwritten with the older revision {}; name another file",
+            "contains revision {} of this cluster; refusing to overwrite it with the older revision {}; choose \
+             another file",
             newer.applied(),
             state.applied()
         );
@@ -49,8 +50,10 @@ fn save(bytes: &[u8], file: &Path) -> Result<Output, CliError> {
     }
     write(file, bytes)?;
     let (cluster, revision) = (state.cluster().to_string(), state.applied());
-    let text =
-        format!("{} has the metadata of cluster {cluster} at revision {revision}; it holds secrets", file.display());
+    let text = format!(
+        "saved the metadata of cluster {cluster} at revision {revision} to {}; the file contains secrets",
+        file.display()
+    );
     Ok(Output::new(text, BackupJson { file: file.to_owned(), cluster, revision, bytes: bytes.len() }))
 }
 
@@ -58,8 +61,8 @@ pub fn survey(disk: &Path, file: &Path) -> Result<Output, CliError> {
     let survey = survey_disk(disk)?;
     write(file, &backup::encode_survey(&survey))?;
     let Survey { osd, is_damaged, pgs, .. } = survey;
-    let damage = if is_damaged { "; the disk is damaged, `ashlar osd fsck` says how" } else { "" };
-    let text = format!("{} has what {osd} holds of {} placement groups{damage}", file.display(), pgs.len());
+    let damage = if is_damaged { "; the disk is damaged, run `ashlar osd fsck` for details" } else { "" };
+    let text = format!("saved the survey of {osd} to {}: {} placement groups{damage}", file.display(), pgs.len());
     Ok(Output::new(text, SurveyJson { file: file.to_owned(), osd: osd.0, pgs: pgs.len(), damaged: is_damaged }))
 }
 
@@ -89,10 +92,13 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
         {
             Site::record_nodes(layout, &mut cluster, &[])?;
         }
-        lines.push(format!("{} is restored; start this node, then the OSDs, then the rest", config.data_dir.display()));
+        lines.push(format!(
+            "{} is restored; start this node, then the OSDs, then the other daemons",
+            config.data_dir.display()
+        ));
     }
-    let refusal =
-        "nothing is restored, since data would be lost; use a newer backup and all surveys, or --accept-data-loss";
+    let refusal = "nothing was restored because data would be lost; use a newer backup and the surveys of all OSDs, or pass \
+         --accept-data-loss";
     Ok(Output::new(lines.join("\n"), value).failed((!is_restored).then(|| refusal.to_owned())))
 }
 
@@ -102,7 +108,7 @@ fn survey_folder(place: Option<Place>) -> Result<(PathBuf, Vec<Survey>), CliErro
     for service in cluster.services() {
         if process::running(&layout.pid_file(service))?.is_some() {
             return Err(CliError::Conflict {
-                what: format!("{service} runs; stop the cluster with `ashlar down` first"),
+                what: format!("{service} is running; stop the cluster with `ashlar down` first"),
             });
         }
     }
@@ -119,7 +125,7 @@ fn survey_folder(place: Option<Place>) -> Result<(PathBuf, Vec<Survey>), CliErro
 fn survey_disk(path: &Path) -> Result<Survey, CliError> {
     let disk = inspect::open_stopped(path)?;
     let survey = ashlar_osd_core::store::survey::survey(&mut |at, len| inspect::read(&disk, at, len));
-    survey.ok_or_else(|| CliError::Config { path: path.to_owned(), reason: "is not the disk of an OSD".into() })
+    survey.ok_or_else(|| CliError::Config { path: path.to_owned(), reason: "is not an OSD disk".into() })
 }
 
 /// Arguments in the wrong order must not cost a disk.
@@ -127,7 +133,7 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     if path.exists() && (!path.is_file() || crate::disk::owner(path).is_some()) {
         return Err(CliError::Config {
             path: path.to_owned(),
-            reason: "is a disk or a folder, and is not overwritten".into(),
+            reason: "is a disk or a directory; refusing to overwrite it".into(),
         });
     }
     private_file::write(path, bytes)
@@ -137,7 +143,8 @@ fn load<T>(path: &Path, decode: fn(&[u8]) -> Result<T, FormatError>) -> Result<T
     if crate::disk::owner(path).is_some() {
         return Err(CliError::Config {
             path: path.to_owned(),
-            reason: "is a disk; `ashlar osd survey` reads those".into(),
+            reason: "is an OSD disk, not a backup or survey file; create a survey of it with `ashlar osd survey`"
+                .into(),
         });
     }
     let bytes =

@@ -16,7 +16,7 @@ pub async fn run(control: &Control, args: MigrateArgs) -> Result<Output, CliErro
     let begun = job::ask(control, request).await?;
     job::attend(control, begun.clone(), how).await?;
     if how.no_wait {
-        let text = format!("volume {name} is migrating to pool {pool} by {}", begun.id);
+        let text = format!("volume {name} is being migrated to pool {pool} by {}", begun.id);
         return Ok(Output::new(text, job::job_json(&begun)));
     }
     let volume = control.volume(name.clone()).await?;

@@ -13,8 +13,10 @@ const VOLUMES_PER_REQUEST: usize = 64;
 /// Before a volume is made.
 pub fn check(provision: Provision, mode: DiskMode) -> Result<(), CliError> {
     if provision == Provision::Eager && mode == DiskMode::IndependentNonpersistent {
-        let what =
-            format!("a volume that is {} can't be eager: zeroes would be dropped as all that is written", mode.word());
+        let what = format!(
+            "an {} volume cannot be eager-zeroed: the zeroes would be discarded like every other write",
+            mode.word()
+        );
         return Err(CliError::Conflict { what });
     }
     Ok(())
@@ -32,10 +34,10 @@ pub async fn set(
     let Some(volume) = volumes.pop().filter(|volume| volume.id == id) else {
         return Err(CliError::unexpected("volume set", &ControlReply::Volumes(volumes)));
     };
-    barrier::wait_until_passed(control, &name.clone().into(), id, "given another mode").await?;
+    barrier::wait_until_passed(control, &name.clone().into(), id, "switched to another disk mode").await?;
     let volume = reserve::wait(control, volume, patience).await?;
     if was != Provision::Thin && volume.provision == Provision::Thin {
-        let done = format!("volume {name} is {} now", volume.disk_mode.word());
+        let done = format!("volume {name} is now {}", volume.disk_mode.word());
         return Err(CliError::BecameThin { name: name.to_string(), done });
     }
     Ok(volume)
@@ -51,7 +53,7 @@ pub async fn set_new(
     if volume.disk_mode == mode {
         return Ok(volume);
     }
-    let (made, name) = (format!("volume {} is made", volume.name), volume.name.to_string());
+    let (made, name) = (format!("volume {} was created", volume.name), volume.name.to_string());
     set(control, volume, mode, patience).await.map_err(|error| not_set(made, name, mode, error))
 }
 
@@ -70,7 +72,8 @@ pub async fn set_clones(
         match ask(control, names, mode).await {
             Ok(set) => volumes.extend(set),
             Err(error) => {
-                let made = format!("of {} clones that are made {} are {}", clones.len(), volumes.len(), mode.word());
+                let made =
+                    format!("{} clones were created and {} of them are {}", clones.len(), volumes.len(), mode.word());
                 return Err(not_set(made, some[0].name.to_string(), mode, error));
             }
         }

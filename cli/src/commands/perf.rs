@@ -32,7 +32,7 @@ pub async fn run(control: &Control, args: &PerfArgs, as_json: bool) -> Result<Ou
             return Ok(output);
         }
         let is_read = print_to_reader(&if as_json { output.json.to_string() } else { output.human });
-        if !is_read.map_err(|source| CliError::System { what: "cannot print", source })? {
+        if !is_read.map_err(|source| CliError::System { what: "cannot write to standard output", source })? {
             return Ok(Output::new("", Value::Null));
         }
     }
@@ -133,7 +133,7 @@ fn section(title: &str, span: &str, stages: &PerfReport) -> String {
         table.row(cells.into_iter().chain(quantiles).chain([show(histogram.max() as f64)]));
     }
     if is_empty {
-        return format!("{title}: nothing {span}\n");
+        return format!("{title}: no activity {span}\n");
     }
     format!("{title}, {span}\n{}", table.render())
 }
@@ -240,14 +240,14 @@ mod tests {
         let first = "cluster, since each OSD's start\nSTAGE          COUNT  MEAN   P50";
         assert!(output.human.starts_with(first), "{}", output.human);
         assert!(output.human.contains("\n  write.admit  2      150us"), "{}", output.human);
-        assert!(output.human.ends_with("\nosd.2 (down): nothing since its start\n"), "{}", output.human);
+        assert!(output.human.ends_with("\nosd.2 (down): no activity since its start\n"), "{}", output.human);
         let json = &output.json;
         assert_eq!((&json["cluster"]["write"]["count"], &json["cluster"]["write"]["max"]), (&json!(2), &json!(200)));
         assert_eq!((&json["osds"][1]["stages"]["read"]["count"], &json["osds"][1]["boot"]), (&json!(0), &Value::Null));
         let one = snapshot(7, &[100], Some(2)).output(Some(3));
         assert_eq!(
             (one.human.as_str(), one.json["osds"].as_array().map(Vec::len)),
-            ("osd.2 (down): nothing in 3 s\n", Some(1))
+            ("osd.2 (down): no activity in 3 s\n", Some(1))
         );
         assert_eq!(one.json.get("cluster"), None);
     }

@@ -34,10 +34,10 @@ fn reason_word(reason: MoveReason) -> &'static str {
 /// As in "3 copies are to move ...".
 pub fn reason_text(reason: MoveReason) -> &'static str {
     match reason {
-        MoveReason::Copies => "since there are too few or too many",
-        MoveReason::Out => "from OSDs that are to hold nothing",
-        MoveReason::Domain => "to be further apart",
-        MoveReason::Balance => "to fill the OSDs evenly",
+        MoveReason::Copies => "to match the replica count",
+        MoveReason::Out => "to drain OSDs",
+        MoveReason::Domain => "to satisfy the failure domain",
+        MoveReason::Balance => "to balance the OSDs",
     }
 }
 
@@ -137,7 +137,7 @@ impl Summary {
             parts.push(format!("{}, about {}", count(self.copies, "copy", "copies"), format_bytes(self.bytes)));
         }
         if self.dropped > 0 {
-            parts.push(format!("{} given up", count(self.dropped, "copy is", "copies are")));
+            parts.push(format!("{} removed", count(self.dropped, "copy is", "copies are")));
         }
         if parts.is_empty() {
             return "nothing".to_owned();
@@ -150,7 +150,7 @@ impl Summary {
     /// A line for each pool that grows.
     pub fn describe_splits(&self) -> String {
         let line = |(pool, now, then): &(String, u32, u32)| {
-            format!("splits   pool {pool} grows from {now} to {then} placement groups, which copies nothing\n")
+            format!("splits   pool {pool} grows from {now} to {then} placement groups; splitting copies no data\n")
         };
         self.grown.iter().map(line).collect()
     }
@@ -158,8 +158,7 @@ impl Summary {
     /// What is to be added, if anything is.
     pub fn describe_stuck(&self) -> Option<String> {
         let copies = count(usize::try_from(self.stuck).unwrap_or(usize::MAX), "copy", "copies");
-        (self.stuck > 0)
-            .then(|| format!("{copies} on OSDs that are to hold nothing: no other OSD may take them; add some"))
+        (self.stuck > 0).then(|| format!("{copies} on draining OSDs: no other OSD is eligible; add OSDs"))
     }
 
     pub fn json(&self) -> PlanJson {
@@ -312,7 +311,7 @@ pub mod tests {
         let balances = [summary.balance, summary.balance_then].map(|balance| balance.map(rounded));
         assert_eq!(balances, [Some(1.5); 2], "of three, before and after");
         assert_eq!(summary.describe_stuck(), None);
-        assert_eq!(summary.describe(), "1 copy, about 200B: 1 to fill the OSDs evenly");
+        assert_eq!(summary.describe(), "1 copy, about 200B: 1 to balance the OSDs");
         assert_eq!(to_value(summary.json())["reasons"]["balance"], 1);
     }
 

@@ -95,7 +95,8 @@ async fn create(control: &Control, args: PoolCreateArgs) -> Result<Output, CliEr
     let apart = placement::apart(&view, pool.id);
     let warning = match ec.filter(|_| degraded_ok && apart.is_impossible()) {
         Some(code) => format!(
-            "\nit is degraded from the start: until there are {} {}, the loss of one may cost more than one shard, or some shards are not kept at all",
+            "\nthe pool starts degraded: until there are {} {}, a single failure may lose more than one shard, or \
+             some shards are not stored at all",
             code.shards(),
             placement::plural(apart.wanted)
         ),
@@ -119,7 +120,7 @@ fn check_domains(view: &ClusterView, spec: &PoolSpec, code: Code, is_asked_for: 
         }
         false => "add more, or use a smaller code; even --degraded-ok needs an OSD for each data shard",
     };
-    let within = if spec.scope == Default::default() { "" } else { " of the class and zone that are asked for" };
+    let within = if spec.scope == Default::default() { "" } else { " in the requested class and zone" };
     Err(CliError::Conflict {
         what: format!("{code} needs {need} {}, and the cluster has {have}{within}; {way}", placement::plural(domain)),
     })
@@ -129,8 +130,8 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
     let PoolSetArgs { name, pgs, replicas, ec, min_size, failure_domain, scope, over_commit, bin_retention } = args;
     if let Some(code) = ec {
         let what = format!(
-            "the code of pool {name} can't be changed in place; `ashlar pool create NEW --ec {code}`, then `ashlar volume migrate VOLUME --pool NEW` \
-             for each volume, which may be in use meanwhile"
+            "the erasure code of pool {name} cannot be changed in place; run `ashlar pool create NEW --ec {code}`, \
+             then `ashlar volume migrate VOLUME --pool NEW` for each volume; the volumes can stay in use"
         );
         return Err(CliError::Conflict { what });
     }
@@ -171,15 +172,15 @@ async fn set(control: &Control, args: PoolSetArgs) -> Result<Output, CliError> {
         control.ask(ControlRequest::PoolSet { name: name.clone(), over_commit }).await?;
         let ratio = over_commit.map(|ratio| f64::from(ratio.0) / 100.0);
         said.push(match ratio {
-            Some(ratio) => format!("volumes of pool {name} may have {ratio} times what its OSDs hold"),
-            None => format!("volumes of pool {name} may have any size"),
+            Some(ratio) => format!("pool {name} may provision up to {ratio} times the capacity of its OSDs"),
+            None => format!("pool {name} has no over-commit limit"),
         });
         json.over_commit = Some(ratio);
     }
     if let Some(seconds) = bin_retention {
         keep_deleted(control, &name, seconds).await?;
         said.push(match seconds {
-            0 => format!("deleted volumes of pool {name} are not kept"),
+            0 => format!("deleted volumes of pool {name} are not kept in the bin"),
             _ => format!("deleted volumes of pool {name} are kept in the bin for {}", span_text(seconds)),
         });
         json.bin_retention = Some(seconds);

@@ -35,14 +35,14 @@ async fn change(control: &Control, of: QosTarget, settings: Option<&[Setting]>) 
     }
     if of.name.snapshot.is_some() {
         return Err(CliError::Conflict {
-            what: format!("{} is a snapshot; --attachment limits who reads it", of.name),
+            what: format!("{} is a snapshot; use --attachment to limit one of its attachments", of.name),
         });
     }
     let volume = control.volume(of.name.volume).await?;
     let qos = settings.map(|settings| with(*volume.qos, settings)).transpose()?.unwrap_or_default();
     control.ask(ControlRequest::VolumeSetQos { names: vec![volume.name.clone()], qos: Box::new(qos) }).await?;
     let settings = qos.settings();
-    let text = if settings.is_empty() { "no limits, and the usual share".to_owned() } else { describe(&settings) };
+    let text = if settings.is_empty() { "no limits, default weight".to_owned() } else { describe(&settings) };
     let value = VolumeQosJson { volume: volume.name.clone(), qos: settings_json(&settings) };
     Ok(Output::new(format!("volume {}: {text}", volume.name), value))
 }
@@ -53,7 +53,9 @@ fn with(qos: Qos, settings: &[Setting]) -> Result<Qos, CliError> {
 
 pub fn attachment_limits(limits: Limits, settings: &[Setting]) -> Result<Limits, CliError> {
     if !settings.iter().all(Setting::is_limit) {
-        let what = "weight and reservation are a volume's, not an attachment's: `qos set VOLUME` sets them".to_owned();
+        let what =
+            "weight and reservation apply to a volume, not to an attachment; set them with `ashlar qos set VOLUME`"
+                .to_owned();
         return Err(CliError::Conflict { what });
     }
     Ok(with(Qos { limits, ..Qos::default() }, settings)?.limits)

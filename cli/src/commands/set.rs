@@ -43,12 +43,15 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
             }
             true if may_shrink => shrink_unused(control, &volume, size, force).await?,
             true => {
-                let (has, way) = (format_bytes(volume.size), "--shrink makes it smaller");
-                return Err(CliError::Conflict { what: format!("volume {name} has {has}, which is more; {way}") });
+                let (has, way) = (format_bytes(volume.size), "use --shrink to make it smaller");
+                return Err(CliError::Conflict {
+                    what: format!("volume {name} is {has}, larger than the requested size; {way}"),
+                });
             }
             false if may_shrink && size > volume.size => {
                 let has = format_bytes(volume.size);
-                let what = format!("volume {name} has {has}, which is less; without --shrink it grows");
+                let what =
+                    format!("volume {name} is {has}, smaller than the requested size; omit --shrink to extend it");
                 return Err(CliError::Conflict { what });
             }
             false => {
@@ -57,7 +60,7 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
                 let volume = ask_volume(control, "volume extend", request).await?;
                 let volume = reserve::wait(control, volume, patience).await?;
                 if was != Provision::Thin && volume.provision == Provision::Thin {
-                    let done = format!("volume {name} has {} now", format_bytes(volume.size));
+                    let done = format!("volume {name} was extended to {}", format_bytes(volume.size));
                     return Err(CliError::BecameThin { name: name.to_string(), done });
                 }
                 volume
@@ -82,12 +85,12 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
     let (size, how) = (format_bytes(volume.size), provision_word(volume.provision));
     let wipes = match wipe_freed.map(SwitchArg::is_on) {
         None => "",
-        Some(true) => "; what it frees is overwritten",
-        Some(false) => "; what it frees is not overwritten",
+        Some(true) => "; freed blocks are overwritten",
+        Some(false) => "; freed blocks are not overwritten",
     };
     let and = disk_mode.map_or(String::new(), |_| format!(" and {}", volume.disk_mode.word()));
-    let begun = shrinking.map_or(String::new(), |job| format!("; {job} shrinks it"));
-    let text = format!("volume {} is {how}{and} now and has {size}{}{wipes}{begun}", volume.name, if_reserved(&volume));
+    let begun = shrinking.map_or(String::new(), |job| format!("; {job} is shrinking it"));
+    let text = format!("volume {} is now {how}{and}, size {size}{}{wipes}{begun}", volume.name, if_reserved(&volume));
     Ok(Output::new(text, volume_json(&volume)))
 }
 
@@ -96,9 +99,9 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
 async fn shrink_unused(control: &Control, volume: &VolumeInfo, size: u64, force: bool) -> Result<VolumeInfo, CliError> {
     if volume.disk_mode == DiskMode::IndependentNonpersistent {
         // The metadata service would say so when the end is discarded already.
-        let (name, why) = (&volume.name, "what it falls back to holds its end");
-        let way = "give it `--disk-mode dependent` in the same command";
-        let what = format!("volume {name} is {} and can't be shrunk: {why}; {way}", volume.disk_mode.word());
+        let (name, why) = (&volume.name, "its base would still hold the data beyond the new size");
+        let way = "add `--disk-mode dependent` to the command";
+        let what = format!("volume {name} is {} and cannot be shrunk: {why}; {way}", volume.disk_mode.word());
         return Err(CliError::Conflict { what });
     }
     let job = job::of_volume(control, volume.id).await?.filter(|job| job.kind == JobKind::Zero && !job.paused);
@@ -120,7 +123,7 @@ async fn shrink_unused(control: &Control, volume: &VolumeInfo, size: u64, force:
         shrunk = shrink_at_rest(control, volume, size, force) => shrunk,
         _ = interrupt.recv() => {
             let name = &volume.name;
-            let way = format!("`ashlar volume detach {name}` takes it from this command, `volume show` says its size");
+            let way = format!("release it with `ashlar volume detach {name}`, and check its size with `ashlar volume show {name}`");
             Err(CliError::Conflict { what: format!("interrupted while volume {name} was being shrunk; {way}") })
         }
     };
@@ -138,7 +141,7 @@ async fn resume(control: &Control, job: &JobInfo) {
         // Given up meanwhile.
         Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => {}
         Err(error) => {
-            note(&format!("{} stays paused: {error}; `ashlar job resume {}` goes on with it", job.id, job.id));
+            note(&format!("{} is still paused: {error}; resume it with `ashlar job resume {}`", job.id, job.id));
         }
         Ok(()) => {}
     }
@@ -172,7 +175,7 @@ async fn clear(disk: &Disk, name: &Name, end: u64, force: bool) -> Result<(), Cl
     let failed = |source: BlockError| CliError::Shrink { name: name.clone(), source };
     let refuse = |at: u64| {
         let what =
-            format!("volume {name} has data behind {end} bytes, the first at {at}; --force shrinks it all the same");
+            format!("volume {name} has data beyond {end} bytes, starting at {at}; use --force to shrink it anyway");
         Err(CliError::Conflict { what })
     };
     let whole = end.next_multiple_of(BLOCK_BYTES.into()).min(disk.size());

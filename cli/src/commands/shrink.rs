@@ -33,7 +33,7 @@ pub async fn run(
     // A rate is of what is written, and was refused.
     let ended = job::attend(control, begun, JobArgs { rate: None, no_wait: false }).await?;
     if let Some(failed) = ended.filter(|job| job.state == JobState::Failed) {
-        let what = failed.trouble.unwrap_or_else(|| format!("volume {name} keeps its size"));
+        let what = failed.trouble.unwrap_or_else(|| format!("volume {name} was not shrunk"));
         return Err(CliError::Conflict { what });
     }
     let now = ask_volume(control, "volume show", ControlRequest::VolumeShow { name: name.clone() }).await?;

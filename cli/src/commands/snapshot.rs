@@ -8,9 +8,8 @@ use crate::args::{SnapshotArg, SnapshotCommand};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, to_value};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Provision, SnapshotInfo, SnapshotState};
+use ashlar_types::control::{ControlReply, ControlRequest, Provision, SnapshotInfo, SnapshotState};
 use ashlar_types::{DiskName, Name, format_bytes};
-use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -56,7 +55,8 @@ async fn create(control: &Control, snapshot: &SnapshotArg, thin: bool, patience:
     let mut info = ask(control, "snapshot create", request).await?;
     while info.state == SnapshotState::Creating {
         if Instant::now() >= deadline {
-            let pgs = barrier::pending(control, info.volume).await?.unwrap_or_else(|| "nothing any more".to_owned());
+            let pgs =
+                barrier::pending(control, info.volume).await?.unwrap_or_else(|| "the final confirmation".to_owned());
             return Err(CliError::NotAvailable { name: disk_name(&info).to_string(), waited: patience, pgs });
         }
         tokio::time::sleep(PAUSE).await;
@@ -73,7 +73,7 @@ async fn check_reserved(control: &Control, snapshot: &SnapshotInfo, patience: Du
     let name = snapshot.volume_name.clone();
     let volume = ask_volume(control, "volume show", ControlRequest::VolumeShow { name }).await?;
     if volume.is_reserving && reserve::wait(control, volume, patience).await?.provision == Provision::Thin {
-        let done = format!("snapshot {} is created", disk_name(snapshot));
+        let done = format!("snapshot {} was created", disk_name(snapshot));
         return Err(CliError::BecameThin { name: snapshot.volume_name.to_string(), done });
     }
     Ok(())
@@ -95,22 +95,11 @@ async fn revert(control: &Control, snapshot: &SnapshotArg, force: bool) -> Resul
     let info = match control.ask(request).await {
         Ok(ControlReply::Volume(info)) => info,
         Ok(reply) => return Err(CliError::unexpected("snapshot revert", &reply)),
-        Err(error) => return Err(explain_attached(error)),
+        Err(error) => return Err(error.suggest_force("snapshot revert")),
     };
     barrier::wait_until_passed(control, &volume.into(), info.id, "reverted").await?;
-    let text = format!("volume {} is what {disk} is: {}", info.name, format_bytes(info.size));
+    let text = format!("volume {} reverted to {disk}: {}", info.name, format_bytes(info.size));
     Ok(Output::new(text, volume_json(&info)))
-}
-
-/// The general text names the option of another command.
-fn explain_attached(error: CliError) -> CliError {
-    match error {
-        CliError::Control(ControlClientError::Refused(ControlError::Attached { name, holder })) => {
-            let way = "detach it there, or take it away with `snapshot revert --force`";
-            CliError::Conflict { what: format!("volume {name:?} is attached to {holder}; {way}") }
-        }
-        other => other,
-    }
 }
 
 async fn ask(control: &Control, what: &'static str, request: ControlRequest) -> Result<SnapshotInfo, CliError> {

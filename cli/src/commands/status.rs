@@ -1,5 +1,6 @@
 //! `ashlar status` and `ashlar health`: how the cluster is, what is wrong, what it means and what to do.
 
+use super::maintenance::Maintenance;
 use super::osd::{osd_table, osds_json};
 use super::pool::pool_json;
 use super::volume::{attachment_json, describe_attachment};
@@ -11,6 +12,7 @@ use crate::health::{self, PgState, PgSummary, Problem};
 use crate::output::Output;
 use crate::place::Place;
 use crate::placement::{self, Moving};
+use crate::style;
 use crate::up::describe_gateway;
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::dropped::DropReason;
@@ -73,7 +75,10 @@ pub async fn health(control: &Control, place: &Place) -> Result<Output, CliError
     };
     let json = HealthJson { healthy: problems.is_empty(), problems: problems.clone() };
     Ok(match problems.len() {
-        0 => Output::new("healthy: all OSDs and metadata nodes are up, and all data has all its copies", json),
+        0 => Output::new(
+            style::good("healthy") + ": all OSDs and metadata nodes are up, and all data has full redundancy",
+            json,
+        ),
         count => Output::new(describe(&problems).trim_start(), json)
             .failed(Some(super::plan::count(count, "problem", "problems"))),
     })
@@ -117,10 +122,10 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
 fn damage(service: &ServiceStatus) -> Vec<Problem> {
     let lost = service.usage.iter().filter(|(_, usage)| usage.lost_blocks > 0);
     lost.map(|(osd, usage)| Problem {
-        what: format!("{osd} has {} damaged blocks that no copy could repair", usage.lost_blocks),
+        what: format!("{osd} has {} damaged blocks that could not be repaired from any copy", usage.lost_blocks),
         means: "reads of these blocks fail".into(),
-        what_to_do: "restore them from a backup, and replace the disk unless they were lost with another one; \
-                     the count ends with a restart of the OSD"
+        what_to_do: "restore the data from a backup, and replace this disk unless the loss came from another disk; \
+                     restarting the OSD resets the count"
             .into(),
     })
     .collect()
@@ -133,9 +138,9 @@ fn attachments(volumes: &[VolumeInfo]) -> impl Iterator<Item = &AttachmentInfo> 
 fn for_people(facts: &Facts) -> String {
     let mut text = String::new();
     let health = match facts.problems.len() {
-        0 => "healthy".to_owned(),
-        1 => "1 problem".to_owned(),
-        n => format!("{n} problems"),
+        0 => style::good("healthy"),
+        1 => style::bad("1 problem"),
+        n => style::bad(format!("{n} problems")),
     };
     let view = &facts.view;
     let _ = writeln!(text, "cluster  {} at {}: {health}", view.cluster, view.revision);
@@ -146,9 +151,12 @@ fn for_people(facts: &Facts) -> String {
     let up = view.osds.values().filter(|osd| osd.up).count();
     let _ = writeln!(text, "osds     {} of {} up", up, view.osds.len());
     text.push_str(&indent(&osd_table(view, &facts.service).render()));
+    for host in Maintenance::all(view) {
+        let _ = writeln!(text, "host     {}", style::warning(host.sentence()));
+    }
     for (nth, (gateway, runs)) in facts.gateways.iter().flatten().enumerate() {
         let label = if nth == 0 { "gateways" } else { "        " };
-        let state = if *runs { describe_gateway(gateway) } else { "down; `ashlar up` starts it".to_owned() };
+        let state = if *runs { describe_gateway(gateway) } else { "down; start it with `ashlar up`".to_owned() };
         let _ = writeln!(text, "{label} {}: {state}", gateway.name);
     }
     let describe_pool = |id| placement::apart(view, id).describe();
@@ -184,7 +192,7 @@ fn for_people(facts: &Facts) -> String {
         0 => String::new(),
         n => format!("; {n} in the bin, {}", format_bytes(facts.service.bin_bytes)),
     };
-    let _ = writeln!(text, "\nvolumes  {}, {} in all{kept}{in_bin}", facts.volumes.len(), format_bytes(bytes));
+    let _ = writeln!(text, "\nvolumes  {}, {} in total{kept}{in_bin}", facts.volumes.len(), format_bytes(bytes));
     for attachment in attachments(&facts.volumes) {
         let _ = writeln!(text, "         {}: {}", attachment.name, describe_attachment(attachment));
     }
@@ -234,8 +242,8 @@ fn describe_overlay(facts: &Facts) -> String {
 fn describe(problems: &[Problem]) -> String {
     let mut text = String::new();
     for problem in problems {
-        let _ =
-            writeln!(text, "\nproblem  {}\n  means  {}\n  do     {}", problem.what, problem.means, problem.what_to_do);
+        let _ = writeln!(text, "\n{}  {}", style::bad("problem"), style::heading(&problem.what));
+        let _ = writeln!(text, "  means  {}\n  do     {}", problem.means, problem.what_to_do);
     }
     text
 }
@@ -297,6 +305,7 @@ fn for_programs(facts: &Facts) -> StatusJson {
         unwiped: facts.wipes_freed().then(|| wipe_freed::waiting_json(&wipe_freed::waiting(view, &facts.service))),
         wipes: facts.wipes.iter().map(wipe::wipe_json).collect(),
         scrub: scrub::scrubs_json(view),
+        maintenance: Maintenance::all(view),
         problems: facts.problems.clone(),
     }
 }
@@ -347,6 +356,7 @@ struct StatusJson {
     unwiped: Option<Value>,
     wipes: Vec<wipe::WipeJson>,
     scrub: scrub::ScrubsJson,
+    maintenance: Vec<Maintenance>,
     problems: Vec<Problem>,
 }
 

@@ -17,7 +17,7 @@ pub async fn run(control: &Control, command: UpgradeCommand) -> Result<Output, C
     let report = report(control).await?;
     let mut table = Table::new(&["DAEMON", "SUPPORTS"]);
     for (name, level) in &report.daemons {
-        table.row([name.clone(), level.map_or("not heard".to_owned(), |level| level.to_string())]);
+        table.row([name.clone(), level.map_or("not reported".to_owned(), |level| level.to_string())]);
     }
     let daemons: Vec<_> =
         report.daemons.iter().map(|(name, level)| DaemonJson { name: name.clone(), level: *level }).collect();
@@ -38,7 +38,8 @@ pub async fn level(control: &Control) -> Result<Level, CliError> {
 pub fn describe(level: Level) -> String {
     match level < Level::NEWEST {
         true => format!(
-            "the cluster is at {level}; `ashlar upgrade finish` raises it to {} once all daemons support that",
+            "the cluster is at {level}; run `ashlar upgrade finish` to raise it to {} once all daemons support that \
+             level",
             Level::NEWEST
         ),
         false => format!("the cluster is at {level}"),

@@ -46,33 +46,34 @@ fn describe(plan: &MovePlan, summary: &Summary, rate: Option<u64>) -> String {
     if let Some(rate) = rate {
         let _ = writeln!(
             text,
-            "takes    about {}, at the {}/s of what moves now",
+            "takes    about {} at the current rate of {}/s",
             time_text(summary.bytes, rate),
             format_bytes(rate)
         );
     } else if summary.bytes > 0 {
         let (time, pace) = (time_text(summary.osd_bytes_max, OSD_RATE_MIN), format_bytes(OSD_RATE_MIN));
-        let _ = writeln!(text, "takes    about {time} at the least pace, {pace}/s to each OSD; less with idle clients");
+        let _ =
+            writeln!(text, "takes    about {time} at the minimum rate of {pace}/s per OSD; less if clients are idle");
     }
     if let Some(stuck) = summary.describe_stuck() {
         let _ = writeln!(text, "stays    {stuck}");
     }
     let (now, then) = (balance_text(summary.balance), balance_text(summary.balance_then));
-    let _ = writeln!(text, "balance  the fullest OSD has {now}, then {then}");
+    let _ = writeln!(text, "balance  the fullest OSD has {now} now, and {then} afterwards");
     let of = |pgs: &[PgId]| {
         format!("{} ({})", count(pgs.len(), "placement group", "placement groups"), name_some(pgs.iter().copied()))
     };
     if plan.unavailable.is_empty() && plan.read_only.is_empty() {
-        text.push_str("serves   everything is read and written all the while\n");
+        text.push_str("serves   everything stays readable and writable\n");
     }
     if !plan.unavailable.is_empty() {
         let _ = writeln!(text, "lost     {}: no good copy would be left", of(&plan.unavailable));
     }
     if !plan.read_only.is_empty() {
-        let _ = writeln!(text, "waits    writes to {}, until more copies are made", of(&plan.read_only));
+        let _ = writeln!(text, "waits    writes to {} would block until more copies are rebuilt", of(&plan.read_only));
     }
     if !plan.unmet.is_empty() {
-        let _ = writeln!(text, "shares   {} would have copies less far apart than their pool wants", of(&plan.unmet));
+        let _ = writeln!(text, "shares   {} would have several copies in one failure domain", of(&plan.unmet));
     }
     text
 }
@@ -114,7 +115,7 @@ mod tests {
             let summary = Summary::new(&view, plan, &[], &CopyBytes::new(&view, &service));
             describe(plan, &summary, Some(1 << 20))
         };
-        assert!(told(&MovePlan::default()).contains("everything is read and written"));
+        assert!(told(&MovePlan::default()).contains("everything stays readable and writable"));
         let lost = told(&MovePlan { unavailable: vec![PG], ..MovePlan::default() });
         assert!(lost.contains("lost     1 placement group (pg.1.0)") && !lost.contains("everything"), "{lost}");
         let waits = told(&MovePlan { read_only: vec![PG], ..MovePlan::default() });

@@ -43,14 +43,14 @@ pub fn waiting(view: &ClusterView, service: &ServiceStatus) -> Vec<(OsdId, Waiti
 
 pub fn describe(waiting: &[(OsdId, Waiting)]) -> String {
     if waiting.is_empty() {
-        return "nothing waits to be overwritten".to_owned();
+        return "no freed blocks are waiting to be overwritten".to_owned();
     }
     let each: Vec<String> = waiting
         .iter()
         .map(|(osd, waits)| match waits {
             Waiting::Bytes(bytes) => format!("{} on {osd}", format_bytes(*bytes)),
-            Waiting::IsDown => format!("{osd} is down and wipes when it is back"),
-            Waiting::IsSilent => format!("{osd} has not said yet how much"),
+            Waiting::IsDown => format!("{osd} is down and will wipe when it restarts"),
+            Waiting::IsSilent => format!("{osd} has not reported yet"),
         })
         .collect();
     format!("still to be overwritten: {}", each.join(", "))
@@ -69,7 +69,7 @@ pub fn problems(service: &ServiceStatus) -> impl Iterator<Item = Problem> + '_ {
     let bad = service.usage.iter().filter(|(_, usage)| usage.wipe_unverified > 0);
     bad.map(|(osd, usage)| Problem {
         what: format!("{osd} overwrote {} and could not read it back", format_bytes(usage.wipe_unverified)),
-        means: "something that volumes which wipe as they free have given up may still be on its disk".into(),
+        means: "data freed by volumes with --wipe-freed may still be on this disk".into(),
         what_to_do: "replace and destroy the disk".into(),
     })
 }
@@ -88,10 +88,10 @@ mod tests {
 
     #[test]
     fn each_osd_that_has_something_to_overwrite_is_named() {
-        assert_eq!(describe(&[]), "nothing waits to be overwritten");
+        assert_eq!(describe(&[]), "no freed blocks are waiting to be overwritten");
         let waiting = [(OsdId(1), Waiting::Bytes(64 << 10)), (OsdId(3), Waiting::IsDown)];
         let text = describe(&waiting);
-        assert_eq!(text, "still to be overwritten: 64KiB on osd.1, osd.3 is down and wipes when it is back");
+        assert_eq!(text, "still to be overwritten: 64KiB on osd.1, osd.3 is down and will wipe when it restarts");
         assert_eq!(waiting_json(&waiting)[1], json!({ "osd": 3, "up": false, "unwiped": null }));
     }
 }

@@ -210,6 +210,12 @@ mod tests {
             glance: Some(api::GlanceConfig { url: "http://g".into(), folder: "/f".into() }),
             nova: Some(api::NovaConfig { url: "http://n".into() }),
             keystone: Some(keystone),
+            tls: Some(api::TlsConfig {
+                certificate: Some("/c".into()),
+                key: Some("/k".into()),
+                ca_file: Some("/a".into()),
+                names: vec!["h".into()],
+            }),
         };
         let gateway_iscsi = gateway.to_json()["iscsi"].clone();
         let gateway_proof = gateway_iscsi["discovery"].clone();
@@ -227,6 +233,7 @@ mod tests {
             ("api", api_keystone),
             ("api", api_s3),
             ("api", api_glance),
+            ("api", api.to_json()["tls"].clone()),
             ("api", api.to_json()["nova"].clone()),
         ];
         for (daemon, config) in daemons {

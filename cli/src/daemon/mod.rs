@@ -67,25 +67,25 @@ fn main_runtime(threads: usize) -> Result<tokio::runtime::Runtime, CliError> {
         return runtime(threads);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|source| CliError::System { what: "cannot wait for the network", source })
+    runtime.map_err(|source| CliError::System { what: "cannot start the I/O runtime", source })
 }
 
 /// Returns when the process is asked to end. A second signal ends it at once.
 pub async fn asked_to_end() -> Result<(), CliError> {
-    let wrap = |source| CliError::System { what: "cannot wait for signals", source };
+    let wrap = |source| CliError::System { what: "cannot install signal handlers", source };
     let mut terminate = signal(SignalKind::terminate()).map_err(wrap)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(wrap)?;
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    tracing::info!("asked to end");
+    tracing::info!("received a termination signal; shutting down");
     tokio::spawn(async move {
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        tracing::warn!("asked twice, ending at once");
+        tracing::warn!("received a second termination signal; exiting immediately");
         std::process::exit(1);
     });
     Ok(())

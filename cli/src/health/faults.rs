@@ -30,12 +30,15 @@ fn cut(host: &str, other: Option<&str>, osds: &str) -> Problem {
     match other {
         None => Problem {
             what: format!("a gateway can't reach {osds} on host {host}"),
-            means: "other OSDs serve in their place; where there is no other copy, that gateway's requests wait".into(),
+            means: "other OSDs serve the data instead; where there is no other copy, that gateway's requests are \
+                    blocked"
+                .into(),
             what_to_do: format!("check cables, routes and firewalls between the gateways and {host}"),
         },
         Some(other) => Problem {
             what: format!("OSDs on hosts {host} and {other} can't reach each other: {osds}"),
-            means: "OSDs that reach both serve in their place; where there is none, placement groups have a copy less"
+            means: "OSDs that can reach both hosts take over; where there is no such OSD, placement groups are \
+                    missing a copy"
                 .into(),
             what_to_do: format!("check cables, routes and firewalls between {host} and {other}, in both directions"),
         },
@@ -44,10 +47,11 @@ fn cut(host: &str, other: Option<&str>, osds: &str) -> Problem {
 
 fn slow_osd(osd: OsdId, host: &str) -> Problem {
     Problem {
-        what: format!("{osd} on host {host} is slow: most writes take it five times as long as its peers"),
-        means: "others serve its reads; writes still wait for it, unless their pool can spare a copy".into(),
+        what: format!("{osd} on host {host} is slow: most writes take five times as long as on its peers"),
+        means: "other OSDs serve its reads; writes still wait for it, unless their pool can spare a copy".into(),
         what_to_do: format!(
-            "`ashlar perf` shows whether it is the disk; if so, `ashlar osd drain {}` and exchange it",
+            "check the disk's latency with `ashlar perf`; if the disk is slow, run `ashlar osd drain {}` and \
+             replace it",
             osd.0
         ),
     }
@@ -57,15 +61,16 @@ pub fn of_metadata_nodes(nodes: &[MdsNode]) -> impl Iterator<Item = Problem> + '
     let voters = || nodes.iter().filter(|node| node.votes);
     let spare = voters().filter(|node| node.heard).count().saturating_sub(voters().count() / 2 + 1);
     nodes.iter().filter(|node| !node.heard).map(move |node| Problem {
-        what: format!("the metadata leader doesn't hear {} at {}", node.id, node.address),
+        what: format!("the metadata leader gets no response from {} at {}", node.id, node.address),
         means: match spare {
             0 => {
                 "everything works; if another metadata node fails, nothing can be created, attached or recovered".into()
             }
-            _ => format!("everything works, and would if {spare} more failed"),
+            _ => format!("everything works; the metadata service tolerates the failure of {spare} more of its nodes"),
         },
         what_to_do: format!(
-            "start it, or check its network; if it is lost for good, add another, then `ashlar mds remove {}`",
+            "start the node, or check its network; if it is permanently lost, add another node, then run `ashlar \
+             mds remove {}`",
             node.id.0
         ),
     })
@@ -75,8 +80,8 @@ pub fn without_leader(tried: &[String]) -> Problem {
     Problem {
         what: format!("no metadata leader answers; tried {}", tried.join(", ")),
         means: "attached volumes work until an OSD fails; nothing can be created, attached or recovered".into(),
-        what_to_do: "start more than half of the metadata nodes, and check the network to them and between them; \
-                     if they are lost for good, docs/recover.md tells how to use `ashlar mds restore`"
+        what_to_do: "start a majority of the metadata nodes, and check the network to them and between them; if \
+                     they are permanently lost, use `ashlar mds restore` (see docs/recover.md)"
             .into(),
     }
 }

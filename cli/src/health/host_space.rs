@@ -40,7 +40,7 @@ pub fn of_daemons(view: &ClusterView, usage: &BTreeMap<OsdId, OsdUsage>, nodes: 
     }
     let osds = shared.into_iter().map(|((host, _), (osds, space))| Problem {
         what: describe(&format!("the disk files of {} on host {host}", join(&osds)), space),
-        means: "while it is full, writes fail with ENOSPC; reads, discards and deletions go on".into(),
+        means: "while it is full, writes fail with ENOSPC; reads, discards and deletions still work".into(),
         what_to_do: "delete other files there, enlarge the file system, or delete volumes and snapshots \
                      and empty the bin (`ashlar bin purge`)"
             .into(),
@@ -55,7 +55,8 @@ pub fn of_daemons(view: &ClusterView, usage: &BTreeMap<OsdId, OsdUsage>, nodes: 
 fn of_metadata(holds: &str, space: HostSpace) -> Problem {
     Problem {
         what: describe(holds, space),
-        means: "when it is full, the metadata node uses its reserve file; after that it waits and answers nothing"
+        means: "when it is full, the metadata node uses its reserve file; after that, it stops responding until \
+                space is freed"
             .into(),
         what_to_do: "delete other files there or enlarge the file system; delete nothing in the data directory".into(),
     }
@@ -74,7 +75,7 @@ pub fn of_this_host(place: &Place, has_leader: bool) -> Vec<Problem> {
     {
         problems.push(Problem {
             what: describe(&format!("the logs in {}", logs.display()), space),
-            means: "while it is full, the daemons go on and their log lines are lost".into(),
+            means: "while it is full, the daemons keep running, but their log lines are lost".into(),
             what_to_do: "delete or truncate logs and other files there, or enlarge the file system".into(),
         });
     }

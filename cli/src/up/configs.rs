@@ -138,6 +138,7 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliError> {
         glance: None,
         nova: None,
         keystone: None,
+        tls: None,
     };
     config::write_decided(&path, fresh, |config, fresh| {
         config.listen = fresh.listen;
@@ -152,7 +153,7 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliError> {
     })?;
     let config: ApiConfig = config::load(&path)?;
     // With a Keystone they are a person's, if they are there.
-    if config.keystone.is_none() { openrc::correct_url(&layout.openrc(), &config.identity_url()) } else { Ok(()) }
+    if config.keystone.is_none() { openrc::update(&layout.openrc(), &config) } else { Ok(()) }
 }
 
 /// Makes the key before the configuration names it, and never again: in the place of one that is lost another would be of no use.
@@ -169,7 +170,7 @@ fn master_key_file(layout: &Layout, config: &Path) -> Result<PathBuf, CliError> 
     };
     if !path.exists() {
         note(&format!(
-            "the master key {} is missing; encrypted volumes need it, so put it back from your backup",
+            "the master key {} is missing; encrypted volumes need it, so restore it from your backup",
             path.display()
         ));
     }

@@ -37,7 +37,7 @@ pub fn socket_path(layout: &Layout, unique: &str, number: u8) -> PathBuf {
     }
     let which = if number == 1 { String::new() } else { format!("-{number}") };
     let short = std::env::temp_dir().join(format!("ashlar-{}{which}.sock", &unique[..12]));
-    note(&format!("{} is too long for a socket's path, using {}", usual.display(), short.display()));
+    note(&format!("{} is too long for a socket path, using {}", usual.display(), short.display()));
     short
 }
 
@@ -93,7 +93,7 @@ async fn check_free(control: &Control, wanted: u8, name: &str) -> Result<(), Cli
         0 => String::new(),
         others => format!(", and {others} more"),
     };
-    let way = format!("`ashlar volume detach {disk} --gateway {name}` takes it from there");
+    let way = format!("detach it first with `ashlar volume detach {disk} --gateway {name}`");
     Err(CliError::Conflict { what: format!("--gateways {wanted}: {disk} is attached to {name}{others}; {way}") })
 }
 

@@ -15,7 +15,7 @@ pub fn check_empty(layout: &Layout) -> Result<(), CliError> {
     parts.extend(osd_directories(layout).into_iter().map(|id| layout.config(Service::Osd(id))));
     let Some(part) = parts.iter().find(|part| part.exists()) else { return Ok(()) };
     let reason = format!(
-        "is missing, but {} belongs to a cluster; put the file back, or write it again as docs/operate.md shows",
+        "is missing, but {} belongs to a cluster; restore the file, or recreate it as described in docs/operate.md",
         part.display()
     );
     Err(CliError::Config { path: layout.cluster_file(), reason })
@@ -30,7 +30,7 @@ pub fn check_identity(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliE
         let (path, own) = (path.display(), &cluster.cluster);
         let reason = match config.cluster {
             Some(other) if !other.eq_ignore_ascii_case(own) => {
-                format!("is of cluster {own}, but {path} is of cluster {other}; put the right file back")
+                format!("belongs to cluster {own}, but {path} belongs to cluster {other}; restore the correct file")
             }
             _ if config.credentials.is_some() && !cluster.tls => {
                 format!(

@@ -23,6 +23,7 @@ pub use services::Services;
 
 use crate::args::UpArgs;
 use crate::cluster_file::{ApiEntry, ClusterFile, GatewayEntry, MdsEntry, OsdEntry, PendingOsd};
+use crate::config::{self, ApiConfig};
 use crate::control::Control;
 use crate::disk::{self, NewDisk};
 use crate::error::CliError;
@@ -83,7 +84,7 @@ pub async fn run(args: UpArgs, place: Option<Place>, as_json: bool) -> Result<Ou
         };
     };
     failures.iter().for_each(|failure| note(&format!("ashlar: {}", failure.one_line())));
-    output.print(as_json).map_err(|source| CliError::System { what: "cannot print", source })?;
+    output.print(as_json).map_err(|source| CliError::System { what: "cannot write to standard output", source })?;
     supervise::run(services, end).await
 }
 
@@ -170,7 +171,8 @@ async fn check_disk(layout: &Layout, cluster: &ClusterFile, pending: &PendingOsd
         && pending.id != Some(id)
     {
         let what = format!(
-            "disk {} holds {id} of this cluster; once that is removed, `ashlar osd create --wipe` takes the disk",
+            "disk {} holds {id} of this cluster; to reuse the disk, remove that OSD and run `ashlar osd create \
+             --wipe`",
             path.display()
         );
         return Err(CliError::Conflict { what });
@@ -338,7 +340,8 @@ async fn make_default_pool(services: &Services<'_>, control: &Control, code: Opt
         let view = control.view().await?;
         if !pools.iter().any(|pool| pool.name == name && view.code_of(pool.id) == Some(code)) {
             let what = format!(
-                "--ec {code} is for a new cluster; `ashlar pool create NAME --ec {code}` adds such a pool to this one"
+                "--ec {code} applies only to a new cluster; add an erasure-coded pool to this one with `ashlar pool \
+                 create NAME --ec {code}`"
             );
             return Err(CliError::Conflict { what });
         }
@@ -349,7 +352,8 @@ async fn make_default_pool(services: &Services<'_>, control: &Control, code: Opt
     let replicas = services.cluster.osd.len().min(REPLICAS_DEFAULT);
     if replicas < REPLICAS_DEFAULT {
         note(&format!(
-            "the pool {POOL_DEFAULT} keeps {replicas} {}, since there are only so many OSDs; {REPLICAS_DEFAULT} survive more",
+            "the pool {POOL_DEFAULT} keeps {replicas} {} because there are too few OSDs for the recommended \
+             {REPLICAS_DEFAULT}",
             if replicas == 1 { "copy" } else { "copies" }
         ));
     }
@@ -366,7 +370,7 @@ async fn wait_for_primaries(control: &Control) -> Result<(), CliError> {
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    note("some placement groups have no primary yet; `ashlar status` says why");
+    note("some placement groups have no primary yet; see `ashlar status`");
     Ok(())
 }
 
@@ -375,7 +379,9 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
     let started: Vec<String> = services.children.keys().map(Service::to_string).collect();
     let view = services.control()?.view().await?;
     let pools: Vec<_> = view.pools.values().collect();
-    let api = cluster.api.as_ref().map(|api| format!("http://{}/v3", api.address));
+    let has_tls = config::read::<ApiConfig>(&layout.config(Service::Api)).is_ok_and(|config| config.tls.is_some());
+    let scheme = if has_tls { "https" } else { "http" };
+    let api = cluster.api.as_ref().map(|api| format!("{scheme}://{}/v3", api.address));
     let osds: Vec<_> = cluster
         .osd
         .iter()
@@ -404,8 +410,11 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
         started: started.clone(),
     };
     let mut text = String::new();
-    let what =
-        if started.is_empty() { "runs already".to_owned() } else { format!("is up after {:.1} s", took.as_secs_f64()) };
+    let what = if started.is_empty() {
+        "is already running".to_owned()
+    } else {
+        format!("is up after {:.1} s", took.as_secs_f64())
+    };
     let _ = writeln!(text, "The cluster in {} {what}.", layout.root().display());
     let _ = writeln!(text, "  mds   {}", cluster.mds_addresses().join(", "));
     for osd in &cluster.osd {
@@ -419,7 +428,7 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
     }
     let _ = writeln!(text, "  NBD   {} and {}", cluster.gateway.nbd, cluster.gateway.nbd_socket.display());
     if let Some(folder) = nbd_tls::folder(layout) {
-        let _ = writeln!(text, "        over TCP only with TLS; clients' certificates are in {}", folder.display());
+        let _ = writeln!(text, "        TCP connections require TLS; client certificates are in {}", folder.display());
     }
     if let Some(iscsi) = &cluster.gateway.iscsi {
         let _ = writeln!(text, "  iSCSI {iscsi}");
@@ -428,7 +437,7 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
         let _ = writeln!(text, "  {}: {}", gateway.name, describe_gateway(gateway));
     }
     if let Some(api) = &api {
-        let _ = writeln!(text, "  API   {api}, for OpenStack's clients: `. {}`", shell_word(&layout.openrc()));
+        let _ = writeln!(text, "  API   {api}, for OpenStack clients: `. {}`", shell_word(&layout.openrc()));
     }
     let _ = writeln!(text, "Try next:");
     if Place::default_folder().ok().as_deref() != Some(layout.root()) {

@@ -52,8 +52,13 @@ pub fn make(layout: &Layout) -> Result<(), CliError> {
         return Err(CliError::Config { path: place(layout).join(AUTHORITY), reason });
     }
     let (path, made) = (place(layout), certificates());
-    let files = made.map_err(|source| CliError::Daemon { what: "cannot make certificates", source: source.into() })?;
-    std::fs::create_dir_all(&path).map_err(|source| CliError::File { action: "make", path: path.clone(), source })?;
+    let files =
+        made.map_err(|source| CliError::Daemon { what: "cannot create the NBD certificates", source: source.into() })?;
+    std::fs::create_dir_all(&path).map_err(|source| CliError::File {
+        action: "create directory",
+        path: path.clone(),
+        source,
+    })?;
     files.iter().try_for_each(|(name, text)| private_file::write(&path.join(name), text))
 }
 

@@ -72,7 +72,7 @@ fn plan_files(
     let usual = wish.code.map_or(OSDS_DEFAULT, |code| code.shards().into());
     let wanted = wish.osds.unwrap_or(if have == 0 { usual } else { have });
     if wanted < have {
-        return conflict(format!("--osds {wanted}: this cluster has {have} OSDs, and `up` takes none away"));
+        return conflict(format!("--osds {wanted}: this cluster has {have} OSDs, and `up` does not remove OSDs"));
     }
     // Those that are unfinished take the size on.
     if wanted == have && cluster.pending.is_empty() {
@@ -83,7 +83,7 @@ fn plan_files(
         if let (Some((osd, bytes)), Some(asked)) = (other, wish.osd_bytes) {
             let (asked, bytes) = (format_bytes(asked), format_bytes(bytes));
             return conflict(format!(
-                "--osd-size {asked}: {} has {bytes} already; the size is for new OSDs only",
+                "--osd-size {asked}: {} already has {bytes}; the size is for new OSDs only",
                 osd.id
             ));
         }
@@ -169,9 +169,9 @@ mod tests {
     #[test]
     fn contradictions_are_named() {
         let fewer = added(&Wish { osds: Some(1), ..Wish::default() }, &["/x", "/y"]);
-        assert_eq!(fewer, Err("--osds 1: this cluster has 2 OSDs, and `up` takes none away".into()));
+        assert_eq!(fewer, Err("--osds 1: this cluster has 2 OSDs, and `up` does not remove OSDs".into()));
         let size = added(&Wish { osd_bytes: Some(2 << 30), ..Wish::default() }, &["/x"]);
-        assert_eq!(size, Err("--osd-size 2GiB: osd.1 has 1GiB already; the size is for new OSDs only".into()));
+        assert_eq!(size, Err("--osd-size 2GiB: osd.1 already has 1GiB; the size is for new OSDs only".into()));
         let both = added(&Wish { osds: Some(3), disks: vec!["/a".into()], ..Wish::default() }, &[]);
         assert!(both.is_err());
         let twice = added(&Wish { disks: vec!["/a".into(), "/a".into()], ..Wish::default() }, &[]);

@@ -37,7 +37,8 @@ pub async fn run(layout: &Layout, cluster: &mut ClusterFile) -> Result<(), CliEr
     origin::check_pid_files(layout, cluster)?;
     let (here, there) = (layout.root().display(), origin.roots[0].display());
     if let Some(service) = origin::first_running(layout, cluster)? {
-        let what = format!("{service} still runs with the paths of {there}; run `ashlar down --dir {here}` first");
+        let what =
+            format!("{service} is still running with the paths of {there}; run `ashlar down --dir {here}` first");
         return Err(CliError::Conflict { what });
     }
     let mut change = Change { layout, origin: &origin, replaced: BTreeMap::new() };
@@ -78,7 +79,8 @@ fn check_stopped(layout: &Layout, (original, cluster): &(Layout, ClusterFile)) -
     let Some(service) = origin::first_running(original, cluster)? else { return Ok(()) };
     let (here, there) = (layout.root().display(), original.root().display());
     let what = format!(
-        "{here} is a copy of {there}, where {service} runs; stop the original for the copy's first start, and then both can run"
+        "{here} is a copy of {there}, where {service} is running; stop the original for the copy's first start, and \
+         then both can run"
     );
     Err(CliError::Conflict { what })
 }
@@ -97,8 +99,8 @@ async fn check_no_twin_answers(layout: &Layout, cluster: &ClusterFile) -> Result
         let control = Control::new(vec![address.clone()], admin.as_deref())?.with_patience(TWIN_TIMEOUT);
         if control.view().await.is_ok_and(|view| view.cluster.to_string() == cluster.cluster) {
             let what = format!(
-                "cannot start {id}: this cluster answers at {address} already, from a copy of the directory or a node started \
-                 by hand; stop that first"
+                "cannot start {id}: this cluster is already running at {address}, from a copy of the directory or a \
+                 manually started node; stop that instance first"
             );
             return Err(CliError::Conflict { what });
         }
@@ -125,7 +127,7 @@ fn find_shared(
     }
     let is_linked = |service: &Service| is_same_file(&layout.folder(*service), &original.folder(*service));
     if let Some(service) = cluster.services().into_iter().find(is_linked) {
-        return Ok(Some(format!("the directory behind {}; {ONLY_ONE}", layout.folder(service).display())));
+        return Ok(Some(format!("the directory that {} resolves to; {ONLY_ONE}", layout.folder(service).display())));
     }
     if let Ok(api) = config::read::<ApiConfig>(&layout.config(Service::Api)) {
         let other = config::read::<ApiConfig>(&original.config(Service::Api)).unwrap_or_else(|_| api.clone());
@@ -139,7 +141,7 @@ fn find_shared(
     let ([node], []) = (&cluster.mds[..], &cluster.other_mds[..]) else { return same_nodes };
     let data_dir = layout.mds_data(node.id);
     if is_same_file(&data_dir, &original.mds_data(node.id)) {
-        return Ok(Some(format!("the directory behind {}; {ONLY_ONE}", data_dir.display())));
+        return Ok(Some(format!("the directory that {} resolves to; {ONLY_ONE}", data_dir.display())));
     }
     if ashlar_mds::check_data_dir(&data_dir).is_err() {
         // The node is refused at its start, and `mds restore` needs the new paths.

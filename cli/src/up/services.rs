@@ -208,7 +208,7 @@ impl<'a> Services<'a> {
             && let Some(lost) = process::holder_of_deleted(&self.layout.pid_file(service))
         {
             let what = format!(
-                "{service} runs as process {}, but its pid file was deleted; run `ashlar down` first",
+                "{service} is running as process {}, but its pid file was deleted; run `ashlar down` first",
                 lost.pid
             );
             return Err(CliError::Conflict { what });
@@ -325,7 +325,7 @@ impl<'a> Services<'a> {
         let what = match service {
             Service::Mds(_) => format!("{service} does not answer"),
             Service::Osd(_) => format!("{service} has not registered with the metadata service"),
-            Service::Gateway(_) => format!("{service} does not listen on its socket"),
+            Service::Gateway(_) => format!("{service} is not listening on its socket"),
             Service::Api => format!("{service} does not answer"),
         };
         CliError::NotReady { what, waited: begin.elapsed(), log: self.layout.log(service) }

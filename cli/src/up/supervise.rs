@@ -30,7 +30,7 @@ pub struct EndSignals {
 
 impl EndSignals {
     pub fn catch() -> Result<EndSignals, CliError> {
-        let wrap = |source| CliError::System { what: "cannot wait for signals", source };
+        let wrap = |source| CliError::System { what: "cannot install signal handlers", source };
         Ok(EndSignals {
             interrupt: signal(SignalKind::interrupt()).map_err(wrap)?,
             terminate: signal(SignalKind::terminate()).map_err(wrap)?,
@@ -86,7 +86,7 @@ pub async fn run(mut services: Services<'_>, mut end: EndSignals) -> Result<Outp
 
 /// Stops every daemon of the folder. The caller holds its lock.
 pub fn stop(services: &mut Services<'_>) -> Result<Output, CliError> {
-    note("stopping the cluster; its data stays");
+    note("stopping the cluster; its data is kept");
     let killed = down::stop_all(services.layout, &services.cluster, STOP_PATIENCE)?;
     // One that was started a moment ago doesn't hold its pid file yet, and serves nobody.
     for (service, child) in &mut services.children {
@@ -110,7 +110,7 @@ async fn watch(services: &mut Services<'_>, memory: &mut Memory) {
             && let Ok(Some(status)) = child.try_wait()
         {
             services.children.remove(&service);
-            note(&format!("{service} ended ({status})"));
+            note(&format!("{service} exited ({status})"));
         }
         match process::running(&services.layout.pid_file(service)) {
             Ok(None) => start_again(services, memory, service).await,

@@ -23,7 +23,7 @@ pub fn decide(layout: &Layout, cluster: &mut ClusterFile, args: &UpArgs) -> Resu
     let refuse = |what: &str| Err(CliError::Conflict { what: what.to_owned() });
     if cluster.tls {
         return if args.plaintext {
-            refuse("--plaintext: this cluster was made with TLS, and keeps it")
+            refuse("--plaintext: this cluster uses TLS, which cannot be turned off")
         } else {
             check_credentials(layout, cluster)
         };
@@ -34,7 +34,7 @@ pub fn decide(layout: &Layout, cluster: &mut ClusterFile, args: &UpArgs) -> Resu
     }
     for service in cluster.services() {
         if process::running(&layout.pid_file(service))?.is_some() {
-            return refuse("--tls: the daemons have to start anew; run `ashlar down` first");
+            return refuse("--tls: the daemons must be restarted; run `ashlar down` first");
         }
     }
     let (keyring, id) = (Keyring::below(layout.root()), cluster.id(layout)?);
@@ -87,7 +87,9 @@ pub fn publish(layout: &Layout, cluster: &ClusterFile) {
     for address in cluster.mds_addresses() {
         if let (Err(error), Some(admin)) = (local::remember(&address, admin.as_deref()), &admin) {
             let admin = admin.display();
-            note(&format!("--cluster {address} needs ASHLAR_CREDENTIALS={admin}: ~/.local/state/ashlar: {error}"));
+            note(&format!(
+                "--cluster {address} needs ASHLAR_CREDENTIALS={admin}: cannot update ~/.local/state/ashlar: {error}"
+            ));
         }
     }
 }

@@ -25,7 +25,10 @@ const PORTAL_PAUSE: Duration = Duration::from_millis(100);
 
 pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result<Output, CliError> {
     if args.name.snapshot.is_some() {
-        let what = format!("{} is a snapshot, which are attached over NBD only; a clone of it is a volume", args.name);
+        let what = format!(
+            "cannot attach snapshot {} over iSCSI; attach it over NBD, or clone it and attach the clone",
+            args.name
+        );
         return Err(CliError::Conflict { what });
     }
     let volume = control.volume(args.name.volume.clone()).await?;
@@ -44,7 +47,8 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     let is_joined = |a: &AttachmentInfo| a.name.snapshot.is_none() && a.gateway == gateway && a.shared && args.shared;
     if served.is_none() && !iscsi_only::lets_anybody_in(&entry) && volume.attachments.iter().any(is_joined) {
         let what = format!(
-            "{} is attached to {gateway} over NBD, whose clients --initiator and --chap would shut out; detach it there first",
+            "{} is attached to {gateway} over NBD, and --initiator or --chap would lock out the NBD clients; detach \
+             it there first",
             args.name
         );
         return Err(CliError::Conflict { what });
@@ -52,7 +56,8 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     let (change, target) = match present {
         Some(_) if shares && !args.limit.is_empty() => {
             let what = format!(
-                "hosts that share {} over iSCSI have one attachment; `qos set --attachment` limits it",
+                "hosts that share {} over iSCSI use a single attachment; set its limits with `ashlar qos set \
+                 --attachment`",
                 args.name
             );
             return Err(CliError::Conflict { what });
@@ -83,8 +88,10 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
 pub async fn check_open_to_others(control: &Control, name: &Name, gateway: &str) -> Result<(), CliError> {
     let (cluster, volume) = (control.view().await?.cluster, control.volume(name.clone()).await?);
     if iscsi_only::ask(control.client(), cluster, volume.first_id, gateway).await? {
-        let what =
-            format!("{name} is attached to {gateway} over iSCSI, for certain initiators only; detach it there first");
+        let what = format!(
+            "{name} is attached to {gateway} over iSCSI, for certain initiators only; detach it there \
+                 first"
+        );
         return Err(CliError::Conflict { what });
     }
     Ok(())
@@ -157,7 +164,7 @@ fn describe(
         text.push_str(&format!("\nCHAP   user {}, secret {}", login.user, login.secret));
     }
     if let Some(mutual) = mutual {
-        text.push_str(&format!("\nand it proves itself as {}, secret {}", mutual.user, mutual.secret));
+        text.push_str(&format!("\nmutual CHAP user {}, secret {}", mutual.user, mutual.secret));
     }
     let value = IscsiAttachmentJson {
         volume: volume.name.clone(),
@@ -201,7 +208,12 @@ pub async fn dismiss(control: &Control, volume: &VolumeInfo, initiator: &str) ->
         return forget(cluster, volume.first_id, ControlRequest::Detach { name, gateway: None });
     }
     if target.entry(initiator).is_some() {
-        return Err(CliError::Conflict { what: format!("any host may use {}; detach it from all", volume.name) });
+        return Err(CliError::Conflict {
+            what: format!(
+                "cannot detach a single initiator: any host may use {}; detach it without --initiator",
+                volume.name
+            ),
+        });
     }
     let gateway = target.gateways.first().cloned().unwrap_or_default();
     target.tenure += 1;

@@ -25,7 +25,10 @@ pub(super) async fn describe(attachment: &AttachmentInfo) -> Result<Output, CliE
     if nbd_socket.exists() {
         wait_for(&socket).await.map_err(|error| failed(format!("{}: {error}", socket.display())))?;
     } else {
-        note(&format!("the socket is on the machine of gateway {:?}, where the guest must run", attachment.gateway));
+        note(&format!(
+            "the socket is on the host of gateway {:?}; the guest must run on that host",
+            attachment.gateway
+        ));
     }
     let socket = socket.display().to_string();
     let value = VhostAttachmentJson { attachment: attachment_json(attachment), vhost_user_socket: socket.clone() };

@@ -30,7 +30,7 @@ struct Facts<'a> {
 pub async fn explain(control: &Control, id: OsdId) -> Result<Output, CliError> {
     let (view, service) = (control.view().await?, control.status().await?);
     let Some(info) = view.osds.get(&id) else {
-        return Err(CliError::Conflict { what: format!("{id} does not exist; `ashlar osd list` lists those that do") });
+        return Err(CliError::Conflict { what: format!("{id} does not exist; see `ashlar osd list`") });
     };
     let plan = plan::ask(control, Vec::new()).await?;
     let moving = placement::moving(&view);
@@ -60,19 +60,17 @@ fn describe(facts: &Facts<'_>) -> String {
     let mut text = format!("{} is {state}, on host {}{stands}\n", info.id, or_dash(&info.host));
     let _ = match place.out {
         Some(out) => writeln!(text, "takes   no copies: {}", out_reason(out)),
-        None => writeln!(text, "takes   {} % of what its size calls for", place.weight),
+        None => writeln!(text, "takes   {} % of its capacity-based share", place.weight),
     };
     let each = format_bytes(facts.copy_bytes);
-    let _ = writeln!(
-        text,
-        "copies  {copies}, about {each} each, and it leads {leads}; by its size it would have {share:.1}"
-    );
+    let _ =
+        writeln!(text, "copies  {copies} of about {each} each, primary for {leads}; its target share is {share:.1}");
     if let Some(usage) = facts.service.usage.get(&info.id) {
         let _ = writeln!(text, "space   {} of {} used", format_bytes(usage.used), format_bytes(usage.total));
     }
-    let _ = writeln!(text, "moving  {arriving} copies come, {leaving} go");
+    let _ = writeln!(text, "moving  {arriving} copies incoming, {leaving} outgoing");
     let come = facts.planned.iter().filter(|next| next.to == Some(info.id)).count();
-    let _ = writeln!(text, "next    {come} copies are to come, {} to go", facts.planned.len() - come);
+    let _ = writeln!(text, "next    {come} incoming copies planned, {} outgoing", facts.planned.len() - come);
     text
 }
 

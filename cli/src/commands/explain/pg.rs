@@ -63,7 +63,7 @@ fn describe(view: &ClusterView, config: &PgConfig, future: &Future) -> String {
         let _ = writeln!(text, "next    {}", describe_move(next));
     }
     if future.planned.is_empty() {
-        text.push_str("next    it stays where it is\n");
+        text.push_str("next    no moves are planned\n");
     }
     for (osd, to) in &future.substitutes {
         let who =
@@ -123,10 +123,10 @@ fn pool_name(view: &ClusterView, config: &PgConfig) -> String {
 fn describe_move(next: &PgMove) -> String {
     let reason = plan::reason_text(next.reason);
     match (next.from, next.to) {
-        (Some(from), Some(to)) => format!("its copy on {from} goes to {to}, {reason}"),
-        (_, Some(to)) => format!("{to} gets a copy, {reason}"),
-        (Some(from), None) => format!("{from} gives its copy up, {reason}"),
-        (None, None) => "it stays where it is".to_owned(),
+        (Some(from), Some(to)) => format!("the copy on {from} moves to {to} {reason}"),
+        (_, Some(to)) => format!("{to} gets a copy {reason}"),
+        (Some(from), None) => format!("the copy on {from} is removed {reason}"),
+        (None, None) => "no moves are planned".to_owned(),
     }
 }
 
@@ -143,13 +143,13 @@ fn member_state(view: &ClusterView, config: &PgConfig, osd: OsdId) -> &'static s
 
 fn why_member(view: &ClusterView, config: &PgConfig, osd: OsdId) -> String {
     if placement::leaving(view, config.pg).contains(&osd) {
-        return format!("goes when enough others are in sync: {}", why_leaving(view, config, osd));
+        return format!("leaves once enough other members are in sync: {}", why_leaving(view, config, osd));
     }
     let since = view.turnovers.get(&config.pg).and_then(|turnover| turnover.since.get(&osd));
     match since {
-        Some(since) if config.is_in_sync(osd) => format!("came at {since}"),
-        Some(since) => format!("gets a copy since {since}"),
-        None => "is there from the beginning".to_owned(),
+        Some(since) if config.is_in_sync(osd) => format!("joined at {since}"),
+        Some(since) => format!("receiving a copy since {since}"),
+        None => "original member".to_owned(),
     }
 }
 
@@ -161,8 +161,8 @@ fn why_leaving(view: &ClusterView, config: &PgConfig, osd: OsdId) -> &'static st
     match place.out {
         Some(out) => out_reason(out),
         None if place.weight == 0 => "its weight is 0",
-        None if placement::staying(view, config).iter().any(shares) => "its copy is too near to another one",
-        None => "the OSDs are being filled evenly, or the pool keeps fewer copies",
+        None if placement::staying(view, config).iter().any(shares) => "it shares a failure domain with another member",
+        None => "the cluster is rebalancing, or the pool's replica count was reduced",
     }
 }
 
@@ -222,7 +222,7 @@ mod tests {
         let future = Future { planned, substitutes: vec![(OsdId(2), None)] };
         let text = describe(&view, config, &future);
         for part in
-            ["primary", "an operator wants it empty", "gets a copy since", "osd.2 goes to osd.3", "no other OSD"]
+            ["primary", out_reason(Out::Asked), "receiving a copy since", "osd.2 moves to osd.3", "no other OSD"]
         {
             assert!(text.contains(part), "{part}: {text}");
         }

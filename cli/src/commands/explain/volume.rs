@@ -53,7 +53,7 @@ fn lies<'a>(view: &'a ClusterView, volume: &VolumeInfo) -> Lies<'a> {
 fn describe(view: &ClusterView, volume: &VolumeInfo, lies: &Lies<'_>) -> String {
     let pg_count = view.pools.get(&volume.pool).map_or(0, |pool| pool.pg_count);
     let mut text = format!(
-        "volume {} lies in {} of {pg_count} placement groups of pool {}: {}, {}\n",
+        "volume {} is stored in {} of {pg_count} placement groups of pool {}: {}, {}\n",
         volume.name,
         lies.pgs.len(),
         volume.pool_name,
@@ -74,17 +74,17 @@ fn describe(view: &ClusterView, volume: &VolumeInfo, lies: &Lies<'_>) -> String 
         .filter(|(_, s)| *s != PgState::Active)
         .collect();
     for (pg, state) in lacking.iter().take(NAMED) {
-        let _ = writeln!(text, "state   {pg} is {}; `ashlar explain pg {pg}` tells more", state.word());
+        let _ = writeln!(text, "state   {pg} is {}; see `ashlar explain pg {pg}`", state.word());
     }
     let _ = match lacking.len() {
-        0 => writeln!(text, "state   all of it is fully in sync"),
+        0 => writeln!(text, "state   all its placement groups are fully in sync"),
         all if all > NAMED => writeln!(text, "        and {} more are not fully in sync", all - NAMED),
         _ => Ok(()),
     };
     if let Some(origin) = &volume.origin {
         let _ = writeln!(
             text,
-            "base    what it has not written itself lies where that of volume {} does",
+            "base    blocks that this clone has not written are read from its parent, volume {}",
             origin.volume_name
         );
     }

@@ -26,8 +26,8 @@ pub fn cancel_overwrites(state: &mut ClusterState) -> Result<Vec<String>, CliErr
         let deleted = state.apply(state.applied() + 1, Command::Request(ControlRequest::RecordsChange(change)));
         deleted.map_err(|error| CliError::Control(error.into()))?;
         lines.push(format!(
-            "{source} was being written to volume {volume}, and is not written again; check the volume's contents, detach it, \
-             and reset the statuses in the volume API"
+            "{source} was being written to volume {volume}, and the task was cancelled; check the volume's \
+             contents, detach it, and reset the statuses in the volume API"
         ));
     }
     Ok(lines)

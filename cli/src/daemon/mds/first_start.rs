@@ -67,7 +67,8 @@ impl Record {
         if let Some(file) = self.find(node)? {
             let file = file.display();
             return Ok(Some(format!(
-                "{node} has run before; only to discard the cluster with all its volumes, delete the node's line in {file}"
+                "{node} has run before; if you intend to discard the cluster and all its volumes, delete the node's \
+                 line in {file}"
             )));
         }
         if self.needs_permit && self.find(NEW)?.is_none() {
