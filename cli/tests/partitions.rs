@@ -187,7 +187,7 @@ impl Rig {
     fn lose_the_leaders_host(&mut self) -> Result<()> {
         self.cluster.lose(Host::Storage(self.cluster.leader()?))?;
         self.endure(&[1, 2])?;
-        self.wait_for_problem("the metadata leader doesn't hear")?;
+        self.wait_for_problem("the metadata leader gets no response from")?;
         self.cluster.ask("volume create without-a-host --size 1GiB")?;
         self.mend("the leader's host is lost")
     }

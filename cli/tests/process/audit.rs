@@ -26,7 +26,7 @@ fn an_export_grows_across_restarts_and_shows_tampering() {
     for (forged, said) in [
         (text.replace("ledger", "other"), "altered"),
         (without, "missing"),
-        (format!("{text}[]\n"), "not a whole entry"),
+        (format!("{text}[]\n"), "not a complete audit trail entry"),
     ] {
         std::fs::write(&path, forged).expect("ours");
         assert!(cluster.fails(&["audit", "verify", "--offline", &path]).contains(said), "{said}");

@@ -91,8 +91,8 @@ fn each_backup_holds_its_moment_and_damage_is_found_without_a_cluster() {
     let found = cluster.run(&["backup", "verify", "--repository", repository.to_str().expect("text")]);
     let name = piece.file_name().expect("a name").to_str().expect("text");
     assert!(!found.ok && found.stdout.contains(&format!("{volume}/0/{name} is damaged")), "{found:?}");
-    assert!(found.stdout.contains("disk from byte "), "{found:?}");
-    assert!(found.stderr.contains("can't be restored as they were"), "{found:?}");
+    assert!(found.stdout.contains("at volume offset "), "{found:?}");
+    assert!(found.stderr.contains("cannot be restored intact"), "{found:?}");
     let damaged = |id: &String| found.stdout.contains(id.as_str());
     let (bad, good): (Vec<&String>, Vec<&String>) = backups.iter().map(|(id, _)| id).partition(|id| damaged(id));
     assert!(!bad.is_empty(), "{found:?}");

@@ -43,7 +43,7 @@ fn a_deleted_volume_comes_back_with_its_data_and_snapshots() {
         assert!(cluster.fails(command).contains("volume \"v\" does not exist"));
     }
     let status = cluster.ok(&["status"]);
-    assert!(status.contains("volumes  0, 0B in all; 1 in the bin, 64MiB"), "{status}");
+    assert!(status.contains("volumes  0, 0B in total; 1 in the bin, 64MiB"), "{status}");
     cluster.kill_everything();
     cluster.up_again(&[]);
     let listed = cluster.json(&["bin", "list"]);
@@ -55,7 +55,7 @@ fn a_deleted_volume_comes_back_with_its_data_and_snapshots() {
     let line = cluster.fails(&["bin", "restore", "v"]);
     assert!(line.contains("volume \"v\" exists already") && line.contains("--name"), "{line}");
     let said = cluster.ok(&["bin", "restore", "v", "--name", "w"]);
-    assert_eq!(said.trim_end(), "volume w is back: 64MiB in pool default");
+    assert_eq!(said.trim_end(), "volume w restored: 64MiB in pool default");
     for (name, number) in [("w", 2), ("w@s", 1)] {
         let export = cluster.attach(&[name]);
         let mut nbd = Nbd::connect(&export.address, name).expect("served");
@@ -130,7 +130,7 @@ fn mistakes_with_the_bin_make_one_clear_line() {
         cluster.ok(&["volume", "create", "v", "--size", "1MiB"]);
         cluster.ok(&["volume", "delete", "v", "--defer", "1d"]);
     }
-    let several = "2 volumes in the bin were named v; say which by its id: vol.1, vol.2";
+    let several = "2 volumes in the bin are named v; specify one by its id: vol.1, vol.2";
     for command in ["restore", "purge"] {
         assert!(cluster.fails(&["bin", command, "v"]).contains(several));
         assert!(cluster.fails(&["bin", command, "w"]).contains("volume \"w\" is not in the bin"));
@@ -139,11 +139,11 @@ fn mistakes_with_the_bin_make_one_clear_line() {
     assert!(cluster.fails(&["volume", "delete", "v", "--defer", "soon"]).contains("\"soon\" is not a time"));
     assert!(cluster.fails(&["volume", "delete", "v", "--defer", "1d", "--now"]).contains("--now"));
     cluster.ok(&["volume", "create", "v", "--size", "1MiB"]);
-    for (span, reason) in [("0s", "at least a second"), ("99999d", "longer than the bin keeps anything")] {
+    for (span, reason) in [("0s", "at least 1 second"), ("99999d", "the bin allows at most")] {
         assert!(cluster.fails(&["volume", "delete", "v", "--defer", span]).contains(reason));
     }
     assert!(cluster.fails(&["pool", "set", "none", "--bin-retention", "1d"]).contains("pool \"none\" does not exist"));
-    assert!(cluster.fails(&["pool", "set", "default", "--bin-retention", "99999d"]).contains("longer than"));
+    assert!(cluster.fails(&["pool", "set", "default", "--bin-retention", "99999d"]).contains("too long"));
     assert!(cluster.fails(&["bin", "purge"]).contains("<NAME|ID>"));
     cluster.ok(&["bin", "restore", "vol.2", "--name", "back"]);
     assert_eq!(names(&cluster.json(&["volume", "list"])), ["back", "v"]);

@@ -76,7 +76,7 @@ fn many_clones_are_made_by_a_template_in_several_requests() {
     // A later one: what was made before it stays, and the line says where to go on.
     cluster.ok(&["volume", "create", "vdi-4002", "--size", "1MiB"]);
     let line = cluster.fails(&with(&["2000", "--first", "3000"]));
-    assert!(line.contains("1000 of 2000 clones are made, up to vdi-3999"), "{line}");
+    assert!(line.contains("1000 of 2000 clones were created, up to vdi-3999"), "{line}");
     assert!(line.contains("`--first 4000 --count 1000`") && line.contains("volume \"vdi-4002\" exists"), "{line}");
     assert_eq!(listed(&cluster).len(), 3502);
     let made = cluster.json(&with(&["1", "--first", "0"]));
@@ -102,7 +102,7 @@ fn a_deleted_volume_is_gone_for_people_and_kept_for_its_clones() {
     assert_eq!(cluster.json(&["volume", "show", "one"])["origin"]["deleted"], true);
     cluster.ok(&["volume", "delete", "one", "--snapshots"]);
     let status = cluster.ok(&["status"]);
-    assert!(status.contains("volumes  2, 65MiB in all; 2 deleted volumes are kept for their clones"), "{status}");
+    assert!(status.contains("volumes  2, 65MiB in total; 2 deleted volumes are kept for their clones"), "{status}");
     let tree = cluster.ok(&["volume", "tree"]);
     for drawn in [
         "two  64MiB  clone of one (deleted)\n",
@@ -121,7 +121,7 @@ fn a_deleted_volume_is_gone_for_people_and_kept_for_its_clones() {
 fn mistakes_with_clones_make_one_clear_line() {
     let cluster = cluster_with_snapshot();
     let line = cluster.fails(&["volume", "clone", "golden", "c"]);
-    assert!(line.contains("only a snapshot of it") && line.contains("`snapshot create golden@NAME`"), "{line}");
+    assert!(line.contains("only snapshots can be cloned") && line.contains("`snapshot create golden@NAME`"), "{line}");
     assert!(
         cluster.fails(&["volume", "clone", "golden@none", "c"]).contains("snapshot \"golden@none\" does not exist")
     );
@@ -138,7 +138,7 @@ fn mistakes_with_clones_make_one_clear_line() {
     }
     let long = format!("{}%d", "x".repeat(254));
     let line = cluster.fails(&["volume", "clone", "golden@base", "--count", "10", "--name-template", &long]);
-    assert!(line.contains("--name-template makes a name that is none"), "{line}");
+    assert!(line.contains("--name-template produces an invalid volume name"), "{line}");
     cluster.fails(&["volume", "clone", "golden@base"]);
     assert_eq!(listed(&cluster), ["golden"]);
 }

@@ -95,6 +95,6 @@ fn tls_is_turned_on_and_off_under_a_volume_in_use() {
 #[test]
 fn a_cluster_without_certificates_refuses_to_turn_tls_on() {
     let cluster = Cluster::up(&["--plaintext"]);
-    assert!(cluster.fails(&["data-path", "tls", "on"]).contains("no certificates"));
+    assert!(cluster.fails(&["data-path", "tls", "on"]).contains("without certificates"));
     assert_eq!(cluster.json(&["data-path", "status"])["tls"], false);
 }

@@ -389,13 +389,13 @@ fn mistakes_with_differences_make_one_clear_line() {
     fails(&["snapshot", "diff", "v@s", "v@t"], "snapshot \"v@t\" does not exist");
     fails(&["snapshot", "diff", "v", "t", "s"], "snapshot \"v@t\" does not exist");
     fails(&["snapshot", "diff", "x@s", "x@t"], "volume \"x\" does not exist");
-    fails(&["snapshot", "diff", "v@s", "w@s"], "v@s and w@s are of two volumes");
-    fails(&["snapshot", "diff", "v@s", "t"], "t is no snapshot's name");
+    fails(&["snapshot", "diff", "v@s", "w@s"], "v@s and w@s: they belong to different volumes");
+    fails(&["snapshot", "diff", "v@s", "t"], "t is not a snapshot name");
     fails(&["snapshot", "diff", "v@s", "s", "t"], "name two snapshots");
-    fails(&["snapshot", "diff", "v", "v@s", "s"], "v is one too many");
-    fails(&["volume", "diff", "v"], "name it v@SNAPSHOT");
+    fails(&["snapshot", "diff", "v", "v@s", "s"], "unexpected argument v");
+    fails(&["volume", "diff", "v"], "use v@SNAPSHOT");
     fails(&["volume", "diff", "v@t"], "snapshot \"v@t\" does not exist");
-    fails(&["volume", "diff", "v", "--origin"], "volume v is no clone");
+    fails(&["volume", "diff", "v", "--origin"], "volume v is not a clone");
     assert_eq!(extents(&cluster.json(&["volume", "diff", "v@s"])), []);
     wait_until("nothing is left attached", Duration::from_secs(1), || {
         let shown = cluster.json(&["volume", "show", "v"]);

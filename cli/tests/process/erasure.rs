@@ -364,7 +364,7 @@ fn codes_that_do_not_fit_are_refused_with_the_way_out() {
 #[test]
 fn a_pool_that_begins_with_too_few_osds_gets_its_other_shards_when_there_are_more() {
     let cluster = Cluster::up(&["--osds", "3", "--ec", "2+1", "--osd-size", "512MiB"]);
-    assert!(cluster.ok(&["pool", "create", "p", "--ec", "2+2", "--degraded-ok"]).contains("degraded from the start"));
+    assert!(cluster.ok(&["pool", "create", "p", "--ec", "2+2", "--degraded-ok"]).contains("starts degraded"));
     cluster.ok(&["volume", "create", "v", "--size", "64MiB", "--pool", "p"]);
     let mut nbd = Nbd::connect(&cluster.attach(&["v"]).address, "v").expect("served");
     write_mixed(&mut nbd, 4, 1);

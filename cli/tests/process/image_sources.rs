@@ -46,7 +46,7 @@ fn packed_images_come_from_files_and_pipes() {
     );
     for (file, options, cause) in [
         ("cut.raw.zst", &[][..], "zstd data is truncated"),
-        ("cut.raw.zst", &["--size", "64Mi"], "deleted again"),
+        ("cut.raw.zst", &["--size", "64Mi"], "incomplete volume was deleted"),
         ("disk.raw.zst", &["--size", "20MB"], "holds more than the 20000256 bytes"),
         ("page.qcow2", &[], "an HTML page"),
         ("top.qcow2", &[], "--allow-backing"),
@@ -156,10 +156,10 @@ fn images_come_from_urls() {
         (format!("http://me:secret@{http}/gone/disk.raw?signature=secret"), "answers 404 Not Found"),
         (format!("http://{http}/loop/disk.raw"), "redirects more than 10 times"),
         (format!("http://me:p%40ss+@{http}/elsewhere/disk.raw"), "answers 404"),
-        (format!("http://{http}/unended/disk.raw"), "the download broke off"),
+        (format!("http://{http}/unended/disk.raw"), "the download was interrupted"),
         (format!("https://{https}/whole/disk.raw"), "certificate"),
         (format!("ftp://{http}/disk.raw"), "ftp:// is not supported"),
-        (format!("http://{http}/cut/disk.raw"), "deleted again"),
+        (format!("http://{http}/cut/disk.raw"), "incomplete volume was deleted"),
     ] {
         let line = cluster.fails(&["volume", "import", &url, "v"]);
         assert!(line.contains(cause) && !line.contains("secret"), "{line}");
@@ -234,7 +234,7 @@ fn a_block_device_is_imported_and_is_overwritten_only_if_the_export_can_succeed(
     };
     assert_eq!(cluster.json(&["volume", "import", &device.0, "v"])["format"], "vdi");
     cluster.ok(&["volume", "create", "large", "--size", "49Mi"]);
-    assert!(cluster.fails(&["volume", "export", "large", &device.0]).contains("1MiB too little"));
+    assert!(cluster.fails(&["volume", "export", "large", &device.0]).contains("1MiB too small"));
     sh(&cluster, &format!("if $A volume export large - >{}; then exit 1; fi", device.0));
     let exclusive = rustix::fs::OFlags::EXCL.bits().cast_signed();
     let holder = File::options().read(true).custom_flags(exclusive).open(&device.0).expect("free");

@@ -91,8 +91,8 @@ fn what_cannot_be_imported_leaves_nothing() {
     let (half, few) = (halve(&whole, "half.qcow2"), halve(&packed, "few.qcow2"));
     for (file, word) in [
         (half.as_str(), "truncated"),
-        (&few, "not imported"),
-        (&above, "stands on another image"),
+        (&few, "cannot import"),
+        (&above, "depends on the backing file"),
         (&vmdk, "VMDK"),
         ("/nowhere/disk.raw", "/nowhere/disk.raw"),
     ] {
@@ -109,7 +109,7 @@ fn what_cannot_be_imported_leaves_nothing() {
     let noise: Vec<u8> = (0..MIB).map(|n| n as u8 | 1).collect();
     (0..400).for_each(|_| file.write_all(&noise).expect("written"));
     let line = cluster.fails(&["volume", "import", &large, "v"]);
-    assert!(line.contains("the pool is full") && line.contains("deleted again"), "{line}");
+    assert!(line.contains("the pool is full") && line.contains("incomplete volume was deleted"), "{line}");
     wait_until("nothing is left", Duration::from_secs(60), || {
         let volumes = cluster.json(&["volume", "list"]);
         if volumes == serde_json::json!([]) { Ok(()) } else { Err(volumes.to_string()) }
@@ -146,7 +146,7 @@ fn an_import_that_was_killed_goes_on() {
     assert_eq!(told["written_bytes"], 0, "nothing differs");
     let other = path(&cluster, "other.raw");
     File::create(&other).and_then(|file| file.set_len(bytes.len() as u64 + 512)).expect("made");
-    assert!(cluster.fails(&["volume", "import", &other, "v", "--resume"]).contains("not made for this image"));
+    assert!(cluster.fails(&["volume", "import", &other, "v", "--resume"]).contains("cannot resume the import"));
     File::create(&other)
         .and_then(|file| {
             file.set_len(bytes.len() as u64)?;

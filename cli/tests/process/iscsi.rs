@@ -122,7 +122,7 @@ fn gateways_are_paths_to_a_volume_and_one_without_iscsi_is_no_portal() {
             cluster.ok(&["volume", "detach", "w", "--gateway", "other"]);
             return Err("it still is".into());
         }
-        attached.stderr.contains("serves no iSCSI").then_some(()).ok_or(attached.stderr)
+        attached.stderr.contains("does not serve iSCSI").then_some(()).ok_or(attached.stderr)
     });
 }
 

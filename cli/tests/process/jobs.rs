@@ -178,7 +178,7 @@ fn a_job_is_paused_resumed_and_given_up() {
     let position = jobs(&cluster)[0]["position"].clone();
     let paused = jobs(&cluster).remove(0);
     assert_eq!((&paused["state"], &paused["paused"]), (&Value::from("paused"), &Value::from(true)));
-    assert!(cluster.ok(&["job", "show", "job.1"]).contains("`ashlar job resume job.1` goes on"));
+    assert!(cluster.ok(&["job", "show", "job.1"]).contains("`ashlar job resume job.1` resumes it"));
     std::thread::sleep(Duration::from_millis(2500));
     assert_eq!(jobs(&cluster)[0]["position"], position);
     cluster.ok(&["job", "resume", "job.1"]);
@@ -192,8 +192,8 @@ fn a_job_is_paused_resumed_and_given_up() {
     assert_eq!(origin(&cluster, "clone")["volume"], "golden");
     assert!(cluster.fails(&["job", "show", "job.1"]).contains("does not exist"));
     let text = cluster.ok(&["volume", "flatten", "clone"]);
-    assert!(text.contains("is flattened: no clone of golden@base any more"), "{text}");
-    assert!(cluster.fails(&["volume", "flatten", "clone"]).contains("stands on no other"));
+    assert!(text.contains("is flattened and is no longer a clone of golden@base"), "{text}");
+    assert!(cluster.fails(&["volume", "flatten", "clone"]).contains("it is not a clone"));
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn a_job_rests_while_its_volume_is_in_the_bin_and_another_rate_does_not_pause_it
     assert!(cluster.ok(&["job", "list"]).contains("its volume to be restored from the bin"));
     cluster.wait_healthy();
     let said = cluster.ok(&["job", "rate", "job.1", "none"]);
-    assert!(said.contains("once its volume is out of the bin"), "{said}");
+    assert!(said.contains("once its volume is restored from the bin"), "{said}");
     cluster.ok(&["bin", "restore", "clone"]);
     wait_for_jobs(&cluster);
     assert!(origin(&cluster, "clone").is_null());

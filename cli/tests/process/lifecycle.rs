@@ -57,7 +57,7 @@ fn down_keeps_data_and_up_brings_the_same_ports_back() {
     assert_eq!(cluster.pids(), vec![]);
     cluster.ok(&["down"]);
     let line = cluster.fails(&["status"]);
-    assert!(line.contains("is down; `ashlar up` brings it back"), "{line}");
+    assert!(line.contains("is down; start it with `ashlar up`"), "{line}");
     cluster.up_again(&[]);
     let after = std::fs::read_to_string(cluster.dir().join("cluster.toml")).expect("written by up");
     assert_eq!(before, after);
@@ -130,7 +130,7 @@ fn a_metadata_node_is_not_moved_away_from_daemons_that_look_for_it() {
     let squatter = squat(&mds);
     let line = cluster.run(&["up"]).stderr;
     assert!(
-        line.contains(&format!("{mds} is taken by another program, and osd.1, gateway, api look for it")),
+        line.contains(&format!("{mds} is taken by another program, and osd.1, gateway, api expect it at that address")),
         "{line}"
     );
     assert!(client.read(4096, 4096).expect("connected").expect("read") == PATTERN, "its clients are not disturbed");
@@ -202,7 +202,7 @@ fn a_killed_osd_stays_down_until_started() {
     let again = cluster.json(&["osd", "start", "2"]);
     assert_eq!(again["started"], false);
     let line = cluster.fails(&["osd", "kill", "17"]);
-    assert!(line.contains("osd.17 is not of this folder; it has osd.1, osd.2, osd.3"), "{line}");
+    assert!(line.contains("osd.17 is not in this cluster directory, which has osd.1, osd.2, osd.3"), "{line}");
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn what_is_written_to_a_nonpersistent_disk_outlives_every_process_and_goes_when_
     let live = PLACES.len() * 4096 * pool_code().map_or(3, |code| usize::from(code.parity()) + 1);
     wait_for(&cluster, "what was written is counted", "v", |shown| shown["space"]["live"] == live);
     let said = cluster.ok(&["volume", "set", "v", "--disk-mode", NONPERSISTENT]);
-    assert_eq!(said.trim_end(), "volume v is thin and independent-nonpersistent now and has 64MiB");
+    assert_eq!(said.trim_end(), "volume v is now thin and independent-nonpersistent, size 64MiB");
     assert!(cluster.ok(&["volume", "show", "v"]).contains("disk mode   independent-nonpersistent\n"));
     assert!(cluster.ok(&["volume", "tree", "v"]).contains("(base)"));
     let export = cluster.attach(&["v"]);
@@ -188,11 +188,11 @@ fn independent_disks_are_left_out_of_snapshot_groups() {
     }
     let made = cluster.run(&["snapshot", "group", "create", "g", "--volumes", "c,a,b"]);
     assert!(made.ok && made.stdout.trim_end() == "snapshot group g created: a@g", "{}", made.stdout);
-    assert!(made.stderr.contains("volume c is an independent disk, and left out"), "{}", made.stderr);
+    assert!(made.stderr.contains("volume c is an independent disk and was left out"), "{}", made.stderr);
     let made = cluster.json(&["snapshot", "group", "create", "h", "--volumes", "c,a,b"]);
     assert_eq!((&made["left_out"], made["snapshots"].as_array().map(Vec::len)), (&json!(["c", "b"]), Some(1)));
     let line = cluster.fails(&["snapshot", "group", "create", "i", "--volumes", "b,c"]);
-    assert!(line.contains("nothing of b, c can be in snapshot group i: independent disks are left out"), "{line}");
+    assert!(line.contains("cannot create snapshot group i from b, c: independent disks are excluded"), "{line}");
     cluster.ok(&["snapshot", "create", "b@alone"]);
     assert_eq!(cluster.json(&["snapshot", "list"]).as_array().map(Vec::len), Some(3));
 }
@@ -206,15 +206,15 @@ fn mistakes_with_modes_make_one_clear_line_and_change_nothing() {
     cluster.ok(&["volume", "set", "v", "--disk-mode", NONPERSISTENT]);
     let dependent = "`volume set v --disk-mode dependent`";
     for (arguments, reasons) in [
-        (&["snapshot", "create", "v@t"][..], ["can't be kept as a snapshot", dependent]),
+        (&["snapshot", "create", "v@t"][..], ["can't be snapshotted", dependent]),
         (&["snapshot", "revert", "v@s"], ["can't be reverted", dependent]),
         (&["volume", "attach", "v", "--shared"], ["can't be shared", dependent]),
         (&["volume", "set", "v", "--provision", "eager"], ["can't be made eager", dependent]),
-        (&["volume", "set", "v", "--size", "32MiB", "--shrink"], ["can't be shrunk", "--disk-mode dependent"]),
+        (&["volume", "set", "v", "--size", "32MiB", "--shrink"], ["cannot be shrunk", "--disk-mode dependent"]),
         (&["volume", "set", "eager", "--disk-mode", NONPERSISTENT], ["is eager", "--provision lazy"]),
         (
             &["volume", "create", "w", "--size", "1MiB", "--provision", "eager", "--disk-mode", NONPERSISTENT],
-            ["can't be eager", ""],
+            ["cannot be eager", ""],
         ),
         (&["volume", "set", "none", "--disk-mode", "dependent"], ["volume \"none\" does not exist", ""]),
     ] {

@@ -40,7 +40,8 @@ fn data_and_labels_survive_renames_and_a_restart() {
     assert_eq!(cluster.json(&["volume", "show", "v"])["pool"], "fast");
     assert_data(&mut nbd);
     cluster.ok(&["pool", "rename", "fast", "default"]);
-    assert!(cluster.fails(&["volume", "rename", "v", "w"]).contains("attached"));
+    let refusal = cluster.fails(&["volume", "rename", "v", "w"]);
+    assert!(refusal.contains("attached") && !refusal.contains("--force"), "{refusal}");
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "v"]);
     cluster.ok(&["volume", "rename", "v", "w"]);

@@ -76,7 +76,7 @@ fn clients_stay_connected_while_their_gateway_is_restarted_and_upgraded() {
         std::fs::write(&program, "#!/bin/sh\necho too old >&2; exit 2\n").expect("ours");
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("ours");
         let refusal = cluster.fails(&["gateway", "restart"]);
-        assert!(refusal.contains("can't") && refusal.contains("serves on"), "{refusal}");
+        assert!(refusal.contains("can't") && refusal.contains("keeps running"), "{refusal}");
         go_on();
 
         std::fs::remove_file(&program).expect("ours");

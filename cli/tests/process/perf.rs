@@ -141,5 +141,5 @@ fn what_is_asked_wrongly_is_said_and_a_reader_that_goes_away_ends_it() {
     });
     cluster.kill_everything();
     let line = cluster.fails(&["perf"]);
-    assert!(line.contains("is down; `ashlar up` brings it back"), "{line}");
+    assert!(line.contains("is down; start it with `ashlar up`"), "{line}");
 }

@@ -23,7 +23,7 @@ fn configure(cluster: &Cluster, daemon: &str, key: &str, value: &str) {
 }
 
 /// Each of its OSDs is a host of its own.
-fn of_hosts(osds: usize, osd_out_after: &str) -> Cluster {
+pub fn of_hosts(osds: usize, osd_out_after: &str) -> Cluster {
     let cluster = Cluster::up(&["--osds", &osds.to_string()]);
     cluster.ok(&["down"]);
     (1..=osds).for_each(|id| configure(&cluster, &format!("osd.{id}"), "host", &format!("\"h{id}\"")));
@@ -77,9 +77,9 @@ fn a_pool_grows_with_its_cluster_under_writes_and_nothing_is_lost() {
         assert_eq!(pool()["pg_count"], 64);
         let balance = cluster.json(&["balance"]);
         assert!(balance["balance"]["now"].as_f64().is_some_and(|ratio| ratio <= 1.03), "{balance}");
-        assert!(cluster.ok(&["explain", "pg", "pg.1.0"]).contains("took half of pg.1.0"));
+        assert!(cluster.ok(&["explain", "pg", "pg.1.0"]).contains("was split from pg.1.0"));
 
-        assert!(cluster.fails(&["pool", "set", "default", "--pgs", "32"]).contains("never merge"));
+        assert!(cluster.fails(&["pool", "set", "default", "--pgs", "32"]).contains("cannot be merged"));
         assert!(cluster.ok(&["pool", "set", "default", "--pgs", "128"]).contains("growing to 128"));
         wait_until("nothing splits", PATIENCE, || match pool() {
             pool if pool["pg_count"] == 64 => Err(pool.to_string()),
@@ -167,7 +167,7 @@ fn one_is_lost(cluster: &Cluster) {
     });
     wait_settled(cluster);
     let text = cluster.ok(&["status"]);
-    assert!(text.contains("osd.2 was given up"), "{text}");
+    assert!(text.contains("osd.2 was marked out"), "{text}");
     cluster.ok(&["osd", "remove", "2"]);
 }
 
@@ -176,7 +176,7 @@ fn what_would_move_and_why_is_told_by_the_code_that_decides() {
     let cluster = of_hosts(3, "600");
     cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
     let line = cluster.fails(&["osd", "drain", "1"]);
-    assert!(line.contains("osd.1 can't be emptied"), "{line}");
+    assert!(line.contains("cannot drain osd.1"), "{line}");
     let lost = cluster.json(&["what-if", "--lose-host", "h1", "--lose-host", "h2"]);
     assert_eq!(lost["unavailable"], json!([]));
     let total = cluster.status()["pgs"]["total"].as_u64();
@@ -189,7 +189,7 @@ fn what_would_move_and_why_is_told_by_the_code_that_decides() {
     let pg = cluster.json(&["explain", "pg", "pg.1.0"]);
     assert_eq!((&pg["state"], &pg["failure_domain_met"]), (&json!("fully in sync"), &json!(true)), "{pg}");
     assert_eq!(pg["if_out"][0]["to"], Value::Null, "there is no fourth host: {pg}");
-    assert!(cluster.ok(&["explain", "pg", "pg.1.0"]).contains("it stays where it is"));
+    assert!(cluster.ok(&["explain", "pg", "pg.1.0"]).contains("no moves are planned"));
     assert!(cluster.fails(&["explain", "pg", "pg.9.0"]).contains("pg.9.0 does not exist"));
     let of_osd = cluster.json(&["explain", "osd", "2"]);
     assert_eq!((&of_osd["host"], of_osd["copies"].as_u64()), (&json!("h2"), total), "{of_osd}");
@@ -229,7 +229,7 @@ fn a_drain_is_a_job_and_a_dead_disk_is_replaced() {
     assert!(cluster.ok(&["job", "pause", &job]).contains("drain osd.1, paused, 0 %"));
     assert_eq!(cluster.json(&["job", "list"])[0]["copies_left"], osd(&cluster, 1)["pgs"]);
     assert_eq!(cluster.status()["jobs"][0]["state"], "paused");
-    assert!(cluster.fails(&["job", "rate", &job, "1MiB"]).contains("takes no rate"));
+    assert!(cluster.fails(&["job", "rate", &job, "1MiB"]).contains("cannot set a rate"));
     cluster.ok(&["job", "cancel", &job]);
     assert_eq!((&osd(&cluster, 1)["out"], cluster.json(&["job", "list"])), (&Value::Null, json!([])));
 

@@ -29,7 +29,7 @@ fn wait_for(cluster: &Cluster, what: &str, volume: &str, wanted: impl Fn(&Value)
 fn a_lazy_volume_finds_its_space_on_disks_that_others_have_filled() {
     let cluster = Cluster::up(&["--osd-size", "320MiB"]);
     let text = cluster.ok(&["volume", "create", "lazy", "--size", "64MiB", "--provision", "lazy"]);
-    assert!(text.contains("all of it reserved"), "{text}");
+    assert!(text.contains("fully reserved"), "{text}");
     let shown = cluster.json(&["volume", "show", "lazy"]);
     assert_eq!((&shown["provision"], &shown["state"]), (&"lazy".into(), &"available".into()));
     assert!(shown["space"]["reserved"].as_u64() >= Some(raw_bytes(64 * MIB)), "{shown}");
@@ -44,10 +44,10 @@ fn a_lazy_volume_finds_its_space_on_disks_that_others_have_filled() {
         assert_eq!(write(&mut nbd, 0, 64 * MIB, number), Ok(()), "round {number}");
     }
     let line = cluster.fails(&["volume", "create", "more", "--size", "64MiB", "--provision", "lazy"]);
-    assert!(line.contains("no room to reserve for volume more") && line.contains("are needed there"), "{line}");
+    assert!(line.contains("cannot reserve space for volume more") && line.contains("are needed there"), "{line}");
     assert_eq!(cluster.json(&["volume", "list"]).as_array().map(Vec::len), Some(2), "nothing is left of it");
     let line = cluster.fails(&["volume", "set", "thin", "--provision", "lazy"]);
-    assert!(line.contains("no room to reserve"), "{line}");
+    assert!(line.contains("cannot reserve space"), "{line}");
     let line = cluster.fails(&["snapshot", "create", "lazy@s"]);
     assert!(line.contains("--thin-snapshots"), "{line}");
     cluster.ok(&["snapshot", "create", "lazy@s", "--thin-snapshots"]);
@@ -85,12 +85,12 @@ fn a_volume_is_shrunk_only_where_nothing_is_lost_or_by_force_and_grows_again_wit
     cluster.ok(&["snapshot", "create", "v@s"]);
     let set = |size, more: &[&'static str]| [&["volume", "set", "v", "--size", size][..], more].concat();
     cluster.ok(&["volume", "detach", "v"]);
-    assert!(cluster.fails(&set("32MiB", &[])).contains("--shrink makes it smaller"));
+    assert!(cluster.fails(&set("32MiB", &[])).contains("use --shrink to make it smaller"));
     assert_eq!(cluster.json(&set("32MiB", &["--shrink"]))["size"], 32 * MIB);
     let line = cluster.fails(&set("2MiB", &["--shrink"]));
-    assert!(line.contains("has data behind 2097152 bytes, the first at 2097152") && line.contains("--force"), "{line}");
+    assert!(line.contains("has data beyond 2097152 bytes, starting at 2097152") && line.contains("--force"), "{line}");
     let line = cluster.fails(&set("10MiB", &["--shrink"]));
-    assert!(line.contains("the first at 20971520"), "{line}");
+    assert!(line.contains("starting at 20971520"), "{line}");
     assert_eq!(cluster.json(&set("2MiB", &["--shrink", "--force"]))["size"], 2 * MIB);
     assert_eq!(cluster.json(&set("64MiB", &[]))["size"], 64 * MIB);
     let export = cluster.attach(&["v"]);
@@ -105,7 +105,7 @@ fn a_volume_is_shrunk_only_where_nothing_is_lost_or_by_force_and_grows_again_wit
     let odd_size = odd.to_string();
     assert_eq!(cluster.json(&["volume", "set", "v", "--size", &odd_size, "--shrink"])["size"], odd);
     let less = (odd - 256 - 256).to_string();
-    assert!(cluster.fails(&["volume", "set", "v", "--size", &less, "--shrink"]).contains("the first at 31457280"));
+    assert!(cluster.fails(&["volume", "set", "v", "--size", &less, "--shrink"]).contains("starting at 31457280"));
     let before = cluster.attach(&["v@s"]);
     let mut nbd = Nbd::connect(&before.address, "v@s").expect("served");
     assert_eq!([0, 2 * MIB, 20 * MIB].map(|at| byte(&mut nbd, at)), [1, 1, 2], "the snapshot keeps it");
@@ -119,15 +119,15 @@ fn a_pool_promises_no_more_than_it_is_allowed_to() {
     cluster.wait_healthy();
     cluster.ok(&["volume", "create", "b", "--size", "512MiB", "--pool", "small"]);
     let problems = cluster.status()["problems"].to_string();
-    assert!(problems.contains("volumes of pool small are promised 7.5GiB of the 9GiB"), "{problems}");
+    assert!(problems.contains("pool small has provisioned 7.5GiB of its over-commit limit of 9GiB"), "{problems}");
     let line = cluster.fails(&["volume", "create", "c", "--size", "1GiB", "--pool", "small"]);
     assert!(line.contains("over-commit ratio of 1.5") && line.contains("pool set small"), "{line}");
     cluster.ok(&["volume", "delete", "b", "--defer", "1d"]);
     let line = cluster.fails(&["volume", "create", "c", "--size", "1GiB", "--pool", "small"]);
-    assert!(line.contains("536870912 of them to volumes in the bin (`bin purge`"), "{line}");
+    assert!(line.contains("including 536870912 for volumes in the bin (`bin purge`"), "{line}");
     let shown = cluster.ok(&["pool", "show", "small"]);
-    assert!(shown.contains("1.5GiB of what is promised are in it"), "{shown}");
-    assert!(cluster.status()["problems"].to_string().contains("empty the bin, which has 1.5GiB of them"));
+    assert!(shown.contains("the bin holds 1.5GiB of the provisioned space"), "{shown}");
+    assert!(cluster.status()["problems"].to_string().contains("empty the bin, which holds 1.5GiB"));
     cluster.ok(&["bin", "restore", "b"]);
     cluster.ok(&["pool", "set", "small", "--over-commit", "none"]);
     cluster.ok(&["volume", "create", "c", "--size", "1GiB", "--pool", "small"]);
@@ -151,11 +151,11 @@ fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
     let provision = |name: &str| cluster.json(&["volume", "show", name])["provision"].clone();
     let clones = ["volume", "clone", "golden@s", "--provision", "lazy", "--count"];
     let text = cluster.ok(&[&clones[..], &["3", "--name-template", "c-%d"]].concat());
-    assert!(text.contains("3 volumes cloned") && text.contains("all of it reserved"), "{text}");
+    assert!(text.contains("3 volumes cloned") && text.contains("fully reserved"), "{text}");
     assert!((1..=3).all(|nth| provision(&format!("c-{nth}")) == "lazy"));
     let too_many = (40 * pool_code().map_or(1, |code| u32::from(code.data()))).to_string();
     let line = cluster.fails(&[&clones[..], &[&too_many, "--name-template", "d-%d"]].concat());
-    assert!(line.contains("no clone is made: there is no room to reserve for volume d-"), "{line}");
+    assert!(line.contains("cloning failed and was rolled back: cannot reserve space for volume d-"), "{line}");
     let volumes = |cluster: &Cluster| cluster.json(&["volume", "list"]).as_array().map_or(0, Vec::len);
     wait_until("some clones are left", Duration::from_secs(30), || match volumes(&cluster) {
         4 => Ok(()),
@@ -180,7 +180,7 @@ fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
     }
     wait_for(&cluster, "not all is written", "j", |space| space["live"].as_u64() == Some(raw_bytes(8 * MIB)));
     let line = cluster.fails(&["volume", "import", image, "k", "--size", "2GiB", "--provision", "lazy"]);
-    assert!(line.contains("no room to reserve for volume k"), "{line}");
+    assert!(line.contains("cannot reserve space for volume k"), "{line}");
     assert!(cluster.fails(&["volume", "show", "k"]).contains("does not exist"), "nothing is left of it");
     let line = cluster.fails(&[
         "volume",
@@ -192,7 +192,7 @@ fn clones_and_imports_have_their_space_at_once_or_are_not_made() {
         "--disk-mode",
         "independent-nonpersistent",
     ]);
-    assert!(line.contains("can't be eager"), "{line}");
+    assert!(line.contains("cannot be eager"), "{line}");
 }
 
 /// Each block is in one part, and the parts are all that the OSDs have in use.

@@ -86,7 +86,7 @@ fn the_folder_of_a_stopped_node_is_a_backup_that_lacks_nothing() {
     let [backup, config, disk, survey] =
         ["backup", "mds.1/config.toml", "osd.1/disk", "survey"].map(|name| path(&cluster, name));
     cluster.ok(&["mds", "backup", &backup, "--config", &config]);
-    assert!(cluster.fails(&["osd", "survey", &disk, &disk]).contains("not overwritten"));
+    assert!(cluster.fails(&["osd", "survey", &disk, &disk]).contains("refusing to overwrite"));
     cluster.ok(&["osd", "survey", &disk, &survey]);
     let restore = ["mds", "restore", &backup, "--config", &config, "--survey", &survey];
     assert!(cluster.fails(&restore).contains("overwrites nothing"));
@@ -153,11 +153,11 @@ fn restore_after_all_shards_have_moved(code: &str, shards: u32) -> String {
 #[test]
 fn all_shards_of_2_plus_1_are_found_where_they_have_moved_since_the_backup() {
     let said = restore_after_all_shards_have_moved("2+1", 3);
-    assert!(!said.contains("made anew"), "{said}");
+    assert!(!said.contains("they are rebuilt"), "{said}");
 }
 
 #[test]
 fn one_of_two_parities_that_has_moved_since_the_backup_is_made_anew() {
     let said = restore_after_all_shards_have_moved("2+2", 4);
-    assert!(said.contains("made anew"), "{said}");
+    assert!(said.contains("they are rebuilt"), "{said}");
 }

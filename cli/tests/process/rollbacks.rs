@@ -150,7 +150,7 @@ fn attached_volumes_go_on_beside_old_metadata_and_a_restore_makes_it_current() {
         health.contains("the metadata is older").then_some(()).ok_or(health)
     });
     assert_eq!(guest.read(0, 4096).expect("connected"), Ok(vec![9; 4096]));
-    restore(&cluster, "were made after the backup");
+    restore(&cluster, "were created after the backup");
     assert_recovers(&cluster, &address, 2);
     assert_holds(&cluster.volume("new", "256MiB").address, "new", 0);
 }

@@ -72,7 +72,10 @@ fn a_volume_shrinks_and_grows_under_fio_and_who_connects_again_sees_it() {
             assert_eq!([40, 64, 100].map(|mib| write(&mut old, mib * MIB, round)), [Ok(()); 3], "round {round}");
             // There is data, so it stays, and goes on being written.
             let line = refused(&cluster, "64MiB", &["--shrink"]);
-            assert!(line.contains("volume v has data behind 67108864 bytes, the first at 67108864; --force"), "{line}");
+            assert!(
+                line.contains("volume v has data beyond 67108864 bytes, starting at 67108864; use --force"),
+                "{line}"
+            );
             assert_eq!((byte(&mut old, 100 * MIB), write(&mut old, 127 * MIB, round)), (Ok(round), Ok(())));
             assert_eq!(sized(&cluster, "64MiB", &["--shrink", "--force"]), 64 * MIB);
             // Who was connected all the while hears of it as of any place behind the end.
@@ -147,24 +150,24 @@ fn a_shrink_is_shown_given_up_and_refused_as_other_jobs_are_and_fails_without_it
     let export = cluster.volume("v", "64MiB");
     let mut nbd = connect(&export);
     assert_eq!(write(&mut nbd, 50 * MIB, 5), Ok(()));
-    for (size, says) in [("0", "more than 0"), ("1000", "multiple of 512"), ("65MiB", "without --shrink")] {
+    for (size, says) in [("0", "more than 0"), ("1000", "multiple of 512"), ("65MiB", "omit --shrink")] {
         let line = refused(&cluster, size, &["--shrink"]);
         assert!(line.contains(says), "{line}");
     }
-    assert!(refused(&cluster, "32MiB", &[]).contains("--shrink makes it smaller"));
+    assert!(refused(&cluster, "32MiB", &[]).contains("use --shrink to make it smaller"));
     assert!(refused(&cluster, "32MiB", &["--shrink", "--rate", "1MiB"]).contains("--rate"));
     let pid = gateway(&cluster);
     signal(pid, Signal::STOP);
     let arguments = set("32MiB", &["--shrink", "--force", "--no-wait"]);
     let said = cluster.ok(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
-    assert!(said.contains("; job.1 shrinks it"), "{said}");
+    assert!(said.contains("; job.1 is shrinking it"), "{said}");
     let job = jobs(&cluster).remove(0);
     assert_eq!((&job["kind"], &job["new_size"]), (&Value::from("shrink"), &Value::from(32 * MIB)));
     assert!(cluster.ok(&["job", "show", "1"]).contains("new size    32MiB"));
     assert!(cluster.ok(&["status"]).contains("shrinking"));
     assert!(refused(&cluster, "16MiB", &["--shrink"]).contains("volume v is being shrunk (job.1)"));
     assert!(refused(&cluster, "1GiB", &[]).contains("volume v is being shrunk (job.1)"));
-    assert!(cluster.fails(&["job", "pause", "1"]).contains("can be given up"));
+    assert!(cluster.fails(&["job", "pause", "1"]).contains("can be cancelled"));
     cluster.ok(&["job", "cancel", "1"]);
     signal(pid, Signal::CONT);
     assert_eq!((size(&cluster), jobs(&cluster).len()), (64 * MIB, 0));
@@ -174,7 +177,7 @@ fn a_shrink_is_shown_given_up_and_refused_as_other_jobs_are_and_fails_without_it
     let ran = cluster.run(&["volume", "set", "v", "--size", "32MiB", "--shrink", "--force"]);
     // The first line of progress is due after 10 s too.
     let lines: Vec<&str> = ran.stderr.lines().filter(|line| !line.starts_with("shrinking v:")).collect();
-    assert_eq!(lines, ["ashlar: the volume keeps its size: its gateway was not heard of for 10 s"]);
+    assert_eq!(lines, ["ashlar: the volume keeps its size: its gateway has not responded for 10 s"]);
     assert!(!ran.ok && ran.stdout.is_empty(), "{}", ran.stdout);
     signal(pid, Signal::CONT);
     let job = jobs(&cluster).remove(0);

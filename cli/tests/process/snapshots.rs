@@ -163,8 +163,8 @@ fn mistakes_with_snapshots_make_one_clear_line() {
     cluster.ok(&["volume", "create", "v", "--size", "64MiB"]);
     cluster.ok(&["snapshot", "create", "v", "s"]);
     assert!(cluster.fails(&["snapshot", "create", "v@s"]).contains("snapshot \"v@s\" exists already"));
-    assert!(cluster.fails(&["snapshot", "create", "v"]).contains("name it v@NAME"));
-    assert!(cluster.fails(&["snapshot", "create", "v@s", "t"]).contains("one name too many"));
+    assert!(cluster.fails(&["snapshot", "create", "v"]).contains("use v@NAME"));
+    assert!(cluster.fails(&["snapshot", "create", "v@s", "t"]).contains("already names a snapshot"));
     assert!(cluster.fails(&["snapshot", "create", "w@s"]).contains("volume \"w\" does not exist"));
     for command in ["show", "revert"] {
         assert!(cluster.fails(&["snapshot", command, "v@t"]).contains("snapshot \"v@t\" does not exist"));
@@ -304,7 +304,7 @@ fn a_volume_of_1024_layers_is_read_and_written_and_gets_no_more() {
     assert_eq!(cluster.json(&["volume", "show", "v"])["layers"].as_array().map(Vec::len), Some(1024));
     nbd.write(0, &content(255)).expect("connected").expect("written");
     let line = cluster.fails(&["snapshot", "create", "v@more"]);
-    assert!(line.contains("it has 1024 layers, which is the most that one is made of"), "{line}");
+    assert!(line.contains("it has 1024 layers, which is the maximum for a volume"), "{line}");
     let clone = cluster.ok(&["volume", "clone", "v@s1023", "clone"]);
     assert!(clone.contains("cloned"), "{clone}");
     for (name, export, top) in [("v", &volume, 255), ("clone", &cluster.attach(&["clone"]), 0)] {

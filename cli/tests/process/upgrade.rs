@@ -95,5 +95,5 @@ fn programs_of_two_levels_work_together_until_the_upgrade_is_finished() {
     assert!(cluster.ok(&["audit", "list", "--match", "LevelRaise"]).contains("done"));
     cluster.ok(&["scrub", "--deep", "--wait"]);
     cluster.program = old;
-    assert!(run(&mut cluster.command(&["volume", "list"])).stderr.contains("install the newer program"));
+    assert!(run(&mut cluster.command(&["volume", "list"])).stderr.contains("install the newer version"));
 }

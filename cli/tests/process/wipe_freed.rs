@@ -53,7 +53,7 @@ fn what_a_volume_overwrites_discards_and_deletes_is_gone_from_all_disks_soon() {
     wait_until_left(&cluster, copies_of(2 * MIB));
     wait_until_wiped(&cluster);
     let shown = cluster.ok(&["volume", "show", "v"]);
-    assert!(shown.contains("wipe freed  on; nothing waits to be overwritten"), "{shown}");
+    assert!(shown.contains("wipe freed  on; no freed blocks are waiting to be overwritten"), "{shown}");
     // What lives is what it was.
     assert_eq!(nbd.read(6 * MIB, 4096).expect("connected").expect("read"), secret(4096));
     assert_eq!(nbd.read(MIB, 4096).expect("connected").expect("read"), vec![7; 4096]);
@@ -75,7 +75,7 @@ fn an_osd_that_was_away_and_all_that_were_killed_wipe_what_they_find() {
     write(&mut nbd, 0, MIB, &vec![7; MIB as usize]);
     // Earlier versions from before go too.
     let said = cluster.ok(&["volume", "set", "v", "--wipe-freed", "on"]);
-    assert!(said.contains("what it frees is overwritten"), "{said}");
+    assert!(said.contains("freed blocks are overwritten"), "{said}");
     wait_until_left(&cluster, copies_of(3 * MIB));
     cluster.ok(&["osd", "kill", "3"]);
     wait_until("it is known to be down", Duration::from_secs(30), || {
@@ -85,7 +85,7 @@ fn an_osd_that_was_away_and_all_that_were_killed_wipe_what_they_find() {
     write(&mut nbd, MIB, 2 * MIB, &vec![7; MIB as usize]);
     nbd.disconnect();
     let status = cluster.ok(&["status"]);
-    assert!(status.contains("osd.3 is down and wipes when it is back"), "{status}");
+    assert!(status.contains("osd.3 is down and will wipe when it restarts"), "{status}");
     cluster.ok(&["volume", "detach", "v"]);
     cluster.ok(&["volume", "delete", "v", "--now"]);
     cluster.ok(&["osd", "kill", "2"]);

@@ -110,7 +110,7 @@ fn an_osd_that_was_away_wipes_when_it_is_back_and_one_that_dies_in_the_middle_be
     });
     assert_eq!(wipe_of(&cluster, "wipe.1")["state"], "wiping");
     let status = cluster.ok(&["status"]);
-    assert!(status.contains("wipe.1 (volume v) waits for osd.3, down now"), "{status}");
+    assert!(status.contains("wipe.1 (volume v) is waiting for osd.3 (down)"), "{status}");
     assert!(cluster.fails(&["wipe", "forget", "1"]).contains("waits for osd.3"));
     assert!(secrets_on_disks(&cluster) > 0, "what is on the disk of the one that is away");
     cluster.ok(&["osd", "start", "3"]);
@@ -128,7 +128,7 @@ fn what_a_clone_shares_is_wiped_when_the_clone_is_gone() {
     write_secrets(&cluster, "v");
     cluster.ok(&["volume", "clone", "v@s", "c"]);
     let said = cluster.ok(&["volume", "delete", "v", "--secure", "--snapshots"]);
-    assert!(said.contains("clones stand on it (1), and it is wiped when the last is gone (wipe.1)"), "{said}");
+    assert!(said.contains("it still has clones (1) and will be wiped when the last one is gone (wipe.1)"), "{said}");
     let export = cluster.attach(&["c"]);
     let mut nbd = Nbd::connect(&export.address, "c").expect("served");
     assert_eq!(nbd.read(MIB, 4096).expect("connected").expect("read"), secret(4096));

@@ -42,7 +42,7 @@ fn metadata_backups_and_surveys() {
         each.ok(&["osd", "survey", &path(each, "osd.1/disk"), &path(each, "survey")]);
     }
     let [backup, config, survey] = ["backup", "mds.1/config.toml", "survey"].map(|name| path(&cluster, name));
-    for (accident, expected) in [(ReplacedBy("older"), "is not overwritten"), (Missing, "holds no metadata node")] {
+    for (accident, expected) in [(ReplacedBy("older"), "refusing to overwrite"), (Missing, "holds no metadata node")] {
         accident.during(&cluster, "mds.1/data", || {
             assert_refused(&cluster, &["mds", "backup", &backup, "--config", &config], expected);
         });
@@ -51,13 +51,13 @@ fn metadata_backups_and_surveys() {
     assert_refused(&cluster, &restore[..7], "overwrites nothing");
     remove(path(&cluster, "mds.1/data"));
     assert_refused(&cluster, &restore, "two surveys of osd.1");
-    assert_refused(&cluster, &restore[..5], "nothing is restored");
+    assert_refused(&cluster, &restore[..5], "nothing was restored");
     for (name, swapped) in [("backup", "survey"), ("survey", "backup")] {
         for (accident, expected) in [
             (Missing, "cannot read"),
             (Truncated(30), "checksum"),
             (ReplacedBy(swapped), "magic"),
-            (Foreign(&other), "is of cluster"),
+            (Foreign(&other), "belongs to cluster"),
         ] {
             accident.during(&cluster, name, || assert_refused(&cluster, &restore[..7], expected));
         }

@@ -82,12 +82,12 @@ fn moved() {
     // With its original gone from the old place, the copy looks as if it had been moved too.
     remove(path(&twin, "run"));
     assert_refused(&twin, &["volume", "delete", "v"], "was moved from");
-    assert_refused(&twin, &["up"], "this cluster answers at");
+    assert_refused(&twin, &["up"], "this cluster is already running at");
     assert_refused(&twin, &["volume", "delete", "v"], "was moved from");
 
     let again = move_away(&moved);
     let (up, down) = (again.run(&["up"]), again.run(&["down"]));
-    assert!(up.stderr.contains("still runs with the paths of") && down.ok, "{up:?} {down:?}");
+    assert!(up.stderr.contains("is still running with the paths of") && down.ok, "{up:?} {down:?}");
     again.up_again(&[]);
     assert_volume(&again, "v", 7);
     assert!(!cluster.dir().exists() && !moved.dir().exists());

@@ -35,8 +35,8 @@ fn cluster_file_and_configurations() {
         ("cluster.toml", Truncated(without_osds), "does not list osd.1"),
         ("cluster.toml", ReplacedBy("before-osd"), "does not list osd.2"),
         ("cluster.toml", ReplacedBy("before-tls"), "has TLS off"),
-        ("cluster.toml", Foreign(&other), "put the right file back"),
-        ("mds.1/config.toml", Foreign(&other), "put the right file back"),
+        ("cluster.toml", Foreign(&other), "restore the correct file"),
+        ("mds.1/config.toml", Foreign(&other), "restore the correct file"),
         ("mds.1/config.toml", Truncated(20), "config.toml: line"),
     ] {
         accident.assert_up_refuses(&cluster, name, expected);
@@ -103,13 +103,13 @@ fn certificates() {
     cluster.ok(&["down"]);
     for (name, accident, expected) in [
         ("credentials", Missing, "admin.pem"),
-        ("credentials", Foreign(&other), "the certificate is of cluster"),
+        ("credentials", Foreign(&other), "the certificate belongs to cluster"),
         ("credentials/authority.pem", Missing, "authority.pem"),
         ("credentials/authority.pem", Truncated(40), "authority.pem is damaged"),
         ("credentials/authority.pem", Foreign(&other), "not signed by the CA"),
         ("credentials/mds.pem", Truncated(40), "mds.pem is damaged"),
-        ("credentials/mds.pem", Foreign(&other), "the certificate is of cluster"),
-        ("credentials/admin.pem", Foreign(&other), "the certificate is of cluster"),
+        ("credentials/mds.pem", Foreign(&other), "the certificate belongs to cluster"),
+        ("credentials/admin.pem", Foreign(&other), "the certificate belongs to cluster"),
     ] {
         accident.assert_up_refuses(&cluster, name, expected);
     }
@@ -164,7 +164,7 @@ fn master_key_and_openrc() {
         assert!(project.ask(0, "POST /key-manager/v1/secrets", &secret).expect("an answer").0 >= 400);
     });
     stop(&cluster, "api");
-    Truncated(40).assert_up_refuses(&cluster, "master-key", "is no master key");
+    Truncated(40).assert_up_refuses(&cluster, "master-key", "is not a valid master key");
 
     let is_signed_in = || sign_in(&cluster).expect("an answer").0.starts_with("HTTP/1.1 201");
     for accident in [Missing, Truncated(10)] {

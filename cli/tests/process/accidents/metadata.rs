@@ -123,7 +123,7 @@ fn one_of_three_nodes() {
     }
     wait_until("three nodes do not vote", TIMEOUT, || {
         let list = cluster.ok(&["mds", "list"]);
-        if list.contains("3 vote") { Ok(()) } else { Err(list) }
+        if list.contains("3 voters") { Ok(()) } else { Err(list) }
     });
     cluster.ok(&["down"]);
     daemons.kill_all();

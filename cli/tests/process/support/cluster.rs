@@ -123,9 +123,7 @@ impl Cluster {
         assert_eq!(ran.stdout, "", "ashlar {arguments:?}");
         // Another test's cluster may have taken a port in between, which `up` tells.
         let is_of_a_port = |line: &str| line.contains("is taken by another program");
-        // On a slow machine a transfer tells of it before it fails.
-        let is_progress = |line: &str| !line.starts_with("ashlar: ") && line.contains(" %, ") && line.ends_with("/s");
-        let lines: Vec<&str> = ran.stderr.lines().filter(|line| !is_of_a_port(line) && !is_progress(line)).collect();
+        let lines: Vec<&str> = ran.stderr.lines().filter(|line| !is_of_a_port(line)).collect();
         assert_eq!(lines.len(), 1, "ashlar {arguments:?}: {}", ran.stderr);
         assert!(lines[0].starts_with("ashlar: "), "{}", ran.stderr);
         assert!(!lines[0].contains("panicked"), "{}", ran.stderr);
