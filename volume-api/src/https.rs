@@ -1,5 +1,7 @@
 //! How requests to other services of a cloud are carried, over http or https; and those of the command line to this one.
 
+pub mod pem;
+
 use hyper::body::Body;
 use hyper_rustls::builderstates::WantsProtocols2;
 use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};

@@ -1,7 +1,12 @@
 //! `ashlar api --config FILE`.
 
+mod tls;
+
+pub use tls::TlsConfig;
+
 use super::ConfigFile;
 use crate::error::CliError;
+use ashlar_trust::hosts::host_name;
 use ashlar_types::check_address;
 use ashlar_volume_api::http::IDENTITY_PATH;
 use ashlar_volume_api::service::{Repository, S3Options};
@@ -13,7 +18,7 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ApiConfig {
-    /// `ADDRESS:PORT` to serve HTTP on.
+    /// `ADDRESS:PORT` to serve HTTP or HTTPS on.
     pub listen: SocketAddr,
     /// The metadata nodes, `HOST:PORT` each.
     pub mds: Vec<String>,
@@ -41,6 +46,9 @@ pub struct ApiConfig {
     /// With the master key, which seals the keys of encrypted volumes: the same for all instances. Without it none are made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master_key_file: Option<PathBuf>,
+    /// Turns on HTTPS. Without it the API serves plain HTTP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<TlsConfig>,
     /// Backups are kept in a bucket instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_s3: Option<S3Options>,
@@ -118,10 +126,23 @@ fn default_remember() -> u64 {
 impl ApiConfig {
     pub const CONNECTIONS_DEFAULT: usize = 4096;
 
+    /// Returns the URL at which clients reach the API.
+    pub fn endpoint(&self) -> String {
+        match (&self.public_endpoint, &self.tls) {
+            (Some(url), _) => url.clone(),
+            (None, None) => format!("http://{}", self.listen),
+            // No certificate is valid for the wildcard address.
+            (None, Some(tls)) if self.listen.ip().is_unspecified() => {
+                let (host, port) = (tls.names.first().cloned().unwrap_or_else(host_name), self.listen.port());
+                if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") }
+            }
+            (None, Some(_)) => format!("https://{}", self.listen),
+        }
+    }
+
     /// Where clients sign in with the built-in identity.
     pub fn identity_url(&self) -> String {
-        let endpoint = self.public_endpoint.clone().unwrap_or_else(|| format!("http://{}", self.listen));
-        format!("{endpoint}{IDENTITY_PATH}")
+        format!("{}{IDENTITY_PATH}", self.endpoint())
     }
 
     /// Where backups are kept, if they are.
@@ -147,10 +168,11 @@ impl ConfigFile for ApiConfig {
 impl ApiConfig {
     fn check(&self) -> Result<(), String> {
         if self.mds.is_empty() {
-            return Err("mds: name at least one address".to_owned());
+            return Err("mds: must list at least one address".to_owned());
         }
         self.mds.iter().try_for_each(|address| check_address("mds", address))?;
         self.public_endpoint.iter().try_for_each(|url| check_url("public_endpoint", url))?;
+        self.check_tls()?;
         if self.connections_max == 0 {
             return Err("connections_max: must be at least 1".to_owned());
         }
@@ -170,7 +192,7 @@ impl ApiConfig {
                 return Err("backup_s3.credentials_file: is not an absolute path".to_owned());
             }
             if self.backup_folder.is_some() {
-                return Err("backup_s3: backups are kept in one place, and backup_folder names another".to_owned());
+                return Err("backup_s3: cannot be used together with backup_folder; remove one of them".to_owned());
             }
         }
         if let Some(glance) = &self.glance {
@@ -182,7 +204,9 @@ impl ApiConfig {
         if let Some(nova) = &self.nova {
             check_url("nova.url", &nova.url)?;
             if self.keystone.is_none() {
-                return Err("nova: needs [keystone], whose user sends the events".to_owned());
+                return Err(
+                    "nova: requires [keystone], because the API sends events to Nova as its service user".to_owned()
+                );
             }
         }
         let Some(keystone) = &self.keystone else { return Ok(()) };
@@ -202,7 +226,7 @@ fn check_url(field: &str, url: &str) -> Result<(), String> {
     match rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/') && !rest.ends_with('/')) {
         true => Ok(()),
         false => {
-            Err(format!("{field}: {url:?} is not http://HOST:PORT or https://HOST:PORT, without a slash at its end"))
+            Err(format!("{field}: {url:?} must be http://HOST:PORT or https://HOST:PORT, without a trailing slash"))
         }
     }
 }

@@ -1,5 +1,9 @@
 //! `ashlar api`: serves the volume API, and works on its tasks.
 
+mod certificate_files;
+mod cluster_certificate;
+mod tls;
+
 use super::{asked_to_end, main_runtime};
 use crate::args::DaemonArgs;
 use crate::config::{ApiConfig, KeystoneConfig};
@@ -42,7 +46,7 @@ impl NbdProbe for AsClient {
         Box::pin(async move {
             // The hosts may reach what this one doesn't, so that is no reason to refuse them.
             nbd_probe::wait_whether_tls(address, PROBE_PATIENCE).await.unwrap_or_else(|error| {
-                tracing::warn!(address, %error, "the gateway does not say whether it requires TLS; the host is told that it doesn't");
+                tracing::warn!(address, %error, "cannot determine whether the gateway requires TLS; returning connection info without TLS");
                 false
             })
         })
@@ -65,6 +69,10 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
     let control = Control::of_daemon(&config.mds, config.credentials.as_deref(), Role::Api, None)?;
     tokio::spawn(control.client().clone().keep_renewed());
     let mut ended = std::pin::pin!(asked_to_end());
+    let tls = tokio::select! {
+        tls = tls::start(&config, &control) => tls?,
+        ended = &mut ended => return ended,
+    };
     let cluster = tokio::select! {
         cluster = find_cluster(&control) => cluster,
         ended = &mut ended => return ended,
@@ -82,7 +90,7 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
     };
     let service = Service::with(client, parts);
     // Before the identity begins: who finds the port taken leaves nothing behind.
-    let listener = TcpListener::bind(config.listen).await.map_err(daemon("cannot listen on listen"))?;
+    let listener = TcpListener::bind(config.listen).await.map_err(daemon("cannot listen on the `listen` address"))?;
     check_master_key(&service).await?;
     let (authenticate, identity): (Arc<dyn Authenticate>, _) = match &config.keystone {
         Some(keystone) => (Arc::new(ask_keystone(keystone)?), None),
@@ -104,12 +112,16 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
     // Now that what stays is in its place: each password then has the same memory for its hash.
     if let Some(identity) = identity {
         begin(&config, &identity).await?;
+        // The operator may keep these files read-only, and the API works without them.
+        if let Err(error) = openrc::follow_tls(&config) {
+            tracing::warn!(error = error.one_line(), "cannot update the URL and CA file in the openrc");
+        }
     }
     let limits = ServeLimits { connections_max: config.connections_max, shutdown_grace: SHUTDOWN_GRACE };
-    tracing::info!(address = %config.listen, "serving");
+    tracing::info!(address = %config.listen, url = config.endpoint(), "serving the volume API");
     let worker = service.clone();
     let work = tokio::spawn(async move { worker.work().await });
-    serve(listener, routes, limits, async { drop(ended.await) }).await;
+    serve(listener, tls, routes, limits, async { drop(ended.await) }).await;
     // What it leaves undone, another instance goes on with, or this one when it is back.
     work.abort();
     Ok(())
@@ -131,7 +143,7 @@ async fn find_cluster(control: &Control) -> ClusterId {
 fn master_key(path: Option<&Path>) -> Result<Option<MasterKey>, CliError> {
     match path {
         Some(path) if !path.exists() => {
-            tracing::error!(master_key_file = %path.display(), "the master key is not there: put it back from your backup");
+            tracing::error!(master_key_file = %path.display(), "the master key file is missing; restore it from your backup");
             Ok(None)
         }
         path => path.map(master_key::read).transpose(),
@@ -141,13 +153,16 @@ fn master_key(path: Option<&Path>) -> Result<Option<MasterKey>, CliError> {
 /// Says so where the cluster's keys can't be opened here. All that isn't encrypted can be used all the same.
 async fn check_master_key(service: &Service) -> Result<(), CliError> {
     let missing = service.missing_master_key().await;
-    let missing =
-        missing.map_err(|source| CliError::Daemon { what: "cannot read the records", source: source.into() })?;
+    let missing = missing.map_err(|source| CliError::Daemon {
+        what: "cannot read the API's state from the metadata service",
+        source: source.into(),
+    })?;
     if let Some(name) = missing {
         tracing::error!(
             master_key = name,
-            "master_key_file doesn't have the master key that has sealed the keys of encrypted volumes: put it back from your backup, and start this \
-             again. If it is lost, so are those volumes; when they, their backups and all other secrets are deleted, another master key serves"
+            "master_key_file does not contain the master key that protects the keys of encrypted volumes; restore it \
+             from your backup and restart the API. If the key is lost, so are those volumes: delete them, their \
+             backups and all other secrets to use a new master key"
         );
     }
     Ok(())
@@ -155,21 +170,22 @@ async fn check_master_key(service: &Service) -> Result<(), CliError> {
 
 /// The first instance ever makes the administrator of the built-in identity service.
 async fn begin(config: &ApiConfig, identity: &Identity) -> Result<(), CliError> {
-    let failed = |source: Fault| CliError::Daemon { what: "cannot begin the identity service", source: source.into() };
+    let failed =
+        |source: Fault| CliError::Daemon { what: "cannot initialize the identity service", source: source.into() };
     if identity.has_begun().await.map_err(failed)? {
         return Ok(());
     }
     let Some(path) = &config.openrc else {
-        let what = "openrc: must be given at the first start: the first administrator's password is written there";
+        let what = "openrc: is required at the first start, because the first administrator's password is written to that file";
         return Err(CliError::Conflict { what: what.to_owned() });
     };
     // One that is there already is a person's choice, or was drawn by a start that was interrupted.
     let password = match openrc::password(path)? {
         Some(password) => password,
-        None => openrc::create(path, &config.identity_url())?,
+        None => openrc::create(path, config)?,
     };
     identity.begin(&password).await.map_err(failed)?;
-    tracing::info!(openrc = %path.display(), "made the first administrator");
+    tracing::info!(openrc = %path.display(), "created the first administrator");
     Ok(())
 }
 

@@ -131,11 +131,12 @@ async fn call(api: &Arc<Api>, head: &mut Parts, id: &str, version: Microversion)
     Ok(Call { request_id: id.to_owned(), caller, version, query, links, api: api.clone() })
 }
 
+pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
 /// As the client named it; behind a proxy that ends TLS, as the proxy says.
 pub(super) fn host(headers: &HeaderMap) -> String {
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-    let scheme =
-        text(HeaderName::from_static("x-forwarded-proto")).filter(|scheme| *scheme == "https").unwrap_or("http");
+    let scheme = text(FORWARDED_PROTO).filter(|scheme| *scheme == "https").unwrap_or("http");
     format!("{scheme}://{}", text(header::HOST).unwrap_or("localhost"))
 }
 

@@ -31,6 +31,7 @@ mod resource_filters;
 mod serve;
 mod services;
 mod snapshots;
+mod tls;
 mod transfers;
 mod versions;
 mod volume_types;
@@ -56,6 +57,7 @@ use utoipa_axum::router::OpenApiRouter;
 
 /// Of a request's body; as Cinder's `osapi_max_request_body_size`.
 const BODY_BYTES_MAX: usize = 114_688;
+const HEALTH_CHECK_PATH: &str = "/healthcheck";
 
 /// What requests are answered with.
 #[derive(Clone)]
@@ -124,6 +126,6 @@ pub const CLUSTER_HEADER: &str = "x-ashlar-cluster";
 /// All that one instance serves: with the identity service and the key manager, where those are built in.
 pub fn whole(app: Router, others: Option<Router>, cluster: &ClusterId) -> Router {
     let headers = [(CLUSTER_HEADER, cluster.to_string())];
-    let own = Router::new().route("/healthcheck", get(async move || (headers, "OK")));
+    let own = Router::new().route(HEALTH_CHECK_PATH, get(async move || (headers, "OK")));
     own.merge(others.unwrap_or_default()).merge(app)
 }

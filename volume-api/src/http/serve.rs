@@ -1,19 +1,22 @@
 //! Connections: how many, how long they may dawdle, and how they end.
 
+use super::enter::FORWARDED_PROTO;
+use super::tls::{Established, establish};
 use axum::Router;
 use axum::body::Body;
-use axum::http::Request;
+use axum::http::{HeaderValue, Request};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::GracefulShutdown;
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
+use rustls::ServerConfig;
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tower::ServiceExt;
 
 /// Until a request's head is there, also the first and the next one of a connection: who sends it byte by byte holds no place for long.
@@ -33,10 +36,18 @@ pub struct ServeLimits {
     pub shutdown_grace: Duration,
 }
 
-/// Serves until `ended`, then finishes what it has begun.
-pub async fn serve(listener: TcpListener, routes: Router, limits: ServeLimits, ended: impl Future<Output = ()>) {
+/// Serves until `ended`, then finishes what it has begun. Serves HTTPS if `tls` is set.
+pub async fn serve(
+    listener: TcpListener,
+    tls: Option<Arc<ServerConfig>>,
+    routes: Router,
+    limits: ServeLimits,
+    ended: impl Future<Output = ()>,
+) {
     let connections = GracefulShutdown::new();
     let places = Arc::new(Semaphore::new(limits.connections_max));
+    // Dropped at shutdown, so that unfinished handshakes do not delay it.
+    let accepting = watch::Sender::new(());
     let mut ended = std::pin::pin!(ended);
     loop {
         let next = async {
@@ -50,30 +61,48 @@ pub async fn serve(listener: TcpListener, routes: Router, limits: ServeLimits, e
         let (stream, peer) = match accepted {
             Ok((stream, address)) => (stream, Peer(address.ip())),
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be taken");
+                tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
         // Without it answers still arrive, only later.
         let _ = stream.set_nodelay(true);
-        let service = routes.clone().map_request(move |mut request: Request<Incoming>| {
-            request.extensions_mut().insert(peer);
-            request.map(Body::new)
-        });
-        let mut http = http1::Builder::new();
-        http.timer(TokioTimer::new()).header_read_timeout(HEAD_PATIENCE);
-        let connection = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
-        let connection = connections.watch(connection);
+        let established = establish(stream, routes.clone(), tls.clone());
+        let (watcher, mut accepting) = (connections.watcher(), accepting.subscribe());
         tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "a connection broke");
+            let established = tokio::select! {
+                biased;
+                established = established => established,
+                _ = accepting.changed() => return,
+            };
+            match established {
+                Ok(connection) => serve_connection(connection, peer, watcher).await,
+                Err(error) => tracing::debug!(peer = %peer.0, %error, "TLS handshake failed"),
             }
             drop(place);
         });
     }
-    drop(listener);
+    drop((listener, accepting));
     if tokio::time::timeout(limits.shutdown_grace, connections.shutdown()).await.is_err() {
-        tracing::warn!("some requests were not answered in time and are cut off");
+        tracing::warn!("aborting the requests that did not finish within the shutdown grace period");
+    }
+}
+
+async fn serve_connection(connection: Established, peer: Peer, watcher: Watcher) {
+    let Established { stream, routes, is_tls } = connection;
+    let service = routes.map_request(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(peer);
+        if is_tls {
+            // Links and the catalog take their scheme from this header, as they do behind a proxy.
+            request.headers_mut().insert(FORWARDED_PROTO, HeaderValue::from_static("https"));
+        }
+        request.map(Body::new)
+    });
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(HEAD_PATIENCE);
+    let connection = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
+    if let Err(error) = watcher.watch(connection).await {
+        tracing::debug!(peer = %peer.0, %error, "HTTP connection failed");
     }
 }

@@ -22,7 +22,7 @@ impl Served {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let limits = ServeLimits { connections_max: 10, shutdown_grace: Duration::ZERO };
-        tokio::spawn(serve(listener, site.routes.clone(), limits, std::future::pending()));
+        tokio::spawn(serve(listener, None, site.routes.clone(), limits, std::future::pending()));
         Served { token: site.admin().await, site, address }
     }
 
