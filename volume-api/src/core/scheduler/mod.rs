@@ -80,7 +80,7 @@ impl Pool {
             ("pool_name", text(self.name.as_str())),
             ("failure_domain", text(self.failure_domain.word())),
             ("vendor_name", text("Ashlar")),
-            ("driver_version", text(env!("CARGO_PKG_VERSION"))),
+            ("driver_version", text(ashlar_types::VERSION)),
             ("storage_protocol", Capability::Texts(vec!["nbd".to_owned(), "iSCSI".to_owned()])),
             ("backend_state", text("up")),
             ("total_capacity_gb", gigabytes(self.total)),
