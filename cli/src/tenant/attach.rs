@@ -29,7 +29,7 @@ pub async fn attach(session: &Session, args: &AttachArgs) -> Result<Output, Tena
     let path = format!("/attachments/{}", text(&made["attachment"], "id")?);
     let done = complete(session, &path, &volume, &made["attachment"]["connection_info"], args.iscsi).await;
     if done.is_err() && session.delete(&path).await.is_err() {
-        note(&format!("the attachment is left over; `ashlar volume detach {}` ends it", args.name));
+        note(&format!("the attachment was not cleaned up; remove it with `ashlar volume detach {}`", args.name));
     }
     done
 }
@@ -42,7 +42,7 @@ pub async fn detach(session: &Session, name: &DiskName) -> Result<Output, Tenant
     }
     // An administrator finds any volume by its id, and lists only the attachments of the openrc's project.
     if attachments.is_empty() && matches!(volume.status.as_str(), "reserved" | "attaching" | "in-use" | "detaching") {
-        let why = "this project has no attachment of it".to_owned();
+        let why = "this project has no attachment of the volume".to_owned();
         return Err(TenantError::Failed { what: format!("volume {name}"), status: volume.status, why });
     }
     for attachment in &attachments {

@@ -1,13 +1,11 @@
 //! JSON to and from one service, over http or https. Redirections are not followed: they would carry secrets elsewhere.
 
 use super::TenantError;
-use ashlar_volume_api::https::{self, Connector};
+use ashlar_volume_api::https::{self, Connector, pem};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
-use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use rustls::{CertificateError, RootCertStore};
 use serde_json::Value;
 use std::error::Error;
 use std::io;
@@ -35,7 +33,7 @@ impl Answer {
     /// Of a refusal. It stands under one key, whose name depends on the status.
     pub fn message(&self) -> String {
         let told = self.body.as_object().and_then(|body| body.values().find_map(|fault| fault["message"].as_str()));
-        told.or(self.status.canonical_reason()).unwrap_or("no reason is given").to_owned()
+        told.or(self.status.canonical_reason()).unwrap_or("no reason was given").to_owned()
     }
 }
 
@@ -70,7 +68,10 @@ impl Http {
             Ok(answer) => answer,
             Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
         };
-        answer.map_err(|source| TenantError::NoAnswer { request: format!("{method} {url}"), source })
+        answer.map_err(|source| match certificate_error(&*source) {
+            Some(cause) => TenantError::Untrusted { url: self.url.clone(), cause: cause.clone() },
+            None => TenantError::NoAnswer { request: format!("{method} {url}"), source },
+        })
     }
 
     async fn exchange(
@@ -84,6 +85,17 @@ impl Http {
     }
 }
 
+fn certificate_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a CertificateError> {
+    if let Some(rustls::Error::InvalidCertificate(cause)) = error.downcast_ref() {
+        return Some(cause);
+    }
+    // The `source` of an I/O error skips the error that it wraps.
+    match error.downcast_ref::<io::Error>() {
+        Some(wrapper) => certificate_error(wrapper.get_ref()?),
+        None => certificate_error(error.source()?),
+    }
+}
+
 fn connector(scheme: &str, authorities: Option<&str>) -> io::Result<Connector> {
     match (scheme, authorities) {
         ("http", _) => https::connector("http:"),
@@ -93,9 +105,8 @@ fn connector(scheme: &str, authorities: Option<&str>) -> io::Result<Connector> {
 }
 
 fn read_roots(path: &str) -> io::Result<RootCertStore> {
-    let text = std::fs::read(path)?;
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let certificates = pem::certificates(path.as_ref());
     let mut roots = RootCertStore::empty();
     let (added, _) = roots.add_parsable_certificates(certificates.map_err(io::Error::other)?);
-    if added == 0 { Err(io::Error::other("it holds none")) } else { Ok(roots) }
+    if added == 0 { Err(io::Error::other("the file contains no valid CA certificate")) } else { Ok(roots) }
 }

@@ -12,7 +12,7 @@ mod volume;
 mod way;
 
 pub use error::TenantError;
-pub use way::is_chosen;
+pub use way::{OFFERED, is_chosen};
 
 use crate::args::Command;
 use crate::error::CliError;

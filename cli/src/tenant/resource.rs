@@ -118,8 +118,10 @@ impl<T: Kind> Resource<T> {
     async fn failure(&self, session: &Session) -> TenantError {
         let why = match session.get(&format!("/messages?resource_uuid={}&sort=created_at:desc&limit=1", self.id)).await
         {
-            Ok(told) => told["messages"][0]["user_message"].as_str().unwrap_or("the API's log says why").to_owned(),
-            Err(error) => format!("its messages can't be read: {error}"),
+            Ok(told) => {
+                told["messages"][0]["user_message"].as_str().unwrap_or("see the API's log for the cause").to_owned()
+            }
+            Err(error) => format!("cannot read its user messages: {error}"),
         };
         TenantError::Failed { what: format!("{} {}", T::WORD, self.label()), status: self.status.clone(), why }
     }

@@ -52,7 +52,7 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<Output, 
             let (volume, snapshot) = resolve(session, &snapshot).await?;
             let volume = volume.act(session, &json!({ "revert": { "snapshot_id": snapshot.id } }), PATIENCE).await?;
             let (name, size) = (volume.label(), format_bytes(volume.bytes()));
-            let text = format!("volume {name} is what {name}@{} is: {size}", snapshot.label());
+            let text = format!("volume {name} reverted to {name}@{}: {size}", snapshot.label());
             Ok(Output::new(text, volume_json(&volume)))
         }
         _ => unreachable!("way::check refuses other commands"),

@@ -137,7 +137,7 @@ async fn extend(session: &Session, name: &Name, size: NewSize, patience: Duratio
     let volume = find(session, name).await?;
     let action = json!({ "os-extend": { "new_size": whole_gib(size.given(volume.bytes()))? } });
     let volume = volume.act(session, &action, patience).await?;
-    let text = format!("volume {} has {} now", volume.label(), format_bytes(volume.bytes()));
+    let text = format!("volume {} extended to {}", volume.label(), format_bytes(volume.bytes()));
     Ok(Output::new(text, volume_json(&volume)))
 }
 

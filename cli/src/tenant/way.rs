@@ -6,7 +6,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory};
 
 /// Commands with their options. What is not named is refused, so an option that is added later can't be ignored.
-const OFFERED: [(&str, &[&str]); 14] = [
+pub const OFFERED: [(&str, &[&str]); 14] = [
     ("volume create", &["size", "type", "timeout"]),
     ("volume clone", &["count", "name-template", "first", "timeout"]),
     ("volume list", &[]),
@@ -22,7 +22,7 @@ const OFFERED: [(&str, &[&str]); 14] = [
     ("snapshot delete", &[]),
     ("snapshot revert", &[]),
 ];
-const DIRECTLY: &str = "an operator gives it to the cluster itself, without --api and $ASHLAR_API";
+const DIRECTLY: &str = "an operator can run it directly on the cluster, without --api and $ASHLAR_API";
 
 /// Whether it goes through the API. `switch`: `$ASHLAR_API`.
 pub fn is_chosen(line: &CommandLine, switch: &str) -> Result<bool, TenantError> {
@@ -57,7 +57,7 @@ pub fn check(mut given: &ArgMatches) -> Result<(), TenantError> {
     let mut typed = typed.filter(|arg| !arg.is_global_set()).filter_map(|arg| arg.get_long());
     let Some(option) = typed.find(|option| !options.contains(option)) else { return Ok(()) };
     let instead = match option {
-        "pool" | "provision" | "shared" => "there the volume's type says that: `volume create --type`",
+        "pool" | "provision" | "shared" => "the volume type determines this setting: use `volume create --type`",
         _ => DIRECTLY,
     };
     Err(TenantError::NotOffered { what: format!("{what} --{option}"), instead })

@@ -90,7 +90,7 @@ fn a_tenant_keeps_data_in_volumes_within_the_projects_quota() {
     let tenant = user(&admin, &project, "member");
 
     assert_eq!(tenant.json("volume create v --size 1GiB")["state"], "available");
-    tenant.fails("volume create v --size 1GiB", "exists already");
+    tenant.fails("volume create v --size 1GiB", "already exists");
     let mut nbd = tenant.attach("v");
     nbd.write(0, &[1; 4096]).expect("connected").expect("written");
     let snapshot = tenant.json("snapshot create v@s");
@@ -107,7 +107,7 @@ fn a_tenant_keeps_data_in_volumes_within_the_projects_quota() {
     nbd.disconnect();
     tenant.json("volume detach v");
 
-    tenant.fails("volume clone v@s --count 3 --name-template c%d", "2 of 3 clones are made");
+    tenant.fails("volume clone v@s --count 3 --name-template c%d", "2 of 3 clones were created");
     let clone = tenant.json("volume extend c1 --size +1Gi");
     assert_eq!((clone["size"].as_u64(), &clone["source_snapshot_id"]), (Some(2 << 30), &snapshot["id"]));
     let target = tenant.json("volume attach c2 --iscsi --initiator iqn.2026-01.org.example:a");
@@ -129,7 +129,7 @@ fn a_tenant_is_told_why_not_and_the_operator_needs_no_api() {
     reader.with(&[("OS_PASSWORD", "wrong")]).fails("volume list", "cannot sign in");
     reader
         .with(&[("OS_AUTH_URL", "https://127.0.0.1:1"), ("OS_CACERT", "/dev/null")])
-        .fails("volume list", "holds none");
+        .fails("volume list", "not a regular file");
 
     let users = admin.expect(0, "GET /identity/v3/users?name=admin", &Value::Null);
     let request = format!("POST /identity/v3/users/{}/application_credentials", text(&users["users"][0]["id"]));
@@ -137,9 +137,9 @@ fn a_tenant_is_told_why_not_and_the_operator_needs_no_api() {
     let [id, secret] = ["id", "secret"].map(|field| text(&made["application_credential"][field]));
     let program = reader
         .with(&[("OS_APPLICATION_CREDENTIAL_ID", id.as_str()), ("OS_APPLICATION_CREDENTIAL_SECRET", secret.as_str())]);
-    program.fails("volume create v --size 1536MiB", "the next is 2GiB");
-    program.fails("volume create v --size 1GiB --pool default", "`volume create --pool` does not go through");
-    program.fails("volume create v --size 1GiB --type nowhere", "No pool has room");
+    program.fails("volume create v --size 1536MiB", "the next valid size is 2GiB");
+    program.fails("volume create v --size 1GiB --pool default", "`volume create --pool` is not available");
+    program.fails("volume create v --size 1GiB --type nowhere", "No pool has enough free space");
 
     // More than a page, and all of one name.
     admin.expect(0, &format!("PUT /v3/os-quota-sets/{}", admin.id), &json!({"quota_set": {"volumes": -1}}));
@@ -152,7 +152,7 @@ fn a_tenant_is_told_why_not_and_the_operator_needs_no_api() {
 
     kill(cluster.pid("api").expect("it runs"));
     let operator = program.with(&[("ASHLAR_API", ""), ("ASHLAR_CLUSTER", cluster.dir().to_str().expect("UTF-8"))]);
-    operator.fails("volume list --api", "no answer");
+    operator.fails("volume list --api", "no response");
     operator.fails("volume create own --size 1MiB --type nowhere", "--type needs --api");
     assert_eq!(operator.json("volume create own --size 1MiB")["pool"], "default");
 }
