@@ -33,9 +33,9 @@ pub enum TransferError {
     #[error("at byte {offset}")]
     Volume { offset: u64, source: BlockError },
     /// Whoever was to take the pieces has ended, and knows why.
-    #[error("nobody takes what is read")]
+    #[error("the receiver of the data has stopped")]
     Unwanted,
-    #[error("our own bug")]
+    #[error("internal error")]
     Task(#[from] JoinError),
 }
 

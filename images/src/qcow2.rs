@@ -47,9 +47,9 @@ pub struct Header {
 pub enum HeaderError {
     #[error("its header is damaged: {0}")]
     Damaged(&'static str),
-    #[error("it uses {0}, which is not understood here")]
+    #[error("it uses {0}, which is not supported")]
     Unsupported(&'static str),
-    #[error("it reaches byte {needed}, the file ends at byte {has}")]
+    #[error("it extends to byte {needed}, but the file ends at byte {has}")]
     Truncated { needed: u64, has: u64 },
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -71,12 +71,12 @@ impl Header {
             return Err(HeaderError::Unsupported("a newer qcow2 feature"));
         }
         if features & CORRUPT != 0 {
-            return Err(HeaderError::Damaged("it says so itself"));
+            return Err(HeaderError::Damaged("the corrupt flag is set"));
         }
         let u32_at = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
         let cluster_bits = u32_at(20);
         if !CLUSTER_BITS.contains(&cluster_bits) {
-            return Err(HeaderError::Damaged("no size of clusters"));
+            return Err(HeaderError::Damaged("the cluster size is invalid"));
         }
         let header = Header {
             is_encrypted: u32_at(32) != 0,
@@ -89,7 +89,7 @@ impl Header {
             l1_offset: u64::from_be_bytes(bytes[40..48].try_into().expect("eight bytes")),
         };
         if header.l1_entries > L1_ENTRIES_MAX {
-            return Err(HeaderError::Damaged("a table larger than there may be"));
+            return Err(HeaderError::Damaged("a table exceeds the maximum size"));
         }
         // A disk of many EiB of nothing takes as long to look through as one that has them.
         let size = u64::from_be_bytes(bytes[24..32].try_into().expect("eight bytes"));
@@ -97,7 +97,7 @@ impl Header {
             * u128::from(header.cluster / header.entry_bytes)
             * u128::from(header.cluster);
         if u128::from(size) > reaches {
-            return Err(HeaderError::Damaged("a table too small for the size of the disk"));
+            return Err(HeaderError::Damaged("the L1 table is too small for the virtual size"));
         }
         Ok(header)
     }
@@ -105,7 +105,7 @@ impl Header {
     /// That all tables are in the file, each for one part of the disk: so what they say is no more than the file has room for.
     pub fn check_tables(&self, file: &File, file_len: u64) -> Result<(), HeaderError> {
         let is_inside = |from: u64, len: u64| {
-            let needed = from.checked_add(len).ok_or(HeaderError::Damaged("a table beyond everything"))?;
+            let needed = from.checked_add(len).ok_or(HeaderError::Damaged("a table offset is out of range"))?;
             if needed <= file_len { Ok(()) } else { Err(HeaderError::Truncated { needed, has: file_len }) }
         };
         let mut table = vec![0; self.l1_entries as usize * 8];
@@ -116,7 +116,7 @@ impl Header {
         let mut known = BTreeSet::new();
         for offset in entries.iter().map(|entry| u64::from_be_bytes(*entry) & L2_OFFSET).filter(|offset| *offset != 0) {
             if !offset.is_multiple_of(self.cluster) || !known.insert(offset) {
-                return Err(HeaderError::Damaged("tables that lie in each other"));
+                return Err(HeaderError::Damaged("its tables overlap"));
             }
             is_inside(offset, self.cluster)?;
             file.read_exact_at(&mut table, offset)?;

@@ -213,14 +213,14 @@ fn next_run(
     let damaged = |detail: String| SourceError::Damaged { path: path.to_owned(), detail };
     let (mapping, len) = image.get_mapping(at, most).map_err(|error| damaged(error.to_string()))?;
     if len == 0 {
-        return Err(damaged(format!("nothing is known of byte {at} and what follows")));
+        return Err(damaged(format!("it has no mapping for the data at byte {at}")));
     }
     match mapping {
         Mapping::Zero { .. } => Ok((false, len)),
         Mapping::Raw { offset, .. } => {
             let needed = header.least_end(offset, len, file_len);
             if needed > file_len {
-                let detail = format!("its data reaches byte {needed}, the file ends at byte {file_len}");
+                let detail = format!("its data extends to byte {needed}, but the file ends at byte {file_len}");
                 return Err(SourceError::Truncated { path: path.to_owned(), detail });
             }
             Ok((true, len))

@@ -32,9 +32,9 @@ impl NovaOptions {
 
 #[derive(Debug, thiserror::Error)]
 pub enum SetUpError {
-    #[error("{0:?} is not a URL of Nova, as https://HOST:8774/v2.1")]
+    #[error("{0:?} is not a Nova URL such as https://HOST:8774/v2.1")]
     Url(String),
-    #[error("the machine's certificates of authorities can't be read")]
+    #[error("cannot read the system's CA certificates")]
     Roots(#[source] std::io::Error),
     #[error(transparent)]
     Keystone(#[from] KeystoneError),
@@ -42,19 +42,19 @@ pub enum SetUpError {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TellError {
-    #[error("this instance of the API has no [nova] in its configuration: give all instances the same")]
+    #[error("this API instance has no [nova] in its configuration; configure all instances alike")]
     NoService,
-    #[error("the API's own user gets no token: {0}")]
+    #[error("cannot get a token for the service user: {0}")]
     User(AskError),
     #[error(transparent)]
     Ask(#[from] AskError),
-    #[error("it answers {0}; is nova.url right, and has the API's own user the role admin?")]
+    #[error("Nova returned {0}; check nova.url, and that the service user has the role admin")]
     Refused(StatusCode),
-    #[error("Nova does not show the server to the API's own user; give that user the role admin")]
+    #[error("Nova does not show the server to the service user; give that user the role admin")]
     NotAdmin,
-    #[error("it refuses the event with code {0}")]
+    #[error("Nova rejected the event with code {0}")]
     Event(u16),
-    #[error("the answer is not as Nova's: {0}")]
+    #[error("invalid response from Nova: {0}")]
     Form(#[from] serde_json::Error),
 }
 

@@ -219,5 +219,5 @@ fn unsupported(path: &Path, detail: &str) -> SourceError {
 }
 
 fn unreadable(path: &Path, error: &dyn std::error::Error) -> SourceError {
-    SourceError::Qemu { path: path.to_owned(), detail: format!("its output is not understood: {error}") }
+    SourceError::Qemu { path: path.to_owned(), detail: format!("cannot parse its output: {error}") }
 }

@@ -36,7 +36,8 @@ pub enum SourceError {
     #[error("{} is not supported: {detail}", path.display())]
     Unsupported { path: PathBuf, detail: String },
     #[error(
-        "{} stands on another image, the backing file {backing}; for a local file that you trust, --allow-backing reads the whole chain",
+        "{} depends on the backing file {backing}; for a local file that you trust, --allow-backing reads the whole \
+         chain",
         path.display()
     )]
     Backing { path: PathBuf, backing: String },
@@ -45,7 +46,7 @@ pub enum SourceError {
         path.display()
     )]
     Extents { path: PathBuf },
-    #[error("{} keeps its data in another file; put them together first with `qemu-img convert`", path.display())]
+    #[error("{} uses an external data file; convert it to a single file first with `qemu-img convert`", path.display())]
     External { path: PathBuf },
     #[error("{} is encrypted; decrypt it first with `qemu-img convert`", path.display())]
     Encrypted { path: PathBuf },
@@ -53,7 +54,7 @@ pub enum SourceError {
     Short { path: PathBuf, wanted: u64, got: u64 },
     #[error("{} holds more than the {limit} bytes of the volume (--size)", path.display())]
     Long { path: PathBuf, limit: u64 },
-    #[error("{} has {size}; --size is {wanted}, and less would cut it off", path.display())]
+    #[error("{} has a size of {size}; --size is {wanted}, which would truncate it", path.display())]
     TooSmall { path: PathBuf, size: String, wanted: String },
     #[error("cannot write a temporary file in {}", directory.display())]
     Scratch { directory: PathBuf, source: io::Error },

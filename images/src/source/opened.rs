@@ -68,7 +68,7 @@ impl Opened {
         if end <= self.length {
             return Ok(());
         }
-        let detail = format!("its data reaches byte {end}, the file ends at byte {}", self.length);
+        let detail = format!("its data extends to byte {end}, but the file ends at byte {}", self.length);
         Err(SourceError::Truncated { path: self.path.clone(), detail })
     }
 }

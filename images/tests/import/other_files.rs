@@ -31,7 +31,7 @@ fn no_file_that_an_image_names_is_opened_without_permission() {
         ("zlib.qcow2", "the backing file"),
         ("zstd.qcow2", "the backing file"),
         ("on.qcow2", "the backing file"),
-        ("data.qcow2", "keeps its data in another file"),
+        ("data.qcow2", "uses an external data file"),
         ("child.vmdk", "the backing file"),
         ("flat-extent.vmdk", "VMDK descriptor"),
         ("embedded.vmdk", "no capacity"),

@@ -114,7 +114,7 @@ fn check_specs(specs: &Specs) -> Result<(), Fault> {
         if !is_key {
             let key: String = key.chars().take(100).collect();
             return Err(Fault::bad_request(format!(
-                "Invalid input: '{key}' is no key of group specs: it takes 1 to 255 letters, digits and '-_:.'."
+                "Invalid input: '{key}' is not a valid group spec key: use 1 to 255 letters, digits and '-_:.'."
             )));
         }
         value.as_deref().map_or(Ok(()), check_text)?;

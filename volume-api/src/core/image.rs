@@ -102,7 +102,7 @@ impl Image {
     /// The format of the disk, inside the archive or the compression that the image may have.
     pub fn format(&self) -> Result<ImageFormat, Fault> {
         if self.container_format.as_deref() == Some("docker") {
-            return Err(self.unacceptable("container format docker holds no disk."));
+            return Err(self.unacceptable("container format docker does not contain a disk image."));
         }
         match self.disk_format.as_deref().unwrap_or("none") {
             "raw" | "iso" | "ami" => Ok(ImageFormat::Raw),
@@ -112,7 +112,7 @@ impl Image {
             "vhdx" => Ok(ImageFormat::Vhdx),
             "vdi" => Ok(ImageFormat::Vdi),
             other => Err(self.unacceptable(&format!(
-                "disk format {other} can't be read; raw, iso, qcow2, vmdk, vhd, vhdx and vdi can."
+                "disk format {other} is not supported; use raw, iso, qcow2, vmdk, vhd, vhdx or vdi."
             ))),
         }
     }

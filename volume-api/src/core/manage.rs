@@ -138,7 +138,7 @@ pub fn manage_volume(
     let is_suitable = volume_type::provision(volume_type) == info.provision
         && scheduler::can_stay(state, pools, info.pool_name.as_str(), volume_type);
     if !is_suitable {
-        return Err(refuse(&info.name, "it is not what the volume type asks for"));
+        return Err(refuse(&info.name, "it does not meet the requirements of the volume type"));
     }
     let own: Vec<Pool> = pools.iter().filter(|pool| pool.name == info.pool_name).cloned().collect();
     let volume = Volume {

@@ -39,13 +39,14 @@ pub struct Detail(&'static str, &'static str);
 
 impl Detail {
     pub const UNKNOWN: Detail = Detail("001", "An unknown error occurred.");
-    pub const NO_POOL: Detail = Detail("003", "No pool has room for it and all that its type asks for.");
+    pub const NO_POOL: Detail =
+        Detail("003", "No pool has enough free space and meets the requirements of the volume type.");
     pub const UPLOAD_FAILED: Detail = Detail("004", "The volume could not be written to the image.");
-    pub const OVER_QUOTA: Detail = Detail("006", "The project's quota does not allow it.");
+    pub const OVER_QUOTA: Detail = Detail("006", "The operation would exceed the project's quota.");
     pub const IMAGE_TOO_LARGE: Detail = Detail("007", "The image is larger than the volume.");
-    pub const COMPUTE_REFUSED_SIZE: Detail = Detail("009", "The compute service could not take over the new size.");
+    pub const COMPUTE_REFUSED_SIZE: Detail = Detail("009", "The compute service could not apply the new size.");
     pub const EXTEND_FAILED: Detail = Detail("010", "The cluster could not extend the volume.");
-    pub const CREATE_FAILED: Detail = Detail("012", "The cluster could not make the volume.");
+    pub const CREATE_FAILED: Detail = Detail("012", "The cluster could not create the volume.");
     pub const SNAPSHOT_FAILED: Detail = Detail("013", "The cluster could not take the snapshot.");
     pub const SNAPSHOT_BUSY: Detail = Detail("015", "The snapshot is in use.");
     pub const SNAPSHOT_NOT_DELETED: Detail = Detail("016", "The cluster could not delete the snapshot.");
@@ -53,8 +54,8 @@ impl Detail {
     pub const ATTACH_FAILED: Detail = Detail("021", "The volume could not be attached.");
     pub const BACKUP_NOT_DELETED: Detail = Detail("025", "The backup could not be deleted.");
     pub const RESTORE_FAILED: Detail = Detail("026", "The backup could not be restored.");
-    pub const REIMAGE_FAILED: Detail = Detail("028", "The volume could not be written anew.");
-    pub const COMPUTE_NOT_TOLD: Detail = Detail("028", "The compute service could not be told of its end.");
+    pub const REIMAGE_FAILED: Detail = Detail("028", "The volume could not be reimaged.");
+    pub const COMPUTE_NOT_TOLD: Detail = Detail("028", "The compute service could not be notified of the result.");
     pub const IMAGE_FORMAT: Detail = Detail("029", "Images of this format can't be written to volumes.");
 }
 

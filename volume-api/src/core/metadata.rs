@@ -67,7 +67,7 @@ pub fn edit<T: HasMetadata>(
     let mut document = (**T::find(draft.state(), caller, id)?).clone();
     let mut metadata = document.metadata().clone();
     if expected.is_some_and(|tags| !tags.contains(&tag(&metadata))) {
-        return Err(Fault::new(412, "The metadata is not what the request expects."));
+        return Err(Fault::new(412, "The metadata does not match the request's If-Match header."));
     }
     match edit {
         Edit::Merge(new) | Edit::Replace(new) => {

@@ -75,7 +75,7 @@ fn merge(qos: &mut QosSpecs, mut new: Specs) -> Result<(), Fault> {
     }
     for (key, value) in &new {
         if key.is_empty() {
-            return Err(Fault::bad_request("Invalid qos specs: a key has no characters."));
+            return Err(Fault::bad_request("Invalid qos specs: a key is empty."));
         }
         check_text(key)?;
         value.as_deref().map_or(Ok(()), check_text)?;
@@ -92,7 +92,7 @@ fn check(qos: &QosSpecs) -> Result<(), Fault> {
 pub fn create(draft: &mut Draft<'_>, id: Uuid, name: &str, specs: &Specs) -> Result<QosSpecs, Fault> {
     let name = name.trim();
     if name.is_empty() {
-        return Err(Fault::bad_request("Invalid input: the name of QoS specs has at least one character."));
+        return Err(Fault::bad_request("Invalid input: the name of QoS specs must not be empty."));
     }
     check_text(name)?;
     if draft.state().all::<QosSpecs>().any(|other| other.name == name) {

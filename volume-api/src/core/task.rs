@@ -184,7 +184,7 @@ impl Task {
     pub fn held<'a>(state: &'a State, id: &str, worker: Uuid) -> Result<&'a Task, Fault> {
         match state.get::<Task>(id) {
             Some(task) if task.worker == worker => Ok(task),
-            _ => Err(Fault::conflict(format!("task {id} is somebody else's"))),
+            _ => Err(Fault::conflict(format!("task {id} belongs to another worker"))),
         }
     }
 }

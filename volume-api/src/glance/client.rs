@@ -31,17 +31,17 @@ pub struct Glance {
 
 #[derive(Debug, thiserror::Error)]
 pub enum GlanceError {
-    #[error("the image service gives no answer")]
+    #[error("the image service did not respond")]
     Late,
     #[error("the image service can't be reached: {0}")]
     Http(#[from] hyper_util::client::legacy::Error),
-    #[error("the image service gives no whole answer: {0}")]
+    #[error("the image service sent an incomplete response: {0}")]
     Body(Box<dyn std::error::Error + Send + Sync>),
-    #[error("the image service answers {status}: {reason}")]
+    #[error("the image service returned {status}: {reason}")]
     Refused { status: StatusCode, reason: String },
-    #[error("the answer is not as Glance's: {0}")]
+    #[error("invalid response from Glance: {0}")]
     Form(#[from] serde_json::Error),
-    #[error("the token can't stand in a header")]
+    #[error("the token is not a valid HTTP header value")]
     Header(#[from] hyper::http::Error),
 }
 

@@ -19,11 +19,11 @@ const FRAMES: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DownloadError {
     /// Another try may bring all of it.
-    #[error("the image service broke off: {0}")]
+    #[error("the download from the image service was interrupted: {0}")]
     BrokenOff(String),
-    #[error("it has {got} bytes, and not {wanted} as the image service says")]
+    #[error("the image has {got} bytes, but the image service reports {wanted}")]
     Length { wanted: u64, got: u64 },
-    #[error("its {algorithm} hash is not the one that the image service knows")]
+    #[error("the image's {algorithm} hash does not match the one that the image service reports")]
     Hash { algorithm: &'static str },
 }
 
@@ -68,7 +68,7 @@ async fn receive(mut body: Incoming, frames: mpsc::Sender<Result<Bytes, Download
             Ok(None) => return,
             Ok(Some(Ok(frame))) => Ok(frame.into_data().unwrap_or_default()),
             Ok(Some(Err(error))) => Err(DownloadError::BrokenOff(error.to_string())),
-            Err(_) => Err(DownloadError::BrokenOff(format!("nothing came for {} s", SILENCE_MAX.as_secs()))),
+            Err(_) => Err(DownloadError::BrokenOff(format!("no data received for {} s", SILENCE_MAX.as_secs()))),
         };
         let is_last = frame.is_err();
         if frames.send(frame).await.is_err() || is_last {

@@ -36,9 +36,9 @@ pub struct GlanceOptions {
 
 #[derive(Debug, thiserror::Error)]
 pub enum SetUpError {
-    #[error("{0:?} is not a URL of Glance, as https://HOST:9292")]
+    #[error("{0:?} is not a Glance URL such as https://HOST:9292")]
     Url(String),
-    #[error("the machine's certificates of authorities can't be read")]
+    #[error("cannot read the system's CA certificates")]
     Roots(#[source] io::Error),
     #[error(transparent)]
     Keystone(#[from] KeystoneError),

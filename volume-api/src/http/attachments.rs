@@ -27,7 +27,7 @@ pub(super) fn routes() -> OpenApiRouter<()> {
         .routes(routes!(act))
 }
 
-/// The attachments of the project's volumes.
+/// Lists the attachments of the project's volumes.
 #[utoipa::path(get, path = "/attachments", responses((status = 200, body = Summaries)))]
 async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
     let page = page(&call).await?;
@@ -35,7 +35,7 @@ async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
     Ok(Json(Summaries { attachments, attachments_links: next(&call, &page) }))
 }
 
-/// The same with everything about them.
+/// Lists attachments with details.
 #[utoipa::path(get, path = "/attachments/detail", responses((status = 200, body = AttachmentViews)))]
 async fn detail(call: Call) -> Result<Json<AttachmentViews>, Fault> {
     let page = page(&call).await?;
@@ -57,7 +57,7 @@ fn next(call: &Call, page: &listing::Page<Attachment>) -> Option<Value> {
     page.rows.last().filter(|_| page.is_full).map(|last| call.links.next(&call.query, &last.id))
 }
 
-/// One attachment, with how its host connects.
+/// Shows an attachment and its connection info.
 #[utoipa::path(get, path = "/attachments/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedAttachment)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedAttachment>, Fault> {
     call.since(27)?;
@@ -84,10 +84,10 @@ struct CreateBody {
     volume_uuid: Uuid,
     #[schema(value_type = Option<String>, format = "uuid")]
     instance_uuid: Option<Uuid>,
-    /// What the host tells of itself. Without one the volume is only kept for the server.
+    /// The host's connector properties. Without them the volume is only reserved for the server.
     #[schema(value_type = Option<Object>)]
     connector: Option<Value>,
-    /// `rw` or `ro`; from 3.54 on.
+    /// `rw` or `ro`. Available since microversion 3.54.
     mode: Option<Mode>,
 }
 
@@ -98,14 +98,14 @@ enum Mode {
     Ro,
 }
 
-/// Keeps a volume for a server, or gives it to a host at once.
+/// Reserves a volume for a server, or attaches it to a host immediately.
 #[utoipa::path(post, path = "/attachments", request_body = Create, responses((status = 200, body = WrappedAttachment)))]
 async fn create(call: Call, Body(body): Body<Create>) -> Result<Json<WrappedAttachment>, Fault> {
     call.since(27)?;
     call.caller.must_be_member("volume:attachment_create")?;
     let body = body.attachment;
     if body.mode.is_some() && call.version < Microversion(54) {
-        return Err(Fault::bad_request("Invalid input: mode is known from 3.54 on."));
+        return Err(Fault::bad_request("Invalid input: mode requires microversion 3.54 or later."));
     }
     let new = NewAttachment {
         volume_id: body.volume_uuid.to_string(),
@@ -134,7 +134,7 @@ struct UpdateBody {
     connector: Value,
 }
 
-/// Gives the volume to the host that asks. The answer has how it connects.
+/// Attaches the volume to the connector's host and returns the connection info.
 #[utoipa::path(put, path = "/attachments/{id}", params(("id" = String, Path)), request_body = Update, responses((status = 200, body = WrappedAttachment)))]
 async fn update(
     call: Call,
@@ -218,7 +218,7 @@ async fn served(call: &Call, volume_id: &str) -> Result<AttachmentInfo, Fault> {
     let gateway = &call.api.gateway;
     served
         .max_by_key(|attachment| attachment.gateway == *gateway)
-        .ok_or_else(|| Fault::unavailable(format!("The gateway {gateway} does not serve volumes now. Try again.")))
+        .ok_or_else(|| Fault::unavailable(format!("The gateway {gateway} is unavailable. Try again.")))
 }
 
 async fn shown(call: &Call, name: Name) -> Result<Option<VolumeInfo>, Fault> {
@@ -226,7 +226,7 @@ async fn shown(call: &Call, name: Name) -> Result<Option<VolumeInfo>, Fault> {
         Ok(ControlReply::Volume(volume)) => Ok(Some(volume)),
         Ok(_) => unreachable!("the control client gives each request its own kind of answer"),
         Err(ControlClientError::Refused(_)) => Ok(None),
-        Err(error) => Err(Fault::unavailable(format!("The storage cluster gives no answer: {error}"))),
+        Err(error) => Err(Fault::unavailable(format!("The storage cluster did not respond: {error}"))),
     }
 }
 
@@ -250,7 +250,7 @@ pub(super) async fn detacher<'a>(call: &'a Call, volume_id: &str) -> Result<Deta
     Ok(detacher)
 }
 
-/// Ends it; the answer has those that the volume still has.
+/// Deletes an attachment and returns the volume's remaining attachments.
 #[utoipa::path(delete, path = "/attachments/{id}", params(("id" = String, Path)), responses((status = 200, body = Remaining)))]
 async fn delete(call: Call, Path(id): Path<String>) -> Result<Json<Remaining>, Fault> {
     call.since(27)?;
@@ -275,7 +275,7 @@ struct Act {
     _complete: Value,
 }
 
-/// `os-complete`, from 3.44 on: the host has connected.
+/// Marks the attachment as connected (`os-complete`). Available since microversion 3.44.
 #[utoipa::path(post, path = "/attachments/{id}/action", params(("id" = String, Path)), request_body = Act, responses((status = 204)))]
 async fn act(call: Call, Path(id): Path<String>, _: Body<Act>) -> Result<NoContent, Fault> {
     call.since(44)?;

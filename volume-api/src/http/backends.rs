@@ -59,7 +59,7 @@ fn told(capability: &Capability) -> Value {
     }
 }
 
-/// The pools, with what they can do and have if `detail` is true.
+/// Lists the pools, with their capabilities and capacity if `detail` is true.
 #[utoipa::path(get, path = "/scheduler-stats/get_pools", responses((status = 200, body = PoolViews)))]
 async fn pools(call: Call) -> Result<Json<PoolViews>, Fault> {
     call.caller.must_see_all("scheduler_extension:scheduler_stats:get_pools")?;
@@ -100,12 +100,12 @@ struct CapabilitiesView {
     description: Option<String>,
     visibility: Option<String>,
     replication_targets: Vec<String>,
-    /// What extra specs can ask for.
+    /// The capabilities that extra specs can request.
     #[schema(value_type = Object)]
     properties: Value,
 }
 
-/// What a volume backend can do. The id is its host, `ashlar@POOL`.
+/// Shows the capabilities of a volume backend. The ID is its host, `ashlar@POOL`.
 #[utoipa::path(get, path = "/capabilities/{id}", params(("id" = String, Path)), responses((status = 200, body = CapabilitiesView)))]
 async fn capabilities(call: Call, Path(host): Path<String>) -> Result<Json<CapabilitiesView>, Fault> {
     call.caller.must_see_all("volume_extension:capabilities")?;
@@ -131,7 +131,7 @@ async fn capabilities(call: Call, Path(host): Path<String>) -> Result<Json<Capab
         visibility: None,
         replication_targets: Vec::new(),
         properties: json!({
-            "ashlar:provision": property("Provisioning", "When volumes get their space: thin, lazy or eager."),
+            "ashlar:provision": property("Provisioning", "Provisioning mode: thin, lazy (thick, lazy-zeroed) or eager (thick, eager-zeroed)."),
         }),
     }))
 }
@@ -158,19 +158,19 @@ fn no_clusters(call: &Call) -> Result<Json<ClusterViews>, Fault> {
     }
 }
 
-/// Backends that share their volumes by Cinder's means: there are none.
+/// Returns an empty list, because Ashlar has no Cinder service clusters.
 #[utoipa::path(get, path = "/clusters", responses((status = 200, body = ClusterViews)))]
 async fn clusters(call: Call) -> Result<Json<ClusterViews>, Fault> {
     no_clusters(&call)
 }
 
-/// The same.
+/// Returns an empty list, because Ashlar has no Cinder service clusters.
 #[utoipa::path(get, path = "/clusters/detail", responses((status = 200, body = ClusterViews)))]
 async fn clusters_detail(call: Call) -> Result<Json<ClusterViews>, Fault> {
     no_clusters(&call)
 }
 
-/// One of none: not found.
+/// Returns 404, because Ashlar has no Cinder service clusters.
 #[utoipa::path(get, path = "/clusters/{id}", params(("id" = String, Path)), responses((status = 404, description = "There are no clusters.")))]
 async fn cluster(call: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     call.since(7)?;
@@ -194,19 +194,19 @@ fn set_cluster(call: &Call, name: &str) -> Result<StatusCode, Fault> {
     Err(Fault::not_found("Cluster", name))
 }
 
-/// One of none: not found.
+/// Returns 404, because Ashlar has no Cinder service clusters.
 #[utoipa::path(put, path = "/clusters/enable", request_body = SetCluster, responses((status = 404, description = "There are no clusters.")))]
 async fn enable_cluster(call: Call, Body(body): Body<SetCluster>) -> Result<StatusCode, Fault> {
     set_cluster(&call, &body.name)
 }
 
-/// One of none: not found.
+/// Returns 404, because Ashlar has no Cinder service clusters.
 #[utoipa::path(put, path = "/clusters/disable", request_body = SetCluster, responses((status = 404, description = "There are no clusters.")))]
 async fn disable_cluster(call: Call, Body(body): Body<SetCluster>) -> Result<StatusCode, Fault> {
     set_cluster(&call, &body.name)
 }
 
-/// After which workers to clean up. All of it narrows down nothing.
+/// Filters for the workers to clean up. They have no effect.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Cleanup {
@@ -235,14 +235,14 @@ struct Cleaned {
     unavailable: Vec<Value>,
 }
 
-/// Nothing is ever left to be cleaned up: what a dead instance was doing, another one goes on with.
+/// Has no effect, because other API instances resume the tasks of a failed instance automatically.
 #[utoipa::path(post, path = "/workers/cleanup", request_body = Cleanup, responses((status = 202, body = Cleaned)))]
 async fn cleanup(call: Call, Body(body): Body<Cleanup>) -> Result<(StatusCode, Json<Cleaned>), Fault> {
     call.since(24)?;
     call.caller.must_be_admin("workers:cleanup")?;
     match body.binary.as_deref() {
         None | Some("cinder-volume" | "cinder-scheduler") => {}
-        Some(_) => return Err(Fault::bad_request("Invalid input: binary is cinder-volume or cinder-scheduler.")),
+        Some(_) => return Err(Fault::bad_request("Invalid input: binary must be cinder-volume or cinder-scheduler.")),
     }
     Ok((StatusCode::ACCEPTED, Json(Cleaned { cleaning: Vec::new(), unavailable: Vec::new() })))
 }

@@ -40,7 +40,7 @@ pub(super) fn routes() -> OpenApiRouter<()> {
         .routes(routes!(act))
 }
 
-/// The backups of the project.
+/// Lists the project's backups.
 #[utoipa::path(get, path = "/backups", responses((status = 200, body = Summaries)))]
 async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
     call.caller.must_be_reader("backup:get_all")?;
@@ -49,7 +49,7 @@ async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
     Ok(Json(Summaries { backups, backups_links: call.next(&page), count: call.count(&page) }))
 }
 
-/// The backups of the project, with everything about them.
+/// Lists the project's backups with details.
 #[utoipa::path(get, path = "/backups/detail", responses((status = 200, body = BackupViews)))]
 async fn detail(call: Call) -> Result<Json<BackupViews>, Fault> {
     call.caller.must_be_reader("backup:get_all")?;
@@ -76,18 +76,18 @@ struct CreateBody {
     snapshot_id: Option<String>,
     name: Option<String>,
     description: Option<String>,
-    /// Kept and shown; all backups are in one place.
+    /// Informational only: all backups are in one repository.
     container: Option<String>,
     incremental: Option<Flag>,
-    /// Of a volume in use, too.
+    /// Allows a backup of a volume that is in use.
     force: Option<Flag>,
-    /// From 3.43 on.
+    /// Available since microversion 3.43.
     metadata: Option<BTreeMap<String, String>>,
-    /// From 3.51 on.
+    /// Available since microversion 3.51.
     availability_zone: Option<String>,
 }
 
-/// Makes a backup of a volume or of a snapshot. Ask until it is `available`.
+/// Creates a backup of a volume or snapshot. Poll until it is `available`.
 #[utoipa::path(post, path = "/backups", request_body = Create, responses((status = 202, body = WrappedSummary)))]
 async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Json<WrappedSummary>), Fault> {
     call.caller.must_be_member("backup:create")?;
@@ -97,7 +97,8 @@ async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Jso
         || (body.availability_zone.is_some() && call.version < Microversion(51))
     {
         return Err(Fault::bad_request(
-            "Invalid input: metadata is known from 3.43 on, availability_zone from 3.51 on.",
+            "Invalid input: metadata requires microversion 3.43 or later, and availability_zone requires 3.51 or \
+             later.",
         ));
     }
     let request = CreateBackup {
@@ -123,7 +124,7 @@ fn must_be_there(call: &Call) -> Result<(), Fault> {
     }
 }
 
-/// One backup.
+/// Shows a backup.
 #[utoipa::path(get, path = "/backups/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedBackup)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedBackup>, Fault> {
     call.caller.must_be_reader("backup:get")?;
@@ -152,25 +153,25 @@ struct UpdateBody {
     name: Option<Option<String>>,
     #[serde(default, deserialize_with = "super::body::present")]
     description: Option<Option<String>>,
-    /// From 3.43 on.
+    /// Available since microversion 3.43.
     metadata: Option<BTreeMap<String, String>>,
 }
 
-/// Changes its name, description or metadata. From 3.9 on.
+/// Updates a backup's name, description or metadata. Available since microversion 3.9.
 #[utoipa::path(put, path = "/backups/{id}", params(("id" = String, Path)), request_body = Update, responses((status = 200, body = WrappedSummary)))]
 async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) -> Result<Json<WrappedSummary>, Fault> {
     call.since(9)?;
     call.caller.must_be_member("backup:update")?;
     let UpdateBody { name, description, metadata } = body.backup.unwrap_or_default();
     if metadata.is_some() && call.version < Microversion(43) {
-        return Err(Fault::bad_request("Invalid input: metadata is known from 3.43 on."));
+        return Err(Fault::bad_request("Invalid input: metadata requires microversion 3.43 or later."));
     }
     let update = UpdateBackup { name, description, metadata };
     let backup = call.change(|draft| backup::update(draft, &call.caller, &id, &update)).await?.value;
     Ok(Json(WrappedSummary { backup: Summary::new(&backup, &call) }))
 }
 
-/// Deletes a backup; its data follows in the background.
+/// Deletes a backup. Its data is removed in the background.
 #[utoipa::path(delete, path = "/backups/{id}", params(("id" = String, Path)), responses((status = 202)))]
 async fn delete(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> {
     call.caller.must_be_member("backup:delete")?;
@@ -195,9 +196,9 @@ struct Restore {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct RestoreBody {
-    /// Loses what it has. Without one a volume is made.
+    /// The volume to overwrite. By default a new volume is created.
     volume_id: Option<String>,
-    /// Of the volume that is made.
+    /// The name of the new volume.
     name: Option<String>,
 }
 
@@ -213,7 +214,7 @@ struct RestoringInto {
     volume_name: Option<String>,
 }
 
-/// Writes a backup to a volume.
+/// Restores a backup to a volume.
 #[utoipa::path(post, path = "/backups/{id}/restore", params(("id" = String, Path)), request_body = Restore, responses((status = 202, body = Restoring)))]
 async fn restore(
     call: Call,
@@ -257,11 +258,11 @@ struct WrappedRecord {
 #[serde(deny_unknown_fields)]
 struct Record {
     backup_service: String,
-    /// Not a URL: all that is needed to find the backup, as JSON in Base64.
+    /// The backup record as Base64-encoded JSON. It is not a URL.
     backup_url: String,
 }
 
-/// What another cluster needs to know of a backup that it finds in the same place.
+/// Exports the record with which another cluster can import the backup from the same repository.
 #[utoipa::path(get, path = "/backups/{id}/export_record", params(("id" = String, Path)), responses((status = 200, body = WrappedRecord)))]
 async fn export_record(call: Call, Path(id): Path<String>) -> Result<Json<WrappedRecord>, Fault> {
     call.caller.must_be_admin("backup:export-import")?;
@@ -270,7 +271,7 @@ async fn export_record(call: Call, Path(id): Path<String>) -> Result<Json<Wrappe
     Ok(Json(WrappedRecord { record }))
 }
 
-/// Takes in a backup that was exported here or elsewhere.
+/// Imports a backup record that this or another cluster exported.
 #[utoipa::path(post, path = "/backups/import_record", request_body = WrappedRecord, responses((status = 201, body = WrappedSummary)))]
 async fn import_record(
     call: Call,
@@ -281,10 +282,10 @@ async fn import_record(
     let Record { backup_service, backup_url } = body.record;
     if backup_service != SERVICE {
         let service: String = backup_service.chars().take(100).collect();
-        return Err(Fault::bad_request(format!("Invalid input: no service of the kind {service} is there.")));
+        return Err(Fault::bad_request(format!("Invalid input: the backup service {service} is not available.")));
     }
     let record = STANDARD.decode(backup_url).ok().and_then(|record| String::from_utf8(record).ok());
-    let record = record.ok_or_else(|| Fault::bad_request("Invalid input: backup_url is not a text in Base64."))?;
+    let record = record.ok_or_else(|| Fault::bad_request("Invalid input: backup_url is not Base64-encoded text."))?;
     let (project, user) = (&call.caller.project_id, &call.caller.user_id);
     let backup = call.change(|draft| backup::import(draft, project, user, &record)).await?.value;
     Ok((StatusCode::CREATED, Json(WrappedSummary { backup: Summary::new(&backup, &call) })))
@@ -296,7 +297,7 @@ struct ResetStatus {
     status: String,
 }
 
-/// `os-reset_status` and `os-force_delete`.
+/// Runs a backup action: `os-reset_status` or `os-force_delete`.
 #[utoipa::path(
     post, path = "/backups/{id}/action", params(("id" = String, Path)), request_body = std::collections::HashMap<String, Value>,
     responses((status = 202))

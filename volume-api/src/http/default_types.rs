@@ -36,7 +36,7 @@ struct WrappedDefaultType {
     default_type: DefaultTypeView,
 }
 
-/// Of all projects that have one of their own.
+/// Lists the default volume types that are set for projects.
 #[utoipa::path(get, path = "/default-types", responses((status = 200, body = DefaultTypeViews)))]
 async fn list(call: Call) -> Result<Json<DefaultTypeViews>, Fault> {
     call.since(62)?;
@@ -45,7 +45,7 @@ async fn list(call: Call) -> Result<Json<DefaultTypeViews>, Fault> {
     Ok(Json(DefaultTypeViews { default_types: all.await? }))
 }
 
-/// Of a project.
+/// Shows a project's default volume type.
 #[utoipa::path(get, path = "/default-types/{project_id}", params(("project_id" = String, Path)), responses((status = 200, body = WrappedDefaultType)))]
 async fn show(call: Call, Path(project): Path<String>) -> Result<Json<WrappedDefaultType>, Fault> {
     call.since(62)?;
@@ -70,11 +70,11 @@ struct Set {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct SetBody {
-    /// By id or name.
+    /// The ID or name of the type.
     volume_type: String,
 }
 
-/// Gives a project one of its own.
+/// Sets a project's default volume type.
 #[utoipa::path(put, path = "/default-types/{project_id}", params(("project_id" = String, Path)), request_body = Set, responses((status = 200, body = WrappedDefaultType)))]
 async fn set(
     call: Call,
@@ -88,7 +88,7 @@ async fn set(
     Ok(Json(WrappedDefaultType { default_type: DefaultTypeView::new(&set) }))
 }
 
-/// The project has none of its own any more.
+/// Unsets a project's default volume type.
 #[utoipa::path(delete, path = "/default-types/{project_id}", params(("project_id" = String, Path)), responses((status = 204)))]
 async fn unset(call: Call, Path(project): Path<String>) -> Result<NoContent, Fault> {
     call.since(62)?;

@@ -5,15 +5,15 @@ use utoipa::openapi::OpenApi;
 
 /// Refusals that any request may get. Which one depends on the caller, the microversion and what there is.
 const REFUSALS: &[(&str, &str)] = &[
-    ("400", "Something in the request is wrong, or what it is about is in a state that doesn't allow it."),
+    ("400", "The request is invalid, or the state of the resource does not allow it."),
     ("401", "The token is missing or not valid."),
-    ("403", "The caller's roles don't allow it."),
-    ("404", "There is no such thing for the caller, or not in this microversion."),
-    ("406", "There is no such microversion."),
-    ("409", "It would be there twice, or others change it at the same time."),
-    ("413", "The project's quota doesn't allow it, or the body is too large."),
-    ("415", "The body is no JSON."),
-    ("503", "The cluster gives no answer now. Try again."),
+    ("403", "The caller's roles do not allow the request."),
+    ("404", "The resource does not exist, is not visible to the caller, or is not available in this microversion."),
+    ("406", "The microversion is not supported."),
+    ("409", "The resource already exists, or the request conflicts with a concurrent change."),
+    ("413", "The request exceeds the project's quota, or its body is too large."),
+    ("415", "The request body is not JSON."),
+    ("503", "The cluster is unavailable. Try again."),
 ];
 
 pub(super) fn complete(document: &OpenApi) -> Value {
@@ -25,7 +25,7 @@ pub(super) fn complete(document: &OpenApi) -> Value {
     components["schemas"]["Refusal"] = refusal();
     components["responses"] = REFUSALS.iter().map(|(code, description)| (*code, refused(description))).collect();
     components["parameters"]["version"] = json!({
-        "name": "OpenStack-API-Version", "in": "header", "description": "Without it, it is 3.0.",
+        "name": "OpenStack-API-Version", "in": "header", "description": "The microversion. The default is 3.0.",
         "schema": { "type": "string", "pattern": "^volume (latest|3\\.([0-9]|[1-6][0-9]|7[01]))$" },
     });
     let paths = document["paths"].as_object_mut().into_iter().flatten();

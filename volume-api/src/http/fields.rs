@@ -4,7 +4,7 @@ use serde::de::{Deserialize, Deserializer, Error, Unexpected};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-/// `true`, and `"True"`, `"yes"`, `"1"`.
+/// A boolean, or a string such as `"True"`, `"yes"` or `"1"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ToSchema)]
 pub struct Flag(pub bool);
 
@@ -21,7 +21,7 @@ impl<'de> Deserialize<'de> for Flag {
     }
 }
 
-/// Of a volume, in GiB and at least 1: `10`, and `"10"`.
+/// A volume size in GiB, at least 1, as a number or a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ToSchema)]
 pub struct Size(pub u64);
 

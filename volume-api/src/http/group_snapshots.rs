@@ -45,7 +45,7 @@ struct WrappedGroupSnapshotSummary {
 struct GroupSnapshotSummary {
     id: String,
     name: Option<String>,
-    /// Not in lists.
+    /// Omitted in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     group_type_id: Option<String>,
 }
@@ -105,7 +105,7 @@ fn page(call: &Call, state: &State) -> Result<Page<GroupSnapshot>, Fault> {
     }
 }
 
-/// The group snapshots of the project, by id and name.
+/// Lists the IDs and names of the project's group snapshots.
 #[utoipa::path(get, path = "/group_snapshots", responses((status = 200, body = GroupSnapshotSummaries)))]
 async fn list(call: Call) -> Result<Json<GroupSnapshotSummaries>, Fault> {
     let page = call.read(|state| page(&call, state)).await?;
@@ -118,7 +118,7 @@ async fn list(call: Call) -> Result<Json<GroupSnapshotSummaries>, Fault> {
     Ok(Json(GroupSnapshotSummaries { group_snapshots, group_snapshot_links: call.next(&page) }))
 }
 
-/// The group snapshots of the project, with everything about them.
+/// Lists the project's group snapshots with details.
 #[utoipa::path(get, path = "/group_snapshots/detail", responses((status = 200, body = GroupSnapshotViews)))]
 async fn detail(call: Call) -> Result<Json<GroupSnapshotViews>, Fault> {
     let page = call.read(|state| page(&call, state)).await?;
@@ -156,7 +156,7 @@ async fn create(
     Ok((StatusCode::ACCEPTED, Json(WrappedGroupSnapshotSummary { group_snapshot })))
 }
 
-/// One group snapshot.
+/// Shows a group snapshot.
 #[utoipa::path(get, path = "/group_snapshots/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedGroupSnapshot)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedGroupSnapshot>, Fault> {
     call.since(SINCE)?;
@@ -174,10 +174,10 @@ async fn delete(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> 
     Ok(NoContent(202))
 }
 
-/// Does something with a group snapshot. The only key of the body names the action: `reset_status`.
+/// Runs a group snapshot action. The only key of the body names the action: `reset_status`.
 #[utoipa::path(
     post, path = "/group_snapshots/{id}/action", params(("id" = String, Path)), request_body = std::collections::HashMap<String, Value>,
-    responses((status = 202, description = "It is done."))
+    responses((status = 202, description = "The action has completed."))
 )]
 async fn act(call: Call, Path(id): Path<String>, Body(body): Body<Map<String, Value>>) -> Result<NoContent, Fault> {
     call.since(19)?;

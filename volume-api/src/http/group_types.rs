@@ -42,7 +42,7 @@ struct GroupTypeView {
     name: String,
     description: Option<String>,
     is_public: bool,
-    /// For administrators.
+    /// Shown only to administrators.
     #[serde(skip_serializing_if = "Option::is_none")]
     group_specs: Option<BTreeMap<String, Option<String>>>,
 }
@@ -62,7 +62,7 @@ impl GroupTypeView {
 /// From 3.11 on.
 const SINCE: u16 = 11;
 
-/// The group types that one may use.
+/// Lists the group types that the caller may use.
 #[utoipa::path(get, path = "/group_types", responses((status = 200, body = GroupTypeViews)))]
 async fn list(call: Call) -> Result<Json<GroupTypeViews>, Fault> {
     call.since(SINCE)?;
@@ -99,7 +99,7 @@ struct CreateGroupTypeBody {
     group_specs: Option<BTreeMap<String, Option<String>>>,
 }
 
-/// Makes a group type.
+/// Creates a group type.
 #[utoipa::path(post, path = "/group_types", request_body = CreateGroupTypeRequest, responses((status = 202, body = WrappedGroupType)))]
 async fn create(
     call: Call,
@@ -119,7 +119,7 @@ async fn create(
     Ok((StatusCode::ACCEPTED, Json(WrappedGroupType { group_type: GroupTypeView::new(&made, &call) })))
 }
 
-/// One group type. `default` is none: groups always name theirs.
+/// Shows a group type. There is no `default` group type.
 #[utoipa::path(get, path = "/group_types/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedGroupType)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedGroupType>, Fault> {
     call.since(SINCE)?;
@@ -145,7 +145,7 @@ struct UpdateGroupTypeBody {
     is_public: Option<Flag>,
 }
 
-/// Changes its name, description or who may use it.
+/// Updates a group type's name, description or visibility.
 #[utoipa::path(put, path = "/group_types/{id}", params(("id" = String, Path)), request_body = UpdateGroupTypeRequest, responses((status = 200, body = WrappedGroupType)))]
 async fn update(
     call: Call,
@@ -164,7 +164,7 @@ async fn update(
     Ok(Json(WrappedGroupType { group_type: GroupTypeView::new(&changed, &call) }))
 }
 
-/// Deletes a group type that no group has.
+/// Deletes a group type that is not in use.
 #[utoipa::path(delete, path = "/group_types/{id}", params(("id" = String, Path)), responses((status = 202)))]
 async fn delete(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> {
     call.since(SINCE)?;

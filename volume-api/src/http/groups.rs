@@ -79,14 +79,14 @@ struct GroupView {
     created_at: Time,
     name: Option<String>,
     description: Option<String>,
-    /// By id.
+    /// The ID of the group type.
     group_type: String,
     volume_types: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     group_snapshot_id: Option<Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     source_group_id: Option<Option<String>>,
-    /// With `list_volume=true`.
+    /// Present with `list_volume=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     volumes: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -128,7 +128,7 @@ fn page(call: &Call, state: &State) -> Result<Page<Group>, Fault> {
     }
 }
 
-/// The groups of the project, by id and name.
+/// Lists the IDs and names of the project's groups.
 #[utoipa::path(get, path = "/groups", responses((status = 200, body = GroupSummaries)))]
 async fn list(call: Call) -> Result<Json<GroupSummaries>, Fault> {
     let page = call.read(|state| page(&call, state)).await?;
@@ -136,7 +136,7 @@ async fn list(call: Call) -> Result<Json<GroupSummaries>, Fault> {
     Ok(Json(GroupSummaries { groups, group_links: call.next(&page) }))
 }
 
-/// The groups of the project, with everything about them.
+/// Lists the project's groups with details.
 #[utoipa::path(get, path = "/groups/detail", responses((status = 200, body = GroupViews)))]
 async fn detail(call: Call) -> Result<Json<GroupViews>, Fault> {
     let list = call.read(|state| {
@@ -158,13 +158,13 @@ struct CreateGroupRequest {
 struct CreateGroupBody {
     name: Option<String>,
     description: Option<String>,
-    /// By id or name.
+    /// The ID or name of the type.
     group_type: String,
     volume_types: Vec<String>,
     availability_zone: Option<String>,
 }
 
-/// Makes a group without volumes.
+/// Creates an empty group.
 #[utoipa::path(post, path = "/groups", request_body = CreateGroupRequest, responses((status = 202, body = WrappedGroupSummary)))]
 async fn create(
     call: Call,
@@ -187,7 +187,7 @@ async fn create(
     Ok((StatusCode::ACCEPTED, Json(WrappedGroupSummary { group: GroupSummary::new(&made) })))
 }
 
-/// One group.
+/// Shows a group.
 #[utoipa::path(get, path = "/groups/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedGroup)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedGroup>, Fault> {
     call.since(SINCE)?;
@@ -210,12 +210,12 @@ struct UpdateGroupRequest {
 struct UpdateGroupBody {
     name: Option<String>,
     description: Option<String>,
-    /// Ids, separated by commas.
+    /// Comma-separated volume IDs.
     add_volumes: Option<String>,
     remove_volumes: Option<String>,
 }
 
-/// Changes its name, description or which volumes belong to it.
+/// Updates a group's name, description or member volumes.
 #[utoipa::path(put, path = "/groups/{id}", params(("id" = String, Path)), request_body = UpdateGroupRequest, responses((status = 202)))]
 async fn update(call: Call, Path(id): Path<String>, Body(body): Body<UpdateGroupRequest>) -> Result<NoContent, Fault> {
     call.since(SINCE)?;

@@ -40,7 +40,7 @@ fn is_enabled(state: &State, service: &Running) -> bool {
     !service::setting(state, service).is_some_and(|setting| setting.is_disabled)
 }
 
-/// The hosts of services that are not disabled.
+/// Lists the hosts of enabled services.
 #[utoipa::path(get, path = "/os-hosts", responses((status = 200, body = HostViews)))]
 async fn list(call: Call) -> Result<Json<HostViews>, Fault> {
     call.caller.must_see_all("volume_extension:hosts")?;
@@ -76,7 +76,7 @@ struct HostResource {
 #[derive(Debug, Serialize, ToSchema)]
 struct ProjectOnHost {
     host: String,
-    /// `(total)`: of all.
+    /// The project ID, or `(total)` for the sum of all projects.
     project: String,
     volume_count: String,
     total_volume_gb: String,
@@ -133,7 +133,7 @@ async fn backend(call: &Call, host: &str) -> Result<Running, Fault> {
     found.ok_or_else(|| Fault::not_found("Host", host))
 }
 
-/// What projects have on a volume backend.
+/// Shows each project's usage of a volume backend.
 #[utoipa::path(get, path = "/os-hosts/{id}", params(("id" = String, Path)), responses((status = 200, body = HostUse)))]
 async fn show(call: Call, Path(host): Path<String>) -> Result<Json<HostUse>, Fault> {
     call.caller.must_see_all("volume_extension:hosts")?;
@@ -163,7 +163,7 @@ struct HostIsSet {
     status: &'static str,
 }
 
-/// Whether a volume backend takes new volumes.
+/// Enables or disables a volume backend for new volumes.
 #[utoipa::path(put, path = "/os-hosts/{id}", params(("id" = String, Path)), request_body = SetHost, responses((status = 200, body = HostIsSet)))]
 async fn update(call: Call, Path(host): Path<String>, Body(body): Body<SetHost>) -> Result<Json<HostIsSet>, Fault> {
     call.caller.must_be_admin("volume_extension:hosts")?;
@@ -195,11 +195,11 @@ struct Zone {
 
 #[derive(Debug, Serialize, ToSchema)]
 struct ZoneState {
-    /// Some backend takes new volumes.
+    /// Whether any backend accepts new volumes.
     available: bool,
 }
 
-/// Where volumes can be.
+/// Lists the availability zones.
 #[utoipa::path(get, path = "/os-availability-zone", responses((status = 200, body = Zones)))]
 async fn zones(call: Call) -> Result<Json<Zones>, Fault> {
     let mut running = call.api.service.running().await?;

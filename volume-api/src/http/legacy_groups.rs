@@ -48,13 +48,13 @@ fn no_snapshots(call: &Call) -> Result<Json<CgSnapshots>, Fault> {
     Ok(Json(CgSnapshots { cgsnapshots: Vec::new() }))
 }
 
-/// None.
+/// Returns an empty list, because consistency groups are not supported.
 #[utoipa::path(get, path = "/consistencygroups", responses((status = 200, body = ConsistencyGroups)))]
 async fn list_groups(call: Call) -> Result<Json<ConsistencyGroups>, Fault> {
     no_groups(&call)
 }
 
-/// None.
+/// Returns an empty list, because consistency groups are not supported.
 #[utoipa::path(get, path = "/consistencygroups/detail", responses((status = 200, body = ConsistencyGroups)))]
 async fn detail_groups(call: Call) -> Result<Json<ConsistencyGroups>, Fault> {
     no_groups(&call)
@@ -72,8 +72,8 @@ struct CreateConsistencyGroupBody {
     _volume_types: String,
 }
 
-/// Always refused: make a group.
-#[utoipa::path(post, path = "/consistencygroups", request_body = CreateConsistencyGroup, responses((status = 400, description = "None can be made.")))]
+/// Always fails. Create a group instead.
+#[utoipa::path(post, path = "/consistencygroups", request_body = CreateConsistencyGroup, responses((status = 400, description = "Consistency groups cannot be created.")))]
 async fn create_group(call: Call, Body(_body): Body<CreateConsistencyGroup>) -> Result<StatusCode, Fault> {
     call.caller.must_be_member("group:create")?;
     Err(Fault::bad_request("Group type default_cgsnapshot_type not found. Use groups (microversion 3.13) instead."))
@@ -91,8 +91,8 @@ struct CreateConsistencyGroupFromBody {
     source_cgid: Option<String>,
 }
 
-/// From one of none: not found.
-#[utoipa::path(post, path = "/consistencygroups/create_from_src", request_body = CreateConsistencyGroupFrom, responses((status = 404, description = "There are none.")))]
+/// Returns 404, because consistency groups are not supported.
+#[utoipa::path(post, path = "/consistencygroups/create_from_src", request_body = CreateConsistencyGroupFrom, responses((status = 404, description = "Consistency groups and their snapshots are not supported.")))]
 async fn create_group_from(call: Call, Body(body): Body<CreateConsistencyGroupFrom>) -> Result<StatusCode, Fault> {
     call.caller.must_be_member("group:create")?;
     Err(match (body.source.cgsnapshot_id, body.source.source_cgid) {
@@ -102,8 +102,8 @@ async fn create_group_from(call: Call, Body(body): Body<CreateConsistencyGroupFr
     })
 }
 
-/// One of none: not found.
-#[utoipa::path(get, path = "/consistencygroups/{id}", params(("id" = String, Path)), responses((status = 404, description = "There are none.")))]
+/// Returns 404, because consistency groups are not supported.
+#[utoipa::path(get, path = "/consistencygroups/{id}", params(("id" = String, Path)), responses((status = 404, description = "Consistency groups and their snapshots are not supported.")))]
 async fn show_group(call: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     call.caller.must_be_reader("group:get")?;
     Err(Fault::not_found("Group", &id))
@@ -121,8 +121,8 @@ struct UpdateConsistencyGroupBody {
     _name: Option<String>,
 }
 
-/// One of none: not found.
-#[utoipa::path(put, path = "/consistencygroups/{id}", params(("id" = String, Path)), request_body = UpdateConsistencyGroup, responses((status = 404, description = "There are none.")))]
+/// Returns 404, because consistency groups are not supported.
+#[utoipa::path(put, path = "/consistencygroups/{id}", params(("id" = String, Path)), request_body = UpdateConsistencyGroup, responses((status = 404, description = "Consistency groups and their snapshots are not supported.")))]
 async fn update_group(
     call: Call,
     Path(id): Path<String>,
@@ -132,8 +132,8 @@ async fn update_group(
     Err(Fault::not_found("Group", &id))
 }
 
-/// The same.
-#[utoipa::path(put, path = "/consistencygroups/{id}/update", params(("id" = String, Path)), request_body = UpdateConsistencyGroup, responses((status = 404, description = "There are none.")))]
+/// Returns 404, because consistency groups are not supported.
+#[utoipa::path(put, path = "/consistencygroups/{id}/update", params(("id" = String, Path)), request_body = UpdateConsistencyGroup, responses((status = 404, description = "Consistency groups and their snapshots are not supported.")))]
 async fn put_update_group(
     call: Call,
     Path(id): Path<String>,
@@ -143,8 +143,8 @@ async fn put_update_group(
     Err(Fault::not_found("Group", &id))
 }
 
-/// One of none: not found.
-#[utoipa::path(delete, path = "/consistencygroups/{id}", params(("id" = String, Path)), responses((status = 404, description = "There are none.")))]
+/// Returns 404, because consistency groups are not supported.
+#[utoipa::path(delete, path = "/consistencygroups/{id}", params(("id" = String, Path)), responses((status = 404, description = "Consistency groups and their snapshots are not supported.")))]
 async fn delete_group(call: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     call.caller.must_be_member("group:delete")?;
     Err(Fault::not_found("Group", &id))
@@ -162,8 +162,8 @@ struct DeleteConsistencyGroupBody {
     _force: Option<Flag>,
 }
 
-/// One of none: not found.
-#[utoipa::path(post, path = "/consistencygroups/{id}/delete", params(("id" = String, Path)), request_body = DeleteConsistencyGroup, responses((status = 404, description = "There are none.")))]
+/// Returns 404, because consistency groups are not supported.
+#[utoipa::path(post, path = "/consistencygroups/{id}/delete", params(("id" = String, Path)), request_body = DeleteConsistencyGroup, responses((status = 404, description = "Consistency groups and their snapshots are not supported.")))]
 async fn post_delete_group(
     call: Call,
     Path(id): Path<String>,
@@ -173,13 +173,13 @@ async fn post_delete_group(
     Err(Fault::not_found("Group", &id))
 }
 
-/// None.
+/// Returns an empty list, because consistency groups are not supported.
 #[utoipa::path(get, path = "/cgsnapshots", responses((status = 200, body = CgSnapshots)))]
 async fn list_snapshots(call: Call) -> Result<Json<CgSnapshots>, Fault> {
     no_snapshots(&call)
 }
 
-/// None.
+/// Returns an empty list, because consistency groups are not supported.
 #[utoipa::path(get, path = "/cgsnapshots/detail", responses((status = 200, body = CgSnapshots)))]
 async fn detail_snapshots(call: Call) -> Result<Json<CgSnapshots>, Fault> {
     no_snapshots(&call)
@@ -195,22 +195,22 @@ struct CreateCgSnapshotBody {
     consistencygroup_id: String,
 }
 
-/// Of one of none: not found.
+/// Returns 404, because consistency groups are not supported.
 #[utoipa::path(post, path = "/cgsnapshots", request_body = CreateCgSnapshot, responses((status = 404, description = "There are no consistency groups.")))]
 async fn create_snapshot(call: Call, Body(body): Body<CreateCgSnapshot>) -> Result<StatusCode, Fault> {
     call.caller.must_be_member("group:create_group_snapshot")?;
     Err(Fault::not_found("Group", &body.cgsnapshot.consistencygroup_id))
 }
 
-/// One of none: not found.
-#[utoipa::path(get, path = "/cgsnapshots/{id}", params(("id" = String, Path)), responses((status = 404, description = "There are none.")))]
+/// Returns 404, because consistency groups are not supported.
+#[utoipa::path(get, path = "/cgsnapshots/{id}", params(("id" = String, Path)), responses((status = 404, description = "Consistency groups and their snapshots are not supported.")))]
 async fn show_snapshot(call: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     call.caller.must_be_reader("group:get_group_snapshot")?;
     Err(Fault::not_found("GroupSnapshot", &id))
 }
 
-/// One of none: not found.
-#[utoipa::path(delete, path = "/cgsnapshots/{id}", params(("id" = String, Path)), responses((status = 404, description = "There are none.")))]
+/// Returns 404, because consistency groups are not supported.
+#[utoipa::path(delete, path = "/cgsnapshots/{id}", params(("id" = String, Path)), responses((status = 404, description = "Consistency groups and their snapshots are not supported.")))]
 async fn delete_snapshot(call: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     call.caller.must_be_member("group:delete_group_snapshot")?;
     Err(Fault::not_found("GroupSnapshot", &id))

@@ -23,7 +23,7 @@ struct WrappedLimits {
 struct LimitsView {
     #[schema(value_type = Vec<Object>)]
     rate: [(); 0],
-    /// -1: no limit.
+    /// A limit of -1 means unlimited.
     absolute: BTreeMap<&'static str, i64>,
 }
 
@@ -36,7 +36,7 @@ const NAMES: [(Resource, &str, &str); 5] = [
     (Resource::BackupGigabytes, "maxTotalBackupGigabytes", "totalBackupGigabytesUsed"),
 ];
 
-/// What the project may have and has. An administrator asks for another by `project_id`.
+/// Shows the project's limits and usage. An administrator can select another project with `project_id`.
 #[utoipa::path(get, path = "/limits", responses((status = 200, body = WrappedLimits)))]
 async fn show(call: Call) -> Result<Json<WrappedLimits>, Fault> {
     call.caller.must_be_reader("limits_extension:used_limits")?;

@@ -53,7 +53,7 @@ fn pool(host: Option<&str>) -> Result<Name, Fault> {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Reference {
-    /// As the cluster calls it.
+    /// The name in the cluster.
     #[serde(rename = "source-name")]
     name: String,
 }
@@ -73,16 +73,16 @@ struct ManageableSnapshots {
 #[derive(Debug, Serialize, ToSchema)]
 struct ManageableRow {
     reference: Reference,
-    /// GiB.
+    /// The size in GiB.
     size: u64,
     safe_to_manage: bool,
     /// The volume of a snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     source_reference: Option<Reference>,
-    /// These in detailed lists.
+    /// The reason why the resource cannot be managed. Present only in detailed lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason_not_safe: Option<Option<&'static str>>,
-    /// As what the API knows it.
+    /// The resource's ID, if the API already manages it. Present only in detailed lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     cinder_id: Option<Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -138,25 +138,25 @@ async fn list_snapshots(call: &Call, with_detail: bool) -> Result<ManageableSnap
     Ok(ManageableSnapshots { rows: rows(call, all, with_detail)? })
 }
 
-/// The volumes of a pool, and which of them can be managed.
+/// Lists the volumes of a pool and whether each can be managed.
 #[utoipa::path(get, path = "/", params(("host" = String, Query)), responses((status = 200, body = ManageableVolumes)))]
 async fn volumes(call: Call) -> Result<Json<ManageableVolumes>, Fault> {
     list_volumes(&call, false).await.map(Json)
 }
 
-/// The same with the reasons why not.
+/// Lists the volumes of a pool, with the reason for each that cannot be managed.
 #[utoipa::path(get, path = "/detail", params(("host" = String, Query)), responses((status = 200, body = ManageableVolumes)))]
 async fn volumes_detail(call: Call) -> Result<Json<ManageableVolumes>, Fault> {
     list_volumes(&call, true).await.map(Json)
 }
 
-/// The snapshots of a pool, and which of them can be managed.
+/// Lists the snapshots of a pool and whether each can be managed.
 #[utoipa::path(get, path = "/", params(("host" = String, Query)), responses((status = 200, body = ManageableSnapshots)))]
 async fn snapshots(call: Call) -> Result<Json<ManageableSnapshots>, Fault> {
     list_snapshots(&call, false).await.map(Json)
 }
 
-/// The same with the reasons why not.
+/// Lists the snapshots of a pool, with the reason for each that cannot be managed.
 #[utoipa::path(get, path = "/detail", params(("host" = String, Query)), responses((status = 200, body = ManageableSnapshots)))]
 async fn snapshots_detail(call: Call) -> Result<Json<ManageableSnapshots>, Fault> {
     list_snapshots(&call, true).await.map(Json)
@@ -180,7 +180,7 @@ struct ManagedVolume {
     reference: Value,
     name: Option<String>,
     description: Option<String>,
-    /// By id or name.
+    /// The ID or name of the type.
     volume_type: Option<String>,
     availability_zone: Option<String>,
     bootable: Option<Flag>,

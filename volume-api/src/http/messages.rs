@@ -67,7 +67,7 @@ impl MessageView {
     }
 }
 
-/// Why things that were accepted have failed.
+/// Lists the user messages, which explain why asynchronous operations failed.
 #[utoipa::path(get, path = "/messages", responses((status = 200, body = MessageViews)))]
 async fn list(call: Call) -> Result<Json<MessageViews>, Fault> {
     call.since(3)?;
@@ -82,7 +82,7 @@ async fn list(call: Call) -> Result<Json<MessageViews>, Fault> {
     Ok(Json(MessageViews { messages, messages_links: call.next(&page) }))
 }
 
-/// One message.
+/// Shows a user message.
 #[utoipa::path(get, path = "/messages/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedMessage)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedMessage>, Fault> {
     call.since(3)?;
@@ -91,7 +91,7 @@ async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedMessage>
     Ok(Json(WrappedMessage { message: MessageView::new(&message, &call) }))
 }
 
-/// Deletes a message that has been read.
+/// Deletes a user message.
 #[utoipa::path(delete, path = "/messages/{id}", params(("id" = String, Path)), responses((status = 204)))]
 async fn delete(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> {
     call.since(3)?;

@@ -53,7 +53,9 @@ pub(super) async fn put<T: HasMetadata>(
     headers: &HeaderMap,
 ) -> Result<One, Fault> {
     if body.meta.len() != 1 || !body.meta.contains_key(key) {
-        return Err(Fault::bad_request("Request body and URI mismatch: it takes the key of the path, and no other."));
+        return Err(Fault::bad_request(
+            "Request body and URI mismatch: the body must contain only the key that is in the path.",
+        ));
     }
     change::<T>(call, id, Edit::Merge(body.meta.clone()), headers).await?;
     Ok(body)

@@ -60,7 +60,7 @@ impl WrappedQos {
     }
 }
 
-/// All of them.
+/// Lists all QoS specs.
 #[utoipa::path(get, path = "/qos-specs", responses((status = 200, body = QosViews)))]
 async fn list(call: Call) -> Result<Json<QosViews>, Fault> {
     call.caller.must_see_all("volume_extension:qos_specs_manage:get_all")?;
@@ -80,7 +80,7 @@ struct Create {
     qos_specs: CreateBody,
 }
 
-/// The specs stand beside the name, and `consumer` among them: `front-end`, `back-end` or `both`.
+/// The name and the specs in one flat object. The spec `consumer` is `front-end`, `back-end` or `both`.
 #[derive(Debug, Deserialize, ToSchema)]
 #[schema(as = QosSpecsCreateBody)]
 struct CreateBody {
@@ -89,7 +89,7 @@ struct CreateBody {
     specs: Specs,
 }
 
-/// Makes QoS specs.
+/// Creates QoS specs.
 #[utoipa::path(post, path = "/qos-specs", request_body = Create, responses((status = 200, body = WrappedQos)))]
 async fn create(call: Call, Body(body): Body<Create>) -> Result<Json<WrappedQos>, Fault> {
     call.caller.must_be_admin("volume_extension:qos_specs_manage:create")?;
@@ -98,7 +98,7 @@ async fn create(call: Call, Body(body): Body<Create>) -> Result<Json<WrappedQos>
     Ok(Json(WrappedQos::new(&made, &call)))
 }
 
-/// One of them.
+/// Shows the QoS specs with this ID.
 #[utoipa::path(get, path = "/qos-specs/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedQos)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedQos>, Fault> {
     call.caller.must_see_all("volume_extension:qos_specs_manage:get")?;
@@ -113,7 +113,7 @@ struct Set {
     qos_specs: Specs,
 }
 
-/// Adds specs, or changes them.
+/// Adds or updates keys of QoS specs.
 #[utoipa::path(put, path = "/qos-specs/{id}", params(("id" = String, Path)), request_body = Set, responses((status = 200, body = Set)))]
 async fn set(call: Call, Path(id): Path<String>, Body(body): Body<Set>) -> Result<Json<Set>, Fault> {
     call.caller.must_be_admin("volume_extension:qos_specs_manage:update")?;
@@ -128,7 +128,7 @@ struct Unset {
     keys: Vec<String>,
 }
 
-/// Takes some of the specs away.
+/// Deletes keys from QoS specs.
 #[utoipa::path(put, path = "/qos-specs/{id}/delete_keys", params(("id" = String, Path)), request_body = Unset, responses((status = 202)))]
 async fn unset(call: Call, Path(id): Path<String>, Body(body): Body<Unset>) -> Result<NoContent, Fault> {
     call.caller.must_be_admin("volume_extension:qos_specs_manage:delete")?;
@@ -137,13 +137,13 @@ async fn unset(call: Call, Path(id): Path<String>, Body(body): Body<Unset>) -> R
     keys.sort_unstable();
     keys.dedup();
     if keys.len() != all || keys.iter().any(|key| !(1..=255).contains(&key.chars().count())) {
-        return Err(Fault::bad_request("Invalid input: keys have 1 to 255 characters, and are all different."));
+        return Err(Fault::bad_request("Invalid input: keys must be unique and have 1 to 255 characters."));
     }
     call.change(|draft| qos::unset(draft, &id, &keys)).await?;
     Ok(NoContent(202))
 }
 
-/// Deletes them; with `force=true` also while types have them.
+/// Deletes QoS specs. Requires `force=true` if they are associated with a volume type.
 #[utoipa::path(delete, path = "/qos-specs/{id}", params(("id" = String, Path)), responses((status = 202)))]
 async fn delete(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> {
     call.caller.must_be_admin("volume_extension:qos_specs_manage:delete")?;
@@ -164,7 +164,7 @@ struct Association {
     id: String,
 }
 
-/// The types that have them.
+/// Lists the volume types that are associated with the QoS specs.
 #[utoipa::path(get, path = "/qos-specs/{id}/associations", params(("id" = String, Path)), responses((status = 200, body = Associations)))]
 async fn associations(call: Call, Path(id): Path<String>) -> Result<Json<Associations>, Fault> {
     call.caller.must_see_all("volume_extension:qos_specs_manage:get_all")?;
@@ -188,19 +188,19 @@ async fn with_type(call: &Call, make: impl Fn(&mut Draft<'_>, &str) -> Result<()
     Ok(NoContent(202))
 }
 
-/// Gives them to the type `vol_type_id`.
+/// Associates the QoS specs with the volume type `vol_type_id`.
 #[utoipa::path(get, path = "/qos-specs/{id}/associate", params(("id" = String, Path), ("vol_type_id" = String, Query)), responses((status = 202)))]
 async fn associate(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> {
     with_type(&call, |draft, type_id| qos::associate(draft, &id, type_id)).await
 }
 
-/// Takes them from the type `vol_type_id`.
+/// Disassociates the QoS specs from the volume type `vol_type_id`.
 #[utoipa::path(get, path = "/qos-specs/{id}/disassociate", params(("id" = String, Path), ("vol_type_id" = String, Query)), responses((status = 202)))]
 async fn disassociate(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> {
     with_type(&call, |draft, type_id| qos::disassociate(draft, &id, type_id)).await
 }
 
-/// Takes them from all types.
+/// Disassociates the QoS specs from all volume types.
 #[utoipa::path(get, path = "/qos-specs/{id}/disassociate_all", params(("id" = String, Path)), responses((status = 202)))]
 async fn disassociate_all(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> {
     call.caller.must_be_admin("volume_extension:qos_specs_manage:update")?;

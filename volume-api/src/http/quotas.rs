@@ -34,23 +34,23 @@ struct QuotaClassView {
 
 #[derive(Debug, Serialize, ToSchema)]
 struct Quotas {
-    /// The project or class. Not in the answer to a change.
+    /// The project or quota class. Omitted in the response to an update.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
     #[serde(flatten)]
     quotas: BTreeMap<String, Quota>,
 }
 
-/// -1: no limit.
+/// A limit of -1 means unlimited.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(untagged)]
 enum Quota {
     Limit(i64),
-    /// With `usage=true`.
+    /// Returned with `usage=true`.
     Used {
         limit: i64,
         in_use: u64,
-        /// Always 0: what is being made counts as used.
+        /// Always 0: resources that are being created count as in use.
         reserved: u64,
     },
 }
@@ -78,7 +78,7 @@ fn must_see(call: &Call, project: &str) -> Result<(), Fault> {
     if call.caller.sees(project) { Ok(()) } else { Err(Fault::forbidden(rule)) }
 }
 
-/// What a project may have; with `usage=true` also what it has.
+/// Shows a project's quotas, and its usage if `usage=true`.
 #[utoipa::path(get, path = "/os-quota-sets/{id}", params(("id" = String, Path)), responses((status = 200, body = QuotaSetView)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<QuotaSetView>, Fault> {
     must_see(&call, &id)?;
@@ -86,7 +86,7 @@ async fn show(call: Call, Path(id): Path<String>) -> Result<Json<QuotaSetView>, 
     Ok(Json(QuotaSetView { quota_set: Quotas { id: Some(id), quotas } }))
 }
 
-/// What a project may have that has no limits of its own.
+/// Shows the default quotas.
 #[utoipa::path(get, path = "/os-quota-sets/{id}/defaults", params(("id" = String, Path)), responses((status = 200, body = QuotaSetView)))]
 async fn defaults(call: Call, Path(id): Path<String>) -> Result<Json<QuotaSetView>, Fault> {
     must_see(&call, &id)?;
@@ -107,7 +107,7 @@ struct SetClass {
     quota_class_set: Limits,
 }
 
-/// Numbers, also as text.
+/// Limits as numbers or numeric strings.
 #[derive(Debug, ToSchema)]
 struct Limits(BTreeMap<String, i64>);
 
@@ -128,7 +128,7 @@ impl<'de> Deserialize<'de> for Limits {
     }
 }
 
-/// Gives a project limits of its own.
+/// Updates a project's quotas.
 #[utoipa::path(put, path = "/os-quota-sets/{id}", params(("id" = String, Path)), request_body = Set, responses((status = 200, body = QuotaSetView)))]
 async fn set(call: Call, Path(id): Path<String>, Body(body): Body<Set>) -> Result<Json<QuotaSetView>, Fault> {
     call.caller.must_be_admin("volume_extension:quotas:update")?;
@@ -139,7 +139,7 @@ async fn set(call: Call, Path(id): Path<String>, Body(body): Body<Set>) -> Resul
     Ok(Json(QuotaSetView { quota_set: Quotas { id: None, quotas: call.look(|state| of_project(state, &id, false)) } }))
 }
 
-/// The project has no limits of its own any more.
+/// Resets a project's quotas to the defaults.
 #[utoipa::path(delete, path = "/os-quota-sets/{id}", params(("id" = String, Path)), responses((status = 200)))]
 async fn reset(call: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> {
     call.caller.must_be_admin("volume_extension:quotas:delete")?;
@@ -151,7 +151,7 @@ async fn reset(call: Call, Path(id): Path<String>) -> Result<StatusCode, Fault> 
     Ok(StatusCode::OK)
 }
 
-/// The limits of a class. Those of `default` are every project's that has none of its own.
+/// Shows a quota class. The class `default` applies to projects without their own quotas.
 #[utoipa::path(get, path = "/os-quota-class-sets/{id}", params(("id" = String, Path)), responses((status = 200, body = QuotaClassView)))]
 async fn show_class(call: Call, Path(id): Path<String>) -> Result<Json<QuotaClassView>, Fault> {
     call.caller.must_see_all("volume_extension:quota_classes:get")?;
@@ -159,7 +159,7 @@ async fn show_class(call: Call, Path(id): Path<String>) -> Result<Json<QuotaClas
     Ok(Json(QuotaClassView { quota_class_set: Quotas { id: Some(id), quotas } }))
 }
 
-/// Changes them.
+/// Updates a quota class.
 #[utoipa::path(put, path = "/os-quota-class-sets/{id}", params(("id" = String, Path)), request_body = SetClass, responses((status = 200, body = QuotaClassView)))]
 async fn set_class(
     call: Call,

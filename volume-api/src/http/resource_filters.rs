@@ -41,7 +41,7 @@ struct FiltersOfResource {
     filters: &'static [&'static str],
 }
 
-/// By what lists are filtered: all, or that of one `resource`.
+/// Lists the supported filters of all resources, or of the given `resource`.
 #[utoipa::path(get, path = "/resource_filters", responses((status = 200, body = ResourceFilters)))]
 async fn list(call: Call) -> Result<Json<ResourceFilters>, Fault> {
     call.since(33)?;

@@ -76,7 +76,7 @@ impl ServiceView {
     }
 }
 
-/// The scheduler and the volume backends. `host` and `binary` choose among them.
+/// Lists the scheduler and the volume backends, optionally filtered by `host` and `binary`.
 #[utoipa::path(get, path = "/os-services", responses((status = 200, body = ServiceViews)))]
 async fn list(call: Call) -> Result<Json<ServiceViews>, Fault> {
     call.caller.must_see_all("volume_extension:services:index")?;
@@ -98,7 +98,7 @@ struct SetService {
     binary: Option<String>,
     /// The older name of `binary`.
     service: Option<String>,
-    /// There are none: passed over.
+    /// Ignored, because Ashlar has no Cinder service clusters.
     #[serde(rename = "cluster")]
     _cluster: Option<String>,
 }
@@ -111,7 +111,7 @@ struct DisableService {
     /// The older name of `binary`.
     service: Option<String>,
     disabled_reason: String,
-    /// There are none: passed over.
+    /// Ignored, because Ashlar has no Cinder service clusters.
     #[serde(rename = "cluster")]
     _cluster: Option<String>,
 }
@@ -123,7 +123,7 @@ struct ServiceIsSet {
     service: String,
     status: &'static str,
     disabled: bool,
-    /// Not where a backend is disabled without one.
+    /// Omitted if the backend is disabled without a reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     disabled_reason: Option<Option<String>>,
 }
@@ -155,19 +155,19 @@ async fn set(
     }))
 }
 
-/// A backend takes new volumes again.
+/// Enables a backend for new volumes.
 #[utoipa::path(put, path = "/os-services/enable", request_body = SetService, responses((status = 200, body = ServiceIsSet)))]
 async fn enable(call: Call, Body(body): Body<SetService>) -> Result<Json<ServiceIsSet>, Fault> {
     set(&call, (body.host, body.binary, body.service), Change::Enable).await
 }
 
-/// A backend takes no new volumes.
+/// Disables a backend for new volumes.
 #[utoipa::path(put, path = "/os-services/disable", request_body = SetService, responses((status = 200, body = ServiceIsSet)))]
 async fn disable(call: Call, Body(body): Body<SetService>) -> Result<Json<ServiceIsSet>, Fault> {
     set(&call, (body.host, body.binary, body.service), Change::Disable { reason: None }).await
 }
 
-/// A backend takes no new volumes, and says why.
+/// Disables a backend for new volumes and records the reason.
 #[utoipa::path(put, path = "/os-services/disable-log-reason", request_body = DisableService, responses((status = 200, body = ServiceIsSet)))]
 async fn disable_log_reason(call: Call, Body(body): Body<DisableService>) -> Result<Json<ServiceIsSet>, Fault> {
     call.caller.must_be_admin("volume_extension:services:update")?;
@@ -182,7 +182,7 @@ async fn disable_log_reason(call: Call, Body(body): Body<DisableService>) -> Res
 #[serde(deny_unknown_fields)]
 struct OfHost {
     host: Option<String>,
-    /// From 3.26 on, instead of the host.
+    /// An alternative to `host`. Available since microversion 3.26.
     cluster: Option<String>,
 }
 
@@ -214,13 +214,13 @@ async fn freeze_or_thaw(call: &Call, body: OfHost, change: Change) -> Result<Sta
     Ok(StatusCode::OK)
 }
 
-/// What is on a backend stays as it is.
+/// Freezes a backend, which blocks management operations on its resources.
 #[utoipa::path(put, path = "/os-services/freeze", request_body = OfHost, responses((status = 200)))]
 async fn freeze(call: Call, Body(body): Body<OfHost>) -> Result<StatusCode, Fault> {
     freeze_or_thaw(&call, body, Change::Freeze).await
 }
 
-/// Ends that.
+/// Thaws a frozen backend.
 #[utoipa::path(put, path = "/os-services/thaw", request_body = OfHost, responses((status = 200)))]
 async fn thaw(call: Call, Body(body): Body<OfHost>) -> Result<StatusCode, Fault> {
     freeze_or_thaw(&call, body, Change::Thaw).await
@@ -231,13 +231,13 @@ async fn thaw(call: Call, Body(body): Body<OfHost>) -> Result<StatusCode, Fault>
 struct Failover {
     host: Option<String>,
     cluster: Option<String>,
-    /// To which; there is none.
+    /// The failover target. Failover is not supported.
     #[serde(rename = "backend_id")]
     _backend_id: Option<String>,
 }
 
-/// Always refused: no backend is replicated to another one. Pools survive failures by themselves.
-#[utoipa::path(put, path = "/os-services/failover_host", request_body = Failover, responses((status = 400, description = "No backend replicates.")))]
+/// Always fails, because backends are not replicated to each other. Each pool has its own redundancy.
+#[utoipa::path(put, path = "/os-services/failover_host", request_body = Failover, responses((status = 400, description = "Backend replication is not supported.")))]
 async fn failover_host(call: Call, Body(body): Body<Failover>) -> Result<StatusCode, Fault> {
     call.caller.must_be_admin("volume:failover_host")?;
     backends(&call, body.host, body.cluster).await?;

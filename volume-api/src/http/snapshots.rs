@@ -30,7 +30,7 @@ pub(super) fn routes() -> OpenApiRouter<()> {
         .merge(metadata::routes())
 }
 
-/// The snapshots of the project.
+/// Lists the project's snapshots.
 #[utoipa::path(get, path = "/snapshots", responses((status = 200, body = Summaries)))]
 async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
     call.caller.must_be_reader("volume:get_all_snapshots")?;
@@ -39,7 +39,7 @@ async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
     Ok(Json(Summaries { snapshots, snapshots_links: call.next(&page), count: call.count(&page) }))
 }
 
-/// The snapshots of the project, with everything about them.
+/// Lists the project's snapshots with details.
 #[utoipa::path(get, path = "/snapshots/detail", responses((status = 200, body = SnapshotViews)))]
 async fn detail(call: Call) -> Result<Json<SnapshotViews>, Fault> {
     call.caller.must_be_reader("volume:get_all_snapshots")?;
@@ -76,12 +76,12 @@ struct CreateBody {
     name: Option<String>,
     display_name: Option<String>,
     description: Option<String>,
-    /// Of a volume in use, too. From 3.66 on that needs no word.
+    /// Allows a snapshot of a volume that is in use. Not needed since microversion 3.66.
     force: Option<Flag>,
     metadata: Option<BTreeMap<String, String>>,
 }
 
-/// Takes a snapshot. It is `creating` in the answer; ask until it is `available`.
+/// Creates a snapshot. Its status is `creating` in the response; poll until it is `available`.
 #[utoipa::path(post, path = "/snapshots", request_body = Create, responses((status = 202, body = WrappedSummary)))]
 async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Json<WrappedSummary>), Fault> {
     call.caller.must_be_member("volume:create_snapshot")?;
@@ -89,9 +89,7 @@ async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Jso
     let needs_no_force = call.version >= Microversion(66);
     let force = body.force.map(|force| force.0);
     if needs_no_force && force == Some(false) {
-        return Err(Fault::bad_request(
-            "Invalid input: from microversion 3.66 on a snapshot can't be made without force.",
-        ));
+        return Err(Fault::bad_request("Invalid input: force cannot be false in microversion 3.66 or later."));
     }
     // Null is the id of nothing that there is.
     let volume_id =
@@ -106,7 +104,7 @@ async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Jso
     let id = Uuid::new_v4();
     let made = match call.change(|draft| snapshot::create(draft, &call.caller, id, &request, Taken::Now)).await {
         Err(ChangeError::Refused(refusal)) => {
-            tracing::warn!(snapshot = %id, volume = request.volume_id, %refusal, "the cluster takes no snapshot");
+            tracing::warn!(snapshot = %id, volume = request.volume_id, %refusal, "the cluster refused to create a snapshot");
             let refused = call.change(|draft| {
                 let snapshot = snapshot::create(draft, &call.caller, id, &request, Taken::Refused)?;
                 let to = To { project: &snapshot.project_id, request: &call.request_id };
@@ -122,7 +120,7 @@ async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Jso
     Ok((StatusCode::ACCEPTED, Json(WrappedSummary { snapshot: Summary::new(&snapshot) })))
 }
 
-/// One snapshot.
+/// Shows a snapshot.
 #[utoipa::path(get, path = "/snapshots/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedSnapshot)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedSnapshot>, Fault> {
     call.caller.must_be_reader("volume:get_snapshot")?;
@@ -151,7 +149,7 @@ struct UpdateBody {
     display_description: Option<Option<String>>,
 }
 
-/// Changes its name or description.
+/// Updates a snapshot's name or description.
 #[utoipa::path(put, path = "/snapshots/{id}", params(("id" = String, Path)), request_body = Update, responses((status = 200, body = WrappedSummary)))]
 async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) -> Result<Json<WrappedSummary>, Fault> {
     call.caller.must_be_member("volume:update_snapshot")?;
@@ -168,7 +166,7 @@ async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) ->
     Ok(Json(WrappedSummary { snapshot: Summary::new(&snapshot) }))
 }
 
-/// Deletes a snapshot. Volumes that were made from it stay.
+/// Deletes a snapshot. Volumes that were created from it are not affected.
 #[utoipa::path(delete, path = "/snapshots/{id}", params(("id" = String, Path)), responses((status = 202)))]
 async fn delete(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> {
     call.caller.must_be_member("volume:delete_snapshot")?;

@@ -84,13 +84,13 @@ struct TransferView {
     #[serde(serialize_with = "as_text")]
     #[schema(value_type = String)]
     created_at: Time,
-    /// Only in the answer to who makes the transfer.
+    /// Returned only when the transfer is created.
     #[serde(skip_serializing_if = "Option::is_none")]
     auth_key: Option<String>,
-    /// From 3.55 on.
+    /// Available since microversion 3.55.
     #[serde(skip_serializing_if = "Option::is_none")]
     no_snapshots: Option<bool>,
-    /// These from 3.57 on. One that is accepted is over, and not shown any more.
+    /// The project that offers the volume. Accepted transfers are not shown. Available since microversion 3.57.
     #[serde(skip_serializing_if = "Option::is_none")]
     source_project_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -114,7 +114,7 @@ impl TransferView {
     }
 }
 
-/// What the project offers.
+/// Lists the project's pending volume transfers.
 #[utoipa::path(get, path = "/", responses((status = 200, body = TransferSummaries)))]
 async fn list(call: Call) -> Result<Json<TransferSummaries>, Fault> {
     call.caller.must_be_reader("volume:get_all_transfers")?;
@@ -123,7 +123,7 @@ async fn list(call: Call) -> Result<Json<TransferSummaries>, Fault> {
     Ok(Json(TransferSummaries { transfers, transfers_links: call.next(&page) }))
 }
 
-/// The same with everything about it.
+/// Lists the project's pending volume transfers with details.
 #[utoipa::path(get, path = "/detail", responses((status = 200, body = TransferViews)))]
 async fn detail(call: Call) -> Result<Json<TransferViews>, Fault> {
     call.caller.must_be_reader("volume:get_all_transfers")?;
@@ -146,11 +146,11 @@ struct CreateBody {
     #[schema(value_type = String, format = "uuid")]
     volume_id: Uuid,
     name: Option<String>,
-    /// From 3.55 on: the volume goes alone.
+    /// Transfers the volume without its snapshots. Available since microversion 3.55.
     no_snapshots: Option<Flag>,
 }
 
-/// Offers a volume to whoever is told the key in the answer.
+/// Creates a volume transfer and returns the key that is needed to accept it.
 #[utoipa::path(post, path = "/", request_body = Create, responses((status = 202, body = WrappedTransfer)))]
 async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Json<WrappedTransfer>), Fault> {
     call.caller.must_be_member("volume:create_transfer")?;
@@ -169,7 +169,7 @@ async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Jso
     Ok((StatusCode::ACCEPTED, Json(WrappedTransfer { transfer: TransferView::new(&transfer, &call, Some(key)) })))
 }
 
-/// One transfer.
+/// Shows a volume transfer.
 #[utoipa::path(get, path = "/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedTransfer)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedTransfer>, Fault> {
     call.caller.must_be_reader("volume:get_transfer")?;
@@ -177,7 +177,7 @@ async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedTransfer
     Ok(Json(WrappedTransfer { transfer: TransferView::new(&transfer, &call, None) }))
 }
 
-/// Withdraws the offer.
+/// Cancels a volume transfer.
 #[utoipa::path(delete, path = "/{id}", params(("id" = String, Path)), responses((status = 202)))]
 async fn delete(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> {
     call.caller.must_be_member("volume:delete_transfer")?;
@@ -197,7 +197,7 @@ struct AcceptBody {
     auth_key: AuthKey,
 }
 
-/// Some clients send one that looks like a number as a number.
+/// A string, or a number, because some clients send an all-digit key as one.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(untagged)]
 enum AuthKey {
@@ -205,7 +205,7 @@ enum AuthKey {
     Number(u64),
 }
 
-/// Takes a volume that was offered.
+/// Accepts a volume transfer.
 #[utoipa::path(post, path = "/{id}/accept", params(("id" = String, Path)), request_body = Accept, responses((status = 202, body = WrappedSummary)))]
 async fn accept(
     call: Call,

@@ -32,7 +32,8 @@ pub(super) fn routes() -> OpenApiRouter<()> {
         .routes(routes!(encryption::show_item, encryption::update, encryption::delete))
 }
 
-/// The types that the project may use. An administrator sees private ones by `is_public=false`, all by `is_public=none`.
+/// Lists the volume types that the project may use. Administrators can pass `is_public=false` for private types or
+/// `is_public=none` for all.
 #[utoipa::path(get, path = "/types", responses((status = 200, body = TypeViews)))]
 async fn list(call: Call) -> Result<Json<TypeViews>, Fault> {
     call.caller.must_be_reader("volume_extension:type_get_all")?;
@@ -88,7 +89,7 @@ fn has_spec(volume_type: &VolumeType, key: &str, value: &str) -> bool {
     }
 }
 
-/// A type, or, by the id `default`, that of volumes which are made without one.
+/// Shows a volume type. The ID `default` selects the default type.
 #[utoipa::path(get, path = "/types/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedType)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Json<WrappedType>, Fault> {
     call.caller.must_be_reader("volume_extension:type_get")?;
@@ -118,7 +119,7 @@ struct CreateBody {
     is_public: Option<Flag>,
 }
 
-/// Makes a type.
+/// Creates a volume type.
 #[utoipa::path(post, path = "/types", request_body = Create, responses((status = 200, body = WrappedType)))]
 async fn create(call: Call, Body(body): Body<Create>) -> Result<Json<WrappedType>, Fault> {
     call.caller.must_be_admin("volume_extension:type_create")?;
@@ -150,7 +151,7 @@ struct UpdateBody {
     is_public: Option<Flag>,
 }
 
-/// Changes its name, description or whom it is for.
+/// Updates a volume type's name, description or visibility.
 #[utoipa::path(put, path = "/types/{id}", params(("id" = String, Path)), request_body = Update, responses((status = 200, body = WrappedType)))]
 async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) -> Result<Json<WrappedType>, Fault> {
     call.caller.must_be_admin("volume_extension:type_update")?;
@@ -160,7 +161,7 @@ async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) ->
     Ok(Json(WrappedType { volume_type: TypeView::changed(&changed) }))
 }
 
-/// Deletes a type that no volume has.
+/// Deletes a volume type that is not in use.
 #[utoipa::path(delete, path = "/types/{id}", params(("id" = String, Path)), responses((status = 202)))]
 async fn delete(call: Call, Path(id): Path<String>) -> Result<NoContent, Fault> {
     call.caller.must_be_admin("volume_extension:type_delete")?;

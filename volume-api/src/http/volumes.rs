@@ -33,7 +33,7 @@ pub(super) fn routes() -> OpenApiRouter<()> {
         .merge(metadata::routes())
 }
 
-/// The volumes of the project, by id and name.
+/// Lists the IDs and names of the project's volumes.
 #[utoipa::path(get, path = "/volumes", responses((status = 200, body = Summaries)))]
 async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
     let list = call.read(|state| {
@@ -44,7 +44,7 @@ async fn list(call: Call) -> Result<Json<Summaries>, Fault> {
     list.await.map(Json)
 }
 
-/// The volumes of the project, with everything about them.
+/// Lists the project's volumes with details.
 #[utoipa::path(get, path = "/volumes/detail", responses((status = 200, body = VolumeViews)))]
 async fn detail(call: Call) -> Result<Written, Fault> {
     let list = call.read(|state| {
@@ -76,7 +76,7 @@ pub(super) fn view(call: &Call, volume: &Volume) -> Written {
     call.look(|state| Written::new(&WrappedVolume { volume: VolumeView::new(state, volume, call) }.after_change()))
 }
 
-/// One volume.
+/// Shows a volume.
 #[utoipa::path(get, path = "/volumes/{id}", params(("id" = String, Path)), responses((status = 200, body = WrappedVolume)))]
 async fn show(call: Call, Path(id): Path<String>) -> Result<Written, Fault> {
     call.caller.must_be_reader("volume:get")?;
@@ -109,7 +109,7 @@ struct UpdateBody {
     metadata: Option<BTreeMap<String, String>>,
 }
 
-/// Changes its name, description or metadata.
+/// Updates a volume's name, description or metadata.
 #[utoipa::path(put, path = "/volumes/{id}", params(("id" = String, Path)), request_body = Update, responses((status = 200, body = WrappedVolume)))]
 async fn update(call: Call, Path(id): Path<String>, Body(body): Body<Update>) -> Result<Written, Fault> {
     call.caller.must_be_member("volume:update")?;

@@ -31,17 +31,17 @@ struct Own {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AskError {
-    #[error("no answer within {} s", PATIENCE.as_secs())]
+    #[error("no response within {} s", PATIENCE.as_secs())]
     Late,
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     Http(#[from] hyper_util::client::legacy::Error),
-    #[error("no whole answer: {0}")]
+    #[error("incomplete response: {0}")]
     Body(Box<dyn std::error::Error + Send + Sync>),
-    #[error("the answer is not as Keystone's: {0}")]
+    #[error("invalid response from Keystone: {0}")]
     Form(#[from] serde_json::Error),
-    #[error("it answers {status} to {to}{hint}")]
+    #[error("Keystone returned {status} for {to}{hint}")]
     Refused { status: StatusCode, to: &'static str, hint: &'static str },
-    #[error("the token can't stand in a header")]
+    #[error("the token is not a valid HTTP header value")]
     Header(#[from] hyper::http::Error),
 }
 
@@ -97,10 +97,10 @@ impl Client {
                 StatusCode::UNAUTHORIZED if !is_again => self.forget(&own).await,
                 status => {
                     let hint = match status {
-                        StatusCode::FORBIDDEN => "; does the service's user have the role admin or service?",
+                        StatusCode::FORBIDDEN => "; check that the service user has the role admin or service",
                         _ => "",
                     };
-                    return Err(AskError::Refused { status, to: "a question about a token", hint });
+                    return Err(AskError::Refused { status, to: "a token validation", hint });
                 }
             }
             is_again = true;
@@ -156,7 +156,7 @@ impl Client {
             .body(Full::new(Bytes::from(body.to_string())))?;
         let asked_at = Instant::now();
         let answer = send(&self.http, request).await?;
-        let refused = |hint| AskError::Refused { status: answer.status, to: "the service's own sign-in", hint };
+        let refused = |hint| AskError::Refused { status: answer.status, to: "the service user's sign-in", hint };
         match (answer.status, answer.subject) {
             (StatusCode::CREATED, Some(token)) => {
                 let described = serde_json::from_slice::<Wrapped>(&answer.body)?.token;
@@ -164,7 +164,7 @@ impl Client {
                 // A fifth of its time is left for the question that is asked with it.
                 Ok(Own { token, renew_at: asked_at + left * 4 / 5, is_admin: described.caller().is_admin() })
             }
-            (StatusCode::UNAUTHORIZED, _) => Err(refused("; are name and password of its user right?")),
+            (StatusCode::UNAUTHORIZED, _) => Err(refused("; check the service user's name and password")),
             _ => Err(refused("")),
         }
     }

@@ -68,9 +68,9 @@ impl std::fmt::Debug for Keystone {
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeystoneError {
-    #[error("{0:?} is not a URL of Keystone, as https://HOST:5000/v3")]
+    #[error("{0:?} is not a Keystone URL such as https://HOST:5000/v3")]
     Url(String),
-    #[error("the machine's certificates of authorities can't be read")]
+    #[error("cannot read the system's CA certificates")]
     Roots(#[source] std::io::Error),
 }
 
@@ -87,7 +87,7 @@ impl Keystone {
         loop {
             let found = self.tokens.get_or_insert_async(&key, self.ask(token, may_have_ended)).await;
             let found = found.map_err(|error: AskError| {
-                tracing::error!(%error, "Keystone can't be asked about a token");
+                tracing::error!(%error, "cannot validate a token with Keystone");
                 Fault::unavailable("The identity service can't be reached now. Try again.")
             })?;
             if found.until > Instant::now() {

@@ -201,13 +201,13 @@ impl Service {
 }
 
 fn contended() -> ChangeError {
-    Fault::unavailable("Too many others change something at the same time. Try again.").into()
+    Fault::unavailable("There are too many concurrent changes. Try again.").into()
 }
 
 fn check_sizes(draft: &Draft<'_>) -> Result<(), Fault> {
     match draft.sizes().find(|bytes| *bytes > DOCUMENT_BYTES_MAX) {
         Some(bytes) => Err(Fault::bad_request(format!(
-            "Invalid input: the record would have {bytes} bytes; at most {DOCUMENT_BYTES_MAX} are kept."
+            "Invalid input: the record would have {bytes} bytes; the limit is {DOCUMENT_BYTES_MAX}."
         ))),
         None => Ok(()),
     }

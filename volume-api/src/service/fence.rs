@@ -33,7 +33,7 @@ impl Service {
             }
             if Instant::now() >= deadline {
                 return Err(Fault::unavailable(
-                    "The host has lost the volume, but some of its writes may still arrive.",
+                    "The volume is detached, but the host is not fenced yet, so some of its writes may still arrive.",
                 ));
             }
             tokio::time::sleep(PAUSE).await;

@@ -73,7 +73,9 @@ pub fn new_id() -> String {
 fn random<const N: usize>() -> Result<[u8; N], Fault> {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map(|()| bytes).map_err(|_| Fault::unavailable("The machine has no randomness now. Try again."))
+    filled
+        .map(|()| bytes)
+        .map_err(|_| Fault::unavailable("The system's random number generator is unavailable. Try again."))
 }
 
 impl Identity {
@@ -124,7 +126,7 @@ impl Identity {
             }
         };
         let sent = self.hashing.try_send(Box::new(hashing));
-        sent.map_err(|_| Fault::new(429, "Too many sign in at this moment. Try again."))?;
+        sent.map_err(|_| Fault::new(429, "There are too many concurrent sign-ins. Try again."))?;
         result.await.map_err(|_| Fault::new(500, "The password could not be checked."))
     }
 
@@ -132,7 +134,7 @@ impl Identity {
     pub async fn hash(&self, password: String) -> Result<String, Fault> {
         if password.is_empty() || password.len() > password::BYTES_MAX {
             return Err(Fault::bad_request(format!(
-                "Invalid input: a password has 1 to {} bytes.",
+                "Invalid input: a password must have 1 to {} bytes.",
                 password::BYTES_MAX
             )));
         }
@@ -243,7 +245,7 @@ impl Identity {
             return Ok(user.id.clone());
         }
         if !is_locked && self.count_failure(&user.id) {
-            tracing::warn!(user = user.id, "too many wrong passwords: locked for some minutes");
+            tracing::warn!(user = user.id, "temporarily locked a user after too many wrong passwords");
             let locked = self.service.change(|draft| {
                 if let Some(user) = draft.state().get::<User>(&user.id) {
                     draft.put(&User { locked_until: Some(Time(draft.now().0 + LOCKED.0)), ..(**user).clone() });

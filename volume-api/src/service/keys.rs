@@ -45,5 +45,5 @@ pub fn random_secret() -> Result<String, Fault> {
 
 fn fill(bytes: &mut [u8]) -> Result<(), Fault> {
     let filled = SystemRandom::new().fill(bytes);
-    filled.map_err(|_| Fault::unavailable("The machine has no randomness now. Try again."))
+    filled.map_err(|_| Fault::unavailable("The system's random number generator is unavailable. Try again."))
 }

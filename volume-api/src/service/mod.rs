@@ -201,6 +201,6 @@ impl std::fmt::Debug for Service {
 
 /// The client can send it again.
 fn unreachable(error: &ControlClientError) -> Fault {
-    tracing::warn!(%error, "the metadata service gives no answer");
+    tracing::warn!(%error, "the metadata service did not respond");
     Fault::unavailable("The storage cluster's metadata service can't be reached now. Try again.")
 }

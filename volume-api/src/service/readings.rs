@@ -141,7 +141,7 @@ fn take_in(state: &mut State, delta: &RecordsDelta) {
     }
     for record in &delta.records {
         if let Err(error) = state.put(record.key.as_str(), &record.value) {
-            tracing::error!(key = record.key.as_str(), %error, "a record is not readable and left out");
+            tracing::error!(key = record.key.as_str(), %error, "skipping an unreadable API record");
         }
     }
     state.advance(delta.revision);

@@ -32,17 +32,17 @@ const MANIFEST_BYTES_MAX: usize = 129 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RepositoryError {
-    #[error("there is no room left where backups are kept")]
+    #[error("the backup repository is full")]
     Full,
     #[error("{path} is missing")]
     Missing { path: String },
-    #[error("{path} is damaged: its content has another hash than its name")]
+    #[error("{path} is damaged: the hash of its content does not match its name")]
     Damaged { path: String },
-    #[error("{path} is no record of a backup: {source}")]
+    #[error("{path} is not a valid backup record: {source}")]
     Record { path: String, source: RecordError },
     #[error(transparent)]
     Manifest(#[from] ManifestError),
-    #[error("where backups are kept: {0}")]
+    #[error("backup repository error: {0}")]
     Store(#[source] object_store::Error),
 }
 
@@ -55,12 +55,12 @@ impl RepositoryError {
     /// For users, whom paths and addresses don't concern.
     pub fn in_short(&self) -> &'static str {
         match self {
-            RepositoryError::Full => "there is no room left where backups are kept",
-            RepositoryError::Missing { .. } => "some of what is kept of it is missing",
+            RepositoryError::Full => "the backup repository is full",
+            RepositoryError::Missing { .. } => "some of the backup's data is missing",
             RepositoryError::Damaged { .. } | RepositoryError::Record { .. } | RepositoryError::Manifest(_) => {
-                "some of what is kept of it is damaged"
+                "some of the backup's data is damaged"
             }
-            RepositoryError::Store(_) => "the place where backups are kept gives an error",
+            RepositoryError::Store(_) => "the backup repository returned an error",
         }
     }
 }

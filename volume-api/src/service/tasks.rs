@@ -27,7 +27,7 @@ pub(crate) struct Held {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StepError {
     /// Somebody else works on it now, or it is gone.
-    #[error("the task is somebody else's")]
+    #[error("the task belongs to another worker")]
     Lost,
     /// It is tried again.
     #[error("{0}")]
@@ -45,7 +45,7 @@ impl Held {
         let result = self.service.change(|draft| {
             lost = Task::held(draft.state(), &self.id, worker).is_err();
             if lost {
-                return Err(Fault::conflict("the task is somebody else's"));
+                return Err(Fault::conflict("the task belongs to another worker"));
             }
             let made = make(draft);
             if self.names.as_ref().is_some_and(|names| names.are_outdated(draft.state(), draft.has_command())) {
@@ -153,14 +153,14 @@ impl Service {
         let taken = self.change(|draft| {
             let task: &Task = draft.find(seen.id())?;
             if (task.worker, task.signs) != (seen.worker, seen.signs) {
-                return Err(Fault::conflict("its worker is alive"));
+                return Err(Fault::conflict("the task's worker is still running"));
             }
             draft.put(&task.signed(worker));
             Ok(())
         });
         let is_taken = taken.await.is_ok();
         if is_taken {
-            tracing::warn!(task = seen.id(), from = %seen.worker, work = ?seen.work, "goes on with a task that another instance has left");
+            tracing::warn!(task = seen.id(), from = %seen.worker, work = ?seen.work, "resuming a task that another API instance abandoned");
         }
         is_taken
     }
@@ -206,7 +206,7 @@ async fn until_done(held: &Held) {
     loop {
         match run(held).await {
             Ok(()) | Err(StepError::Lost) => return,
-            Err(StepError::Again(reason)) => tracing::warn!(task = held.id, reason, "a step is tried again"),
+            Err(StepError::Again(reason)) => tracing::warn!(task = held.id, reason, "retrying a step of a task"),
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);

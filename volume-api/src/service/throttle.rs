@@ -48,7 +48,7 @@ impl Throttle {
         let is_over =
             |key, rate: Rate| self.clear_at.get(key).is_some_and(|at| *at > now + rate.period * (rate.burst - 1));
         if is_over(&name, OF_NAME) || (is_over(&address, OF_ADDRESS) && !self.known.contains(&name)) {
-            return Err(Fault::new(429, "Too many have failed to sign in from this address. Try again."));
+            return Err(Fault::new(429, "There were too many failed sign-ins from this address. Try again."));
         }
         Ok(())
     }

@@ -575,7 +575,10 @@ async fn a_record_of_a_backup_that_no_cluster_can_have_made_is_refused() {
     let project = project["backup"]["os-backup-project-attr:project_id"].as_str().expect("an id").to_owned();
     kept.cloud.expect(200, ADMIN, &format!("PUT /v3/os-quota-sets/{project}"), unlimited).await;
     let refused = kept.cloud.expect(400, ADMIN, "POST /v3/backups/import_record", record).await;
-    assert!(refused["badRequest"]["message"].as_str().expect("text").contains("no volume has"), "{refused}");
+    assert!(
+        refused["badRequest"]["message"].as_str().expect("text").contains("is not a valid volume size"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]

@@ -149,13 +149,13 @@ async fn what_nobody_could_read_is_refused() {
     let of = |source: &str, name: &str| json!({"volume": {"source_volid": source, "volume_type": name}});
     refused(MEMBER, create, of(&plain, "luks"), "not encrypted").await;
     refused(MEMBER, create, of(&encrypted, "__DEFAULT__"), "is encrypted").await;
-    refused(MEMBER, create, of(&encrypted, "other"), "in another way").await;
+    refused(MEMBER, create, of(&encrypted, "other"), "with different settings").await;
 
     let act = |id: &str| format!("POST /v3/volumes/{id}/action");
     let retype = |name: &str| json!({"os-retype": {"new_type": name, "migration_policy": "never"}});
-    refused(MEMBER, &act(&plain), retype("luks"), "something else").await;
-    refused(MEMBER, &act(&encrypted), retype("__DEFAULT__"), "something else").await;
-    refused(MEMBER, &act(&encrypted), retype("other"), "something else").await;
+    refused(MEMBER, &act(&plain), retype("luks"), "different encryption settings").await;
+    refused(MEMBER, &act(&encrypted), retype("__DEFAULT__"), "different encryption settings").await;
+    refused(MEMBER, &act(&encrypted), retype("other"), "different encryption settings").await;
     refused(MEMBER, &act(&encrypted), retype("shared"), "multi-attach").await;
     cloud.expect(202, MEMBER, &act(&encrypted), retype("same")).await;
     refused(ADMIN, &act(&encrypted), json!({"os-unmanage": {}}), "not supported").await;

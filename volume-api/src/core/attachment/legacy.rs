@@ -180,7 +180,7 @@ pub fn attach(draft: &mut Draft<'_>, caller: &Caller, id: &str, attachment: Uuid
     check_attachable(volume)?;
     if volume.is_read_only == Some(true) && !by.is_read_only {
         return Err(Fault::bad_request(format!(
-            "Invalid attaching mode 'rw' for volume {id}: it is read-only and takes 'ro'."
+            "Invalid attaching mode 'rw' for volume {id}: the volume is read-only, so the mode must be 'ro'."
         )));
     }
     let connected = draft.state().of_parent::<Attachment>(id).find(|a| a.status == AttachStatus::Connected);

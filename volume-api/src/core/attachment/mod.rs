@@ -244,20 +244,21 @@ fn check_mode(state: &State, id: &str, is_read_only: bool) -> Result<(), Fault> 
     }
     let (wanted, present) = if is_read_only { ("ro", "rw") } else { ("rw", "ro") };
     Err(Fault::bad_request(format!(
-        "Invalid attaching mode '{wanted}' for volume {id}: a host has it as '{present}', and all hosts have it in the same mode. Attach it as '{present}', or detach the others first."
+        "Invalid attaching mode '{wanted}' for volume {id}: it is already attached as '{present}', and all \
+         attachments must use the same mode. Attach it as '{present}', or detach the others first."
     )))
 }
 
 /// A1. It has it already if another attachment is connected.
 fn give_to_gateway(draft: &mut Draft<'_>, gateway: &str, volume: &Volume, read_only: bool) -> Result<(), Fault> {
     if gateway.is_empty() {
-        return Err(Fault::bad_request("Invalid input: no gateway is set up that could serve the volume."));
+        return Err(Fault::bad_request("Invalid input: no gateway is configured to serve the volume."));
     }
     // What an image or a backup is yet to be written to.
     if matches!(volume.status, Status::Creating | Status::Downloading | Status::RestoringBackup) {
         let (id, status) = (&volume.id, volume.status.word());
         return Err(Fault::bad_request(format!(
-            "Invalid volume: Volume {id} is {status}. Try again when that is done."
+            "Invalid volume: Volume {id} is {status}. Try again when that operation has finished."
         )));
     }
     if volume::is_changing_over(draft.state(), &volume.id) {

@@ -24,15 +24,15 @@ pub(super) fn check_restore(draft: &Draft<'_>, backup: &Backup, volume: &Volume)
     let (of_backup, of_volume) = match (&backup.encryption_key_id, &volume.encryption_key_id) {
         (None, None) => return Ok(()),
         (Some(of_backup), Some(of_volume)) => (of_backup, of_volume),
-        (Some(_), None) => return refused("the backup is encrypted, and the volume isn't."),
-        (None, Some(_)) => return refused("the volume is encrypted, and the backup isn't."),
+        (Some(_), None) => return refused("the backup is encrypted, but the volume is not."),
+        (None, Some(_)) => return refused("the volume is encrypted, but the backup is not."),
     };
     if secret::scheme_of(state, of_backup) != secret::scheme_of(state, of_volume) {
-        return refused("the backup is encrypted in another way than the volume.");
+        return refused("the backup and the volume have different encryption settings.");
     }
     let is_same = secret::are_same(draft, of_backup, of_volume)?;
     if !is_same && state.of_parent::<Snapshot>(&volume.id).next().is_some() {
-        return refused("its snapshots are encrypted with another key than the backup.");
+        return refused("its snapshots and the backup are encrypted with different keys.");
     }
     Ok(())
 }

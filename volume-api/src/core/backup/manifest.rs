@@ -40,11 +40,11 @@ impl fmt::Debug for Hash {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
-    #[error("{0:?} is no hash of 64 hexadecimal digits")]
+    #[error("{0:?} is not a hash of 64 hexadecimal digits")]
     Hash(String),
-    #[error("what is kept by the hash {0} is no manifest of a backup")]
+    #[error("the object with hash {0} is not a backup manifest")]
     Manifest(Hash),
-    #[error("what is kept by the hash {0} is no page of a backup's manifest")]
+    #[error("the object with hash {0} is not a page of a backup manifest")]
     Page(Hash),
 }
 

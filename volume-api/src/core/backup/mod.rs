@@ -349,7 +349,7 @@ pub fn restore_new(
     let request = CreateVolume { size: Some(size), metadata, volume_type, beginning, ..request.clone() };
     let volume = volume::create(draft, caller, volume_id, &request, pools)?;
     if !volume.is_placed() {
-        return Err(Fault::bad_request("Invalid volume: no pool has room for what is to be restored."));
+        return Err(Fault::bad_request("Invalid volume: no pool has enough free space to restore the backup."));
     }
     begin_restore(draft, backup, volume, task, true)
 }
@@ -381,7 +381,7 @@ pub fn reset(draft: &mut Draft<'_>, caller: &Caller, id: &str, status: &str) -> 
     };
     let backup = visible(draft.state(), caller, id)?;
     if backup.status == Status::Creating || (status == Status::Available && backup.root.is_none()) {
-        return Err(Fault::bad_request("Invalid backup: it is not whole."));
+        return Err(Fault::bad_request("Invalid backup: the backup is incomplete."));
     }
     draft.put(&Backup { status, updated_at: Some(draft.now()), ..(**backup).clone() });
     Ok(())

@@ -31,13 +31,13 @@ struct Exported {
 pub enum RecordError {
     #[error(transparent)]
     Form(#[from] serde_json::Error),
-    #[error("version {0} is not known here")]
+    #[error("version {0} is not supported")]
     Version(u32),
-    #[error("it names no backup")]
+    #[error("it does not identify a backup")]
     Nameless,
-    #[error("an encrypted backup has a key, and no other")]
+    #[error("it must have a key if and only if the backup is encrypted")]
     Key,
-    #[error("no volume has {0} GiB")]
+    #[error("{0} GiB is not a valid volume size")]
     Size(u64),
 }
 
@@ -88,12 +88,12 @@ pub fn export(state: &State, backup: &Backup) -> Result<String, Fault> {
 /// Belongs to who takes it in.
 pub fn import(draft: &mut Draft<'_>, project_id: &str, user_id: &str, record: &str) -> Result<Backup, Fault> {
     let (backup, _, key) = read_with_key(record)
-        .map_err(|error| Fault::bad_request(format!("Invalid input: this is no record of a backup: {error}")))?;
+        .map_err(|error| Fault::bad_request(format!("Invalid input: the backup record is not valid: {error}")))?;
     if is_known(draft.state(), &backup.id) {
-        return Err(Fault::bad_request(format!("Invalid backup: {} exists already.", backup.id)));
+        return Err(Fault::bad_request(format!("Invalid backup: {} already exists.", backup.id)));
     }
     if draft.state().get::<Secret>(&backup.id).is_some() {
-        return Err(Fault::bad_request(format!("Invalid backup: there is a key of the id {} already.", backup.id)));
+        return Err(Fault::bad_request(format!("Invalid backup: a key with ID {} already exists.", backup.id)));
     }
     let backup = Backup {
         project_id: project_id.to_owned(),

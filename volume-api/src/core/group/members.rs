@@ -104,7 +104,8 @@ pub fn admit(state: &State, caller: &Caller, id: &str, volume_type_id: &str) -> 
     match group.volume_type_ids.iter().any(|id| id == volume_type_id) {
         true => Ok(()),
         false => Err(Fault::bad_request(format!(
-            "Invalid input received: Invalid volume type provided: {volume_type_id} (it is not one of the group's)."
+            "Invalid input received: Invalid volume type provided: {volume_type_id} (the group does not support this \
+             type)."
         ))),
     }
 }

@@ -124,7 +124,7 @@ pub fn create(
         }
     }
     if volume_type_ids.is_empty() {
-        return Err(Fault::bad_request("Invalid input: a group needs a volume type at least."));
+        return Err(Fault::bad_request("Invalid input: a group needs at least one volume type."));
     }
     let is_possible = pools.iter().any(|pool| pool.can(&group_type.specs));
     let group = Group {
@@ -160,7 +160,10 @@ pub fn no_replication(state: &State, caller: &Caller, id: &str) -> Result<Fault,
     let group_type = state.get::<group_type::GroupType>(&group.group_type_id);
     Ok(Fault::bad_request(match group_type.is_some_and(|found| found.is_replicated()) {
         true => {
-            format!("Invalid Group: Group {id} has no backend that replicates. Its status is {}.", group.status.word())
+            format!(
+                "Invalid Group: Group {id} is not on a backend with replication. Its status is {}.",
+                group.status.word()
+            )
         }
         false => format!("Invalid group type: Group {id} is not a replication group type."),
     }))

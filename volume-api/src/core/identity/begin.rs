@@ -43,7 +43,7 @@ pub fn make_admin(draft: &mut Draft<'_>, password_hash: &str, description: &str,
         id: project_id.clone(),
         domain_id: text(DEFAULT_DOMAIN),
         name: text(ADMIN),
-        description: text("Of the first administrator"),
+        description: text("The first administrator's project"),
         enabled: true,
         extra: Extra::new(),
     });

@@ -24,7 +24,7 @@ impl Fields {
             None => Ok(None),
             Some(Value::Null) => Ok(Some(None)),
             Some(Value::String(text)) => Ok(Some(Some(text))),
-            Some(_) => Err(Fault::bad_request(format!("Invalid input: {key} must be a text."))),
+            Some(_) => Err(Fault::bad_request(format!("Invalid input: {key} must be a string."))),
         }
     }
 
@@ -65,7 +65,7 @@ impl Fields {
         extra.retain(|_, value| !value.is_null());
         match serde_json::to_vec(extra).map_or(usize::MAX, |text| text.len()) {
             0..=EXTRA_BYTES_MAX => Ok(()),
-            _ => Err(Fault::bad_request("Invalid input: too many other attributes.")),
+            _ => Err(Fault::bad_request("Invalid input: too many extra attributes.")),
         }
     }
 }
@@ -152,10 +152,10 @@ impl Resource for Project {
         // There are no projects within projects, nor domains that are projects.
         let parent = fields.text("parent_id")?;
         if parent.is_some_and(|parent| parent != project.domain_id) {
-            return Err(Fault::bad_request("Invalid input: parent_id: projects can't be in projects here."));
+            return Err(Fault::bad_request("Invalid input: parent_id: nested projects are not supported."));
         }
         if fields.0.remove("is_domain").is_some_and(|is_domain| is_domain == Value::Bool(true)) {
-            return Err(Fault::bad_request("Invalid input: is_domain: make a domain instead."));
+            return Err(Fault::bad_request("Invalid input: is_domain is not supported. Create a domain instead."));
         }
         fields.keep_rest(&mut project.extra)?;
         if project_by_name(state, &project.domain_id, &project.name).is_some_and(|other| other.id != id) {
@@ -248,7 +248,7 @@ impl Resource for Role {
             role.description = description;
         }
         if fields.text("domain_id")?.is_some() {
-            return Err(Fault::bad_request("Invalid input: domain_id: roles are the same in all domains here."));
+            return Err(Fault::bad_request("Invalid input: domain_id: domain-specific roles are not supported."));
         }
         fields.keep_rest(&mut role.extra)?;
         if role_by_name(draft.state(), &role.name).is_some_and(|other| other.id != id) {
@@ -270,7 +270,7 @@ impl Resource for Role {
 }
 
 fn known_by_name(role: &Role) -> Fault {
-    Fault::new(403, format!("The role {} is known by its name: it keeps it, and can't be deleted.", role.name))
+    Fault::new(403, format!("The built-in role {} cannot be renamed or deleted.", role.name))
 }
 
 pub(super) fn remove_assignments(draft: &mut Draft<'_>, is_meant: impl Fn(&Assignment) -> bool) {
@@ -351,13 +351,15 @@ impl Resource for Region {
         let is_good =
             (1..=REGION_BYTES_MAX).contains(&id.len()) && id.chars().all(|c| c.is_ascii_graphic() && c != '/');
         if !is_good {
-            return Err(Fault::bad_request("Invalid input: id must have 1 to 200 letters, digits or signs but '/'."));
+            return Err(Fault::bad_request(
+                "Invalid input: id must have 1 to 200 letters, digits or punctuation characters other than '/'.",
+            ));
         }
         let new = || Region { id: id.to_owned(), description: String::new() };
         let mut region = draft.state().get::<Region>(id).map_or_else(new, |region| (**region).clone());
         fields.set_text("description", &mut region.description)?;
         if fields.text("parent_region_id")?.is_some() {
-            return Err(Fault::bad_request("Invalid input: parent_region_id: regions can't be in regions here."));
+            return Err(Fault::bad_request("Invalid input: parent_region_id: nested regions are not supported."));
         }
         draft.put(&region);
         Ok(region)

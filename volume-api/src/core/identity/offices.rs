@@ -33,9 +33,9 @@ impl Office {
 
     fn description(self) -> &'static str {
         match self {
-            Office::SystemAdministrator => "Runs the storage: volumes, types, quotas and services of all projects",
-            Office::SecurityAdministrator => "Says who may do what: users, projects and roles",
-            Office::Auditor => "Sees what both administrators do, and changes nothing",
+            Office::SystemAdministrator => "Manages the volumes, types, quotas and services of all projects",
+            Office::SecurityAdministrator => "Manages users, projects and roles",
+            Office::Auditor => "Has read-only access to everything that the other two administrators manage",
         }
     }
 
@@ -70,10 +70,10 @@ pub fn check(draft: &Draft<'_>, asker: &Access) -> Result<(), Fault> {
             _ => continue,
         };
         if !asker.is_admin() && role.role_id == admin {
-            return Err(refused("only who has the role admin gives or takes it"));
+            return Err(refused("only a user with the admin role can grant or revoke that role"));
         }
         if !asker.is_admin() && role.user_id == asker.user.id {
-            return Err(refused("nobody gives or takes his own roles"));
+            return Err(refused("users cannot grant or revoke their own roles"));
         }
         if is_given {
             check_given(draft, role)?;
@@ -86,7 +86,7 @@ pub fn check(draft: &Draft<'_>, asker: &Access) -> Result<(), Fault> {
     match vacant(draft, admin) {
         None => Ok(()),
         Some(office) => Err(Fault::conflict(format!(
-            "Nobody with the role admin could sign in any more, and nobody as {}. Fill that office first.",
+            "This change would leave no user who can sign in with the role admin or {}. Assign the latter role first.",
             office.name()
         ))),
     }
@@ -100,14 +100,15 @@ fn refused(why: &str) -> Fault {
 fn check_given(draft: &Draft<'_>, given: &Assignment) -> Result<(), Fault> {
     if let Some(office) = Office::of_role(&given.role_id).filter(|_| given.scope != Scope::System) {
         return Err(Fault::bad_request(format!(
-            "Invalid input: {} is given for the whole system only.",
+            "Invalid input: the role {} can be assigned only with system scope.",
             office.name()
         )));
     }
     let roles = draft.all_after(|one: &Assignment| one.user_id == given.user_id);
     match roles.iter().find_map(|one| Office::of_role(&one.role_id)) {
         Some(office) if roles.len() > 1 => Err(Fault::conflict(format!(
-            "Who is {} has no other role, in no project either. Take those first, or make a second user.",
+            "A user with the role {} cannot have any other role, even in a project. Revoke the other roles first, or \
+             create a second user.",
             office.name()
         ))),
         _ => Ok(()),
@@ -122,11 +123,11 @@ fn check_users(draft: &Draft<'_>, asker: &Access, admin: &str) -> Result<(), Fau
             draft.state().of_parent::<Assignment>(&before.id).any(|one| is_meant(&one.role_id))
         };
         if has(&|role| role == admin) {
-            return Err(refused("only who has the role admin changes who has it"));
+            return Err(refused("only a user with the admin role can modify a user who has that role"));
         }
         let is_set = after.is_some_and(|after| after.password != before.password);
         if is_set && has(&|role| Office::of_role(role).is_some()) {
-            return Err(refused("nobody but himself sets the password of who holds an office"));
+            return Err(refused("users with an administrator role must set their own passwords"));
         }
     }
     Ok(())
@@ -144,10 +145,12 @@ fn check_admins(draft: &Draft<'_>, asker: &Access, admin: &str) -> Result<(), Fa
     if held.iter().any(|one| !is_usable(draft, one))
         || credentials.any(|one| one.user_id != asker.user.id && is_his(&one.user_id))
     {
-        return Err(refused("only who has the role admin takes away what somebody with it signs in with"));
+        return Err(refused(
+            "only a user with the admin role can remove or disable a resource that an admin user signs in with",
+        ));
     }
     if draft.changed::<CatalogService>().next().is_some() || draft.changed::<Endpoint>().next().is_some() {
-        return Err(refused("only who has the role admin changes the catalog, as long as somebody has it"));
+        return Err(refused("while any user has the admin role, only such a user can change the catalog"));
     }
     Ok(())
 }

@@ -134,7 +134,7 @@ impl Use {
 pub fn admit(draft: &Draft<'_>, project: &str, demand: &[Use]) -> Result<(), Fault> {
     if project.is_empty() {
         return Err(Fault::bad_request(
-            "Invalid input: a token of the whole system is of no project. Name one in the URL, as /v3/PROJECT/volumes.",
+            "Invalid input: a system-scoped token has no project. Specify one in the URL, as in /v3/PROJECT/volumes.",
         ));
     }
     admit_where(draft, project, demand, |_| true)

@@ -120,7 +120,7 @@ fn sealer<'d, 'a>(draft: &'d Draft<'a>) -> Result<&'d Sealer<'a>, Fault> {
     let sealer = draft.sealer().ok_or_else(|| refusal("this instance of the API has no master key."))?;
     match name_of_master(draft.state()) {
         Some(name) if name != sealer.master.name() => {
-            Err(refusal("this instance of the API has another master key than the cluster's secrets."))
+            Err(refusal("the master key of this API instance is not the one that encrypted the cluster's secrets."))
         }
         _ => Ok(sealer),
     }
@@ -129,7 +129,7 @@ fn sealer<'d, 'a>(draft: &'d Draft<'a>) -> Result<&'d Sealer<'a>, Fault> {
 fn open(draft: &Draft<'_>, id: &str) -> Result<Content, Fault> {
     let master = sealer(draft)?.master;
     let content = draft.state().get::<Secret>(id).and_then(|secret| secret.open(master));
-    content.ok_or_else(|| refusal(format!("key {id} is gone, or isn't what was kept.")))
+    content.ok_or_else(|| refusal(format!("key {id} is missing or damaged.")))
 }
 
 pub fn make_key(draft: &mut Draft<'_>, holder: &Holder<'_>, scheme: Scheme) -> Result<(), Fault> {
@@ -137,7 +137,8 @@ pub fn make_key(draft: &mut Draft<'_>, holder: &Holder<'_>, scheme: Scheme) -> R
     let random = sealer.key(holder.id);
     let key = scheme.key_bytes().and_then(|len| random.get(..len)).ok_or_else(|| {
         Fault::bad_request(format!(
-            "Invalid volume type: Invalid encryption spec: it needs a cipher, as aes-xts-plain64, and a key_size of 8 to {} bits.",
+            "Invalid volume type: Invalid encryption spec: it needs a cipher, such as aes-xts-plain64, and a key_size \
+             of 8 to {} bits.",
             KEY_BYTES_MAX * 8
         ))
     })?;
@@ -171,7 +172,7 @@ pub fn take_key_in(draft: &mut Draft<'_>, key: &Secret, holder: &Holder<'_>) -> 
     let sealer = sealer(draft)?;
     let content = key.open(sealer.master).ok_or_else(|| {
         let (needed, own) = (key.sealed_by(), sealer.master.name());
-        refusal(format!("the key was sealed by the master key {needed}, and this cluster has {own}."))
+        refusal(format!("the key was encrypted with the master key {needed}, but this cluster has {own}."))
     })?;
     let secret = holder.secret(key.scheme.clone(), &content, sealer, draft.now());
     draft.put(&secret);

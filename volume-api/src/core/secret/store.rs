@@ -88,7 +88,7 @@ pub fn store(draft: &mut Draft<'_>, caller: &Caller, new: &Store) -> Result<(), 
     let own = kept.into_iter().filter(|secret| secret.owner.is_none());
     let taken: usize = own.map(|secret| SECRET_BYTES + secret.sealed.bytes()).sum();
     if taken + SECRET_BYTES + len > PROJECT_BYTES_MAX {
-        return Err(Fault::new(403, "Quota reached: the project's secrets take all the room that there is for them."));
+        return Err(Fault::new(403, "Quota reached: the project has no space left for secrets."));
     }
     let secret = Secret {
         id: new.id.clone(),
@@ -150,7 +150,7 @@ pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<(), Fa
     if let Some(owner) = &secret.owner {
         let owner = owner.text();
         return Err(Fault::conflict(format!(
-            "The data of {owner} can't be read without this key, which goes with it."
+            "This key is needed to read the data of {owner}, and is deleted together with that resource."
         )));
     }
     draft.delete::<Secret>(id);

@@ -63,7 +63,7 @@ pub fn report(
         number.is_some_and(|number| number <= 100)
     };
     if progress.is_some_and(|progress| !is_percentage(progress)) {
-        return Err(Fault::bad_request("Invalid input: progress must be a percentage, as 80%."));
+        return Err(Fault::bad_request("Invalid input: progress must be a percentage, such as 80%."));
     }
     let progress = progress.map(str::to_owned).or_else(|| snapshot.progress.clone());
     draft.put(&Snapshot { status, progress, updated_at: Some(draft.now()), ..(**snapshot).clone() });

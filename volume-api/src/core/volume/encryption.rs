@@ -41,7 +41,8 @@ pub(super) fn give_key(
     let name = &volume_type.name;
     let unlike = |how: &str| {
         Fault::bad_request(format!(
-            "Invalid input received: Invalid volume_type provided: {name} (requested type is not compatible: what the volume is to hold is {how})."
+            "Invalid input received: Invalid volume_type provided: {name} (requested type is not compatible: the \
+             source is {how})."
         ))
     };
     let Some(encryption) = &volume_type.encryption else {
@@ -52,7 +53,8 @@ pub(super) fn give_key(
     };
     if encryption.control_location == ControlLocation::BackEnd {
         return Err(Fault::bad_request(format!(
-            "Invalid volume type: volumes of type {name} are to be encrypted by the storage (back-end), which can't do that yet. The compute service can (front-end)."
+            "Invalid volume type: type {name} requires back-end encryption, which is not supported. Use front-end \
+             encryption by the compute service."
         )));
     }
     if volume_type.is_multiattach() {
@@ -64,7 +66,7 @@ pub(super) fn give_key(
         Beginning::Plain => return Err(unlike("not encrypted")),
         Beginning::Encrypted(key) => {
             if secret::scheme_of(draft.state(), key).is_some_and(|of_key| *of_key != scheme) {
-                return Err(unlike("encrypted in another way"));
+                return Err(unlike("encrypted with different settings"));
             }
             secret::copy_key(draft, key, &holder, Some(scheme))?;
         }
@@ -83,7 +85,8 @@ pub(super) fn must_stay_as_it_is(old_type: Option<&VolumeType>, new_type: &Volum
     match old_type.and_then(scheme) == scheme(new_type) {
         true => Ok(()),
         false => Err(Fault::bad_request(format!(
-            "Invalid input received: type {} says something else of encryption than the volume's own, and a volume keeps that. Copy its data to a new one.",
+            "Invalid input received: type {} has different encryption settings, and a retype cannot change a volume's \
+             encryption. Copy the data to a new volume.",
             new_type.name
         ))),
     }

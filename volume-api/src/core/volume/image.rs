@@ -74,7 +74,7 @@ pub fn reimage(
     let volume = visible(state, caller, id)?;
     if volume.encryption_key_id.is_some() {
         return Err(Fault::bad_request(format!(
-            "Invalid volume: Volume {id} is encrypted, and images can't be encrypted on their way to it."
+            "Invalid volume: Volume {id} is encrypted, and writing an image to an encrypted volume is not supported."
         )));
     }
     let is_rebuilt = while_reserved && volume.status == Status::Reserved;
@@ -87,7 +87,8 @@ pub fn reimage(
     let is_ready = is_rebuilt || matches!(volume.status, Status::Available | Status::Error);
     if is_taken || !is_ready || !volume.is_placed() {
         return Err(Fault::bad_request(format!(
-            "Invalid volume: Volume {id} status must be available or error and nobody may have it, but current status is {}.",
+            "Invalid volume: Volume {id} status must be available or error and it must not be attached, but current \
+             status is {}.",
             volume.status.word()
         )));
     }

@@ -246,7 +246,7 @@ pub(super) fn bytes(size: u64) -> Result<u64, Fault> {
 pub fn check_text(text: &str) -> Result<(), Fault> {
     match text.chars().count() {
         0..=TEXT_CHARS_MAX => Ok(()),
-        _ => Err(Fault::bad_request(format!("Invalid input: a text is longer than {TEXT_CHARS_MAX} characters."))),
+        _ => Err(Fault::bad_request(format!("Invalid input: a string is longer than {TEXT_CHARS_MAX} characters."))),
     }
 }
 
@@ -265,7 +265,7 @@ fn check_metadata_keys(metadata: &BTreeMap<String, String>) -> Result<(), Fault>
     if let Some(key) = metadata.keys().find(|key| !is_key(key)) {
         let key: String = key.chars().take(100).collect();
         return Err(Fault::bad_request(format!(
-            "Invalid input: '{key}' is no key of metadata: it takes 1 to 255 letters, digits and '-_:. /'."
+            "Invalid input: '{key}' is not a valid metadata key: use 1 to 255 letters, digits and '-_:. /'."
         )));
     }
     Ok(())

@@ -37,7 +37,8 @@ pub fn retype(
     let front_end = |of: &VolumeType| qos::for_hosts(state, of).map(|specs| &specs.id);
     if volume.status == Status::InUse && old_type.and_then(|old| front_end(old)) != front_end(new_type) {
         return Err(Fault::bad_request(
-            "Invalid volume: The new type has other front-end QoS specs, which a host learns only when it attaches. Detach the volume first.",
+            "Invalid volume: The new type has different front-end QoS specs, which a host applies only when it \
+             attaches the volume. Detach the volume first.",
         ));
     }
     if !scheduler::can_stay(state, pools, &volume.pool, new_type) {

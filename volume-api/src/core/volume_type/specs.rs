@@ -41,7 +41,8 @@ pub(super) fn check_specs(specs: &Specs, with_spaces: bool) -> Result<(), Fault>
         if !is_key {
             let key: String = key.chars().take(100).collect();
             return Err(Fault::bad_request(format!(
-                "Invalid input for field/attribute extra_specs. Value: {key}. It takes 1 to 255 letters, digits and '{others}'."
+                "Invalid input for field/attribute extra_specs. Value: {key}. A key must have 1 to 255 letters, \
+                 digits and '{others}'."
             )));
         }
         let Some(value) = value else { continue };

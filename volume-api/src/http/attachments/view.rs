@@ -61,11 +61,11 @@ pub(super) struct AttachmentView {
     #[serde(serialize_with = "as_text_or_null")]
     #[schema(value_type = Option<String>)]
     attached_at: Option<Time>,
-    /// An attachment that has ended is gone.
+    /// Always null, because detaching deletes the attachment.
     #[schema(value_type = Option<String>)]
     detached_at: Option<()>,
     attach_mode: &'static str,
-    /// Flat: the data of the protocol beside its name. Empty until a host has asked.
+    /// The protocol's name and connection properties in one flat object. Empty until a host sends its connector.
     #[schema(value_type = Object)]
     connection_info: Value,
 }

@@ -59,7 +59,7 @@ pub(super) struct BackupView {
     #[serde(flatten)]
     summary: Summary,
     status: &'static str,
-    /// GiB.
+    /// The size in GiB.
     size: u64,
     object_count: u64,
     availability_zone: Option<String>,
@@ -85,7 +85,7 @@ pub(super) struct BackupView {
     metadata: Option<BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     user_id: Option<String>,
-    /// From 3.64 on, if it is encrypted.
+    /// Present if the data is encrypted. Available since microversion 3.64.
     #[serde(skip_serializing_if = "Option::is_none")]
     encryption_key_id: Option<String>,
 }

@@ -23,7 +23,7 @@ struct GroupSpecs {
     group_specs: BTreeMap<String, Option<String>>,
 }
 
-/// What groups of this type need of the pools.
+/// Lists the group specs of a group type.
 #[utoipa::path(get, path = "/group_types/{id}/group_specs", params(("id" = String, Path)), responses((status = 200, body = GroupSpecs)))]
 async fn list(call: Call, Path(id): Path<String>) -> Result<Json<GroupSpecs>, Fault> {
     call.since(SINCE)?;
@@ -45,7 +45,7 @@ async fn create(
     Ok((StatusCode::ACCEPTED, Json(body)))
 }
 
-/// One group spec.
+/// Shows a group spec.
 #[utoipa::path(get, path = "/group_types/{id}/group_specs/{key}", params(("id" = String, Path), ("key" = String, Path)), responses((status = 200, body = BTreeMap<String, Option<String>>)))]
 async fn show(
     call: Call,
@@ -58,7 +58,7 @@ async fn show(
     Ok(Json(BTreeMap::from([(key, value.clone())])))
 }
 
-/// Changes one group spec. The body has it alone.
+/// Updates a group spec. The body must contain only that spec.
 #[utoipa::path(put, path = "/group_types/{id}/group_specs/{key}", params(("id" = String, Path), ("key" = String, Path)), request_body = BTreeMap<String, Option<String>>, responses((status = 200, body = BTreeMap<String, Option<String>>)))]
 async fn update(
     call: Call,
@@ -74,7 +74,7 @@ async fn update(
     Ok(Json(body))
 }
 
-/// Takes one group spec away.
+/// Deletes a group spec.
 #[utoipa::path(delete, path = "/group_types/{id}/group_specs/{key}", params(("id" = String, Path), ("key" = String, Path)), responses((status = 202)))]
 async fn delete(call: Call, Path((id, key)): Path<(String, String)>) -> Result<NoContent, Fault> {
     call.since(SINCE)?;

@@ -21,7 +21,7 @@ pub(super) struct CreateGroupFromRequest {
     source: CreateGroupFromBody,
 }
 
-/// One of the two ids.
+/// Requires either `source_group_id` or `group_snapshot_id`.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct CreateGroupFromBody {
@@ -31,7 +31,7 @@ struct CreateGroupFromBody {
     group_snapshot_id: Option<String>,
 }
 
-/// Makes a group from another one, or from a group snapshot: with a copy of each of its volumes.
+/// Creates a group from another group or a group snapshot, with a clone of each volume.
 #[utoipa::path(post, path = "/groups/action", request_body = CreateGroupFromRequest, responses((status = 202, body = WrappedGroupSummary)))]
 pub(super) async fn create_from(
     call: Call,
@@ -43,7 +43,7 @@ pub(super) async fn create_from(
     let source = match (body.source_group_id, body.group_snapshot_id) {
         (Some(group), None) => Source::Group(group),
         (None, Some(snapshot)) => Source::Snapshot(snapshot),
-        _ => return Err(Fault::bad_request("Invalid input: it takes either source_group_id or group_snapshot_id.")),
+        _ => return Err(Fault::bad_request("Invalid input: specify either source_group_id or group_snapshot_id.")),
     };
     let request_id = call.request_id.clone();
     let request = CopyGroup { name: body.name, description: body.description, source, request_id };
@@ -52,10 +52,10 @@ pub(super) async fn create_from(
     Ok((StatusCode::ACCEPTED, Json(WrappedGroupSummary { group: GroupSummary::new(&made) })))
 }
 
-/// Does something with a group. The only key of the body names the action, as `delete`.
+/// Runs a group action. The only key of the body names the action, such as `delete`.
 #[utoipa::path(
     post, path = "/groups/{id}/action", params(("id" = String, Path)), request_body = std::collections::HashMap<String, Value>,
-    responses((status = 202, description = "It is done, or has begun."))
+    responses((status = 202, description = "The action has completed or started."))
 )]
 pub(super) async fn act(
     call: Call,

@@ -94,7 +94,7 @@ impl RoleRef {
 /// With an offset or `Z`, or without, which means UTC.
 fn parse_time(text: &str) -> Result<Time, Fault> {
     let parsed = text.parse::<jiff::Timestamp>().or_else(|_| format!("{text}Z").parse());
-    let refusal = |_| Fault::bad_request("Invalid input: expires_at is no time as 2027-01-31T12:00:00Z.");
+    let refusal = |_| Fault::bad_request("Invalid input: expires_at must be a timestamp such as 2027-01-31T12:00:00Z.");
     parsed.map(|time| Time(time.as_microsecond())).map_err(refusal)
 }
 
@@ -129,9 +129,10 @@ async fn create(
     let is_wanted = |role: &Role| body.roles.is_empty() || body.roles.iter().any(|wanted| wanted.is(role));
     let roles: Vec<&Arc<Role>> = access.roles.iter().filter(|role| is_wanted(role)).collect();
     if roles.is_empty() || body.roles.len() > roles.len() {
-        return Err(
-            Fault::bad_request("Invalid application credential: you don't have all of these roles here.").into()
-        );
+        return Err(Fault::bad_request(
+            "Invalid application credential: you do not have all of these roles in this project.",
+        )
+        .into());
     }
     let secret = body.secret.clone().unwrap_or_else(|| format!("{}{}", new_id(), new_id()));
     let credential = ApplicationCredential {
@@ -149,7 +150,7 @@ async fn create(
     let made = asker.change(|draft| {
         let mut others = draft.state().of_parent::<ApplicationCredential>(&credential.user_id);
         if others.any(|one| one.name == credential.name) {
-            return Err(Fault::conflict("There is an application credential of this name."));
+            return Err(Fault::conflict("An application credential with this name already exists."));
         }
         draft.put(&credential);
         Ok(view(draft.state(), &credential, &asker.base))

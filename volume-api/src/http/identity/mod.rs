@@ -157,7 +157,7 @@ impl Asker {
             Ok((made, draft.keys().map(str::to_owned).collect::<Vec<String>>()))
         });
         let (made, records) = changed.await?.value;
-        tracing::info!(by = self.access.user.name, ?records, "the identity service has changed");
+        tracing::info!(by = self.access.user.name, ?records, "updated identity records");
         Ok(made)
     }
 }
@@ -171,7 +171,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Sent<T> {
     async fn from_request(request: Request, state: &S) -> Result<Sent<T>, Refusal> {
         let bytes = Bytes::from_request(request, state).await.map_err(|rejection| match rejection.status() {
             StatusCode::PAYLOAD_TOO_LARGE => Fault::new(413, "Request is too large."),
-            _ => Fault::bad_request("The body of the request did not arrive whole."),
+            _ => Fault::bad_request("The request body is incomplete."),
         })?;
         let read = serde_json::from_slice(&bytes);
         read.map(Sent).map_err(|error| Refusal(Fault::bad_request(format!("Invalid input: {error}."))))

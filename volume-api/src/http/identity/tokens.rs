@@ -158,7 +158,10 @@ impl Identity {
                 let by = self.application_credential.ok_or_else(|| missing("application_credential"))?;
                 Ok(Proof::ApplicationCredential { credential: by.find(state), secret: by.secret })
             }
-            _ => Err(Fault::new(401, "Sign in by one of password, token and application_credential.")),
+            _ => Err(Fault::new(
+                401,
+                "The authentication method must be one of password, token and application_credential.",
+            )),
         }
     }
 }
@@ -168,7 +171,7 @@ fn wanted(scope: Option<&WantedScope>, state: &State) -> Result<Wanted, Fault> {
     let place = match scope {
         None => return Ok(Wanted::Default),
         Some(WantedScope::Word(word)) if word == "unscoped" => return Ok(Wanted::Scope(Scope::Unscoped)),
-        Some(WantedScope::Word(_)) => return Err(Fault::bad_request("Invalid input: scope is not known.")),
+        Some(WantedScope::Word(_)) => return Err(Fault::bad_request("Invalid input: scope is not valid.")),
         Some(WantedScope::Place(place)) => place,
     };
     let found = match (&place.project, &place.domain, &place.system) {

@@ -137,7 +137,9 @@ impl Asker {
     }
 
     fn master_key(&self) -> Result<&MasterKey, Fault> {
-        let none = || Fault::unavailable("The API's configuration names no master_key_file, so it keeps no secrets.");
+        let none = || {
+            Fault::unavailable("The key manager is disabled because the API's configuration has no master_key_file.")
+        };
         self.service.master_key().ok_or_else(none)
     }
 }
@@ -151,11 +153,11 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Sent<T> {
     async fn from_request(request: Request, state: &S) -> Result<Sent<T>, Refusal> {
         let bytes = Bytes::from_request(request, state).await.map_err(|rejection| match rejection.status() {
             StatusCode::PAYLOAD_TOO_LARGE => Fault::new(413, "Provided information too large to process."),
-            _ => Fault::bad_request("The body of the request did not arrive whole."),
+            _ => Fault::bad_request("The request body is incomplete."),
         })?;
         serde_json::from_slice(&bytes).map(Sent).map_err(|error| {
             let (line, column) = (error.line(), error.column());
-            Refusal(Fault::bad_request(format!("The body is not what is expected, at line {line}, column {column}.")))
+            Refusal(Fault::bad_request(format!("The request body is invalid at line {line}, column {column}.")))
         })
     }
 }

@@ -45,7 +45,7 @@ async fn create(asker: Asker, Sent(Create { kind, meta }): Sent<Create>) -> Resu
     asker.master_key()?;
     let wrong = |what: &str| Fault::bad_request(format!("Provided object does not match schema 'Order': {what}."));
     if kind != "key" {
-        return Err(wrong("only orders of the type 'key' are known here").into());
+        return Err(wrong("only orders of type 'key' are supported").into());
     }
     if meta.payload_content_type.is_some_and(|text| text != ContentType::Binary.text()) {
         return Err(wrong("payload_content_type must be application/octet-stream").into());

@@ -61,7 +61,7 @@ impl Create {
     fn content(&self) -> Result<(ContentType, Content), Fault> {
         let wrong = |what: &str| Fault::bad_request(format!("Provided object does not match schema 'Secret': {what}."));
         let payload = self.payload.as_deref().map(str::trim).filter(|payload| !payload.is_empty());
-        let payload = payload.ok_or_else(|| wrong("'payload' must be there and not be empty"))?;
+        let payload = payload.ok_or_else(|| wrong("'payload' is required and must not be empty"))?;
         let kind = self.payload_content_type.as_deref().and_then(content_type).ok_or_else(|| {
             wrong("payload_content_type is not one of text/plain, application/octet-stream and application/pkcs8")
         })?;
@@ -69,9 +69,11 @@ impl Create {
             (ContentType::Text, None) => payload.as_bytes().to_vec(),
             (ContentType::Binary | ContentType::Pkcs8, Some("base64")) => {
                 let digits: String = payload.split_ascii_whitespace().collect();
-                STANDARD.decode(digits).map_err(|_| wrong("the payload is no Base64"))?
+                STANDARD.decode(digits).map_err(|_| wrong("the payload is not valid Base64"))?
             }
-            _ => return Err(wrong("payload_content_encoding must be base64 for what is no text, and absent for text")),
+            _ => {
+                return Err(wrong("payload_content_encoding must be base64 for a binary payload, and absent for text"));
+            }
         };
         match content.is_empty() {
             true => Err(wrong("'payload' must not be empty")),
@@ -135,8 +137,11 @@ async fn payload(asker: Asker, Path(id): Path<String>, headers: HeaderMap) -> Re
     let accepted = headers.get(header::ACCEPT).map_or("*/*", |value| value.to_str().unwrap_or_default());
     let content_type = if accepted == "*/*" { Some(secret.content_type) } else { content_type(accepted) };
     let Some(Content(content)) = secret.open(asker.master_key()?) else {
-        tracing::error!(secret = id, master_key = secret.sealed_by(), "a secret can't be opened with this master key");
-        return Err(Fault::unavailable("The API doesn't have the master key of this secret. Its log says more.").into());
+        tracing::error!(secret = id, master_key = secret.sealed_by(), "cannot decrypt a secret with this master key");
+        return Err(Fault::unavailable(
+            "The API does not have the master key of this secret. See the API's log for details.",
+        )
+        .into());
     };
     let is_readable = |wanted: ContentType| wanted != ContentType::Text || std::str::from_utf8(&content).is_ok();
     let Some(content_type) = content_type.filter(|wanted| is_readable(*wanted)) else {
@@ -157,7 +162,7 @@ async fn list(asker: Asker, Query(query): Query<Asked>) -> Result<Json<Value>, R
     asker.must_be_member("secrets:get")?;
     if let Some(key) = ["created", "updated", "expiration", "sort", "acl_only"].iter().find(|k| query.contains_key(**k))
     {
-        return Err(Fault::bad_request(format!("Lists of secrets can't be asked for by {key} here.")).into());
+        return Err(Fault::bad_request(format!("Listing secrets by {key} is not supported.")).into());
     }
     let is_asked = |secret: &Secret| {
         let is = |key: &str, value: Option<&str>| query.get(key).is_none_or(|asked| Some(asked.as_str()) == value);

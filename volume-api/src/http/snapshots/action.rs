@@ -10,10 +10,10 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-/// Does something with a snapshot. The only key of the body names the action, as `os-reset_status`.
+/// Runs a snapshot action. The only key of the body names the action, such as `os-reset_status`.
 #[utoipa::path(
     post, path = "/snapshots/{id}/action", params(("id" = String, Path)), request_body = std::collections::HashMap<String, Value>,
-    responses((status = 202, description = "It is done."))
+    responses((status = 202, description = "The action has completed."))
 )]
 pub(super) async fn act(
     call: Call,

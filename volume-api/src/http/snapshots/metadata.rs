@@ -14,14 +14,14 @@ pub(super) fn routes() -> OpenApiRouter<()> {
     OpenApiRouter::new().routes(routes!(show_all, merge, replace)).routes(routes!(show_one, put_one, delete_one))
 }
 
-/// What users gave to a snapshot.
+/// Shows a snapshot's metadata.
 #[utoipa::path(get, path = "/snapshots/{id}/metadata", params(("id" = String, Path)), responses((status = 200, body = All)))]
 async fn show_all(call: Call, Path(id): Path<String>) -> Result<Json<All>, Fault> {
     call.caller.must_be_reader("volume:get_snapshot_metadata")?;
     Ok(Json(All { metadata: all::<Snapshot>(&call, &id).await? }))
 }
 
-/// Adds to it.
+/// Adds or updates metadata keys.
 #[utoipa::path(post, path = "/snapshots/{id}/metadata", params(("id" = String, Path)), request_body = All, responses((status = 200, body = All)))]
 async fn merge(
     call: Call,
@@ -33,7 +33,7 @@ async fn merge(
     change::<Snapshot>(&call, &id, Edit::Merge(body.metadata), &headers).await.map(Json)
 }
 
-/// Puts this in the place of all of it.
+/// Replaces all metadata.
 #[utoipa::path(put, path = "/snapshots/{id}/metadata", params(("id" = String, Path)), request_body = All, responses((status = 200, body = All)))]
 async fn replace(
     call: Call,
@@ -45,14 +45,14 @@ async fn replace(
     change::<Snapshot>(&call, &id, Edit::Replace(body.metadata), &headers).await.map(Json)
 }
 
-/// The value of one key.
+/// Shows the value of a metadata key.
 #[utoipa::path(get, path = "/snapshots/{id}/metadata/{key}", params(("id" = String, Path), ("key" = String, Path)), responses((status = 200, body = One)))]
 async fn show_one(call: Call, Path((id, key)): Path<(String, String)>) -> Result<Json<One>, Fault> {
     call.caller.must_be_reader("volume:get_snapshot_metadata")?;
     one::<Snapshot>(&call, &id, &key).await.map(Json)
 }
 
-/// Sets one key.
+/// Sets a metadata key.
 #[utoipa::path(put, path = "/snapshots/{id}/metadata/{key}", params(("id" = String, Path), ("key" = String, Path)), request_body = One, responses((status = 200, body = One)))]
 async fn put_one(
     call: Call,
@@ -64,7 +64,7 @@ async fn put_one(
     put::<Snapshot>(&call, &id, &key, body, &headers).await.map(Json)
 }
 
-/// Takes one key away.
+/// Deletes a metadata key.
 #[utoipa::path(delete, path = "/snapshots/{id}/metadata/{key}", params(("id" = String, Path), ("key" = String, Path)), responses((status = 200)))]
 async fn delete_one(
     call: Call,

@@ -84,13 +84,13 @@ pub(in crate::http) struct SnapshotView {
     /// A percentage.
     #[serde(rename = "os-extended-snapshot-attributes:progress")]
     progress: String,
-    /// From 3.14 on.
+    /// Available since microversion 3.14.
     #[serde(skip_serializing_if = "Option::is_none")]
     group_snapshot_id: Option<Option<String>>,
-    /// From 3.41 on.
+    /// Available since microversion 3.41.
     #[serde(skip_serializing_if = "Option::is_none")]
     user_id: Option<String>,
-    /// From 3.65 on.
+    /// Available since microversion 3.65.
     #[serde(skip_serializing_if = "Option::is_none")]
     consumes_quota: Option<bool>,
 }

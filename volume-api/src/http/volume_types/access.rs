@@ -19,7 +19,7 @@ struct AccessView {
     project_id: String,
 }
 
-/// The projects that have a private type.
+/// Lists the projects that have access to a private volume type.
 #[utoipa::path(get, path = "/types/{type_id}/os-volume-type-access", params(("type_id" = String, Path)), responses((status = 200, body = AccessViews)))]
 pub(super) async fn list(call: Call, Path(type_id): Path<String>) -> Result<Json<AccessViews>, Fault> {
     call.caller.must_see_all("volume_extension:volume_type_access:get_all_for_type")?;
@@ -45,7 +45,7 @@ pub(super) struct Project {
     project: String,
 }
 
-/// Gives a private type to a project, or takes it away.
+/// Grants or revokes a project's access to a private volume type.
 #[utoipa::path(post, path = "/types/{id}/action", params(("id" = String, Path)), request_body = Action, responses((status = 202)))]
 pub(super) async fn act(call: Call, Path(id): Path<String>, Body(action): Body<Action>) -> Result<NoContent, Fault> {
     let (rule, project) = match &action {
@@ -54,7 +54,7 @@ pub(super) async fn act(call: Call, Path(id): Path<String>, Body(action): Body<A
     };
     call.caller.must_be_admin(&format!("volume_extension:volume_type_access:{rule}"))?;
     if !(1..=255).contains(&project.chars().count()) {
-        return Err(Fault::bad_request("Invalid input: project has 1 to 255 characters."));
+        return Err(Fault::bad_request("Invalid input: project must have 1 to 255 characters."));
     }
     let changed = call.change(|draft| match &action {
         Action::Add(_) => volume_type::add_access(draft, &id, project),

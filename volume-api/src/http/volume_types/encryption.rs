@@ -35,13 +35,13 @@ async fn specs(call: &Call, type_id: &str) -> Result<Map<String, Value>, Fault> 
     }
 }
 
-/// How volumes of a type are to be encrypted.
+/// Shows the encryption settings of a volume type.
 #[utoipa::path(get, path = "/types/{type_id}/encryption", params(("type_id" = String, Path)), responses((status = 200, body = std::collections::HashMap<String, Value>)))]
 pub(super) async fn show(call: Call, Path(type_id): Path<String>) -> Result<Json<Map<String, Value>>, Fault> {
     specs(&call, &type_id).await.map(Json)
 }
 
-/// One part of it, as `cipher`.
+/// Shows one encryption setting, such as `cipher`.
 #[utoipa::path(get, path = "/types/{type_id}/encryption/{id}", params(("type_id" = String, Path), ("id" = String, Path)), responses((status = 200, body = std::collections::HashMap<String, Value>)))]
 pub(super) async fn show_item(
     call: Call,
@@ -60,7 +60,7 @@ pub(super) struct EncryptionBody {
     control_location: Option<ControlLocation>,
     #[serde(default, deserialize_with = "crate::http::body::present")]
     cipher: Option<Option<String>>,
-    /// Bits; also as text.
+    /// The key size in bits, as a number or a string.
     #[serde(default, deserialize_with = "key_size")]
     #[schema(value_type = Option<u64>)]
     key_size: Option<Option<u64>>,
@@ -101,7 +101,7 @@ pub(super) struct WrappedEncryption {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = VolumeTypeEncryptionView)]
 struct EncryptionView {
-    /// Only when it is made, like the next.
+    /// Returned only when the settings are created.
     #[serde(skip_serializing_if = "Option::is_none")]
     volume_type_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -127,7 +127,7 @@ fn view(made: Option<String>, encryption: Encryption) -> Json<WrappedEncryption>
     })
 }
 
-/// Says how volumes of a type are to be encrypted. Not while there are any.
+/// Creates the encryption settings of a volume type that is not in use.
 #[utoipa::path(post, path = "/types/{type_id}/encryption", params(("type_id" = String, Path)), request_body = WrappedBody, responses((status = 200, body = WrappedEncryption)))]
 pub(super) async fn create(
     call: Call,
@@ -144,7 +144,7 @@ pub(super) async fn create(
     Ok(view(Some(type_id.clone()), made.await?.value))
 }
 
-/// Changes it. Not while volumes have the type.
+/// Updates the encryption settings of a volume type that is not in use.
 #[utoipa::path(put, path = "/types/{type_id}/encryption/{id}", params(("type_id" = String, Path), ("id" = String, Path)), request_body = WrappedBody, responses((status = 200, body = WrappedEncryption)))]
 pub(super) async fn update(
     call: Call,
@@ -157,7 +157,7 @@ pub(super) async fn update(
     Ok(view(None, changed.await?.value))
 }
 
-/// Volumes of the type are no longer to be encrypted.
+/// Deletes the encryption settings of a volume type.
 #[utoipa::path(delete, path = "/types/{type_id}/encryption/{id}", params(("type_id" = String, Path), ("id" = String, Path)), responses((status = 202)))]
 pub(super) async fn delete(call: Call, Path((type_id, _id)): Path<(String, String)>) -> Result<NoContent, Fault> {
     call.caller.must_be_admin("volume_extension:volume_type_encryption:delete")?;

@@ -18,14 +18,14 @@ async fn specs(call: &Call, type_id: &str) -> Result<Specs, Fault> {
     call.read(|state| Ok(volume_type::visible(state, &call.caller, type_id)?.specs_for(call.caller.sees_all()))).await
 }
 
-/// What volumes of a type are to be. Who is no administrator sees what concerns him.
+/// Lists the extra specs of a volume type. Non-administrators see only the user-visible specs.
 #[utoipa::path(get, path = "/types/{type_id}/extra_specs", params(("type_id" = String, Path)), responses((status = 200, body = ExtraSpecs)))]
 pub(super) async fn list(call: Call, Path(type_id): Path<String>) -> Result<Json<ExtraSpecs>, Fault> {
     call.caller.must_be_reader("volume_extension:types_extra_specs:index")?;
     Ok(Json(ExtraSpecs { extra_specs: specs(&call, &type_id).await? }))
 }
 
-/// Adds specs, or changes them. Not while volumes have the type.
+/// Adds or updates extra specs of a volume type that is not in use.
 #[utoipa::path(post, path = "/types/{type_id}/extra_specs", params(("type_id" = String, Path)), request_body = ExtraSpecs, responses((status = 200, body = ExtraSpecs)))]
 pub(super) async fn create(
     call: Call,
@@ -37,7 +37,7 @@ pub(super) async fn create(
     Ok(Json(body))
 }
 
-/// One of them.
+/// Shows an extra spec.
 #[utoipa::path(get, path = "/types/{type_id}/extra_specs/{key}", params(("type_id" = String, Path), ("key" = String, Path)), responses((status = 200, body = Specs)))]
 pub(super) async fn show(call: Call, Path((type_id, key)): Path<(String, String)>) -> Result<Json<Specs>, Fault> {
     call.caller.must_be_reader("volume_extension:types_extra_specs:show")?;
@@ -46,7 +46,7 @@ pub(super) async fn show(call: Call, Path((type_id, key)): Path<(String, String)
     Ok(Json(Specs::from([found])))
 }
 
-/// Changes one. The body has it, and nothing else.
+/// Updates an extra spec. The body must contain only that spec.
 #[utoipa::path(put, path = "/types/{type_id}/extra_specs/{key}", params(("type_id" = String, Path), ("key" = String, Path)), request_body = Specs, responses((status = 200, body = Specs)))]
 pub(super) async fn update(
     call: Call,
@@ -55,7 +55,7 @@ pub(super) async fn update(
 ) -> Result<Json<Specs>, Fault> {
     call.caller.must_be_admin("volume_extension:types_extra_specs:update")?;
     if body.len() != 1 {
-        return Err(Fault::bad_request("Invalid input: the body has one extra spec."));
+        return Err(Fault::bad_request("Invalid input: the body must contain exactly one extra spec."));
     }
     if !body.contains_key(&key) {
         return Err(Fault::bad_request("Request body and URI mismatch"));
@@ -64,7 +64,7 @@ pub(super) async fn update(
     Ok(Json(body))
 }
 
-/// Takes one away.
+/// Deletes an extra spec.
 #[utoipa::path(delete, path = "/types/{type_id}/extra_specs/{key}", params(("type_id" = String, Path), ("key" = String, Path)), responses((status = 202)))]
 pub(super) async fn delete(call: Call, Path((type_id, key)): Path<(String, String)>) -> Result<NoContent, Fault> {
     call.caller.must_be_admin("volume_extension:types_extra_specs:delete")?;

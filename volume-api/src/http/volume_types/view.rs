@@ -27,10 +27,10 @@ pub(super) struct TypeView {
     is_public: bool,
     description: Option<String>,
     extra_specs: Specs,
-    /// Administrators'.
+    /// Shown only to administrators.
     #[serde(skip_serializing_if = "Option::is_none")]
     qos_specs_id: Option<Option<String>>,
-    /// As `is_public`; not for who may only read.
+    /// The same value as `is_public`. Omitted for read-only users.
     #[serde(rename = "os-volume-type-access:is_public", skip_serializing_if = "Option::is_none")]
     access_is_public: Option<bool>,
 }

@@ -17,10 +17,10 @@ use axum::response::Response;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-/// Does something with a volume. The only key of the body names the action, as `os-extend`.
+/// Runs a volume action. The only key of the body names the action, such as `os-extend`.
 #[utoipa::path(
     post, path = "/volumes/{id}/action", params(("id" = String, Path)), request_body = std::collections::HashMap<String, Value>,
-    responses((status = 200, description = "It is done."), (status = 202, description = "It is done, or has begun."))
+    responses((status = 200, description = "The action has completed."), (status = 202, description = "The action has completed or started."))
 )]
 pub(super) async fn act(
     call: Call,
@@ -65,7 +65,7 @@ pub(in crate::http) fn single(body: Map<String, Value>) -> Result<(String, Value
     let mut actions = body.into_iter();
     match (actions.next(), actions.next()) {
         (Some(action), None) => Ok(action),
-        _ => Err(Fault::bad_request("Malformed request body: it takes one action.")),
+        _ => Err(Fault::bad_request("Malformed request body: it must contain exactly one action.")),
     }
 }
 

@@ -36,40 +36,40 @@ struct CreateBody {
     display_name: Option<String>,
     description: Option<String>,
     display_description: Option<String>,
-    /// GiB. Not needed where there is a source: then the volume is as large.
+    /// The size in GiB. Defaults to the size of the source, if there is one.
     size: Option<Size>,
     metadata: Option<BTreeMap<String, String>>,
     availability_zone: Option<String>,
-    /// By id or name.
+    /// The ID or name of the type.
     volume_type: Option<String>,
     group_id: Option<String>,
-    /// The same, from before there were groups of other kinds.
+    /// The older name of `group_id`.
     consistencygroup_id: Option<String>,
-    /// The volume begins as this snapshot.
+    /// The snapshot to create the volume from.
     #[schema(value_type = Option<String>, format = "uuid")]
     snapshot_id: Option<Uuid>,
-    /// The volume begins as this one is now.
+    /// The volume to clone.
     #[schema(value_type = Option<String>, format = "uuid")]
     source_volid: Option<Uuid>,
-    /// From 3.47 on: the volume begins as what this backup holds.
+    /// The backup to create the volume from. Available since microversion 3.47.
     #[schema(value_type = Option<String>, format = "uuid")]
     backup_id: Option<Uuid>,
-    /// By id or name: the volume holds this image.
+    /// The ID or name of the image to create the volume from.
     #[serde(rename = "imageRef")]
     image_ref: Option<String>,
-    /// The same.
+    /// An alternative to `imageRef`.
     image_id: Option<String>,
-    /// Refused if true: the volume's type says it.
+    /// Rejected if true. Use a multiattach volume type instead.
     multiattach: Option<Flag>,
     #[serde(rename = "OS-SCH-HNT:scheduler_hints")]
     scheduler_hints: Option<HintsBody>,
-    /// Accepted below 3.53.
+    /// Unknown properties are accepted before microversion 3.53.
     #[serde(flatten)]
     #[schema(ignore)]
     unknown: BTreeMap<String, Value>,
 }
 
-/// Each the id of a volume, or several.
+/// Scheduler hints. Each is a volume ID or a list of volume IDs.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 struct HintsBody {
     same_host: Option<OneOrMore>,
@@ -92,7 +92,7 @@ impl OneOrMore {
     }
 }
 
-/// Makes a volume. It is `creating` in the answer; ask until it is `available`.
+/// Creates a volume. Its status is `creating` in the response; poll until it is `available`.
 #[utoipa::path(post, path = "/volumes", request_body = Create, responses((status = 202, body = WrappedVolume)))]
 pub(super) async fn create(
     call: Call,
@@ -122,7 +122,7 @@ pub(super) async fn create(
     let made = match call.change(|draft| create(draft, &pools)).await {
         // The cluster knows better than what its pools reported: none has room for it.
         Err(ChangeError::Refused(refusal)) => {
-            tracing::warn!(volume = %id, %refusal, "the cluster makes no such volume");
+            tracing::warn!(volume = %id, %refusal, "the cluster refused to create a volume");
             call.change(|draft| create(draft, &[])).await?
         }
         made => made?,

@@ -10,13 +10,13 @@ use axum::extract::Path;
 use axum::response::{IntoResponse, Response};
 use uuid::Uuid;
 
-/// Deletes a volume that nobody uses.
+/// Deletes a volume that is not in use.
 #[utoipa::path(
     delete, path = "/volumes/{id}",
     params(
         ("id" = String, Path),
-        ("cascade" = Option<bool>, Query, description = "With its snapshots."),
-        ("force" = Option<bool>, Query, description = "Whatever its status is; for administrators, from 3.23 on."),
+        ("cascade" = Option<bool>, Query, description = "Also delete the volume's snapshots."),
+        ("force" = Option<bool>, Query, description = "Delete the volume in any status. Administrators only. Since microversion 3.23."),
     ),
     responses((status = 202))
 )]

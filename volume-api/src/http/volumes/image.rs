@@ -27,7 +27,7 @@ pub(super) fn fault(error: GlanceError, refused: impl FnOnce(&GlanceError) -> Fa
     match error {
         GlanceError::Refused { status, .. } if status.is_client_error() => refused(&error),
         error => {
-            tracing::warn!(%error, "a request needs the image service");
+            tracing::warn!(%error, "a request to the image service failed");
             Fault::unavailable("The image service can't be reached now. Try again.")
         }
     }

@@ -18,7 +18,7 @@ pub(super) fn routes() -> OpenApiRouter<()> {
     OpenApiRouter::new().routes(routes!(show_all, merge, replace)).routes(routes!(show_one, put_one, delete_one))
 }
 
-/// What users gave to a volume.
+/// Shows a volume's metadata.
 #[utoipa::path(get, path = "/volumes/{id}/metadata", params(("id" = String, Path)), responses((status = 200, body = All)))]
 async fn show_all(call: Call, Path(id): Path<String>) -> Result<Response, Fault> {
     call.caller.must_be_reader("volume:get_volume_metadata")?;
@@ -31,7 +31,7 @@ async fn show_all(call: Call, Path(id): Path<String>) -> Result<Response, Fault>
     })
 }
 
-/// Adds to it.
+/// Adds or updates metadata keys.
 #[utoipa::path(post, path = "/volumes/{id}/metadata", params(("id" = String, Path)), request_body = All, responses((status = 200, body = All)))]
 async fn merge(
     call: Call,
@@ -43,7 +43,7 @@ async fn merge(
     change::<Volume>(&call, &id, Edit::Merge(body.metadata), &headers).await.map(Json)
 }
 
-/// Puts this in the place of all of it.
+/// Replaces all metadata.
 #[utoipa::path(put, path = "/volumes/{id}/metadata", params(("id" = String, Path)), request_body = All, responses((status = 200, body = All)))]
 async fn replace(
     call: Call,
@@ -55,14 +55,14 @@ async fn replace(
     change::<Volume>(&call, &id, Edit::Replace(body.metadata), &headers).await.map(Json)
 }
 
-/// The value of one key.
+/// Shows the value of a metadata key.
 #[utoipa::path(get, path = "/volumes/{id}/metadata/{key}", params(("id" = String, Path), ("key" = String, Path)), responses((status = 200, body = One)))]
 async fn show_one(call: Call, Path((id, key)): Path<(String, String)>) -> Result<Json<One>, Fault> {
     call.caller.must_be_reader("volume:get_volume_metadata")?;
     one::<Volume>(&call, &id, &key).await.map(Json)
 }
 
-/// Sets one key.
+/// Sets a metadata key.
 #[utoipa::path(put, path = "/volumes/{id}/metadata/{key}", params(("id" = String, Path), ("key" = String, Path)), request_body = One, responses((status = 200, body = One)))]
 async fn put_one(
     call: Call,
@@ -74,7 +74,7 @@ async fn put_one(
     put::<Volume>(&call, &id, &key, body, &headers).await.map(Json)
 }
 
-/// Takes one key away.
+/// Deletes a metadata key.
 #[utoipa::path(delete, path = "/volumes/{id}/metadata/{key}", params(("id" = String, Path), ("key" = String, Path)), responses((status = 200)))]
 async fn delete_one(
     call: Call,

@@ -22,14 +22,14 @@ pub(super) struct Wrapped {
 #[schema(as = VolumeSums)]
 struct Sums {
     total_count: usize,
-    /// GiB.
+    /// The size in GiB.
     total_size: u64,
-    /// All values that there are of each key; from 3.36 on.
+    /// The distinct values of each metadata key. Available since microversion 3.36.
     #[serde(skip_serializing_if = "Option::is_none")]
     metadata: Option<BTreeMap<String, BTreeSet<String>>>,
 }
 
-/// How many volumes the project has, and how large they are together.
+/// Shows the number and total size of the project's volumes.
 #[utoipa::path(get, path = "/volumes/summary", responses((status = 200, body = Wrapped)))]
 pub(super) async fn summary(call: Call) -> Result<Json<Wrapped>, Fault> {
     call.since(12)?;
@@ -56,10 +56,10 @@ fn sums<'a>(volumes: impl Iterator<Item = &'a Arc<Volume>>, version: Microversio
     sums
 }
 
-/// The last four as the volume's type says them, where it does.
+/// The key ID, and the encryption settings that the volume's type defines.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub(super) struct EncryptionView {
-    /// Null: the volume is not encrypted.
+    /// Null if the volume is not encrypted.
     encryption_key_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -88,7 +88,7 @@ impl EncryptionView {
     }
 }
 
-/// How a volume is encrypted.
+/// Shows a volume's encryption settings.
 #[utoipa::path(get, path = "/volumes/{id}/encryption", params(("id" = String, Path)), responses((status = 200, body = EncryptionView)))]
 pub(super) async fn encryption(call: Call, Path(id): Path<String>) -> Result<Json<EncryptionView>, Fault> {
     call.caller.must_be_reader("volume_extension:volume_encryption_metadata")?;
@@ -96,7 +96,7 @@ pub(super) async fn encryption(call: Call, Path(id): Path<String>) -> Result<Jso
     view.await.map(Json)
 }
 
-/// One of those values.
+/// Shows one encryption setting, such as `cipher`.
 #[utoipa::path(get, path = "/volumes/{id}/encryption/{key}", params(("id" = String, Path), ("key" = String, Path)), responses((status = 200, body = Option<String>)))]
 pub(super) async fn encryption_item(call: Call, Path((id, key)): Path<(String, String)>) -> Result<Json<Value>, Fault> {
     let Json(all) = encryption(call, Path(id)).await?;

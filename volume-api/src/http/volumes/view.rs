@@ -67,7 +67,7 @@ pub(in crate::http) struct VolumeView<'a> {
     attachments: Vec<Value>,
     name: Option<&'a str>,
     description: Option<&'a str>,
-    /// By name.
+    /// The name of the volume type.
     volume_type: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     volume_type_id: Option<Option<&'a str>>,
@@ -80,7 +80,7 @@ pub(in crate::http) struct VolumeView<'a> {
     /// A string, for historical reasons.
     bootable: &'static str,
     encrypted: bool,
-    /// From 3.64 on, if it is encrypted.
+    /// Present if the data is encrypted. Available since microversion 3.64.
     #[serde(skip_serializing_if = "Option::is_none")]
     encryption_key_id: Option<&'a str>,
     replication_status: Option<&'a str>,
@@ -88,12 +88,12 @@ pub(in crate::http) struct VolumeView<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     group_id: Option<Option<&'a str>>,
     multiattach: bool,
-    /// For administrators, as the next two.
+    /// Shown only to administrators, like the `os-vol-mig-status-attr` fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     migration_status: Option<Option<&'a str>>,
     #[serde(rename = "os-vol-mig-status-attr:migstat", skip_serializing_if = "Option::is_none")]
     migration_status_again: Option<Option<&'a str>>,
-    /// In the name of the cluster's volume, where that isn't the volume's own.
+    /// The ID in the name of the backing cluster volume, if it differs from the volume's ID.
     #[serde(rename = "os-vol-mig-status-attr:name_id", skip_serializing_if = "Option::is_none")]
     name_id: Option<Option<&'a str>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -104,16 +104,17 @@ pub(in crate::http) struct VolumeView<'a> {
     host: Option<Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     shared_targets: Option<bool>,
-    /// Names the lock that hosts take for shared targets, so it is null. Nova reads it wherever it finds `shared_targets`.
+    /// Always null: it names the lock for shared targets. Nova reads it whenever `shared_targets` is present.
     #[serde(skip_serializing_if = "Option::is_none")]
     service_uuid: Option<Option<&'a str>>,
-    /// For administrators, from 3.21 on. What a driver of Cinder may note, so it is null.
+    /// Always null. Shown only to administrators. Available since microversion 3.21.
     #[serde(skip_serializing_if = "Option::is_none")]
     provider_id: Option<Option<&'a str>>,
-    /// For administrators, from 3.61 on. Names a cluster of Cinder's volume services, and is null.
+    /// Always null, because Ashlar has no Cinder service clusters. Shown only to administrators. Available since
+    /// microversion 3.61.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_name: Option<Option<&'a str>>,
-    /// From 3.65 on. Always true: temporary volumes are never shown.
+    /// Always true, because temporary volumes are never shown. Available since microversion 3.65.
     #[serde(skip_serializing_if = "Option::is_none")]
     consumes_quota: Option<bool>,
 }

@@ -135,7 +135,7 @@ impl Repository {
             for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().contains('#')) {
                 let path = entry.path();
                 if let Err(error) = std::fs::remove_file(&path) {
-                    tracing::warn!(path = %path.display(), %error, "an unfinished file can't be deleted");
+                    tracing::warn!(path = %path.display(), %error, "cannot delete an unfinished file in the backup repository");
                 }
             }
             // The folder, and that of the volume. Each stays where something is left.
@@ -150,7 +150,7 @@ fn unless_damaged<T>(volume_id: &str, found: Result<T, RepositoryError>) -> Resu
     match found {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.is_damage() => {
-            tracing::warn!(volume = volume_id, %error, "what a deleted backup had is kept for a damaged one");
+            tracing::warn!(volume = volume_id, %error, "keeping the data of a deleted backup, because a damaged backup may refer to it");
             Ok(None)
         }
         Err(error) => Err(error),

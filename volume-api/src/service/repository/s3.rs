@@ -54,7 +54,7 @@ pub enum S3Error {
     Credentials { path: PathBuf, source: io::Error },
     #[error("{} has no aws_access_key_id and aws_secret_access_key", path.display())]
     NoCredentials { path: PathBuf },
-    #[error("the S3 client can't be set up: {0}")]
+    #[error("cannot set up the S3 client: {0}")]
     Setup(#[from] object_store::Error),
 }
 
@@ -115,7 +115,7 @@ struct Connections {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("nothing came for {} s", .0.as_secs())]
+#[error("no data received for {} s", .0.as_secs())]
 struct Late(Duration);
 
 impl Connections {

@@ -33,21 +33,21 @@ const REQUEST_BYTES: usize = 1 << 20;
 enum CopyError {
     #[error(transparent)]
     Repository(#[from] RepositoryError),
-    #[error("the volume: {0}")]
+    #[error("volume I/O failed: {0}")]
     Disk(#[from] BlockError),
-    #[error("the volume can't be opened: {0}")]
+    #[error("cannot open the volume: {0}")]
     Attach(#[from] AttachError),
     #[error("{0}")]
     Refused(ControlError),
-    #[error("no snapshot can be taken of the volume: {0}")]
+    #[error("cannot take a snapshot of the volume: {0}")]
     Snapshot(ChangeError),
-    #[error("this instance of the API has no repository of backups")]
+    #[error("this API instance has no backup repository")]
     NoRepository,
-    #[error("what is to be copied is gone")]
+    #[error("the source of the copy no longer exists")]
     Gone,
-    #[error("it was deleted before it was whole")]
+    #[error("the backup was deleted before it was complete")]
     Cancelled,
-    #[error("it has not ended in time")]
+    #[error("the operation did not finish in time")]
     Overdue,
     #[error(transparent)]
     Step(#[from] StepError),
@@ -64,7 +64,7 @@ impl CopyError {
     fn in_short(&self) -> String {
         match self {
             CopyError::Repository(error) => error.in_short().to_owned(),
-            CopyError::Snapshot(_) => "no snapshot can be taken of the volume now".to_owned(),
+            CopyError::Snapshot(_) => "cannot take a snapshot of the volume at the moment".to_owned(),
             error => error.to_string(),
         }
     }

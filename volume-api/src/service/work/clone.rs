@@ -129,7 +129,7 @@ async fn is_done(held: &Held, goal: &Goal, command: ControlRequest) -> Result<bo
         Ok(()) => Ok(true),
         Err(ChangeError::Fault(Fault { code: 404, .. })) => Ok(false),
         Err(error) => {
-            tracing::warn!(volume = id, %error, "a volume can't be made from another one");
+            tracing::warn!(volume = id, %error, "cannot clone a volume");
             Ok(false)
         }
     }

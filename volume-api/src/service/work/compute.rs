@@ -10,7 +10,7 @@ const TRIES: u32 = 8;
 
 pub(super) async fn tell(held: &Held, notice: &Notice) -> Result<(), StepError> {
     let Err(error) = try_often(held, notice).await? else { return held.end(|_| Ok(())).await };
-    tracing::warn!(volume = %notice.volume, event = ?notice.event, %error, "the compute service can't be told");
+    tracing::warn!(volume = %notice.volume, event = ?notice.event, %error, "cannot notify the compute service");
     let told = Uuid::new_v4();
     held.end(|draft| {
         compute::give_up(draft, notice, told);
@@ -29,7 +29,7 @@ async fn try_often(held: &Held, notice: &Notice) -> Result<Result<(), TellError>
         must_be_held(held).await?;
         match nova.tell(notice).await {
             Err(error) if error.may_pass() && tries < TRIES => {
-                tracing::warn!(volume = %notice.volume, %error, "the compute service is told once more");
+                tracing::warn!(volume = %notice.volume, %error, "retrying a notification to the compute service");
             }
             sent => return Ok(sent),
         }

@@ -31,7 +31,7 @@ pub(super) async fn extend(held: &Held, id: &str, size: u64) -> Result<(), StepE
         match grown.await? {
             Ok(()) => return Ok(()),
             Err(error) if begun.elapsed() > TRIED_FOR => {
-                tracing::warn!(volume = id, size, %error, "a volume can't be extended");
+                tracing::warn!(volume = id, size, %error, "cannot extend a volume");
                 break;
             }
             Err(_) => tokio::time::sleep(POLL).await,

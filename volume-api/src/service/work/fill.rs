@@ -24,7 +24,7 @@ pub(super) async fn fill(held: &Held, id: &str, name: &Name) -> Result<(), StepE
         let begun = begun.await?;
         // Once is no matter: the job before may just be ending.
         if let (Err(error), true) = (&begun, is_refused) {
-            tracing::warn!(volume = id, %error, "a volume can't be filled");
+            tracing::warn!(volume = id, %error, "cannot flatten or zero-fill a volume");
         }
         is_refused = begun.is_err();
         tokio::time::sleep(pause).await;

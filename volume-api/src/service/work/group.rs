@@ -118,7 +118,7 @@ async fn freeze_sources(held: &Held, group: &Group) -> Result<Option<String>, St
         Ok(()) | Err(ChangeError::Refused(ControlError::Exists { .. })) => {}
         Err(error) => return Ok(Some(error.to_string())),
     }
-    Ok(taken(held, &name).await?.is_none().then(|| "the snapshots that were to be cloned are gone".to_owned()))
+    Ok(taken(held, &name).await?.is_none().then(|| "the source snapshots no longer exist".to_owned()))
 }
 
 fn clone_volume(draft: &mut Draft<'_>, group: &Group, id: &str) -> Result<(), Fault> {
@@ -137,7 +137,7 @@ fn clone_volume(draft: &mut Draft<'_>, group: &Group, id: &str) -> Result<(), Fa
             let volume = state.find::<Volume>(source)?;
             (volume, DiskName { volume: volume.cluster_name.clone(), snapshot: Some(passing_name(&group.id)) })
         }
-        (None, None) => return Err(Fault::conflict(format!("volume {id} is not made from another one"))),
+        (None, None) => return Err(Fault::conflict(format!("volume {id} has no source to clone"))),
     };
     draft.command(ControlRequest::VolumeClone { source, names: vec![new.cluster_name.clone()], pool: None });
     // The clone is created in its parent's pool, which an operator may have changed since the request.
@@ -163,7 +163,7 @@ async fn delete_passing(held: &Held, group: &str) -> Result<(), StepError> {
 }
 
 async fn give_up(held: &Held, group: &Group, request: &str, reason: &str) -> Result<(), StepError> {
-    tracing::warn!(group = group.id, reason, "a group can't be made from its source");
+    tracing::warn!(group = group.id, reason, "cannot create a group from its source");
     forget_passing(held, group).await?;
     held.end(|draft| {
         fail(draft, &group.id, request);
@@ -214,7 +214,7 @@ pub(super) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
             there = next;
         };
         if let Err(error) = deleted {
-            tracing::warn!(group = id, volume = volume.id, %error, "a volume of a group can't be deleted");
+            tracing::warn!(group = id, volume = volume.id, %error, "cannot delete a volume of a group");
             let kept = held.change(|draft| {
                 let status = volume::Status::ErrorDeleting;
                 if let Some(current) = draft.state().get::<Volume>(&volume.id) {

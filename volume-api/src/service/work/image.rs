@@ -32,25 +32,25 @@ enum CopyError {
     NoVolume,
     #[error("the image's format has been changed to {0}, which cannot be written")]
     Unwritable(ImageFormat),
-    #[error("it has not ended in time")]
+    #[error("the operation did not finish in time")]
     Overdue,
     #[error(transparent)]
     Format(Fault),
-    #[error("an earlier try has yet to end there")]
+    #[error("an earlier upload is still in progress in the image service")]
     Busy,
-    #[error("{sent} bytes were sent, and the image service has {has:?}")]
+    #[error("{sent} bytes were sent, but the image service reports {has:?}")]
     Cut { sent: u64, has: Option<u64> },
-    #[error("no snapshot can be taken of the volume: {0}")]
+    #[error("cannot take a snapshot of the volume: {0}")]
     Snapshot(ChangeError),
-    #[error("the API's own user gets no token: {0}")]
+    #[error("cannot get a token for the service user: {0}")]
     User(#[from] AskError),
-    #[error("who has asked for it gets no token: {0}")]
+    #[error("cannot get a token for the requesting user: {0}")]
     Asker(Fault),
     #[error(transparent)]
     Glance(#[from] GlanceError),
     #[error(transparent)]
     Transfer(#[from] TransferError),
-    #[error("the volume can't be opened: {0}")]
+    #[error("cannot open the volume: {0}")]
     Attach(#[from] AttachError),
     #[error(transparent)]
     Step(#[from] StepError),
@@ -77,7 +77,7 @@ async fn try_often<T, F: Future<Output = Result<T, CopyError>>>(
     for _ in 1..TRIES {
         match copy().await {
             Err(error) if error.may_pass() => {
-                tracing::warn!(task = held.id, reason = %error, "an image is copied once more");
+                tracing::warn!(task = held.id, reason = %error, "retrying an image copy");
             }
             copied => return copied,
         }
@@ -99,7 +99,7 @@ fn verdict<T>(id: &str, copied: Result<T, CopyError>) -> Result<Result<T, CopyEr
         Err(CopyError::Attach(error)) if may_open_later(&error) => Err(StepError::Again(error.to_string())),
         Err(error) => {
             let cause = std::error::Error::source(&error).map(ToString::to_string);
-            tracing::warn!(volume = id, reason = %error, ?cause, "an image can't be copied");
+            tracing::warn!(volume = id, reason = %error, ?cause, "cannot copy an image");
             Ok(Err(error))
         }
     }

@@ -61,7 +61,7 @@ async fn is_being_filled(held: &Held, volume: VolumeId) -> Result<bool, StepErro
 
 async fn settle(held: &Held, id: &str, to: &Destination, goal: Goal) -> Result<(), StepError> {
     if !is_reserved(held, goal).await? {
-        return fail(held, id, None, "others have taken the space that it was to have reserved").await;
+        return fail(held, id, None, "the space to reserve for the volume is no longer available").await;
     }
     let filling = Uuid::new_v4();
     held.end(|draft| {
@@ -112,13 +112,15 @@ pub(super) async fn stay(held: &Held, id: &str, successor: &Successor) -> Result
         });
         match removed.await? {
             Ok(()) | Err(ChangeError::Refused(ControlError::NotFound { .. })) => {}
-            Err(reason) => tracing::warn!(volume = id, %reason, "what a migration has made stays in the cluster"),
+            Err(reason) => {
+                tracing::warn!(volume = id, %reason, "cannot delete the volume that a migration left in the cluster")
+            }
         }
     }
     if let Some(old) = old
         && !is_reserved(held, old).await?
     {
-        tracing::warn!(volume = id, "others have taken the space that was reserved for a volume");
+        tracing::warn!(volume = id, "cannot restore a volume's reservation, because the space is no longer available");
     }
-    fail(held, id, None, "the program that began it has ended").await
+    fail(held, id, None, "the process that started the migration has exited").await
 }

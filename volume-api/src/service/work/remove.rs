@@ -33,7 +33,7 @@ pub(super) async fn remove(held: &Held, id: &str, cascade: bool) -> Result<(), S
             there = next;
             continue;
         }
-        tracing::warn!(volume = id, %error, "a volume can't be deleted");
+        tracing::warn!(volume = id, %error, "cannot delete a volume");
         break;
     }
     held.end(|draft| {

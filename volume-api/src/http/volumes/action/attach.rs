@@ -52,12 +52,12 @@ pub(super) async fn attach(call: &Call, id: &str, body: Attach) -> Result<Respon
         return Err(Fault::bad_request("Invalid input: instance_uuid or host_name is needed."));
     }
     if body.mountpoint.is_empty() || body.mountpoint.chars().count() > 255 {
-        return Err(Fault::bad_request("Invalid input: mountpoint takes 1 to 255 characters."));
+        return Err(Fault::bad_request("Invalid input: mountpoint must have 1 to 255 characters."));
     }
     let is_read_only = match body.mode.as_deref() {
         None | Some("rw") => false,
         Some("ro") => true,
-        Some(_) => return Err(Fault::bad_request("Invalid input: mode is 'rw' or 'ro'.")),
+        Some(_) => return Err(Fault::bad_request("Invalid input: mode must be 'rw' or 'ro'.")),
     };
     let by = Use {
         instance: body.instance_uuid.map(|id| id.to_string()),
@@ -74,7 +74,7 @@ pub(super) async fn attach(call: &Call, id: &str, body: Attach) -> Result<Respon
 #[serde(deny_unknown_fields)]
 pub(super) struct Detach {
     attachment_id: Option<String>,
-    /// Of who has it, when it is taken away by force.
+    /// The connector of the host that is force-detached.
     #[schema(value_type = Option<Object>)]
     #[allow(
         dead_code,

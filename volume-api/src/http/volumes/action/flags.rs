@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 #[schema(as = VolumeResetStatus)]
 pub(super) struct ResetStatus {
     status: Option<String>,
-    /// `attached` or `detached`, which takes it from whoever has it.
+    /// `attached` or `detached`. The latter detaches the volume from all hosts.
     attach_status: Option<String>,
     migration_status: Option<String>,
 }

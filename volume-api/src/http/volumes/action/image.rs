@@ -19,13 +19,13 @@ use uuid::Uuid;
 #[schema(as = VolumeUploadImage)]
 pub(super) struct Upload {
     image_name: String,
-    /// Also of a volume in use.
+    /// Allows an upload of a volume that is in use.
     force: Option<Flag>,
     #[serde(default)]
     disk_format: DiskFormat,
     #[serde(default, rename = "container_format")]
     _container_format: ContainerFormat,
-    /// From 3.1 on, as the next.
+    /// Available since microversion 3.1, like `protected`.
     visibility: Option<Visibility>,
     protected: Option<Flag>,
 }
@@ -38,7 +38,7 @@ enum DiskFormat {
     Qcow2,
 }
 
-/// The disk, and nothing around it.
+/// The disk image has no container.
 #[derive(Clone, Copy, Debug, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum ContainerFormat {
@@ -61,7 +61,7 @@ pub(super) async fn upload(call: &Call, id: &str, token: &str, body: Upload) -> 
         return Err(Fault::bad_request("Invalid input: image_name must have 1 to 255 characters."));
     }
     if (body.visibility.is_some() || body.protected.is_some()) && call.since(1).is_err() {
-        return Err(Fault::bad_request("Invalid input: visibility and protected are known from 3.1 on."));
+        return Err(Fault::bad_request("Invalid input: visibility and protected require microversion 3.1 or later."));
     }
     let force = body.force == Some(Flag(true));
     let volume = call.read(|state| volume::check_upload(state, &call.caller, id, force).cloned()).await?;
@@ -83,7 +83,7 @@ pub(super) async fn upload(call: &Call, id: &str, token: &str, body: Upload) -> 
         Ok(begun) => begun.value,
         Err(error) => {
             if let Err(error) = glance.delete(token, &image).await {
-                tracing::warn!(image, %error, "an image stays that nobody gives data to");
+                tracing::warn!(image, %error, "cannot delete the empty Glance image after the upload failed to start");
             }
             return Err(error.into());
         }
@@ -133,7 +133,7 @@ fn asker(call: &Call) -> Asker {
 pub(super) struct Reimage {
     #[schema(value_type = String, format = "uuid")]
     image_id: Uuid,
-    /// Also a reserved volume, if a compute service is set up: that waits to be told of the end.
+    /// Allows reimaging a reserved volume if a compute service is configured. That service is notified of the result.
     reimage_reserved: Option<Flag>,
 }
 

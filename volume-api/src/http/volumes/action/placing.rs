@@ -18,12 +18,12 @@ use uuid::Uuid;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Retype {
-    /// By id or name.
+    /// The ID or name of the type.
     new_type: String,
     migration_policy: Option<MigrationPolicy>,
 }
 
-/// Whether the volume may go to another pool for its new type.
+/// Whether the retype may migrate the volume to another pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 enum MigrationPolicy {
@@ -58,13 +58,13 @@ async fn place(
     Ok(NoContent(202).into_response())
 }
 
-/// The cluster copies by itself, and the volume need not be locked, so neither flag makes a difference.
+/// The cluster copies the data itself and needs no lock on the volume, so neither flag has an effect.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Migrate {
     /// `ashlar@POOL#POOL`
     host: Option<String>,
-    /// From 3.16 on, instead of the host. There is none.
+    /// An alternative to `host`, but Ashlar has no Cinder service clusters. Available since microversion 3.16.
     cluster: Option<String>,
     #[serde(rename = "force_host_copy")]
     _force_host_copy: Option<Flag>,

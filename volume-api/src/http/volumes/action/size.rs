@@ -14,7 +14,7 @@ use uuid::Uuid;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ExtendBody {
-    /// GiB.
+    /// The size in GiB.
     new_size: Size,
 }
 
@@ -49,7 +49,9 @@ pub(super) async fn complete(call: &Call, id: &str, _: Completion) -> Result<Res
     call.caller.must_be_admin("volume:extend_volume_completion")?;
     let volume = call.read(|state| volume::visible(state, &call.caller, id).cloned()).await?;
     volume.must_be(&[Status::Extending], "to complete its extension")?;
-    Err(Fault::bad_request("Invalid volume: The extension of the volume doesn't wait for the compute service."))
+    Err(Fault::bad_request(
+        "Invalid volume: The volume is not waiting for the compute service to complete an extension.",
+    ))
 }
 
 #[derive(Debug, Deserialize, ToSchema)]

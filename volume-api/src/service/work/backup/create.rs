@@ -53,7 +53,11 @@ pub(in crate::service::work) async fn create(
     if copied.is_ok() {
         let release = Release::Unneeded { whole: Some(id) };
         if let Err(fault) = held.service.release_snapshots(&backup.volume_id, release).await {
-            tracing::warn!(volume = backup.volume_id, reason = fault.message, "a snapshot stays until the next backup");
+            tracing::warn!(
+                volume = backup.volume_id,
+                reason = fault.message,
+                "cannot delete an unneeded backup snapshot; the next backup will retry"
+            );
         }
     } else if let Some((volume, snapshot)) = source(held, &backup).await? {
         // Whoever goes on with the task has it by the same name.

@@ -13,7 +13,7 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
     let Some(backup) = find(held, id).await? else { return held.end(|_| Ok(())).await };
     let released = held.service.release_snapshots(&backup.volume_id, Release::Unneeded { whole: None }).await;
     released.map_err(|fault| StepError::Again(fault.message))?;
-    let deleted = verdict((id, "a backup can't be deleted"), remove_data(held, &backup).await)?;
+    let deleted = verdict((id, "cannot delete a backup"), remove_data(held, &backup).await)?;
     held.end(|draft| {
         match &deleted {
             Ok(()) => {

@@ -30,7 +30,7 @@ pub(in crate::service::work) async fn restore(
         },
         _ => Err(CopyError::Gone),
     };
-    let copied = verdict((id, "a backup was not restored"), copied)?;
+    let copied = verdict((id, "cannot restore a backup"), copied)?;
     if copied.is_err()
         && let Some(name) = name
     {
@@ -59,7 +59,11 @@ fn leave(draft: &mut Draft<'_>, backup_id: &str, volume_id: &str, is_written: bo
         match backup::key_after_restore(draft, backup, &volume, new) {
             Ok(key) => volume.encryption_key_id = key,
             Err(fault) => {
-                tracing::error!(volume = volume_id, reason = fault.message, "a volume has not the key of its backup");
+                tracing::error!(
+                    volume = volume_id,
+                    reason = fault.message,
+                    "cannot give a restored volume the encryption key of its backup"
+                );
                 status = volume::Status::ErrorRestoring;
             }
         }

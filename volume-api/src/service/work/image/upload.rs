@@ -40,7 +40,7 @@ pub(in crate::service::work) async fn upload(
         must_be_held(held).await?;
         take_back(held, source, gateway(held)).await?;
         if let Err(error) = delete(held, image, asker).await {
-            tracing::warn!(image, reason = %error, "what there is of an image stays");
+            tracing::warn!(image, reason = %error, "cannot delete the incomplete Glance image after the upload failed");
         }
     }
     let why = copied.err().map(|_| Detail::UPLOAD_FAILED);
