@@ -11,6 +11,7 @@ use crate::error::CliError;
 use crate::layout::{Layout, Service};
 use crate::output::Output;
 use crate::place::Place;
+use crate::setup::account::as_owner_of;
 use crate::up::site::Site;
 use crate::up::{configs, inventory};
 use crate::{private_file, process};
@@ -32,7 +33,8 @@ pub async fn backup(control: &Control, file: &Path) -> Result<Output, CliError> 
 }
 
 pub fn salvage(config: &Path, file: &Path) -> Result<Output, CliError> {
-    save(&backup::salvage(&config::load(config)?)?.encode(), file)
+    let config: MdsConfig = config::load(config)?;
+    save(&as_owner_of(&config.data_dir, || backup::salvage(&config))??.encode(), file)
 }
 
 /// Only what can be read back replaces an older backup.
@@ -85,8 +87,11 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
     lines.extend(tasks::cancel_overwrites(&mut state)?);
     let value = RestoreJson { restored: is_restored, findings: lines.clone() };
     if is_restored {
-        backup::restore(&config, &state)?;
+        as_owner_of(&config.data_dir, || backup::restore(&config, &state))??;
         // The nodes of the old group must not be asked any more.
+        if let Some(credentials) = &config.credentials {
+            ashlar_trust::known_nodes::update(credentials, &[]);
+        }
         if let Some(layout) = &directory
             && let Ok(Some(mut cluster)) = ClusterFile::load(layout)
         {
