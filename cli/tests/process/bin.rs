@@ -139,7 +139,7 @@ fn mistakes_with_the_bin_make_one_clear_line() {
     assert!(cluster.fails(&["volume", "delete", "v", "--defer", "soon"]).contains("\"soon\" is not a time"));
     assert!(cluster.fails(&["volume", "delete", "v", "--defer", "1d", "--now"]).contains("--now"));
     cluster.ok(&["volume", "create", "v", "--size", "1MiB"]);
-    for (span, reason) in [("0s", "at least 1 second"), ("99999d", "the bin allows at most")] {
+    for (span, reason) in [("0s", "at least 1 second"), ("99999d", "is too long: the time can be at most")] {
         assert!(cluster.fails(&["volume", "delete", "v", "--defer", span]).contains(reason));
     }
     assert!(cluster.fails(&["pool", "set", "none", "--bin-retention", "1d"]).contains("pool \"none\" does not exist"));
