@@ -3,7 +3,7 @@
 //! descriptors. None of them knows anything of the cluster.
 //!
 //! Clauses with numbers are those of Virtio 1.2; those with titles are of QEMU's `docs/interop/vhost-user.rst`. As there, "front end" means
-//! the hypervisor's process in this package. Why it is built so: docs/decisions/069-vhost-user.md.
+//! the hypervisor's process in this package. Why it is built so: docs/internals/gateway.md#vhost-user.
 
 pub mod protocol;
 pub mod ring;

@@ -1,5 +1,5 @@
 //! A restart in place: the process executes its program anew, which goes on with its NBD clients and its vhost-user front ends
-//! (docs/decisions/066-restart-in-place.md, 074-vhost-user-across-a-restart.md).
+//! (docs/decisions/066-restart-in-place.md).
 //! G1: what can be seen to go wrong is seen before any client is paused; the gateway then serves on, and says why.
 //! G2: a connection goes on only if its session was not fenced: a restart gives nobody back what a takeover has taken.
 

@@ -1,4 +1,4 @@
-//! Free space of a host's file system, and the reserve files that let daemons go on when it is full (docs/decisions/090-full-hosts.md).
+//! Free space of a host's file system, and the reserve files that let daemons go on when it is full (docs/internals/osd.md#a-full-host).
 
 #![forbid(unsafe_code)]
 

@@ -2,7 +2,7 @@
 //!
 //! Sleeping costs more than the sleeper's time: a processor that has gone idle is slow to come back, most of all a virtual one, and whoever
 //! wakes it pays for the interrupt. So as long as news comes a moment after the last, it is looked for; where it doesn't, nothing is.
-//! Where that was measured: docs/performance.md.
+//! Where that was measured: docs/internals/osd.md#busy-polling.
 
 use crate::{Duration, Tick};
 

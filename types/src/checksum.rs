@@ -9,7 +9,7 @@ use std::fmt;
 pub struct Crc(pub u32);
 
 impl Crc {
-    /// Every block goes through this wherever it arrives, so it takes the library that is faster here: docs/decisions/065-checksums-of-blocks.md.
+    /// Every block goes through this wherever it arrives, so it takes the library that is faster here: docs/architecture.md#libraries.
     pub fn of(bytes: &[u8]) -> Crc {
         #[cfg(target_arch = "x86_64")]
         if is_x86_feature_detected!("vpclmulqdq") && is_x86_feature_detected!("avx512vl") {

@@ -44,7 +44,7 @@ pub enum WipeState {
     Done,
 }
 
-/// Volumes that wipe as they free (docs/decisions/039-wipe-freed.md): each OSD overwrites what their layers give up, by itself.
+/// Volumes that wipe as they free (docs/decisions/036-secure-delete.md): each OSD overwrites what their layers give up, by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreedWipes {
     /// All of their layers, and perhaps some that are gone.

@@ -1,4 +1,4 @@
-//! Disk modes as the operator changes them, and what he knows of them (docs/decisions/035-disk-modes.md).
+//! Disk modes as the operator changes them, and what he knows of them (docs/internals/control-plane.md#disk-modes).
 //!
 //! What one attachment of a non-persistent volume reads and writes is a *register* of its own for the checker: a clone of what the volume was when it
 //! became non-persistent. So nothing that an attachment has written may be seen by another one, or in the volume when it is persistent again; and all

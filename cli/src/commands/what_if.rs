@@ -12,7 +12,7 @@ use ashlar_types::layout::MovePlan;
 use serde::Serialize;
 use std::fmt::Write as _;
 
-/// Bytes a second that an OSD gives recovery however busy its clients are (docs/decisions/059-pacing-recovery.md).
+/// Bytes a second that an OSD gives recovery however busy its clients are (docs/internals/osd.md#pacing-recovery).
 const OSD_RATE_MIN: u64 = 8 << 20;
 
 pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError> {

@@ -1,5 +1,5 @@
 //! `ashlar volume` and `ashlar snapshot` through the volume API, for who has an openrc and no certificate of the cluster.
-//! Nothing here knows a cluster's folder or its metadata service. Why there are two ways: docs/decisions/062-commands-through-the-api.md.
+//! Nothing here knows a cluster's folder or its metadata service. Why there are two ways: docs/tenants.md.
 
 mod attach;
 mod error;

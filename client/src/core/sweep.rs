@@ -11,7 +11,7 @@ use ashlar_types::{BlockError, CHUNK_BYTES, ChunkIndex};
 use std::ops::Range;
 
 /// With no more chunks left than this, or than so many for each PG, questions cost more than they save: a walk waits for answers, zeroes
-/// go all at once (docs/performance.md).
+/// go all at once (docs/internals/gateway.md#large-discards).
 const FEW_CHUNKS: u64 = 16;
 const FEW_CHUNKS_PER_PG: u64 = 8;
 

@@ -1,5 +1,5 @@
 //! How an OSD is reached. One on the same host listens on an abstract Unix socket, too, whose name follows from what the cluster view says of its process; that costs
-//! less than TCP. Who finds nobody under it takes TCP. `osd/daemon/src/same_host.rs` makes the same name; docs/decisions/051-unix-sockets-on-one-host.md.
+//! less than TCP. Who finds nobody under it takes TCP. `osd/daemon/src/same_host.rs` makes the same name; docs/internals/osd.md#sockets-and-tls.
 
 use ashlar_types::{BootId, ClusterId, OsdId};
 use std::io::{self, IoSlice, Write};

@@ -1,5 +1,5 @@
 //! How handshakes share a thread with requests. A whole handshake takes as long as several requests, so it is spread over several
-//! (docs/decisions/084-handshakes-between-replies.md).
+//! (docs/internals/gateway.md#nbd-handshakes).
 //!
 //! N1: one step of one handshake is made each time that the runtime has done its other work and looked at its sockets.
 //! N2: while clients are at work, a step also waits for the next reply to one of them.

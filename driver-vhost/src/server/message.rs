@@ -1,5 +1,5 @@
 //! Messages on the front end's socket ("Message Specification"). Their numbers and payloads are the `vhost` crate's; why it doesn't read them:
-//! docs/decisions/074-vhost-user-across-a-restart.md.
+//! docs/decisions/066-restart-in-place.md.
 //!
 //! M1: nothing is read beyond the end of a message, so between two of them the socket can go to another process.
 //! M2: no descriptor that arrives outlives an `exec`: it would keep a guest's memory for as long as the gateway runs.

@@ -1,4 +1,4 @@
-//! All that a server knows of a socket and of its front end at rest, for another process (docs/decisions/074-vhost-user-across-a-restart.md).
+//! All that a server knows of a socket and of its front end at rest, for another process (docs/decisions/066-restart-in-place.md).
 //! Another version of the program reads it: fields may only be added, with defaults.
 //!
 //! P1: a front end is restored by the code that serves its messages, so the successor accepts nothing that it would have refused.

@@ -1,5 +1,5 @@
 //! A gateway's clients, whatever their protocol: each one's requests pass a meter, and the metadata service is told what the meters say.
-//! Why so: docs/decisions/070-meters.md.
+//! Why so: docs/internals/gateway.md#meters.
 
 mod ledger;
 

@@ -1,5 +1,5 @@
 //! The order in which a restart in place brings clients to rest. Whoever is at rest waits for all the others, so the slow ones go first,
-//! while the others are still served (docs/decisions/083-slow-volumes-rest-first.md).
+//! while the others are still served (docs/decisions/066-restart-in-place.md).
 
 use crate::clients::Clients;
 use crate::vhost::{Left, Sockets};

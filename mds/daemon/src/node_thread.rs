@@ -96,7 +96,7 @@ impl NodeHandle {
 
     /// Gives back what has to go to the thread. The volume API asks what is new before each of its answers, and waking the thread and being woken by it takes
     /// longer than that read, which is of one page at most and writes nothing. Nothing else is done here, not a tick either: a step that takes seconds, as
-    /// one with a snapshot may, would keep the network's thread from answering pings (docs/decisions/068).
+    /// one with a snapshot may, would keep the network's thread from answering pings (docs/decisions/041-records.md).
     fn take_at_once(&self, input: Input) -> Option<Input> {
         if matches!(input, Input::Request { request: ControlRequest::RecordsSince { .. }, .. })
             && let Some(driver) = self.driver.upgrade()

@@ -2,7 +2,7 @@
 //! C1: PGs with fewer copies go first. C2: a PG below `min_size` is not paced, since its clients wait for the recovery itself.
 //! C3: however clients fare, recovery gets [`BYTES_PER_SECOND_MIN`] in each direction, so it ends.
 //! C4: cold chunks are destaged out of the same slack, and no slower than one round in [`DESTAGE_EVERY`], which the PGs get in the order of their asking.
-//! A receiver paces its senders by answering late, since each has only so many pushes under way. Why: docs/decisions/059-pacing-recovery.md.
+//! A receiver paces its senders by answering late, since each has only so many pushes under way. Why: docs/internals/osd.md#pacing-recovery.
 
 use crate::ConnId;
 use crate::perf::Slack;

@@ -1,7 +1,7 @@
 //! The requests for read leases (R5) that an OSD is about to send: one message for each lessor, however many PGs are read.
 //!
 //! Left alone, each PG would renew its leases at a time of its own. So when one PG asks an OSD, the others that use a lease of that OSD ask in the same
-//! message, and fall into step (docs/decisions/079-leases-are-renewed-together.md). To ask early is always safe: a lease counts from the time of asking.
+//! message, and fall into step (docs/decisions/022-leases-name-their-pgs.md). To ask early is always safe: a lease counts from the time of asking.
 
 use crate::lease::ASK_AGAIN;
 use ashlar_types::{Epoch, OsdId, PgId, Tick};

@@ -1,5 +1,5 @@
 //! Which volume's request goes to its PG next, where volumes with shares compete: reservations first, then by weight, after mClock (Gulati,
-//! Merchant, Varman 2010). Only so many requests are in the PGs at a time, so that the queue forms here. Why: docs/decisions/072-shares-at-the-primary.md.
+//! Merchant, Varman 2010). Only so many requests are in the PGs at a time, so that the queue forms here. Why: docs/internals/osd.md#shares.
 //!
 //! Z1: the requests of a volume keep their order, and nothing about one is judged before it leaves. To the PGs, waiting here is a slow
 //! network: fencing, epochs and retries (R10) need to know nothing of it.

@@ -1,4 +1,4 @@
-//! What this OSD does for volumes that wipe as they free (docs/decisions/039-wipe-freed.md): what their layers give up the store marks; here it is said when
+//! What this OSD does for volumes that wipe as they free (docs/decisions/036-secure-delete.md): what their layers give up the store marks; here it is said when
 //! that is wiped.
 //! H1: what a process before this one left is not known, nor what a volume gave up before it was one of those: so each sweep that the view counts wipes all
 //! that is free. H2: a block that only a checkpoint finds to be given up is found within [`CHECKPOINT_WITHIN`]. H3: clients come first, but the more is

@@ -1,5 +1,5 @@
 //! The file system under a sparse disk file: how much the OSD may still write there, and its reserve file
-//! (docs/decisions/090-full-hosts.md).
+//! (docs/internals/osd.md#a-full-host).
 //! Clients get ENOSPC while some headroom is left. If another program takes that too, the reserve file pays for the writes that were already
 //! promised and for the checkpoints that deleting needs.
 

@@ -1,7 +1,7 @@
 //! The way between processes of one host: an abstract Unix socket beside the TCP port. It costs less than TCP and asks for no configuration, since its name
 //! follows from what the cluster view says of an OSD's process. Each process draws its boot id anew, so a name never leads to another one. Who finds nobody under it
 //! (the OSD is on another host or in another network namespace) takes TCP.
-//! `client/src/shell/same_host.rs` makes the same name. Why so: docs/decisions/051-unix-sockets-on-one-host.md.
+//! `client/src/shell/same_host.rs` makes the same name. Why so: docs/internals/osd.md#sockets-and-tls.
 
 use ashlar_types::{BootId, ClusterId, OsdId};
 use std::io;

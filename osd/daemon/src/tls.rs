@@ -1,5 +1,5 @@
 //! TLS records between a connection's socket and its frames, once the handshake is done (handshake.rs). No I/O.
-//! Why in user space: docs/decisions/056-tls-on-the-data-path.md.
+//! Why in user space: docs/internals/osd.md#sockets-and-tls.
 
 use ashlar_trust::{Identity, Role};
 use ashlar_wire::{Message, PeerHello, SignedHello};

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 
 /// A question costs as much as everything else of a request. So it waits for so many turns of its thread, in which others arrive that share it.
 const TURNS: usize = 2;
-/// Readings under way at most. With one, who has just missed it would wait for two round trips (docs/decisions/068).
+/// Readings under way at most. With one, who has just missed it would wait for two round trips (docs/decisions/041-records.md).
 const LANES: usize = 2;
 
 #[derive(Default)]

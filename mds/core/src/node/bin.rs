@@ -1,4 +1,4 @@
-//! What has expired in the bin is purged by the leader, in a window of the day (docs/decisions/032-the-bin.md). The state has no clock, and this node
+//! What has expired in the bin is purged by the leader, in a window of the day (docs/internals/control-plane.md#the-bin). The state has no clock, and this node
 //! only the one that its shell hands in: without it nothing expires.
 
 use super::{MetadataNode, NodeAction};

@@ -2,7 +2,7 @@
 //! Where it has the last in-sync copy this is the one exception to R2, made only for an operator who accepts the loss: an outdated copy is declared
 //! current. All other copies are dropped and made anew from it, since they may hold writes that it lacks, and a join never takes those back (R8).
 //! Where an erasure-coded PG can't be decoded without it, the others go on as fewer than `k`: the one exception to C1 in coded.rs
-//! (docs/decisions/076-salvaging-coded-pgs.md).
+//! (docs/decisions/075-placeholders-for-lost-blocks.md).
 
 use super::format::placement_v9::spread;
 use super::{ClusterState, Outcome, not_found, wrong_state};

@@ -1,4 +1,4 @@
-//! The bin: volumes that were deleted and are kept for a while, with their snapshots (docs/decisions/032-the-bin.md). Such a volume is as it was, but that nothing
+//! The bin: volumes that were deleted and are kept for a while, with their snapshots (docs/internals/control-plane.md#the-bin). Such a volume is as it was, but that nothing
 //! leads to it: it has no name, and whoever asks by name doesn't find it. Restored it gets a name again; purged it is deleted as any other.
 //! It keeps its reservation, so that bringing it back meets no full disk, and counts for what its pool has promised. A job on it rests.
 //! B1: who is in the bin has no name and no attachments, nobody works on it, and it isn't hidden. B2: it expires after it was deleted.

@@ -1,4 +1,4 @@
-//! Snapshot groups: several volumes frozen at one moment (docs/decisions/031-snapshot-groups.md). One command puts a new top on each of them; the
+//! Snapshot groups: several volumes frozen at one moment (docs/decisions/026-stacks-are-named-by-clients.md). One command puts a new top on each of them; the
 //! *cut* is under way until the floors of all have passed everywhere.
 //! U1: a member of a group is a snapshot of the group's name; a group has members. U2: while a cut is under way nobody is granted any of its
 //! volumes. So nothing is answered by a new stack of one of them while something can still be written by an old stack of another: else that

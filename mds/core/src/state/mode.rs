@@ -1,4 +1,4 @@
-//! Disk modes (docs/decisions/035-disk-modes.md): independent disks are left out of snapshot groups, and what is written to a non-persistent one goes with
+//! Disk modes (docs/internals/control-plane.md#disk-modes): independent disks are left out of snapshot groups, and what is written to a non-persistent one goes with
 //! the attachment by which it was. Such a volume has a *base*, the layer that was its top when it was made non-persistent, and above that the layer that
 //! its attachment writes. When the attachment ends that layer is given up for a new one, as a revert does it.
 //! M1: only volumes that are there are independent, neither closed nor hidden ones. M2: the top of a non-persistent volume stands on its base, which is a

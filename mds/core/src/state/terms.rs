@@ -1,4 +1,4 @@
-//! The policies of attachments and the QoS of volumes (docs/decisions/071-terms-of-an-attachment.md). Only what differs from the default is kept.
+//! The policies of attachments and the QoS of volumes (docs/internals/control-plane.md#export-policies-and-qos). Only what differs from the default is kept.
 //! Y1: a policy belongs to an attachment that exists, and QoS to a volume that exists.
 //! Y2: whatever changes the [`Terms`] of an attachment raises `terms_revision` in the view, so that gateways ask again.
 

@@ -1,4 +1,4 @@
-//! Volumes that wipe as they free (docs/decisions/039-wipe-freed.md): the view names their layers, and every OSD overwrites what those give up.
+//! Volumes that wipe as they free (docs/decisions/036-secure-delete.md): the view names their layers, and every OSD overwrites what those give up.
 //! W1: what wipes is a volume that exists, deleted ones that are kept for their clones too. W2: the view names each layer of it, and says from which layer on
 //! it says nothing; so it is told with every layer that is made once there was such a volume. W3: `sweep` rises when a volume that is
 //! there becomes one, since what it gave up before, or gives up before every OSD has heard of it, may lie anywhere; and with the first of all.

@@ -1,4 +1,4 @@
-//! Keeps the store working on a full file system (docs/decisions/090-full-hosts.md).
+//! Keeps the store working on a full file system (docs/internals/osd.md#a-full-host).
 //! A reserve file in the data directory gives way when space runs out, so that volumes can still be deleted. If a write fails all the same,
 //! the database is reopened and the same batch is written again, for as long as it takes. Nothing is acknowledged before that.
 

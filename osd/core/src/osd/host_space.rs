@@ -1,4 +1,4 @@
-//! An OSD on a sparse file, whose host can run out of space before the store does (docs/decisions/090-full-hosts.md).
+//! An OSD on a sparse file, whose host can run out of space before the store does (docs/internals/osd.md#a-full-host).
 
 use super::Osd;
 use crate::policy::Policy;

@@ -1,4 +1,4 @@
-//! Allocator: which blocks of the disk are free. One bit per block, resident; nothing of it is on disk (docs/decisions/012).
+//! Allocator: which blocks of the disk are free. One bit per block, resident; nothing of it is on disk (docs/decisions/011-store-index-and-checkpoints.md).
 //! A1: a block is handed out only while its bit is clear. A2: a block is given back only while its bit is set.
 //! What was in use before is used again before what never was: a file, a thin device or a flash disk stays as small as what it holds, and
 //! writes to blocks that it has already are cheaper for it. But runs come first: what is written together should stay together.

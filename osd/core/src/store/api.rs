@@ -28,7 +28,7 @@ pub struct StoreConfig {
     pub index_cache_bytes: u64,
     /// Whether the disk may lose writes that were not flushed. Without, no flush is sent.
     pub volatile_cache: bool,
-    /// Whether few writes are better made durable each by itself than by a flush after them (docs/decisions/014).
+    /// Whether few writes are better made durable each by itself than by a flush after them (docs/decisions/010-store-log.md).
     pub write_through: bool,
 }
 

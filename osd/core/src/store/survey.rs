@@ -44,7 +44,7 @@ enum Known {
     As(Content),
 }
 
-/// By all stripes, decided or not (docs/decisions/081-positions-by-checksums.md).
+/// By all stripes, decided or not (docs/decisions/061-restoring-metadata.md).
 fn ruled_out(offline: &Offline, read: ReadAt<'_>, pg: PgId, mem: &PgMem) -> RuledOut {
     let mut out = RuledOut::default();
     for shards in mem.directory.iter().map(|entry| entry.chunk()).filter(|chunk| chunk.is_shards()) {

@@ -5,7 +5,7 @@
 //! block meanwhile, instead of its being wiped, has written it.
 //! W5: it begins when no write is undecided whose data had not arrived when the process before ended: in the blocks of such a one lies what was there before, and
 //! they are free when it is undone; and when there is no lone change, since under each lies what it has replaced.
-//! A wipe of what is owed alone (docs/decisions/039-wipe-freed.md) keeps W1 and W2 and needs none of the others: it is of blocks that are free already, and
+//! A wipe of what is owed alone (docs/decisions/036-secure-delete.md) keeps W1 and W2 and needs none of the others: it is of blocks that are free already, and
 //! whoever takes one writes over it or ends with this process, after which all that is free is looked at.
 //! What was freed before this process began is not known from what was never in use: all that is free is read, and overwritten unless it is
 //! zero. Driven by `store::Store::poll`; each round is asked for from outside, so that clients are not disturbed.

@@ -1,4 +1,4 @@
-//! What the OSD asks of the store about wiping: of all that is free (docs/decisions/036), and of what volumes that wipe as they free have given up (039).
+//! What the OSD asks of the store about wiping: of all that is free (docs/decisions/036), and of what volumes that wipe as they free have given up.
 
 use super::{Phase, Store, WipeReport};
 use crate::format::BlockAddr;

@@ -1,4 +1,4 @@
-//! Layers of volumes that wipe as they free (docs/decisions/039-wipe-freed.md): what they give up is overwritten soon after it is free.
+//! Layers of volumes that wipe as they free (docs/decisions/036-secure-delete.md): what they give up is overwritten soon after it is free.
 //! F1: a block that such a layer gives up is marked where that becomes known, by whoever knows the layer; the mark goes with it until it is free.
 //! F2: in doubt a layer is one of them: if it is newer than what the metadata service has told; if it is dropped by a join or with its PG, or since others have heard before
 //! that it is retired, for then its volume may be gone and not told of any more; if a block of it is damaged, since what lies there may be anybody's.

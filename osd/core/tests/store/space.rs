@@ -234,7 +234,7 @@ fn memory_for_each_chunk_is_small_and_a_mount_reads_each_index_page_once() {
     assert!(outcome.bad.is_empty() && outcome.data.is_empty());
 }
 
-/// For docs/decisions/012: run with --release --ignored --nocapture.
+/// For docs/decisions/011-store-index-and-checkpoints.md: run with --release --ignored --nocapture.
 #[test]
 #[ignore = "a measurement of some minutes"]
 fn measure_mount() {

@@ -1,5 +1,5 @@
 //! Which position each copy of an erasure-coded PG has after a restore. Since the backup, members may have come, or left and come back to another
-//! one (docs/decisions/081-positions-by-checksums.md).
+//! one (docs/decisions/061-restoring-metadata.md).
 //!
 //! X3: no copy gets a position of data that its checksums rule out.
 //! X4: checksums don't tell one parity from another. There the backup's word counts, and a copy of which it knows nothing gets none.
