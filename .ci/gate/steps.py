@@ -42,6 +42,8 @@ REPLICATION = Files(
     )
 )
 VOLUME_API = Files(paths=("volume-api/src/", ".ci/openstack", ".ci/clients/"))
+PACKAGING = Files(paths=("packaging/", "integrations/", ".ci/installation/", "README.md", "docs/install.md"))
+MANUAL = PRODUCT.plus(".ci/manual/", "README.md", "docs/")
 
 PLANTS = "binary_id(ashlar-chaos::plants)"
 PARTITIONS = "binary_id(ashlar::partitions)"
@@ -148,6 +150,7 @@ def gate_steps(numbers: Numbers) -> list[Step]:
         Step("format", gate, "rustfmt", ("cargo", "fmt", "--all", "--", "--check"), needs_build=False),
         Step("shellcheck", gate, "lints of shell scripts", (".ci/lint", "shell"), needs_build=False),
         Step("python", gate, "ruff and mypy", (".ci/lint", "python"), needs_build=False),
+        Step("manual-links", gate, "the links in the manual", (".ci/manual/run", "links"), needs_build=False),
         Step(
             "driver",
             gate,
@@ -177,6 +180,7 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             {"ASHLAR_TEST_EC": "2+1"},
             inputs=PROCESS_TESTS,
         ),
+        Step("manual-commands", gate, "the manual's commands", (".ci/manual/run", "commands"), inputs=MANUAL),
         Step("flows", gate, "OpenStack's clients", (".ci/openstack", "--only", "flows"), inputs=OPENSTACK),
         Step(
             "simulator-tests",
@@ -285,6 +289,26 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             )
         ),
         Step(
+            "packages",
+            heavy,
+            "install, upgrade, reboot and purge in systemd containers",
+            (".ci/installation/run",),
+            inputs=PRODUCT.plus(*PACKAGING.paths, ".ci/release/", ".ci/packages", "CHANGELOG.md", "docs/"),
+            watches=PACKAGING.plus("cli/src/setup/", "cli/src/commands/enrol.rs", "gateway/src/restart"),
+            seconds=300,
+            first_seconds=150,
+        ),
+        Step(
+            "ceph-import",
+            heavy,
+            "an RBD image is imported from a real Ceph cluster",
+            (".ci/manual/run", "ceph"),
+            inputs=MANUAL,
+            watches=Files(paths=("docs/ceph.md", ".ci/manual/", "images/", "cli/src/transfer/")),
+            seconds=120,
+            first_seconds=60,
+        ),
+        Step(
             "benchmarks",
             heavy,
             "a short run of the benchmarks that checks their data",
@@ -324,6 +348,11 @@ def requested_steps(checkout: Path) -> list[Step]:
         ("keystone", "OpenStack's clients with a real Keystone", (".ci/openstack", "--keystone")),
     )
     steps = [Step(name, Tier.ON_REQUEST, about, command) for name, about, command in scripts]
+    own_builds = (
+        ("packages-dist", "the release packages on Debian 12 and 13", (".ci/installation/run", "--dist")),
+        ("cargo-install", "cargo install --git on Debian 13", (".ci/installation/cargo-install",)),
+    )
+    steps += [Step(name, Tier.ON_REQUEST, about, command, needs_build=False) for name, about, command in own_builds]
     for aim in ("cluster", "splits", "shares", "lost-blocks"):
         steps += simulation(f"aim-{aim}", Tier.ON_REQUEST, "aims", range(2000), "--aim", aim)
     for aim in ("stripes", "isolate-primary", "joiner", "power-loss", "lost-blocks", "lost-shards"):

@@ -1,0 +1,32 @@
+# Sourced after .ci/packages: creates Debian root file systems and keeps them in the cache.
+# shellcheck shell=bash
+
+host_release() { sed -n 's/^VERSION_CODENAME=//p' /etc/os-release; }
+
+# skip_unless_root WHAT
+skip_unless_root() {
+    if [ "$(id -u)" -ne 0 ] || ! grep -qx ID=debian /etc/os-release || ! unshare --mount --net --pid --fork true; then
+        echo "SKIPPED: $1, which needs Debian, root and namespaces"
+        exit
+    fi
+}
+
+# debian_root RELEASE PACKAGE...: prints the path of a minimal root with these packages.
+debian_root() {
+    local release=$1 root mirror
+    shift
+    root=${cache:?}/roots/$release-$(sha256sum <<<"$*" | cut -c 1-8)
+    if [ ! -d "$root" ]; then
+        install_packages mmdebstrap
+        say "creating a root file system of Debian $release"
+        # shellcheck disable=SC2016 # apt expands the field, not the shell
+        mirror=$(apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $(host_release)" | sed -n 1p)
+        rm -rf --one-file-system "$root.partial"
+        mkdir -p "$root.partial"
+        # The mounts of an interrupted run disappear with the namespace.
+        unshare --mount mmdebstrap --variant=apt --include="$*" --aptopt="$(apt-config dump Acquire)" \
+            "$release" "$root.partial" "$mirror" || fail "mmdebstrap could not create $root"
+        mv "$root.partial" "$root"
+    fi >&2
+    echo "$root"
+}

@@ -1,0 +1,169 @@
+"""The life of a cluster that is installed by following the manual."""
+
+import re
+import shutil
+import tempfile
+import unittest
+from pathlib import Path
+
+from checks import eventually, require_same_bytes
+from container import Container
+from nbd_client import MIB, NbdClient
+from shell import artifact, run
+from testbed import NBD_PORT, three_hosts, wait_until_healthy
+from walkthrough import follow
+from writer import Writer
+
+WRITTEN_BY_README = bytes([7]) * MIB
+KEPT = "/etc/ashlar /var/lib/ashlar"
+
+
+def daemons(host: Container) -> dict[str, str]:
+    """The binary of each running daemon, by process id. The kernel appends "(deleted)" to one that was replaced."""
+    pids = host.run("systemctl show --property=MainPID --value 'ashlar-*.service'").split()
+    return {pid: host.run(f"readlink /proc/{pid}/exe").strip() for pid in pids if pid != "0"}
+
+
+def provide_newer_package(hosts: list[Container]) -> None:
+    """Only its version differs. The release test covers upgrades between different binaries."""
+    with tempfile.TemporaryDirectory() as directory:
+        tree, package = Path(directory, "tree"), Path(directory, "newer.deb")
+        run("dpkg-deb", "--raw-extract", artifact("*.deb"), tree)
+        run("sed", "-i", "/^Version:/s/$/+1/", tree / "DEBIAN/control")
+        run("dpkg-deb", "-Znone", "--build", tree, package)
+        for host in hosts:
+            shutil.copy(package, host.root / "opt")
+
+
+class Hosts(unittest.TestCase):
+    def test_install_page(self) -> None:
+        with three_hosts() as hosts:
+            follow("docs/install.md", hosts)
+            wait_until_healthy(hosts[0])
+            with Writer(NBD_PORT, "disk1", self.read(MIB)) as writer:
+                writer.wait_for_writes()
+            self.verify(writer)
+
+    def test_readme_upgrade_reboot_and_purge(self) -> None:
+        with three_hosts() as self.hosts:
+            self.admin = self.hosts[0]
+            typed = follow("README.md", self.hosts)
+            self.assertLessEqual(len(typed), 12)
+            wait_until_healthy(self.admin)
+            require_same_bytes("disk1", self.read(MIB), WRITTEN_BY_README)
+            self.admin.type("systemctl enable --now ashlar-api")
+            self.wait_for_api()
+            with Writer(NBD_PORT, "disk1", WRITTEN_BY_README + bytes(15 * MIB)) as writer:
+                self.repeat_setup(typed)
+                self.upgrade(writer)
+                self.reboot_in_maintenance(self.hosts[2], writer)
+            self.verify(writer)
+            self.reboot_all_with_a_late_disk(self.hosts[1])
+            self.verify(writer)
+            self.purge_and_reinstall()
+            self.verify(writer)
+            self.purge_data()
+
+    def read(self, length: int) -> bytes:
+        with NbdClient(NBD_PORT, "disk1") as disk:
+            return b"".join(disk.read(offset, MIB) for offset in range(0, length, MIB))
+
+    def verify(self, writer: Writer) -> None:
+        require_same_bytes("disk1", self.read(len(writer.contents)), bytes(writer.contents))
+
+    def wait_for_api(self) -> None:
+        eventually(lambda: self.admin.run(". /var/lib/ashlar/openrc; ashlar volume list --api"))
+
+    def repeat_setup(self, typed: list[tuple[Container, str]]) -> None:
+        for host, command in typed:
+            if command.startswith(("ashlar init", "ashlar join", "ashlar osd create")):
+                host.type(command)
+        wait_until_healthy(self.admin)
+
+    def upgrade(self, writer: Writer) -> None:
+        provide_newer_package(self.hosts)
+        before = [daemons(host) for host in self.hosts]
+        # Unlike the writer, this client never reconnects.
+        with NbdClient(NBD_PORT, "disk1") as connection:
+            self.interrupt_upgrade(self.hosts[1])
+            advice = self.admin.type("apt install /opt/newer.deb")
+            for host, running in zip(self.hosts, before, strict=True):
+                host.type("apt install /opt/newer.deb")
+                self.assertRegex(host.run("dpkg-query -W -f '${Status} ${Version}' ashlar"), r"ok installed .*\+1$")
+                self.assertEqual(daemons(host), dict.fromkeys(running, "/usr/bin/ashlar (deleted)"))
+            for host, running in zip(self.hosts, before, strict=True):
+                for command in re.findall(r"^    (.+)$", advice, re.MULTILINE):
+                    (self.admin if "HOST" in command else host).type(command.replace("HOST", host.name))
+                    writer.wait_for_writes()
+                wait_until_healthy(self.admin)
+                self.assertEqual(list(daemons(host).values()), ["/usr/bin/ashlar"] * len(running))
+            self.assertEqual(connection.read(len(writer.contents), 512), bytes(512))
+        self.wait_for_api()
+
+    def interrupt_upgrade(self, host: Container) -> None:
+        """Kills dpkg in the middle of postinst, through a stand-in for a command that postinst runs."""
+        stand_in = host.root / "usr/local/bin/systemd-tmpfiles"
+        stand_in.write_text("#!/bin/sh\nkill -KILL $(cat /run/dpkg.pid) $PPID\n")
+        stand_in.chmod(0o755)
+        host.type("echo $$ >/run/dpkg.pid; exec dpkg --install /opt/newer.deb", succeeds=False)
+        stand_in.unlink()
+        self.assertIn("half-configured", host.run("dpkg --status ashlar"))
+        self.assertIn("still run the previous version", host.type("dpkg --configure -a"))
+
+    def reboot_in_maintenance(self, host: Container, writer: Writer) -> None:
+        self.admin.type(f"ashlar host maintenance enter {host.name}")
+        host.power_off()
+        writer.wait_for_writes(50)
+        self.admin.type("ashlar host maintenance enter host-2", succeeds=False)
+        host.boot()
+        self.admin.type(f"ashlar host maintenance exit {host.name}")
+        wait_until_healthy(self.admin)
+        writer.wait_for_writes()
+
+    def reboot_all_with_a_late_disk(self, late: Container) -> None:
+        for host in self.hosts:
+            host.power_off()
+        for host in self.hosts:
+            host.boot(has_disk=host is not late)
+        eventually(lambda: late.run("journalctl --boot --unit='ashlar-osd@*' --grep='waiting for the disk'"))
+        late.plug_in_disk()
+        wait_until_healthy(self.admin)
+        self.wait_for_api()
+        for host in self.hosts:
+            self.assertNotIn("Failed with result", host.run("journalctl --unit='ashlar-*' _PID=1"))
+
+    def purge_and_reinstall(self) -> None:
+        checksums = f"find {KEPT} -type f -exec sha256sum {{}} + | sort"
+        for host in self.hosts:
+            host.type("apt remove ashlar")
+            self.assertEqual(daemons(host), {})
+            before = host.run(checksums)
+            self.assertIn("Kept Ashlar's data", host.type("apt purge ashlar"))
+            self.assertEqual(host.run(checksums), before)
+            self.assertEqual(host.run("find /usr -name '*ashlar*'"), "")
+        for host in self.hosts:
+            host.type("apt install /opt/newer.deb")
+        wait_until_healthy(self.admin)
+
+    def purge_data(self) -> None:
+        host = self.hosts[2]
+        host.type("ASHLAR_PURGE_DATA=yes apt purge ashlar")
+        self.assertEqual(daemons(host), {})
+        self.assertEqual(host.run("find /etc /usr /var/lib -name '*ashlar*'"), "")
+        self.assertEqual(host.run(f"head -c 8 {host.disk}"), "ASHLsupr")
+
+    def test_tarball(self) -> None:
+        with three_hosts() as (host, *_):
+            host.type("tar -xzf ashlar-*.tar.gz -C /usr/local --strip-components=1")
+            host.type("systemd-sysusers && systemd-tmpfiles --create ashlar.conf && systemctl daemon-reload")
+            host.type("ashlar init --address 10.0.0.1 --start")
+            host.type(f"ashlar osd create --disk {host.disk} --start")
+            host.type("ashlar pool create default --replicas 1")
+            host.type("ashlar volume create disk1 --size 1GiB && ashlar volume attach disk1")
+            with Writer(NBD_PORT, "disk1", bytes(MIB)) as writer:
+                writer.wait_for_writes()
+                host.type("systemctl reload ashlar-gateway")
+                writer.wait_for_writes()
+            self.verify(writer)
+            self.assertEqual(set(daemons(host).values()), {"/usr/local/bin/ashlar"})
+            self.assertIn("/usr/local/bin/ashlar overrides", host.type("apt install ./ashlar_*.deb"))
