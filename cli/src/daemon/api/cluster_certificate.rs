@@ -3,13 +3,13 @@
 
 use crate::config::ApiConfig;
 use crate::error::{CliError, reasons};
+use crate::setup::address;
 use ashlar_trust::hosts::host_name;
 use ashlar_trust::{HttpsNames, Key, tls_provider, unix_now, validity, write_private};
 use ashlar_wire_control::ControlClient;
 use rustls::sign::CertifiedKey;
 use std::error::Error;
 use std::fs::{self, Permissions};
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -97,7 +97,7 @@ fn names(config: &ApiConfig) -> Vec<String> {
     names.extend(config.endpoint_host());
     if config.listen.ip().is_unspecified() {
         names.extend(["127.0.0.1", "::1"].map(str::to_owned));
-        names.extend(config.mds.iter().find_map(|node| source_address(node)).map(|ip| ip.to_string()));
+        names.extend(address::towards(&config.mds).ok().map(|ip| ip.to_string()));
     } else {
         names.push(config.listen.ip().to_string());
     }
@@ -105,11 +105,4 @@ fn names(config: &ApiConfig) -> Vec<String> {
     names.retain(|name| HttpsNames::new([name]).is_ok());
     names.extend(config.tls.iter().flat_map(|tls| tls.names.clone()));
     names
-}
-
-/// Connecting a datagram socket selects the source address without sending anything.
-fn source_address(destination: &str) -> Option<IpAddr> {
-    let destination = destination.to_socket_addrs().ok()?.next()?;
-    let socket = UdpSocket::bind(if destination.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-    Some(socket.connect(destination).and_then(|()| socket.local_addr()).ok()?.ip())
 }
