@@ -83,6 +83,6 @@ fn a_disk_that_is_larger_than_the_volume_is_refused_before_it_is_converted() {
     let options = Options { volume_bytes: Some(8 * MIB), ..bench.options() };
     for format in ["qcow2", "vmdk", "vdi"] {
         bench.sh(&format!("qemu-img create -f {format} large.img 100G"));
-        bench.assert_refused("large.img", &options, "has 100GiB; --size is 8MiB");
+        bench.assert_refused("large.img", &options, "has a size of 100GiB; --size is 8MiB");
     }
 }
