@@ -1,6 +1,7 @@
 //! What a command prints: the same facts for people and as JSON. Never panics: a reader that went away (`| head`) ends the
 //! command quietly.
 
+use crate::style;
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -17,6 +18,11 @@ pub struct Output {
 impl Output {
     pub fn new(human: impl Into<String>, json: impl Serialize) -> Output {
         Output { human: human.into(), json: to_value(json), failure: None }
+    }
+
+    /// Text without structure, which `--json` prints as one string.
+    pub fn text(text: &str) -> Output {
+        Output::new(text, text)
     }
 
     /// Nothing: standard output is used for something else.
@@ -88,17 +94,17 @@ impl Table {
     pub fn render(&self) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
-            self.rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
+            self.rows.iter().filter_map(|row| row.get(column)).map(|cell| style::width(cell)).max().unwrap_or(0)
         };
         let widths: Vec<usize> = (0..columns).map(width).collect();
         let mut text = String::new();
-        for row in &self.rows {
+        for (index, row) in self.rows.iter().enumerate() {
             let mut line = String::new();
             for (cell, width) in row.iter().zip(&widths) {
-                let _ = write!(line, "{cell:width$}  ");
+                let _ = write!(line, "{cell}{:padding$}", "", padding = width - style::width(cell) + 2);
             }
-            text.push_str(line.trim_end());
-            text.push('\n');
+            let line = line.trim_end();
+            let _ = if index == 0 { writeln!(text, "{}", style::heading(line)) } else { writeln!(text, "{line}") };
         }
         text
     }
@@ -107,6 +113,13 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::Table;
+
+    #[test]
+    fn colour_does_not_widen_a_column() {
+        let mut table = Table::new(&["STATE", "ID"]);
+        table.row(["\x1b[32mup\x1b[0m".to_owned(), "1".to_owned()]);
+        assert_eq!(table.render(), "STATE  ID\n\x1b[32mup\x1b[0m     1\n");
+    }
 
     #[test]
     fn columns_line_up() {

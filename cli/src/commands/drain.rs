@@ -3,16 +3,16 @@
 
 use super::move_job;
 use super::osd_set::{out, set};
-use super::plan::{self, CopyBytes, count, time_text};
+use super::plan::{self, CopyBytes, count};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, note};
+use crate::output::Output;
 use crate::placement;
-use crate::transfer::{StatusLine, interrupts};
+use crate::transfer::{Progress, Unit, interrupts};
+use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{OsdChange, Supposition};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{OsdId, format_bytes};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -27,8 +27,8 @@ pub async fn run(control: &Control, id: OsdId, wait: bool) -> Result<Output, Cli
     let stay = if copies > 0 { staying(control, id).await? } else { 0 };
     if stay > 0 {
         let what = format!(
-            "{id} can't be emptied: no other OSD may take {stay} of its {}, since there are too few OSDs, hosts, racks or zones for what its pools want; \
-             add some, or `ashlar osd out {}` all the same",
+            "cannot drain {id}: no other OSD can take {stay} of its {}, because its pools need more OSDs, hosts, racks or zones; \
+             add some, or mark it out anyway with `ashlar osd out {}`",
             count(copies, "copy", "copies"),
             id.0
         );
@@ -78,7 +78,8 @@ struct Drain {
 impl Drain {
     async fn wait(&self, control: &Control, mut view: ClusterView) -> Result<Output, CliError> {
         let mut interrupt = interrupts()?;
-        let mut line = StatusLine::new();
+        let unit = Unit::Items { plural: "copies", bytes_each: self.copy_bytes };
+        let mut progress = Progress::starting_at(format!("draining {}", self.id), unit, 0, self.copies as u64);
         let (mut left, mut changed) = (self.copies, Instant::now());
         while left > 0 {
             tokio::select! {
@@ -87,10 +88,9 @@ impl Drain {
             }
             view.apply(control.view_since(view.revision).await?);
             if placement::place(&view, self.id).out.is_none() {
-                line.end();
                 return Ok(self
                     .output(left)
-                    .failed(Some(format!("{} is in again: somebody wanted that meanwhile", self.id))));
+                    .failed(Some(format!("the drain stopped because {} was marked in again", self.id))));
             }
             // A member that is down leaves at once: the job knows of the copies that are still being made in its place.
             let now = match placement::copies_on(&view, self.id) {
@@ -106,44 +106,28 @@ impl Drain {
             } else if changed.elapsed() > DOUBT {
                 changed = Instant::now();
                 if staying(control, self.id).await? > 0 {
-                    line.end();
-                    note(&format!(
-                        "no other OSD may take what is left on {}: add OSDs, or `ashlar osd in {}`",
+                    progress.note(&format!(
+                        "no other OSD can take the remaining data of {}: add OSDs, or run `ashlar osd in {}`",
                         self.id, self.id.0
                     ));
                 }
             }
-            if line.is_due() {
-                line.say(&self.progress(left));
-            }
+            progress.set_remaining(left as u64);
         }
-        line.end();
         Ok(self.output(left))
-    }
-
-    fn progress(&self, left: usize) -> String {
-        let moved = (self.copies.saturating_sub(left)) as u64 * self.copy_bytes;
-        let bytes_left = left as u64 * self.copy_bytes;
-        let rate = (moved as f64 / self.begun.elapsed().as_secs_f64().max(0.001)) as u64;
-        let text =
-            format!("emptying {}: {} left, about {}", self.id, count(left, "copy", "copies"), format_bytes(bytes_left));
-        match rate {
-            0 => text,
-            rate => format!("{text}; {}/s, {} to go", format_bytes(rate >> 20 << 20), time_text(bytes_left, rate)),
-        }
     }
 
     fn output(&self, left: usize) -> Output {
         let (id, moved) = (self.id, self.copies.saturating_sub(left));
         let text = match left {
-            0 if moved == 0 => format!("{id} is empty; `ashlar osd remove {}` takes it out of the cluster", id.0),
+            0 if moved == 0 => format!("{id} is empty; `ashlar osd remove {}` removes it from the cluster", id.0),
             0 => format!(
-                "{id} is empty: {} moved to other OSDs; `ashlar osd remove {}` takes it out of the cluster",
+                "{id} is empty: {} moved to other OSDs; `ashlar osd remove {}` removes it from the cluster",
                 count(moved, "copy", "copies"),
                 id.0
             ),
             _ => format!(
-                "{id} goes on being emptied, {} left; `ashlar osd in {}` is the way back",
+                "{id} continues to drain in the background, {} left; `ashlar osd in {}` cancels the drain",
                 count(left, "copy is", "copies are"),
                 id.0
             ),
@@ -175,15 +159,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_tells_what_is_left_and_how_long_it_takes() {
-        let begun = Instant::now().checked_sub(Duration::from_secs(10)).expect("the machine is up for longer");
-        let drain = Drain { id: OsdId(3), copies: 8, copy_bytes: 1 << 30, begun };
-        assert_eq!(drain.progress(8), "emptying osd.3: 8 copies left, about 8GiB");
-        let half = drain.progress(4);
-        assert!(
-            half.starts_with("emptying osd.3: 4 copies left, about 4GiB; 40") && half.ends_with(" s to go"),
-            "{half}"
-        );
+    fn the_result_says_whether_copies_are_left() {
+        let drain = Drain { id: OsdId(3), copies: 8, copy_bytes: 1 << 30, begun: Instant::now() };
         assert!(drain.output(1).human.contains("1 copy is left"));
         assert_eq!(drain.output(0).json["empty"], true);
     }

@@ -81,7 +81,7 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
             return Err(failed(&error, what_now));
         }
         Err(error) => {
-            return Err(failed(&error, "; the same command with --resume goes on".to_owned()));
+            return Err(failed(&error, "; repeat the command with --resume to continue".to_owned()));
         }
     };
     detached?;
@@ -167,9 +167,9 @@ async fn set_provision(control: &Control, name: &Name, provision: Provision) -> 
 /// Deletes what was made of the volume, and says so.
 async fn undo(control: &Control, name: &Name) -> String {
     match control.ask(ControlRequest::VolumeDelete { name: name.clone(), with_snapshots: false }).await {
-        Ok(_) => "; the volume is deleted again".to_owned(),
+        Ok(_) => "; the incomplete volume was deleted".to_owned(),
         // Why the import failed is more to the point than what this met.
-        Err(_) => format!("; `ashlar volume delete {name}` removes what there is of it"),
+        Err(_) => format!("; `ashlar volume delete {name}` removes the incomplete volume"),
     }
 }
 
@@ -179,14 +179,17 @@ async fn check_volume(control: &Control, name: &Name, size: u64, pool: Option<&N
             Err(CliError::Conflict { what: format!("volume {name} is in pool {}", volume.pool_name) })
         }
         ControlReply::Volume(volume) if volume.disk_mode == DiskMode::IndependentNonpersistent => {
-            let (mode, way) =
-                (volume.disk_mode.word(), "`--disk-mode dependent` makes it one that keeps what is imported");
-            Err(CliError::Conflict { what: format!("volume {name} is {mode}; `volume set {name}` with {way}") })
+            let mode = volume.disk_mode.word();
+            Err(CliError::Conflict {
+                what: format!(
+                    "volume {name} is {mode} and would discard the import; run `ashlar volume set {name} --disk-mode dependent` first"
+                ),
+            })
         }
         ControlReply::Volume(volume) if volume.size == size => Ok(()),
         ControlReply::Volume(volume) => {
             let (has, needs) = (format_bytes(volume.size), format_bytes(size));
-            let what = format!("volume {name} has {has}, the image {needs}: it was not made for this image");
+            let what = format!("cannot resume the import: volume {name} is {has}, but the image is {needs}");
             Err(CliError::Conflict { what })
         }
         reply => Err(CliError::unexpected("volume show", &reply)),

@@ -6,8 +6,8 @@ use crate::args::{JobArgs, JobCommand};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::health::Problem;
-use crate::output::{Output, Table, note, to_value};
-use crate::transfer::Progress;
+use crate::output::{Output, Table, to_value};
+use crate::transfer::{Progress, Unit};
 use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo};
 use ashlar_types::job::{JobInfo, JobKind, JobState};
 use ashlar_types::{JobId, Name, VolumeId, format_bytes};
@@ -54,17 +54,17 @@ pub async fn run(control: &Control, command: JobCommand) -> Result<Output, CliEr
             Ok(Output::new(describe(&job), job_json(&job)))
         }
         JobCommand::Pause { job } => set(control, job, |job| (job.rate, true), "paused").await,
-        JobCommand::Resume { job } => set(control, job, |job| (job.rate, false), "going on").await,
+        JobCommand::Resume { job } => set(control, job, |job| (job.rate, false), "resumed").await,
         JobCommand::Rate { job, rate } => {
             let text = match rate.0 {
-                Some(rate) => format!("writing at most {} a second", format_bytes(rate)),
-                None => "writing as fast as it goes".to_owned(),
+                Some(rate) => format!("limited to {}/s", format_bytes(rate)),
+                None => "no longer rate-limited".to_owned(),
             };
             set(control, job, |job| (rate.0, job.paused), &text).await
         }
         JobCommand::Cancel { job } => {
             control.ask(ControlRequest::JobCancel { job }).await?;
-            Ok(Output::new(format!("{job} given up"), CancelledJson { id: job.0, cancelled: true }))
+            Ok(Output::new(format!("{job} cancelled"), CancelledJson { id: job.0, cancelled: true }))
         }
     }
 }
@@ -78,7 +78,11 @@ async fn set(
     let (rate, paused) = change(&find(control, job).await?);
     let job = ask(control, ControlRequest::JobSet { job, rate, paused }).await?;
     // What was set counts when it is taken out.
-    let rests = if job.state == JobState::Paused && !job.paused { ", once its volume is out of the bin" } else { "" };
+    let rests = if job.state == JobState::Paused && !job.paused {
+        "; it continues once its volume is restored from the bin"
+    } else {
+        ""
+    };
     Ok(Output::new(format!("{} is {is_now}{rests}", job.id), job_json(&job)))
 }
 
@@ -116,20 +120,16 @@ pub async fn attend(control: &Control, mut job: JobInfo, args: JobArgs) -> Resul
     if args.no_wait {
         return Ok(None);
     }
-    let (id, begun_at) = (job.id, job.position);
-    let mut progress = Progress::new(format!("{} {}", doing(job.kind), job.volume_name), job.total);
-    progress.add(begun_at);
-    let (mut position, mut unnoticed_since, mut waits_since, mut said) =
-        (begun_at, Instant::now(), Instant::now(), None);
+    let (id, label) = (job.id, format!("{} {}", doing(job.kind), job.volume_name));
+    let mut progress = Progress::starting_at(label, Unit::Bytes, job.position, job.total);
+    let (mut unnoticed_since, mut waits_since, mut said) = (Instant::now(), Instant::now(), None);
     loop {
         tokio::time::sleep(PAUSE).await;
         let Some(now) = list(control).await?.into_iter().find(|job| job.id == id) else { break };
         if now.state == JobState::Failed {
-            progress.end();
             return Ok(Some(now));
         }
-        progress.add(now.position.saturating_sub(position));
-        position = position.max(now.position);
+        progress.set(now.position, now.total);
         // Nobody has taken it, or who has it is silent.
         let is_noticed = now.state != JobState::Waiting || now.gateway.is_some();
         if is_noticed {
@@ -139,20 +139,19 @@ pub async fn attend(control: &Control, mut job: JobInfo, args: JobArgs) -> Resul
             waits_since = Instant::now();
         }
         let trouble = match (&now.trouble, &now.waits_for) {
-            (Some(trouble), _) => Some(format!("{id} doesn't get on: {trouble}; it goes on by itself when it can")),
-            (None, _) if now.paused => Some(format!("{id} is paused; `ashlar job resume {id}` goes on with it")),
+            (Some(trouble), _) => Some(format!("{id} is stalled: {trouble}; the job retries automatically")),
+            (None, _) if now.paused => Some(format!("{id} is paused; `ashlar job resume {id}` resumes it")),
             (None, _) if unnoticed_since.elapsed() > UNNOTICED => {
-                Some(format!("no gateway works on {id}: is one running? `ashlar status` shows it"))
+                Some(format!("no gateway is working on {id}; check with `ashlar status` that one is running"))
             }
             (None, Some(what)) if is_noticed && waits_since.elapsed() > UNNOTICED => {
-                Some(format!("{id} waits for {what}"))
+                Some(format!("{id} is waiting for {what}"))
             }
             _ => None,
         };
         if trouble != said {
             if let Some(trouble) = &trouble {
-                progress.end();
-                note(trouble);
+                progress.note(trouble);
             }
             said = trouble;
         }
@@ -165,11 +164,11 @@ pub fn check(provision: Option<Provision>, shrinks: bool, args: JobArgs) -> Resu
     let is_eager = provision == Some(Provision::Eager);
     if args.rate.is_some() && shrinks && !is_eager {
         return Err(CliError::Conflict {
-            what: "--rate is for `--provision eager`: shrinking writes nothing".to_owned(),
+            what: "--rate requires `--provision eager`: shrinking writes nothing".to_owned(),
         });
     }
     match (args.rate.is_some() || args.no_wait) && !is_eager && !shrinks {
-        true => Err(CliError::Conflict { what: "--rate and --no-wait are for `--provision eager`".to_owned() }),
+        true => Err(CliError::Conflict { what: "--rate and --no-wait require `--provision eager`".to_owned() }),
         false => Ok(()),
     }
 }
@@ -224,7 +223,7 @@ fn state_word(state: JobState) -> &'static str {
 /// In one line.
 pub fn summary(job: &JobInfo) -> String {
     let (doing, state) = (doing(job.kind), state_word(job.state));
-    let waits = job.waits_for.as_ref().map_or_else(String::new, |what| format!(", waits for {what}"));
+    let waits = job.waits_for.as_ref().map_or_else(String::new, |what| format!(", waiting for {what}"));
     format!("{} {doing}, {state}, {} % of {}{waits}", job.id, percent(job), format_bytes(job.total))
 }
 
@@ -232,10 +231,11 @@ pub fn problems(jobs: &[JobInfo]) -> impl Iterator<Item = Problem> + '_ {
     jobs.iter().filter_map(|job| {
         let trouble = job.trouble.as_ref()?;
         let volume = &job.volume_name;
-        let what_to_do = format!("mend that; or `ashlar job cancel {}`, and what is done stays", job.id);
+        let what_to_do =
+            format!("fix the cause, or run `ashlar job cancel {}`, which keeps the work already done", job.id);
         Some(Problem {
-            what: format!("{} ({} {volume}) doesn't get on: {trouble}", job.id, doing(job.kind)),
-            means: "it is tried again by itself, again and again".into(),
+            what: format!("{} ({} {volume}) is stalled: {trouble}", job.id, doing(job.kind)),
+            means: "the job retries automatically until it succeeds".into(),
             what_to_do,
         })
     })
@@ -260,7 +260,7 @@ fn describe(job: &JobInfo) -> String {
         let _ = writeln!(text, "gateway     {gateway}");
     }
     if job.paused {
-        let _ = writeln!(text, "paused      by an operator; `ashlar job resume {}` goes on with it", job.id);
+        let _ = writeln!(text, "paused      by an operator; `ashlar job resume {}` resumes it", job.id);
     }
     if let Some(what) = &job.waits_for {
         let _ = writeln!(text, "waits for   {what}");
@@ -269,7 +269,7 @@ fn describe(job: &JobInfo) -> String {
         let _ = writeln!(text, "trouble     {trouble}");
     }
     if job.state == JobState::Failed {
-        let _ = writeln!(text, "            it is over; `ashlar job cancel {}` forgets it", job.id);
+        let _ = writeln!(text, "            the job has failed; `ashlar job cancel {}` removes it", job.id);
     }
     text
 }

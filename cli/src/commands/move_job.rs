@@ -17,7 +17,7 @@ pub async fn status(control: &Control) -> Result<RecoveryStatus, CliError> {
         Ok(ControlReply::Recovery(status)) => Ok(status),
         // An older leader keeps neither faults nor such jobs.
         Err(CliError::Control(ControlClientError::NotUnderstood { .. })) => Ok(RecoveryStatus::default()),
-        other => Err(CliError::unexpected("the state of recovery", &other?)),
+        other => Err(CliError::unexpected("recovery status", &other?)),
     }
 }
 
@@ -33,7 +33,7 @@ pub async fn run(control: &Control, command: &JobCommand) -> Result<Option<Outpu
     let change = match command {
         Cancel { .. } => {
             control.ask(ControlRequest::JobCancel { job: id }).await?;
-            let text = format!("{id} given up: the setting is what it was, and copies that have moved go back");
+            let text = format!("{id} cancelled: the previous setting is restored, and moved replicas will move back");
             return Ok(Some(Output::new(text, CancelledJson { id: id.0, cancelled: true })));
         }
         Pause { .. } => Some((None, true)),
@@ -56,7 +56,7 @@ pub async fn announce(
     mut output: Output,
 ) -> Result<Output, CliError> {
     if let Some(job) = status(control).await?.jobs.iter().find(|job| is_its(job.goal) && job.left > 0) {
-        output.human.push_str(&format!("\n`ashlar job show {}` tells how far it is", job.id));
+        output.human.push_str(&format!("\n`ashlar job show {}` shows the progress", job.id));
         output.json["job"] = job.id.0.into();
     }
     Ok(output)

@@ -5,7 +5,8 @@ use crate::args::ScrubArgs;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::health::name_some;
-use crate::output::{Output, note};
+use crate::output::Output;
+use crate::transfer::{Progress, Unit};
 use ashlar_types::PgId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::scrub::{PgScrub, ScrubReport};
@@ -15,24 +16,20 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// How often the view is looked at.
 const LOOK: Duration = Duration::from_millis(100);
-/// How often progress is told.
-const TELL: Duration = Duration::from_secs(1);
 
 pub async fn run(control: &Control, args: &ScrubArgs) -> Result<Output, CliError> {
     let target = args.target();
     if args.cancel {
         let (_, pgs) = control.scrub(ControlRequest::ScrubCancel { target }).await?;
-        let text = format!("scrubs of {} placement groups withdrawn", pgs.len());
+        let text = format!("scrubs of {} placement groups cancelled", pgs.len());
         return Ok(Output::new(text, WithdrawnJson { withdrawn: pgs.len() }));
     }
     let begin = Instant::now();
     let before = control.view().await?;
     let (number, pgs) = control.scrub(ControlRequest::ScrubStart { target, deep: args.deep }).await?;
     if !args.wait {
-        let text = format!(
-            "scrub {number} of {} placement groups is asked for; `ashlar status` shows how far it is",
-            pgs.len()
-        );
+        let text =
+            format!("scrub {number} of {} placement groups requested; `ashlar status` shows the progress", pgs.len());
         return Ok(Output::new(text, RequestedJson { number, deep: args.deep, pgs: pgs.len() }));
     }
     let outcome = wait(control, number, &pgs, &before).await?;
@@ -49,15 +46,21 @@ struct Outcome {
 
 async fn wait(control: &Control, number: u64, pgs: &[PgId], before: &ClusterView) -> Result<Outcome, CliError> {
     let mut view = control.view().await?;
-    let mut told = None;
+    let unit = Unit::Items { plural: "PGs", bytes_each: 0 };
+    let mut progress = Progress::starting_at("scrubbing".to_owned(), unit, 0, pgs.len() as u64);
+    let mut was_blocked = false;
     loop {
         let pgs = super::growth::with_children(before, &view, pgs);
         let (outcome, waiting) = look(&view, number, &pgs);
-        let is_due = told.is_none_or(|(at, count): (Instant, usize)| at.elapsed() >= TELL && count != waiting.len());
-        if is_due || waiting.is_empty() {
-            told = Some((Instant::now(), waiting.len()));
-            note(&progress(&view, pgs.len(), &waiting));
+        progress.set_remaining(waiting.len() as u64);
+        let blocked = blocked(&view, &waiting);
+        if !blocked.is_empty() && !was_blocked {
+            let names = name_some(blocked.iter().copied());
+            progress.note(&format!(
+                "waiting for {names}: a PG is scrubbed once it has a primary and has finished recovery"
+            ));
         }
+        was_blocked = !blocked.is_empty();
         if waiting.is_empty() {
             return Ok(outcome);
         }
@@ -87,19 +90,13 @@ fn look(view: &ClusterView, number: u64, pgs: &[PgId]) -> (Outcome, Vec<PgId>) {
     (outcome, waiting)
 }
 
-fn progress(view: &ClusterView, all: usize, waiting: &[PgId]) -> String {
+fn blocked(view: &ClusterView, waiting: &[PgId]) -> Vec<PgId> {
     let is_up = |osd: &ashlar_types::OsdId| view.osds.get(osd).is_some_and(|osd| osd.up);
     let cannot_begin = |pg: &&PgId| {
         let Some(config) = view.pgs.get(pg) else { return false };
         config.primary.is_none() || config.joining().any(|member| is_up(&member))
     };
-    let held_up: Vec<PgId> = waiting.iter().filter(cannot_begin).copied().collect();
-    let mut text = format!("scrubbed {} of {all} PGs", all - waiting.len());
-    if !held_up.is_empty() {
-        let names = name_some(held_up.into_iter());
-        text.push_str(&format!("; {names} must first have a primary and all members that are up in sync"));
-    }
-    text
+    waiting.iter().filter(cannot_begin).copied().collect()
 }
 
 impl Outcome {
@@ -120,7 +117,7 @@ impl Outcome {
         );
         if !self.degraded.is_empty() {
             let names = name_some(self.degraded.iter().copied());
-            text.push_str(&format!("\nnot all members were up, and compared, in {names}"));
+            text.push_str(&format!("\nsome members were down and were not compared in {names}"));
         }
         let json = ResultJson {
             number,
@@ -141,7 +138,7 @@ impl Outcome {
             let names = name_some(inconsistent.into_iter());
             Some(format!("inconsistencies are left in {names}; `ashlar status` says what to do"))
         } else if !self.withdrawn.is_empty() {
-            Some(format!("the scrub of {} placement groups was withdrawn", self.withdrawn.len()))
+            Some(format!("the scrub of {} placement groups was cancelled", self.withdrawn.len()))
         } else {
             None
         };
@@ -167,7 +164,7 @@ pub fn summary(view: &ClusterView, now: u64) -> String {
         match (never, ages.max()) {
             (0, Some(age)) => format!("all within {}", span(age)),
             (never, _) if never == scrubs.len() => "none yet".to_owned(),
-            (never, _) => format!("{never} PGs never"),
+            (never, _) => format!("{never} PGs never scrubbed"),
         }
     };
     let mut text = match wishes.len() {

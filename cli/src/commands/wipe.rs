@@ -5,7 +5,7 @@ use crate::args::WipeCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::health::Problem;
-use crate::output::{Output, Table, note, to_value};
+use crate::output::{Output, Table, to_value};
 use crate::transfer::Progress;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::wipe::{WipeInfo, WipePart, WipeState};
@@ -40,8 +40,10 @@ pub async fn run(control: &Control, command: WipeCommand) -> Result<Output, CliE
             ControlReply::Wipes(left) => {
                 let names = |info: &WipeInfo| given_up(info).map(|part| part.osd.to_string()).collect::<Vec<_>>();
                 let names: Vec<String> = left.iter().flat_map(names).collect();
-                let text =
-                    format!("{wipe} waits no more; its record says that these have not wiped: {}", names.join(", "));
+                let text = format!(
+                    "{wipe} is no longer waiting; its record lists these OSDs as not wiped: {}",
+                    names.join(", ")
+                );
                 Ok(Output::new(text, left.iter().map(wipe_json).collect::<Vec<_>>()))
             }
             _ => Ok(Output::new(format!("{wipe} forgotten"), ForgottenJson { id: wipe.0, forgotten: true })),
@@ -91,7 +93,7 @@ pub async fn delete(control: &Control, requests: Vec<ControlRequest>, no_wait: b
 async fn attend(control: &Control, begun: Vec<WipeInfo>) -> Result<Vec<WipeInfo>, CliError> {
     let ids: BTreeSet<WipeId> = begun.iter().map(|wipe| wipe.id).collect();
     let mut known = begun;
-    let mut progress: Option<(Progress, u64)> = None;
+    let mut progress = Progress::new("wiping free space".to_owned(), 0);
     let mut said = None;
     while known.iter().any(|wipe| matches!(wipe.state, WipeState::Deleting | WipeState::Wiping)) {
         tokio::time::sleep(PAUSE).await;
@@ -101,22 +103,15 @@ async fn attend(control: &Control, begun: Vec<WipeInfo>) -> Result<Vec<WipeInfo>
         }
         known = now;
         let left: u64 = control.status().await?.usage.values().map(|usage| usage.wipe_left).sum();
-        match &mut progress {
-            Some((progress, before)) => {
-                progress.add(before.saturating_sub(left));
-                *before = left.min(*before);
-            }
-            None if left > 0 => progress = Some((Progress::new("wiping free space".to_owned(), left), left)),
-            None => {}
-        }
+        progress.set_remaining(left);
         let waits: BTreeSet<OsdId> =
             known.iter().flat_map(awaited).filter(|part| !part.up).map(|part| part.osd).collect();
         if !waits.is_empty() && said.as_ref() != Some(&waits) {
-            if let Some((progress, _)) = &mut progress {
-                progress.end();
-            }
             let names: Vec<String> = waits.iter().map(ToString::to_string).collect();
-            note(&format!("waiting for {}, down now: wiped when back (no need to wait here)", names.join(", ")));
+            progress.note(&format!(
+                "waiting for {} (down); an OSD is wiped when it returns, even if you interrupt this command",
+                names.join(", ")
+            ));
             said = Some(waits);
         }
     }
@@ -150,10 +145,10 @@ pub fn summary(wipe: &WipeInfo) -> String {
     let reports = || wipe.parts.iter().filter_map(|part| part.report);
     match wipe.state {
         WipeState::Kept => format!(
-            "volume {name} is deleted; clones stand on it ({}), and it is wiped when the last is gone ({id})",
+            "volume {name} is deleted; it still has clones ({}) and will be wiped when the last one is gone ({id})",
             wipe.clones
         ),
-        WipeState::Deleting => format!("volume {name} is being deleted, and wiped then ({id})"),
+        WipeState::Deleting => format!("volume {name} is being deleted and will then be wiped ({id})"),
         WipeState::Wiping => {
             format!("volume {name} is being wiped: {} of {} OSDs are done ({id})", told(wipe).count(), wipe.parts.len())
         }
@@ -176,7 +171,7 @@ fn describe(wipe: &WipeInfo, usage: &BTreeMap<OsdId, OsdUsage>) -> String {
     let _ = writeln!(text, "asked     {}", utc(wipe.asked_at));
     let _ = writeln!(text, "state     {}", state_word(wipe.state));
     if wipe.clones > 0 {
-        let _ = writeln!(text, "clones    {}: what they shared was kept until the last of them was gone", wipe.clones);
+        let _ = writeln!(text, "clones    {}: shared data is kept until the last clone is gone", wipe.clones);
     }
     for part in &wipe.parts {
         let _ = writeln!(text, "{:9} {}", part.osd.to_string(), describe_part(part, usage.get(&part.osd)));
@@ -187,10 +182,10 @@ fn describe(wipe: &WipeInfo, usage: &BTreeMap<OsdId, OsdUsage>) -> String {
 fn describe_part(part: &WipePart, usage: Option<&OsdUsage>) -> String {
     let Some(report) = part.report else {
         return match (part.given_up, part.up) {
-            (true, _) => "given up: what the volume held may be on it".to_owned(),
-            (false, false) => "down: it wipes when it is back".to_owned(),
+            (true, _) => "abandoned: the volume's data may remain on this OSD".to_owned(),
+            (false, false) => "down: the wipe starts when the OSD returns".to_owned(),
             (false, true) => match usage.map_or(0, |usage| usage.wipe_left) {
-                0 => "to begin".to_owned(),
+                0 => "not started".to_owned(),
                 left => format!("wiping, {} left", format_bytes(left)),
             },
         };
@@ -198,7 +193,7 @@ fn describe_part(part: &WipePart, usage: Option<&OsdUsage>) -> String {
     let (overwritten, zero) = (format_bytes(report.overwritten), format_bytes(report.found_zero));
     let mut text = format!("done {}: {overwritten} overwritten and read back, {zero} were zero", utc(report.ended_at));
     if report.unverified > 0 {
-        let _ = write!(text, "; {} overwritten, and not read back", format_bytes(report.unverified));
+        let _ = write!(text, "; {} overwritten but not verified", format_bytes(report.unverified));
     }
     if report.damaged_pages > 0 {
         let _ = write!(text, "; {} damaged index pages", report.damaged_pages);
@@ -215,10 +210,10 @@ fn unclean(wipe: &WipeInfo) -> Option<Problem> {
         .map(|part| part.osd.to_string())
         .collect();
     (!bad.is_empty()).then(|| Problem {
-        what: format!("{} (volume {}) could not read everything back on {}", wipe.id, wipe.volume_name, bad.join(", ")),
-        means: "some of what the volume held may still be on these disks".into(),
+        what: format!("{} (volume {}) could not be fully verified on {}", wipe.id, wipe.volume_name, bad.join(", ")),
+        means: "some of the volume's data may still be on these disks".into(),
         what_to_do: format!(
-            "replace and destroy them; `ashlar wipe show {0}` has the figures, `ashlar wipe forget {0}` ends this",
+            "replace and destroy the disks; `ashlar wipe show {0}` shows details, and `ashlar wipe forget {0}` clears this warning",
             wipe.id
         ),
     })
@@ -228,10 +223,10 @@ pub fn problems(wipes: &[WipeInfo]) -> impl Iterator<Item = Problem> + '_ {
     let waiting = wipes.iter().filter_map(|wipe| {
         let down: Vec<String> = awaited(wipe).filter(|part| !part.up).map(|part| part.osd.to_string()).collect();
         (!down.is_empty()).then(|| Problem {
-            what: format!("{} (volume {}) waits for {}, down now", wipe.id, wipe.volume_name, down.join(", ")),
-            means: "what the volume held may still be on these disks".into(),
+            what: format!("{} (volume {}) is waiting for {} (down)", wipe.id, wipe.volume_name, down.join(", ")),
+            means: "the volume's data may still be on these disks".into(),
             what_to_do: format!(
-                "start them again, and they wipe; if they never come back, destroy their disks and `ashlar wipe forget {} --give-up`",
+                "start the OSDs to finish the wipe; if they are lost, destroy their disks and run `ashlar wipe forget {} --give-up`",
                 wipe.id
             ),
         })
@@ -331,7 +326,7 @@ mod tests {
         let info = wipe(WipeState::Wiping, vec![part(1, true, Some(0)), part(2, true, None), part(3, false, None)]);
         let problems: Vec<Problem> = problems(std::slice::from_ref(&info)).collect();
         assert_eq!(problems.len(), 1);
-        assert_eq!(problems[0].what, "wipe.3 (volume v) waits for osd.3, down now");
+        assert_eq!(problems[0].what, "wipe.3 (volume v) is waiting for osd.3 (down)");
         assert_eq!(summary(&info), "volume v is being wiped: 1 of 3 OSDs are done (wipe.3)");
     }
 
@@ -339,9 +334,9 @@ mod tests {
     fn what_could_not_be_read_back_is_said() {
         let info = wipe(WipeState::Done, vec![part(1, true, Some(0)), part(2, true, Some(8192))]);
         let problems: Vec<Problem> = problems(std::slice::from_ref(&info)).collect();
-        assert_eq!(problems[0].what, "wipe.3 (volume v) could not read everything back on osd.2");
+        assert_eq!(problems[0].what, "wipe.3 (volume v) could not be fully verified on osd.2");
         assert!(
-            describe(&info, &BTreeMap::new()).contains("8KiB overwritten, and not read back"),
+            describe(&info, &BTreeMap::new()).contains("8KiB overwritten but not verified"),
             "{}",
             describe(&info, &BTreeMap::new())
         );

@@ -7,7 +7,7 @@ mod target;
 mod url;
 
 pub use ashlar_client::Disk;
-pub use progress::{Progress, StatusLine};
+pub use progress::{Progress, Unit};
 pub use sink::{Sink, SinkError};
 pub use source::open_source;
 pub use target::{export_format, is_stdout};
@@ -34,7 +34,7 @@ pub enum CopyError {
     Terminal,
     #[error("interrupted")]
     Interrupted,
-    #[error("our own bug")]
+    #[error("internal error")]
     Task(#[from] JoinError),
 }
 
@@ -54,5 +54,6 @@ pub async fn attach(
 
 /// Ctrl-C, from now on: whatever the command has begun by then it ends in order.
 pub fn interrupts() -> Result<Signal, CliError> {
-    signal(SignalKind::interrupt()).map_err(|source| CliError::System { what: "cannot wait for Ctrl-C", source })
+    signal(SignalKind::interrupt())
+        .map_err(|source| CliError::System { what: "cannot install the Ctrl-C handler", source })
 }

@@ -18,22 +18,22 @@ static ZEROES: [u8; 64 << 10] = [0; 64 << 10];
 
 #[derive(Debug, thiserror::Error)]
 pub enum SinkError {
-    #[error("{} is there already; --force replaces it", path.display())]
+    #[error("{} already exists; --force replaces it", path.display())]
     Exists { path: PathBuf },
     #[error("{} is not a file, a device or a pipe", path.display())]
     NoFile { path: PathBuf },
-    #[error("only raw can go {to}")]
+    #[error("only raw images can be written {to}")]
     StreamFormat { to: &'static str },
     #[error(
-        "the name {} says {claimed}, and an export is raw or qcow2; convert that with `qemu-img convert`, or export to `-` and pipe it into a compressor",
+        "the name {} implies {claimed}, but an export is raw or qcow2; convert the image with `qemu-img convert`, or export to `-` and pipe it into a compressor",
         path.display()
     )]
     Name { path: PathBuf, claimed: Layer },
-    #[error("{} has {room}, which is {missing} too little; nothing was written", path.display())]
+    #[error("{} holds {room}, which is {missing} too small; nothing was written", path.display())]
     TooSmall { path: PathBuf, room: String, missing: String },
     #[error("{} is mounted or otherwise in use; nothing was written", path.display())]
     Busy { path: PathBuf },
-    #[error("a disk is not written to a terminal; redirect the output, or name a file")]
+    #[error("cannot write a disk image to a terminal; redirect the output, or name a file")]
     Terminal,
     #[error("cannot write {}", path.display())]
     Write { path: PathBuf, source: io::Error },

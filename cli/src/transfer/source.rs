@@ -1,9 +1,8 @@
 //! Opens what `volume import` names: a file, a device, a pipe, standard input or a URL.
 
-use super::{CopyError, StatusLine, url};
+use super::{CopyError, Progress, url};
 use crate::args::ImportArgs;
 use ashlar_images::{Expect, Input, Options, Source};
-use ashlar_types::format_bytes;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,16 +30,12 @@ pub async fn open_source(args: &ImportArgs) -> Result<Source, CopyError> {
         window_bytes_max: WINDOW_BYTES_MAX,
         ..Options::new(scratch.map_or(SCRATCH.into(), PathBuf::from))
     };
-    let (watch, mut line) = (options.watch.clone(), StatusLine::new());
+    let (watch, mut progress) = (options.watch.clone(), Progress::new("reading the image".to_owned(), 0));
     let mut load = std::pin::pin!(Source::load(input, options));
     loop {
         match tokio::time::timeout(TICK, &mut load).await {
             Ok(loaded) => return Ok(loaded?),
-            Err(_) if io::stderr().is_terminal() => line.say(&match watch.spooled() {
-                0 => "reading the image".to_owned(),
-                bytes => format!("reading the image: {} unpacked", format_bytes(bytes)),
-            }),
-            Err(_) => {}
+            Err(_) => progress.set(watch.spooled(), 0),
         }
     }
 }

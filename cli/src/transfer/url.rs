@@ -28,7 +28,7 @@ pub enum UrlError {
     Scheme(String),
     #[error("cannot download {url}")]
     Request { url: String, source: Box<dyn Error + Send + Sync> },
-    #[error("{url} answers {status}")]
+    #[error("{url} returned {status}")]
     Status { url: String, status: StatusCode },
     #[error("{url} redirects more than {REDIRECTS_MAX} times")]
     Redirects { url: String },
@@ -109,7 +109,7 @@ async fn receive(mut body: Incoming, frames: mpsc::Sender<io::Result<Option<Byte
         let frame = match timeout(SILENCE_MAX, body.frame()).await {
             Ok(None) => Ok(None),
             Ok(Some(Ok(frame))) => Ok(Some(frame.into_data().unwrap_or_default())),
-            Ok(Some(Err(error))) => Err(io::Error::other(format!("the download broke off: {error}"))),
+            Ok(Some(Err(error))) => Err(io::Error::other(format!("the download was interrupted: {error}"))),
             Err(_) => Err(silence()),
         };
         let is_last = !matches!(frame, Ok(Some(_)));
@@ -129,7 +129,11 @@ struct Download {
 impl Read for Download {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
         while self.frame.is_empty() && !self.is_whole {
-            match self.frames.blocking_recv().unwrap_or_else(|| Err(io::Error::other("the download broke off")))? {
+            match self
+                .frames
+                .blocking_recv()
+                .unwrap_or_else(|| Err(io::Error::other("the download was interrupted")))?
+            {
                 Some(frame) => self.frame = frame,
                 None => self.is_whole = true,
             }
