@@ -7,6 +7,7 @@ use crate::health::Problem;
 use crate::output::to_value;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, PoolSpace, SpaceReport, SpaceUse};
 use ashlar_types::{Name, PoolId, VolumeId, format_bytes};
+use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -26,6 +27,17 @@ pub async fn of_pools(control: &Control) -> Result<SpaceReport, CliError> {
     ask(control, None).await
 }
 
+/// Returns an empty report if the leader runs an older version, or if the caller is not an administrator.
+pub async fn of_all_volumes(control: &Control) -> Result<SpaceReport, CliError> {
+    match control.ask(ControlRequest::SpaceUseOfAll).await {
+        Ok(ControlReply::Space(report)) => Ok(report),
+        Err(CliError::Control(ControlClientError::NotUnderstood { .. } | ControlClientError::Denied { .. })) => {
+            Ok(SpaceReport::default())
+        }
+        other => Err(CliError::unexpected("space", &other?)),
+    }
+}
+
 async fn ask(control: &Control, volume: Option<Name>) -> Result<SpaceReport, CliError> {
     match control.ask(ControlRequest::SpaceUse { volume }).await? {
         ControlReply::Space(report) => Ok(report),
@@ -33,14 +45,17 @@ async fn ask(control: &Control, volume: Option<Name>) -> Result<SpaceReport, Cli
     }
 }
 
+/// Returns the raw bytes that are stored, without the reservation.
+pub fn total(used: &SpaceUse) -> u64 {
+    used.live + used.snapshots + used.shared + used.garbage
+}
+
 /// Lines as those of `volume show`.
 pub fn describe(used: &SpaceUse) -> String {
     let mut text = String::new();
-    let SpaceUse { live, snapshots, shared, garbage, reserved } = *used;
-    let all = live + snapshots + shared + garbage;
-    let _ = writeln!(text, "used        {} on all OSDs: {}", format_bytes(all), parts(used));
-    if reserved > 0 {
-        let _ = writeln!(text, "reserved    {} more", format_bytes(reserved));
+    let _ = writeln!(text, "used        {} on all OSDs: {}", format_bytes(total(used)), parts(used));
+    if used.reserved > 0 {
+        let _ = writeln!(text, "reserved    {} more", format_bytes(used.reserved));
     }
     text
 }
@@ -48,7 +63,7 @@ pub fn describe(used: &SpaceUse) -> String {
 fn parts(used: &SpaceUse) -> String {
     let parts = [
         (used.live, "since the last snapshot"),
-        (used.snapshots, "snapshots'"),
+        (used.snapshots, "in snapshots"),
         (used.shared, "shared with clones"),
         (used.garbage, "about to be freed"),
     ];
@@ -87,17 +102,21 @@ pub fn osd_json(usage: &OsdUsage) -> OsdSpaceJson {
 
 pub fn describe_pool(space: &PoolSpace) -> String {
     let mut text = describe(&space.used);
-    let _ = writeln!(text, "capacity    {} of its OSDs, which other pools may share", format_bytes(space.capacity));
+    let _ = writeln!(text, "capacity    {} on its OSDs, which other pools may share", format_bytes(space.capacity));
     let of =
         space.provisioned_max().map_or("no limit is set".to_owned(), |most| format!("{} at most", format_bytes(most)));
-    let _ = writeln!(text, "promised    {} to volumes, with all copies; {of}", format_bytes(space.provisioned));
+    let _ = writeln!(
+        text,
+        "promised    {} provisioned to volumes, including all replicas; {of}",
+        format_bytes(space.provisioned)
+    );
     let _ = match space.retention {
         0 => write!(text, "bin         deleted volumes are not kept"),
         seconds => write!(text, "bin         deleted volumes are kept for {}", pool::span_text(seconds)),
     };
     let _ = match space.in_bin {
         0 => writeln!(text),
-        bytes => writeln!(text, "; {} of what is promised are in it", format_bytes(bytes)),
+        bytes => writeln!(text, "; the bin holds {} of the provisioned space", format_bytes(bytes)),
     };
     text
 }
@@ -124,16 +143,15 @@ pub fn problems(report: &SpaceReport, name_of: impl Fn(PoolId) -> String) -> Vec
                 format_bytes(usage.free),
                 format_bytes(usage.total)
             ),
-            means: "it gets no more copies; when it is full, writes to volumes that lie there fail".into(),
-            what_to_do: "add OSDs, delete what isn't needed, or empty the bin: `ashlar bin purge`".into(),
+            means: "the OSD receives no new replicas; once it is full, writes to its volumes fail".into(),
+            what_to_do: "add OSDs, delete unneeded data, or empty the bin: `ashlar bin purge`".into(),
         });
     }
     for (osd, usage) in report.osds.iter().filter(|(_, usage)| usage.unfilled > usage.free) {
         problems.push(Problem {
-            what: format!("{osd} lacks {} of what is reserved on it", format_bytes(usage.unfilled - usage.free)),
-            means: "volumes that have their space reserved may find no space there all the same".into(),
-            what_to_do: "delete what isn't needed, or make volumes thin: `ashlar volume set NAME --provision thin`"
-                .into(),
+            what: format!("{osd} lacks {} of the space reserved on it", format_bytes(usage.unfilled - usage.free)),
+            means: "writes to thick volumes may run out of space despite their reservation".into(),
+            what_to_do: "delete unneeded data, or make volumes thin: `ashlar volume set NAME --provision thin`".into(),
         });
     }
     for (pool, space) in &report.pools {
@@ -142,16 +160,16 @@ pub fn problems(report: &SpaceReport, name_of: impl Fn(PoolId) -> String) -> Vec
             let (name, promised) = (name_of(*pool), format_bytes(space.provisioned));
             let purge = match space.in_bin {
                 0 => String::new(),
-                bytes => format!("empty the bin, which has {} of them (`ashlar bin purge`), ", format_bytes(bytes)),
+                bytes => format!("empty the bin, which holds {} (`ashlar bin purge`), ", format_bytes(bytes)),
             };
             problems.push(Problem {
                 what: format!(
-                    "volumes of pool {name} are promised {promised} of the {} that it may promise",
+                    "pool {name} has provisioned {promised} of its over-commit limit of {}",
                     format_bytes(most)
                 ),
-                means: "volumes beyond that are refused".into(),
+                means: "volumes that exceed the limit cannot be created".into(),
                 what_to_do: format!(
-                    "{purge}add OSDs, delete volumes, or allow more: `ashlar pool set {name} --over-commit RATIO`"
+                    "{purge}add OSDs, delete volumes, or raise the limit: `ashlar pool set {name} --over-commit RATIO`"
                 ),
             });
         }

@@ -2,6 +2,7 @@
 
 mod json;
 mod label;
+mod list;
 
 pub use json::{attachment_json, origin_json, volume_json};
 
@@ -13,7 +14,7 @@ use super::{
 use crate::args::{NewSize, VolumeCommand};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table, to_value};
+use crate::output::{Output, to_value};
 use crate::place::Place;
 use crate::tenant::TenantError;
 use ashlar_types::control::{
@@ -56,7 +57,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Set(args) => set::run(control, args).await,
         VolumeCommand::Diff(args) => diff::run(control, args.compared()?, json).await,
         VolumeCommand::Clone(args) => clone::run(control, args).await,
-        VolumeCommand::List => list(control).await,
+        VolumeCommand::List => list::run(control).await,
         VolumeCommand::Show { name } => show(control, name).await,
         VolumeCommand::Rename { name, to } => {
             let text = format!("volume {name} renamed to {to}");
@@ -76,7 +77,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             };
             let volume = ask_volume(control, "volume extend", ControlRequest::VolumeExtend { name, size }).await?;
             let text = format!(
-                "volume {} has {} now; clients see it when they connect again",
+                "volume {} extended to {}; clients see the new size when they reconnect",
                 volume.name,
                 format_bytes(volume.size)
             );
@@ -88,29 +89,6 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Access(args) => access::run(control, args).await,
         VolumeCommand::Detach { name, gateway, initiator } => detach::run(control, name, gateway, initiator).await,
     }
-}
-
-async fn list(control: &Control) -> Result<Output, CliError> {
-    let volumes = control.volumes().await?;
-    let has_owners = volumes.iter().any(|volume| volume.owner.is_some());
-    let mut head = vec!["NAME", "SIZE", "POOL", "STATE", "GATEWAYS", "CLONE OF"];
-    if has_owners {
-        head.extend(["PROJECT", "DISPLAY NAME"]);
-    }
-    let mut table = Table::new(&head);
-    for volume in &volumes {
-        let own = volume.attachments.iter().filter(|a| a.name.snapshot.is_none());
-        let gateways: Vec<&str> = own.map(|a| a.gateway.as_str()).collect();
-        let (size, state) = (format_bytes(volume.size), state_word(volume.state).to_owned());
-        let origin = volume.origin.as_deref().map(describe_origin).unwrap_or_default();
-        let cells = [volume.name.to_string(), size, volume.pool_name.to_string(), state, gateways.join(","), origin];
-        let owner = match &volume.owner {
-            Some(owner) => [owner.project.clone(), owner.printable_name()],
-            None => ["-".to_owned(), "-".to_owned()],
-        };
-        table.row(cells.into_iter().chain(owner).take(head.len()));
-    }
-    Ok(Output::new(table.render(), to_value(volumes.iter().map(json::VolumeJson::from).collect::<Vec<_>>())))
 }
 
 async fn show(control: &Control, name: Name) -> Result<Output, CliError> {
@@ -171,7 +149,7 @@ pub fn provision_word(provision: Provision) -> &'static str {
 pub fn if_reserved(volume: &VolumeInfo) -> &'static str {
     match volume.provision {
         Provision::Thin => "",
-        Provision::Lazy | Provision::Eager => ", all of it reserved",
+        Provision::Lazy | Provision::Eager => ", fully reserved",
     }
 }
 
@@ -205,7 +183,7 @@ fn describe(volume: &VolumeInfo, snapshots: &[SnapshotInfo], merges: &[Merging],
         let (layer, size) = (origin.base.layer, format_bytes(origin.base.size));
         let _ = match volume.first_id == volume.id {
             true => writeln!(text, "clone of    {}, {layer}, {size}", describe_origin(origin)),
-            false => writeln!(text, "migrating   what is not copied yet is read in the pool that it left, {layer}"),
+            false => writeln!(text, "migrating   data that is not copied yet is read from the previous pool, {layer}"),
         };
     }
     if volume.clones > 0 {

@@ -1,0 +1,94 @@
+//! `ashlar df`: the raw capacity and usage of the cluster and of each pool.
+
+use super::space;
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::{Output, Table};
+use crate::style;
+use ashlar_types::control::{OsdUsage, SpaceReport};
+use ashlar_types::view::ClusterView;
+use ashlar_types::{Name, OsdId, format_bytes};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+#[derive(Serialize)]
+struct Usage {
+    capacity: u64,
+    used: u64,
+    reserved: u64,
+    /// Free space that is not reserved.
+    available: u64,
+    /// OSDs that are down or have not reported yet.
+    osds_not_counted: Vec<OsdId>,
+    pools: Vec<PoolUsage>,
+}
+
+#[derive(Serialize)]
+struct PoolUsage {
+    name: Name,
+    replicas: u8,
+    ec: Option<String>,
+    capacity: u64,
+    used: u64,
+    reserved: u64,
+    provisioned: u64,
+    provisioned_max: Option<u64>,
+}
+
+pub async fn run(control: &Control) -> Result<Output, CliError> {
+    let usage = Usage::new(&control.view().await?, &space::of_pools(control).await?);
+    Ok(Output::new(usage.render(), usage))
+}
+
+impl Usage {
+    fn new(view: &ClusterView, report: &SpaceReport) -> Usage {
+        let mut counted: BTreeMap<OsdId, &OsdUsage> = report.osds.iter().map(|(id, usage)| (*id, usage)).collect();
+        counted.retain(|id, usage| usage.total > 0 && view.osds.get(id).is_some_and(|osd| osd.up));
+        let pools = report.pools.iter().filter_map(|(id, pool)| {
+            let info = view.pools.get(id)?;
+            Some(PoolUsage {
+                name: info.name.clone(),
+                replicas: info.replicas,
+                ec: view.code_of(*id).map(|code| code.to_string()),
+                capacity: pool.capacity,
+                used: space::total(&pool.used),
+                reserved: pool.used.reserved,
+                provisioned: pool.provisioned,
+                provisioned_max: pool.provisioned_max(),
+            })
+        });
+        Usage {
+            capacity: counted.values().map(|osd| osd.total).sum(),
+            used: counted.values().map(|osd| osd.used).sum(),
+            reserved: counted.values().map(|osd| osd.unfilled).sum(),
+            available: counted.values().map(|osd| osd.free.saturating_sub(osd.unfilled)).sum(),
+            osds_not_counted: view.osds.keys().filter(|id| !counted.contains_key(id)).copied().collect(),
+            pools: pools.collect(),
+        }
+    }
+
+    fn render(&self) -> String {
+        let mut cluster = Table::new(&["CAPACITY", "USED", "RESERVED", "AVAILABLE", "USE%"]);
+        let sizes = [self.capacity, self.used, self.reserved, self.available].map(format_bytes);
+        cluster.row(sizes.into_iter().chain([percent(self.used, self.capacity)]));
+        let mut pools = Table::new(&["POOL", "REPLICAS", "CAPACITY", "USED", "RESERVED", "PROVISIONED", "USE%"]);
+        for pool in &self.pools {
+            let replicas = pool.ec.as_ref().map_or_else(|| pool.replicas.to_string(), |code| format!("ec {code}"));
+            let sizes = [pool.capacity, pool.used, pool.reserved, pool.provisioned].map(format_bytes);
+            pools.row(
+                [pool.name.to_string(), replicas].into_iter().chain(sizes).chain([percent(pool.used, pool.capacity)]),
+            );
+        }
+        let mut text =
+            format!("{}\n{}\nSizes are raw: they include all replicas and parity.\n", cluster.render(), pools.render());
+        if !self.osds_not_counted.is_empty() {
+            let names = self.osds_not_counted.iter().map(OsdId::to_string).collect::<Vec<_>>().join(", ");
+            text += &style::warning(format!("The totals omit OSDs that are down or have not reported yet: {names}."));
+        }
+        text
+    }
+}
+
+fn percent(part: u64, whole: u64) -> String {
+    if whole == 0 { "-".to_owned() } else { format!("{:.1}%", part as f64 * 100.0 / whole as f64) }
+}

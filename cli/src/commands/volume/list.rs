@@ -1,0 +1,64 @@
+//! `ashlar volume list`.
+
+use super::json::VolumeJson;
+use super::{describe_origin, state_word};
+use crate::commands::space;
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::{Output, Table};
+use ashlar_types::control::VolumeInfo;
+use ashlar_types::format_bytes;
+use ashlar_types::view::ClusterView;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+#[derive(Serialize)]
+struct ListedJson<'a> {
+    #[serde(flatten)]
+    volume: VolumeJson<'a>,
+    /// Raw bytes. Unknown if no OSD has reported to the leader, or if the leader does not provide the figure.
+    used: Option<u64>,
+    /// Raw bytes.
+    provisioned: Option<u64>,
+}
+
+pub async fn run(control: &Control) -> Result<Output, CliError> {
+    let volumes = control.volumes().await?;
+    let (report, view) = tokio::try_join!(space::of_all_volumes(control), control.view())?;
+    let has_reports = report.osds.iter().any(|(_, usage)| usage.total > 0);
+    let usage: BTreeMap<_, _> = report.volumes.into_iter().collect();
+    let has_owners = volumes.iter().any(|volume| volume.owner.is_some());
+    let mut head = vec!["NAME", "SIZE", "POOL", "STATE", "GATEWAYS", "CLONE OF", "RAW USED", "RAW PROVISIONED"];
+    if has_owners {
+        head.extend(["PROJECT", "DISPLAY NAME"]);
+    }
+    let (mut table, mut json) = (Table::new(&head), Vec::new());
+    for volume in &volumes {
+        let used = usage.get(&volume.id).filter(|_| has_reports).map(space::total);
+        let provisioned = raw_size(volume, &view);
+        let own = volume.attachments.iter().filter(|attachment| attachment.name.snapshot.is_none());
+        let gateways: Vec<&str> = own.map(|attachment| attachment.gateway.as_str()).collect();
+        let cells = [
+            Some(volume.name.to_string()),
+            Some(format_bytes(volume.size)),
+            Some(volume.pool_name.to_string()),
+            Some(state_word(volume.state).to_owned()),
+            (!gateways.is_empty()).then(|| gateways.join(",")),
+            volume.origin.as_deref().map(describe_origin),
+            used.map(format_bytes),
+            provisioned.map(format_bytes),
+            volume.owner.as_ref().map(|owner| owner.project.clone()),
+            volume.owner.as_ref().map(|owner| owner.printable_name()),
+        ];
+        table.row(cells.into_iter().take(head.len()).map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
+        json.push(ListedJson { volume: volume.into(), used, provisioned });
+    }
+    Ok(Output::new(table.render(), json))
+}
+
+/// Returns the volume's size including all replicas or parity shards.
+fn raw_size(volume: &VolumeInfo, view: &ClusterView) -> Option<u64> {
+    let members = view.pools.get(&volume.pool)?.replicas;
+    let data_shards = view.code_of(volume.pool).map_or(1, |code| code.data());
+    Some(volume.size.saturating_mul(members.into()) / u64::from(data_shards))
+}
