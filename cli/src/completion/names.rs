@@ -1,0 +1,64 @@
+//! Fetches the names of volumes, snapshots and pools for completion.
+
+use crate::commands::snapshot;
+use crate::control::Control;
+use crate::dispatch::block_on;
+use crate::error::CliError;
+use crate::place::Place;
+use ashlar_trust::Role;
+use ashlar_types::Name;
+use clap::Arg;
+use std::time::Duration;
+
+/// The shell is blocked while the request runs.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    Pool,
+    Volume,
+    Snapshot,
+    /// Volumes, and a volume's snapshots once `@` has been typed.
+    VolumeOrSnapshot,
+}
+
+impl Kind {
+    /// Returns the kind of existing object that an argument of the command at `path` names.
+    pub fn of(path: &str, arg: &Arg) -> Option<Kind> {
+        let (noun, verb) = path.split_once(' ').unwrap_or((path, ""));
+        match (noun, verb, arg.get_id().as_str()) {
+            (_, "create" | "clone" | "import", "name") => None,
+            (_, _, "pool") | ("pool", _, "name") => Some(Kind::Pool),
+            ("snapshot", "create", "disk") | ("snapshot", _, "volume" | "volumes") => Some(Kind::Volume),
+            ("snapshot", _, "disk" | "snapshot" | "names") | ("volume", _, "source") => Some(Kind::Snapshot),
+            ("volume", "attach" | "detach" | "access", "name")
+            | ("volume", _, "disk")
+            | ("qos", "set" | "clear", "name") => Some(Kind::VolumeOrSnapshot),
+            ("volume" | "qos" | "attach" | "iscsi" | "explain", _, "name") => Some(Kind::Volume),
+            _ => None,
+        }
+    }
+}
+
+/// Returns no names on any failure, because an error message would garble the line that is being typed.
+pub fn starting_with(place: &Place, kind: Kind, prefix: &str) -> Vec<String> {
+    let bounded = async { tokio::time::timeout(TIMEOUT, fetch(place, kind, prefix)).await.unwrap_or(Ok(Vec::new())) };
+    let mut names = block_on(bounded).unwrap_or_default();
+    names.retain(|name| name.starts_with(prefix));
+    names.sort_unstable();
+    names
+}
+
+async fn fetch(place: &Place, kind: Kind, prefix: &str) -> Result<Vec<String>, CliError> {
+    let control = Control::new(place.mds_addresses()?, place.credentials(Role::Admin)?.as_deref())?;
+    let volume = prefix.split_once('@').and_then(|(volume, _)| Name::new(volume).ok());
+    Ok(match (kind, volume) {
+        (Kind::Pool, _) => control.pools().await?.iter().map(|pool| pool.name.to_string()).collect(),
+        (Kind::Volume, _) | (Kind::VolumeOrSnapshot, None) => {
+            control.volumes().await?.iter().map(|volume| volume.name.to_string()).collect()
+        }
+        (Kind::Snapshot | Kind::VolumeOrSnapshot, volume) => {
+            snapshot::list(&control, volume).await?.iter().map(|found| snapshot::disk_name(found).to_string()).collect()
+        }
+    })
+}
