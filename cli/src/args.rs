@@ -4,24 +4,33 @@ mod attach;
 mod audit;
 mod backup;
 mod bin;
+mod chaos;
+mod daemon;
 mod data_path;
 mod diff;
+mod disk_list;
 mod gateway;
+mod generate;
 mod group;
 mod host;
 mod identity;
 mod iscsi;
 mod job;
+mod maintenance;
 mod mds;
 mod mode;
 mod new_size;
 mod osd;
+mod perf;
 mod placement;
 mod pool;
 mod provision;
 mod qos;
+mod scrub;
+mod settings;
 mod snapshot;
 mod transfer;
+mod up;
 mod upgrade;
 mod volume;
 mod wipe;
@@ -31,42 +40,47 @@ pub use attach::AttachCommand;
 pub use audit::AuditCommand;
 pub use backup::{BackupCommand, VerifyArgs};
 pub use bin::{BinCommand, DeleteArgs, PurgeArgs};
+pub use chaos::{ChaosCommand, SimArgs};
+pub use daemon::DaemonArgs;
 pub use data_path::{DataPathCommand, TlsState};
 pub use diff::{Compared, SnapshotDiffArgs, VolumeDiffArgs};
+pub use disk_list::DiskCommand;
 pub use gateway::{GatewayAction, GatewayCommand, RestartArgs, TakeOverArgs};
+pub use generate::{GenerateCommand, Shell};
 pub use group::SnapshotGroupCommand;
 pub use host::{HostAddArgs, HostCommand, InitArgs, JoinArgs, SiteArgs};
 pub use identity::{IdentityCommand, RestoreAdminArgs};
 pub use iscsi::IscsiCommand;
 pub use job::{FlattenArgs, JobArgs, JobCommand, MigrateArgs};
+pub use maintenance::MaintenanceCommand;
 pub use mds::{MdsAction, MdsAddArgs, MdsCommand, MdsRestoreArgs};
 pub use mode::DiskModeArg;
 pub use new_size::NewSize;
 pub use osd::{FsckArgs, InspectArgs, InspectKind, OsdAction, OsdCommand, OsdCreateArgs, OsdPlaceArgs};
+pub use perf::PerfArgs;
 pub use placement::{BalanceArgs, BalanceCommand, ExplainCommand, FailureDomainArg, WhatIfArgs};
 pub use pool::{PoolCommand, PoolCreateArgs, PoolSetArgs};
 pub use provision::{OverCommitArg, ProvisionArg, ReserveArgs, VolumeSetArgs};
 pub use qos::{QosCommand, QosTarget};
+pub use scrub::ScrubArgs;
+pub use settings::{ConfigCommand, SettingKey};
 pub use snapshot::{SnapshotArg, SnapshotCommand};
 pub use transfer::{ExportArgs, ExportFormat, ImportArgs};
+pub use up::{DownArgs, UpArgs};
 pub use upgrade::UpgradeCommand;
 pub use volume::{AccessArgs, AttachArgs, CloneArgs, VolumeCommand};
 pub use wipe::WipeCommand;
 pub use wipe_freed::SwitchArg;
 
-use crate::cluster_file::GATEWAYS_MAX;
-use crate::down::STOP_SECONDS;
 use crate::place::Place;
-use ashlar_chaos::{Aim, Plant};
-use ashlar_types::scrub::ScrubTarget;
-use ashlar_types::{DiskName, Name, OsdId, PgId, PoolId, parse_size};
-use clap::{Args, Parser, Subcommand};
+use crate::version;
+use ashlar_types::{DiskName, Name, PgId, PoolId, parse_size};
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueHint};
 use osd::osd;
-use std::path::PathBuf;
 
-/// Distributed block storage: `ashlar up` starts a whole cluster on this machine.
+/// Run and manage Ashlar, a distributed block storage system
 #[derive(Debug, Parser)]
-#[command(name = "ashlar", version, arg_required_else_help = true, infer_subcommands = false)]
+#[command(name = "ashlar", version = version::TEXT.as_str(), arg_required_else_help = true, infer_subcommands = false)]
 pub struct CommandLine {
     #[command(flatten)]
     pub global: Global,
@@ -77,265 +91,147 @@ pub struct CommandLine {
 /// What every command takes.
 #[derive(Clone, Debug, Args)]
 pub struct Global {
-    /// The cluster: its folder, or HOST:PORT of its metadata nodes (several with commas) [default: $ASHLAR_CLUSTER, else
-    /// ~/.ashlar, the folder of `ashlar up`, else /etc/ashlar, that of `ashlar init` and `join`]
-    #[arg(long, global = true, value_name = "DIR|HOST:PORT", value_parser = Place::parse)]
+    /// Cluster directory, or comma-separated addresses of metadata nodes
+    ///
+    /// The default is $ASHLAR_CLUSTER, then ~/.ashlar (created by `ashlar up`), then /etc/ashlar.
+    #[arg(long, global = true, value_name = "DIR|HOST:PORT", value_parser = Place::parse, value_hint = ValueHint::DirPath)]
     pub cluster: Option<Place>,
-    /// Give a `volume` or `snapshot` command to the volume API, as the user and project of an openrc ($OS_AUTH_URL and the
-    /// rest) [default: if $ASHLAR_API is 1 and there is no --cluster]
+    /// Use the volume API with the credentials of an openrc file
+    ///
+    /// This is the default if $ASHLAR_API is 1 and --cluster is not given.
     #[arg(long, global = true)]
     pub api: bool,
-    /// Print JSON for programs
+    /// Print the result as JSON
     #[arg(long, global = true)]
     pub json: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a whole cluster in a folder of this machine, or what is missing of it; prints how to reach it
+    /// Start a complete local cluster, or restart its stopped daemons
     Up(UpArgs),
-    /// Stop the cluster of a folder; its data stays
+    /// Stop a local cluster and keep its data
     Down(DownArgs),
-    /// Begin a cluster of several machines on this one: its id, its CA and its first metadata node
+    /// Create a multi-host cluster, with this machine as its first host
     Init(InitArgs),
-    /// Make this machine a host of a cluster, with a token of `ashlar host add`
+    /// Add this machine to a cluster, using a join token
     Join(JoinArgs),
-    /// Hosts: who may join, with which roles, and who is shut out
+    /// Manage hosts: join tokens, roles and maintenance
     #[command(subcommand)]
     Host(HostCommand),
-    /// How the cluster is, what is wrong and what to do about it
+    /// List this machine's disks and whether OSDs can use them
+    #[command(subcommand)]
+    Disk(DiskCommand),
+    /// Show or change cluster-wide settings
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// Show the state of the cluster and any problems
     Status,
-    /// Only what is wrong, what it means and what to do; fails if anything is
+    /// List problems and their remedies; exit with 1 if there are any
     Health,
-    /// OSDs: one process and one disk each
+    /// Show the capacity and usage of the cluster and its pools
+    Df,
+    /// Manage or run OSDs, the storage daemons (one per disk)
     Osd(Box<OsdCommand>),
-    /// Whether PGs exchange members to be better balanced, and what moves
+    /// Show, pause or resume rebalancing
     Balance(BalanceArgs),
-    /// Capabilities and TLS between gateways and OSDs
+    /// Manage capabilities and TLS between gateways and OSDs
     #[command(subcommand)]
     DataPath(DataPathCommand),
-    /// Where copies are, and why
+    /// Explain where data is placed, and why
     #[command(subcommand)]
     Explain(ExplainCommand),
-    /// What would move, how much, and what would be unavailable; changes nothing
+    /// Preview the data movement and outages that a change would cause
     WhatIf(WhatIfArgs),
-    /// Pools: how often and how far apart data is kept
+    /// Manage pools: replica count, erasure coding and failure domain
     #[command(subcommand)]
     Pool(PoolCommand),
-    /// Volumes: the disks that machines attach
+    /// Create, attach and manage volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
-    /// Snapshots: what volumes held at a moment, named VOLUME@SNAPSHOT
+    /// Manage snapshots, which are named VOLUME@SNAPSHOT
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Quality of service: limits of operations and bytes a second, and shares of busy OSDs
+    /// Manage quality of service: IOPS limits, bandwidth and weights
     #[command(subcommand)]
     Qos(QosCommand),
-    /// iSCSI: which volumes are targets, who is logged in, and which reservations initiators hold
+    /// List iSCSI targets, sessions and reservations
     #[command(subcommand)]
     Iscsi(IscsiCommand),
-    /// The clients of attached volumes, and how they fare; `ashlar volume attach` attaches one
+    /// Show the clients of attached volumes
+    ///
+    /// To attach a volume, use `ashlar volume attach`.
     #[command(subcommand)]
     Attach(AttachCommand),
-    /// Jobs: what gateways do for volumes in the background
+    /// Manage background jobs, such as migrations and drains
     #[command(subcommand)]
     Job(JobCommand),
-    /// Volumes that were deleted and can be brought back
+    /// Restore or purge deleted volumes in the recycle bin
     #[command(subcommand)]
     Bin(BinCommand),
-    /// Volumes that were deleted so that nothing of them is left on any disk
+    /// Track the secure deletion of volumes
     #[command(subcommand)]
     Wipe(WipeCommand),
-    /// Backups that the volume API has made
+    /// Verify backups that the volume API has created
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// The users that the volume API knows, where there is no Keystone
+    /// Recover access to the volume API's built-in identity service
     #[command(subcommand)]
     Identity(IdentityCommand),
-    /// Compare the copies of what is stored, and repair what is damaged
+    /// Compare replicas and repair damaged data
     Scrub(ScrubArgs),
-    /// Where the time of requests goes, in each OSD and in all of them
+    /// Show request latency by stage, per OSD and for the cluster
     Perf(PerfArgs),
-    /// The audit trail: who changed what, and when
+    /// List, export or verify the audit trail
     #[command(subcommand)]
     Audit(AuditCommand),
-    /// Rolling upgrades: which daemons are new, and the step that ends one
+    /// Check or finish a rolling upgrade
     #[command(subcommand)]
     Upgrade(UpgradeCommand),
-    /// Try the code against faults
+    /// Test Ashlar with simulated faults
     #[command(subcommand)]
     Chaos(ChaosCommand),
-    /// Metadata nodes: who they are; `--config` runs one in the foreground
+    /// Manage or run metadata nodes
     Mds(MdsCommand),
-    /// Gateways, which serve volumes over NBD and iSCSI; `--config` runs one in the foreground
+    /// Manage or run gateways, which serve NBD, iSCSI and vhost-user
     Gateway(GatewayCommand),
-    /// Run an instance of the volume API (OpenStack Block Storage v3) in the foreground
+    /// Run the volume API (OpenStack Block Storage v3) in the foreground
     Api(DaemonArgs),
+    /// Print a shell completion script
+    Completion {
+        /// Shell that will load the script
+        shell: Shell,
+    },
+    /// Print completion candidates; called by the completion scripts
+    #[command(hide = true)]
+    Complete {
+        /// Words of the command line, up to the cursor
+        #[arg(last = true)]
+        words: Vec<String>,
+    },
+    /// Generate documentation from the command definitions
+    #[command(subcommand, hide = true)]
+    Generate(GenerateCommand),
 }
 
-#[derive(Debug, Args)]
-pub struct ScrubArgs {
-    /// Read every block of every copy too, and verify its checksum
-    #[arg(long)]
-    pub deep: bool,
-    /// Only the placement groups of this pool [default: all]
-    #[arg(long, value_parser = name, conflicts_with_all = ["pg", "osd"])]
-    pub pool: Option<Name>,
-    /// Only this placement group, as pg.1.0
-    #[arg(long, value_parser = pg, conflicts_with = "osd")]
-    pub pg: Option<PgId>,
-    /// Only the placement groups with a copy on this OSD
-    #[arg(long, value_name = "ID")]
-    pub osd: Option<u32>,
-    /// Return when it is done, with an exit status that says whether all copies are good
-    #[arg(long)]
-    pub wait: bool,
-    /// Withdraw what was asked for and is not done
-    #[arg(long, conflicts_with_all = ["deep", "wait"])]
-    pub cancel: bool,
+/// Returns the parser for [`CommandLine`], with the `ls` and `rm` aliases.
+pub fn parser() -> clap::Command {
+    add_aliases(CommandLine::command())
 }
 
-impl ScrubArgs {
-    pub fn target(&self) -> ScrubTarget {
-        match (&self.pool, self.pg, self.osd) {
-            (Some(pool), ..) => ScrubTarget::Pool(pool.clone()),
-            (None, Some(pg), _) => ScrubTarget::Pgs(vec![pg]),
-            (None, None, Some(osd)) => ScrubTarget::Osd(OsdId(osd)),
-            (None, None, None) => ScrubTarget::All,
-        }
+fn add_aliases(command: clap::Command) -> clap::Command {
+    match command.get_name() {
+        "list" => command.visible_alias("ls"),
+        "delete" | "remove" => command.visible_alias("rm"),
+        _ => command.mut_subcommands(add_aliases),
     }
-}
-
-/// What is waited for at most between two looks.
-const WATCH_SECONDS_MAX: u64 = 24 * 60 * 60;
-
-#[derive(Debug, Args)]
-pub struct PerfArgs {
-    /// Only this OSD [default: the cluster and each OSD]
-    #[arg(long, value_name = "ID")]
-    pub osd: Option<u32>,
-    /// What has come in the next so many seconds, again and again [default: what has come since each OSD's start]
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=WATCH_SECONDS_MAX), allow_hyphen_values = true)]
-    pub watch: Option<u64>,
-    /// So often [default: until it is stopped]
-    #[arg(long, value_name = "N", requires = "watch", value_parser = clap::value_parser!(u64).range(1..), allow_hyphen_values = true)]
-    pub times: Option<u64>,
-}
-
-impl PerfArgs {
-    pub fn osd(&self) -> Option<OsdId> {
-        self.osd.map(OsdId)
-    }
-}
-
-#[derive(Debug, Args)]
-pub struct UpArgs {
-    /// The cluster's folder [default: --cluster, else ~/.ashlar]
-    #[arg(long, value_name = "DIR")]
-    pub dir: Option<PathBuf>,
-    /// How many OSDs; more than there are adds some [default: 3, or as many as there are]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64), allow_hyphen_values = true)]
-    pub osds: Option<u32>,
-    /// Make the pool `default` of a new cluster erasure-coded, as 4+2; it has K+M OSDs then unless told more
-    #[arg(long, value_name = "K+M", allow_hyphen_values = true)]
-    pub ec: Option<ashlar_types::erasure::Code>,
-    /// Size of the file behind each new OSD [default: 10GiB]
-    #[arg(long, value_name = "SIZE", value_parser = size, allow_hyphen_values = true)]
-    pub osd_size: Option<u64>,
-    /// Reserve the whole file on the host's disk now, rather than as it fills
-    #[arg(long)]
-    pub preallocate: bool,
-    /// A block device or file to use as an OSD's disk; repeat it for more OSDs
-    #[arg(long, value_name = "PATH", conflicts_with_all = ["osd_size", "preallocate"])]
-    pub disk: Vec<PathBuf>,
-    /// Destroy what the new disks hold; those that are OSDs of this cluster are left alone
-    #[arg(long, requires = "disk")]
-    pub wipe: bool,
-    /// How many gateways; hosts reach a volume over iSCSI by two of them [default: 1, or as many as there are]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(GATEWAYS_MAX)), allow_hyphen_values = true)]
-    pub gateways: Option<u8>,
-    /// Stay, restart what dies, and stop everything at Ctrl-C
-    #[arg(long)]
-    pub foreground: bool,
-    /// Make a new cluster without TLS: every user of this machine may do everything with it
-    #[arg(long, conflicts_with = "tls")]
-    pub plaintext: bool,
-    /// Turn TLS on for a cluster that was made without, and is down
-    #[arg(long)]
-    pub tls: bool,
-    /// From now on serve NBD over TCP only with TLS, to clients with the certificate that is made in nbd-tls/
-    #[arg(long)]
-    pub nbd_tls: bool,
 }
 
 /// A day: whoever waits longer waits for ever.
 const TIMEOUT_SECONDS_MAX: u64 = 24 * 60 * 60;
 
-#[derive(Debug, Args)]
-pub struct DownArgs {
-    /// The cluster's folder [default: --cluster, else ~/.ashlar]
-    #[arg(long, value_name = "DIR")]
-    pub dir: Option<PathBuf>,
-    /// How long each process may take to end by itself before it is killed
-    #[arg(long, value_name = "SECONDS", default_value_t = STOP_SECONDS, value_parser = clap::value_parser!(u64).range(..=TIMEOUT_SECONDS_MAX))]
-    pub timeout: u64,
-}
-
-#[derive(Debug, Args)]
-pub struct DaemonArgs {
-    /// Its configuration, a TOML file; docs/operate.md lists the fields
-    #[arg(long, value_name = "FILE")]
-    pub config: PathBuf,
-    /// Print the configuration with every default filled in, and exit
-    #[arg(long)]
-    pub print_config: bool,
-    /// Hold a lock on this file and write the process id into it, as long as the process lives
-    #[arg(long, value_name = "FILE")]
-    pub pid_file: Option<PathBuf>,
-    /// What to log, to stderr: error, warn, info, debug or trace, also per module, as info,ashlar_mds=debug
-    #[arg(long, value_name = "FILTER", default_value = "info")]
-    pub log: String,
-    /// Leave the terminal: its end and its Ctrl-C don't reach the process
-    #[arg(long)]
-    pub own_session: bool,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum ChaosCommand {
-    /// Run the cores through faults drawn from seeds, and check what clients saw
-    Sim(SimArgs),
-}
-
-#[derive(Debug, Args)]
-pub struct SimArgs {
-    /// How many seeds
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
-    pub seeds: u64,
-    /// The first of them
-    #[arg(long, value_name = "S", default_value_t = 0)]
-    pub first_seed: u64,
-    /// Only this one: replays a failure
-    #[arg(long, value_name = "S", conflicts_with_all = ["seeds", "first_seed"])]
-    pub seed: Option<u64>,
-    /// Build the cores with this bug in them; the simulator has to find it
-    #[arg(long, value_name = "NAME")]
-    pub plant: Option<Plant>,
-    /// Aim the faults like this; otherwise each seed draws its own way
-    #[arg(long, value_name = "NAME")]
-    pub aim: Option<Aim>,
-    /// With an erasure-coded pool, of a code that each seed draws
-    #[arg(long)]
-    pub ec: bool,
-    /// How many seeds at a time [default: one for each processor]
-    #[arg(long, value_name = "N")]
-    pub jobs: Option<usize>,
-    /// Print every event
-    #[arg(long)]
-    pub trace: bool,
-}
-
 #[derive(Debug, thiserror::Error)]
-#[error("a placement group is named pg.POOL.INDEX, as pg.1.0")]
+#[error("a placement group is written as pg.POOL.INDEX, for example pg.1.0")]
 struct PgError;
 
 fn pg(text: &str) -> Result<PgId, PgError> {
@@ -366,7 +262,6 @@ pub fn first_paragraph(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     fn mistake(line: &str) -> String {
         let error = CommandLine::try_parse_from(line.split(' ')).expect_err(line);
@@ -375,7 +270,17 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        CommandLine::command().debug_assert();
+        parser().debug_assert();
+    }
+
+    #[test]
+    fn aliases_resolve_to_the_full_command_names() {
+        for (line, name) in
+            [("ashlar volume ls", "list"), ("ashlar pool rm p", "delete"), ("ashlar osd rm 1", "remove")]
+        {
+            let given = parser().try_get_matches_from(line.split(' ')).expect(line);
+            assert_eq!(given.subcommand().and_then(|(_, below)| below.subcommand_name()), Some(name));
+        }
     }
 
     #[test]
@@ -503,7 +408,7 @@ mod tests {
         assert!(mistake("ashlar down --timeout 18446744073709551615").contains("is not in 0..=86400"));
         assert!(mistake("ashlar chaos sim --seeds 0").contains("'0'"));
         assert!(mistake("ashlar osd kill x").contains("'x'"));
-        assert!(mistake("ashlar mds remove x").contains("named like mds.3"));
+        assert!(mistake("ashlar mds remove x").contains("such as mds.3"));
         assert!(mistake("ashlar vol").contains("'vol'"));
         assert!(mistake("ashlar snapshot create v@").contains("name"));
         assert!(mistake("ashlar volume attach v@s@t").contains("a name takes letters"));

@@ -3,13 +3,16 @@
 mod args;
 mod cluster_file;
 mod commands;
+mod completion;
 mod config;
 mod control;
 mod daemon;
 mod disk;
+mod dispatch;
 mod down;
 mod error;
 mod health;
+mod help;
 mod host_folder;
 mod keyring;
 mod layout;
@@ -24,220 +27,84 @@ mod placement;
 mod private_file;
 mod process;
 mod random;
+mod setup;
+mod style;
 mod tenant;
 mod transfer;
 mod up;
+mod version;
 
-/// Payload buffers come and go by the thousand each second, up to 1 MiB each: docs/decisions/005-mimalloc.md.
+/// Payload buffers come and go by the thousand each second, up to 1 MiB each: docs/architecture.md#libraries.
 #[global_allocator]
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-use args::{
-    AuditCommand, BackupCommand, ChaosCommand, Command, CommandLine, GatewayAction, Global, IdentityCommand, MdsAction,
-    OsdAction,
-};
-use ashlar_trust::Role;
-use clap::error::ErrorKind;
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
-use commands::{mds, mds_backup, osd_set};
-use control::Control;
+use args::CommandLine;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgMatches, FromArgMatches};
 use error::CliError;
-use output::Output;
-use place::Place;
+use std::io;
 use std::process::ExitCode;
+
+const EXIT_FAILURE: u8 = 1;
+const EXIT_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
     let (command_line, given) = match parse() {
         Ok(parsed) => parsed,
-        Err(error) => return usage(&error),
+        Err(error) => return usage(error),
     };
     let as_json = command_line.global.json;
-    let done = run(command_line, &given).and_then(|output| {
+    if !as_json {
+        style::detect();
+    }
+    let done = dispatch::run(command_line, &given).and_then(|output| {
         output.print(as_json).map_err(|source| CliError::System { what: "cannot print", source })?;
         Ok(output.failure)
     });
     match done {
         Ok(None) => ExitCode::SUCCESS,
-        Ok(Some(failure)) => {
-            output::note(&format!("ashlar: {failure}"));
-            ExitCode::FAILURE
-        }
-        Err(error) => {
-            output::note(&format!("ashlar: {}", error.one_line()));
-            ExitCode::from(error.exit_status())
-        }
+        Ok(Some(failure)) => fail(&failure, EXIT_FAILURE),
+        Err(error) => fail(&error.one_line(), error.exit_status()),
     }
 }
 
 /// The command, and what of it was typed rather than a default.
 fn parse() -> Result<(CommandLine, ArgMatches), clap::Error> {
-    let given = CommandLine::command().try_get_matches()?;
-    let command_line =
-        CommandLine::from_arg_matches(&given).map_err(|error| error.format(&mut CommandLine::command()))?;
+    let given = args::parser().try_get_matches()?;
+    let command_line = CommandLine::from_arg_matches(&given).map_err(|error| error.format(&mut args::parser()))?;
     Ok((command_line, given))
 }
 
-/// Help goes to stdout as it is; a mistake becomes one line.
-fn usage(error: &clap::Error) -> ExitCode {
-    if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
-        return match output::print_line(&error.to_string()) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(_) => ExitCode::FAILURE,
-        };
-    }
-    if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        output::note(error.to_string().trim_end());
-        return ExitCode::from(2);
-    }
-    output::note(&format!("ashlar: {}; see --help", args::first_paragraph(&error.to_string())));
-    ExitCode::from(2)
-}
-
-fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliError> {
-    let switch = std::env::var_os("ASHLAR_API").unwrap_or_default();
-    if tenant::is_chosen(&command_line, &switch.to_string_lossy())? {
-        return block_on(tenant::run(command_line.command, given));
-    }
-    let Global { cluster: place, json, .. } = command_line.global;
-    match command_line.command {
-        Command::Mds(mds) => match (mds.command, mds.daemon) {
-            (Some(action), _) => mds_action(place, action),
-            (None, Some(args)) => daemon::mds::run(&args),
-            (None, None) => {
-                Err(CliError::Conflict { what: "say what to do with metadata nodes; see `ashlar mds --help`".into() })
-            }
-        },
-        Command::Gateway(gateway) => match (gateway.command, gateway.daemon) {
-            (None, Some(args)) => daemon::gateway::run(&args, &gateway.take_over),
-            (Some(GatewayAction::Restart(args)), _) => block_on(commands::gateway::restart(place, args)),
-            (Some(GatewayAction::List) | None, _) => {
-                ask(place, async |control, _| commands::gateway::list(control).await)
-            }
-        },
-        Command::Audit(AuditCommand::Verify { file: Some(file), offline: true }) => {
-            commands::audit::verify_offline(&file)
+/// Prints the help or the version in full, and a usage error as one line.
+fn usage(error: clap::Error) -> ExitCode {
+    let message = match error.kind() {
+        ErrorKind::DisplayVersion => error,
+        // Parsing a second time spares all other commands the cost of assembling the help.
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            help::command().try_get_matches().err().unwrap_or(error)
         }
-        Command::Attach(args::AttachCommand::List { name }) => {
-            ask(place, async |control, _| commands::attach_list::run(control, name).await)
+        _ => return fail(&format!("{}; {}", args::first_paragraph(&error.to_string()), advice(&error)), EXIT_USAGE),
+    };
+    match message.print() {
+        _ if message.use_stderr() => ExitCode::from(EXIT_USAGE),
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            fail(&format!("cannot print: {error}"), EXIT_FAILURE)
         }
-        Command::Audit(command) => ask(place, async |control, _| commands::audit::run(control, command).await),
-        Command::Upgrade(command) => ask(place, async |control, _| commands::upgrade::run(control, command).await),
-        Command::Api(args) => daemon::api::run(&args),
-        Command::Osd(osd) => match (osd.command, osd.daemon) {
-            (Some(action), _) => osd_action(place, action),
-            (None, Some(args)) => daemon::osd::run(&args, osd.wait_for_disk),
-            (None, None) => {
-                Err(CliError::Conflict { what: "say what to do with OSDs; see `ashlar osd --help`".into() })
-            }
-        },
-        Command::Init(args) => commands::enrol::init(args),
-        Command::Join(args) => block_on(commands::enrol::join(args)),
-        Command::Host(command) => ask(place, async |control, place| commands::host::run(control, place, command).await),
-        Command::Down(args) => down::run(&args, place),
-        Command::Up(args) => block_on(up::run(args, place, json)),
-        Command::Status => ask(place, async |control, place| commands::status::run(control, place).await),
-        Command::Health => ask(place, async |control, place| commands::status::health(control, place).await),
-        Command::Pool(command) => ask(place, async |control, _| commands::pool::run(control, command).await),
-        Command::Balance(args) => {
-            ask(place, async |control, _| commands::balance::run(control, args.command.unwrap_or_default()).await)
-        }
-        Command::DataPath(command) => ask(place, async |control, _| commands::data_path::run(control, command).await),
-        Command::Explain(command) => ask(place, async |control, _| commands::explain::run(control, command).await),
-        Command::WhatIf(args) => ask(place, async |control, _| commands::what_if::run(control, args).await),
-        Command::Volume(command) => {
-            ask(place, async |control, place| commands::volume::run(control, place, command, json).await)
-        }
-        Command::Snapshot(command) => {
-            ask(place, async |control, _| commands::snapshot::run(control, command, json).await)
-        }
-        Command::Qos(command) => ask(place, async |control, _| commands::qos::run(control, command).await),
-        Command::Iscsi(command) => ask(place, async |control, _| commands::iscsi::run(control, command).await),
-        Command::Job(command) => ask(place, async |control, _| commands::job::run(control, command).await),
-        Command::Bin(command) => ask(place, async |control, _| commands::bin::run(control, command).await),
-        Command::Wipe(command) => ask(place, async |control, _| commands::wipe::run(control, command).await),
-        Command::Backup(BackupCommand::Verify(args)) => block_on(commands::backup::verify(place, &args)),
-        Command::Identity(IdentityCommand::RestoreAdmin(args)) => {
-            block_on(commands::identity::restore_admin(place, &args))
-        }
-        Command::Scrub(args) => ask(place, async |control, _| commands::scrub::run(control, &args).await),
-        Command::Perf(args) => ask(place, async |control, _| commands::perf::run(control, &args, json).await),
-        Command::Chaos(ChaosCommand::Sim(args)) => commands::chaos::sim(&args, json),
+        _ => ExitCode::SUCCESS,
     }
 }
 
-fn mds_action(place: Option<Place>, action: MdsAction) -> Result<Output, CliError> {
-    match action {
-        MdsAction::List => ask(place, async |control, _| mds::list(control).await),
-        MdsAction::Add(args) => ask_as(Role::Mds, place, async |control, place| mds::add(control, place, args).await),
-        MdsAction::Remove { id } => ask(place, async |control, _| mds::remove(control, id).await),
-        MdsAction::TransferLeader { id } => ask(place, async |control, _| mds::transfer_leader(control, id).await),
-        MdsAction::Backup { file, config: None } => {
-            ask(place, async |control, _| mds_backup::backup(control, &file).await)
-        }
-        MdsAction::Backup { file, config: Some(config) } => mds_backup::salvage(&config, &file),
-        MdsAction::Restore(args) => mds_backup::restore(place, &args),
-    }
+fn advice(error: &clap::Error) -> String {
+    let similar = match error.get(ContextKind::SuggestedSubcommand).or(error.get(ContextKind::SuggestedArg)) {
+        Some(ContextValue::String(name)) => Some(name),
+        // The closest match comes last.
+        Some(ContextValue::Strings(names)) => names.last(),
+        _ => None,
+    };
+    similar.map_or_else(|| "see --help".to_owned(), |name| format!("try '{name}', or see --help"))
 }
 
-fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliError> {
-    match action {
-        OsdAction::List => ask(place, async |control, _| commands::osd::list(control).await),
-        OsdAction::Out { id } => ask(place, async |control, _| osd_set::out(control, id).await),
-        OsdAction::In { id } => ask(place, async |control, _| osd_set::take_in(control, id).await),
-        OsdAction::Drain { id, wait } => ask(place, async |control, _| commands::drain::run(control, id, wait).await),
-        OsdAction::Reweight { id, percent } => {
-            ask(place, async |control, _| osd_set::reweight(control, id, percent).await)
-        }
-        OsdAction::Place(args) => ask(place, async |control, _| osd_set::place(control, args).await),
-        OsdAction::Replace { id, with, wait } => {
-            ask(place, async |control, _| commands::drain::replace(control, id, with, wait).await)
-        }
-        OsdAction::Remove { id, force, accept_data_loss } => {
-            ask(place, async |control, place| osd_set::remove(control, place, id, force, accept_data_loss).await)
-        }
-        OsdAction::Resync { id, pg } => ask(place, async |control, _| osd_set::resync(control, id, pg).await),
-        OsdAction::Kill { id } => commands::osd::kill(place, id),
-        OsdAction::Start { id } => block_on(commands::osd::start(place, id)),
-        OsdAction::Create(args) => {
-            ask_as(Role::Osd, place, async |control, place| commands::disk::create(control, place, args).await)
-        }
-        OsdAction::Inspect(args) => commands::inspect::inspect(&args),
-        OsdAction::Survey { disk, file } => mds_backup::survey(&disk, &file),
-        OsdAction::Fsck(args) => commands::inspect::fsck(&args),
-    }
-}
-
-/// Runs a command that needs the metadata service.
-fn ask(
-    place: Option<Place>,
-    command: impl AsyncFnOnce(&Control, &Place) -> Result<Output, CliError>,
-) -> Result<Output, CliError> {
-    ask_as(Role::Admin, place, command)
-}
-
-/// The same for one that a host of this role may give too.
-fn ask_as(
-    role: Role,
-    place: Option<Place>,
-    command: impl AsyncFnOnce(&Control, &Place) -> Result<Output, CliError>,
-) -> Result<Output, CliError> {
-    let place = Place::or_default(place)?;
-    let control = Control::new(place.mds_addresses()?, place.credentials(role)?.as_deref())?;
-    block_on(async {
-        let output = command(&control, &place).await?;
-        // No daemon looks after an administrator's certificate.
-        if let Err(error) = control.client().renew_if_due().await {
-            output::note(&format!("ashlar: the certificate is due for renewal, which failed: {error}"));
-        }
-        Ok(output)
-    })
-}
-
-fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|source| CliError::System { what: "cannot start", source })?;
-    let done = runtime.block_on(work);
-    // A thread may wait for a pipe that nobody writes to: the command doesn't wait for it.
-    runtime.shutdown_background();
-    done
+fn fail(message: &str, status: u8) -> ExitCode {
+    output::note(&format!("{} {message}", style::error("ashlar:")));
+    ExitCode::from(status)
 }

@@ -6,9 +6,9 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub enum AttachCommand {
-    /// Who is connected to each attached volume: protocol, TLS, rates, latencies, and what slow requests waited for
+    /// List clients with their protocol, TLS, rates, latencies and slow requests
     List {
-        /// Only this volume and its snapshots [default: all]
+        /// Volume to show, including its snapshots [default: all]
         #[arg(value_parser = name)]
         name: Option<Name>,
     },

@@ -7,25 +7,26 @@ use std::path::PathBuf;
 pub enum AuditCommand {
     /// Show the newest entries
     List {
-        /// How many
+        /// Number of entries to show
         #[arg(long, value_name = "N", default_value_t = 50)]
         last: usize,
-        /// Only those whose caller or change contains this text
+        /// Show only entries whose caller or change contains this text
         #[arg(long = "match", value_name = "TEXT")]
         matching: Option<String>,
     },
-    /// Check the chain of hashes; with an export, also that the cluster's trail continues it
+    /// Verify the hash chain, and that it continues an exported file if one is given
     Verify {
-        /// As `export` wrote it
+        /// File written by `ashlar audit export`
         file: Option<PathBuf>,
         /// Check the file alone, without a cluster
         #[arg(long, requires = "file")]
         offline: bool,
     },
-    /// Append the entries that a file lacks, as lines of JSON
+    /// Append new entries to a file as JSON lines
     Export {
+        /// File to create or append to
         file: PathBuf,
-        /// Stay and append new entries as they come, so that the file has those that the cluster drops
+        /// Keep running and append entries as they arrive
         #[arg(long)]
         follow: bool,
     },

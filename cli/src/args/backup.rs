@@ -5,19 +5,23 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
-    /// Read all that backups consist of and say what is missing or damaged; needs no cluster, and changes nothing
+    /// Read backups and report missing or damaged data
+    ///
+    /// The command changes nothing and does not need a running cluster.
     Verify(VerifyArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// Only this one, by its id [default: all]
+    /// ID of the backup to verify [default: all]
     #[arg(value_name = "ID", value_parser = id)]
     pub backup: Option<String>,
-    /// Where they are: a folder, or s3://BUCKET/PREFIX with what AWS's variables say, as AWS_ENDPOINT_URL and AWS_ACCESS_KEY_ID
-    #[arg(long, value_name = "DIR|s3://BUCKET", conflicts_with = "config")]
+    /// Backup repository: a directory or s3://BUCKET/PREFIX
+    ///
+    /// S3 uses the AWS environment variables, such as AWS_ENDPOINT_URL and AWS_ACCESS_KEY_ID.
+    #[arg(long, value_name = "DIR|s3://BUCKET", conflicts_with = "config", value_hint = clap::ValueHint::DirPath)]
     pub repository: Option<String>,
-    /// The configuration of `ashlar api` that says where they are [default: that in the cluster's folder]
+    /// Volume API configuration that names the repository [default: the cluster directory's]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
@@ -27,7 +31,7 @@ fn id(text: &str) -> Result<String, &'static str> {
     if is_id {
         Ok(text.to_lowercase())
     } else {
-        Err("a backup is named by its id, as `openstack volume backup list` shows it")
+        Err("specify a backup by its id, as shown by `openstack volume backup list`")
     }
 }
 

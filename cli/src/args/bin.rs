@@ -6,21 +6,22 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
+    /// Volume name
     #[arg(value_parser = name)]
     pub name: Name,
-    /// Its snapshots too; into the bin they go anyway
+    /// Also delete the volume's snapshots; they always follow it into the bin
     #[arg(long)]
     pub snapshots: bool,
-    /// Keep it in the bin for so long, like 12h or 7d [default: as the pool says]
+    /// Time to keep the volume in the bin, such as 12h or 7d [default: the pool's setting]
     #[arg(long, value_name = "TIME", value_parser = span, allow_hyphen_values = true)]
     pub defer: Option<u64>,
-    /// For good, whatever the pool says
+    /// Delete permanently, bypassing the bin
     #[arg(long, conflicts_with = "defer")]
     pub now: bool,
-    /// For good, and overwrite every block that it ever had, on every OSD
+    /// Delete permanently and overwrite every block that the volume ever used
     #[arg(long, conflicts_with = "defer")]
     pub secure: bool,
-    /// Don't wait until all is overwritten; `ashlar wipe` shows how far it is
+    /// Return before the wipe has finished; `ashlar wipe list` shows its progress
     #[arg(long, requires = "secure")]
     pub no_wait: bool,
 }
@@ -29,34 +30,34 @@ pub struct DeleteArgs {
 pub enum BinCommand {
     /// List the volumes in the bin
     List,
-    /// Bring a volume back, with its snapshots
+    /// Restore a volume and its snapshots
     Restore {
-        /// Its name or its id
+        /// Name or ID of a volume in the bin
         #[arg(value_name = "NAME|ID")]
         volume: String,
-        /// Under this name [default: the one that it had]
+        /// Name for the restored volume [default: its previous name]
         #[arg(long, value_parser = name)]
         name: Option<Name>,
     },
-    /// Delete volumes in the bin for good, with their snapshots
+    /// Delete volumes in the bin permanently, with their snapshots
     Purge(PurgeArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct PurgeArgs {
-    /// Its name or its id
+    /// Name or ID of a volume in the bin
     #[arg(value_name = "NAME|ID", required_unless_present_any = ["all", "expired"], conflicts_with_all = ["all", "expired"])]
     pub volume: Option<String>,
-    /// All of them
+    /// Purge all volumes
     #[arg(long, conflicts_with = "expired")]
     pub all: bool,
-    /// Those whose time is over, without waiting for the window in which that happens by itself
+    /// Purge expired volumes now, without waiting for the purge window
     #[arg(long)]
     pub expired: bool,
-    /// And overwrite every block that they ever had, on every OSD
+    /// Also overwrite every block that the volumes ever used
     #[arg(long)]
     pub secure: bool,
-    /// Don't wait until all is overwritten; `ashlar wipe` shows how far it is
+    /// Return before the wipe has finished; `ashlar wipe list` shows its progress
     #[arg(long, requires = "secure")]
     pub no_wait: bool,
 }
@@ -65,7 +66,7 @@ pub struct PurgeArgs {
 pub enum SpanError {
     #[error("{0:?} is not a time; write it as 90s, 30m, 12h or 7d")]
     Unit(String),
-    #[error("{0:?} is longer than the bin keeps anything: at most {DAYS_MAX}d")]
+    #[error("{0:?} is too long: the time can be at most {DAYS_MAX}d")]
     Long(String),
 }
 

@@ -4,14 +4,14 @@ use clap::{Subcommand, ValueEnum};
 
 #[derive(Debug, Subcommand)]
 pub enum DataPathCommand {
-    /// Whether OSDs demand capabilities and TLS
+    /// Show whether OSDs require capabilities and TLS
     Status,
     /// Turn mutual TLS to and between OSDs on or off; volumes stay in use
     Tls {
-        /// What it is to be
+        /// New TLS state
         state: TlsState,
     },
-    /// Sign capabilities with the next key now; after three rotations no key of today is valid
+    /// Rotate the capability signing key; three rotations invalidate all current keys
     RotateKey,
 }
 

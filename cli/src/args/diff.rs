@@ -15,7 +15,7 @@ pub struct Compared {
 
 #[derive(Debug, Args)]
 pub struct SnapshotDiffArgs {
-    /// VOLUME@FROM VOLUME@TO, or VOLUME FROM TO
+    /// Snapshots to compare, as VOLUME@FROM VOLUME@TO or VOLUME FROM TO
     #[arg(value_name = "SNAPSHOT", value_parser = disk, num_args = 2..=3, required = true)]
     pub names: Vec<DiskName>,
 }
@@ -24,15 +24,15 @@ impl SnapshotDiffArgs {
     pub fn compared(&self) -> Result<Compared, CliError> {
         let of = |volume: &Name, name: &DiskName| match &name.snapshot {
             None => Ok(DiskName { volume: volume.clone(), snapshot: Some(name.volume.clone()) }),
-            Some(_) => {
-                Err(CliError::Conflict { what: format!("{name} names a volume already; {volume} is one too many") })
-            }
+            Some(_) => Err(CliError::Conflict {
+                what: format!("unexpected argument {volume}: {name} already includes a volume name"),
+            }),
         };
         match &self.names[..] {
             [from, to] => {
                 if let Some(volume) = [from, to].into_iter().find(|name| name.snapshot.is_none()) {
                     let way = "name two snapshots, as VOLUME@FROM VOLUME@TO or VOLUME FROM TO";
-                    return Err(CliError::Conflict { what: format!("{volume} is no snapshot's name; {way}") });
+                    return Err(CliError::Conflict { what: format!("{volume} is not a snapshot name; {way}") });
                 }
                 Ok(Compared { from: Some(from.clone()), to: to.clone() })
             }
@@ -48,10 +48,10 @@ impl SnapshotDiffArgs {
 
 #[derive(Debug, Args)]
 pub struct VolumeDiffArgs {
-    /// VOLUME@SNAPSHOT: what the volume has now is compared with what the snapshot has
+    /// Snapshot to compare with its volume, or a clone with --origin
     #[arg(value_name = "VOLUME[@SNAPSHOT]", value_parser = disk)]
     pub disk: DiskName,
-    /// Compare a clone, or a snapshot of it, with what it was made of
+    /// Compare a clone, or one of its snapshots, with its parent
     #[arg(long)]
     pub origin: bool,
 }
@@ -65,8 +65,7 @@ impl VolumeDiffArgs {
                 Ok(Compared { from: Some(self.disk.clone()), to: DiskName { volume: volume.clone(), snapshot: None } })
             }
             (None, false) => {
-                let what =
-                    format!("what is {volume} compared with? name it {volume}@SNAPSHOT, or, of a clone, --origin");
+                let what = format!("nothing to compare {volume} with; use {volume}@SNAPSHOT, or --origin for a clone");
                 Err(CliError::Conflict { what })
             }
         }

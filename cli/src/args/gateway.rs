@@ -18,27 +18,29 @@ pub struct GatewayCommand {
 /// What a gateway that restarts in place says to its successor, which may be a later version.
 #[derive(Debug, Args)]
 pub struct TakeOverArgs {
-    /// Only find out whether connections that are packed in this version could be taken over
+    /// Check whether handover state of this version is supported, and exit
     #[arg(long, hide = true, value_name = "VERSION")]
     pub try_take_over: Option<u32>,
-    /// Go on with the sockets that wait on standard input
+    /// Take over the sockets passed on standard input
     #[arg(long, hide = true)]
     pub take_over: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum GatewayAction {
-    /// List the gateways: where each runs, whether it is up, and how much is attached to it
+    /// List the gateways with their host, state and attachment count
     List,
-    /// Restart a gateway of this machine in place, with its program and configuration as they are now; NBD and vhost-user clients stay connected
+    /// Restart a local gateway in place, keeping NBD and vhost-user connections
+    ///
+    /// The gateway loads the current binary and configuration.
     Restart(RestartArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct RestartArgs {
-    /// One of the folder's gateways [default: all of them that run, in turn]
+    /// Gateway of an `ashlar up` cluster [default: each running gateway in turn]
     pub name: Option<String>,
-    /// The gateway that runs with this configuration, rather than one of a folder
+    /// Configuration file of the gateway to restart
     #[arg(long, value_name = "FILE", conflicts_with = "name")]
     pub config: Option<PathBuf>,
 }

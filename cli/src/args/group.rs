@@ -7,26 +7,31 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub enum SnapshotGroupCommand {
-    /// Keep what several volumes hold at one moment, attached or not: each gets a snapshot of the group's name
+    /// Snapshot several volumes at the same point in time
+    ///
+    /// Each snapshot gets the name of the group. The volumes can stay in use.
     Create {
+        /// Group name
         #[arg(value_parser = name)]
         name: Name,
-        /// Which, with commas between them
+        /// Comma-separated volume names
         #[arg(long, value_name = "A,B,...", required = true, value_delimiter = ',', value_parser = name)]
         volumes: Vec<Name>,
-        /// How long it is waited for that nothing can change the snapshots any more
+        /// Seconds to wait for the snapshots to become available
         #[arg(long, value_name = "SECONDS", default_value_t = SNAPSHOT_SECONDS, value_parser = clap::value_parser!(u64).range(..=TIMEOUT_SECONDS_MAX))]
         timeout: u64,
     },
-    /// List the groups
+    /// List the snapshot groups
     List,
-    /// Everything about one group
+    /// Show the details of a snapshot group
     Show {
+        /// Group name
         #[arg(value_parser = name)]
         name: Name,
     },
-    /// Delete the snapshots that are left of a group. Refused while one of them is attached
+    /// Delete a group's remaining snapshots; refused while one is attached
     Delete {
+        /// Group name
         #[arg(value_parser = name)]
         name: Name,
     },

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum IdentityCommand {
-    /// Let the user `admin` do everything again, with a new password that is written to `openrc`; for when nobody else can
+    /// Restore full access for the user `admin` and write a new password to `openrc`
     RestoreAdmin(RestoreAdminArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct RestoreAdminArgs {
-    /// The configuration of `ashlar api`, which says where `openrc` is [default: that in the cluster's folder]
+    /// Volume API configuration that locates `openrc` [default: the cluster directory's]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }

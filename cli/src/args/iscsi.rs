@@ -6,13 +6,13 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub enum IscsiCommand {
-    /// The volumes that are attached over iSCSI, and who may log in
+    /// List the iSCSI targets and their permitted initiators
     Targets,
-    /// Who is logged in, as the gateways said last
+    /// List the sessions that the gateways last reported
     Sessions,
-    /// Persistent reservations: who has registered, and who holds a volume
+    /// List persistent reservations and registered initiators
     Reservations {
-        /// [default: of all volumes]
+        /// Volume to show [default: all]
         #[arg(value_parser = name)]
         name: Option<Name>,
     },

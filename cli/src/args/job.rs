@@ -5,33 +5,40 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
-    /// List the jobs that are not done
+    /// List unfinished jobs
     List,
-    /// Everything about one job
+    /// Show the details of a job
     Show {
+        /// Job ID, such as job.7 or 7
         #[arg(value_parser = job)]
         job: JobId,
     },
-    /// Stop working on a job for now; what is done stays
+    /// Pause a job and keep its progress
     Pause {
+        /// Job ID, such as job.7 or 7
         #[arg(value_parser = job)]
         job: JobId,
     },
-    /// Go on with a job that was paused
+    /// Resume a paused job
     Resume {
+        /// Job ID, such as job.7 or 7
         #[arg(value_parser = job)]
         job: JobId,
     },
-    /// How much a job may write in a second, also while it runs
+    /// Change the rate limit of a job
     Rate {
+        /// Job ID, such as job.7 or 7
         #[arg(value_parser = job)]
         job: JobId,
-        /// Like 50MiB, at least 1MiB, or none
+        /// Limit in bytes per second (at least 1MiB), or `none`
         #[arg(value_parser = rate, allow_hyphen_values = true)]
         rate: Rate,
     },
-    /// Give a job up: what is done for a volume stays, an OSD or a pool gets its setting back
+    /// Cancel a job
+    ///
+    /// A volume job keeps the work already done. An OSD or pool job restores the previous setting.
     Cancel {
+        /// Job ID, such as job.7 or 7
         #[arg(value_parser = job)]
         job: JobId,
     },
@@ -56,16 +63,17 @@ fn job(text: &str) -> Result<JobId, &'static str> {
 /// How a job is waited for.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct JobArgs {
-    /// How much may be written in a second, like 50MiB [default: as fast as it goes]
+    /// Write limit in bytes per second, such as 50MiB [default: unlimited]
     #[arg(long, value_name = "SIZE", value_parser = super::size, allow_hyphen_values = true)]
     pub rate: Option<u64>,
-    /// Return when it has begun; `ashlar job list` tells how far it is
+    /// Return once the job has started; `ashlar job list` shows its progress
     #[arg(long)]
     pub no_wait: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct FlattenArgs {
+    /// Volume name
     #[arg(value_parser = super::name)]
     pub name: Name,
     #[command(flatten)]
@@ -74,12 +82,13 @@ pub struct FlattenArgs {
 
 #[derive(Debug, Args)]
 pub struct MigrateArgs {
+    /// Volume name
     #[arg(value_parser = super::name)]
     pub name: Name,
-    /// Where it goes. The pool that it is in: go on with a migration that was given up
+    /// Destination pool; name the current pool to resume a cancelled migration
     #[arg(long, value_parser = super::name)]
     pub pool: Name,
-    /// When it gets its space there [default: as before]
+    /// Provisioning mode in the destination pool [default: unchanged]
     #[arg(long, value_name = "MODE")]
     pub provision: Option<super::ProvisionArg>,
     #[command(flatten)]

@@ -5,12 +5,12 @@ use clap::ValueEnum;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum DiskModeArg {
-    /// Snapshot groups take it along
+    /// Included in snapshot groups
     #[default]
     Dependent,
-    /// Snapshot groups leave it out
+    /// Excluded from snapshot groups
     IndependentPersistent,
-    /// They leave it out as well, and what is written to it is dropped when it is detached or taken over by another host
+    /// Excluded from snapshot groups; writes are discarded on detach or takeover by another host
     IndependentNonpersistent,
 }
 

@@ -10,13 +10,13 @@ const WEIGHT_MAX: i64 = 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum FailureDomainArg {
-    /// Each copy is on another OSD, and may share its machine with others
+    /// Different OSDs, which may share a host
     Osd,
-    /// On another machine
+    /// Different hosts
     Host,
-    /// In another rack
+    /// Different racks
     Rack,
-    /// In another zone
+    /// Different zones
     Zone,
 }
 
@@ -39,30 +39,32 @@ pub struct BalanceArgs {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Subcommand)]
 pub enum BalanceCommand {
-    /// What moves now, what is still to move, and how evenly the OSDs are filled
+    /// Show active and pending moves, and how evenly the OSDs are filled
     #[default]
     Status,
-    /// Move nothing only to be better balanced; lost copies are made anew and OSDs emptied all the same
+    /// Pause rebalancing; recovery and drains continue
     Pause,
-    /// Go on with it
+    /// Resume rebalancing
     Resume,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum ExplainCommand {
-    /// Who has a placement group, why, and where its copies would go
+    /// Explain a placement group's current and planned members
     Pg {
-        /// As pg.1.0
+        /// Placement group, such as pg.1.0
         #[arg(value_parser = pg)]
         pg: PgId,
     },
-    /// What an OSD has and is to have
+    /// Show an OSD's current and planned share of the data
     Osd {
+        /// OSD ID, such as osd.3 or 3
         #[arg(value_parser = osd)]
         id: OsdId,
     },
-    /// On which OSDs a volume lies
+    /// Show which OSDs store a volume
     Volume {
+        /// Volume name
         #[arg(value_parser = name)]
         name: Name,
     },
@@ -72,22 +74,22 @@ pub enum ExplainCommand {
 #[derive(Debug, Args)]
 #[group(id = "supposed", required = true, multiple = true, args = ["add_osd", "lose", "lose_host", "out", "in_again", "weight"])]
 pub struct WhatIfArgs {
-    /// A new OSD, as host=h4,size=1TiB, with rack=R, zone=Z and class=C if it has them
+    /// Assume a new OSD; rack=R, zone=Z and class=C are optional; may be repeated
     #[arg(long, value_name = "host=H,size=SIZE", value_parser = new_osd)]
     pub add_osd: Vec<Supposition>,
-    /// All OSDs of this host are gone for good
+    /// Assume that all OSDs of a host are lost; may be repeated
     #[arg(long, value_name = "host=HOST", value_parser = lost_host)]
     pub lose: Vec<String>,
-    /// The same
+    /// Alternative spelling of --lose host=HOST
     #[arg(long, value_name = "HOST")]
     pub lose_host: Vec<String>,
-    /// This OSD is to be emptied
+    /// Assume that an OSD is marked out; may be repeated
     #[arg(long, value_name = "ID", value_parser = osd)]
     pub out: Vec<OsdId>,
-    /// This OSD takes copies again
+    /// Assume that an OSD is marked in; may be repeated
     #[arg(long = "in", value_name = "ID", value_parser = osd)]
     pub in_again: Vec<OsdId>,
-    /// This OSD takes so much of what its size calls for, in percent
+    /// Assume an OSD weight, in percent of its capacity-based share; may be repeated
     #[arg(long, value_name = "ID=PERCENT", value_parser = weight)]
     pub weight: Vec<Supposition>,
 }
@@ -114,26 +116,26 @@ fn new_osd(text: &str) -> Result<Supposition, String> {
             "zone" => zone.replace(value.to_owned()).is_some(),
             "class" => class.replace(name(value).map_err(|error| error.to_string())?).is_some(),
             "size" => capacity.replace(size(value).map_err(|error| error.to_string())?).is_some(),
-            _ => return Err(format!("{key:?} is none of host, rack, zone, class and size")),
+            _ => return Err(format!("{key:?} is not a valid key; use host, rack, zone, class or size")),
         };
         if is_given_before {
             return Err(format!("{key} is given twice"));
         }
     }
-    let host = host.filter(|host| !host.is_empty()).ok_or("it needs host=NAME")?;
-    let capacity = capacity.ok_or("it needs size=SIZE")?;
+    let host = host.filter(|host| !host.is_empty()).ok_or("host=NAME is required")?;
+    let capacity = capacity.ok_or("size=SIZE is required")?;
     Ok(Supposition::Add { host, rack: rack.unwrap_or_default(), zone: zone.unwrap_or_default(), class, capacity })
 }
 
 fn lost_host(text: &str) -> Result<String, &'static str> {
-    text.strip_prefix("host=").map(str::to_owned).ok_or("as host=h3")
+    text.strip_prefix("host=").map(str::to_owned).ok_or("expected host=HOST, such as host=h3")
 }
 
 fn weight(text: &str) -> Result<Supposition, String> {
-    let (id, part) = text.split_once('=').ok_or("as 3=50: an OSD, and how much it takes")?;
+    let (id, part) = text.split_once('=').ok_or("expected ID=PERCENT, such as 3=50")?;
     let id = osd(id).map_err(str::to_owned)?;
     let percent = part.parse::<u32>().ok().filter(|percent| i64::from(*percent) <= WEIGHT_MAX);
-    let percent = percent.ok_or_else(|| format!("{part:?} is not 0 to {WEIGHT_MAX} percent"))?;
+    let percent = percent.ok_or_else(|| format!("{part:?} is not in the range 0 to {WEIGHT_MAX} percent"))?;
     Ok(Supposition::Change(id, OsdChange::Weight(percent)))
 }
 
@@ -208,14 +210,14 @@ mod tests {
             assert!(mistake.contains(part), "{line}: {mistake}");
         };
         assert_says("ashlar what-if", "--lose-host <HOST>");
-        assert_says("ashlar what-if --add-osd size=1TiB", "it needs host=NAME");
-        assert_says("ashlar what-if --add-osd host=h", "it needs size=SIZE");
+        assert_says("ashlar what-if --add-osd size=1TiB", "host=NAME is required");
+        assert_says("ashlar what-if --add-osd host=h", "size=SIZE is required");
         assert_says("ashlar what-if --add-osd host=h,size=big", "\"big\" is not a size");
         assert_says("ashlar what-if --add-osd host=h,size=1G,host=i", "host is given twice");
-        assert_says("ashlar what-if --add-osd host=h,colour=red", "\"colour\" is none of");
+        assert_says("ashlar what-if --add-osd host=h,colour=red", "\"colour\" is not a valid key");
         assert_says("ashlar what-if --weight 3", "as 3=50");
-        assert_says("ashlar what-if --weight 3=1001", "\"1001\" is not 0 to 1000 percent");
-        assert_says("ashlar what-if --out x", "an OSD is named like");
+        assert_says("ashlar what-if --weight 3=1001", "\"1001\" is not in the range 0 to 1000 percent");
+        assert_says("ashlar what-if --out x", "expected an OSD id");
         assert_says("ashlar osd reweight 3 1001", "1001 is not in 0..=1000");
         assert_says("ashlar osd place 3", "--rack <RACK>");
         assert_says("ashlar osd place 3 --rack a,b", "a name takes letters");

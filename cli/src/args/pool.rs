@@ -8,27 +8,30 @@ use clap::{ArgGroup, Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub enum PoolCommand {
-    /// Make a pool
+    /// Create a pool
     Create(PoolCreateArgs),
     /// List the pools
     List,
-    /// What is used of a pool, and for what
+    /// Show a pool's settings and space usage
     Show {
+        /// Pool name
         #[arg(value_parser = name)]
         name: Name,
     },
-    /// Change a pool
+    /// Change a pool's settings
     Set(PoolSetArgs),
     /// Rename a pool; its volumes stay in use
     Rename {
+        /// Pool name
         #[arg(value_parser = name)]
         name: Name,
-        /// The new name
+        /// New name
         #[arg(value_name = "NEW_NAME", value_parser = name)]
         to: Name,
     },
     /// Delete a pool; refused while it has volumes, including those in the bin
     Delete {
+        /// Pool name
         #[arg(value_parser = name)]
         name: Name,
     },
@@ -36,30 +39,31 @@ pub enum PoolCommand {
 
 #[derive(Debug, Args)]
 pub struct PoolCreateArgs {
+    /// Pool name
     #[arg(value_parser = name)]
     pub name: Name,
-    /// How many copies of each block, each on another OSD
+    /// Number of replicas, each on a different OSD
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
     #[arg(required_unless_present = "ec")]
     pub replicas: Option<u8>,
-    /// Erasure-code it instead: K data and M parity shards, each on another OSD, as 4+2. It survives the loss of M
+    /// Erasure code with K data and M parity shards, such as 4+2; survives the loss of M OSDs
     #[arg(long, value_name = "K+M", conflicts_with_all = ["replicas", "min_size"], allow_hyphen_values = true)]
     pub ec: Option<Code>,
-    /// Make an erasure-coded pool though there are fewer failure domains than shards
+    /// Allow an erasure-coded pool with fewer failure domains than shards
     #[arg(long, requires = "ec", conflicts_with = "replicas")]
     pub degraded_ok: bool,
-    /// How many copies a write needs [default: 2 of 3, 1 of 1 and 2]
+    /// Minimum number of replicas for a write [default: 2 of 3 replicas, 1 of 1 or 2]
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
     pub min_size: Option<u8>,
-    /// What no two copies share, as soon as there is enough of it [default: host]
+    /// Failure domain that separates replicas, once there are enough domains [default: host]
     #[arg(long, value_name = "DOMAIN")]
     pub failure_domain: Option<FailureDomainArg>,
     #[command(flatten)]
     pub scope: ScopeArgs,
-    /// How many times what its OSDs hold its volumes may have in all, as 20 or 1.5 [default: none, which is no limit]
+    /// Limit on provisioned size divided by capacity, such as 1.5 [default: none]
     #[arg(long, value_name = "RATIO", value_parser = provision::over_commit, allow_hyphen_values = true)]
     pub over_commit: Option<OverCommitArg>,
-    /// Keep deleted volumes in the bin for so long, like 12h or 7d [default: not at all]
+    /// Time to keep deleted volumes in the bin, such as 12h or 7d [default: 0]
     #[arg(long, value_name = "TIME", value_parser = bin::retention, allow_hyphen_values = true)]
     pub bin_retention: Option<u64>,
 }
@@ -70,39 +74,42 @@ const CHANGES: [&str; 9] =
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("change").required(true).multiple(true).args(CHANGES))]
 pub struct PoolSetArgs {
+    /// Pool name
     #[arg(value_parser = name)]
     pub name: Name,
-    /// How many copies of each block. They are made, or given up, in the background
+    /// Number of replicas; they are added or removed in the background
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
     pub replicas: Option<u8>,
-    /// Always refused, with the way to do it: a pool's code stays
+    /// Always refused, because a pool's erasure code cannot change
     #[arg(long, value_name = "K+M", hide = true)]
     pub ec: Option<Code>,
-    /// How many copies a write needs [default: as before, but less than the copies there are]
+    /// Minimum number of replicas for a write [default: unchanged, but below the replica count]
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u8).range(1..=16), allow_hyphen_values = true)]
     pub min_size: Option<u8>,
-    /// What no two copies share, as soon as there is enough of it
+    /// Failure domain that separates replicas, once there are enough domains
     #[arg(long, value_name = "DOMAIN")]
     pub failure_domain: Option<FailureDomainArg>,
     #[command(flatten)]
     pub scope: ScopeArgs,
-    /// How many placement groups: a power of two, or auto to follow the OSDs. They split in the background and never merge
+    /// Number of placement groups: a power of two, or `auto` to follow the OSD count
+    ///
+    /// Placement groups split in the background and never merge.
     #[arg(long, value_name = "N|auto", value_parser = pgs, allow_hyphen_values = true)]
     pub pgs: Option<PgsArg>,
-    /// How many times what its OSDs hold its volumes may have in all, as 20 or 1.5, or none. Volumes that are there stay
+    /// Limit on provisioned size divided by capacity, or `none`; existing volumes are kept
     #[arg(long, value_name = "RATIO", value_parser = provision::over_commit, allow_hyphen_values = true)]
     pub over_commit: Option<OverCommitArg>,
-    /// Keep volumes that are deleted from now on in the bin for so long, like 12h or 7d; 0: not at all
+    /// Time to keep volumes in the bin after future deletions, such as 7d; 0 disables the bin
     #[arg(long, value_name = "TIME", value_parser = bin::retention, allow_hyphen_values = true)]
     pub bin_retention: Option<u64>,
 }
 
 #[derive(Debug, Args)]
 pub struct ScopeArgs {
-    /// Keep its copies on OSDs of this class only; `any` lifts that
+    /// Device class to restrict the pool to, or `any`
     #[arg(long, value_parser = name)]
     class: Option<Name>,
-    /// Keep its copies in this zone only, which is then its availability zone; `any` lifts that
+    /// Availability zone to restrict the pool to, or `any`
     #[arg(long, value_parser = name)]
     zone: Option<Name>,
 }

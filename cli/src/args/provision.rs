@@ -6,12 +6,12 @@ use clap::{Args, ValueEnum};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum ProvisionArg {
-    /// It takes space as it is written
+    /// Allocate space as data is written
     #[default]
     Thin,
-    /// Its whole size is reserved, not written: no write to it meets a full disk
+    /// Thick, lazy-zeroed: reserve the full size without writing it
     Lazy,
-    /// Its whole size is reserved and written with zeroes, so that no later write has to find a place
+    /// Thick, eager-zeroed: reserve the full size and fill it with zeroes
     Eager,
 }
 
@@ -30,7 +30,7 @@ const RESERVE_SECONDS: u64 = 60;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub struct ReserveArgs {
-    /// How long a reservation is waited for
+    /// Seconds to wait for the space reservation
     #[arg(long, value_name = "SECONDS", default_value_t = RESERVE_SECONDS, value_parser = clap::value_parser!(u64).range(..=86_400))]
     pub timeout: u64,
 }
@@ -38,24 +38,27 @@ pub struct ReserveArgs {
 #[derive(Debug, Args)]
 #[group(id = "change", required = true, multiple = true, args = ["provision", "size", "disk_mode", "wipe_freed"])]
 pub struct VolumeSetArgs {
+    /// Volume name
     #[arg(value_parser = super::name)]
     pub name: Name,
-    /// When it gets its space
+    /// Provisioning mode
     #[arg(long, value_name = "MODE")]
     pub provision: Option<ProvisionArg>,
-    /// What becomes of what is written to it, and whether snapshot groups take it along. Refused while somebody has it
+    /// Disk mode; cannot be changed while the volume is attached
     #[arg(long, value_name = "MODE")]
     pub disk_mode: Option<super::DiskModeArg>,
-    /// Whether what it frees is overwritten, on every OSD, soon after
+    /// Overwrite blocks on every OSD soon after the volume frees them
     #[arg(long, value_name = "on|off")]
     pub wipe_freed: Option<super::SwitchArg>,
-    /// The new size, or +SIZE to add so much
+    /// New size, such as 20GiB, or +SIZE to grow by that amount
     #[arg(long, allow_hyphen_values = true)]
     pub size: Option<super::NewSize>,
-    /// It may become smaller, also while it is in use. Refused if there is data behind the new end, or if several gateways have it
+    /// Allow a smaller size, even while the volume is in use
+    ///
+    /// Refused if there is data beyond the new end, or if several gateways serve the volume.
     #[arg(long, requires = "size")]
     pub shrink: bool,
-    /// Also if there is data behind the new end, which is lost
+    /// Shrink even if this destroys data beyond the new end
     #[arg(long, requires = "shrink")]
     pub force: bool,
     #[command(flatten)]
@@ -69,7 +72,7 @@ pub struct VolumeSetArgs {
 pub struct OverCommitArg(pub Option<OverCommit>);
 
 #[derive(Debug, thiserror::Error)]
-#[error("an over-commit ratio is 0.01 to 10000, as 20 or 1.5, or `none`")]
+#[error("an over-commit ratio is 0.01 to 10000, such as 20 or 1.5, or `none`")]
 pub struct OverCommitError;
 
 pub fn over_commit(text: &str) -> Result<OverCommitArg, OverCommitError> {

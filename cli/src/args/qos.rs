@@ -6,33 +6,38 @@ use ashlar_types::{DiskName, Name};
 use clap::{Args, Subcommand};
 
 const SETTINGS: &str = "\
-Limits, where RATE is {read,write,total}_{iops,bytes}_sec; 0 takes a setting away:
-  RATE                 the sustained rate, like total_iops_sec=5000 or write_bytes_sec=100MiB
-  RATE_burst           the rate of a burst
-  RATE_burst_length    for how many seconds [default: 1]
-  RATE_per_gb          the sustained rate for each GiB of the volume, at most RATE
-  RATE_per_gb_min      and at least this
-  size_iops_sec        a request of more bytes counts as proportionally many operations
-The share of busy OSDs:
-  weight               1 to 1000000 [default: 1000]
-  reserved_iops_sec    served before weights count
-Cinder's and libvirt's RATE_max and RATE_max_length, and FusionCompute's maxReadBytes, maxWriteBytes, totalRWBytes (KiB a second),
-maxReadRequest, maxWriteRequest, totalRWRequest and ioWeight are understood too.";
+Limits, where RATE is {read,write,total}_{iops,bytes}_sec; 0 removes a setting:
+  RATE                 Sustained rate
+  RATE_burst           Burst rate
+  RATE_burst_length    Burst duration in seconds [default: 1]
+  RATE_per_gb          Sustained rate per GiB of volume size, up to RATE
+  RATE_per_gb_min      Lower bound for the rate from RATE_per_gb
+  size_iops_sec        Bytes per operation; larger requests count more
+Scheduling on busy OSDs:
+  weight               Relative share, 1 to 1000000 [default: 1000]
+  reserved_iops_sec    IOPS that are served before weights apply
+Also accepted:
+  Cinder, libvirt      RATE_max, RATE_max_length
+  FusionCompute        maxReadBytes, maxWriteBytes, totalRWBytes (KiB/s),
+                       maxReadRequest, maxWriteRequest, totalRWRequest,
+                       ioWeight";
 
 #[derive(Debug, Subcommand)]
 pub enum QosCommand {
-    /// Change some settings and keep the others; also while the volume is in use
+    /// Change the given QoS settings, even while the volume is in use
     #[command(after_help = SETTINGS)]
     Set {
         #[command(flatten)]
         of: QosTarget,
+        /// Settings to change, listed below
         #[arg(value_name = "SETTING=VALUE", required = true, value_parser = setting)]
         settings: Vec<Setting>,
     },
-    /// Take all settings away
+    /// Remove all QoS settings
     Clear(QosTarget),
-    /// What is set for a volume and its attachments, or for all that have anything
+    /// Show the QoS settings of volumes and their attachments
     Show {
+        /// Volume to show [default: all]
         #[arg(value_parser = super::name)]
         name: Option<Name>,
     },
@@ -40,18 +45,18 @@ pub enum QosCommand {
 
 #[derive(Debug, Args)]
 pub struct QosTarget {
-    /// The volume; with --attachment also VOLUME@SNAPSHOT
+    /// Volume name; VOLUME@SNAPSHOT is allowed with --attachment
     #[arg(value_parser = disk)]
     pub name: DiskName,
-    /// Of its attachment alone, for as long as that lasts, beside those of the volume
+    /// Change the attachment's limits, which apply on top of the volume's until it is detached
     #[arg(long)]
     pub attachment: bool,
-    /// The attachment at this gateway [default: the only one]
+    /// Gateway of the attachment [default: the only one]
     #[arg(long, requires = "attachment")]
     pub gateway: Option<String>,
 }
 
 pub(super) fn setting(text: &str) -> Result<Setting, String> {
-    let (name, value) = text.split_once('=').ok_or("write it like total_iops_sec=5000")?;
+    let (name, value) = text.split_once('=').ok_or("expected SETTING=VALUE, such as total_iops_sec=5000")?;
     Setting::new(name, value).map_err(|error| error.to_string())
 }

@@ -10,51 +10,57 @@ pub(super) const SNAPSHOT_SECONDS: u64 = 60;
 
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Keep what a volume holds now, attached or not; returns when nothing can change the snapshot any more
+    /// Create a snapshot and wait until it is available
+    ///
+    /// The volume can stay in use.
     Create {
         #[command(flatten)]
         snapshot: SnapshotArg,
-        /// A volume that has its space reserved becomes thin with it, instead of having as much reserved again for what it overwrites
+        /// Convert a thick volume to thin instead of reserving its size again
         #[arg(long)]
         thin_snapshots: bool,
-        /// How long that is waited for
+        /// Seconds to wait for the snapshot to become available
         #[arg(long, value_name = "SECONDS", default_value_t = SNAPSHOT_SECONDS, value_parser = clap::value_parser!(u64).range(..=TIMEOUT_SECONDS_MAX))]
         timeout: u64,
     },
-    /// List the snapshots of a volume, or of all
+    /// List snapshots
     List {
+        /// Volume to show [default: all]
         #[arg(value_parser = name)]
         volume: Option<Name>,
     },
-    /// Everything about one snapshot
+    /// Show the details of a snapshot
     Show {
         #[command(flatten)]
         snapshot: SnapshotArg,
     },
-    /// What has changed between two snapshots of a volume
+    /// List the ranges that differ between two snapshots of a volume
     Diff(SnapshotDiffArgs),
     /// Rename a snapshot; refused while it is attached or belongs to a group
     Rename {
+        /// Snapshot to rename
         #[arg(value_name = "VOLUME@SNAPSHOT", value_parser = disk)]
         snapshot: DiskName,
-        /// The new name
+        /// New name
         #[arg(value_name = "NEW_NAME", value_parser = name)]
         to: Name,
     },
-    /// Delete a snapshot, whichever; its space is given back in the background. Refused while it is attached
+    /// Delete a snapshot; refused while it is attached
+    ///
+    /// Its space is freed in the background.
     Delete {
         #[command(flatten)]
         snapshot: SnapshotArg,
     },
-    /// Make a volume what its snapshot is; what was written since is lost
+    /// Revert a volume to a snapshot, discarding all later writes
     Revert {
         #[command(flatten)]
         snapshot: SnapshotArg,
-        /// Take the volume from whoever has it: nothing they still send is carried out
+        /// Revert an attached volume and fence its current holder
         #[arg(long)]
         force: bool,
     },
-    /// Snapshots of several volumes at one moment
+    /// Manage crash-consistent snapshots of several volumes
     #[command(subcommand)]
     Group(SnapshotGroupCommand),
 }
@@ -62,9 +68,10 @@ pub enum SnapshotCommand {
 /// A snapshot, as VOLUME@SNAPSHOT or in two words.
 #[derive(Debug, Args)]
 pub struct SnapshotArg {
-    /// VOLUME@SNAPSHOT, or VOLUME followed by SNAPSHOT
+    /// Full snapshot name, or only the volume name if SNAPSHOT follows
     #[arg(value_name = "VOLUME[@SNAPSHOT]", value_parser = disk)]
     pub disk: DiskName,
+    /// Snapshot name
     #[arg(value_name = "SNAPSHOT", value_parser = name)]
     pub name: Option<Name>,
 }
@@ -76,10 +83,10 @@ impl SnapshotArg {
         match (self.disk.snapshot.clone(), self.name.clone()) {
             (Some(snapshot), None) | (None, Some(snapshot)) => Ok((volume, snapshot)),
             (None, None) => {
-                Err(CliError::Conflict { what: format!("which snapshot of {volume}? name it {volume}@NAME") })
+                Err(CliError::Conflict { what: format!("the snapshot name is missing; use {volume}@NAME") })
             }
             (Some(snapshot), Some(name)) => {
-                let what = format!("{volume}@{snapshot} names a snapshot already; {name} is one name too many");
+                let what = format!("unexpected argument {name}: {volume}@{snapshot} already names a snapshot");
                 Err(CliError::Conflict { what })
             }
         }

@@ -8,48 +8,54 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// A disk image, a block device, a pipe or an http(s) URL; `-` is standard input. It may be compressed with gzip, xz, lzma, zstd, bzip2 or lz4
+    /// Disk image, block device, pipe, HTTP(S) URL, or `-` for standard input
+    ///
+    /// The image may be compressed with gzip, xz, lzma, zstd, bzip2 or lz4.
     pub file: PathBuf,
-    /// The volume, which is made
+    /// Name of the new volume
     #[arg(value_parser = name)]
     pub name: Name,
-    /// The size of the volume, and the exact length of an uncompressed raw disk on standard input [default: the size of the disk in the image]
+    /// Volume size, such as 10GiB [default: the image's virtual size]
+    ///
+    /// For an uncompressed raw image on standard input, this must be its exact length.
     #[arg(long, value_parser = parse_bytes, allow_hyphen_values = true)]
     pub size: Option<u64>,
-    /// [default: the pool `default`]
+    /// Pool for the volume [default: default]
     #[arg(long, value_parser = name)]
     pub pool: Option<Name>,
-    /// When it gets its space: before anything is written to it [default: thin]
+    /// Provisioning mode; thick space is reserved before the copy starts [default: thin]
     #[arg(long, value_name = "MODE")]
     pub provision: Option<ProvisionArg>,
-    /// What becomes of what is written to it after the import, and whether snapshot groups take it along [default: dependent]
+    /// Disk mode after the import [default: dependent]
     #[arg(long, value_name = "MODE")]
     pub disk_mode: Option<DiskModeArg>,
-    /// The format of the image, whatever its name says. `raw` imports the bytes as they are, without decompressing them [default: detected]
+    /// Image format; `raw` copies the bytes without decompressing them [default: detected]
     #[arg(long, ignore_case = true)]
     pub format: Option<ImportFormat>,
-    /// Also read the backing files and VMDK extents that the image names. They can be any files of this host, so use it only for images that you trust
+    /// Follow backing files and VMDK extents; use only with trusted images
+    ///
+    /// An image can name any file on this host.
     #[arg(long)]
     pub allow_backing: bool,
-    /// The disk to import from an OVA or a tar archive [default: its only disk]
+    /// Disk to import from an OVA or tar archive [default: its only disk]
     #[arg(long, value_name = "NAME")]
     pub member: Option<String>,
-    /// Go on with an import that was interrupted: the volume is there; what it holds already is compared, and only the rest written
+    /// Resume an interrupted import, writing only the data that differs
     #[arg(long)]
     pub resume: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct ExportArgs {
-    /// VOLUME, attached to nobody, or VOLUME@SNAPSHOT
+    /// Detached volume, or a snapshot
     #[arg(value_name = "VOLUME[@SNAPSHOT]", value_parser = disk)]
     pub disk: DiskName,
-    /// A file, which is made, a block device or a pipe; `-` is standard output
+    /// New file, block device, pipe, or `-` for standard output
     pub file: PathBuf,
-    /// The format of the image [default: qcow2 if the file's name ends so, otherwise raw]
+    /// Image format [default: qcow2 for a .qcow2 file, otherwise raw]
     #[arg(long, ignore_case = true)]
     pub format: Option<ExportFormat>,
-    /// Replace a file that is there
+    /// Overwrite an existing file
     #[arg(long)]
     pub force: bool,
 }

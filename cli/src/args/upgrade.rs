@@ -4,11 +4,11 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub enum UpgradeCommand {
-    /// The cluster's level, and which daemons still run an older program
+    /// Show the cluster level and the daemons that still run an older version
     Status,
-    /// Raise the cluster's level to this program's; older programs cannot take part afterwards
+    /// Raise the cluster level to this version's; older versions can no longer join
     Finish {
-        /// Also if some daemons are down
+        /// Finish even if some daemons are down
         #[arg(long)]
         force: bool,
     },

@@ -15,26 +15,27 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
-    /// Make a volume; it takes space as it is written, unless it is told otherwise
+    /// Create a volume
     Create {
+        /// Volume name
         #[arg(value_parser = name)]
         name: Name,
-        /// Like 10GiB, 1.5TiB or 4096
+        /// Size in bytes or with a unit, such as 10GiB or 1.5TiB
         #[arg(long, value_parser = size, allow_hyphen_values = true)]
         size: u64,
-        /// [default: the pool `default`]
+        /// Pool for the volume [default: default]
         #[arg(long, value_parser = name)]
         pool: Option<Name>,
-        /// With --api: its volume type, which says pool and provision [default: the project's]
+        /// Volume type, which sets pool and provisioning; needs --api [default: the project's]
         #[arg(long = "type", value_name = "TYPE")]
         volume_type: Option<String>,
-        /// When it gets its space
+        /// Provisioning mode
         #[arg(long, value_name = "MODE", default_value = "thin")]
         provision: ProvisionArg,
-        /// What becomes of what is written to it, and whether snapshot groups take it along
+        /// Disk mode
         #[arg(long, value_name = "MODE", default_value = "dependent")]
         disk_mode: DiskModeArg,
-        /// Overwrite what it frees, on every OSD, soon after: earlier versions, what is discarded, and in the end all of it
+        /// Overwrite blocks on every OSD soon after a write, discard or deletion frees them
         #[arg(long)]
         wipe_freed: bool,
         #[command(flatten)]
@@ -42,34 +43,44 @@ pub enum VolumeCommand {
         #[command(flatten)]
         job: JobArgs,
     },
-    /// Make volumes that are at first what a snapshot is, and share what it holds; takes no space and no time
+    /// Create copy-on-write clones of a snapshot
     Clone(CloneArgs),
-    /// List the volumes
+    /// List the volumes with their used and provisioned space
+    ///
+    /// Raw sizes include all replicas and parity.
+    ///
+    /// RAW USED is what the OSDs last reported. It includes snapshots, but not a clone's parent.
     List,
-    /// Everything about one volume
+    /// Show the details of a volume
     Show {
+        /// Volume name
         #[arg(value_parser = name)]
         name: Name,
     },
-    /// Draw the layers of a volume, or of all, which snapshots they are and which clones stand on them
+    /// Show layers, snapshots and clones as a tree
     Tree {
+        /// Volume to show [default: all]
         #[arg(value_parser = name)]
         name: Option<Name>,
     },
-    /// Delete a volume and its data; refused while it is attached or has snapshots. What its clones need is kept as long as they do
+    /// Delete a volume; refused while it is attached or has snapshots
+    ///
+    /// Data that clones depend on is kept for as long as they need it.
     Delete(DeleteArgs),
-    /// Change when a volume gets its space, also while it is in use, its size, or its disk mode
+    /// Change a volume's size, provisioning mode, disk mode or wiping
     Set(VolumeSetArgs),
     /// Rename a volume; refused while it or one of its snapshots is attached
     Rename {
+        /// Volume name
         #[arg(value_parser = name)]
         name: Name,
-        /// The new name
+        /// New name
         #[arg(value_name = "NEW_NAME", value_parser = name)]
         to: Name,
     },
     /// Set or remove labels of a volume, and print its labels
     Label {
+        /// Volume name
         #[arg(value_parser = name)]
         name: Name,
         /// Labels to set
@@ -79,36 +90,44 @@ pub enum VolumeCommand {
         #[arg(long, value_name = "KEY")]
         remove: Vec<String>,
     },
-    /// Give a clone what it reads from its origin, so that it needs that no more; also while it is in use
+    /// Copy the parent's data into a clone to make the clone independent
+    ///
+    /// The clone can stay in use.
     Flatten(FlattenArgs),
-    /// Move a volume to another pool, also while it is in use. Refused while it has snapshots
+    /// Move a volume without snapshots to another pool, even while it is in use
     Migrate(MigrateArgs),
-    /// Make a volume larger
+    /// Increase the size of a volume
     Extend {
+        /// Volume name
         #[arg(value_parser = name)]
         name: Name,
-        /// The new size, or +SIZE to add so much
+        /// New size, such as 20GiB, or +SIZE to grow by that amount
         #[arg(long, allow_hyphen_values = true)]
         size: super::NewSize,
     },
-    /// What a volume has changed since a snapshot of it, attached or not
+    /// List the ranges of a volume that have changed since a snapshot
     Diff(VolumeDiffArgs),
-    /// Make a volume of a disk image
+    /// Create a volume from a disk image
     Import(ImportArgs),
-    /// Make a disk image of a volume or a snapshot
+    /// Write a volume or snapshot to a disk image
     Export(ExportArgs),
-    /// Give a volume, or VOLUME@SNAPSHOT to read, to a gateway and print how to reach it
+    /// Attach a volume or snapshot to a gateway and print its address
+    ///
+    /// Snapshots are attached read-only.
     Attach(AttachArgs),
-    /// Change who may use an attachment over NBD, and whether they may resize the volume; also while it is in use
+    /// Change an attachment's NBD access list and resize permission
+    ///
+    /// The attachment can stay in use.
     Access(AccessArgs),
-    /// Take a volume, or VOLUME@SNAPSHOT, from the gateway that serves it
+    /// Detach a volume or snapshot from its gateway
     Detach {
+        /// Volume name, or VOLUME@SNAPSHOT
         #[arg(value_parser = disk)]
         name: DiskName,
-        /// Only from this one [default: from all]
+        /// Gateway to detach from [default: all]
         #[arg(long)]
         gateway: Option<String>,
-        /// Only from this one of the hosts that share it over iSCSI
+        /// Initiator to detach from a shared iSCSI volume
         #[arg(long, value_name = "IQN", conflicts_with = "gateway", value_parser = initiator)]
         initiator: Option<String>,
     },
@@ -121,28 +140,30 @@ const NUMBER_MAX: u64 = 1_000_000_000;
 
 #[derive(Debug, Args)]
 pub struct CloneArgs {
-    /// The snapshot that they are at first
+    /// Snapshot to clone
     #[arg(value_name = "VOLUME@SNAPSHOT", value_parser = disk)]
     pub source: DiskName,
-    /// The clone's name
+    /// Name of the new clone
     #[arg(value_parser = name, required_unless_present = "count", conflicts_with_all = ["count", "name_template", "first"])]
     pub name: Option<Name>,
-    /// Make so many
+    /// Number of clones to create
     #[arg(long, value_name = "N", requires = "name_template", value_parser = clap::value_parser!(u64).range(1..=CLONES_MAX), allow_hyphen_values = true)]
     pub count: Option<u64>,
-    /// Their names, with a place for the number, as vdi-%04d
+    /// Name pattern with a placeholder for the number, such as vdi-%04d
     #[arg(long, value_name = "TEMPLATE", requires = "count")]
     pub name_template: Option<NameTemplate>,
-    /// The number of the first
+    /// Number of the first clone
     #[arg(long, value_name = "N", requires = "count", default_value_t = 1, value_parser = clap::value_parser!(u64).range(..=NUMBER_MAX), allow_hyphen_values = true)]
     pub first: u64,
-    /// [default: that of the snapshot's volume]
+    /// Pool for the clones [default: the parent's pool]
     #[arg(long, value_parser = name)]
     pub pool: Option<Name>,
-    /// When each gets its space. All of them get it or none is made; eager ones are flattened first
+    /// Provisioning mode
+    ///
+    /// No clone is created unless there is space for all of them. Eager clones are flattened first.
     #[arg(long, value_name = "MODE", default_value = "thin")]
     pub provision: ProvisionArg,
-    /// What becomes of what is written to each, and whether snapshot groups take it along
+    /// Disk mode
     #[arg(long, value_name = "MODE", default_value = "dependent")]
     pub disk_mode: DiskModeArg,
     #[command(flatten)]
@@ -180,58 +201,60 @@ fn chap_user(text: &str) -> Result<String, String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     match (1..=64).contains(&text.len()) && text.bytes().all(is_plain) {
         true => Ok(text.to_owned()),
-        false => Err("a user has 1 to 64 letters, digits, '.', '_' and '-'".to_owned()),
+        false => Err("a CHAP user name must have 1 to 64 letters, digits, '.', '_' and '-'".to_owned()),
     }
 }
 
 #[derive(Debug, Args)]
 pub struct AttachArgs {
+    /// Volume name, or VOLUME@SNAPSHOT
     #[arg(value_parser = disk)]
     pub name: DiskName,
-    /// Over NBD, which is the default
+    /// Attach over NBD (the default)
     #[arg(long)]
     pub nbd: bool,
-    /// Over iSCSI
+    /// Attach over iSCSI
     #[arg(long, conflicts_with = "nbd")]
     pub iscsi: bool,
-    /// Over vhost-user-blk, for QEMU on the gateway's machine; prints the socket
+    /// Attach over vhost-user-blk, for QEMU on the gateway's host
     #[arg(long, conflicts_with_all = ["nbd", "iscsi"])]
     pub vhost_user: bool,
-    /// Only this initiator may log in [default: any]; with --shared the command can be repeated for others
+    /// Initiator that may log in; with --shared, repeat the command to add more [default: any]
     #[arg(long, value_name = "IQN", requires = "iscsi", value_parser = initiator)]
     pub initiator: Option<String>,
-    /// It has to prove by CHAP that it is this user; the secret is made up and printed
+    /// CHAP user name of the initiator; a secret is generated and printed
     #[arg(long, value_name = "USER", requires = "iscsi", value_parser = chap_user)]
     pub chap: Option<String>,
-    /// The target proves by CHAP that it is this user, to initiators that ask; its secret is made up and printed
+    /// CHAP user name of the target, for mutual CHAP; a secret is generated and printed
     #[arg(long, value_name = "USER", requires = "chap", value_parser = chap_user)]
     pub chap_mutual: Option<String>,
-    /// A file whose first line is the secret, 12 to 100 characters, instead of one that is made up
+    /// File whose first line is the CHAP secret, 12 to 100 characters [default: generated]
     #[arg(long, value_name = "FILE", requires = "chap")]
     pub chap_secret_file: Option<PathBuf>,
-    /// The least loaded gateway of this host shall serve it
+    /// Use the least loaded gateway on this host
     #[arg(long, conflicts_with = "gateway")]
     pub host: Option<String>,
-    /// The gateway that shall serve it [default: the least loaded of those nearest to this machine]
+    /// Gateway to use [default: the least loaded of those nearest to this machine]
     #[arg(long)]
     pub gateway: Option<String>,
-    /// Others may have it at the same time, if they also say so
+    /// Allow other attachments that also use --shared
     #[arg(long, conflicts_with = "force")]
     pub shared: bool,
-    /// Take it from whoever has it: nothing they still send is carried out
+    /// Take over the volume and fence its current holder
     #[arg(long)]
     pub force: bool,
     /// Refuse writes
     #[arg(long)]
     pub read_only: bool,
-    /// Only these NBD clients: an address or network like 10.0.0.0/8, cert:NAME of a TLS certificate, or uid:N on the Unix socket; may
-    /// be repeated [default: all that reach the gateway; with --vhost-user, none]
+    /// Permitted NBD client; may be repeated [default: all, or none with --vhost-user]
+    ///
+    /// Give an address, a network such as 10.0.0.0/8, cert:NAME for TLS, or uid:N for the Unix socket.
     #[arg(long, value_name = "CLIENT", conflicts_with = "iscsi")]
     pub allow: Vec<Principal>,
-    /// NBD clients may make the volume larger
+    /// Allow NBD clients to extend the volume
     #[arg(long, conflicts_with_all = ["iscsi", "read_only"])]
     pub resizable: bool,
-    /// A limit of this attachment alone, like total_iops_sec=5000 (see `qos set --help`); may be repeated
+    /// QoS limit for this attachment (see `ashlar qos set --help`); may be repeated
     #[arg(long, value_name = "SETTING=VALUE", value_parser = super::qos::setting)]
     pub limit: Vec<Setting>,
 }
@@ -239,7 +262,7 @@ pub struct AttachArgs {
 impl AttachArgs {
     pub fn policy(&self) -> Result<ExportPolicy, CliError> {
         if self.resizable && self.name.snapshot.is_some() {
-            return Err(CliError::Conflict { what: format!("{} is a snapshot, which keeps its size", self.name) });
+            return Err(CliError::Conflict { what: format!("{} is a snapshot and cannot be resized", self.name) });
         }
         let limits = attachment_limits(Limits::default(), &self.limit)?;
         Ok(ExportPolicy { allow: self.allow.clone(), resizable: self.resizable, limits, vhost_user: self.vhost_user })
@@ -249,18 +272,19 @@ impl AttachArgs {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
 pub struct AccessArgs {
+    /// Volume name, or VOLUME@SNAPSHOT
     #[arg(value_parser = disk)]
     pub name: DiskName,
-    /// The attachment at this gateway [default: the only one]
+    /// Gateway of the attachment [default: the only one]
     #[arg(long)]
     pub gateway: Option<String>,
-    /// The new access list, as for `volume attach`
+    /// Entry of the new access list, as for `volume attach`; may be repeated
     #[arg(long, value_name = "CLIENT", group = "change")]
     pub allow: Vec<Principal>,
-    /// Take the access list away; what is attached with --vhost-user is then not served over NBD
+    /// Remove the access list; a vhost-user attachment is then no longer served over NBD
     #[arg(long, group = "change", conflicts_with = "allow")]
     pub allow_all: bool,
-    /// Whether NBD clients may make the volume larger
+    /// Allow NBD clients to extend the volume
     #[arg(long, value_name = "on|off", group = "change")]
     pub resizable: Option<SwitchArg>,
 }

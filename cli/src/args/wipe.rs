@@ -5,18 +5,20 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub enum WipeCommand {
-    /// List the volumes that were or are being wiped
+    /// List running and finished wipes
     List,
-    /// Everything about one of them: what was wiped on each OSD, and what is waited for
+    /// Show the state of a wipe on each OSD
     Show {
+        /// Wipe ID, such as wipe.3 or 3
         #[arg(value_parser = wipe)]
         wipe: WipeId,
     },
-    /// Take the record of one away
+    /// Delete the record of a wipe
     Forget {
+        /// Wipe ID, such as wipe.3 or 3
         #[arg(value_parser = wipe)]
         wipe: WipeId,
-        /// Wait no more for OSDs that have not wiped; the record stays, and names them
+        /// Stop waiting for unfinished OSDs, and keep a record that names them
         #[arg(long)]
         give_up: bool,
     },

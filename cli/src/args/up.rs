@@ -1,0 +1,57 @@
+//! Arguments of `ashlar up` and `ashlar down`.
+
+use super::{TIMEOUT_SECONDS_MAX, size};
+use crate::cluster_file::GATEWAYS_MAX;
+use crate::down::STOP_SECONDS;
+use clap::Args;
+use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+pub struct UpArgs {
+    /// Cluster directory [default: --cluster, then ~/.ashlar]
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+    /// Number of OSDs; a higher number adds OSDs [default: 3, or the current number]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64), allow_hyphen_values = true)]
+    pub osds: Option<u32>,
+    /// Erasure code of a new cluster's default pool, such as 4+2; implies at least K+M OSDs
+    #[arg(long, value_name = "K+M", allow_hyphen_values = true)]
+    pub ec: Option<ashlar_types::erasure::Code>,
+    /// Size of each new OSD's backing file [default: 10GiB]
+    #[arg(long, value_name = "SIZE", value_parser = size, allow_hyphen_values = true)]
+    pub osd_size: Option<u64>,
+    /// Allocate the backing files in full instead of leaving them sparse
+    #[arg(long)]
+    pub preallocate: bool,
+    /// Block device or file for an OSD; may be repeated
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["osd_size", "preallocate"])]
+    pub disk: Vec<PathBuf>,
+    /// Destroy existing data on new disks; OSDs of this cluster are not touched
+    #[arg(long, requires = "disk")]
+    pub wipe: bool,
+    /// Number of gateways; iSCSI multipath needs two [default: 1, or the current number]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(GATEWAYS_MAX)), allow_hyphen_values = true)]
+    pub gateways: Option<u8>,
+    /// Stay in the foreground, restart failed daemons, and stop the cluster on Ctrl-C
+    #[arg(long)]
+    pub foreground: bool,
+    /// Create the cluster without TLS, which gives every local user full access
+    #[arg(long, conflicts_with = "tls")]
+    pub plaintext: bool,
+    /// Enable TLS on a stopped cluster that was created without it
+    #[arg(long)]
+    pub tls: bool,
+    /// Require TLS for NBD over TCP from now on; creates a client certificate in nbd-tls/
+    #[arg(long)]
+    pub nbd_tls: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct DownArgs {
+    /// Cluster directory [default: --cluster, then ~/.ashlar]
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+    /// Seconds to wait for each daemon to exit before killing it
+    #[arg(long, value_name = "SECONDS", default_value_t = STOP_SECONDS, value_parser = clap::value_parser!(u64).range(..=TIMEOUT_SECONDS_MAX))]
+    pub timeout: u64,
+}

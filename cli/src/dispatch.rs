@@ -1,0 +1,173 @@
+//! Runs a parsed command, and connects to the cluster if the command needs it.
+
+use crate::args::{
+    self, AuditCommand, BackupCommand, ChaosCommand, Command, CommandLine, GatewayAction, GenerateCommand, Global,
+    IdentityCommand, MdsAction, OsdAction,
+};
+use crate::commands::{self, mds, mds_backup, osd_set};
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::{self, Output};
+use crate::place::Place;
+use crate::{completion, daemon, disk, down, help, tenant, up};
+use ashlar_trust::Role;
+use clap::ArgMatches;
+
+pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliError> {
+    let switch = std::env::var_os("ASHLAR_API").unwrap_or_default();
+    if tenant::is_chosen(&command_line, &switch.to_string_lossy())? {
+        return block_on(tenant::run(command_line.command, given));
+    }
+    let Global { cluster: place, json, .. } = command_line.global;
+    match command_line.command {
+        Command::Mds(mds) => match (mds.command, mds.daemon) {
+            (Some(action), _) => mds_action(place, action),
+            (None, Some(args)) => daemon::mds::run(&args),
+            (None, None) => {
+                Err(CliError::Conflict { what: "a subcommand or --config is required; see `ashlar mds --help`".into() })
+            }
+        },
+        Command::Gateway(gateway) => match (gateway.command, gateway.daemon) {
+            (None, Some(args)) => daemon::gateway::run(&args, &gateway.take_over),
+            (Some(GatewayAction::Restart(args)), _) => block_on(commands::gateway::restart(place, args)),
+            (Some(GatewayAction::List) | None, _) => {
+                ask(place, async |control, _| commands::gateway::list(control).await)
+            }
+        },
+        Command::Audit(AuditCommand::Verify { file: Some(file), offline: true }) => {
+            commands::audit::verify_offline(&file)
+        }
+        Command::Attach(args::AttachCommand::List { name }) => {
+            ask(place, async |control, _| commands::attach_list::run(control, name).await)
+        }
+        Command::Audit(command) => ask(place, async |control, _| commands::audit::run(control, command).await),
+        Command::Upgrade(command) => ask(place, async |control, _| commands::upgrade::run(control, command).await),
+        Command::Api(args) => daemon::api::run(&args),
+        Command::Osd(osd) => match (osd.command, osd.daemon) {
+            (Some(action), _) => osd_action(place, action),
+            (None, Some(args)) => daemon::osd::run(&args, osd.wait_for_disk),
+            (None, None) => {
+                Err(CliError::Conflict { what: "a subcommand or --config is required; see `ashlar osd --help`".into() })
+            }
+        },
+        Command::Init(args) => block_on(commands::enrol::init(args)),
+        Command::Disk(command) => commands::disk_list::run(place, command),
+        Command::Join(args) => block_on(commands::enrol::join(args)),
+        Command::Host(command) => ask(place, async |control, place| commands::host::run(control, place, command).await),
+        Command::Down(args) => down::run(&args, place),
+        Command::Up(args) => block_on(up::run(args, place, json)),
+        Command::Status => ask(place, async |control, place| commands::status::run(control, place).await),
+        Command::Health => ask(place, async |control, place| commands::status::health(control, place).await),
+        Command::Config(command) => ask(place, async |control, _| commands::settings::run(control, command).await),
+        Command::Df => ask(place, async |control, _| commands::df::run(control).await),
+        Command::Pool(command) => ask(place, async |control, _| commands::pool::run(control, command).await),
+        Command::Balance(args) => {
+            ask(place, async |control, _| commands::balance::run(control, args.command.unwrap_or_default()).await)
+        }
+        Command::DataPath(command) => ask(place, async |control, _| commands::data_path::run(control, command).await),
+        Command::Explain(command) => ask(place, async |control, _| commands::explain::run(control, command).await),
+        Command::WhatIf(args) => ask(place, async |control, _| commands::what_if::run(control, args).await),
+        Command::Volume(command) => {
+            ask(place, async |control, place| commands::volume::run(control, place, command, json).await)
+        }
+        Command::Snapshot(command) => {
+            ask(place, async |control, _| commands::snapshot::run(control, command, json).await)
+        }
+        Command::Qos(command) => ask(place, async |control, _| commands::qos::run(control, command).await),
+        Command::Iscsi(command) => ask(place, async |control, _| commands::iscsi::run(control, command).await),
+        Command::Job(command) => ask(place, async |control, _| commands::job::run(control, command).await),
+        Command::Bin(command) => ask(place, async |control, _| commands::bin::run(control, command).await),
+        Command::Wipe(command) => ask(place, async |control, _| commands::wipe::run(control, command).await),
+        Command::Backup(BackupCommand::Verify(args)) => block_on(commands::backup::verify(place, &args)),
+        Command::Identity(IdentityCommand::RestoreAdmin(args)) => {
+            block_on(commands::identity::restore_admin(place, &args))
+        }
+        Command::Scrub(args) => ask(place, async |control, _| commands::scrub::run(control, &args).await),
+        Command::Perf(args) => ask(place, async |control, _| commands::perf::run(control, &args, json).await),
+        Command::Chaos(ChaosCommand::Sim(args)) => commands::chaos::sim(&args, json),
+        Command::Completion { shell } => Ok(Output::text(completion::script(shell))),
+        Command::Complete { words } => Ok(Output::text(&completion::candidates(&words))),
+        Command::Generate(GenerateCommand::Man { directory }) => {
+            help::man::write_all(&directory).map(|()| Output::silent())
+        }
+        Command::Generate(GenerateCommand::Reference) => Ok(Output::text(&help::reference::render())),
+    }
+}
+
+fn mds_action(place: Option<Place>, action: MdsAction) -> Result<Output, CliError> {
+    match action {
+        MdsAction::List => ask(place, async |control, _| mds::list(control).await),
+        MdsAction::Add(args) => ask_as(Role::Mds, place, async |control, place| mds::add(control, place, args).await),
+        MdsAction::Remove { id } => ask(place, async |control, _| mds::remove(control, id).await),
+        MdsAction::TransferLeader { id } => ask(place, async |control, _| mds::transfer_leader(control, id).await),
+        MdsAction::Backup { file, config: None } => {
+            ask(place, async |control, _| mds_backup::backup(control, &file).await)
+        }
+        MdsAction::Backup { file, config: Some(config) } => mds_backup::salvage(&config, &file),
+        MdsAction::Restore(args) => mds_backup::restore(place, &args),
+    }
+}
+
+fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliError> {
+    match action {
+        OsdAction::List => ask(place, async |control, _| commands::osd::list(control).await),
+        OsdAction::Out { id } => ask(place, async |control, _| osd_set::out(control, id).await),
+        OsdAction::In { id } => ask(place, async |control, _| osd_set::take_in(control, id).await),
+        OsdAction::Drain { id, wait } => ask(place, async |control, _| commands::drain::run(control, id, wait).await),
+        OsdAction::Reweight { id, percent } => {
+            ask(place, async |control, _| osd_set::reweight(control, id, percent).await)
+        }
+        OsdAction::Place(args) => ask(place, async |control, _| osd_set::place(control, args).await),
+        OsdAction::Replace { id, with, wait } => {
+            ask(place, async |control, _| commands::drain::replace(control, id, with, wait).await)
+        }
+        OsdAction::Remove { id, force, accept_data_loss } => {
+            ask(place, async |control, place| osd_set::remove(control, place, id, force, accept_data_loss).await)
+        }
+        OsdAction::Resync { id, pg } => ask(place, async |control, _| osd_set::resync(control, id, pg).await),
+        OsdAction::Kill { id } => commands::osd::kill(place, id),
+        OsdAction::Start { id } => block_on(commands::osd::start(place, id)),
+        OsdAction::Create(args) => {
+            ask_as(Role::Osd, place, async |control, place| commands::disk::create(control, place, args).await)
+        }
+        OsdAction::GrantDisk { config, check } => disk::grant::run(config, check),
+        OsdAction::Inspect(args) => commands::inspect::inspect(&args),
+        OsdAction::Survey { disk, file } => mds_backup::survey(&disk, &file),
+        OsdAction::Fsck(args) => commands::inspect::fsck(&args),
+    }
+}
+
+/// Runs a command that needs the metadata service.
+fn ask(
+    place: Option<Place>,
+    command: impl AsyncFnOnce(&Control, &Place) -> Result<Output, CliError>,
+) -> Result<Output, CliError> {
+    ask_as(Role::Admin, place, command)
+}
+
+/// The same for one that a host of this role may give too.
+fn ask_as(
+    role: Role,
+    place: Option<Place>,
+    command: impl AsyncFnOnce(&Control, &Place) -> Result<Output, CliError>,
+) -> Result<Output, CliError> {
+    let place = Place::or_default(place)?;
+    let control = Control::new(place.mds_addresses()?, place.credentials(role)?.as_deref())?;
+    block_on(async {
+        let output = command(&control, &place).await?;
+        // No daemon looks after an administrator's certificate.
+        if let Err(error) = control.client().renew_if_due().await {
+            output::note(&format!("ashlar: cannot renew the certificate: {error}"));
+        }
+        Ok(output)
+    })
+}
+
+pub fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|source| CliError::System { what: "cannot start the async runtime", source })?;
+    let done = runtime.block_on(work);
+    // A thread may wait for a pipe that nobody writes to: the command doesn't wait for it.
+    runtime.shutdown_background();
+    done
+}
