@@ -5,6 +5,7 @@ use super::ControlClientError;
 use crate::dial::{DialError, Security, dial, endpoint};
 use crate::proto::control_client::ControlClient as Stub;
 use crate::{MESSAGE_BYTES_MAX, proto};
+use ashlar_trust::known_nodes;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -39,7 +40,7 @@ impl Nodes {
         addresses: impl IntoIterator<Item = String>,
         security: Security,
     ) -> Result<Nodes, ControlClientError> {
-        let addresses: Vec<String> = addresses.into_iter().collect();
+        let mut addresses: Vec<String> = addresses.into_iter().collect();
         if addresses.is_empty() {
             return Err(ControlClientError::Address { address: String::new() });
         }
@@ -47,6 +48,10 @@ impl Nodes {
             return Err(ControlClientError::Address { address: bad.clone() });
         }
         let configured = addresses.clone();
+        if let Security::Member(credentials) = &security {
+            let recorded = known_nodes::load(credentials.path()).into_iter().flatten();
+            addresses.extend(recorded.filter(|at| endpoint(at).is_some() && !configured.contains(at)).take(NODES_MAX));
+        }
         let known = Known { addresses, supposed_leader: 0, channels: BTreeMap::new(), listed: Instant::now() };
         Ok(Nodes { configured, known: Mutex::new(known), security })
     }
@@ -136,7 +141,12 @@ impl Nodes {
             let Ok(Ok(answer)) = tokio::time::timeout(LIST_LIMIT, question).await else { return };
             let answer: Result<Result<ControlReply, ControlError>, _> = answer.into_inner().try_into();
             if let Ok(Ok(ControlReply::MdsNodes(listed))) = answer {
-                nodes.learn(listed.into_iter().map(|node| node.address));
+                let listed: Vec<String> = listed.into_iter().map(|node| node.address).collect();
+                nodes.learn(listed.iter().cloned());
+                if let Security::Member(credentials) = &nodes.security {
+                    let path = credentials.path().to_owned();
+                    tokio::task::spawn_blocking(move || known_nodes::update(&path, &listed));
+                }
             }
         });
     }
