@@ -22,12 +22,15 @@ pub(crate) enum Caller {
     Stranger,
     /// The node itself, which looks up and uses up a token.
     Enrolment,
+    /// The node itself, which carries out the plan of `ashlar init`.
+    Init,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Denial {
     #[error(
-        "this cluster requires a certificate: a command finds it by --cluster DIR or $ASHLAR_CREDENTIALS, a daemon by its setting `credentials`"
+        "this cluster requires a certificate: use --cluster DIR or $ASHLAR_CREDENTIALS for a command, or set \
+         `credentials` for a daemon"
     )]
     NoCertificate,
     #[error(transparent)]
@@ -81,7 +84,7 @@ impl Caller {
     /// `None`: somebody to whom no rule applies.
     pub(crate) fn admit(&self, revocations: &Revocations) -> Result<Option<&Identity>, Denial> {
         let certificate = match self {
-            Caller::Plaintext(_) | Caller::Enrolment => return Ok(None),
+            Caller::Plaintext(_) | Caller::Enrolment | Caller::Init => return Ok(None),
             Caller::Newcomer | Caller::Stranger => return Err(Denial::NoCertificate),
             Caller::Certified(certificate) => certificate,
         };
@@ -101,6 +104,7 @@ impl fmt::Display for Caller {
             Caller::Plaintext(from) => from.fmt(f),
             Caller::Newcomer | Caller::Stranger => f.write_str("anonymous"),
             Caller::Enrolment => f.write_str("join"),
+            Caller::Init => f.write_str("init"),
         }
     }
 }

@@ -6,7 +6,9 @@ use crate::caller::{Caller, Denial};
 use crate::node_thread::NodeHandle;
 use crate::{ConfigError, MdsError};
 use ashlar_trust::hosts::{HOSTS, Host, JoinRefusal};
-use ashlar_trust::{Authority, Credentials, Fingerprint, Identity, Role, TrustError, unix_now};
+use ashlar_trust::{
+    Authority, Credentials, Fingerprint, HTTPS_CERTIFICATE, HttpsNames, Identity, Role, TrustError, unix_now,
+};
 use ashlar_types::ClusterId;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
@@ -14,7 +16,7 @@ use ashlar_wire_control::proto::enrolment_server::Enrolment;
 use ashlar_wire_control::proto::{Enrolled, JoinRequest, RenewRequest};
 use std::path::Path;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tonic::service::Interceptor;
 use tonic::{Request, Response, Status};
 
@@ -29,7 +31,7 @@ pub(crate) fn limit_anonymous_calls() -> impl Interceptor + Clone {
     move |mut request: Request<()>| {
         if Caller::of(&request).is_anonymous() {
             let place = places.clone().try_acquire_owned();
-            let place = place.map_err(|_| Status::unavailable("too many hosts join at once; try again"))?;
+            let place = place.map_err(|_| Status::unavailable("too many hosts are joining at once; try again"))?;
             request.extensions_mut().insert(Arc::new(place));
         }
         Ok(request)
@@ -49,7 +51,7 @@ impl Keys {
         let beside = Authority::path_beside(path);
         let authority = Authority::load(&beside)?;
         if authority.fingerprint() != credentials.authority() {
-            let reason = format!("they are not signed by the CA in {}", beside.display());
+            let reason = format!("the certificate is not signed by the CA in {}", beside.display());
             return Err(ConfigError { key: "credentials", reason }.into());
         }
         // After a long time off, before anybody sees the old one.
@@ -57,6 +59,15 @@ impl Keys {
             credentials.renew_locally()?;
         }
         Ok(Keys { credentials, authority })
+    }
+
+    fn sign_https(&self, caller: &Identity, request: &RenewRequest) -> Result<Enrolled, TrustError> {
+        let names = HttpsNames::new(&request.https_names)?;
+        let lifetime = self.credentials.certificate().lifetime();
+        let issued = self.authority.sign_https(caller.cluster, &names, &request.public_key, unix_now(), lifetime)?;
+        tracing::info!(%caller, names = names.to_vec().join(","), "issued an HTTPS certificate");
+        let certificates = [(HTTPS_CERTIFICATE.to_owned(), issued.certificate)].into();
+        Ok(Enrolled { certificates, authority: issued.authority, ..Enrolled::default() })
     }
 
     fn sign(&self, identity: &Identity, public_key: &[u8], into: &mut Enrolled) -> Result<(), TrustError> {
@@ -72,15 +83,20 @@ pub(crate) struct EnrolmentService {
     node: NodeHandle,
     keys: Keys,
     joins: Semaphore,
+    /// Whether the tokens that `ashlar init` printed are in the records.
+    is_imported: watch::Receiver<bool>,
 }
 
 impl EnrolmentService {
-    pub(crate) fn new(node: NodeHandle, keys: Keys) -> EnrolmentService {
-        EnrolmentService { node, keys, joins: Semaphore::new(JOINS_MAX) }
+    pub(crate) fn new(node: NodeHandle, keys: Keys, is_imported: watch::Receiver<bool>) -> EnrolmentService {
+        EnrolmentService { node, keys, joins: Semaphore::new(JOINS_MAX), is_imported }
     }
 
     async fn redeem(&self, request: &JoinRequest) -> Result<Enrolled, ControlError> {
         let _turn = self.joins.try_acquire().map_err(|_| ControlError::Busy)?;
+        if !*self.is_imported.borrow() {
+            return Err(ControlError::NotLeader { leader: self.node.published().borrow().leader.clone() });
+        }
         let unknown = || invalid(JoinRefusal::Unknown);
         let key = RecordKey::new(&format!("{HOSTS}{}", request.host)).map_err(|_| unknown())?;
         let found = self.ask(ControlRequest::RecordsOf { prefix: key.to_string(), after: None }).await?;
@@ -128,6 +144,14 @@ impl Enrolment for EnrolmentService {
         // A node that has not heard of a revocation yet does no harm: the new certificate is of the same generation.
         let caller = Caller::of(&request);
         let identity = self.node.admit(&caller)?.ok_or(Denial::NoCertificate)?;
+        if !request.get_ref().https_names.is_empty() {
+            // The holder of such a certificate can pose as the volume API and collect passwords.
+            if !matches!(identity.role, Role::Api | Role::Admin) {
+                let what = "request an HTTPS certificate".into();
+                return Err(Denial::Forbidden { who: identity.clone(), what }.into());
+            }
+            return Ok(answer(self.keys.sign_https(identity, request.get_ref()).map_err(invalid)));
+        }
         let mut enrolled = Enrolled::default();
         let signed = self.keys.sign(identity, &request.get_ref().public_key, &mut enrolled);
         Ok(answer(signed.map(|()| enrolled).map_err(invalid)))

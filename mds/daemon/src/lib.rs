@@ -6,6 +6,7 @@
 
 mod access;
 pub mod backup;
+mod bootstrap;
 mod caller;
 mod config;
 mod enrolment;
@@ -23,6 +24,7 @@ pub use config::{ConfigError, MdsConfig, PeerConfig, bin_window_default, osd_out
 pub use store::StoreError;
 
 use ashlar_mds_core::node::{MetadataNode, NodeError};
+use ashlar_trust::plan::Bootstrap;
 use ashlar_wire_control::proto::control_server::ControlServer;
 use ashlar_wire_control::proto::enrolment_server::EnrolmentServer;
 use ashlar_wire_control::proto::raft_transport_server::RaftTransportServer;
@@ -48,7 +50,8 @@ pub enum MdsError {
     #[error(transparent)]
     Node(#[from] NodeError),
     #[error(
-        "a restored node begins as a group of one; take the other nodes out of `peers`, and add new ones with `ashlar mds add`"
+        "a restored node starts as a single-node group; remove the other nodes from `peers`, and add new ones with \
+         `ashlar mds add`"
     )]
     NotAlone,
     #[error(transparent)]
@@ -115,14 +118,14 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
         ControlClient::with_credentials(settings.peers.values().cloned(), credentials.clone())?.keep_renewed();
     let door = listener::Door { credentials, allows_plaintext: config.allow_plaintext };
     if door.allows_plaintext {
-        tracing::warn!("allow_plaintext is set: whoever reaches this node may do everything");
+        tracing::warn!("allow_plaintext is set: any client that can reach this node has full access");
     }
     let opened = store::Guarded::open(&settings)?;
     let cluster = opened.node_config.cluster;
     let node = MetadataNode::restore(opened.node_config.clone(), opened.durable)?;
     // Bound before the node starts: a node that cannot be reached must not take part in elections.
     let incoming = bind(settings.listen)?;
-    tracing::info!(mds = settings.id.0, %cluster, listen = %settings.listen, "metadata node starts");
+    tracing::info!(mds = settings.id.0, %cluster, listen = %settings.listen, "starting the metadata node");
 
     let book = Arc::new(transport::AddressBook::default());
     let space = Arc::new(store::SpaceStatus::default());
@@ -135,8 +138,9 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let control = server::ControlService::new(handle.clone(), keys.is_some() && !config.allow_plaintext, hosts.clone());
     let raft = server::RaftService::new(handle.clone(), settings.id, cluster, book, hosts);
+    let (imported, is_imported) = tokio::sync::watch::channel(false);
     let enrolment = keys.map(|keys| {
-        let service = EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys));
+        let service = EnrolmentServer::new(EnrolmentService::new(handle.clone(), keys, is_imported));
         let service = service.max_decoding_message_size(enrolment::REQUEST_BYTES_MAX);
         InterceptedService::new(service, enrolment::limit_anonymous_calls())
     });
@@ -155,6 +159,9 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(door.serve(incoming, accepted));
     tasks.spawn(renewal);
+    if let Some(credentials) = &config.credentials {
+        tasks.spawn(bootstrap::run(handle.clone(), Bootstrap::path_beside(credentials), imported));
+    }
 
     let ended = tokio::select! {
         () = shutdown => None,

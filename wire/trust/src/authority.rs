@@ -25,6 +25,15 @@ impl Key {
         Ok(Key(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
     }
 
+    pub fn from_der(der: &[u8]) -> Result<Key, TrustError> {
+        Ok(Key(KeyPair::from_pkcs8_der_and_sign_algo(&der.into(), &PKCS_ECDSA_P256_SHA256)?))
+    }
+
+    /// The private key in PKCS #8.
+    pub fn to_der(&self) -> Vec<u8> {
+        self.0.serialized_der().to_vec()
+    }
+
     pub fn public(&self) -> &[u8] {
         self.0.public_key_raw()
     }
@@ -93,7 +102,7 @@ impl Authority {
     pub fn from_pem(path: &Path, text: &[u8]) -> Result<Authority, TrustError> {
         let (key, [certificate]) = pem_file::decode(path, text)?;
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ECDSA_P256_SHA256);
-        let key = key.map_err(|_| TrustError::Damaged { path: path.to_owned(), lacks: "a key of the curve P-256" })?;
+        let key = key.map_err(|_| TrustError::Damaged { path: path.to_owned(), lacks: "a P-256 key" })?;
         Ok(Authority { key: Key(key), certificate: certificate.to_vec() })
     }
 

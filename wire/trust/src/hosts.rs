@@ -42,12 +42,14 @@ pub struct Invitation {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinRefusal {
-    #[error("the cluster doesn't know this token: it is wrong, replaced or revoked; `ashlar host add` makes a new one")]
+    #[error(
+        "the cluster does not know this token: it is wrong, replaced or revoked; create a new one with `ashlar host add`"
+    )]
     Unknown,
-    #[error("the token expired {} ago; `ashlar host add` makes a new one", span(*.seconds))]
+    #[error("the token expired {} ago; create a new one with `ashlar host add`", span(*.seconds))]
     Expired { seconds: u64 },
     #[error(
-        "the token has been used; if not by you, `ashlar host revoke` shuts out who did; `ashlar host add` makes a new one"
+        "the token has been used; create a new one with `ashlar host add`, and run `ashlar host revoke` first if someone else used it"
     )]
     Used,
     #[error("this host's clock is {} {way} the cluster's; set it and join again with the same token", span(*.seconds))]

@@ -24,7 +24,9 @@ pub struct JoinToken {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is not a join token, or not all of one; copy it as `ashlar host add` printed it")]
+#[error(
+    "this is not a join token, or it is incomplete; copy the whole token that `ashlar init` or `ashlar host add` printed"
+)]
 pub struct TokenError;
 
 impl JoinToken {
@@ -38,6 +40,11 @@ impl JoinToken {
     pub fn client_config(&self) -> Arc<rustls::ClientConfig> {
         let JoinToken { cluster, authority, .. } = *self;
         tls::client(Verifier { cluster, authority, role: Some(Role::Mds), is_mandatory: true }, None)
+    }
+
+    /// Tells tokens apart without revealing them.
+    pub fn id(&self) -> u64 {
+        u64::from_be_bytes(*Fingerprint::of(self.encode().as_bytes()).0.first_chunk().expect("a hash has 32 bytes"))
     }
 
     pub fn encode(&self) -> String {

@@ -39,7 +39,7 @@ struct Asker<'a> {
 /// May narrow the request to the part that is allowed.
 pub(crate) fn authorise(who: &Identity, request: &mut ControlRequest, state: &ClusterState) -> Verdict {
     let longest = longest_text(request);
-    allow(longest <= TEXT_BYTES_MAX, || format!("send a text of {longest} bytes"))?;
+    allow(longest <= TEXT_BYTES_MAX, || format!("send a string of {longest} bytes"))?;
     Asker { role: who.role, name: who.name.as_str(), state }.may(request)
 }
 
@@ -60,7 +60,7 @@ impl Asker<'_> {
             R::VolumeShow { .. }
             | R::SnapshotList { volume: Some(_) }
             | R::SnapshotShow { .. }
-            | R::SpaceUse { .. } => self.is(&[Admin, Api, Gateway], "look at volumes"),
+            | R::SpaceUse { .. } => self.is(&[Admin, Api, Gateway], "view volumes"),
 
             R::RegisterGateway { gateway, .. }
             | R::GatewayHeartbeat { gateway, .. }
@@ -90,7 +90,7 @@ impl Asker<'_> {
             // Metadata that does not know the OSD may be outdated, which only the evidence can show.
             R::OsdStart { process, .. } if state.osd_info(process.osd).is_none() => self.is_osd_host(&process.host),
             R::OsdStart { process, .. } => self.is_osd_host(&process.host).and_then(|()| self.runs(process.osd)),
-            R::CapabilityKeys => self.is(&[Osd], "read the keys of capabilities"),
+            R::CapabilityKeys => self.is(&[Osd], "read the capability keys"),
             R::LayerVolumes { .. } => self.is(&[Osd], "act as an OSD"),
             R::OsdHeartbeat(heartbeat) => self.runs(heartbeat.osd),
             R::OsdStopping { osd, .. }
@@ -123,7 +123,7 @@ impl Asker<'_> {
     fn is(&self, roles: &[Role], what: &str) -> Verdict {
         allow(roles.contains(&self.role), || {
             let roles: Vec<&str> = roles.iter().map(|role| role.word()).collect();
-            format!("{what}: that takes the role {}", roles.join(" or "))
+            format!("{what}: this requires the role {}", roles.join(" or "))
         })
     }
 
@@ -162,7 +162,7 @@ impl Asker<'_> {
         // One that a restore has found on a disk belongs to the host that starts it.
         allow(host == own || host.is_empty(), || {
             format!(
-                "act as {osd}, which belongs to {host}; if its disk has moved, `ashlar host assign {own} {osd}` says so"
+                "act as {osd}, which belongs to {host}; if its disk has moved, run `ashlar host assign {own} {osd}`"
             )
         })
     }

@@ -2,7 +2,7 @@
 
 use super::{Asker, Refusal, Verdict, allow};
 use ashlar_trust::Role::{Admin, Api, Gateway};
-use ashlar_trust::{Identity, hosts};
+use ashlar_trust::{Identity, hosts, plan};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiSessions, IscsiTarget, RESERVATIONS, SESSIONS, TARGETS};
 use ashlar_types::records::{Condition, RecordsChange};
@@ -14,6 +14,9 @@ impl Asker<'_> {
     }
 
     pub(super) fn may_read(&self, prefix: &str) -> Verdict {
+        if prefix == plan::PLAN {
+            return Ok(());
+        }
         let is_of_iscsi = [TARGETS, GATEWAYS, RESERVATIONS].iter().any(|kind| prefix.starts_with(kind));
         if self.role == Gateway && is_of_iscsi { Ok(()) } else { self.is(&[Admin, Api], "read these records") }
     }
@@ -44,7 +47,7 @@ impl Asker<'_> {
             }
         }
         if change.command.is_some() {
-            return allow(self.is_path_switch(change), || "manage volumes: that takes the role admin or api".into());
+            return allow(self.is_path_switch(change), || "manage volumes: this requires the role admin or api".into());
         }
         for (key, value) in &change.put {
             allow(self.may_put(key.as_str(), value), || format!("change the record {key}"))?;

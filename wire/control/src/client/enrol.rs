@@ -4,7 +4,9 @@ use super::nodes::Nodes;
 use super::{Attempt, ControlClient, ControlClientError, DEADLINE};
 use crate::proto::enrolment_client::EnrolmentClient;
 use crate::{Security, proto};
-use ashlar_trust::{Authority, Credentials, Issued, JoinToken, Key, Role, TrustError, unix_now};
+use ashlar_trust::{
+    Authority, Credentials, HTTPS_CERTIFICATE, HttpsNames, Issued, JoinToken, Key, Role, TrustError, unix_now,
+};
 use ashlar_types::control::ControlError;
 use std::path::Path;
 use std::sync::Arc;
@@ -31,11 +33,19 @@ enum Question {
 impl ControlClient {
     /// Uses a token up. `clock`: this host's time, in seconds since 1970.
     pub async fn join(token: &JoinToken, clock: u64) -> Result<Joined, ControlClientError> {
+        let keys = Role::ALL.into_iter().map(|role| Ok((role, Key::generate()?)));
+        ControlClient::join_with_keys(token, keys.collect::<Result<_, TrustError>>()?, clock).await
+    }
+
+    /// Joins with one key for each role, since only the cluster knows which roles the token grants. Until the token
+    /// expires, the call can be repeated with the same keys and with no others.
+    pub async fn join_with_keys(
+        token: &JoinToken,
+        keys: Vec<(Role, Key)>,
+        clock: u64,
+    ) -> Result<Joined, ControlClientError> {
         let client =
             ControlClient { nodes: Arc::new(Nodes::new(token.mds.clone(), Security::Joining(token.clone()))?) };
-        // Only the cluster knows which of them are wanted.
-        let keys = Role::ALL.into_iter().map(|role| Ok((role, Key::generate()?)));
-        let keys = keys.collect::<Result<Vec<_>, TrustError>>()?;
         let question = Question::Join(proto::JoinRequest {
             host: token.host.to_string(),
             secret: token.secret.to_vec(),
@@ -56,11 +66,26 @@ impl ControlClient {
             return Ok(());
         }
         let key = Key::generate()?;
-        let question = Question::Renew(proto::RenewRequest { public_key: key.public().to_vec() });
+        let question =
+            Question::Renew(proto::RenewRequest { public_key: key.public().to_vec(), https_names: Vec::new() });
         let answer = self.persist(DEADLINE, true, || self.enrol(question.clone())).await?;
         let missing = || ControlError::Invalid("the metadata service sent no certificate for this role".into());
         let issued = issued(&answer, credentials.identity().role).ok_or_else(missing)?;
         Ok(aside(move || Credentials::save(credentials.path(), &key, &issued)).await.map(drop)?)
+    }
+
+    /// Requests an HTTPS server certificate for `key` from the cluster's CA. Requires the role api or admin.
+    pub async fn https_certificate(&self, key: &Key, names: &HttpsNames) -> Result<Issued, ControlClientError> {
+        let request = proto::RenewRequest { public_key: key.public().to_vec(), https_names: names.to_vec() };
+        let question = Question::Renew(request);
+        let mut answer = self.persist(DEADLINE, true, || self.enrol(question.clone())).await?;
+        // An older node ignores the names and returns a certificate with a role, which must not be served.
+        let Some(certificate) = answer.certificates.remove(HTTPS_CERTIFICATE) else {
+            let reason =
+                "the metadata service is too old to issue HTTPS certificates; upgrade the metadata nodes first";
+            return Err(ControlError::Invalid(reason.into()).into());
+        };
+        Ok(Issued { certificate, authority: answer.authority })
     }
 
     /// Says whether it was due.
