@@ -4,6 +4,8 @@
 use super::owner;
 use crate::cluster_file::ClusterFile;
 use crate::error::CliError;
+use rustix::fs::{major, minor};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 /// Makes the paths of `--disk` absolute without following links. Refuses a missing disk, and two names for one disk.
@@ -44,6 +46,22 @@ pub fn recognise(typed: &[PathBuf], cluster: &mut ClusterFile) -> Vec<PathBuf> {
     typed.iter().map(name).collect()
 }
 
-fn is_same(a: &Path, b: &Path) -> bool {
+/// Whether two paths share storage: they name one file or device, or a disk and one of its partitions.
+pub fn overlap(a: &Path, b: &Path) -> bool {
+    let (Ok(first), Ok(second)) = (a.metadata(), b.metadata()) else {
+        let is_in_same_directory = a.parent().zip(b.parent()).is_some_and(|(a, b)| a == b || is_same(a, b));
+        return is_in_same_directory && a.file_name() == b.file_name();
+    };
+    if !(first.file_type().is_block_device() && second.file_type().is_block_device()) {
+        return (first.dev(), first.ino()) == (second.dev(), second.ino());
+    }
+    let in_sysfs = |device| std::fs::canonicalize(format!("/sys/dev/block/{}:{}", major(device), minor(device))).ok();
+    first.rdev() == second.rdev()
+        || in_sysfs(first.rdev())
+            .zip(in_sysfs(second.rdev()))
+            .is_some_and(|(a, b)| a.starts_with(&b) || b.starts_with(&a))
+}
+
+pub fn is_same(a: &Path, b: &Path) -> bool {
     matches!((a.canonicalize(), b.canonicalize()), (Ok(a), Ok(b)) if a == b)
 }

@@ -1,0 +1,80 @@
+//! `ashlar disk list`.
+
+use super::osd::or_dash;
+use crate::args::DiskCommand;
+use crate::disk::inventory::{self, Disk, State};
+use crate::error::CliError;
+use crate::output::{Output, Table};
+use crate::place::Place;
+use ashlar_types::format_bytes;
+use serde::Serialize;
+use std::path::PathBuf;
+
+pub fn run(place: Option<Place>, command: DiskCommand) -> Result<Output, CliError> {
+    let DiskCommand::List = command;
+    let cluster = own_cluster(place);
+    let (mut table, mut values) = (Table::new(&["DISK", "MODEL", "SIZE", "CLASS", "USABLE", "REASON"]), Vec::new());
+    for Disk { device, path, model, size, is_rotational, state } in inventory::list()? {
+        let (usable, class) = (state == State::Blank, if is_rotational { "hdd" } else { "ssd" });
+        let osd = if let State::Osd(_, id) = state { Some(id.0) } else { None };
+        let (state, reason) = describe(state, cluster.as_deref());
+        let answer = if usable { "yes" } else { "no" };
+        table.row([
+            device.display().to_string(),
+            or_dash(&model),
+            format_bytes(size),
+            class.into(),
+            answer.into(),
+            reason.clone(),
+        ]);
+        values.push(DiskJson { device, path, model, size, class, usable, state, reason, osd });
+    }
+    Ok(Output::new(table.render(), values))
+}
+
+/// The cluster's id as far as local files tell it. Disks are listed before there is a cluster too.
+fn own_cluster(place: Option<Place>) -> Option<String> {
+    match Place::or_default(place).ok()? {
+        Place::Host(folder) => Some(folder.load().ok()?.cluster),
+        other => Some(Place::local(Some(other), "disk list").ok()?.1.cluster),
+    }
+}
+
+/// Returns the state's name in JSON, and its explanation.
+fn describe(state: State, own_cluster: Option<&str>) -> (&'static str, String) {
+    let explicit = |what| format!("{what}; used only if named with --disk");
+    match state {
+        State::Blank => ("blank", "blank and unused".into()),
+        State::Mounted(target) => ("mounted", format!("mounted on {target}")),
+        State::Swap => ("swap", "in use as swap".into()),
+        State::Partitions(names) => ("partitions", format!("has partitions ({})", names.join(", "))),
+        State::Holders(names) => ("holders", format!("in use by {}", names.join(", "))),
+        State::ReadOnly => ("read_only", "read-only".into()),
+        State::NoPermission => ("no_permission", "no permission to open it; run as root".into()),
+        State::Osd(cluster, id) => match own_cluster.map(|own| own == cluster.to_string()) {
+            Some(true) => ("osd", format!("holds {id} of this cluster")),
+            Some(false) => ("other_osd", format!("holds {id} of another cluster ({cluster})")),
+            None => ("other_osd", format!("holds {id} of cluster {cluster}")),
+        },
+        State::Virtual => ("virtual", explicit("virtual device")),
+        State::Removable => ("removable", explicit("removable")),
+        State::Multipath => ("multipath", explicit("one of several paths to a disk")),
+        State::TooSmall => ("too_small", "too small for an OSD".into()),
+        State::InUse => ("in_use", "in use by another process".into()),
+        State::Signature(found) => ("signature", format!("holds {found}")),
+        State::Error(error) => ("error", error),
+    }
+}
+
+#[derive(Serialize)]
+struct DiskJson {
+    device: PathBuf,
+    path: PathBuf,
+    model: String,
+    size: u64,
+    class: &'static str,
+    usable: bool,
+    state: &'static str,
+    reason: String,
+    osd: Option<u32>,
+}
