@@ -1,5 +1,7 @@
 //! Disks of OSDs: block devices, or files that stand in for them.
 
+pub mod grant;
+pub mod inventory;
 pub mod names;
 
 use crate::commands::inspect;
@@ -55,7 +57,7 @@ fn check_now(config: &OsdDaemonConfig, new: &NewDisk) -> Result<(), CliError> {
     };
     match (new.bytes, found) {
         (Some(_), Some(found)) if !found.is_file() => {
-            Err(CliError::Conflict { what: format!("{} is no file that could be given a size", path.display()) })
+            Err(CliError::Conflict { what: format!("cannot use --size: {} is not a regular file", path.display()) })
         }
         (Some(_), Some(found)) if found.len() > 0 => Ok(ashlar_osd::check_disk(config, new.force)?),
         // It is made, or filled, with this size.
@@ -66,7 +68,7 @@ fn check_now(config: &OsdDaemonConfig, new: &NewDisk) -> Result<(), CliError> {
 
 fn prepare_now(config: &OsdDaemonConfig, new: &NewDisk) -> Result<(), CliError> {
     let path = &config.disk;
-    make_file(path, new).map_err(|source| CliError::File { action: "make disk file", path: path.clone(), source })?;
+    make_file(path, new).map_err(|source| CliError::File { action: "create disk file", path: path.clone(), source })?;
     // Its own superblock, though it never ran: the last attempt was interrupted, maybe before it was whole.
     let is_remade = owner(path) == Some((config.cluster, config.osd));
     if is_remade && has_placement_groups(path)? {

@@ -1,17 +1,23 @@
 //! The folder of one host of a cluster, as `ashlar init` and `ashlar join` make it: `host.toml`, credentials, and a configuration file for each
 //! daemon. Those are the operator's once they are written: only their list of metadata nodes is ever changed.
 
-use crate::cluster_file::{from_toml, replace_file, to_toml};
+use crate::cluster_file::{from_toml, to_toml};
 use crate::error::CliError;
 use crate::keyring::Keyring;
+use crate::private_file::write_readable;
+use crate::setup::account::{self, Account};
+use crate::setup::systemd;
+use ashlar_trust::known_nodes;
 use ashlar_types::Name;
+use rustix::fs::{Access, FlockOperation};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::fs::File;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 pub const FOLDER_DEFAULT: &str = "/etc/ashlar";
-const DATA_DEFAULT: &str = "/var/lib/ashlar";
+pub const DATA_DEFAULT: &str = "/var/lib/ashlar";
 const HOST_FILE: &str = "host.toml";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,14 +69,37 @@ impl HostFolder {
     }
 
     pub fn save(&self, host: &HostFile) -> Result<(), CliError> {
-        replace_file(&self.0.join(HOST_FILE), &to_toml(host))
+        write_readable(&self.0.join(HOST_FILE), &to_toml(host))
     }
 
-    /// Before something is asked of the cluster that can't be taken back.
-    pub fn check_writable(&self) -> Result<(), CliError> {
-        let checked = std::fs::create_dir_all(&self.0)
-            .and_then(|()| Ok(rustix::fs::access(&self.0, rustix::fs::Access::WRITE_OK)?));
-        checked.map_err(|source| CliError::File { action: "write to", path: self.0.clone(), source })
+    /// Creates the directory if necessary, checks that it is writable, and excludes other setup commands until the
+    /// result is dropped.
+    pub fn lock(&self) -> Result<File, CliError> {
+        let failed = |source| CliError::File { action: "write to", path: self.0.clone(), source };
+        if self.is_default()
+            && account::is_root()
+            && let Some(account) = Account::of_daemons()
+        {
+            for (path, mode) in [(self.root(), 0o750), (self.data(), 0o750), (self.keyring().directory(), 0o700)] {
+                let failed = |source| CliError::File { action: "create", path: path.into(), source };
+                account.provide_directory(path, mode).map_err(failed)?;
+            }
+        }
+        std::fs::create_dir_all(&self.0).map_err(failed)?;
+        rustix::fs::access(&self.0, Access::WRITE_OK).map_err(|error| failed(error.into()))?;
+        let directory = File::open(&self.0).map_err(failed)?;
+        match rustix::fs::flock(&directory, FlockOperation::NonBlockingLockExclusive) {
+            Err(rustix::io::Errno::WOULDBLOCK) => {
+                crate::output::note(&format!(
+                    "Waiting for another ashlar command that is changing {}.",
+                    self.0.display()
+                ));
+                rustix::fs::flock(&directory, FlockOperation::LockExclusive)
+            }
+            locked => locked,
+        }
+        .map_err(|error| failed(error.into()))?;
+        Ok(directory)
     }
 
     /// `daemon`: as `mds` or `osd-3`.
@@ -81,12 +110,12 @@ impl HostFolder {
     /// One that is there stays.
     pub fn write_config(&self, daemon: &str, text: &str) -> Result<(), CliError> {
         let path = self.config(daemon);
-        if path.exists() { Ok(()) } else { replace_file(&path, text) }
+        if path.exists() { Ok(()) } else { write_readable(&path, text) }
     }
 
     pub fn start_command(&self, daemon: &str) -> String {
         if self.is_default() {
-            return format!("systemctl enable --now ashlar-{}", daemon.replace('-', "@"));
+            return format!("systemctl enable --now {}", systemd::unit(daemon));
         }
         let kind = daemon.split_once('-').map_or(daemon, |(kind, _)| kind);
         format!("ashlar {kind} --config {}", self.config(daemon).display())
@@ -95,6 +124,7 @@ impl HostFolder {
     /// Corrects the key `mds` in `host.toml`, and in the files of the daemons that have their credentials from here.
     pub fn set_mds(&self, mds: &[String]) -> Result<(), CliError> {
         let failed = |source| CliError::File { action: "read", path: self.0.clone(), source };
+        known_nodes::save(&self.keyring().authority(), mds)?;
         let mds = toml::Value::from(mds.to_vec());
         for entry in std::fs::read_dir(&self.0).map_err(failed)? {
             let path = entry.map_err(failed)?.path();
@@ -105,7 +135,7 @@ impl HostFolder {
             let credentials = table.get("credentials").and_then(toml::Value::as_str).map(Path::new);
             let is_ours = path.ends_with(HOST_FILE) || credentials.is_some_and(|file| file.starts_with(&self.0));
             if is_ours && table.insert("mds".into(), mds.clone()).is_some_and(|old| old != mds) {
-                replace_file(&path, &to_toml(&table))?;
+                write_readable(&path, &to_toml(&table))?;
             }
         }
         Ok(())

@@ -21,6 +21,10 @@ impl Keyring {
         file.parent().map(|folder| Keyring(folder.to_owned()))
     }
 
+    pub fn directory(&self) -> &Path {
+        &self.0
+    }
+
     pub fn path(&self, role: Role) -> PathBuf {
         self.0.join(format!("{role}.pem"))
     }
@@ -69,6 +73,16 @@ impl Keyring {
         Err(CliError::Config { path: self.0.clone(), reason })
     }
 
+    /// Refuses to mix the credentials of two clusters, which could overwrite the only copy of a CA's key.
+    pub fn check_cluster(&self, cluster: ClusterId) -> Result<(), CliError> {
+        let mut clusters =
+            self.roles().filter_map(|role| Some(Credentials::load(&self.path(role)).ok()?.identity().cluster));
+        let Some(found) = clusters.find(|found| *found != cluster) else { return Ok(()) };
+        let reason =
+            format!("holds credentials of cluster {found}; move this directory away to join cluster {cluster}");
+        Err(CliError::Config { path: self.0.clone(), reason })
+    }
+
     /// Issues the missing ones among these credentials again, if the cluster's CA is here.
     pub fn reissue_missing(&self, cluster: ClusterId, roles: &[Role]) -> Result<(), CliError> {
         for &role in roles.iter().filter(|role| !self.path(**role).exists()) {
@@ -78,7 +92,7 @@ impl Keyring {
                 other.certificate().lifetime(),
                 &self.path(role),
             )?;
-            note(&format!("{} was missing, and is issued again by the cluster's CA", self.path(role).display()));
+            note(&format!("{} was missing, and has been reissued by the cluster's CA", self.path(role).display()));
         }
         Ok(())
     }
@@ -99,8 +113,10 @@ impl Keyring {
             return Ok(usual);
         }
         if !self.authority().exists() {
-            let way = format!("`ashlar host add {name} --roles {role}` prints the token for `ashlar join`");
-            return Err(CliError::Conflict { what: format!("{} has none for {role}:{name}; {way}", self.0.display()) });
+            let way = format!("create a token with `ashlar host add {name} --roles {role}` and join with it");
+            return Err(CliError::Conflict {
+                what: format!("{} has no certificate for {role}:{name}; {way}", self.0.display()),
+            });
         }
         let path = self.0.join(format!("{role}-{name}.pem"));
         let node = Credentials::load(&self.path(Role::Mds))?;
@@ -115,5 +131,5 @@ impl Keyring {
 }
 
 pub fn holder_name(text: &str) -> Result<Name, CliError> {
-    Name::new(text).map_err(|error| CliError::Conflict { what: format!("no certificate can have this name: {error}") })
+    Name::new(text).map_err(|error| CliError::Conflict { what: format!("invalid name for a certificate: {error}") })
 }

@@ -21,7 +21,7 @@ pub enum Place {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("a cluster is named by its folder or by HOST:PORT")]
+#[error("expected a cluster directory or HOST:PORT")]
 pub struct PlaceError;
 
 impl Place {
@@ -68,7 +68,9 @@ impl Place {
         match (dir, Place::or_default(place)) {
             (Some(dir), _) if HostFolder::at(&dir).is_none() => Ok(dir),
             (Some(_), _) | (None, Ok(Place::Host(_))) => Err(CliError::Conflict {
-                what: format!("`{command}` works on a folder of `ashlar up`, not on one of `ashlar init` or `join`"),
+                what: format!(
+                    "`{command}` works only on a cluster of `ashlar up`; on a host of `ashlar init` or `ashlar join`, use systemctl"
+                ),
             }),
             (None, Ok(Place::Folder(dir))) => Ok(dir),
             (None, Ok(Place::Addresses(_))) => Err(CliError::NeedsFolder { command }),
@@ -80,6 +82,18 @@ impl Place {
     pub fn local(place: Option<Place>, command: &'static str) -> Result<(Layout, ClusterFile), CliError> {
         let folder = Place::folder_for(None, place, command)?;
         open_folder(&folder)
+    }
+
+    /// The host's directory, for a command or an option that needs one.
+    pub fn host_for(&self, what: &str) -> Result<&HostFolder, CliError> {
+        match self {
+            Place::Host(folder) => Ok(folder),
+            _ => Err(CliError::Conflict {
+                what: format!(
+                    "{what} needs the directory of `ashlar init` or `ashlar join`; select it with --cluster, usually {FOLDER_DEFAULT}"
+                ),
+            }),
+        }
     }
 
     /// How to reach the metadata nodes.

@@ -1,5 +1,6 @@
 //! What `ashlar init`, `join` and `host` take.
 
+use super::maintenance::MaintenanceCommand;
 use super::name;
 use super::osd::osd;
 use crate::config::parse_cluster;
@@ -13,17 +14,27 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    /// This host on the management network: where its metadata node listens [default port: 7400]
+    /// Management address of this host, for its metadata node [default: its only address, port 7400]
     #[arg(long, value_name = "IP[:PORT]", value_parser = address)]
-    pub address: SocketAddr,
-    /// This host's name in the cluster [default: this machine's]
+    pub address: Option<SocketAddr>,
+    /// Name of this host in the cluster [default: the host name]
     #[arg(long, value_parser = name)]
     pub name: Option<Name>,
-    /// How long certificates are good; they are renewed after a third of it
+    /// Other hosts to print join commands for, separated by commas
+    #[arg(long, value_name = "NAMES", value_parser = name, value_delimiter = ',')]
+    pub hosts: Vec<Name>,
+    /// Number of metadata nodes to grow to as hosts join: 1, 3 or 5
+    #[arg(long, value_name = "N", value_parser = node_count)]
+    pub mds_nodes: Option<usize>,
+    /// Create the pool `default` with three replicas once three hosts have OSDs
+    #[arg(long)]
+    pub default_pool: bool,
+    /// Lifetime of certificates, which are renewed after a third of it
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = lifetime)]
     pub certificate_lifetime: u64,
-    /// Make only the CA and this host's credentials, for a cluster that runs without TLS and has a metadata node here
+    /// Create only the CA and this host's credentials, for a cluster that already has a metadata node here
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
+    #[arg(conflicts_with_all = ["hosts", "mds_nodes", "default_pool", "start"])]
     pub existing_cluster: Option<ClusterId>,
     #[command(flatten)]
     pub site: SiteArgs,
@@ -31,24 +42,30 @@ pub struct InitArgs {
 
 #[derive(Debug, Args)]
 pub struct JoinArgs {
-    /// As `ashlar host add` printed it; `-` reads it from stdin, where other users of this machine don't see it
+    /// Token from `ashlar init --hosts` or `ashlar host add`; `-` reads it from stdin, hidden from other users
     pub token: String,
+    /// Management address of this host, for its metadata node [default: the address that routes to the cluster, port 7400]
+    #[arg(long, value_name = "IP[:PORT]", value_parser = address)]
+    pub address: Option<SocketAddr>,
     #[command(flatten)]
     pub site: SiteArgs,
 }
 
 #[derive(Debug, Args)]
 pub struct SiteArgs {
-    /// The folder for credentials and configuration files; data goes there too, but with the default to /var/lib/ashlar
+    /// Enable and start this host's metadata node and gateway with systemd, and wait until they serve
+    #[arg(long)]
+    pub start: bool,
+    /// Directory for credentials, configuration and data; with the default, data goes to /var/lib/ashlar
     #[arg(long, value_name = "DIR", default_value = FOLDER_DEFAULT)]
     pub dir: PathBuf,
-    /// This host on the storage network: where its OSDs listen [default: its address on the management network]
+    /// Storage network address, on which this host's OSDs listen [default: the management address]
     #[arg(long, value_name = "IP", value_parser = ip)]
     pub storage_address: Option<IpAddr>,
-    /// Where this host stands, for the OSDs that are created on it
+    /// Default rack of this host's OSDs
     #[arg(long, value_parser = name)]
     pub rack: Option<Name>,
-    /// Likewise
+    /// Default zone of this host's OSDs
     #[arg(long, value_parser = name)]
     pub zone: Option<Name>,
 }
@@ -57,53 +74,69 @@ pub struct SiteArgs {
 pub enum HostCommand {
     /// List the hosts that have joined or have a token
     List,
-    /// Print a token with which one host joins, once; it replaces an earlier one for that name
+    /// Create a single-use token that lets a host join
+    ///
+    /// The token replaces any earlier token for the same name.
     Add(HostAddArgs),
-    /// Shut a host out: refuse its certificates and its token, and fence the volumes that its gateway has
+    /// Revoke a host's certificates and token, and fence its gateway
     Revoke {
+        /// Name of the host
         #[arg(value_parser = name)]
         name: Name,
-        /// Even if the metadata service could not spare a node on that host
+        /// Revoke even if losing a metadata node on that host would break the quorum
         #[arg(long)]
         force: bool,
     },
-    /// Let a host run an OSD whose disk was moved to it
+    /// Assign an OSD to the host that its disk was moved to
     Assign {
+        /// Host that now has the disk
         #[arg(value_parser = name)]
         name: Name,
+        /// OSD id, such as 3 or osd.3
         #[arg(value_parser = osd)]
         osd: OsdId,
     },
-    /// On this host: renew all keys and certificates now, and write the present metadata nodes into the configuration files
+    /// Renew this host's certificates and update its lists of metadata nodes
     Refresh,
+    /// Take a host out of service temporarily, without rebuilding its data
+    #[command(subcommand)]
+    Maintenance(MaintenanceCommand),
 }
 
 #[derive(Debug, Args)]
 pub struct HostAddArgs {
-    /// Its name in the cluster: the failure domain of its OSDs, and the name of its gateway
+    /// Name of the host, which is also its failure domain and the name of its gateway
     #[arg(value_parser = name)]
     pub name: Name,
-    /// What it may be, with commas: mds, osd, gateway, api, admin. With mds it gets the CA's key
-    #[arg(long, required = true, value_delimiter = ',')]
+    /// Roles, separated by commas: mds, osd, gateway, api, admin [default: osd,gateway]
+    ///
+    /// A host with the mds role receives the CA's key. While `init --mds-nodes` needs more hosts, the default also includes mds, admin and --jobs.
+    ///
+    /// For a host that has already joined, the default is its current roles.
+    #[arg(long, value_delimiter = ',')]
     pub roles: Vec<Role>,
-    /// Let its gateway work on jobs (flatten, zero, migrate) of volumes that are not attached to it; it gets at their data
+    /// Let the host's gateway run jobs (flatten, zero, migrate) for any volume, which gives it access to their data
     #[arg(long)]
     pub jobs: bool,
-    /// How long the token is good
+    /// Lifetime of the token
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = lifetime)]
     pub expires: u64,
 }
 
+fn node_count(text: &str) -> Result<usize, &'static str> {
+    text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("expected 1, 3 or 5")
+}
+
 fn lifetime(text: &str) -> Result<u64, &'static str> {
     let seconds = super::bin::retention(text).ok().filter(|seconds| *seconds > 0);
-    seconds.ok_or("a time is written as 90s, 30m, 12h or 7d, from 1s to 3650d")
+    seconds.ok_or("expected a duration such as 90s, 30m, 12h or 7d, from 1s to 3650d")
 }
 
 fn ip(text: &str) -> Result<IpAddr, &'static str> {
     text.parse()
         .ok()
         .filter(|ip: &IpAddr| !ip.is_unspecified())
-        .ok_or("name one IP address at which others reach this host")
+        .ok_or("expected an IP address at which other hosts can reach this one")
 }
 
 fn address(text: &str) -> Result<SocketAddr, &'static str> {

@@ -16,58 +16,69 @@ pub struct MdsCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum MdsAction {
-    /// List the metadata nodes: who leads, who votes, and who is behind
+    /// List the metadata nodes with their roles and replication lag
     List,
-    /// Let a new node join; prints the configuration to start it with, and saves it if this is its host
+    /// Add a metadata node
+    ///
+    /// Prints the node's configuration, and saves it if the node is on this host.
     Add(MdsAddArgs),
-    /// Take a node out for good; its process stops by itself
+    /// Remove a metadata node permanently; its daemon then exits
     Remove {
+        /// Node id, such as 3 or mds.3
         #[arg(value_parser = mds)]
         id: MdsId,
     },
-    /// Hand the lead over to another node
+    /// Transfer leadership to another node
     TransferLeader {
+        /// Node id, such as 3 or mds.3
         #[arg(value_parser = mds)]
         id: MdsId,
     },
-    /// Write all metadata to a file, secrets included
+    /// Back up all metadata to a file, including secrets
     Backup {
+        /// Backup file to write
         file: PathBuf,
-        /// Read the folder of the stopped node with this configuration, which needs no majority
+        /// Configuration file of a stopped node to read directly, which needs no quorum
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
     },
-    /// Make a group of one node from a backup, while all daemons are stopped (docs/recover.md)
+    /// Restore a backup to a single metadata node
+    ///
+    /// Stop all daemons first. See docs/recover.md.
     Restore(MdsRestoreArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct MdsAddArgs {
-    /// Its number, which no node of this cluster has had before
+    /// Node id, which must never have been used in this cluster
     #[arg(value_parser = mds)]
     pub id: MdsId,
-    /// HOST:PORT at which clients and the other nodes reach it
+    /// HOST:PORT at which clients and other nodes reach the node
     pub address: String,
-    /// Folder of its log and state, on its machine [default: /var/lib/ashlar/mds, or mds in the --dir of `ashlar join`]
+    /// Data directory on the node's host [default: /var/lib/ashlar/mds, or mds in the --dir of `ashlar join`]
     #[arg(long, value_name = "PATH")]
     pub data_dir: Option<PathBuf>,
+    /// Enable and start the node on this host with systemd, and wait until it has joined
+    #[arg(long)]
+    pub start: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct MdsRestoreArgs {
+    /// Backup file to read
     pub file: PathBuf,
-    /// Of the node to be; its data folder must be empty [default: that of the cluster's folder, whose disks are then surveyed]
+    /// Configuration file of the new node, whose data directory must be empty [default: the node of `ashlar up`, whose disks are surveyed automatically]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// What `osd survey` wrote, for every OSD
+    /// Files written by `ashlar osd survey`, one for each OSD
     #[arg(long, value_name = "FILE", num_args = 1..)]
     pub survey: Vec<PathBuf>,
-    /// Also if the disks hold what the backup does not know, which is lost
+    /// Restore even if the disks hold data that is unknown to the backup; that data is lost
     #[arg(long)]
     pub accept_data_loss: bool,
 }
 
 fn mds(text: &str) -> Result<MdsId, &'static str> {
     let number = text.strip_prefix("mds.").unwrap_or(text);
-    number.parse().map(MdsId).map_err(|_| "a metadata node is named like mds.3, or 3; `ashlar mds list` lists them")
+    number.parse().map(MdsId).map_err(|_| "expected a node id such as mds.3 or 3; see `ashlar mds list`")
 }

@@ -23,127 +23,165 @@ pub struct OsdCommand {
 pub enum OsdAction {
     /// List the OSDs
     List,
-    /// Have an OSD hold nothing: its copies move to others in the background
+    /// Mark an OSD out, so that its data moves to other OSDs in the background
     Out {
+        /// OSD id, such as 3 or osd.3
         #[arg(value_parser = osd)]
         id: OsdId,
     },
-    /// Have an OSD take copies again
+    /// Mark an OSD in, so that it receives data again
     In {
+        /// OSD id, such as 3 or osd.3
         #[arg(value_parser = osd)]
         id: OsdId,
     },
-    /// Empty an OSD, if there is room for its copies elsewhere
+    /// Move all data off an OSD, if the other OSDs have room for it
     Drain {
+        /// OSD id, such as 3 or osd.3
         #[arg(value_parser = osd)]
         id: OsdId,
-        /// Return when it is empty; Ctrl-C leaves it going on
+        /// Wait until the OSD is empty; Ctrl-C stops only the waiting
         #[arg(long)]
         wait: bool,
     },
-    /// Move all copies of an OSD, working or dead, to a new one in the same host, and nothing else
+    /// Move a working or failed OSD's data to a new OSD on the same host
+    ///
+    /// No other data moves.
     Replace {
+        /// OSD id, such as 3 or osd.3
         #[arg(value_parser = osd)]
         id: OsdId,
-        /// The new OSD; made with `--weight 0` it takes nothing before this, and gets the old one's weight
+        /// New OSD; if created with `--weight 0`, it stays empty until now and inherits the old OSD's weight
         #[arg(long, value_name = "ID", value_parser = osd)]
         with: OsdId,
-        /// Return when all copies have moved; Ctrl-C leaves it going on
+        /// Wait until all data has moved; Ctrl-C stops only the waiting
         #[arg(long)]
         wait: bool,
     },
-    /// How much of what its size calls for an OSD takes
+    /// Set an OSD's placement weight
     Reweight {
+        /// OSD id, such as 3 or osd.3
         #[arg(value_parser = osd)]
         id: OsdId,
-        /// 100 is as much as its size calls for, 0 nothing
+        /// Weight, in percent of the OSD's capacity-based share; 0 stores no data
         #[arg(value_parser = weight_range(), allow_hyphen_values = true)]
         percent: u32,
     },
-    /// Say where an OSD stands, and of which class its disk is
+    /// Set an OSD's rack, zone or device class
     Place(OsdPlaceArgs),
-    /// Take an OSD that was emptied out of the cluster, for good
+    /// Remove a drained OSD from the cluster permanently
     Remove {
+        /// OSD id, such as 3 or osd.3
         #[arg(value_parser = osd)]
         id: OsdId,
-        /// Also one that is down and was not emptied, as long as others have all its data
+        /// Remove an OSD that is down and not drained, if other OSDs have all its data
         #[arg(long)]
         force: bool,
-        /// Also if it has the only good copy of some data, or shards that are needed to decode it; without this the refusal says what would be lost
+        /// Remove the OSD even if it has the only good replica or an essential shard; without this, the error lists what would be lost
         #[arg(long, requires = "force")]
         accept_data_loss: bool,
     },
-    /// Drop an OSD's copies and rebuild them from the other members, when a scrub has shown that they are wrong
+    /// Discard an OSD's replicas and rebuild them from the other OSDs
+    ///
+    /// Use this when a scrub has shown that they are wrong.
     Resync {
+        /// OSD id, such as 3 or osd.3
         #[arg(value_parser = osd)]
         id: OsdId,
-        /// Only its copy of this placement group, as pg.1.0
+        /// Rebuild only this placement group, such as pg.1.0
         #[arg(long, value_parser = super::pg)]
         pg: Option<ashlar_types::PgId>,
     },
-    /// Kill an OSD of this machine with SIGKILL, to try what happens; `start` brings it back
+    /// Kill an OSD of `ashlar up` with SIGKILL, to test a failure
     Kill {
+        /// OSD id, such as 3 or osd.3
         #[arg(value_parser = osd)]
         id: OsdId,
     },
-    /// Start an OSD of this machine that was killed or died
+    /// Start an OSD of `ashlar up` that was killed or has crashed
     Start {
+        /// OSD id, such as 3 or osd.3
         #[arg(value_parser = osd)]
         id: OsdId,
     },
-    /// Prepare a disk: take the next OSD id from the cluster and write an empty store
+    /// Format disks as new OSDs
+    ///
+    /// All disks are checked before any is formatted. If the command is interrupted, run it again: this host's existing OSDs are left unchanged.
     Create(OsdCreateArgs),
-    /// Show the structures on a disk; only reads
+    /// Show the on-disk structures of an OSD (read-only)
     Inspect(InspectArgs),
-    /// Check everything on the disk of a stopped OSD; only reads
+    /// Check the disk of a stopped OSD for errors (read-only)
     Fsck(FsckArgs),
-    /// Write down what the disk of a stopped OSD holds, for `mds restore`; only reads the disk
-    Survey { disk: PathBuf, file: PathBuf },
+    /// Write an inventory of a stopped OSD's disk, for `mds restore`
+    Survey {
+        /// Block device or file of the OSD
+        disk: PathBuf,
+        /// Survey file to write
+        file: PathBuf,
+    },
+    /// Give the user ashlar the block device of an OSD; systemd and udev run this
+    #[command(hide = true)]
+    GrantDisk {
+        /// Configuration file of the OSD
+        #[arg(long, value_name = "FILE", required_unless_present = "check")]
+        config: Option<PathBuf>,
+        /// Change nothing, and succeed only if this device holds an OSD of this host
+        #[arg(long, value_name = "DEVICE", conflicts_with = "config")]
+        check: Option<PathBuf>,
+    },
 }
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("where").required(true).multiple(true).args(["rack", "zone", "class"]))]
 pub struct OsdPlaceArgs {
+    /// OSD id, such as 3 or osd.3
     #[arg(value_parser = osd)]
     pub id: OsdId,
-    /// [default: as before]
+    /// Rack [default: unchanged]
     #[arg(long, value_parser = name)]
     pub rack: Option<Name>,
-    /// [default: as before]
+    /// Zone [default: unchanged]
     #[arg(long, value_parser = name)]
     pub zone: Option<Name>,
-    /// The kind of disk, like ssd or hdd; `none` takes it away [default: as before]
+    /// Device class, such as ssd or hdd; `none` removes it [default: unchanged]
     #[arg(long, value_parser = name)]
     pub class: Option<Name>,
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("disks").required(true).args(["disk", "all_available"]))]
 pub struct OsdCreateArgs {
-    /// A block device, or a file (made if --size is given)
+    /// Block device or file to format; repeat for several disks
     #[arg(long, value_name = "PATH")]
-    pub disk: PathBuf,
-    /// Make a sparse file of this size first
+    pub disk: Vec<PathBuf>,
+    /// Use every whole disk that is blank, unused and writable, as `ashlar disk list` shows
+    #[arg(long, conflicts_with_all = ["wipe", "size", "preallocate"])]
+    pub all_available: bool,
+    /// Enable and start the OSDs with systemd, and wait until they are up
+    #[arg(long)]
+    pub start: bool,
+    /// Create each disk as a sparse file of this size, such as 100GiB
     #[arg(long, value_parser = size, allow_hyphen_values = true)]
     pub size: Option<u64>,
-    /// Reserve the whole file at once
+    /// Allocate the whole file now
     #[arg(long, requires = "size")]
     pub preallocate: bool,
-    /// The machine's name, a failure domain [default: this machine's]
+    /// Host name, used as a failure domain [default: this host's]
     #[arg(long)]
     pub host: Option<String>,
-    /// Where the machine stands [default: all without one count as one]
+    /// Rack [default: this host's; OSDs without a rack count as one rack]
     #[arg(long, value_parser = name)]
     pub rack: Option<Name>,
-    /// Likewise
+    /// Zone [default: this host's; OSDs without a zone count as one zone]
     #[arg(long, value_parser = name)]
     pub zone: Option<Name>,
-    /// The kind of disk, like ssd or hdd, for pools that keep to one
+    /// Device class, such as ssd or hdd, for pools that are restricted to one [default: none]
     #[arg(long, value_parser = name)]
     pub class: Option<Name>,
-    /// How much of what its size calls for it takes, in percent
+    /// Placement weight, in percent of the OSD's capacity-based share
     #[arg(long, value_name = "PERCENT", default_value_t = OsdPlace::WEIGHT, value_parser = weight_range(), allow_hyphen_values = true)]
     pub weight: u32,
-    /// Also if the disk holds something else, which is lost
+    /// Format the disk even if it holds other data, which is destroyed
     #[arg(long, alias = "force")]
     pub wipe: bool,
 }
@@ -152,19 +190,19 @@ pub struct OsdCreateArgs {
 pub struct InspectArgs {
     /// A block device or file
     pub path: PathBuf,
-    /// What to show
+    /// Structure to show
     #[arg(default_value = "superblock")]
     pub what: InspectKind,
-    /// Which chunk, as LAYER/INDEX, for `chunk`
+    /// Chunk to show, as LAYER/INDEX
     #[arg(required_if_eq("what", "chunk"), value_parser = chunk)]
     pub chunk: Option<ChunkId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum InspectKind {
-    /// Whose disk it is, and where everything lies
+    /// The OSD's identity and the disk layout
     Superblock,
-    /// The good batches of the log, and their records
+    /// The valid log batches and their records
     Log,
     /// The last checkpoint's pages and prepared writes
     Checkpoint,
@@ -180,18 +218,18 @@ pub enum InspectKind {
 pub struct FsckArgs {
     /// A block device or file
     pub path: PathBuf,
-    /// Leave out the data blocks' checksums, which need the whole disk to be read
+    /// Skip the data checksums, which require reading the whole disk
     #[arg(long)]
     pub no_data: bool,
 }
 
 pub fn osd(text: &str) -> Result<OsdId, &'static str> {
     let number = text.strip_prefix("osd.").unwrap_or(text);
-    number.parse().map(OsdId).map_err(|_| "an OSD is named like osd.3, or 3; `ashlar osd list` lists them")
+    number.parse().map(OsdId).map_err(|_| "expected an OSD id such as osd.3 or 3; see `ashlar osd list`")
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("a chunk is named LAYER/INDEX, as 1/0")]
+#[error("expected LAYER/INDEX, such as 1/0")]
 struct ChunkError;
 
 fn chunk(text: &str) -> Result<ChunkId, ChunkError> {

@@ -1,71 +1,275 @@
-//! `ashlar osd create`: makes a disk an OSD's.
+//! `ashlar osd create`: formats disks as OSDs. All disks are checked before the first one is written.
 
 use super::{mds, osd_set};
 use crate::args::OsdCreateArgs;
-use crate::cluster_file::replace_file;
 use crate::config::ConfigFile as _;
 use crate::config::{self, OsdDaemonConfig};
 use crate::control::Control;
-use crate::disk::{self, NewDisk};
+use crate::disk::inventory::{self, State};
+use crate::disk::names::is_same;
+use crate::disk::{self, NewDisk, grant};
 use crate::error::CliError;
+use crate::host_folder::HostFolder;
 use crate::keyring::Keyring;
 use crate::layout::{Layout, Service};
 use crate::output::Output;
 use crate::place::Place;
+use crate::placement;
+use crate::setup::account::Account;
+use crate::setup::osd_journal::Journal;
+use crate::setup::{plan, services, systemd};
 use crate::up::host_name;
 use ashlar_trust::Role;
+use ashlar_trust::plan::DefaultPool;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::{ClusterId, OsdId};
+use ashlar_types::view::ClusterView;
+use ashlar_types::{BootId, ClusterId, OsdId};
 use serde::Serialize;
 use serde_json::Value;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-pub async fn create(control: &Control, place: &Place, mut args: OsdCreateArgs) -> Result<Output, CliError> {
-    let absolute = |source| CliError::File { action: "find", path: args.disk.clone(), source };
-    let path = std::path::absolute(&args.disk).map_err(absolute)?;
-    if let (false, Some((cluster, osd))) = (args.wipe, disk::owner(&path)) {
-        let what = format!("disk {} holds {osd} of cluster {cluster}; --wipe destroys it", path.display());
+/// How far earlier commands have come with a disk.
+#[derive(PartialEq)]
+enum Stage {
+    New,
+    /// It has an id, and may not be formatted.
+    Pending(OsdId),
+    Finished(Box<OsdDaemonConfig>),
+}
+
+struct Creation<'a> {
+    control: &'a Control,
+    place: &'a Place,
+    /// Only a host of `init` or `join` has one.
+    journal: Option<Journal<'a>>,
+    view: ClusterView,
+    args: OsdCreateArgs,
+    /// Lacks the disk and the id.
+    template: OsdDaemonConfig,
+}
+
+pub async fn create(control: &Control, place: &Place, args: OsdCreateArgs) -> Result<Output, CliError> {
+    if args.start {
+        systemd::check(place.host_for("--start")?, &["osd-1"])?;
+    }
+    let folder = if let Place::Host(folder) = place { Some(folder) } else { None };
+    let lock = folder.map(HostFolder::lock).transpose()?;
+    let creation = Creation::new(control, place, folder, args).await?;
+    let args = &creation.args;
+    let paths = if args.all_available { creation.available_disks()? } else { distinct(&args.disk)? };
+    let mut stages = Vec::new();
+    for path in &paths {
+        let stage = creation.check(path, &paths).await?;
+        if stage != Stage::New && stages.contains(&stage) {
+            let what = format!("disk {} is a copy of another of these disks; leave one of them out", path.display());
+            return Err(CliError::Conflict { what });
+        }
+        stages.push(stage);
+    }
+    let mut osds = Vec::new();
+    for (disk, stage) in paths.into_iter().zip(stages) {
+        let (config, created) = match stage {
+            Stage::New => (creation.format(&disk, None).await?, true),
+            Stage::Pending(id) => (creation.format(&disk, Some(id)).await?, true),
+            Stage::Finished(config) => (*config, false),
+        };
+        let (osd, config_toml) = (config.osd.0, config.to_toml());
+        osds.push(CreatedOsdJson { osd, disk, created, started: args.start, config: config.to_json(), config_toml });
+    }
+    drop(lock);
+    let mut lines: Vec<String> = osds.iter().map(|osd| creation.describe(osd)).collect();
+    if args.start {
+        let is_pool_wanted = plan::read(control).await?.default_pool == DefaultPool::Wanted;
+        let ids: Vec<OsdId> = osds.iter().map(|osd| OsdId(osd.osd)).collect();
+        lines.push(format!("Enabled and running: {}.", services::start_osds(control, &ids).await?.join(", ")));
+        if is_pool_wanted {
+            lines.push(plan::wait_for_pool(control).await?);
+        }
+    }
+    let text = lines.join("\n");
+    Ok(if args.disk.len() == 1 { Output::new(text, &osds[0]) } else { Output::new(text, osds) })
+}
+
+fn distinct(typed: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
+    let mut paths: Vec<PathBuf> = Vec::new();
+    for path in typed {
+        let path = std::path::absolute(path).map_err(|source| CliError::File {
+            action: "find",
+            path: path.clone(),
+            source,
+        })?;
+        let what = match paths.iter().find(|first| disk::names::overlap(first, &path)) {
+            Some(first) => format!("--disk {} and --disk {} are the same disk", first.display(), path.display()),
+            None if path.to_str().is_none() => format!("the path {} is not valid UTF-8", path.display()),
+            None => {
+                paths.push(path);
+                continue;
+            }
+        };
         return Err(CliError::Conflict { what });
     }
-    // Without a host's folder an example; where it listens only its machine knows.
-    let (mut listen, mut nodes) = ("127.0.0.1:0".to_owned(), place.mds_addresses()?);
-    if let Place::Host(folder) = place {
-        folder.check_writable()?;
-        let own = folder.load()?;
-        (args.rack, args.zone) = (args.rack.or(own.rack), args.zone.or(own.zone));
-        args.host = args.host.or(Some(own.name.into()));
-        (listen, nodes) = (SocketAddr::new(own.storage_address, 0).to_string(), mds::addresses(control).await?);
-    }
-    let host = args.host.clone().unwrap_or_else(host_name);
-    let credentials = Keyring::of(control).map(|keyring| keyring.provide(Role::Osd, &host)).transpose()?;
-    let cluster = control.view().await?.cluster;
-    let config = OsdDaemonConfig::new(path.clone(), OsdId(0), cluster, nodes);
-    let config = OsdDaemonConfig { listen, credentials, host: host.clone(), ..config };
-    let new = NewDisk { bytes: args.size, preallocate: args.preallocate, force: args.wipe };
-    disk::check(config.clone(), new).await?;
-    let (id, cluster) = control.osd_create(host).await?;
-    check_id_is_new(place, id, cluster)?;
-    if let Err(failure) = osd_set::describe_new(control, id, args.rack, args.zone, args.class, args.weight).await {
-        // It would be in every list as one that never started.
-        control.ask(ControlRequest::OsdRemove { osd: id }).await?;
-        return Err(failure);
-    }
-    let config = OsdDaemonConfig { osd: id, cluster, ..config };
-    disk::prepare(config.clone(), new).await?;
-    let way = match place {
-        Place::Host(folder) => {
-            let daemon = format!("osd-{}", id.0);
-            replace_file(&folder.config(&daemon), &config.to_toml())?;
-            format!("this is saved as {}; run `{}`", folder.config(&daemon).display(), folder.start_command(&daemon))
+    Ok(paths)
+}
+
+impl<'a> Creation<'a> {
+    async fn new(
+        control: &'a Control,
+        place: &'a Place,
+        folder: Option<&'a HostFolder>,
+        mut args: OsdCreateArgs,
+    ) -> Result<Self, CliError> {
+        // Without a host's folder an example; where it listens only its machine knows.
+        let (mut listen, mut nodes) = ("127.0.0.1:0".to_owned(), place.mds_addresses()?);
+        if let Some(folder) = folder {
+            let own = folder.load()?;
+            (args.rack, args.zone) = (args.rack.or(own.rack), args.zone.or(own.zone));
+            args.host = args.host.or(Some(own.name.into()));
+            (listen, nodes) = (SocketAddr::new(own.storage_address, 0).to_string(), mds::addresses(control).await?);
         }
-        _ => "save this, correct the addresses, and run `ashlar osd --config FILE`".to_owned(),
-    };
-    let text = format!("# {id} of cluster {cluster}: {way}.\n{}", config.to_toml());
-    Ok(Output::new(
-        text,
-        CreatedOsdJson { osd: id.0, disk: path, config: config.to_json(), config_toml: config.to_toml() },
-    ))
+        let host = args.host.clone().unwrap_or_else(host_name);
+        let credentials = Keyring::of(control).map(|keyring| keyring.provide(Role::Osd, &host)).transpose()?;
+        let view = control.view().await?;
+        let template =
+            OsdDaemonConfig { listen, credentials, host, ..OsdDaemonConfig::new("", OsdId(0), view.cluster, nodes) };
+        Ok(Creation { control, place, journal: folder.map(Journal), view, args, template })
+    }
+
+    /// The blank disks, and those that an earlier run took. An OSD that has run and was stopped stays stopped.
+    fn available_disks(&self) -> Result<Vec<PathBuf>, CliError> {
+        self.place.host_for("--all-available")?;
+        let mut disks = inventory::list()?;
+        disks.retain(|disk| match disk.state {
+            State::Osd(cluster, id) => self.stage_of(&disk.path, (cluster, id)).is_some() && !self.is_stopped(id),
+            _ => disk.state == State::Blank,
+        });
+        if disks.is_empty() {
+            let what = "this host has no blank, unused disk; `ashlar disk list` shows why each disk is not usable";
+            return Err(CliError::Conflict { what: what.into() });
+        }
+        Ok(disks.into_iter().map(|disk| disk.path).collect())
+    }
+
+    fn is_stopped(&self, id: OsdId) -> bool {
+        self.view.osds.get(&id).is_some_and(|osd| !osd.up && osd.boot != BootId(0))
+    }
+
+    /// The stage of a formatted disk, if it holds an OSD of this host and is not a copy of that OSD's disk.
+    fn stage_of(&self, path: &Path, osd: (ClusterId, OsdId)) -> Option<Stage> {
+        let (journal, info) = (self.journal?, self.view.osds.get(&osd.1).filter(|_| osd.0 == self.view.cluster)?);
+        let is_here = |config: &OsdDaemonConfig| ashlar_osd::locate(config).is_ok_and(|found| is_same(&found, path));
+        match journal.finished(osd) {
+            Some(config) => is_here(&config).then(|| Stage::Finished(Box::new(config))),
+            None => journal
+                .pending(osd)
+                .filter(|config| info.boot == BootId(0) && is_here(config))
+                .map(|_| Stage::Pending(osd.1)),
+        }
+    }
+
+    /// The id that an interrupted command took for this path, unless another of `all` the disks holds that OSD.
+    fn pending_id(&self, path: &Path, all: &[PathBuf]) -> Option<OsdId> {
+        let (journal, cluster) = (self.journal?, self.view.cluster);
+        let unused = self.view.osds.values().filter(|osd| osd.boot == BootId(0));
+        let mut pending = unused.filter_map(|osd| journal.pending((cluster, osd.id)));
+        let id = pending.find(|config| config.disk == path || is_same(&config.disk, path))?.osd;
+        all.iter().all(|other| disk::owner(other) != Some((cluster, id))).then_some(id)
+    }
+
+    /// Refuses a disk that cannot be used. Writes nothing.
+    async fn check(&self, path: &Path, all: &[PathBuf]) -> Result<Stage, CliError> {
+        let refused = |why: String| Err(CliError::Conflict { what: format!("disk {} holds {why}", path.display()) });
+        if let Some((cluster, id)) = disk::owner(path) {
+            match self.stage_of(path, (cluster, id)) {
+                // Repeating a command with --wipe must not destroy the OSD that it created.
+                Some(stage) if !self.args.wipe || !self.is_stopped(id) => return Ok(stage),
+                Some(_) if placement::copies_on(&self.view, id) > 0 => {
+                    return refused(format!(
+                        "{id}, which still has replicas; start it, or run `ashlar osd remove {}` first",
+                        id.0
+                    ));
+                }
+                None if !self.args.wipe => {
+                    return refused(format!("{id} of cluster {cluster}; use --wipe to destroy it"));
+                }
+                _ => {}
+            }
+        }
+        disk::check(self.config(path, OsdId(0)), self.new_disk()).await?;
+        Ok(self.pending_id(path, all).map_or(Stage::New, Stage::Pending))
+    }
+
+    async fn format(&self, path: &Path, pending: Option<OsdId>) -> Result<OsdDaemonConfig, CliError> {
+        let id = match pending {
+            Some(id) => id,
+            None => self.take_id().await?,
+        };
+        let (config, args) = (self.config(path, id), &self.args);
+        let (rack, zone, class) = (args.rack.clone(), args.zone.clone(), args.class.clone());
+        if let Err(failure) = osd_set::describe_new(self.control, id, rack, zone, class, args.weight).await {
+            if pending.is_none() {
+                // It would be in every list as one that never started.
+                self.control.ask(ControlRequest::OsdRemove { osd: id }).await?;
+            }
+            return Err(failure);
+        }
+        if let Some(journal) = self.journal {
+            journal.begin(&config)?;
+            if pending.is_none() {
+                journal.id_recorded()?;
+            }
+        }
+        disk::prepare(config.clone(), self.new_disk()).await?;
+        if let Some(journal) = self.journal {
+            if let Some(account) = Account::inherited_from(journal.0.keyring().directory()) {
+                grant::grant_new(&config, account)?;
+            }
+            journal.finish(id)?;
+        }
+        Ok(config)
+    }
+
+    async fn take_id(&self) -> Result<OsdId, CliError> {
+        let host = &self.template.host;
+        if let Some(journal) = self.journal
+            && let Some(id) = journal.reclaim_id(&self.view, host)?
+        {
+            return Ok(id);
+        }
+        let (id, cluster) = self.control.osd_create(host.clone()).await?;
+        check_id_is_new(self.place, id, cluster).map(|()| id)
+    }
+
+    fn config(&self, disk: &Path, osd: OsdId) -> OsdDaemonConfig {
+        OsdDaemonConfig { disk: disk.into(), osd, ..self.template.clone() }
+    }
+
+    fn new_disk(&self) -> NewDisk {
+        NewDisk { bytes: self.args.size, preallocate: self.args.preallocate, force: self.args.wipe }
+    }
+
+    fn describe(&self, osd: &CreatedOsdJson) -> String {
+        let (id, disk, cluster, toml) = (OsdId(osd.osd), osd.disk.display(), self.view.cluster, &osd.config_toml);
+        let Some(Journal(folder)) = self.journal else {
+            let next = "save this, correct the addresses, and run `ashlar osd --config FILE`";
+            return format!("# {id} of cluster {cluster}: {next}.\n{toml}");
+        };
+        let daemon = format!("osd-{}", id.0);
+        let (file, start) = (folder.config(&daemon), folder.start_command(&daemon));
+        let done = if osd.created {
+            format!("was created on {disk}")
+        } else {
+            format!("already exists on {disk}, and is unchanged")
+        };
+        match (osd.started, self.args.disk.len()) {
+            (true, _) => format!("{id} {done}."),
+            (false, 1) => format!(
+                "# {id} of cluster {cluster} {done}.\n# This is saved as {}; run `{start}`.\n{toml}",
+                file.display()
+            ),
+            (false, _) => format!("{id} {done}. Start it with `{start}`."),
+        }
+    }
 }
 
 /// Refuses an id that an OSD of this host has already, which only outdated metadata gives out.
@@ -85,6 +289,9 @@ fn check_id_is_new(place: &Place, id: OsdId, cluster: ClusterId) -> Result<(), C
 struct CreatedOsdJson {
     osd: u32,
     disk: PathBuf,
+    /// False if an earlier command created it.
+    created: bool,
+    started: bool,
     config: Value,
     config_toml: String,
 }

@@ -1,100 +1,213 @@
-//! `ashlar init` and `ashlar join`: make this machine a host of a cluster. They write files and start nothing.
-//! `host.toml` is written last, so an `init` that was interrupted can be run again.
+//! `ashlar init` and `ashlar join`: make this machine a host of a cluster. Both can be run again at any point.
 
+use super::mds;
 use crate::args::{InitArgs, JoinArgs, SiteArgs};
 use crate::cluster_file::to_toml;
+use crate::config::{self, ConfigFile as _, GatewayConfig, MdsConfig};
+use crate::control::Control;
 use crate::daemon::mds::first_start;
 use crate::error::CliError;
 use crate::host_folder::{HostFile, HostFolder};
-use crate::keyring::{Keyring, holder_name};
+use crate::keyring::holder_name;
 use crate::layout::Layout;
 use crate::output::Output;
+use crate::place::Place;
+use crate::setup::invitations::{self, Invited};
+use crate::setup::{address, join_attempt, plan, services, systemd};
 use crate::up::{API_PORT, MDS_PORT, NBD_PORT, host_name, random_u128};
-use ashlar_trust::{Credentials, JoinToken, Role, unix_now};
+use ashlar_trust::plan::{Bootstrap, DefaultPool, Plan};
+use ashlar_trust::{Credentials, JoinToken, Role, known_nodes, span, unix_now};
 use ashlar_types::{ClusterId, Name};
-use ashlar_wire_control::{ControlClient, Joined};
 use serde::Serialize;
 use serde_json::json;
-use std::io::Read;
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{ErrorKind, Read};
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 
 const TOKEN_BYTES_MAX: u64 = 16 << 10;
 
-pub fn init(args: InitArgs) -> Result<Output, CliError> {
-    let SiteArgs { dir, storage_address, rack, zone } = args.site;
-    let (folder, present) = open(&dir)?;
-    if let Some(present) = present {
-        return Err(taken(&folder, &present));
-    }
-    let is_new = args.existing_cluster.is_none();
-    let data = folder.data().join("mds");
-    if is_new && (data.exists() || is_of_older_cluster(&folder)) {
-        let what =
-            format!("{} is of a metadata node already; --existing-cluster gives its cluster a CA", dir.display());
+pub async fn init(args: InitArgs) -> Result<Output, CliError> {
+    let name = args.name.clone().map_or_else(|| holder_name(&host_name()), Ok)?;
+    let mut names = BTreeSet::from([&name]);
+    if let Some(twice) = args.hosts.iter().find(|host| !names.insert(*host)) {
+        let what = format!("the host name {twice} is used twice; --hosts lists each host other than {name} once");
         return Err(CliError::Conflict { what });
     }
-    let storage_address = storage_address.unwrap_or(args.address.ip());
-    [args.address.ip(), storage_address].into_iter().try_for_each(check_own)?;
-    let name = args.name.map_or_else(|| holder_name(&host_name()), Ok)?;
+    let (folder, present, _lock) = open(&args.site)?;
+    let host = match present {
+        Some(present) => check_repeated(&folder, &present, &name, &args).map(|()| present)?,
+        None => found(&folder, name, &args)?,
+    };
+    if args.existing_cluster.is_some() {
+        let next = "Next, enable TLS on each daemon as docs/security.md describes.";
+        let output = report(&folder, host, Vec::new(), Vec::new(), Vec::new());
+        return Ok(Output { human: format!("{}\n{next}", output.human), ..output });
+    }
+
+    let (keyring, control) = (folder.keyring(), connect(&folder, &host)?);
+    let default_pool = if args.default_pool { DefaultPool::Wanted } else { DefaultPool::Unwanted };
+    let plan = Plan { mds_nodes: args.mds_nodes.unwrap_or(0), default_pool };
+    let has_records = plan != Plan::default() || !args.hosts.is_empty();
+    // A node that failed to start has not imported its first records either.
+    let is_unused = first_start::is_unused(&keyring) || Bootstrap::path_beside(&keyring.path(Role::Mds)).exists();
+    let (mut invited, mut started) = (Vec::new(), Vec::new());
+    if has_records && is_unused {
+        invited = invitations::before_first_start(&keyring, &host.mds, &args.hosts, plan)?;
+    }
+    if args.site.start {
+        started.push(services::start_mds(&control, &folder).await?);
+        started.push(services::start_gateway(&control, &folder).await?);
+    }
+    if has_records && (!is_unused || args.site.start) {
+        invited = invitations::while_running(&control, &keyring, &args.hosts, plan).await?;
+    }
+    let mut next = next_steps(&folder, args.site.start);
+    next.extend(args.hosts.is_empty().then(|| "ashlar host add NAME".to_owned()));
+    Ok(report(&folder, host, started, next, invited))
+}
+
+/// Creates the CA and this host's files. `host.toml` is written last, and marks this step as complete.
+fn found(folder: &HostFolder, name: Name, args: &InitArgs) -> Result<HostFile, CliError> {
+    let (keyring, data, is_new) = (folder.keyring(), folder.data().join("mds"), args.existing_cluster.is_none());
+    // The data directory may be the root of a new file system.
+    let has_data =
+        data.read_dir().map_or(data.exists(), |all| all.flatten().any(|one| one.file_name() != "lost+found"));
+    if is_new && (has_data || (folder.config("mds").exists() && !keyring.authority().exists())) {
+        let path = if has_data { data } else { folder.config("mds") };
+        let what = format!(
+            "{} already belongs to a metadata node; use --existing-cluster to keep its cluster, or move it away",
+            path.display()
+        );
+        return Err(CliError::Conflict { what });
+    }
+    let listen = args.address.map_or_else(|| address::only().map(|ip| SocketAddr::new(ip, MDS_PORT)), Ok)?;
+    let storage_address = args.site.storage_address.unwrap_or(listen.ip());
+    [listen.ip(), storage_address].into_iter().try_for_each(address::check_own)?;
+    if args.site.start {
+        address::check_free(listen)?;
+    }
     let cluster = args.existing_cluster.map_or_else(|| random_u128().map(ClusterId), Ok)?;
     // The credentials of an interrupted `init` are worth nothing.
-    if !first_start::is_unused(&folder.keyring()) {
-        folder.keyring().check_reusable(cluster)?;
+    if !first_start::is_unused(&keyring) {
+        keyring.check_reusable(cluster)?;
     }
+    let address = listen.to_string();
     if is_new {
-        first_start::permit(&folder.keyring(), cluster)?;
+        check_leftovers(folder, &name, &address)?;
+        first_start::permit(&keyring, cluster)?;
+        // Its tokens name the CA that is about to be replaced.
+        let path = Bootstrap::path_beside(&keyring.path(Role::Mds));
+        if let Some(source) = std::fs::remove_file(&path).err().filter(|error| error.kind() != ErrorKind::NotFound) {
+            return Err(CliError::File { action: "remove", path, source });
+        }
     }
-    folder.keyring().create(cluster, &name, &Role::ALL, args.certificate_lifetime)?;
+    keyring.create(cluster, &name, &Role::ALL, args.certificate_lifetime)?;
 
-    let address = args.address.to_string();
+    let (rack, zone) = (args.site.rack.clone(), args.site.zone.clone());
     let host = HostFile { cluster: cluster.to_string(), name, mds: vec![address.clone()], storage_address, rack, zone };
-    let mut next = vec!["docs/security.md says how the daemons change over".to_owned()];
     if is_new {
         // Without the cluster's id, which the node takes from its certificate: the file suits a second attempt too.
         let config = json!({
             "id": 1,
             "data_dir": data,
             "listen": address,
-            "credentials": folder.keyring().path(Role::Mds),
+            "credentials": keyring.path(Role::Mds),
             "peers": [{ "id": 1, "address": address }],
         });
         folder.write_config("mds", &to_toml(&config))?;
-        next = vec![folder.start_command("mds"), "ashlar host add NAME --roles osd,gateway".to_owned()];
-        next.extend(write_configs(&folder, &host, &Role::ALL)?);
+        write_configs(folder, &host)?;
     }
+    known_nodes::save(&keyring.path(Role::Mds), &host.mds)?;
     folder.save(&host)?;
-    Ok(report(&folder, &host, &Role::ALL, next))
+    Ok(host)
 }
 
-fn is_of_older_cluster(folder: &HostFolder) -> bool {
-    folder.config("mds").exists() && !folder.keyring().authority().exists()
+/// Configuration files are never replaced, so those of an interrupted `init` must fit this one.
+fn check_leftovers(folder: &HostFolder, name: &Name, address: &str) -> Result<(), CliError> {
+    let (mds, gateway) = (folder.config("mds"), folder.config("gateway"));
+    let path = if config::read::<MdsConfig>(&mds).is_ok_and(|old| old.peers.iter().all(|peer| peer.address != address))
+    {
+        mds
+    } else if config::read::<GatewayConfig>(&gateway).is_ok_and(|old| old.name != name.as_str()) {
+        gateway
+    } else {
+        return Ok(());
+    };
+    let reason = "was written for another --address or --name; use the same options, or move the .toml files away";
+    Err(CliError::Config { path, reason: reason.into() })
+}
+
+/// Accepts a second `init` only if it describes the host that the first one created.
+fn check_repeated(folder: &HostFolder, host: &HostFile, name: &Name, args: &InitArgs) -> Result<(), CliError> {
+    let is_founder = match args.existing_cluster {
+        Some(cluster) => cluster.to_string() == host.cluster && folder.keyring().authority().exists(),
+        None => config::read::<MdsConfig>(&folder.config("mds")).is_ok_and(|node| !node.join),
+    };
+    if !is_founder || host.name != *name {
+        return Err(taken(folder, host));
+    }
+    let lifetime = Credentials::load(&folder.keyring().path(Role::Mds))?.certificate().lifetime();
+    let options = [
+        ("--address", args.address.is_some_and(|address| !host.mds.contains(&address.to_string()))),
+        ("--storage-address", args.site.storage_address.is_some_and(|ip| ip != host.storage_address)),
+        ("--rack", args.site.rack.is_some() && args.site.rack != host.rack),
+        ("--zone", args.site.zone.is_some() && args.site.zone != host.zone),
+        ("--certificate-lifetime", args.certificate_lifetime != lifetime),
+    ];
+    let Some((option, _)) = options.iter().find(|(_, differs)| *differs) else { return Ok(()) };
+    let reason = format!("is already set up with a different {option}, which `ashlar init` cannot change");
+    Err(CliError::Config { path: folder.root().into(), reason })
 }
 
 pub async fn join(args: JoinArgs) -> Result<Output, CliError> {
     let token = read_token(args.token)?;
-    let SiteArgs { dir, storage_address, rack, zone } = args.site;
-    let (folder, present) = open(&dir)?;
-    let (cluster, name) = (token.cluster.to_string(), token.host.clone());
+    let (folder, present, _lock) = open(&args.site)?;
+    let SiteArgs { storage_address, rack, zone, start, .. } = args.site;
+    let (keyring, cluster, name) = (folder.keyring(), token.cluster.to_string(), token.host.clone());
     if let Some(other) = present.as_ref().filter(|present| present.cluster != cluster || present.name != name) {
         return Err(taken(&folder, other));
     }
-    let storage_address = storage_address.or(present.as_ref().map(|present| present.storage_address));
-    let storage_address = storage_address.map_or_else(|| address_towards(&token.mds), Ok)?;
-    check_own(storage_address)?;
+    keyring.check_cluster(token.cluster)?;
+    let listen =
+        args.address.map_or_else(|| address::towards(&token.mds).map(|ip| SocketAddr::new(ip, MDS_PORT)), Ok)?;
+    let storage_address = storage_address.or(present.as_ref().map(|old| old.storage_address)).unwrap_or(listen.ip());
+    [listen.ip(), storage_address].into_iter().try_for_each(address::check_own)?;
     let (old_rack, old_zone) = present.map_or((None, None), |present| (present.rack, present.zone));
     let (rack, zone) = (rack.or(old_rack), zone.or(old_zone));
-    let host = HostFile { cluster, name, mds: token.mds.clone(), storage_address, rack, zone };
+    let mut host = HostFile { cluster, name, mds: token.mds.clone(), storage_address, rack, zone };
 
-    let joined = ControlClient::join(&token, unix_now()).await?;
-    keep(&folder.keyring(), &joined)?;
-    let roles: Vec<Role> = folder.keyring().roles().collect();
-    let mut next = write_configs(&folder, &host, &roles)?;
-    if roles.contains(&Role::Mds) && !folder.config("mds").exists() {
-        next.insert(0, format!("ashlar mds add ID IP:{MDS_PORT}"));
+    join_attempt::redeem(&keyring, &token).await?;
+    let control = connect(&folder, &host)?;
+    let has_role = |role| keyring.path(role).exists();
+    let is_node = || folder.config("mds").exists();
+    let wanted = if has_role(Role::Mds) && !is_node() { plan::read(&control).await?.mds_nodes } else { 0 };
+    if wanted > 0
+        && let Some(id) = plan::add_node(&control, wanted, listen).await?
+    {
+        let (data, credentials) = (folder.data().join("mds"), Some(keyring.path(Role::Mds)));
+        let config = mds::joining_config(&control, id, &listen.to_string(), data, credentials).await?;
+        folder.write_config("mds", &config.to_toml())?;
     }
+    // The token lists only the nodes that existed when it was created.
+    host.mds = mds::addresses(&control).await?;
+    known_nodes::save(&keyring.path(Role::Mds), &host.mds)?;
+    write_configs(&folder, &host)?;
     folder.save(&host)?;
-    Ok(report(&folder, &host, &roles, next))
+
+    let mut started = Vec::new();
+    if start && has_role(Role::Mds) && is_node() {
+        started.push(services::start_mds(&control, &folder).await?);
+    }
+    if start && has_role(Role::Gateway) {
+        started.push(services::start_gateway(&control, &folder).await?);
+    }
+    let mut next = next_steps(&folder, start);
+    if has_role(Role::Mds) && !is_node() && wanted == 0 {
+        next.insert(0, format!("ashlar mds add ID {listen}{}", start_option(start)));
+    }
+    Ok(report(&folder, host, started, next, Vec::new()))
 }
 
 fn read_token(mut text: String) -> Result<JoinToken, CliError> {
@@ -105,60 +218,45 @@ fn read_token(mut text: String) -> Result<JoinToken, CliError> {
     Ok(text.parse()?)
 }
 
-fn open(dir: &Path) -> Result<(HostFolder, Option<HostFile>), CliError> {
-    let folder = HostFolder::new(dir)?;
+/// Returns the directory, the host that it belongs to so far, and its lock.
+fn open(site: &SiteArgs) -> Result<(HostFolder, Option<HostFile>, File), CliError> {
+    let (dir, folder) = (&site.dir, HostFolder::new(&site.dir)?);
     let refused = |reason: &str| Err(CliError::Config { path: dir.into(), reason: reason.into() });
     if Layout::new(dir)?.cluster_file().exists() {
-        return refused("is a folder of `ashlar up`; name another with --dir");
+        return refused("is a directory of `ashlar up`; choose another with --dir");
     }
     if folder.root().to_str().is_none() {
-        return refused("is not UTF-8, so no configuration file can name it");
+        return refused("is not valid UTF-8, so it cannot be used in a configuration file");
     }
-    folder.check_writable()?;
-    Ok((folder, HostFolder::at(dir).map(|folder| folder.load()).transpose()?))
+    if site.start {
+        systemd::check(&folder, &["mds", "gateway"])?;
+    }
+    let lock = folder.lock()?;
+    Ok((folder, HostFolder::at(dir).map(|folder| folder.load()).transpose()?, lock))
+}
+
+fn connect(folder: &HostFolder, host: &HostFile) -> Result<Control, CliError> {
+    // After a join with fewer roles than before, the other certificates may have expired.
+    let keyring = folder.keyring();
+    let mut paths = [Role::Admin].into_iter().chain(Role::ALL).map(|role| keyring.path(role));
+    let valid = paths.find(|path| Credentials::load_renewed(path).is_ok_and(|own| own.check_time(unix_now()).is_ok()));
+    Control::new(host.mds.clone(), Some(&valid.unwrap_or_else(|| keyring.for_command(Role::Mds))))
 }
 
 fn taken(folder: &HostFolder, by: &HostFile) -> CliError {
     let (path, HostFile { name, cluster, .. }) = (folder.root().display(), by);
     CliError::Conflict {
-        what: format!("{path} belongs to the host {name} of cluster {cluster}; name another with --dir"),
+        what: format!(
+            "{path} already belongs to the host {name} of cluster {cluster}; check that this is the right machine, or \
+             choose another directory with --dir"
+        ),
     }
 }
 
-fn check_own(ip: IpAddr) -> Result<(), CliError> {
-    let foreign = |error| CliError::Conflict { what: format!("{ip} is not an address of this machine: {error}") };
-    UdpSocket::bind((ip, 0)).map(drop).map_err(foreign)
-}
-
-/// The kernel picks it when a datagram socket is connected; nothing is sent.
-fn address_towards(mds: &[String]) -> Result<IpAddr, CliError> {
-    let mut nodes = mds.iter().filter_map(|address| address.to_socket_addrs().ok()).flatten();
-    let found = nodes.find_map(|node| {
-        let socket = UdpSocket::bind(if node.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-        socket.connect(node).and_then(|()| socket.local_addr()).ok()
-    });
-    let no_route = || CliError::Conflict { what: format!("there is no route to a metadata node: {}", mds.join(", ")) };
-    found.map(|own| own.ip()).ok_or_else(no_route)
-}
-
-/// Saves the new credentials, and removes those from before a revocation: commands would pick them and be refused.
-fn keep(keyring: &Keyring, joined: &Joined) -> Result<(), CliError> {
-    joined.authority.iter().try_for_each(|authority| authority.save(&keyring.authority()))?;
-    let mut generation = 0;
-    for (role, key, issued) in &joined.roles {
-        generation = Credentials::save(&keyring.path(*role), key, issued)?.identity().generation;
-    }
-    let is_revoked = |path: &PathBuf| Credentials::load(path).is_ok_and(|old| old.identity().generation < generation);
-    let mut revoked = Role::ALL.into_iter().map(|role| keyring.path(role)).filter(is_revoked);
-    revoked.try_for_each(|path| {
-        std::fs::remove_file(&path).map_err(|source| CliError::File { action: "remove", path, source })
-    })
-}
-
-/// Returns the commands that go on from here. NBD and HTTP have no TLS, so they begin on loopback.
-fn write_configs(folder: &HostFolder, host: &HostFile, roles: &[Role]) -> Result<Vec<String>, CliError> {
-    let mut next = Vec::new();
-    for role in roles {
+/// NBD and HTTP have no TLS by default, so they begin on loopback.
+fn write_configs(folder: &HostFolder, host: &HostFile) -> Result<(), CliError> {
+    let keyring = folder.keyring();
+    for role in keyring.roles() {
         let mut config = match role {
             Role::Gateway => json!({
                 "name": host.name,
@@ -167,39 +265,59 @@ fn write_configs(folder: &HostFolder, host: &HostFile, roles: &[Role]) -> Result
                 "nbd_socket": folder.data().join("nbd.sock"),
             }),
             Role::Api => json!({ "listen": format!("127.0.0.1:{API_PORT}"), "openrc": folder.data().join("openrc") }),
-            Role::Osd => {
-                next.push("ashlar osd create --disk /dev/DISK".to_owned());
-                continue;
-            }
-            Role::Mds | Role::Admin => continue,
+            Role::Mds | Role::Osd | Role::Admin => continue,
         };
         config["mds"] = json!(host.mds);
-        config["credentials"] = json!(folder.keyring().path(*role));
+        config["credentials"] = json!(keyring.path(role));
         folder.write_config(role.word(), &to_toml(&config))?;
-        next.push(folder.start_command(role.word()));
     }
-    Ok(next)
+    Ok(())
 }
 
-fn report(folder: &HostFolder, host: &HostFile, roles: &[Role], mut next: Vec<String>) -> Output {
-    if !folder.is_default() {
-        next.insert(0, format!("export ASHLAR_CLUSTER={}", folder.root().display()));
+fn start_option(start: bool) -> &'static str {
+    if start { " --start" } else { "" }
+}
+
+fn next_steps(folder: &HostFolder, is_started: bool) -> Vec<String> {
+    let stopped = ["mds", "gateway", "api"].into_iter().filter(|daemon| !is_started && folder.config(daemon).exists());
+    let mut next: Vec<String> = stopped.map(|daemon| folder.start_command(daemon)).collect();
+    if folder.keyring().path(Role::Osd).exists() {
+        next.extend([
+            "ashlar disk list".into(),
+            format!("ashlar osd create --all-available{}", start_option(is_started)),
+        ]);
     }
+    next
+}
+
+fn report(
+    folder: &HostFolder,
+    host: HostFile,
+    started: Vec<String>,
+    mut next: Vec<String>,
+    hosts: Vec<Invited>,
+) -> Output {
     let HostFile { cluster, name, mds, storage_address, .. } = host;
-    let (path, words) = (folder.root().display(), super::host::words(roles));
-    let mut text = format!("This is {name} of cluster {cluster}, with the roles {words}. Its files are in {path}.");
-    if !next.is_empty() {
-        text.push_str(&format!("\nNext, as needed:\n  {}", next.join("\n  ")));
+    let roles: Vec<Role> = folder.keyring().roles().collect();
+    let (path, words) = (folder.root().display(), super::host::words(&roles));
+    if !Place::or_default(None).is_ok_and(|place| place == Place::Host(folder.clone())) {
+        next.insert(0, format!("export ASHLAR_CLUSTER={path}"));
     }
-    let value = EnrolmentJson {
-        cluster: cluster.clone(),
-        name: name.clone(),
-        roles: roles.to_vec(),
-        folder: folder.root().to_owned(),
-        mds: mds.clone(),
-        storage_address: *storage_address,
-    };
-    Output::new(text, value)
+    let mut text = format!("This is {name} of cluster {cluster}, with the roles {words}. Its files are in {path}.");
+    if !started.is_empty() {
+        text.push_str(&format!("\nEnabled and running: {}.", started.join(", ")));
+    }
+    if !next.is_empty() {
+        text.push_str(&format!("\nNext steps on this host:\n  {}", next.join("\n  ")));
+    }
+    for Invited { name, roles, expires_at, token } in &hosts {
+        let (left, roles) = (span(expires_at.saturating_sub(unix_now())), super::host::words(roles));
+        let option = start_option(!started.is_empty());
+        text.push_str(&format!("\n\nRun this on {name} within {left}. Keep it secret: it grants the roles {roles}."));
+        text.push_str(&format!("\nashlar join {token}{option}"));
+    }
+    let folder = folder.root().to_owned();
+    Output::new(text, EnrolmentJson { cluster, name, roles, folder, mds, storage_address, started, hosts })
 }
 
 #[derive(Serialize)]
@@ -210,4 +328,8 @@ struct EnrolmentJson {
     folder: PathBuf,
     mds: Vec<String>,
     storage_address: IpAddr,
+    /// Names of systemd units.
+    started: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hosts: Vec<Invited>,
 }

@@ -1,14 +1,15 @@
 //! `ashlar host list|add|revoke|assign|refresh`: which hosts the cluster lets in (`ashlar_trust::hosts`).
 
-use super::{barrier, data_path, mds};
+use super::{barrier, data_path, maintenance, mds};
 use crate::args::{HostAddArgs, HostCommand};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table, note};
 use crate::place::Place;
+use crate::setup::{invitations, plan};
 use ashlar_gateway::documents::{self, Kept};
-use ashlar_trust::hosts::{HOSTS, Host, Invitation, MOVED_OSDS, REVOKED};
-use ashlar_trust::{Credentials, Fingerprint, JoinToken, Role, span, unix_now};
+use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS, REVOKED};
+use ashlar_trust::{Credentials, JoinToken, Role, span, unix_now};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::RecordsChange;
 use ashlar_types::{Name, OsdId};
@@ -20,27 +21,29 @@ use std::collections::BTreeSet;
 const KEYS_VALID: usize = 3;
 
 pub async fn run(control: &Control, place: &Place, command: HostCommand) -> Result<Output, CliError> {
-    let Some(own) = control.client().credentials() else {
-        // A cluster with TLS says itself what is missing.
-        control.status().await?;
-        return Err(CliError::Conflict {
-            what: "this cluster has no CA; docs/security.md says how it gets one".into(),
-        });
-    };
     match command {
-        HostCommand::List => list(control, own).await,
-        HostCommand::Add(args) => add(control, own, args).await,
-        HostCommand::Revoke { name, force } => revoke(control, own, &name, force).await,
+        HostCommand::Maintenance(command) => maintenance::run(control, command).await,
+        HostCommand::List => list(control, credentials(control).await?).await,
+        HostCommand::Add(args) => add(control, credentials(control).await?, args).await,
+        HostCommand::Revoke { name, force } => revoke(control, credentials(control).await?, &name, force).await,
         HostCommand::Assign { name, osd } => {
-            record_founder(control, own).await?;
+            record_founder(control, credentials(control).await?).await?;
             known(control, &name).await?;
             assign(control, name.as_str(), osd).await?;
-            let text =
-                format!("{osd} may run on {name} and nowhere else; set `host` and `credentials` in its configuration");
+            let text = format!("{osd} is now assigned to {name}; set `host` and `credentials` in its configuration");
             Ok(Output::new(text, MovedOsdJson { osd: osd.0, host: name }))
         }
         HostCommand::Refresh => refresh(control, place).await,
     }
+}
+
+async fn credentials(control: &Control) -> Result<&Credentials, CliError> {
+    if let Some(own) = control.client().credentials() {
+        return Ok(own);
+    }
+    // A cluster with TLS says itself what is missing.
+    control.status().await?;
+    Err(CliError::Conflict { what: "this cluster has no CA; see docs/security.md for how to enable TLS".into() })
 }
 
 pub fn words<'a>(roles: impl IntoIterator<Item = &'a Role>) -> String {
@@ -52,16 +55,16 @@ async fn find(control: &Control, name: &Name) -> Result<Option<Kept<Host>>, CliE
 }
 
 async fn known(control: &Control, name: &Name) -> Result<Kept<Host>, CliError> {
-    let unknown = || CliError::Conflict { what: format!("there is no host {name}; `ashlar host list` lists them") };
+    let unknown = || CliError::Conflict { what: format!("there is no host {name}; see `ashlar host list`") };
     find(control, name).await?.ok_or_else(unknown)
 }
 
 /// The host that made the CA did so before there was a cluster that could keep a record of it.
-fn founder(own: &Credentials) -> Host {
+pub fn founder(own: &Credentials) -> Host {
     Host { roles: Role::ALL.into(), takes_jobs: true, ..Host::new(own.identity().name) }
 }
 
-async fn record_founder(control: &Control, own: &Credentials) -> Result<(), CliError> {
+pub async fn record_founder(control: &Control, own: &Credentials) -> Result<(), CliError> {
     let host = founder(own);
     if find(control, &host.name).await?.is_some() {
         return Ok(());
@@ -112,21 +115,23 @@ async fn add(control: &Control, own: &Credentials, args: HostAddArgs) -> Result<
     let HostAddArgs { name, roles, jobs, expires } = args;
     record_founder(control, own).await?;
     let token = JoinToken::draw(own, name.clone(), mds::addresses(control).await?)?;
-    let (secret, expires_at) = (Fingerprint::of(&token.secret), unix_now() + expires);
+    let all: Vec<Host> = documents::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
     let (revision, host) = find(control, &name).await?.map(|kept| (kept.revision, kept.value)).unzip();
     let mut host = host.unwrap_or_else(|| Host::new(name.clone()));
     host.takes_jobs |= jobs;
-    host.invitation = Some(Invitation { secret, roles: roles.iter().copied().collect(), expires_at, used_by: None });
+    let invited = invitations::invite(&mut host, &token, roles, expires, plan::read(control).await?, &all);
     documents::change(control.client(), documents::put(&format!("{HOSTS}{name}"), revision, &host)?).await?;
-    note(&format!("Within {}, run `ashlar join TOKEN` on {name}. Keep it secret until then.", span(expires)));
-    let token = token.encode();
-    Ok(Output::new(token.clone(), InvitationJson { name, roles, expires_at, token }))
+    let (left, roles) = (span(expires), words(&invited.roles));
+    note(&format!(
+        "Within {left}, run `ashlar join TOKEN --start` on {name}. Keep the token secret: it grants the roles {roles}."
+    ));
+    Ok(Output::new(invited.token.clone(), invited))
 }
 
 async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) -> Result<Output, CliError> {
     if own.identity().name == *name {
         let what =
-            format!("{name} is this host, and would lock itself out; revoke it from another one with the role admin");
+            format!("{name} is this host, and would lock itself out; revoke it from another host with the admin role");
         return Err(CliError::Conflict { what });
     }
     let Kept { revision, value: host } = known(control, name).await?;
@@ -145,22 +150,22 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) 
     // Side by side, since a PG that is down holds the fence up, and a silent OSD the keys.
     let keys = async { if reaches_further { replace_keys(control, name.as_str()).await } else { Ok(Vec::new()) } };
     let (osds_down, fenced) = tokio::join!(keys, fence(control, name.as_str()));
-    let authority = "It had the CA's key: if that may be stolen, replace the CA (docs/security.md).";
+    let authority = "The host had the CA's key. If the key may have been stolen, replace the CA (docs/security.md).";
     if had_authority && (osds_down.is_err() || fenced.is_err()) {
         // The command that is repeated no longer knows.
         note(&format!("{name} is revoked. {authority}"));
     }
     let (osds_down, fenced) = (osds_down?, fenced?);
-    let mut text = format!("{name} is shut out: its certificates and its token are refused.");
+    let mut text = format!("{name} is revoked: its certificates and its token are refused.");
     if !fenced.is_empty() {
         text.push_str(&format!(
-            " Fenced: {}; `volume attach --force` gives them to another gateway.",
+            " Fenced: {}; move them to another gateway with `ashlar volume attach --force`.",
             fenced.join(", ")
         ));
     }
     if !osds_down.is_empty() {
         let osds = osds_down.join(", ");
-        text.push_str(&format!(" Down, and so without the new keys: {osds}; stop those that still run."));
+        text.push_str(&format!(" These OSDs are down and lack the new keys: {osds}. Stop any that are still running."));
     }
     if had_authority {
         text.push_str(&format!(" {authority}"));
@@ -193,7 +198,7 @@ async fn check_spare_node(control: &Control, name: &Name) -> Result<(), CliError
     Err(CliError::Conflict {
         what: format!(
             "{heard} of {} metadata nodes are up; if one of them is on {name}, the service loses its majority, and only a restore brings \
-             it back. `ashlar mds remove` that node first; if none of them is there, say --force",
+             it back. Remove that node with `ashlar mds remove` first, or use --force if no running node is on that host",
             voters.len()
         ),
     })
@@ -225,9 +230,7 @@ async fn fence(control: &Control, gateway: &str) -> Result<Vec<String>, CliError
 
 pub async fn assign(control: &Control, host: &str, osd: OsdId) -> Result<(), CliError> {
     if !control.view().await?.osds.contains_key(&osd) {
-        return Err(CliError::Conflict {
-            what: format!("{osd} does not exist; `ashlar osd list` lists those that do"),
-        });
+        return Err(CliError::Conflict { what: format!("{osd} does not exist; see `ashlar osd list`") });
     }
     let change =
         RecordsChange { conditions: Vec::new(), ..documents::put(&format!("{MOVED_OSDS}{osd}"), None, &host)? };
@@ -235,10 +238,8 @@ pub async fn assign(control: &Control, host: &str, osd: OsdId) -> Result<(), Cli
 }
 
 async fn refresh(control: &Control, place: &Place) -> Result<Output, CliError> {
-    let Place::Host(folder) = place else {
-        let what = "`host refresh` works on a folder of `ashlar init` or `ashlar join`; name it with --cluster DIR";
-        return Err(CliError::Conflict { what: what.into() });
-    };
+    credentials(control).await?;
+    let folder = place.host_for("`host refresh`")?;
     let mds = mds::addresses(control).await?;
     folder.set_mds(&mds)?;
     let roles: Vec<Role> = folder.keyring().roles().collect();
@@ -272,14 +273,6 @@ struct HostJson {
     roles: BTreeSet<Role>,
     jobs: bool,
     token: Option<TokenJson>,
-}
-
-#[derive(Serialize)]
-struct InvitationJson {
-    name: Name,
-    roles: Vec<Role>,
-    expires_at: u64,
-    token: String,
 }
 
 #[derive(Serialize)]

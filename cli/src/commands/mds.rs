@@ -1,13 +1,14 @@
 //! `ashlar mds list|add|remove|transfer-leader`: the group of metadata nodes.
 
 use crate::args::MdsAddArgs;
-use crate::config::{ConfigFile as _, MdsConfig, PeerConfig};
+use crate::config::{self, ConfigFile as _, MdsConfig, PeerConfig};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::host_folder::{FOLDER_DEFAULT, HostFolder};
 use crate::keyring::Keyring;
 use crate::output::{Output, Table, note};
 use crate::place::Place;
+use crate::setup::{services, systemd};
 use crate::up::site::Site;
 use ashlar_trust::{Role, local};
 use ashlar_types::MdsId;
@@ -15,7 +16,7 @@ use ashlar_types::control::{ControlReply, ControlRequest, MdsNode};
 use serde::Serialize;
 use serde_json::Value;
 use std::net::{SocketAddr, UdpSocket};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
     let nodes = nodes(control).await?;
@@ -24,13 +25,13 @@ pub async fn list(control: &Control) -> Result<Output, CliError> {
 
 pub async fn remove(control: &Control, id: MdsId) -> Result<Output, CliError> {
     control.ask(ControlRequest::MdsRemove { node: id }).await?;
-    let text = format!("{id} is removed; its process stops by itself, and its folder can be deleted then");
+    let text = format!("{id} is removed; its process stops by itself, and you can then delete its data directory");
     Ok(Output::new(text, RemovedJson { mds: id.0, removed: true }))
 }
 
 pub async fn transfer_leader(control: &Control, id: MdsId) -> Result<Output, CliError> {
     control.ask(ControlRequest::MdsLead { node: id }).await?;
-    Ok(Output::new(format!("{id} leads"), LeaderJson { mds: id.0, leads: true }))
+    Ok(Output::new(format!("{id} is the leader"), LeaderJson { mds: id.0, leads: true }))
 }
 
 pub async fn nodes(control: &Control) -> Result<Vec<MdsNode>, CliError> {
@@ -45,28 +46,68 @@ pub async fn addresses(control: &Control) -> Result<Vec<String>, CliError> {
 }
 
 pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<Output, CliError> {
-    let MdsAddArgs { id, address, data_dir } = args;
+    let MdsAddArgs { id, address, data_dir, start } = args;
     // The node is to run on this machine if it has that address, and the CA's key.
     let is_here = UdpSocket::bind(address.as_str()).is_ok();
     let own_keys = Keyring::of(control).filter(|keyring| is_here && keyring.authority().exists());
+    let is_free =
+        |path: PathBuf| !path.exists() || config::read::<MdsConfig>(&path).is_ok_and(|old| old.join && old.id == id.0);
     let own_folder = match place {
-        Place::Host(folder) if own_keys.is_some() && !folder.config("mds").exists() => Some(folder),
+        Place::Host(folder) if own_keys.is_some() && is_free(folder.config("mds")) => Some(folder),
         _ => None,
     };
-    own_folder.map(HostFolder::check_writable).transpose()?;
+    if start {
+        systemd::check(place.host_for("--start")?, &["mds"])?;
+        if own_folder.is_none() {
+            let what = format!(
+                "cannot use --start: run this on the host at {address}, which needs the mds role and must not have another node's mds.toml"
+            );
+            return Err(CliError::Conflict { what });
+        }
+    }
+    let _lock = own_folder.map(HostFolder::lock).transpose()?;
     let usual = HostFolder::new(Path::new(FOLDER_DEFAULT))?;
     let data_dir = data_dir.unwrap_or_else(|| own_folder.unwrap_or(&usual).data().join("mds"));
     let credentials = control.client().credentials().map(|_| own_keys.unwrap_or(usual.keyring()).path(Role::Mds));
-    control.ask(ControlRequest::MdsAdd { node: id, address: address.clone() }).await?;
-    let port = address.rsplit_once(':').map_or("", |(_, port)| port);
-    let listen = address.parse::<SocketAddr>().map_or_else(|_| format!("0.0.0.0:{port}"), |listen| listen.to_string());
-    let nodes = nodes(control).await?;
+    let saved = own_folder.and_then(|folder| config::read::<MdsConfig>(&folder.config("mds")).ok());
+    if saved.is_none() || !nodes(control).await?.iter().any(|node| node.id == id && node.address == address) {
+        control.ask(ControlRequest::MdsAdd { node: id, address: address.clone() }).await?;
+    }
     // The node is added, so its configuration must be printed in any case.
-    if let Err(error) = record_nodes(place, &nodes) {
+    if let Err(error) = record_nodes(place, &nodes(control).await?) {
         note(&format!("ashlar: {}; the next `ashlar up` records the node's address", error.one_line()));
     }
-    let peers = nodes.into_iter().map(|node| PeerConfig { id: node.id.0, address: node.address });
-    let config = MdsConfig {
+    let config = saved.unwrap_or(joining_config(control, id, &address, data_dir, credentials).await?);
+    let toml = config.to_toml();
+    if let Some(folder) = own_folder {
+        folder.write_config("mds", &toml)?;
+        folder.set_mds(&addresses(control).await?)?;
+    }
+    let text = match own_folder {
+        Some(folder) if start => {
+            format!("{id} has joined.\nEnabled and running: {}.", services::start_mds(control, folder).await?)
+        }
+        Some(folder) => {
+            let (file, command) = (folder.config("mds"), folder.start_command("mds"));
+            format!("# {id} may join: this is saved as {}; run `{command}`.\n{toml}", file.display())
+        }
+        None => format!("# {id} may join: save this on its host, and run `ashlar mds --config FILE` there.\n{toml}"),
+    };
+    Ok(Output::new(text, AddedNodeJson { mds: id.0, config: config.to_json(), config_toml: toml }))
+}
+
+/// The configuration of a node that has just been added to the group.
+pub async fn joining_config(
+    control: &Control,
+    id: MdsId,
+    address: &str,
+    data_dir: PathBuf,
+    credentials: Option<PathBuf>,
+) -> Result<MdsConfig, CliError> {
+    let port = address.rsplit_once(':').map_or("", |(_, port)| port);
+    let listen = address.parse::<SocketAddr>().map_or_else(|_| format!("0.0.0.0:{port}"), |listen| listen.to_string());
+    let peers = nodes(control).await?.into_iter().map(|node| PeerConfig { id: node.id.0, address: node.address });
+    Ok(MdsConfig {
         id: id.0,
         data_dir,
         allow_plaintext: credentials.is_none() && local::loopback_port(&listen).is_none(),
@@ -77,18 +118,7 @@ pub async fn add(control: &Control, place: &Place, args: MdsAddArgs) -> Result<O
         cluster: Some(control.view().await?.cluster.to_string()),
         bin_window: ashlar_mds::bin_window_default(),
         osd_out_after: ashlar_mds::osd_out_after_default(),
-    };
-    let toml = config.to_toml();
-    let way = match own_folder {
-        Some(folder) => {
-            folder.write_config("mds", &toml)?;
-            folder.set_mds(&config.peers.iter().map(|peer| peer.address.clone()).collect::<Vec<_>>())?;
-            format!("this is saved as {}; run `{}`", folder.config("mds").display(), folder.start_command("mds"))
-        }
-        None => "save this on its machine, and run `ashlar mds --config FILE` there".to_owned(),
-    };
-    let text = format!("# {id} may join: {way}.\n{toml}");
-    Ok(Output::new(text, AddedNodeJson { mds: id.0, config: config.to_json(), config_toml: toml }))
+    })
 }
 
 /// Lets a directory of `up` reach the cluster without its own node.
@@ -113,23 +143,24 @@ fn describe(nodes: &[MdsNode]) -> String {
     let mut table = Table::new(&["NODE", "ROLE", "HEARD", "BEHIND", "ADDRESS"]);
     for node in nodes {
         let role = match (node.leads, node.votes) {
-            (true, _) => "leads",
-            (false, true) => "votes",
-            (false, false) => "has no vote yet",
+            (true, _) => "leader",
+            (false, true) => "voter",
+            (false, false) => "learner",
         };
         let heard = if node.heard { "yes" } else { "no" };
         table.row([node.id.to_string(), role.into(), heard.into(), node.behind.to_string(), node.address.clone()]);
     }
     let voters = nodes.iter().filter(|node| node.votes).count();
     let borne = voters.saturating_sub(1) / 2;
-    let mut text = format!("{}\n{voters} vote, so {borne} may fail.", table.render());
+    let noun = if voters == 1 { "voter" } else { "voters" };
+    let mut text = format!("{}\n{voters} {noun}, so {borne} may fail.", table.render());
     if voters % 2 == 0 {
-        text.push_str(&format!(" {} would bear as much: add a node, or remove one.", voters - 1));
+        text.push_str(&format!(" A group of {} tolerates as many failures: add a node, or remove one.", voters - 1));
     }
     if nodes.iter().any(|node| !node.votes) {
         text.push_str(
-            " Who has no vote yet gets one when it has caught up, and when an odd number of voters comes of it: \
-             together with another node, or in the place of one that is removed.",
+            " A learner becomes a voter once it has caught up and the number of voters stays odd: \
+             together with a second learner, or in place of a removed node.",
         );
     }
     text
@@ -183,9 +214,9 @@ mod tests {
     #[test]
     fn an_even_number_of_voters_is_told() {
         let all = [node(1, true), node(2, true), node(3, true), node(4, true)];
-        assert!(describe(&all).contains("4 vote, so 1 may fail. 3 would bear as much"));
-        assert!(describe(&all[..3]).ends_with("3 vote, so 1 may fail."));
+        assert!(describe(&all).contains("4 voters, so 1 may fail. A group of 3 tolerates as many failures"));
+        assert!(describe(&all[..3]).ends_with("3 voters, so 1 may fail."));
         let waiting = describe(&[node(1, true), node(2, false)]);
-        assert!(waiting.contains("1 vote, so 0 may fail. Who has no vote yet"), "{waiting}");
+        assert!(waiting.contains("1 voter, so 0 may fail. A learner"), "{waiting}");
     }
 }

@@ -65,7 +65,7 @@ pub fn out_word(out: Out) -> &'static str {
 
 pub fn out_reason(out: Out) -> &'static str {
     match out {
-        Out::Asked => "an operator wants it empty",
+        Out::Asked => "an operator marked it out",
         Out::Silent => "it was down for too long",
         Out::Removed => "it was removed",
     }
@@ -115,7 +115,7 @@ pub fn kill(place: Option<Place>, id: OsdId) -> Result<Output, CliError> {
     };
     running.signal(Signal::KILL)?;
     running.wait(KILL_PATIENCE)?;
-    let text = format!("{service} killed; `ashlar osd start {}` brings it back", id.0);
+    let text = format!("{service} killed; restart it with `ashlar osd start {}`", id.0);
     Ok(Output::new(text, KilledJson { osd: id.0, killed: true, pid: Some(running.pid) }))
 }
 
@@ -129,7 +129,7 @@ pub async fn start(place: Option<Place>, id: OsdId) -> Result<Output, CliError> 
     if let Some(failure) = services.bring_up(&[service]).await?.into_iter().next() {
         return Err(failure);
     }
-    let text = if was_running { format!("{service} runs already") } else { format!("{service} is up") };
+    let text = if was_running { format!("{service} is already running") } else { format!("{service} is up") };
     Ok(Output::new(text, StartedJson { osd: id.0, started: !was_running }))
 }
 

@@ -31,8 +31,8 @@ pub async fn out(control: &Control, id: OsdId) -> Result<Output, CliError> {
     let text = match copies {
         0 => format!("{id} is out and empty"),
         _ => format!(
-            "{id} is out: its {}, about {}, to other OSDs; `ashlar osd in {}` is the way back",
-            count(copies, "copy moves", "copies move"),
+            "{id} is out: moving {} (about {}) to other OSDs; undo this with `ashlar osd in {}`",
+            count(copies, "replica", "replicas"),
             format_bytes(bytes),
             id.0
         ),
@@ -43,20 +43,20 @@ pub async fn out(control: &Control, id: OsdId) -> Result<Output, CliError> {
 
 pub async fn take_in(control: &Control, id: OsdId) -> Result<Output, CliError> {
     set(control, id, OsdChange::Out(false)).await?;
-    let output = Output::new(format!("{id} is in, and takes copies"), MarkedInJson { osd: id.0, out: None });
+    let output = Output::new(format!("{id} is in, and receives data again"), MarkedInJson { osd: id.0, out: None });
     announce(control, |goal| goal.osd() == Some(id), output).await
 }
 
 pub async fn resync(control: &Control, id: OsdId, pg: Option<PgId>) -> Result<Output, CliError> {
     control.ask(ControlRequest::OsdResync { osd: id, pg }).await?;
-    let what = pg.map_or("all its copies".to_owned(), |pg| format!("its copy of {pg}"));
-    let text = format!("{id} rebuilds {what} from the other members; `ashlar status` shows the progress");
+    let what = pg.map_or("all its replicas".to_owned(), |pg| format!("its replica of {pg}"));
+    let text = format!("{id} is rebuilding {what} from the other OSDs; `ashlar status` shows the progress");
     Ok(Output::new(text, RebuildJson { osd: id.0, pg: pg.map(|pg| pg.to_string()) }))
 }
 
 pub async fn reweight(control: &Control, id: OsdId, weight: u32) -> Result<Output, CliError> {
     set(control, id, OsdChange::Weight(weight)).await?;
-    let text = format!("{id} takes {weight} % of what its size calls for; copies move in the background");
+    let text = format!("{id} now has a weight of {weight} %; data moves in the background");
     let output = Output::new(text, WeightJson { osd: id.0, weight });
     announce(control, |goal| goal.osd() == Some(id), output).await
 }
@@ -71,13 +71,8 @@ pub async fn place(control: &Control, args: OsdPlaceArgs) -> Result<Output, CliE
     let zone = args.zone.map_or(before.zone, String::from);
     set(control, args.id, OsdChange::Place { rack: rack.clone(), zone: zone.clone() }).await?;
     let part = |what: &str, name: &str| if name.is_empty() { format!("no {what}") } else { format!("{what} {name}") };
-    let text = format!(
-        "{} stands in {}, {}, with {}",
-        args.id,
-        part("rack", &rack),
-        part("zone", &zone),
-        part("class", &class)
-    );
+    let text =
+        format!("{} is in {}, {}, with {}", args.id, part("rack", &rack), part("zone", &zone), part("class", &class));
     Ok(Output::new(text, LocationJson { osd: args.id.0, rack, zone, class }))
 }
 
@@ -117,8 +112,8 @@ pub async fn remove(
     let view = control.view().await?;
     let copies = placement::copies_on(&view, id);
     if copies > 0 && view.osds.get(&id).is_some_and(|osd| osd.up) {
-        let copies = count(copies, "copy", "copies");
-        let what = format!("{id} has {copies}; `ashlar osd drain {} --wait` moves them to others first", id.0);
+        let copies = count(copies, "replica", "replicas");
+        let what = format!("{id} has {copies}; move them first with `ashlar osd drain {} --wait`", id.0);
         return Err(CliError::Conflict { what });
     }
     let request = match force {
@@ -135,7 +130,7 @@ pub async fn remove(
     };
     let Some(layout) = folder_of(place, id)? else {
         give_up().await?;
-        let text = format!("{id} is no longer of this cluster; its disk can be used for something else");
+        let text = format!("{id} was removed from the cluster; its disk can be reused");
         return Ok(Output::new(text, RemovedJson { osd: id.0, removed: true, disk: None }));
     };
     let lock = process::lock_folder(&layout.lock_file(), layout.root(), FOLDER_PATIENCE)?;
@@ -150,11 +145,11 @@ pub async fn remove(
     let disk = forget(&layout, id)?;
     drop(lock);
     let kept = match &disk {
-        Some(disk) => format!("; {} can be used for something else", disk.display()),
-        None => ", and the file that was its disk is deleted".to_owned(),
+        Some(disk) => format!("; {} can be reused", disk.display()),
+        None => ", and its disk file was deleted".to_owned(),
     };
     Ok(Output::new(
-        format!("{id} is no longer of this cluster{kept}"),
+        format!("{id} was removed from the cluster{kept}"),
         RemovedJson { osd: id.0, removed: true, disk: Some(disk) },
     ))
 }
@@ -192,7 +187,7 @@ fn forget(layout: &Layout, id: OsdId) -> Result<Option<PathBuf>, CliError> {
     for path in [layout.folder(Service::Osd(id)), layout.stopped_file(Service::Osd(id))] {
         let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
         if let Err(error) = removed {
-            note(&format!("{} stays: {error}", path.display()));
+            note(&format!("cannot delete {}: {error}", path.display()));
         }
     }
     Ok(disk.filter(|disk| *disk != layout.osd_disk(id)))

@@ -240,12 +240,12 @@ fn a_join_that_is_refused_says_why_and_leaves_the_token_good() {
     let text = h1.token("h2", "osd");
     let token: JoinToken = text.parse().expect("a token");
     let refused = |text: &str| new.cli.fails(&["join", text, "--dir", new.dir()]);
-    says(&refused(&text[..text.len() - 3]), "not all of one");
+    says(&refused(&text[..text.len() - 3]), "it is incomplete");
     for (wrong, answer) in [
-        (JoinToken { secret: [0; 16], ..token.clone() }, "doesn't know this token"),
-        (JoinToken { host: "h1".parse().expect("a name"), ..token.clone() }, "doesn't know this token"),
+        (JoinToken { secret: [0; 16], ..token.clone() }, "does not know this token"),
+        (JoinToken { host: "h1".parse().expect("a name"), ..token.clone() }, "does not know this token"),
         (JoinToken { authority: Fingerprint::of(b"other"), ..token.clone() }, "not signed by the CA"),
-        (JoinToken { cluster: ClusterId(7), ..token.clone() }, "the certificate is of cluster"),
+        (JoinToken { cluster: ClusterId(7), ..token.clone() }, "the certificate belongs to cluster"),
     ] {
         says(&refused(&wrong.encode()), answer);
     }
@@ -257,7 +257,8 @@ fn a_join_that_is_refused_says_why_and_leaves_the_token_good() {
     says(&refused(brief["token"].as_str().expect("a token")), "the token expired");
 
     assert_eq!(new.cli.json(&["join", &text, "--dir", new.dir()])["roles"], serde_json::json!(["osd"]));
-    says(&refused(&text), "has been used");
+    let other = Host::new();
+    says(&other.cli.fails(&["join", &text, "--dir", other.dir()]), "has been used");
 }
 
 fn wait_past(time: u64) {
@@ -285,14 +286,14 @@ fn a_certificate_is_good_for_its_own_role_host_and_cluster_only() {
 
     // The disk of h2 is carried to h1.
     h2.create_osd();
-    says(&h2.cli.fails(&["osd", "create", "--disk", &format!("{}/disk", h2.dir())]), "--wipe");
+    says(&h1.cli.fails(&["osd", "create", "--disk", &format!("{}/disk", h2.dir())]), "--wipe");
     std::fs::copy(h2.path("osd-1.toml"), h1.path("osd-1.toml")).expect("ours");
     let foreign = Host::new();
     foreign.cli.ok(&["init", "--address", &address, "--name", "h2", "--dir", foreign.dir()]);
-    says(&foreign.cli.fails(&["status"]), "the certificate is of cluster");
+    says(&foreign.cli.fails(&["status"]), "the certificate belongs to cluster");
     let [own, theirs, ours] = [&h2, &foreign, &h1].map(|host| format!("{}/credentials/", host.dir()));
     for (from, to, answer) in [
-        (own, theirs.clone(), "the certificate is of cluster"),
+        (own, theirs.clone(), "the certificate belongs to cluster"),
         (theirs + "osd", ours + "api", "the role osd is needed"),
         ("api.pem".into(), "osd.pem".into(), "the name \"h2\" is needed"),
         ("\"h2\"".into(), "\"h1\"".into(), "osd.1, which belongs to h2"),
@@ -392,5 +393,5 @@ fn up_is_without_tls_only_by_choice_and_its_user_needs_no_flags() {
     cluster.up_again(&["--tls"]);
     says(&stranger().stderr, "requires a certificate");
     says(&cluster.ok(&["volume", "list", "--cluster", &address]), "kept");
-    says(&Cluster::up(&["--osds", "1"]).fails(&["up", "--plaintext"]), "made with TLS");
+    says(&Cluster::up(&["--osds", "1"]).fails(&["up", "--plaintext"]), "uses TLS");
 }
