@@ -105,4 +105,6 @@ class Container:
         return output
 
     def journal(self) -> str:
-        return self.run("journalctl --unit='ashlar-*' | grep -v config= | tail -40 || true") if self._init else "The host is off."
+        if not self._init:
+            return "The host is off."
+        return self.run("journalctl --unit='ashlar-*' | grep -v config= | tail -40 || true")
