@@ -164,7 +164,7 @@ fn a_mode_is_changed_while_nobody_has_the_volume() {
     cluster.attach("g", AttachMode::Exclusive).expect("free");
     for mode in [Persistent, Nonpersistent] {
         let text = refusal(cluster.set_mode("v", mode));
-        assert!(text.starts_with("volume v is attached to g; it becomes independent-"), "{text}");
+        assert!(text.starts_with("volume v is attached to g; it can become independent-"), "{text}");
         assert!(text.ends_with("only while detached; run `volume detach v` first"), "{text}");
     }
     cluster.set_mode("v", Dependent).expect("it is that");
