@@ -39,7 +39,7 @@ const ENVIRONMENT: [(&str, &str); 9] = [
     ("ASHLAR_API", "If 1, volume and snapshot commands use the volume API unless --cluster is given"),
     ("OS_*", "OpenStack credentials for --api, as set by an openrc file"),
     ("AWS_*", "Endpoint and credentials of an S3 backup repository"),
-    ("http_proxy, https_proxy, no_proxy", "Proxy settings for image downloads"),
+    ("http_proxy, https_proxy, no_proxy", "Proxy settings for an S3 backup repository"),
     ("TMPDIR", "Directory in which imported images are unpacked [default: /var/tmp]"),
     ("NO_COLOR", "If not empty, turns colour off"),
     ("CLICOLOR_FORCE", "If not empty, turns colour on even in a pipe"),
