@@ -1,6 +1,6 @@
 //! An OSD core as the simulator sees it, whatever bug is planted in it: one world serves all policies.
 
-use ashlar_osd_core::store::api::ChunkVersions;
+use ashlar_osd_core::store::api::{ChunkVersions, PreparedWrite};
 use ashlar_osd_core::{Action, Event, Osd, Policy, SpaceNews};
 use ashlar_types::control::OsdUsage;
 use ashlar_types::view::Fences;
@@ -23,6 +23,8 @@ pub trait OsdMachine: std::fmt::Debug {
     fn promised_blocks(&self) -> u64;
     /// What it refuses for good.
     fn fences(&self, pg: PgId) -> Fences;
+    /// The undecided writes of all PGs, or `None` until the store is mounted.
+    fn undecided(&self) -> Option<Vec<&PreparedWrite>>;
     fn outdated_copies(&self) -> u64;
     fn assert_invariants(&self);
 }
@@ -67,6 +69,11 @@ impl<P: Policy> OsdMachine for Osd<P> {
 
     fn chunks(&self, pg: PgId) -> Vec<(ChunkId, ChunkVersions)> {
         self.store().chunks(pg, None, usize::MAX)
+    }
+
+    fn undecided(&self) -> Option<Vec<&PreparedWrite>> {
+        let store = self.store();
+        self.is_mounted().then(|| store.pgs().flat_map(|pg| store.prepared(pg)).collect())
     }
 
     fn outdated_copies(&self) -> u64 {
