@@ -3,6 +3,7 @@
 use super::HEALTH_CHECK_PATH;
 use crate::core::Fault;
 use axum::Router;
+use axum::routing::any_service;
 use rustls::ServerConfig;
 use std::io;
 use std::sync::Arc;
@@ -53,5 +54,5 @@ async fn handshake(stream: TcpStream, routes: Router, config: Arc<ServerConfig>)
 /// sends its password in the clear.
 fn plaintext_routes(routes: Router) -> Router {
     let reject = async || Fault::bad_request("This port serves HTTPS. Change http:// to https:// in the URL.");
-    Router::new().route_service(HEALTH_CHECK_PATH, routes).fallback(reject)
+    Router::new().route(HEALTH_CHECK_PATH, any_service(routes)).fallback(reject)
 }
