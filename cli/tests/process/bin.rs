@@ -115,7 +115,7 @@ fn pools_say_how_long_their_volumes_are_kept() {
     assert_eq!(cluster.ok(&["volume", "delete", "b", "--now"]).trim_end(), "volume b deleted");
     assert!(cluster.ok(&["pool", "show", "kept"]).contains("kept for 7d"));
     let said = cluster.ok(&["pool", "set", "kept", "--bin-retention", "0"]);
-    assert_eq!(said.trim_end(), "deleted volumes of pool kept are not kept");
+    assert_eq!(said.trim_end(), "deleted volumes of pool kept are not kept in the bin");
     assert_eq!(cluster.ok(&["volume", "delete", "c"]).trim_end(), "volume c deleted");
     assert_eq!(names(&cluster.json(&["bin", "list"])), ["a"]);
     cluster.kill_everything();

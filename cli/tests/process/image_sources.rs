@@ -153,9 +153,9 @@ fn images_come_from_urls() {
     let http = format!("127.0.0.1:{}", serve(cluster.dir().to_owned(), None));
     let https = format!("127.0.0.1:{}", serve(cluster.dir().to_owned(), Some(tls_server(&cluster))));
     for (url, cause) in [
-        (format!("http://me:secret@{http}/gone/disk.raw?signature=secret"), "answers 404 Not Found"),
+        (format!("http://me:secret@{http}/gone/disk.raw?signature=secret"), "returned 404 Not Found"),
         (format!("http://{http}/loop/disk.raw"), "redirects more than 10 times"),
-        (format!("http://me:p%40ss+@{http}/elsewhere/disk.raw"), "answers 404"),
+        (format!("http://me:p%40ss+@{http}/elsewhere/disk.raw"), "returned 404"),
         (format!("http://{http}/unended/disk.raw"), "the download was interrupted"),
         (format!("https://{https}/whole/disk.raw"), "certificate"),
         (format!("ftp://{http}/disk.raw"), "ftp:// is not supported"),

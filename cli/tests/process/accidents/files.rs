@@ -93,7 +93,7 @@ fn certificates() {
         ("nbd-tls/server-key.pem", Truncated(40)),
         ("nbd-tls/server-key.pem", Foreign(&other)),
     ] {
-        accident.assert_up_refuses(&cluster, name, "gateway ended");
+        accident.assert_up_refuses(&cluster, name, "gateway exited during startup");
     }
     Missing.during(&cluster, "nbd-tls/ca-cert.pem", || {
         assert_refused(&cluster, &["up", "--nbd-tls"], "ca-cert.pem: is missing");
