@@ -1,0 +1,68 @@
+//! Certificates that have expired, or that should have been renewed by now.
+
+use super::Context;
+use crate::text::{DAY, span, utc};
+use crate::{Code, Problem, Severity};
+use ashlar_types::monitoring::{CertificateInfo, DaemonState};
+use std::collections::BTreeMap;
+
+const WARN_BEFORE: u64 = 14 * DAY;
+/// The purpose of the certificate with which a daemon connects to the others.
+const CLUSTER: &str = "cluster";
+
+pub(super) fn check(cx: &Context) -> Vec<Problem> {
+    let now = cx.snapshot.monitor.now;
+    let mut earliest: BTreeMap<(&str, &str), u64> = BTreeMap::new();
+    for daemon in &cx.snapshot.monitor.daemons {
+        let matters = |certificate: &&CertificateInfo| match daemon.state {
+            DaemonState::Up => is_overdue(certificate, now),
+            DaemonState::Silent => certificate.what == CLUSTER && certificate.not_after < now,
+            DaemonState::Stopped => false,
+        };
+        for CertificateInfo { what, not_after, .. } in daemon.info.certificates.iter().filter(matters) {
+            let end = earliest.entry((&daemon.info.host, what)).or_insert(*not_after);
+            *end = (*end).min(*not_after);
+        }
+    }
+    earliest.into_iter().map(|((host, purpose), end)| problem(host, purpose, end, now)).collect()
+}
+
+/// A short-lived certificate is always near its end, so it counts only in the last third of its lifetime. The
+/// cluster's CA backdates certificates by a day, which is not part of that lifetime.
+fn is_overdue(certificate: &CertificateInfo, now: u64) -> bool {
+    let validity = certificate.not_after.saturating_sub(certificate.not_before);
+    let lifetime = if validity > DAY { validity - DAY } else { validity };
+    certificate.not_after.saturating_sub(now) <= WARN_BEFORE.min(lifetime / 3)
+}
+
+fn subject(host: &str, purpose: &str) -> String {
+    format!("{host}/{purpose}")
+}
+
+/// Whether `problem` is an expired certificate without which `host` cannot connect to the metadata service.
+pub(super) fn locks_out(problem: &Problem, host: &str) -> bool {
+    (problem.code, problem.severity) == (Code::CertificateExpiring, Severity::Error)
+        && problem.subject == subject(host, CLUSTER)
+}
+
+fn problem(host: &str, purpose: &str, end: u64, now: u64) -> Problem {
+    let when = match end.checked_sub(now) {
+        Some(left) => format!("expires in {}, at {}", span(left), utc(end)),
+        None => format!("expired at {}", utc(end)),
+    };
+    let what = format!("the {purpose} certificate on host {host} {when}");
+    let problem =
+        Problem::new(Code::CertificateExpiring, subject(host, purpose), what).error_if(end < now).on_host(host);
+    match purpose {
+        CLUSTER => problem
+            .means("automatic renewal has failed, and the cluster rejects daemons whose certificate has expired")
+            .advice(format!(
+                "run `ashlar host refresh` on {host}; if the certificate has expired, get a token with `ashlar host \
+                 add`, and run `ashlar join` there"
+            ))
+            .command("ashlar host refresh"),
+        _ => problem
+            .means("clients reject a server whose certificate has expired")
+            .advice(format!("replace the certificate file that the daemon's configuration on {host} names")),
+    }
+}

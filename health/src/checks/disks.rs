@@ -1,0 +1,51 @@
+//! Disks that have returned damaged data or I/O errors, or that predict their own failure.
+
+use super::Context;
+use crate::text::{count, join, utc};
+use crate::{Code, Problem};
+use ashlar_types::OsdId;
+use ashlar_types::monitoring::MediaErrors;
+
+/// A few bad sectors can be an accident; this many mean that the disk is failing.
+const FAILING_FROM: u64 = 100;
+
+pub(super) fn check(cx: &Context) -> Vec<Problem> {
+    let disks = cx.snapshot.monitor.media.iter().filter(|(osd, _)| cx.view.osds.contains_key(osd));
+    disks.filter_map(|(osd, media)| of_disk(cx, *osd, media)).collect()
+}
+
+fn of_disk(cx: &Context, osd: OsdId, media: &MediaErrors) -> Option<Problem> {
+    let (disk, drain) =
+        (format!("the disk of {osd} on host {}", cx.host_of(osd)), format!("ashlar osd drain {}", osd.0));
+    let errors = (media.counts.total() > 0).then(|| {
+        let last = media.last_error_at.map(|at| format!("; the last error was at {}", utc(at))).unwrap_or_default();
+        let smart = if media.smart_passed == Some(true) { "; its SMART self-assessment still passes" } else { "" };
+        cx.of_osd(Code::DiskMediaErrors, osd, format!("{disk} has media errors: {}", describe(media)))
+            .error_if(media.counts.total() >= FAILING_FROM)
+            .means(format!("a disk that has damaged data is likely to damage more{last}{smart}"))
+            .advice(format!(
+                "run `{drain}` and replace the disk; to keep it, reset the counts with `ashlar health clear {osd}`"
+            ))
+            .command(&drain)
+    });
+    if media.smart_passed != Some(false) {
+        return errors;
+    }
+    let mut problem = cx
+        .of_osd(Code::DiskSmartFailed, osd, format!("{disk} fails its SMART self-assessment"))
+        .error()
+        .means("the disk predicts its own failure")
+        .advice(format!("run `{drain}` now, and replace the disk"))
+        .command(drain);
+    errors.into_iter().for_each(|errors| problem.absorb(errors));
+    Some(problem)
+}
+
+fn describe(MediaErrors { counts, .. }: &MediaErrors) -> String {
+    let kinds = [
+        (counts.repaired_blocks, "repaired block"),
+        (counts.lost_blocks, "lost block"),
+        (counts.io_errors, "I/O error"),
+    ];
+    join(kinds.into_iter().filter(|(number, _)| *number > 0).map(|(number, noun)| count(number, noun)))
+}

@@ -1,0 +1,81 @@
+//! Decides whether missing daemons have failed one by one or together with their host.
+
+use super::{Context, daemons};
+use crate::roster::{self, Condition, Daemon};
+use crate::text::{name_some, utc};
+use crate::{Code, Problem};
+use std::collections::BTreeMap;
+
+pub(super) fn outages(cx: &Context) -> Vec<Problem> {
+    let mut hosts: BTreeMap<&str, Vec<Daemon>> = BTreeMap::new();
+    roster::of(cx.snapshot).into_iter().for_each(|daemon| hosts.entry(daemon.host).or_default().push(daemon));
+    let mut problems = daemons::never_started(cx);
+    for (host, all) in &hosts {
+        let out: Vec<&Daemon> = all.iter().filter(|daemon| daemon.is_out()).collect();
+        if out.is_empty() {
+            continue;
+        }
+        let singly = out.iter().map(|daemon| daemons::outage(cx, daemon));
+        let Some(cause) = in_maintenance(cx, host).or_else(|| whole_host(host, all, &out)) else {
+            problems.extend(singly);
+            continue;
+        };
+        let mut cause = cause
+            .means(format!(
+                "the cluster runs without {}",
+                name_some(out.iter().map(|daemon| daemons::title(&daemon.id)))
+            ))
+            .on_host(host)
+            .on_osds(out.iter().filter_map(|daemon| daemon.id.osd()));
+        singly.for_each(|problem| cause.absorb(problem.advice(format!("bring back host {host}"))));
+        problems.push(cause);
+    }
+    problems
+}
+
+fn in_maintenance(cx: &Context, host: &str) -> Option<Problem> {
+    let until = utc(*cx.view.layout.as_ref()?.operations.maintenance.get(host)?);
+    let problem = Problem::new(Code::HostMaintenance, host, format!("host {host} is in maintenance until {until}"));
+    let advice = format!(
+        "its data is not rebuilt until then; when the work is done, start its daemons and run `ashlar host \
+         maintenance exit {host}`"
+    );
+    Some(problem.advice(advice).command("ashlar host maintenance list"))
+}
+
+fn whole_host(host: &str, all: &[Daemon], out: &[&Daemon]) -> Option<Problem> {
+    use Condition::{CutOff, Dead, Hung, Silent, Stopped, Unreachable, Up};
+    const IF_LOST: &str = "if it is lost, `ashlar osd out ID` rebuilds the data of each of its OSDs elsewhere";
+    if host.is_empty() || all.iter().any(|daemon| daemon.condition == Up) {
+        return None;
+    }
+    let any = |condition| out.iter().any(|daemon| daemon.condition == condition);
+    // A daemon that could not be probed contradicts no explanation.
+    let only = |these: &[Condition]| out.iter().all(|it| it.condition == Silent || these.contains(&it.condition));
+    let (code, what, advice) = if any(Unreachable) && only(&[Unreachable, Stopped]) {
+        let what = "is down or disconnected: neither the metadata leader nor this machine reaches it";
+        (Code::HostDown, what, format!("check the power and the network link of {host}"))
+    } else if out.len() < 2 {
+        return None;
+    } else if any(CutOff) && only(&[CutOff, Unreachable]) {
+        let what = "is cut off: its daemons run, but the metadata leader does not hear them";
+        (Code::HostCutOff, what, daemons::check_network(host))
+    } else if any(Hung) && only(&[Hung, Unreachable]) {
+        let what = "is hung: it accepts connections, but none of its daemons responds";
+        (Code::HostDown, what, format!("check the memory, the disks and the kernel log of {host}, or reboot it"))
+    } else if any(Stopped) && only(&[Stopped, Dead]) {
+        let advice = format!("start the services on {host} when the work on it is done");
+        (Code::HostDown, "is down: its daemons were shut down", advice)
+    } else if any(Dead) && only(&[Dead]) {
+        let advice = format!("run `ashlar doctor` on {host}, read the daemons' logs there, and start the services");
+        (Code::HostDown, "is down: the machine is reachable, but none of its daemons is running", advice)
+    } else if only(&[]) {
+        let advice = format!("check the power, the network link and the services of {host}");
+        (Code::HostDown, "is down: the metadata leader hears none of its daemons", advice)
+    } else {
+        return None;
+    };
+    let may_have_lost_osds = code == Code::HostDown && out.iter().any(|daemon| daemon.id.osd().is_some());
+    let advice = if may_have_lost_osds { format!("{advice}; {IF_LOST}") } else { advice };
+    Some(Problem::new(code, host, format!("host {host} {what}")).advice(advice).command("ashlar events"))
+}

@@ -1,0 +1,48 @@
+//! The metadata service as a whole: a missing leader, and the age of the last backup.
+
+use crate::text::{DAY, join, span};
+use crate::{Code, Probe, Problem};
+use ashlar_types::monitoring::MonitorStatus;
+
+/// A week and a day, so that a weekly backup never raises the warning.
+const BACKUP_AGE_MAX: u64 = 8 * DAY;
+
+pub(super) fn no_leader(nodes: &[(String, Option<Probe>)]) -> Problem {
+    let what = format!("no metadata leader answers; tried {}", join(nodes.iter().map(|(address, _)| address)));
+    let mut problem = Problem::new(Code::MdsNoLeader, "", what)
+        .error()
+        .means("attached volumes work until an OSD fails; nothing can be created, attached or recovered")
+        .advice(
+            "bring back a majority of the metadata nodes, and check the network to them and between them; if they \
+             are permanently lost, use `ashlar mds restore` (see docs/recover.md)",
+        )
+        .command("ashlar doctor");
+    for (address, probe) in nodes {
+        let (code, state, advice) = match probe {
+            Some(Probe::Refused) => (Code::MdsDown, "is not running", "check its log, and start it"),
+            Some(Probe::Hangs) => (Code::MdsHung, "is hung", "resume or restart its process"),
+            Some(Probe::Responds) => (Code::MdsCutOff, "runs, but has no leader", "check its log and the other nodes"),
+            Some(Probe::Unreachable) | None => {
+                (Code::MdsDown, "is unreachable or hung", "check its host, its process and the network")
+            }
+        };
+        let node = Problem::new(code, address, format!("the metadata node at {address} {state}"));
+        problem.absorb(node.means("it serves no requests").advice(advice));
+    }
+    problem
+}
+
+pub(super) fn stale_backup(monitor: &MonitorStatus) -> Option<Problem> {
+    const BACK_UP: &str = "ashlar mds backup metadata.bak";
+    let age = monitor.now.saturating_sub(monitor.last_backup.or(monitor.recording_since)?);
+    (age > BACKUP_AGE_MAX).then(|| {
+        let what = match monitor.last_backup {
+            Some(_) => format!("the last backup of the metadata is {} old", span(age)),
+            None => format!("the metadata has not been backed up for at least {}", span(age)),
+        };
+        Problem::new(Code::MetadataBackupStale, "", what)
+            .means("if all metadata nodes are lost, so is the record of every volume and snapshot that no backup has")
+            .advice(format!("run `{BACK_UP}` regularly, and keep the file outside the cluster"))
+            .command(BACK_UP)
+    })
+}

@@ -1,0 +1,110 @@
+//! Runs all checks, files symptoms under their causes, ranks the causes and applies mutes. It does no I/O.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod capacity;
+mod certificates;
+mod clocks;
+mod context;
+mod daemons;
+mod damage;
+mod disks;
+mod host_space;
+mod hosts;
+mod metadata;
+mod peers;
+mod redundancy;
+mod rollbacks;
+mod work;
+
+pub use work::unverified_wipe;
+
+use crate::{Code, Leaderless, Muted, Probe, Problem, Report, Severity, Snapshot};
+use ashlar_types::history::Rollback;
+use ashlar_types::monitoring::MonitorStatus;
+use context::Context;
+use std::cmp::Reverse;
+
+pub fn evaluate(snapshot: &Snapshot) -> Report {
+    let cx = Context::new(snapshot);
+    // First come the problems that can take an OSD out of its PGs, since only those can explain the state of a PG.
+    let mut problems: Vec<Problem> = snapshot.rollbacks.iter().map(rollbacks::problem).collect();
+    problems.extend(certificates::check(&cx));
+    for outage in hosts::outages(&cx) {
+        match problems.iter_mut().find(|cause| shuts_out(cause, &outage)) {
+            Some(cause) => {
+                *cause = cause.clone().on_osds(outage.osds.clone());
+                cause.absorb(outage);
+            }
+            None => problems.push(outage),
+        }
+    }
+    problems.extend(peers::check(&cx));
+    let unexplained = redundancy::attribute(&cx, &mut problems);
+    work::add_waiting(&cx, &mut problems);
+    problems.extend(unexplained);
+
+    problems.extend(damage::check(&cx));
+    problems.extend(disks::check(&cx));
+    problems.extend(host_space::check(&cx));
+    problems.extend(capacity::check(&cx));
+    problems.extend(redundancy::empty_cluster(cx.view));
+    problems.extend(cx.view.pools.values().filter_map(|pool| redundancy::too_few_domains(&cx, pool)));
+    problems.extend(work::check(&cx));
+    problems.extend(clocks::check(&snapshot.monitor));
+    problems.extend(metadata::stale_backup(&snapshot.monitor));
+
+    rollbacks::withhold_advice(&snapshot.rollbacks, &mut problems);
+    problems.sort_by_key(|problem| (Reverse(problem.severity), problem.code));
+    for problem in &mut problems {
+        problem.symptoms.sort_by_key(|symptom| (Reverse(symptom.severity), symptom.code));
+        problem.mute = mute_of(problem, &snapshot.monitor);
+    }
+    Report::new(problems, cx.pools)
+}
+
+pub fn evaluate_leaderless(evidence: &Leaderless) -> Report {
+    let mut problems: Vec<Problem> = evidence.local_metadata.iter().filter_map(host_space::of_local_metadata).collect();
+    // A node without space keeps running, so space is the likelier cause only if some node still listens.
+    let any_listens = evidence.nodes.iter().any(|(_, probe)| matches!(probe, Some(Probe::Hangs | Probe::Responds)));
+    problems.insert(if any_listens { problems.len() } else { 0 }, metadata::no_leader(&evidence.nodes));
+    problems.extend(evidence.local_logs.iter().filter_map(host_space::of_local_logs));
+    Report::new(problems, Vec::new())
+}
+
+/// The report for a leader that refuses requests because its state is outdated.
+pub(crate) fn evaluate_refusal(found: &[Rollback]) -> Report {
+    Report::new(found.iter().map(rollbacks::problem).collect(), Vec::new())
+}
+
+/// Whether the daemons of `outage` are missing because the cluster refuses them for `cause`.
+fn shuts_out(cause: &Problem, outage: &Problem) -> bool {
+    let is_running = matches!(outage.code, Code::HostCutOff | Code::OsdCutOff | Code::MdsCutOff | Code::GatewayCutOff);
+    match cause.code {
+        Code::StateOutdated => !cause.osds.is_empty() && cause.osds == outage.osds,
+        _ => is_running && outage.hosts.iter().any(|host| certificates::locks_out(cause, host)),
+    }
+}
+
+/// Makes `effect` a symptom of the first problem that explains it, or else a problem of its own.
+fn file_under(problems: &mut Vec<Problem>, effect: Problem, explains: impl Fn(&Problem, &Problem) -> bool) {
+    match problems.iter_mut().find(|cause| cause.code != effect.code && explains(cause, &effect)) {
+        Some(cause) => cause.absorb(effect),
+        None => problems.push(effect),
+    }
+}
+
+fn share_an_osd(one: &Problem, other: &Problem) -> bool {
+    one.osds.iter().any(|osd| other.osds.contains(osd))
+}
+
+/// A problem that was muted as a warning comes back when it turns into an error.
+fn mute_of(problem: &Problem, monitor: &MonitorStatus) -> Option<Muted> {
+    let applying = monitor.mutes.iter().filter(|mute| {
+        mute.until > monitor.now
+            && mute.code == problem.code.name()
+            && mute.subject.as_ref().is_none_or(|subject| *subject == problem.subject)
+            && (mute.error || problem.severity < Severity::Error)
+    });
+    applying.max_by_key(|mute| mute.until).map(|mute| Muted { until: mute.until, reason: mute.reason.clone() })
+}

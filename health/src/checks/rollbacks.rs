@@ -1,0 +1,31 @@
+//! Metadata and disks that are, or may be, older than the rest of the cluster.
+
+use crate::{Code, Problem};
+use ashlar_types::history::Rollback;
+
+pub(super) fn problem(rollback: &Rollback) -> Problem {
+    let problem = |subject: String| {
+        Problem::new(Code::StateOutdated, subject, rollback.cause()).means(rollback.effect()).advice(rollback.advice())
+    };
+    match rollback {
+        Rollback::MetadataOlder { osd } | Rollback::DiskRefused { osd, .. } | Rollback::CopyOlder { osd, .. } => {
+            problem(osd.to_string()).error().on_osds([*osd])
+        }
+        Rollback::NodeOlder { node } => problem(node.to_string()).error(),
+        Rollback::Unconfirmed => problem(String::new()),
+    }
+}
+
+/// While state is refused, the usual advice to start, remove or add OSDs could destroy the newest copies.
+pub(super) fn withhold_advice(rollbacks: &[Rollback], problems: &mut [Problem]) {
+    const WITHHELD: &str = "resolve the outdated state above first";
+    if rollbacks.iter().all(|rollback| *rollback == Rollback::Unconfirmed) {
+        return;
+    }
+    for problem in problems {
+        problem.symptoms.iter_mut().for_each(|symptom| symptom.what_to_do = WITHHELD.into());
+        if problem.code != Code::StateOutdated {
+            (problem.what_to_do, problem.command) = (WITHHELD.into(), None);
+        }
+    }
+}

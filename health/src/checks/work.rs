@@ -1,0 +1,101 @@
+//! Barriers, jobs and wipes that do not finish.
+
+use super::{Context, file_under, share_an_osd};
+use crate::pgs::is_serving;
+use crate::text::{doing, join, name_some};
+use crate::{Code, Problem, Severity};
+use ashlar_types::job::{JobInfo, JobState};
+use ashlar_types::view::Barrier;
+use ashlar_types::wipe::WipeInfo;
+use ashlar_types::{OsdId, format_bytes};
+
+/// There can be a barrier, a job and a wipe for every volume, and a report must not grow with those.
+const LISTED_MAX: usize = 10;
+
+/// Adds the work that waits for OSDs, as a symptom wherever one of `causes` explains it.
+pub(super) fn add_waiting(cx: &Context, causes: &mut Vec<Problem>) {
+    for barrier in first_few(cx.view.barriers.iter(), |barrier| pending(cx, barrier)) {
+        file_under(causes, barrier, |cause, barrier| cause.severity == Severity::Error && share_an_osd(cause, barrier));
+    }
+    for wipe in first_few(cx.snapshot.wipes.iter().filter_map(waiting_wipe), |problem| problem) {
+        file_under(causes, wipe, share_an_osd);
+    }
+}
+
+pub(super) fn check(cx: &Context) -> Vec<Problem> {
+    let mut problems = first_few(cx.snapshot.jobs.iter().filter_map(stalled), |problem| problem);
+    problems.extend(first_few(cx.snapshot.wipes.iter().filter_map(unverified_wipe), |problem| problem));
+    for (osd, usage) in cx.snapshot.usage.iter().filter(|(_, usage)| usage.wipe_unverified > 0) {
+        let what = format!("{osd} overwrote {} and could not read it back", format_bytes(usage.wipe_unverified));
+        let problem = cx
+            .of_osd(Code::WipeUnverified, *osd, what)
+            .means("data freed by volumes with --wipe-freed may still be on this disk")
+            .advice("replace and destroy the disk");
+        problems.push(problem.command(format!("ashlar osd drain {}", osd.0)));
+    }
+    problems
+}
+
+/// Describes the first items. The last problem counts the rest, and has no subject if there are any.
+fn first_few<T>(mut items: impl Iterator<Item = T>, describe: impl Fn(T) -> Problem) -> Vec<Problem> {
+    let mut problems: Vec<Problem> = items.by_ref().take(LISTED_MAX).map(describe).collect();
+    if let (Some(last), more @ 1..) = (problems.last_mut(), items.count()) {
+        last.what += &format!(", and {more} more like it");
+        last.subject.clear();
+    }
+    problems
+}
+
+fn pending(cx: &Context, barrier: &Barrier) -> Problem {
+    let pgs = barrier.pgs.iter().filter_map(|pg| cx.view.pgs.get(pg));
+    let missing = pgs.flat_map(|pg| pg.members.iter().copied().filter(|osd| !is_serving(pg, *osd, cx.view)));
+    let awaited = name_some(barrier.pgs.iter());
+    Problem::new(Code::BarrierPending, barrier.volume, format!("a fencing barrier of {} is pending", barrier.volume))
+        .means(format!("an attach, takeover or deletion of the volume is waiting for {awaited}"))
+        .advice("wait a moment; if the problem persists, bring back the OSDs of these placement groups")
+        .command("ashlar osd list")
+        .on_osds(missing)
+}
+
+fn stalled(job: &JobInfo) -> Option<Problem> {
+    // The caller of a failed job got its error, and nothing is left to do.
+    let trouble = job.trouble.as_ref().filter(|_| job.state != JobState::Failed)?;
+    let what = format!("{} ({} {}) is stalled: {trouble}", job.id, doing(job.kind), job.volume_name);
+    let problem = Problem::new(Code::JobStalled, job.id, what)
+        .means("the job retries automatically until it succeeds")
+        .advice(format!("fix the cause, or run `ashlar job cancel {}`, which keeps the work already done", job.id));
+    Some(problem.command(format!("ashlar job show {}", job.id)))
+}
+
+fn waiting_wipe(wipe: &WipeInfo) -> Option<Problem> {
+    let awaited = wipe.parts.iter().filter(|part| part.report.is_none() && !part.given_up);
+    let (id, down): (_, Vec<OsdId>) = (wipe.id, awaited.filter(|part| !part.up).map(|part| part.osd).collect());
+    (!down.is_empty()).then(|| {
+        let what = format!("{id} (volume {}) is waiting for {} (down)", wipe.volume_name, join(&down));
+        Problem::new(Code::WipeWaiting, id, what)
+            .means("the volume's data may still be on these disks")
+            .advice(format!(
+                "bring the OSDs back to finish the wipe; if they are lost, destroy their disks and run `ashlar wipe \
+                 forget {id} --give-up`"
+            ))
+            .command(format!("ashlar wipe show {id}"))
+            .on_osds(down)
+    })
+}
+
+/// Reports a wipe of which some OSD could not read back all that it overwrote.
+pub fn unverified_wipe(wipe: &WipeInfo) -> Option<Problem> {
+    let unclean = wipe.parts.iter().filter(|part| part.report.is_some_and(|report| !report.is_clean()));
+    let (id, osds): (_, Vec<OsdId>) = (wipe.id, unclean.map(|part| part.osd).collect());
+    (!osds.is_empty()).then(|| {
+        let what = format!("{id} (volume {}) could not be fully verified on {}", wipe.volume_name, join(&osds));
+        Problem::new(Code::WipeUnverified, id, what)
+            .means("some of the volume's data may still be on these disks")
+            .advice(format!(
+                "replace and destroy the disks; `ashlar wipe show {id}` shows details, and `ashlar wipe forget {id}` \
+                 clears this warning"
+            ))
+            .command(format!("ashlar wipe show {id}"))
+            .on_osds(osds)
+    })
+}

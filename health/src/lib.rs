@@ -1,0 +1,24 @@
+//! The health model behind `ashlar health`, the metrics and the dashboard (docs/health.md).
+//!
+//! [`gather()`] collects a [`Snapshot`], and [`evaluate`] turns it into a [`Report`] without any I/O.
+
+#![forbid(unsafe_code)]
+
+mod checks;
+mod code;
+mod forecast;
+mod gather;
+pub mod moves;
+pub mod pgs;
+pub mod placement;
+mod probe;
+mod report;
+mod roster;
+mod snapshot;
+pub mod text;
+
+pub use checks::{evaluate, evaluate_leaderless, unverified_wipe};
+pub use code::{Code, UnknownCode};
+pub use gather::{GatherError, check, explain_failure, gather, gather_leaderless, gather_with};
+pub use report::{Muted, PoolHealth, PoolState, Problem, Report, Severity, Symptom};
+pub use snapshot::{Leaderless, LocalDirectory, Probe, Snapshot};

@@ -1,0 +1,55 @@
+//! Estimates how much data moves when copies of placement groups change their OSDs.
+
+use ashlar_types::control::OsdUsage;
+use ashlar_types::layout::MovePlan;
+use ashlar_types::split::{ancestor_of, lineage};
+use ashlar_types::view::ClusterView;
+use ashlar_types::{OsdId, PgId};
+use std::collections::BTreeMap;
+
+/// Bytes a second that an OSD gives recovery however busy its clients are (docs/internals/osd.md#pacing-recovery).
+pub const OSD_RATE_MIN: u64 = 8 << 20;
+
+/// The bytes of copies, about: OSDs tell only what all of theirs have together.
+#[derive(Debug)]
+pub struct CopyBytes<'a> {
+    view: &'a ClusterView,
+    of_osds: BTreeMap<OsdId, u64>,
+}
+
+impl CopyBytes<'_> {
+    pub fn new<'a>(view: &'a ClusterView, usage: &BTreeMap<OsdId, OsdUsage>) -> CopyBytes<'a> {
+        let mut copies: BTreeMap<OsdId, u64> = BTreeMap::new();
+        view.pgs.values().flat_map(|config| &config.in_sync).for_each(|osd| *copies.entry(*osd).or_default() += 1);
+        let each = |(osd, usage): (&OsdId, &OsdUsage)| {
+            Some((*osd, (usage.data + usage.index).checked_div(*copies.get(osd)?)?))
+        };
+        CopyBytes { view, of_osds: usage.iter().filter_map(each).collect() }
+    }
+
+    pub fn of_pg(&self, pg: PgId) -> u64 {
+        let members = self.view.pgs.get(&pg).map_or(&[][..], |config| &config.in_sync);
+        let known: Vec<u64> = members.iter().filter_map(|osd| self.of_osds.get(osd)).copied().collect();
+        known.iter().sum::<u64>().checked_div(known.len() as u64).unwrap_or(0)
+    }
+
+    pub fn of_osd(&self, osd: OsdId) -> u64 {
+        self.of_osds.get(&osd).copied().unwrap_or(0)
+    }
+
+    /// Returns the bytes that a plan copies to each OSD.
+    pub fn arriving(&self, plan: &MovePlan) -> BTreeMap<OsdId, u64> {
+        let mut arriving = BTreeMap::new();
+        for (pg, to) in plan.moves.iter().filter_map(|next| Some((next.pg, next.to?))) {
+            let (whole, parts) = plan.grown.get(&pg.pool).map_or((pg, 1), |pgs| origin(self.view, pg, *pgs));
+            *arriving.entry(to).or_default() += self.of_pg(whole) / parts;
+        }
+        arriving
+    }
+}
+
+/// For a PG of a pool that has grown to `pgs`: the PG that has its chunks now, and into how many that one splits.
+fn origin(view: &ClusterView, pg: PgId, pgs: u32) -> (PgId, u64) {
+    let now = view.pools.get(&pg.pool).map_or(pgs, |pool| pool.pg_count);
+    (ancestor_of(pg, now), 1 << lineage(pg).filter(|child| (now..pgs).contains(&child.index)).count())
+}

@@ -1,0 +1,62 @@
+//! The evidence that the health checks work from.
+
+use ashlar_types::OsdId;
+use ashlar_types::control::{HostSpace, MdsNode, OsdUsage, SpaceReport};
+use ashlar_types::daemon::GatewayInfo;
+use ashlar_types::history::Rollback;
+use ashlar_types::job::JobInfo;
+use ashlar_types::monitoring::MonitorStatus;
+use ashlar_types::recovery::RecoveryStatus;
+use ashlar_types::view::ClusterView;
+use ashlar_types::wipe::WipeInfo;
+use std::collections::BTreeMap;
+
+/// The parts come from separate requests, so they may be moments apart.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    /// Without removed OSDs.
+    pub view: ClusterView,
+    /// The last report of each OSD that this leader has heard.
+    pub usage: BTreeMap<OsdId, OsdUsage>,
+    pub rollbacks: Vec<Rollback>,
+    pub nodes: Vec<MdsNode>,
+    pub space: SpaceReport,
+    pub recovery: RecoveryStatus,
+    pub jobs: Vec<JobInfo>,
+    pub wipes: Vec<WipeInfo>,
+    /// Empty while a new leader still waits to hear the gateways.
+    pub gateways: Vec<GatewayInfo>,
+    /// Empty if the leader runs an older version.
+    pub monitor: MonitorStatus,
+    /// By address.
+    pub probes: BTreeMap<String, Probe>,
+    /// The log directory of `ashlar up`, which only a caller on that machine can measure.
+    pub local_logs: Option<LocalDirectory>,
+}
+
+/// The evidence that is left when no metadata leader answers.
+#[derive(Clone, Debug, Default)]
+pub struct Leaderless {
+    /// The addresses that were tried.
+    pub nodes: Vec<(String, Option<Probe>)>,
+    /// The data directories of the metadata nodes on the caller's machine.
+    pub local_metadata: Vec<LocalDirectory>,
+    pub local_logs: Option<LocalDirectory>,
+}
+
+#[derive(Clone, Debug)]
+pub struct LocalDirectory {
+    pub path: String,
+    pub space: HostSpace,
+}
+
+/// The result of connecting to a daemon's port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Probe {
+    /// The host is up, and nothing listens on the port.
+    Refused,
+    /// The host's kernel accepts the connection, but the process does not react.
+    Hangs,
+    Responds,
+    Unreachable,
+}

@@ -1,0 +1,16 @@
+//! The health model on constructed evidence. cli/tests/process/health_faults.rs injects real faults.
+
+mod data;
+mod fixture;
+mod outages;
+mod space;
+mod upkeep;
+
+#[test]
+fn every_code_has_a_runbook_entry() {
+    let manual = include_str!("../../../docs/health.md");
+    let mut documented: Vec<ashlar_health::Code> =
+        manual.lines().filter_map(|line| line.strip_prefix("### ")).map(|name| name.parse().expect("a code")).collect();
+    documented.sort();
+    assert_eq!(documented, ashlar_health::Code::ALL);
+}
