@@ -57,6 +57,11 @@ impl Control {
         &self.client
     }
 
+    /// The time limit of each request.
+    pub fn timeout(&self) -> Duration {
+        self.patience
+    }
+
     pub fn with_patience(self, patience: Duration) -> Control {
         Control { patience, ..self }
     }

@@ -1,45 +1,10 @@
-//! Where copies are, how far apart and how evenly, and which are on their way: as the cluster view tells.
+//! How evenly copies are spread, and which are moving, from the cluster view.
 
-use ashlar_types::erasure::Code;
-use ashlar_types::layout::{FailureDomain, OsdPlace, Out, Scope};
-use ashlar_types::view::{ClusterView, OsdInfo, PgConfig};
+pub use ashlar_health::placement::*;
+use ashlar_types::layout::OsdPlace;
+use ashlar_types::view::{ClusterView, OsdInfo};
 use ashlar_types::{Name, OsdId, PgId, PoolId};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// OSDs that were removed stay in the metadata service, so that none comes back by itself. They are nobody else's business.
-pub fn forget_removed(view: &mut ClusterView) {
-    if let Some(layout) = &view.layout {
-        view.osds.retain(|osd, _| layout.osds.get(osd).is_none_or(|place| place.out != Some(Out::Removed)));
-    }
-}
-
-pub fn place(view: &ClusterView, osd: OsdId) -> OsdPlace {
-    view.layout.as_ref().map(|layout| layout.place(osd)).unwrap_or_default()
-}
-
-/// Empty where it has none.
-pub fn class(view: &ClusterView, osd: OsdId) -> String {
-    view.layout.as_ref().and_then(|layout| layout.classes.get(&osd)).map(ToString::to_string).unwrap_or_default()
-}
-
-pub fn scope(view: &ClusterView, pool: PoolId) -> Scope {
-    view.layout.as_ref().map(|layout| layout.scope(pool)).unwrap_or_default()
-}
-
-/// Members but for those that go.
-pub fn staying(view: &ClusterView, config: &PgConfig) -> Vec<OsdId> {
-    let leaving = leaving(view, config.pg);
-    config.members.iter().copied().filter(|osd| !leaving.contains(osd)).collect()
-}
-
-pub fn leaving(view: &ClusterView, pg: PgId) -> BTreeSet<OsdId> {
-    view.turnovers.get(&pg).map(|turnover| turnover.leaving.clone()).unwrap_or_default()
-}
-
-/// How many copies an OSD has or is getting.
-pub fn copies_on(view: &ClusterView, osd: OsdId) -> usize {
-    view.pgs.values().filter(|config| config.is_member(osd)).count()
-}
 
 /// What is under way between OSDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,100 +31,6 @@ pub fn moving(view: &ClusterView) -> Moving {
         }
     }
     moving
-}
-
-/// How far apart a pool's copies are to be, and are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Apart {
-    pub wanted: FailureDomain,
-    /// What no two copies of a PG share.
-    pub now: FailureDomain,
-    /// So many hosts, racks or zones, whichever is wanted, have OSDs that take copies.
-    pub parts: usize,
-    pub replicas: usize,
-    /// `None`: its members keep copies, not shards.
-    pub code: Option<Code>,
-}
-
-impl Apart {
-    pub fn is_met(&self) -> bool {
-        self.now >= self.wanted
-    }
-
-    /// There are too few for it.
-    pub fn is_impossible(&self) -> bool {
-        self.parts < self.replicas
-    }
-
-    /// What the members of a PG keep.
-    pub fn members(&self) -> String {
-        self.code.map_or_else(|| format!("{} copies", self.replicas), |code| format!("{code} shards"))
-    }
-
-    pub fn describe(&self) -> String {
-        let (copies, now, wanted) = (self.members(), plural(self.now), plural(self.wanted));
-        match self.replicas {
-            0 | 1 => "1 copy".to_owned(),
-            _ if self.is_met() && (self.code.is_none() || !self.is_impossible()) => {
-                format!("{copies} on different {wanted}")
-            }
-            _ if self.is_impossible() => {
-                let there_are =
-                    if self.parts == 1 { "there is only 1" } else { &format!("there are only {}", self.parts) };
-                let those = if self.parts == 1 { self.wanted.word() } else { wanted };
-                format!("{copies} on different {now}, since {there_are} {those}")
-            }
-            _ => format!("{copies} on different {now}, moving to different {wanted}"),
-        }
-    }
-}
-
-pub fn plural(domain: FailureDomain) -> &'static str {
-    match domain {
-        FailureDomain::Osd => "OSDs",
-        FailureDomain::Host => "hosts",
-        FailureDomain::Rack => "racks",
-        FailureDomain::Zone => "zones",
-    }
-}
-
-const DOMAINS: [FailureDomain; 4] = [FailureDomain::Osd, FailureDomain::Host, FailureDomain::Rack, FailureDomain::Zone];
-
-pub fn apart(view: &ClusterView, pool: PoolId) -> Apart {
-    let domains = view.layout.as_ref().map(|layout| &layout.domains);
-    let wanted = domains.and_then(|domains| domains.get(&pool)).copied().unwrap_or(FailureDomain::Host);
-    let members: Vec<Vec<OsdId>> =
-        view.pgs.values().filter(|config| config.pg.pool == pool).map(|config| staying(view, config)).collect();
-    let is_apart = |domain: &FailureDomain| members.iter().all(|osds| !is_shared(view, osds, *domain));
-    let now = DOMAINS.into_iter().take_while(is_apart).last().unwrap_or(FailureDomain::Osd);
-    let replicas = view.pools.get(&pool).map_or(0, |pool| pool.replicas.into());
-    Apart { wanted, now, parts: parts(view, &scope(view, pool), wanted), replicas, code: view.code_of(pool) }
-}
-
-/// How many of these failure domains have OSDs that take copies within the scope.
-pub fn parts(view: &ClusterView, scope: &Scope, domain: FailureDomain) -> usize {
-    let takes = |osd: &&OsdInfo| {
-        let (class, place) = (view.layout.as_ref().and_then(|layout| layout.classes.get(&osd.id)), place(view, osd.id));
-        osd.boot.0 != 0 && !place.takes_nothing() && scope.admits(class, &place.zone)
-    };
-    view.osds.values().filter(takes).map(|osd| part(view, osd, domain)).collect::<BTreeSet<_>>().len()
-}
-
-/// Whether two of these OSDs share one.
-pub fn is_shared(view: &ClusterView, osds: &[OsdId], domain: FailureDomain) -> bool {
-    let mut seen = BTreeSet::new();
-    osds.iter().filter_map(|osd| view.osds.get(osd)).any(|osd| !seen.insert(part(view, osd, domain)))
-}
-
-/// Which host, rack or zone it is in, by a name that no other one has.
-fn part(view: &ClusterView, osd: &OsdInfo, domain: FailureDomain) -> (String, String) {
-    let OsdPlace { rack, zone, .. } = place(view, osd.id);
-    match domain {
-        FailureDomain::Osd => (osd.id.to_string(), String::new()),
-        FailureDomain::Host => (osd.host.clone(), String::new()),
-        FailureDomain::Rack => (zone, rack),
-        FailureDomain::Zone => (zone, String::new()),
-    }
 }
 
 /// What an OSD is to hold counts by this; 0: nothing.
@@ -220,8 +91,8 @@ pub fn balance(shares: &BTreeMap<OsdId, f64>, copies_on: impl Fn(OsdId) -> u32) 
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use ashlar_types::layout::{Layout, Turnover};
-    use ashlar_types::view::PoolInfo;
+    use ashlar_types::layout::{FailureDomain, Layout, Out, Scope, Turnover};
+    use ashlar_types::view::{PgConfig, PoolInfo};
     use ashlar_types::{BootId, Epoch};
 
     pub const POOL: PoolId = PoolId(1);

@@ -168,7 +168,7 @@ impl Rig {
         let connected: Vec<u8> = (1..=2).filter(|gateway| !partition.isolates(Host::Gateway(*gateway))).collect();
         self.endure(&connected).inspect_err(|_| say(&what))?;
         if (1..=3).any(|rack| partition.isolates(Host::Storage(rack))) {
-            self.wait_for_problem("is down")?;
+            self.wait_for_problem("OSD_CUT_OFF")?;
         }
         self.mend(&what)
     }

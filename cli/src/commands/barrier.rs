@@ -2,7 +2,7 @@
 
 use crate::control::Control;
 use crate::error::CliError;
-use crate::health::name_some;
+use ashlar_health::text::name_some;
 use ashlar_types::{DiskName, VolumeId};
 use std::time::Duration;
 use tokio::time::Instant;

@@ -5,9 +5,9 @@ use super::volume::ask_volume;
 use crate::args::{JobArgs, JobCommand};
 use crate::control::Control;
 use crate::error::CliError;
-use crate::health::Problem;
 use crate::output::{Output, Table, to_value};
 use crate::transfer::{Progress, Unit};
+use ashlar_health::text::doing;
 use ashlar_types::control::{ControlReply, ControlRequest, Provision, VolumeInfo};
 use ashlar_types::job::{JobInfo, JobKind, JobState};
 use ashlar_types::{JobId, Name, VolumeId, format_bytes};
@@ -201,15 +201,6 @@ fn kind_word(kind: JobKind) -> &'static str {
     }
 }
 
-fn doing(kind: JobKind) -> &'static str {
-    match kind {
-        JobKind::Flatten => "flattening",
-        JobKind::Zero => "zeroing",
-        JobKind::Shrink(_) => "shrinking",
-        JobKind::Migrate(_) => "migrating",
-    }
-}
-
 fn state_word(state: JobState) -> &'static str {
     match state {
         JobState::Waiting => "waiting",
@@ -225,20 +216,6 @@ pub fn summary(job: &JobInfo) -> String {
     let (doing, state) = (doing(job.kind), state_word(job.state));
     let waits = job.waits_for.as_ref().map_or_else(String::new, |what| format!(", waiting for {what}"));
     format!("{} {doing}, {state}, {} % of {}{waits}", job.id, percent(job), format_bytes(job.total))
-}
-
-pub fn problems(jobs: &[JobInfo]) -> impl Iterator<Item = Problem> + '_ {
-    jobs.iter().filter_map(|job| {
-        let trouble = job.trouble.as_ref()?;
-        let volume = &job.volume_name;
-        let what_to_do =
-            format!("fix the cause, or run `ashlar job cancel {}`, which keeps the work already done", job.id);
-        Some(Problem {
-            what: format!("{} ({} {volume}) is stalled: {trouble}", job.id, doing(job.kind)),
-            means: "the job retries automatically until it succeeds".into(),
-            what_to_do,
-        })
-    })
 }
 
 fn describe(job: &JobInfo) -> String {

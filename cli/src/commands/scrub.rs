@@ -4,9 +4,9 @@
 use crate::args::ScrubArgs;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::health::name_some;
 use crate::output::Output;
 use crate::transfer::{Progress, Unit};
+use ashlar_health::text::name_some;
 use ashlar_types::PgId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::scrub::{PgScrub, ScrubReport};

@@ -3,20 +3,13 @@
 use super::pool;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::health::Problem;
 use crate::output::to_value;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, PoolSpace, SpaceReport, SpaceUse};
-use ashlar_types::{Name, PoolId, VolumeId, format_bytes};
+use ashlar_types::{Name, VolumeId, format_bytes};
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt::Write as _;
-
-/// From this part of what a pool may promise on people are warned.
-const PROMISED_WARN_PERCENT: u64 = 80;
-
-/// With less than a part of so many free an OSD gets no more copies.
-const FULL_PARTS: u64 = 8;
 
 pub async fn of_volume(control: &Control, name: &Name, id: VolumeId) -> Result<SpaceUse, CliError> {
     let report = ask(control, Some(name.clone())).await?;
@@ -133,50 +126,6 @@ pub fn pool_space_json(space: &PoolSpace) -> PoolSpaceJson {
     }
 }
 
-/// What people should know before volumes or writes are refused.
-pub fn problems(report: &SpaceReport, name_of: impl Fn(PoolId) -> String) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for (osd, usage) in report.osds.iter().filter(|(_, usage)| usage.free < usage.total / FULL_PARTS) {
-        problems.push(Problem {
-            what: format!(
-                "{osd} is nearly full: {} of {} are free",
-                format_bytes(usage.free),
-                format_bytes(usage.total)
-            ),
-            means: "the OSD receives no new replicas; once it is full, writes to its volumes fail".into(),
-            what_to_do: "add OSDs, delete unneeded data, or empty the bin: `ashlar bin purge`".into(),
-        });
-    }
-    for (osd, usage) in report.osds.iter().filter(|(_, usage)| usage.unfilled > usage.free) {
-        problems.push(Problem {
-            what: format!("{osd} lacks {} of the space reserved on it", format_bytes(usage.unfilled - usage.free)),
-            means: "writes to thick volumes may run out of space despite their reservation".into(),
-            what_to_do: "delete unneeded data, or make volumes thin: `ashlar volume set NAME --provision thin`".into(),
-        });
-    }
-    for (pool, space) in &report.pools {
-        let Some(most) = space.provisioned_max() else { continue };
-        if space.provisioned >= most / 100 * PROMISED_WARN_PERCENT {
-            let (name, promised) = (name_of(*pool), format_bytes(space.provisioned));
-            let purge = match space.in_bin {
-                0 => String::new(),
-                bytes => format!("empty the bin, which holds {} (`ashlar bin purge`), ", format_bytes(bytes)),
-            };
-            problems.push(Problem {
-                what: format!(
-                    "pool {name} has provisioned {promised} of its over-commit limit of {}",
-                    format_bytes(most)
-                ),
-                means: "volumes that exceed the limit cannot be created".into(),
-                what_to_do: format!(
-                    "{purge}add OSDs, delete volumes, or raise the limit: `ashlar pool set {name} --over-commit RATIO`"
-                ),
-            });
-        }
-    }
-    problems
-}
-
 #[derive(Serialize)]
 struct SpaceJson {
     live: u64,
@@ -212,38 +161,4 @@ pub struct PoolSpaceJson {
     over_commit: Option<f64>,
     bin_retention: u64,
     in_bin: u64,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use ashlar_types::OsdId;
-    use ashlar_types::control::OverCommit;
-
-    #[test]
-    fn an_osd_is_nearly_full_with_less_than_an_eighth_free() {
-        let usage = |free| OsdUsage { total: 800, free, ..OsdUsage::default() };
-        let report =
-            SpaceReport { osds: vec![(OsdId(1), usage(100)), (OsdId(2), usage(99))], ..SpaceReport::default() };
-        let problems = problems(&report, |pool| pool.to_string());
-        assert!(problems.len() == 1 && problems[0].what.starts_with("osd.2 is nearly full"), "{problems:?}");
-    }
-
-    #[test]
-    fn people_are_warned_before_promises_end_and_when_a_reservation_is_not_kept() {
-        let space =
-            |provisioned, over_commit| PoolSpace { capacity: 1000, provisioned, over_commit, ..PoolSpace::default() };
-        let pools =
-            [(1, space(1599, Some(OverCommit(200)))), (2, space(1600, Some(OverCommit(200)))), (3, space(9999, None))];
-        let usage = |free, unfilled| OsdUsage { free, unfilled, ..OsdUsage::default() };
-        let report = SpaceReport {
-            pools: pools.into_iter().map(|(id, space)| (PoolId(id), space)).collect(),
-            osds: vec![(OsdId(1), usage(10, 10)), (OsdId(2), usage(10, 11))],
-            ..SpaceReport::default()
-        };
-        let problems = problems(&report, |pool| pool.to_string());
-        assert_eq!(problems.len(), 2, "{problems:?}");
-        assert!(problems[0].what.contains("osd.2"), "{problems:?}");
-        assert!(problems[1].what.contains("pool.2"), "{problems:?}");
-    }
 }

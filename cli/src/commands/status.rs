@@ -1,27 +1,27 @@
-//! `ashlar status` and `ashlar health`: how the cluster is, what is wrong, what it means and what to do.
+//! `ashlar status`: the state of the cluster, followed by its problems.
 
 use super::maintenance::Maintenance;
 use super::osd::{osd_table, osds_json};
 use super::pool::pool_json;
 use super::volume::{attachment_json, describe_attachment};
-use super::{balance, job, move_job, scrub, space, upgrade, wipe, wipe_freed};
+use super::{balance, health, job, move_job, scrub, upgrade, wipe, wipe_freed};
 use crate::cluster_file::GatewayEntry;
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
-use crate::health::{self, PgState, PgSummary, Problem};
 use crate::output::Output;
 use crate::place::Place;
 use crate::placement::{self, Moving};
 use crate::style;
 use crate::up::describe_gateway;
-use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest, VolumeInfo};
+use ashlar_health::pgs::{PgState, PgSummary, summarize};
+use ashlar_health::{PoolHealth, Problem, Report, Severity, Snapshot};
+use ashlar_types::control::{AttachmentInfo, VolumeInfo};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::job::{JobInfo, JobState};
 use ashlar_types::recovery::MoveJob;
 use ashlar_types::view::ClusterView;
 use ashlar_types::wipe::{WipeInfo, WipeState};
-use ashlar_types::{Level, OsdId, PoolId, format_bytes};
-use ashlar_wire_control::ControlClientError;
+use ashlar_types::{Level, OsdId, format_bytes};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -29,6 +29,8 @@ use std::fmt::Write as _;
 
 /// `ashlar job list` shows all.
 const JOBS_SHOWN: usize = 10;
+/// A week of history says nothing about later times.
+const FORECAST_DAYS_MAX: f64 = 365.0;
 
 struct Facts {
     level: Level,
@@ -37,7 +39,7 @@ struct Facts {
     volumes: Vec<VolumeInfo>,
     pgs: PgSummary,
     moving: Moving,
-    problems: Vec<Problem>,
+    report: Report,
     jobs: Vec<JobInfo>,
     moves: Vec<MoveJob>,
     wipes: Vec<WipeInfo>,
@@ -57,78 +59,18 @@ pub async fn run(control: &Control, place: &Place) -> Result<Output, CliError> {
     Ok(Output::new(for_people(&facts), for_programs(&facts)))
 }
 
-pub async fn health(control: &Control, place: &Place) -> Result<Output, CliError> {
-    let problems = match gather(control, place).await {
-        Ok(facts) => facts.problems,
-        Err(CliError::Control(ControlClientError::Unreachable { tried, .. })) => {
-            let mut problems = health::host_space::of_this_host(place, false);
-            problems.push(health::faults::without_leader(&tried));
-            problems
-        }
-        Err(error @ CliError::Control(ControlClientError::Rollback(_))) => {
-            match health::rollbacks::ask(control).await? {
-                rollbacks if rollbacks.is_empty() => return Err(error),
-                rollbacks => health::rollbacks::before(&rollbacks, Vec::new()),
-            }
-        }
-        Err(error) => return Err(error),
-    };
-    let json = HealthJson { healthy: problems.is_empty(), problems: problems.clone() };
-    Ok(match problems.len() {
-        0 => Output::new(
-            style::good("healthy") + ": all OSDs and metadata nodes are up, and all data has full redundancy",
-            json,
-        ),
-        count => Output::new(describe(&problems).trim_start(), json)
-            .failed(Some(super::plan::count(count, "problem", "problems"))),
-    })
-}
-
 async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
-    let view = control.view().await?;
+    let snapshot = health::snapshot(control, place).await?;
+    let report = ashlar_health::evaluate(&snapshot);
+    let Snapshot { view, usage, mut jobs, recovery, wipes, .. } = snapshot;
     let volumes = control.volumes().await?;
-    let mut service = control.status().await?;
-    // What removed ones told last is nobody's business.
-    service.usage.retain(|osd, _| view.osds.contains_key(osd));
-    let mut problems = health::rollbacks::before(&health::rollbacks::ask(control).await?, health::problems(&view));
-    problems.extend(damage(&service));
-    let recovery = move_job::status(control).await?;
-    problems.extend(health::faults::of_osds(&recovery.faults, &view));
-    match control.ask(ControlRequest::MdsList).await? {
-        ControlReply::MdsNodes(nodes) => {
-            problems.extend(health::faults::of_metadata_nodes(&nodes));
-            problems.extend(health::host_space::of_daemons(&view, &service.usage, &nodes));
-            problems.extend(health::host_space::of_this_host(place, true));
-        }
-        reply => return Err(CliError::unexpected("mds list", &reply)),
-    }
-    let name_of = |pool: PoolId| view.pools.get(&pool).map_or_else(|| pool.to_string(), |info| info.name.to_string());
-    let mut space = space::of_pools(control).await?;
-    space.osds.retain(|(osd, _)| view.osds.contains_key(osd));
-    problems.extend(space::problems(&space, name_of));
-    let mut jobs = job::list(control).await?;
+    let service = ServiceStatus { usage, ..control.status().await? };
     // Who asked for it was told, and nothing is to be done.
     jobs.retain(|job| job.state != JobState::Failed);
-    problems.extend(job::problems(&jobs));
-    let wipes = wipe::list(control).await?;
-    problems.extend(wipe::problems(&wipes));
-    problems.extend(wipe_freed::problems(&service));
     let gateways = place.gateways();
-    let (pgs, moving) = (health::summarize(&view), placement::moving(&view));
+    let (pgs, moving) = (summarize(&view), placement::moving(&view));
     let level = upgrade::level(control).await?;
-    Ok(Facts { level, pgs, moving, problems, service, view, volumes, jobs, moves: recovery.jobs, wipes, gateways })
-}
-
-fn damage(service: &ServiceStatus) -> Vec<Problem> {
-    let lost = service.usage.iter().filter(|(_, usage)| usage.lost_blocks > 0);
-    lost.map(|(osd, usage)| Problem {
-        what: format!("{osd} has {} damaged blocks that could not be repaired from any copy", usage.lost_blocks),
-        means: "reads of these blocks fail".into(),
-        what_to_do: "restore the data from a backup, and replace this disk unless the loss came from another disk; \
-                     restarting the OSD resets the count"
-            .into(),
-    })
-    .collect()
+    Ok(Facts { level, pgs, moving, report, service, view, volumes, jobs, moves: recovery.jobs, wipes, gateways })
 }
 
 fn attachments(volumes: &[VolumeInfo]) -> impl Iterator<Item = &AttachmentInfo> {
@@ -137,11 +79,7 @@ fn attachments(volumes: &[VolumeInfo]) -> impl Iterator<Item = &AttachmentInfo> 
 
 fn for_people(facts: &Facts) -> String {
     let mut text = String::new();
-    let health = match facts.problems.len() {
-        0 => style::good("healthy"),
-        1 => style::bad("1 problem"),
-        n => style::bad(format!("{n} problems")),
-    };
+    let health = health::show::verdict(&facts.report);
     let view = &facts.view;
     let _ = writeln!(text, "cluster  {} at {}: {health}", view.cluster, view.revision);
     let _ = writeln!(text, "mds      leader {}", facts.service.leader);
@@ -163,6 +101,9 @@ fn for_people(facts: &Facts) -> String {
     let pools: Vec<String> =
         view.pools.values().map(|pool| format!("{} ({})", pool.name, describe_pool(pool.id))).collect();
     let _ = writeln!(text, "pools    {}", if pools.is_empty() { "none".to_owned() } else { pools.join(", ") });
+    for forecast in facts.report.pools.iter().filter_map(describe_forecast) {
+        let _ = writeln!(text, "forecast {forecast}");
+    }
     let pgs = &facts.pgs;
     let _ = write!(text, "pgs      {} of {} fully in sync", pgs.active, pgs.total);
     for (count, state) in [
@@ -213,7 +154,7 @@ fn for_people(facts: &Facts) -> String {
     if facts.wipes_freed() {
         let _ = writeln!(text, "freed    {}", wipe_freed::describe(&waiting));
     }
-    text + &describe(&facts.problems)
+    text + &health::show::problems(&facts.report)
 }
 
 /// Of erasure-coded pools, in bytes: what is written and not in stripes yet, and the most that this may be.
@@ -239,13 +180,10 @@ fn describe_overlay(facts: &Facts) -> String {
     format!("{} of at most {} is not erasure-coded yet{pressed}", format_bytes(bytes), format_bytes(most))
 }
 
-fn describe(problems: &[Problem]) -> String {
-    let mut text = String::new();
-    for problem in problems {
-        let _ = writeln!(text, "\n{}  {}", style::bad("problem"), style::heading(&problem.what));
-        let _ = writeln!(text, "  means  {}\n  do     {}", problem.means, problem.what_to_do);
-    }
-    text
+fn describe_forecast(pool: &PoolHealth) -> Option<String> {
+    let (growth, days) =
+        (format_bytes(pool.growth_per_day?), pool.full_in_days.filter(|days| *days < FORECAST_DAYS_MAX)?);
+    Some(format!("pool {} is full in {days:.1} days, at {growth} of raw space a day", pool.name))
 }
 
 fn gateway_json((gateway, runs): &(GatewayEntry, bool)) -> GatewayStatusJson {
@@ -281,7 +219,8 @@ fn for_programs(facts: &Facts) -> StatusJson {
         cluster: view.cluster.to_string(),
         revision: view.revision.0,
         pg_epochs: view.pgs.values().map(|pg| u64::from(pg.epoch.0)).sum(),
-        healthy: facts.problems.is_empty(),
+        healthy: facts.report.healthy,
+        severity: facts.report.severity,
         level: facts.level,
         mds_leader: facts.service.leader.clone(),
         osds: osds_json(view, &facts.service),
@@ -306,14 +245,9 @@ fn for_programs(facts: &Facts) -> StatusJson {
         wipes: facts.wipes.iter().map(wipe::wipe_json).collect(),
         scrub: scrub::scrubs_json(view),
         maintenance: Maintenance::all(view),
-        problems: facts.problems.clone(),
+        problems: facts.report.problems.clone(),
+        muted: facts.report.muted.clone(),
     }
-}
-
-#[derive(Serialize)]
-struct HealthJson {
-    healthy: bool,
-    problems: Vec<Problem>,
 }
 
 #[derive(Serialize)]
@@ -337,6 +271,7 @@ struct StatusJson {
     /// The sum of all PGs' epochs. Unlike the revision, it changes only when PGs are reconfigured.
     pg_epochs: u64,
     healthy: bool,
+    severity: Severity,
     level: Level,
     mds_leader: String,
     osds: Vec<super::osd::OsdJson>,
@@ -358,6 +293,7 @@ struct StatusJson {
     scrub: scrub::ScrubsJson,
     maintenance: Vec<Maintenance>,
     problems: Vec<Problem>,
+    muted: Vec<Problem>,
 }
 
 #[derive(Serialize)]

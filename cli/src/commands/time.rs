@@ -1,16 +1,8 @@
 //! Moments for people.
 
-use jiff::Timestamp;
+pub use ashlar_health::text::utc;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-
-/// Formats seconds since 1970 like 2026-11-27 08:30:00 UTC. A time beyond the year 9999 is shown as a number.
-pub fn utc(unix: u64) -> String {
-    match i64::try_from(unix).ok().and_then(|seconds| Timestamp::from_second(seconds).ok()) {
-        Some(time) => time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
-        None => format!("{unix} s after 1970-01-01 00:00:00 UTC"),
-    }
-}
 
 /// Seconds since 1970 of a moment as OpenStack writes it: 2026-11-27T08:30:00.000000.
 pub fn parse_utc(text: &str) -> Option<u64> {

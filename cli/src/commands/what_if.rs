@@ -4,22 +4,20 @@ use super::plan::{self, CopyBytes, Summary, balance_text, count, time_text};
 use crate::args::WhatIfArgs;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::health::name_some;
 use crate::output::Output;
+use ashlar_health::moves::OSD_RATE_MIN;
+use ashlar_health::text::name_some;
 use ashlar_types::PgId;
 use ashlar_types::format_bytes;
 use ashlar_types::layout::MovePlan;
 use serde::Serialize;
 use std::fmt::Write as _;
 
-/// Bytes a second that an OSD gives recovery however busy its clients are (docs/internals/osd.md#pacing-recovery).
-const OSD_RATE_MIN: u64 = 8 << 20;
-
 pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError> {
     let suppose = args.suppositions();
     let plan = plan::ask(control, suppose.clone()).await?;
     let (view, service) = (control.view().await?, control.status().await?);
-    let summary = Summary::new(&view, &plan, &suppose, &CopyBytes::new(&view, &service));
+    let summary = Summary::new(&view, &plan, &suppose, &CopyBytes::new(&view, &service.usage));
     let rate = if summary.bytes > 0 { plan::rate(control, &view).await? } else { None };
     let text = describe(&plan, &summary, rate);
     let json = WhatIfJson {
@@ -101,7 +99,7 @@ mod tests {
     fn the_time_is_told_while_nothing_moves() {
         let view = view(&["a"], 1, FailureDomain::Osd);
         let (service, plan) = (plan::tests::service(&[0]), MovePlan::default());
-        let mut summary = Summary::new(&view, &plan, &[], &CopyBytes::new(&view, &service));
+        let mut summary = Summary::new(&view, &plan, &[], &CopyBytes::new(&view, &service.usage));
         (summary.bytes, summary.osd_bytes_max) = (160 << 20, 80 << 20);
         let told = describe(&plan, &summary, None);
         assert!(told.contains("takes    about 10 s"), "{told}");
@@ -112,7 +110,7 @@ mod tests {
         let view = view(&["a"], 1, FailureDomain::Osd);
         let service = plan::tests::service(&[0]);
         let told = |plan: &MovePlan| {
-            let summary = Summary::new(&view, plan, &[], &CopyBytes::new(&view, &service));
+            let summary = Summary::new(&view, plan, &[], &CopyBytes::new(&view, &service.usage));
             describe(plan, &summary, Some(1 << 20))
         };
         assert!(told(&MovePlan::default()).contains("everything stays readable and writable"));

@@ -4,7 +4,6 @@ use super::time::utc;
 use crate::args::WipeCommand;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::health::Problem;
 use crate::output::{Output, Table, to_value};
 use crate::transfer::Progress;
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage};
@@ -84,7 +83,8 @@ pub async fn delete(control: &Control, requests: Vec<ControlRequest>, no_wait: b
     }
     let values: Vec<_> = ended.iter().map(wipe_json).collect();
     let value = if let [one] = &values[..] { to_value(one) } else { to_value(values) };
-    let failures: Vec<String> = ended.iter().filter_map(unclean).map(|problem| problem.what).collect();
+    let failures: Vec<String> =
+        ended.iter().filter_map(ashlar_health::unverified_wipe).map(|problem| problem.what).collect();
     let failure = (!failures.is_empty()).then(|| failures.join("; "));
     Ok(Output::new(lines.join("\n"), value).failed(failure))
 }
@@ -201,39 +201,6 @@ fn describe_part(part: &WipePart, usage: Option<&OsdUsage>) -> String {
     text
 }
 
-/// What a record says that should not be.
-fn unclean(wipe: &WipeInfo) -> Option<Problem> {
-    let bad: Vec<String> = wipe
-        .parts
-        .iter()
-        .filter(|part| part.report.is_some_and(|report| !report.is_clean()))
-        .map(|part| part.osd.to_string())
-        .collect();
-    (!bad.is_empty()).then(|| Problem {
-        what: format!("{} (volume {}) could not be fully verified on {}", wipe.id, wipe.volume_name, bad.join(", ")),
-        means: "some of the volume's data may still be on these disks".into(),
-        what_to_do: format!(
-            "replace and destroy the disks; `ashlar wipe show {0}` shows details, and `ashlar wipe forget {0}` clears this warning",
-            wipe.id
-        ),
-    })
-}
-
-pub fn problems(wipes: &[WipeInfo]) -> impl Iterator<Item = Problem> + '_ {
-    let waiting = wipes.iter().filter_map(|wipe| {
-        let down: Vec<String> = awaited(wipe).filter(|part| !part.up).map(|part| part.osd.to_string()).collect();
-        (!down.is_empty()).then(|| Problem {
-            what: format!("{} (volume {}) is waiting for {} (down)", wipe.id, wipe.volume_name, down.join(", ")),
-            means: "the volume's data may still be on these disks".into(),
-            what_to_do: format!(
-                "start the OSDs to finish the wipe; if they are lost, destroy their disks and run `ashlar wipe forget {} --give-up`",
-                wipe.id
-            ),
-        })
-    });
-    waiting.chain(wipes.iter().filter_map(unclean))
-}
-
 pub fn wipe_json(wipe: &WipeInfo) -> WipeJson {
     let part = |part: &WipePart| WipePartJson {
         osd: part.osd.0,
@@ -322,19 +289,14 @@ mod tests {
     }
 
     #[test]
-    fn those_that_are_waited_for_are_a_problem_only_if_they_are_down() {
+    fn the_summary_counts_the_osds_that_are_done() {
         let info = wipe(WipeState::Wiping, vec![part(1, true, Some(0)), part(2, true, None), part(3, false, None)]);
-        let problems: Vec<Problem> = problems(std::slice::from_ref(&info)).collect();
-        assert_eq!(problems.len(), 1);
-        assert_eq!(problems[0].what, "wipe.3 (volume v) is waiting for osd.3 (down)");
         assert_eq!(summary(&info), "volume v is being wiped: 1 of 3 OSDs are done (wipe.3)");
     }
 
     #[test]
     fn what_could_not_be_read_back_is_said() {
         let info = wipe(WipeState::Done, vec![part(1, true, Some(0)), part(2, true, Some(8192))]);
-        let problems: Vec<Problem> = problems(std::slice::from_ref(&info)).collect();
-        assert_eq!(problems[0].what, "wipe.3 (volume v) could not be fully verified on osd.2");
         assert!(
             describe(&info, &BTreeMap::new()).contains("8KiB overwritten but not verified"),
             "{}",

@@ -2,7 +2,6 @@
 
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
-use crate::health::Problem;
 use crate::output::to_value;
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo};
 use ashlar_types::view::ClusterView;
@@ -63,15 +62,6 @@ pub fn waiting_json(waiting: &[(OsdId, Waiting)]) -> Value {
         Waiting::IsSilent => WaitingJson { osd: osd.0, up: true, unwiped: None },
     };
     waiting.iter().map(one).map(to_value).collect()
-}
-
-pub fn problems(service: &ServiceStatus) -> impl Iterator<Item = Problem> + '_ {
-    let bad = service.usage.iter().filter(|(_, usage)| usage.wipe_unverified > 0);
-    bad.map(|(osd, usage)| Problem {
-        what: format!("{osd} overwrote {} and could not read it back", format_bytes(usage.wipe_unverified)),
-        means: "data freed by volumes with --wipe-freed may still be on this disk".into(),
-        what_to_do: "replace and destroy the disk".into(),
-    })
 }
 
 #[derive(Serialize)]

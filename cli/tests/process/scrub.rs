@@ -15,7 +15,7 @@ const CHUNK: u64 = 4 << 20;
 const CHUNKS: u64 = 16;
 
 /// A volume with something in each of its chunks.
-fn written(cluster: &Cluster) {
+pub fn written(cluster: &Cluster) {
     let volume = cluster.volume("v", "64MiB");
     let mut nbd = Nbd::connect(&volume.address, "v").expect("the export is served");
     for chunk in 0..CHUNKS {
@@ -26,13 +26,13 @@ fn written(cluster: &Cluster) {
     cluster.wait_in_sync(Duration::from_secs(30));
 }
 
-fn disk_of(cluster: &Cluster, osd: u32) -> PathBuf {
+pub fn disk_of(cluster: &Cluster, osd: u32) -> PathBuf {
     cluster.dir().join(format!("osd.{osd}/disk"))
 }
 
 /// Where on its disk a stopped OSD keeps the first block that was written: in bytes. Of the last ones a disk could not know that they
 /// were durable.
-fn place_of(cluster: &Cluster, disk: &Path) -> u64 {
+pub fn place_of(cluster: &Cluster, disk: &Path) -> u64 {
     let blocks = cluster.json(&["osd", "inspect", &disk.display().to_string(), "chunk", "1/0"]);
     let fields = blocks["items"][0]["fields"].as_array().unwrap_or_else(|| panic!("no fields in {blocks}"));
     let present = fields.iter().filter_map(|field| field[1].as_str()?.strip_prefix("at block "));
@@ -40,7 +40,7 @@ fn place_of(cluster: &Cluster, disk: &Path) -> u64 {
     number.unwrap_or_else(|| panic!("no block in {blocks}")) * BLOCK as u64
 }
 
-fn flip(disk: &Path, at: u64) {
+pub fn flip(disk: &Path, at: u64) {
     let file = File::options().read(true).write(true).open(disk).expect("ours");
     let mut block = [0; BLOCK];
     file.read_exact_at(&mut block, at).expect("within the disk");
@@ -91,6 +91,8 @@ fn a_damaged_block_is_found_and_repaired_from_another_copy() {
     assert_eq!((&scrub["bad_blocks"], &scrub["repaired_blocks"]), (&Value::from(1), &Value::from(1)), "{scrub}");
     let again = cluster.json(&["scrub", "--deep", "--osd", "2", "--wait"]);
     assert_eq!((&again["bad_blocks"], &again["mismatches"]), (&Value::from(0), &Value::from(0)), "{again}");
+    crate::health::first_problem(&cluster, "DISK_MEDIA_ERRORS", "osd.2");
+    cluster.ok(&["health", "clear", "2"]);
     cluster.wait_healthy();
     cluster.ok(&["down"]);
     cluster.fsck_all();

@@ -1,0 +1,39 @@
+//! Measures the file systems of this machine that no running daemon reports.
+
+use crate::cluster_file::ClusterFile;
+use crate::config::{self, MdsConfig};
+use crate::layout::{Layout, Service};
+use crate::place::Place;
+use ashlar_health::LocalDirectory;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+pub struct Local {
+    pub metadata: Vec<LocalDirectory>,
+    /// `None` if the logs share a file system with a metadata directory.
+    pub logs: Option<LocalDirectory>,
+}
+
+pub fn measure(place: &Place) -> Local {
+    let measure = |path: &PathBuf| {
+        Some(LocalDirectory { path: path.display().to_string(), space: ashlar_host_space::measure_at(path)? })
+    };
+    let device = |path: &Path| std::fs::metadata(path).ok().map(|found| found.dev());
+    let (metadata, logs) = directories(place).unwrap_or_default();
+    let logs = logs.filter(|logs| metadata.iter().all(|path| device(path) != device(logs)));
+    Local { metadata: metadata.iter().filter_map(measure).collect(), logs: logs.as_ref().and_then(measure) }
+}
+
+/// The data directories of this machine's metadata nodes, and the directory of logs.
+fn directories(place: &Place) -> Option<(Vec<PathBuf>, Option<PathBuf>)> {
+    match place {
+        Place::Folder(folder) => {
+            let layout = Layout::new(folder).ok()?;
+            let cluster = ClusterFile::load(&layout).ok()??;
+            let metadata = cluster.mds.iter().map(|mds| layout.mds_data(mds.id)).collect();
+            Some((metadata, layout.log(Service::Api).parent().map(Path::to_owned)))
+        }
+        Place::Host(folder) => Some((vec![config::load::<MdsConfig>(&folder.config("mds")).ok()?.data_dir], None)),
+        Place::Addresses(_) => None,
+    }
+}

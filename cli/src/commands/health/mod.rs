@@ -1,0 +1,69 @@
+//! `ashlar health` and its subcommands. The checks themselves are in the crate `ashlar-health`.
+
+mod local;
+mod mutes;
+pub mod show;
+
+use super::plan::count;
+use crate::args::{HealthAction, HealthArgs};
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::Output;
+use crate::place::Place;
+use ashlar_health::{GatherError, Leaderless, Report, Snapshot};
+use ashlar_types::OsdId;
+use ashlar_types::control::ControlRequest;
+use ashlar_wire_control::ControlClientError;
+use serde::Serialize;
+
+pub async fn run(control: &Control, place: &Place, args: HealthArgs) -> Result<Output, CliError> {
+    match args.action {
+        None => {
+            let report = report(control, place).await?;
+            let failure = (!report.healthy).then(|| count(report.problems.len(), "problem", "problems"));
+            Ok(Output::new(show::report(&report), report).failed(failure))
+        }
+        Some(HealthAction::Mute { check, seconds, reason }) => {
+            mutes::set(control, place, check, seconds, reason.unwrap_or_default()).await
+        }
+        Some(HealthAction::Unmute(check)) => mutes::remove(control, check).await,
+        Some(HealthAction::Mutes) => mutes::list(control).await,
+        Some(HealthAction::Clear { id }) => {
+            control.ask(ControlRequest::MediaErrorsClear { osd: id }).await?;
+            Ok(Output::new(format!("the media error counts of {id} are reset"), ClearedJson { osd: id }))
+        }
+        Some(HealthAction::Forget { daemon }) => {
+            control.ask(ControlRequest::DaemonForget { daemon: daemon.clone() }).await?;
+            let text = format!("{daemon} is not monitored until it reports again");
+            Ok(Output::new(text, ForgottenJson { daemon: daemon.to_string() }))
+        }
+    }
+}
+
+/// Adds what only this machine shows to the cluster's evidence.
+pub async fn snapshot(control: &Control, place: &Place) -> Result<Snapshot, GatherError> {
+    let snapshot = ashlar_health::gather(control.client(), control.timeout()).await?;
+    Ok(Snapshot { local_logs: local::measure(place).logs, ..snapshot })
+}
+
+async fn report(control: &Control, place: &Place) -> Result<Report, GatherError> {
+    match snapshot(control, place).await {
+        Ok(snapshot) => Ok(ashlar_health::evaluate(&snapshot)),
+        Err(GatherError::Control(ControlClientError::Unreachable { tried, .. })) => {
+            let (local, probed) = (local::measure(place), ashlar_health::gather_leaderless(tried).await);
+            let evidence = Leaderless { local_metadata: local.metadata, local_logs: local.logs, ..probed };
+            Ok(ashlar_health::evaluate_leaderless(&evidence))
+        }
+        Err(error) => ashlar_health::explain_failure(control.client(), control.timeout(), error).await,
+    }
+}
+
+#[derive(Serialize)]
+struct ClearedJson {
+    osd: OsdId,
+}
+
+#[derive(Serialize)]
+struct ForgottenJson {
+    daemon: String,
+}
