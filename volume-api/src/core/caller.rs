@@ -10,8 +10,11 @@ use super::identity::offices::Office;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
     pub user_id: String,
+    pub user_name: String,
     /// Empty for a token of the whole system.
     pub project_id: String,
+    /// Only Keystone supplies it. The projects of the built-in identity are in the state.
+    pub project_name: Option<String>,
     pub roles: Vec<String>,
     pub is_system: bool,
     /// A second, valid token came with the request, of a service with the role `service`.
@@ -48,12 +51,12 @@ impl Caller {
         self.is_admin() || self.is_auditor()
     }
 
-    fn is_member(&self) -> bool {
+    pub fn is_member(&self) -> bool {
         // Of a Keystone one person may have both.
         self.is_admin() || (!self.is_auditor() && (self.has("member") || self.has("manager")))
     }
 
-    fn is_reader(&self) -> bool {
+    pub fn is_reader(&self) -> bool {
         self.is_member() || self.has("reader") || self.is_auditor()
     }
 

@@ -225,6 +225,11 @@ impl State {
         self.tables.values().map(|table| table.used(project, counter)).sum()
     }
 
+    /// Returns the projects whose documents of one kind count against a quota.
+    pub fn projects_using<T: Document>(&self) -> impl Iterator<Item = &str> {
+        self.table::<T>().used.keys().map(String::as_str)
+    }
+
     /// In the order of their ids.
     pub fn all<T: Document>(&self) -> impl Iterator<Item = &Arc<T>> {
         self.table::<T>().rows.values()

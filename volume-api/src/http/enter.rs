@@ -30,6 +30,10 @@ pub trait Authenticate: Send + Sync + 'static {
     fn uri(&self) -> String;
 }
 
+/// A request extension that replaces the token, for code in this process that has authenticated the caller itself.
+#[derive(Clone, Debug)]
+pub struct Delegated(pub Caller);
+
 /// `routes`, with all that comes before and after them.
 pub(super) fn around(routes: Router, api: Api) -> Router {
     let api = Arc::new(api);
@@ -104,8 +108,9 @@ fn refuse(fault: Fault, api: &Api) -> Response {
 
 async fn call(api: &Arc<Api>, head: &mut Parts, id: &str, version: Microversion) -> Result<Call, Fault> {
     let path = head.uri.path().to_owned();
-    let caller = match path.as_str() {
-        "/" | "/openapi.json" => Caller::default(),
+    let caller = match (head.extensions.remove(), path.as_str()) {
+        (Some(Delegated(caller)), _) => caller,
+        (None, "/" | "/openapi.json") => Caller::default(),
         _ => {
             let token = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
             let own = token("x-auth-token").ok_or_else(Fault::unauthorized)?;

@@ -47,7 +47,7 @@ pub(crate) enum AskError {
 
 pub(crate) struct Answer {
     pub status: StatusCode,
-    subject: Option<String>,
+    pub subject: Option<String>,
     pub body: Bytes,
 }
 
@@ -105,6 +105,22 @@ impl Client {
             }
             is_again = true;
         }
+    }
+
+    /// Sends a request with a user's credentials instead of the service's. `token` is also the request's subject.
+    pub(super) async fn as_user(
+        &self,
+        method: Method,
+        path: &str,
+        token: Option<&str>,
+        body: Option<serde_json::Value>,
+    ) -> Result<Answer, AskError> {
+        let mut request = Request::builder().method(method).uri(format!("{}{path}", self.options.url));
+        if let Some(token) = token {
+            request = request.header("x-auth-token", token).header("x-subject-token", token);
+        }
+        let body = body.map(|body| body.to_string()).unwrap_or_default();
+        send(&self.http, request.header("content-type", "application/json").body(Full::from(body))?).await
     }
 
     async fn forget(&self, token: &str) {

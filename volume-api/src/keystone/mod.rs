@@ -4,6 +4,7 @@
 //! K2: of requests that come with the same new token at the same time one asks.
 
 mod client;
+mod login;
 mod token;
 
 pub(crate) use client::{AskError, Client, send};
@@ -47,6 +48,11 @@ const SERVICE_ROLE: &str = "service";
 /// A digest of the token, so that a memory dump has none, and whether it may have ended while a service worked for its owner.
 type Key = ([u8; 32], bool);
 
+fn key(token: &str, may_have_ended: bool) -> Key {
+    let digest = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
+    (digest.as_ref().try_into().expect("32 bytes"), may_have_ended)
+}
+
 #[derive(Debug)]
 struct Remembered {
     /// `None`: Keystone knows of no such token.
@@ -82,8 +88,7 @@ impl Keystone {
     }
 
     async fn validate(&self, token: &str, may_have_ended: bool) -> Result<Caller, Fault> {
-        let digest = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
-        let key: Key = (digest.as_ref().try_into().expect("32 bytes"), may_have_ended);
+        let key = key(token, may_have_ended);
         loop {
             let found = self.tokens.get_or_insert_async(&key, self.ask(token, may_have_ended)).await;
             let found = found.map_err(|error: AskError| {

@@ -37,6 +37,7 @@ fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<jiff::Timestamp, D
 #[derive(Debug, Deserialize)]
 struct Thing {
     id: String,
+    name: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -55,6 +56,8 @@ impl Token {
         let roles = if self.domain.is_some() { Vec::new() } else { self.roles };
         Caller {
             user_id: self.user.id,
+            user_name: self.user.name.unwrap_or_default(),
+            project_name: self.project.as_ref().and_then(|project| project.name.clone()),
             project_id: self.project.map(|project| project.id).unwrap_or_default(),
             roles: roles.into_iter().map(|role| role.name).collect(),
             is_system: self.system.is_some(),

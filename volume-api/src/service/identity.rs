@@ -360,12 +360,12 @@ impl Service {
     }
 }
 
-fn look_up(state: &State, token: &str) -> Option<Access> {
+pub(super) fn look_up(state: &State, token: &str) -> Option<Access> {
     let now = Service::now();
     access::of(state, token::read(state, token, now)?, now)
 }
 
-fn default_scope(state: &State, user_id: &str) -> Scope {
+pub(super) fn default_scope(state: &State, user_id: &str) -> Scope {
     let project = state.get::<User>(user_id).and_then(|user| user.default_project_id.clone()).map(Scope::Project);
     let has_role = |scope: &Scope| access::roles(state, user_id, scope).is_some_and(|roles| !roles.is_empty());
     project.filter(has_role).unwrap_or(Scope::Unscoped)

@@ -10,6 +10,7 @@ mod disks;
 mod fence;
 mod identity;
 mod keys;
+mod login;
 mod pools;
 mod readings;
 mod reports;

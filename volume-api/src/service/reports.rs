@@ -15,7 +15,8 @@ impl Service {
                 let is_still_next = report::oldest(draft.state()) == Some(&next);
                 Ok(is_still_next.then(|| report::apply(draft, &next, &pools, compute_task)))
             });
-            step.await?;
+            // The audit trail must not attribute this to the user whose request happens to find the report.
+            ashlar_wire_control::on_behalf_of("itself".to_owned(), step).await?;
         }
         Ok(())
     }

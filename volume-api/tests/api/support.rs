@@ -175,7 +175,7 @@ impl Authenticate for Tokens {
                 roles: roles.split(',').map(str::to_owned).collect(),
                 is_system,
                 has_service_token: service_token.is_some(),
-                access_rules: None,
+                ..Caller::default()
             })
         })
     }

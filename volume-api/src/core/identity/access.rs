@@ -79,7 +79,9 @@ impl Access {
             self.roles.iter().filter(|role| !is_domain && is_meant(role)).map(|role| role.name.clone()).collect();
         Caller {
             user_id: self.user.id.clone(),
+            user_name: self.user.name.clone(),
             project_id,
+            project_name: None,
             roles,
             is_system: self.claims.scope == Scope::System,
             has_service_token: false,
