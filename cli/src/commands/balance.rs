@@ -32,7 +32,7 @@ async fn status(control: &Control) -> Result<Output, CliError> {
     let plan = plan::ask(control, Vec::new()).await?;
     let moving = placement::moving(&view);
     let rate = plan::rate(control, &view).await?;
-    let summary = Summary::new(&view, &plan, &[], &CopyBytes::new(&view, &service));
+    let summary = Summary::new(&view, &plan, &[], &CopyBytes::new(&view, &service.usage));
     let is_paused = view.layout.as_ref().is_some_and(|layout| layout.is_paused);
     let mut text = String::new();
     let _ = writeln!(text, "moving   {}", describe(&moving));

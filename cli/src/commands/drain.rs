@@ -57,7 +57,8 @@ pub async fn replace(control: &Control, id: OsdId, with: OsdId, wait: bool) -> R
 async fn attend(control: &Control, id: OsdId, view: ClusterView) -> Result<Output, CliError> {
     let copies = placement::copies_on(&view, id);
     let service = control.status().await?;
-    let drain = Drain { id, copies, copy_bytes: CopyBytes::new(&view, &service).of_osd(id), begun: Instant::now() };
+    let drain =
+        Drain { id, copies, copy_bytes: CopyBytes::new(&view, &service.usage).of_osd(id), begun: Instant::now() };
     drain.wait(control, view).await
 }
 

@@ -1,7 +1,7 @@
 //! How far a pool grows and which of its placement groups have split, for the commands that show it.
 
 use ashlar_types::PgId;
-use ashlar_types::split::{PgTarget, Split, ancestor_of, lineage, parent_of};
+use ashlar_types::split::{PgTarget, Split, parent_of};
 use ashlar_types::view::{ClusterView, PoolInfo};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -41,12 +41,6 @@ pub fn describe_splits(view: &ClusterView, pg: PgId) -> String {
 pub fn splits_json(view: &ClusterView, pg: PgId) -> Vec<SplitJson> {
     let of = |s: Split| SplitJson { parent: s.parent.to_string(), child: s.child.to_string(), epoch: s.epoch.0 };
     own_splits(view, pg).map(of).collect()
-}
-
-/// For a PG of a pool that has grown to `pgs`: the PG that has its chunks now, and into how many that one splits.
-pub fn origin(view: &ClusterView, pg: PgId, pgs: u32) -> (PgId, u64) {
-    let now = view.pools.get(&pg.pool).map_or(pgs, |pool| pool.pg_count);
-    (ancestor_of(pg, now), 1 << lineage(pg).filter(|child| (now..pgs).contains(&child.index)).count())
 }
 
 /// These PGs, and those that were split from them after `before`.

@@ -27,7 +27,7 @@ pub async fn out(control: &Control, id: OsdId) -> Result<Output, CliError> {
     set(control, id, OsdChange::Out(true)).await?;
     let (view, service) = (control.view().await?, control.status().await?);
     let copies = placement::copies_on(&view, id);
-    let bytes = copies as u64 * CopyBytes::new(&view, &service).of_osd(id);
+    let bytes = copies as u64 * CopyBytes::new(&view, &service.usage).of_osd(id);
     let text = match copies {
         0 => format!("{id} is out and empty"),
         _ => format!(

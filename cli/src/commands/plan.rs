@@ -3,10 +3,11 @@
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
 use crate::placement::{self, Candidate};
+pub use ashlar_health::moves::CopyBytes;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::layout::{MovePlan, MoveReason, OsdChange, OsdPlace, Out, PgMove, Supposition};
 use ashlar_types::view::ClusterView;
-use ashlar_types::{OsdId, PgId, format_bytes};
+use ashlar_types::{OsdId, format_bytes};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,34 +47,6 @@ pub fn move_json(next: &PgMove) -> MoveJson {
     MoveJson { pg: next.pg.to_string(), from: osd(next.from), to: osd(next.to), reason: reason_word(next.reason) }
 }
 
-/// The bytes of copies, about: OSDs tell only what all of theirs have together.
-#[derive(Debug)]
-pub struct CopyBytes<'a> {
-    view: &'a ClusterView,
-    of_osds: BTreeMap<OsdId, u64>,
-}
-
-impl CopyBytes<'_> {
-    pub fn new<'a>(view: &'a ClusterView, service: &ServiceStatus) -> CopyBytes<'a> {
-        let mut copies: BTreeMap<OsdId, u64> = BTreeMap::new();
-        view.pgs.values().flat_map(|config| &config.in_sync).for_each(|osd| *copies.entry(*osd).or_default() += 1);
-        let each = |(osd, usage): (&OsdId, &ashlar_types::control::OsdUsage)| {
-            Some((*osd, (usage.data + usage.index).checked_div(*copies.get(osd)?)?))
-        };
-        CopyBytes { view, of_osds: service.usage.iter().filter_map(each).collect() }
-    }
-
-    pub fn of_pg(&self, pg: PgId) -> u64 {
-        let members = self.view.pgs.get(&pg).map_or(&[][..], |config| &config.in_sync);
-        let known: Vec<u64> = members.iter().filter_map(|osd| self.of_osds.get(osd)).copied().collect();
-        known.iter().sum::<u64>().checked_div(known.len() as u64).unwrap_or(0)
-    }
-
-    pub fn of_osd(&self, osd: OsdId) -> u64 {
-        self.of_osds.get(&osd).copied().unwrap_or(0)
-    }
-}
-
 /// A plan in numbers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Summary {
@@ -105,14 +78,7 @@ impl Summary {
         let copies_on = |osd| plan.copies.get(&osd).copied().unwrap_or_default();
         let grown = view.pools.values().filter_map(|p| Some((p.name.to_string(), p.pg_count, *plan.grown.get(&p.id)?)));
         let grown: Vec<(String, u32, u32)> = grown.collect();
-        let bytes_of = |pg: PgId| {
-            let (whole, parts) = plan.grown.get(&pg.pool).map_or((pg, 1), |pgs| super::growth::origin(view, pg, *pgs));
-            bytes.of_pg(whole) / parts
-        };
-        let mut arriving: BTreeMap<Option<OsdId>, u64> = BTreeMap::new();
-        for next in &made {
-            *arriving.entry(next.to).or_default() += bytes_of(next.pg);
-        }
+        let arriving = bytes.arriving(plan);
         Summary {
             copies: made.len(),
             dropped: plan.moves.len() - made.len(),
@@ -306,7 +272,7 @@ pub mod tests {
             copies: BTreeMap::from([(OsdId(1), (1, 0)), (OsdId(2), (1, 1)), (OsdId(3), (0, 0)), (OsdId(4), (0, 1))]),
             ..MovePlan::default()
         };
-        let summary = Summary::new(&view, &plan, &suppose, &CopyBytes::new(&view, &service));
+        let summary = Summary::new(&view, &plan, &suppose, &CopyBytes::new(&view, &service.usage));
         assert_eq!((summary.copies, summary.dropped, summary.bytes), (1, 0, 200));
         let balances = [summary.balance, summary.balance_then].map(|balance| balance.map(rounded));
         assert_eq!(balances, [Some(1.5); 2], "of three, before and after");

@@ -41,7 +41,7 @@ pub async fn explain(control: &Control, id: OsdId) -> Result<Output, CliError> {
         copies: placement::copies_on(&view, id),
         leads: view.pgs.values().filter(|config| config.primary == Some(id)).count(),
         share: share(&view, id),
-        copy_bytes: CopyBytes::new(&view, &service).of_osd(id),
+        copy_bytes: CopyBytes::new(&view, &service.usage).of_osd(id),
         arriving: moving.arriving.get(&id).copied().unwrap_or(0),
         leaving: moving.leaving.get(&id).copied().unwrap_or(0),
         planned: plan.moves.into_iter().filter(|next| next.from == Some(id) || next.to == Some(id)).collect(),
