@@ -1,0 +1,49 @@
+//! The session cookie. It holds the identity service's token, so every API instance accepts it and none stores sessions.
+
+use super::API_PATH;
+use crate::error::{Error, ErrorCode, Result};
+use ashlar_types::ClusterId;
+use axum::http::{HeaderMap, HeaderName, Method, header};
+
+pub struct Cookie {
+    /// Includes the cluster's id, because browsers share cookies between the ports of a host.
+    name: String,
+    is_https: bool,
+}
+
+impl Cookie {
+    pub fn new(cluster: ClusterId, is_https: bool) -> Cookie {
+        Cookie { name: format!("ashlar-session-{cluster}"), is_https }
+    }
+
+    /// Returns the header that stores a token in the browser, or with `None` removes it.
+    pub fn set(&self, request: &HeaderMap, token: Option<&str>) -> [(HeaderName, String); 1] {
+        let is_https = self.is_https || request.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+        let (value, secure) = (token.unwrap_or("; Max-Age=0"), if is_https { "; Secure" } else { "" });
+        [(header::SET_COOKIE, format!("{}={value}; Path={API_PATH}; HttpOnly; SameSite=Strict{secure}", self.name))]
+    }
+
+    /// Returns a request's token, not yet validated. A change that relies on the cookie must have the CSRF token too.
+    pub fn token<'a>(&self, method: &Method, headers: &'a HeaderMap) -> Result<&'a str> {
+        if let Some(token) = headers.get("x-auth-token") {
+            return Ok(token.to_str().unwrap_or_default());
+        }
+        // Other applications on the host may have set cookies that are not ASCII.
+        let cookies =
+            headers.get_all(header::COOKIE).into_iter().flat_map(|line| line.as_bytes().split(|b| *b == b';'));
+        let token = cookies
+            .filter_map(|cookie| str::from_utf8(cookie).ok())
+            .find_map(|cookie| cookie.trim().strip_prefix(&self.name)?.strip_prefix('='))
+            .ok_or_else(|| Error::new(ErrorCode::Unauthenticated, "Sign in, or send a token in X-Auth-Token."))?;
+        let sent = headers.get("x-csrf-token").and_then(|value| blake3::Hash::from_hex(value).ok());
+        if method.is_safe() || sent == Some(csrf_token(token)) {
+            return Ok(token);
+        }
+        Err(Error::new(ErrorCode::Csrf, "The X-CSRF-Token header is missing or wrong. Reload the page."))
+    }
+}
+
+/// Derives a value that only the session's own pages can learn. It compares in constant time.
+pub fn csrf_token(token: &str) -> blake3::Hash {
+    blake3::derive_key("ashlar admin API CSRF token", token.as_bytes()).into()
+}

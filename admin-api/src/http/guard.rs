@@ -1,0 +1,107 @@
+//! Authenticates a request and checks its permission, before the handler sees it.
+
+use super::API_PATH;
+use crate::Admin;
+use crate::error::{Error, Result};
+use ashlar_volume_api::core::{Caller, Fault, access_rule};
+use ashlar_wire_control::on_behalf_of;
+use axum::extract::{FromRequestParts, Request, State};
+use axum::http::request::Parts;
+use axum::middleware::Next;
+use axum::response::Response;
+use serde::Serialize;
+use std::sync::Arc;
+
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Permission {
+    SeeVolumes,
+    ChangeVolumes,
+    SeeCluster,
+    ChangeCluster,
+}
+
+impl Permission {
+    pub fn is_held_by(self, caller: &Caller) -> bool {
+        let has_scope = caller.sees_all() || !caller.project_id.is_empty();
+        match self {
+            Permission::SeeVolumes => has_scope && caller.is_reader(),
+            Permission::ChangeVolumes => has_scope && caller.is_member(),
+            Permission::SeeCluster => caller.sees_all(),
+            Permission::ChangeCluster => caller.is_admin(),
+        }
+    }
+
+    pub fn check(self, caller: &Caller) -> Result<()> {
+        let needed = match self {
+            _ if self.is_held_by(caller) => return Ok(()),
+            Permission::SeeVolumes => "a role in a project, or the role of an administrator or auditor",
+            Permission::ChangeVolumes => "the role of a project member or an administrator",
+            Permission::SeeCluster => "the role of an administrator or auditor",
+            Permission::ChangeCluster => "the role of an administrator",
+        };
+        Err(Error::forbidden(format!("This requires {needed}.")))
+    }
+}
+
+/// An admitted request.
+#[derive(Clone)]
+pub struct Call {
+    pub admin: Arc<Admin>,
+    pub caller: Caller,
+}
+
+impl<S: Sync> FromRequestParts<S> for Call {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Call> {
+        parts.extensions.remove().ok_or_else(|| Fault::unauthorized().into())
+    }
+}
+
+pub async fn admit(
+    State((admin, permission)): State<(Arc<Admin>, Permission)>,
+    request: Request,
+    next: Next,
+) -> Result<Response> {
+    let (mut head, body) = request.into_parts();
+    let is_read = head.method.is_safe();
+    let caller = authenticate(&admin, admin.cookie.token(&head.method, &head.headers)?, is_read).await?;
+    let path = format!("{API_PATH}{}", head.uri.path());
+    if !caller.may_request(access_rule::BLOCK_STORAGE, head.method.as_str(), &path) {
+        return Err(Fault::outside_access_rules().into());
+    }
+    permission.check(&caller)?;
+    // The name is shortened so that the id always fits into the audit entry.
+    let user = format!("{:.40} ({})", caller.user_name, caller.user_id);
+    head.extensions.insert(Call { admin: admin.clone(), caller });
+    let handler = next.run(Request::from_parts(head, body));
+    if is_read {
+        let mut response = handler.await;
+        if let Some(since) = admin.monitor.stale_since() {
+            response.headers_mut().insert("x-ashlar-stale-since", since.into());
+        }
+        return Ok(response);
+    }
+    // A change of several steps must not stop halfway when the client disconnects.
+    let change = tokio::spawn(async move {
+        let response = on_behalf_of(user, handler).await;
+        if response.status().is_success() {
+            admin.monitor.invalidate();
+        }
+        response
+    });
+    change.await.map_err(|_| Fault::unavailable("The API is shutting down. The request may have taken effect.").into())
+}
+
+/// The built-in identity needs the metadata service. During an outage its last known state admits reads, but no changes.
+async fn authenticate(admin: &Admin, token: &str, is_read: bool) -> Result<Caller> {
+    let current = admin.logins.caller(token, None);
+    if !is_read {
+        return Ok(admin.monitor.unless_lasting_outage(current).await??);
+    }
+    match admin.monitor.unless_outage(current).await {
+        Ok(caller) => Ok(caller?),
+        Err(_) => Ok(admin.logins.last_known_caller(token).await?),
+    }
+}

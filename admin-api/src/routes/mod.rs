@@ -1,0 +1,103 @@
+//! The table of routes, grouped by the permission that they require. A handler's doc comment is its OpenAPI description.
+
+mod attach;
+mod backups;
+mod bin;
+mod charts;
+mod clients;
+mod drain;
+mod health;
+mod jobs;
+mod latency;
+mod logs;
+mod maintenance;
+pub mod openapi;
+mod overview;
+mod paging;
+mod pools;
+mod session;
+mod snapshots;
+mod topology;
+mod tree;
+mod volume_changes;
+mod volumes;
+
+use crate::error::Result;
+use crate::http::{Call, Permission, RouteGroup};
+use ashlar_types::control::ControlRequest;
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, NoContent, Response};
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub fn all() -> Vec<RouteGroup> {
+    let public = OpenApiRouter::new().routes(routes!(session::sign_in, session::sign_out));
+    let see_volumes = OpenApiRouter::new()
+        .routes(routes!(session::show_session))
+        .routes(routes!(overview::show_overview))
+        .routes(routes!(charts::show_history))
+        .routes(routes!(charts::show_volume_history))
+        .routes(routes!(pools::list_volume_types))
+        .routes(routes!(volumes::list_volumes))
+        .routes(routes!(volumes::show_volume))
+        .routes(routes!(tree::show_tree))
+        .routes(routes!(jobs::list_jobs))
+        .routes(routes!(backups::list_backups));
+    let change_volumes = OpenApiRouter::new()
+        .routes(routes!(volume_changes::create_volume))
+        .routes(routes!(volume_changes::extend_volume))
+        .routes(routes!(volume_changes::delete_volume))
+        .routes(routes!(snapshots::create_snapshot))
+        .routes(routes!(snapshots::delete_snapshot))
+        .routes(routes!(snapshots::clone_snapshot))
+        .routes(routes!(snapshots::revert_volume))
+        .routes(routes!(attach::attach_volume))
+        .routes(routes!(attach::detach_volume));
+    let see_cluster = OpenApiRouter::new()
+        .routes(routes!(health::show_health))
+        .routes(routes!(topology::show_topology))
+        .routes(routes!(drain::plan_drain))
+        .routes(routes!(pools::list_pools))
+        .routes(routes!(latency::show_latency))
+        .routes(routes!(bin::list_bin))
+        .routes(routes!(logs::list_events))
+        .routes(routes!(logs::list_audit));
+    let change_cluster = OpenApiRouter::new()
+        .routes(routes!(health::mute_check))
+        .routes(routes!(health::unmute_check))
+        .routes(routes!(drain::start_drain, drain::undo_drain))
+        .routes(routes!(maintenance::enter_maintenance, maintenance::exit_maintenance))
+        .routes(routes!(volume_changes::set_qos))
+        .routes(routes!(bin::restore_volume))
+        .routes(routes!(bin::purge_volume))
+        .routes(routes!(jobs::pause_job))
+        .routes(routes!(jobs::resume_job))
+        .routes(routes!(jobs::cancel_job));
+    vec![
+        (None, public),
+        (Some(Permission::SeeVolumes), see_volumes),
+        (Some(Permission::ChangeVolumes), change_volumes),
+        (Some(Permission::SeeCluster), see_cluster),
+        (Some(Permission::ChangeCluster), change_cluster),
+    ]
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct Created {
+    id: String,
+}
+
+impl IntoResponse for Created {
+    fn into_response(self) -> Response {
+        (StatusCode::CREATED, Json(self)).into_response()
+    }
+}
+
+/// Sends a change to the metadata service.
+async fn apply(call: &Call, request: ControlRequest) -> Result<NoContent> {
+    call.admin.control.request(request).await?;
+    Ok(NoContent)
+}
