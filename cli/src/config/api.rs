@@ -46,6 +46,12 @@ pub struct ApiConfig {
     /// With the master key, which seals the keys of encrypted volumes: the same for all instances. Without it none are made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master_key_file: Option<PathBuf>,
+    /// Where to serve metrics: `IP:PORT`, `IP:FIRST-LAST` or `off`. The default is a free port on loopback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics_listen: Option<String>,
+    /// Keeps the dashboard's charts over restarts. The default is beside `openrc`, or else in systemd's state directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_file: Option<PathBuf>,
     /// Turns on HTTPS. Without it the API serves plain HTTP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsConfig>,
@@ -145,6 +151,18 @@ impl ApiConfig {
         format!("{}{IDENTITY_PATH}", self.endpoint())
     }
 
+    pub fn dashboard_url(&self) -> String {
+        format!("{}{}", self.endpoint(), ashlar_admin_api::DASHBOARD_PATH)
+    }
+
+    /// Returns `history_file` or its default.
+    pub fn history_path(&self) -> Option<PathBuf> {
+        const NAME: &str = "api-history";
+        let beside_openrc = || Some(self.openrc.as_ref()?.with_file_name(NAME));
+        let of_systemd = || Some(std::env::split_paths(&std::env::var_os("STATE_DIRECTORY")?).next()?.join(NAME));
+        self.history_file.clone().or_else(beside_openrc).or_else(of_systemd)
+    }
+
     /// Where backups are kept, if they are.
     pub fn repository(&self) -> Result<Option<Repository>, CliError> {
         let failed = |place: String, source| CliError::Repository { place, source };
@@ -173,6 +191,10 @@ impl ApiConfig {
         self.mds.iter().try_for_each(|address| check_address("mds", address))?;
         self.public_endpoint.iter().try_for_each(|url| check_url("public_endpoint", url))?;
         self.check_tls()?;
+        ashlar_metrics::check_listen(self.metrics_listen.as_deref())?;
+        if self.history_file.as_ref().is_some_and(|path| !path.is_absolute()) {
+            return Err("history_file: is not an absolute path".to_owned());
+        }
         if self.connections_max == 0 {
             return Err("connections_max: must be at least 1".to_owned());
         }
@@ -265,6 +287,8 @@ mod tests {
         assert!(refused(|c, _| c.connections_max = 0).starts_with("connections_max:"));
         assert!(refused(|c, _| c.master_key_file = Some("key".into())).starts_with("master_key_file:"));
         assert!(refused(|c, _| c.openrc = Some("openrc".into())).starts_with("openrc:"));
+        assert!(refused(|c, _| c.history_file = Some("history".into())).starts_with("history_file:"));
+        assert!(refused(|c, _| c.metrics_listen = Some("on".into())).starts_with("metrics_listen:"));
         let s3 = |url: &str| Some(S3Options { url: url.to_owned(), ..S3Options::default() });
         assert_eq!(ApiConfig { backup_s3: s3("s3://b/p"), ..config.clone() }.refusal(), None);
         let wrong = ApiConfig { backup_s3: s3("b"), ..config.clone() };

@@ -1,7 +1,8 @@
-//! `ashlar api`: serves the volume API, and works on its tasks.
+//! `ashlar api`: serves the volume API, the administration API and the dashboard, and works on the volume API's tasks.
 
 mod certificate_files;
 mod cluster_certificate;
+mod metrics;
 mod tls;
 
 use super::{asked_to_end, main_runtime};
@@ -13,12 +14,13 @@ use crate::error::CliError;
 use crate::output::Output;
 use crate::up::host_name;
 use crate::{master_key, nbd_probe, openrc};
+use ashlar_admin_api::{Admin, ApiMetrics};
 use ashlar_trust::Role;
 use ashlar_types::ClusterId;
 use ashlar_volume_api::core::Fault;
 use ashlar_volume_api::core::secret::seal::MasterKey;
 use ashlar_volume_api::glance::{GlanceOptions, Images};
-use ashlar_volume_api::http::{Api, Authenticate, ServeLimits, app, identity_routes, key_manager_routes, serve, whole};
+use ashlar_volume_api::http::{Api, Logins, ServeLimits, app, identity_routes, key_manager_routes, serve, whole};
 use ashlar_volume_api::keystone::{Keystone, KeystoneOptions};
 use ashlar_volume_api::nova::{Nova, NovaOptions};
 use ashlar_volume_api::service::{Identity, NbdProbe, Parts, ProbeFuture, Service};
@@ -69,8 +71,8 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
     let control = Control::of_daemon(&config.mds, config.credentials.as_deref(), Role::Api, None)?;
     tokio::spawn(control.client().clone().keep_renewed());
     let mut ended = std::pin::pin!(asked_to_end());
-    let tls = tokio::select! {
-        tls = tls::start(&config, &control) => tls?,
+    let (tls, https) = tokio::select! {
+        tls = tls::start(&config, &control) => tls?.unzip(),
         ended = &mut ended => return ended,
     };
     let cluster = tokio::select! {
@@ -92,7 +94,7 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
     // Before the identity begins: who finds the port taken leaves nothing behind.
     let listener = TcpListener::bind(config.listen).await.map_err(daemon("cannot listen on the `listen` address"))?;
     check_master_key(&service).await?;
-    let (authenticate, identity): (Arc<dyn Authenticate>, _) = match &config.keystone {
+    let (logins, identity): (Arc<dyn Logins>, _) = match &config.keystone {
         Some(keystone) => (Arc::new(ask_keystone(keystone)?), None),
         None => {
             let identity = Arc::new(Identity::new(service.clone(), config.identity_url()));
@@ -101,14 +103,25 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
     };
     let api = Api {
         service: service.clone(),
-        authenticate,
+        authenticate: logins.clone(),
         gateway: config.gateway.clone().unwrap_or_default(),
         iscsi_chap: config.iscsi_chap,
         public_endpoint: config.public_endpoint.clone(),
     };
     let of_identity = identity.clone().map(|identity| identity_routes(identity, config.public_endpoint.clone()));
     let others = of_identity.unwrap_or_default().merge(key_manager_routes(&api));
-    let routes = whole(app(api), Some(others), &cluster);
+    let volume_api = app(api);
+    let admin = Admin::new(ashlar_admin_api::Options {
+        cluster,
+        control: control.client().clone(),
+        service: service.clone(),
+        logins,
+        volume_api: volume_api.clone(),
+        is_https: config.endpoint().starts_with("https:"),
+        history_file: config.history_path(),
+    });
+    let metrics = ApiMetrics::new(service.clone());
+    let routes = metrics.clone().observe(whole(volume_api, Some(others.merge(admin.routes())), &cluster));
     // Now that what stays is in its place: each password then has the same memory for its hash.
     if let Some(identity) = identity {
         begin(&config, &identity).await?;
@@ -121,7 +134,16 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
     tracing::info!(address = %config.listen, url = config.endpoint(), "serving the volume API");
     let worker = service.clone();
     let work = tokio::spawn(async move { worker.work().await });
-    serve(listener, tls, routes, limits, async { drop(ended.await) }).await;
+    tokio::spawn(admin.clone().watch_cluster());
+    let monitor = metrics::start(&config, &control, metrics, https).await;
+    let stopping = tokio::sync::Notify::new();
+    // This runs while the last requests finish, so that it adds nothing to the grace period.
+    let stop = async {
+        drop(ended.await);
+        stopping.notify_one();
+        tokio::join!(monitor.stop(), admin.save_history());
+    };
+    tokio::join!(serve(listener, tls, routes, limits, stopping.notified()), stop);
     // What it leaves undone, another instance goes on with, or this one when it is back.
     work.abort();
     Ok(())

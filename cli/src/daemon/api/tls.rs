@@ -16,8 +16,10 @@ use rustls::sign::CertifiedKey;
 use std::sync::Arc;
 use tokio::sync::watch;
 
+pub(super) type Certificate = watch::Receiver<Arc<CertifiedKey>>;
+
 #[derive(Debug)]
-struct CurrentCertificate(watch::Receiver<Arc<CertifiedKey>>);
+struct CurrentCertificate(Certificate);
 
 impl ResolvesServerCert for CurrentCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
@@ -26,7 +28,10 @@ impl ResolvesServerCert for CurrentCertificate {
 }
 
 /// Gets the first certificate and starts the task that replaces it. Returns `None` if the API serves plain HTTP.
-pub(super) async fn start(config: &ApiConfig, control: &Control) -> Result<Option<Arc<ServerConfig>>, CliError> {
+pub(super) async fn start(
+    config: &ApiConfig,
+    control: &Control,
+) -> Result<Option<(Arc<ServerConfig>, Certificate)>, CliError> {
     let Some(tls) = &config.tls else { return Ok(None) };
     let current = match &tls.certificate {
         Some(certificate) => {
@@ -53,7 +58,7 @@ pub(super) async fn start(config: &ApiConfig, control: &Control) -> Result<Optio
     }
     let builder = ServerConfig::builder_with_provider(tls_provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("ring supports TLS 1.2 and 1.3").with_no_client_auth();
-    Ok(Some(Arc::new(builder.with_cert_resolver(Arc::new(CurrentCertificate(current))))))
+    Ok(Some((Arc::new(builder.with_cert_resolver(Arc::new(CurrentCertificate(current.clone())))), current)))
 }
 
 fn is_valid_for(key: &CertifiedKey, host: &str) -> bool {

@@ -1,0 +1,40 @@
+//! What an API instance exports as metrics and reports to the metadata service.
+
+use super::tls::Certificate;
+use crate::config::ApiConfig;
+use crate::control::Control;
+use crate::up::host_name;
+use ashlar_admin_api::ApiMetrics;
+use ashlar_metrics::{Daemon, Monitor, Page, Source};
+use ashlar_types::monitoring::{DaemonId, DaemonKind};
+use std::sync::Arc;
+
+pub(super) async fn start(
+    config: &ApiConfig,
+    control: &Control,
+    metrics: Arc<ApiMetrics>,
+    https: Option<Certificate>,
+) -> Monitor {
+    let control = control.client().clone();
+    let host = control.credentials().map_or_else(host_name, |own| own.identity().name.into());
+    let name = format!("{host}:{}", config.listen.port());
+    let address = if config.listen.ip().is_unspecified() { name.clone() } else { config.listen.to_string() };
+    let (id, listen) = (DaemonId::new(DaemonKind::Api, name), config.metrics_listen.clone());
+    Monitor::start(Daemon { id, host, address, listen, control }, Arc::new(ApiSource { metrics, https })).await
+}
+
+struct ApiSource {
+    metrics: Arc<ApiMetrics>,
+    https: Option<Certificate>,
+}
+
+impl Source for ApiSource {
+    async fn collect(&self, page: &mut Page) {
+        self.metrics.collect(page);
+    }
+
+    fn certificates(&self) -> Vec<(&'static str, (u64, u64))> {
+        let validity = |current: &Certificate| ashlar_trust::validity(current.borrow().end_entity_cert().ok()?).ok();
+        self.https.iter().filter_map(validity).map(|validity| ("https", validity)).collect()
+    }
+}
