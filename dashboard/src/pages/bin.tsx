@@ -1,0 +1,46 @@
+// Deleted volumes that can still be restored.
+import type { BinEntry } from "../api/schema";
+import { DialogButton } from "../components/dialog";
+import { Page } from "../components/layout";
+import { PagedList } from "../components/paged-list";
+import { Empty } from "../components/states";
+import { PurgeDialog, RestoreDialog } from "../dialogs/bin";
+import { bytes, NONE, time } from "../format";
+import { useSession } from "../state/authentication";
+
+const actions = (entry: BinEntry) => (
+  <>
+    <DialogButton class="small" dialog={<RestoreDialog entry={entry} />}>
+      Restore
+    </DialogButton>
+    <DialogButton class="small danger" dialog={<PurgeDialog entry={entry} />}>
+      Purge
+    </DialogButton>
+  </>
+);
+
+export function BinPage() {
+  const { change_cluster } = useSession();
+  return (
+    <Page title="Bin" subtitle="Deleted volumes keep their data and their space until they expire.">
+      <PagedList<BinEntry>
+        path="/bin"
+        noun="deleted volumes"
+        empty={
+          <Empty icon="bin" title="The bin is empty">
+            Volumes that are deleted with a retention period appear here.
+          </Empty>
+        }
+        columns={[
+          { title: "Name", kind: "text", cell: (entry) => <bdi>{entry.name}</bdi> },
+          { title: "Project", cell: (entry) => entry.project?.name ?? NONE },
+          { title: "Pool", cell: (entry) => entry.pool },
+          { title: "Size", kind: "number", cell: (entry) => bytes(entry.size) },
+          { title: "Deleted", cell: (entry) => time(entry.deleted_at) },
+          { title: "Expires", cell: (entry) => time(entry.expires_at) },
+          { title: "Actions", kind: "actions", cell: actions, hidden: !change_cluster },
+        ]}
+      />
+    </Page>
+  );
+}

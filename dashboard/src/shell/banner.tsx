@@ -1,0 +1,37 @@
+// The line above every page that reports an outage or the worst problem.
+import { hasCode } from "../api/client";
+import type { Resource } from "../api/poll";
+import type { Overview } from "../api/schema";
+import { Notice } from "../components/indicators";
+import { sentence, time } from "../format";
+
+function Outage({ title, since }: { title: string; since?: number }) {
+  return (
+    <Notice tone="error" role="alert">
+      <strong>{title}</strong> {since !== undefined && `Pages show the last known state, from ${time(since)}. `}
+      Changes are not possible until it returns.
+    </Notice>
+  );
+}
+
+export function Banner({
+  overview: { data, error },
+  withProblems,
+}: {
+  overview: Resource<Overview>;
+  withProblems: boolean;
+}) {
+  const since = data?.stale_since ?? data?.now;
+  if (hasCode(error, "unreachable")) return <Outage title="The API server does not respond." since={since} />;
+  if (hasCode(error, "metadata_unavailable") || data?.stale_since)
+    return <Outage title="The metadata service is down." since={since} />;
+
+  const [worst, ...others] = data?.cluster?.health.problems ?? [];
+  if (!worst || !withProblems) return null;
+  return (
+    <Notice tone={worst.severity} role="alert">
+      <strong>{sentence(worst.what)}</strong>{" "}
+      <a href="#/overview">{others.length > 0 ? `See all ${others.length + 1} problems` : "See what to do"}</a>
+    </Notice>
+  );
+}

@@ -1,0 +1,51 @@
+// The sections of the dashboard, in the order of the menu.
+import type { ComponentChildren } from "preact";
+import type { Resource } from "../api/poll";
+import type { Overview, Session } from "../api/schema";
+import type { IconName } from "../components/icon";
+import { AuditPage } from "../pages/audit";
+import { BackupsPage } from "../pages/backups";
+import { BinPage } from "../pages/bin";
+import { EventsPage } from "../pages/events";
+import { HostsPage } from "../pages/hosts";
+import { JobsPage } from "../pages/jobs";
+import { OverviewPage } from "../pages/overview";
+import { PoolsPage } from "../pages/pools";
+import { VolumePage } from "../pages/volume";
+import { VolumesPage } from "../pages/volumes";
+import type { Route } from "../state/route";
+
+interface Section {
+  id: string;
+  label: string;
+  icon: IconName;
+  forTenants?: true;
+  page: (route: Route, overview: Resource<Overview>) => ComponentChildren;
+}
+
+const SECTIONS: Section[] = [
+  {
+    id: "overview",
+    label: "Overview",
+    icon: "overview",
+    forTenants: true,
+    page: (_, overview) => <OverviewPage overview={overview} />,
+  },
+  { id: "hosts", label: "Hosts and disks", icon: "hosts", page: () => <HostsPage /> },
+  { id: "pools", label: "Pools", icon: "pool", page: () => <PoolsPage /> },
+  {
+    id: "volumes",
+    label: "Volumes",
+    icon: "volume",
+    forTenants: true,
+    page: ({ id, query }) => (id ? <VolumePage encodedId={id} /> : <VolumesPage pool={query.get("pool")} />),
+  },
+  { id: "backups", label: "Backups", icon: "backup", forTenants: true, page: () => <BackupsPage /> },
+  { id: "bin", label: "Bin", icon: "bin", page: () => <BinPage /> },
+  { id: "jobs", label: "Jobs", icon: "job", forTenants: true, page: () => <JobsPage /> },
+  { id: "events", label: "Events", icon: "event", page: () => <EventsPage /> },
+  { id: "audit", label: "Audit trail", icon: "audit", page: () => <AuditPage /> },
+];
+
+export const sectionsFor = (session: Session) =>
+  SECTIONS.filter((section) => session.see_cluster || section.forTenants);
