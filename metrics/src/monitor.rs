@@ -1,0 +1,86 @@
+//! Runs a daemon's endpoint and sends its reports.
+
+use crate::endpoint::Endpoint;
+use crate::listen::Listen;
+use crate::{Daemon, Source};
+use ashlar_types::BootId;
+use ashlar_types::control::ControlRequest;
+use ashlar_types::monitoring::{DaemonInfo, DaemonKind, DaemonReport};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Dropping it ends the endpoint and the reports without notice, as a crash would.
+#[derive(Debug)]
+#[must_use]
+pub struct Monitor {
+    tasks: JoinSet<()>,
+    stop: Arc<Notify>,
+}
+
+impl Monitor {
+    /// Never fails, and does not wait for the metadata service.
+    pub async fn start(daemon: Daemon, source: Arc<impl Source>) -> Monitor {
+        let (mut tasks, stop) = (JoinSet::new(), Arc::new(Notify::new()));
+        let endpoint = Endpoint::new(daemon, source, unix_time().as_secs());
+        match Listen::configured(endpoint.daemon.listen.as_deref()) {
+            Ok(Some(listen)) => {
+                // Bound here, so that the first report has the address.
+                let bound = endpoint.bind(&listen).await;
+                tasks.spawn(endpoint.clone().serve(listen, bound));
+            }
+            Ok(None) => {}
+            Err(error) => tracing::error!(%error, "cannot serve metrics"),
+        }
+        tasks.spawn(send_reports(endpoint, stop.clone()));
+        Monitor { tasks, stop }
+    }
+
+    /// Sends a last report, so that the daemon's silence does not count as a failure. Takes a second at most.
+    pub async fn stop(mut self) {
+        self.stop.notify_one();
+        // Only the reporting task ever finishes.
+        let _ = tokio::time::timeout(PERIOD, self.tasks.join_next()).await;
+    }
+}
+
+async fn send_reports(endpoint: Arc<Endpoint<impl Source>>, stop: Arc<Notify>) {
+    let Endpoint { daemon, source, address, .. } = &*endpoint;
+    let boot = BootId(unix_time().as_nanos() as u64);
+    let mut ticker = tokio::time::interval(PERIOD);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut is_last = false;
+    while !is_last {
+        is_last = tokio::select! {
+            biased;
+            () = stop.notified() => true,
+            _ = ticker.tick() => false,
+        };
+        let info = DaemonInfo {
+            // The leader would refuse the whole report for a control character.
+            host: daemon.host.replace(char::is_control, "?"),
+            address: daemon.address.clone(),
+            metrics_address: address.get().cloned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            certificates: daemon.certificates(&**source),
+        };
+        let mut report = DaemonReport::new(daemon.id.clone(), boot, info, 0);
+        source.report(&mut report).await;
+        report.is_stopping = is_last && matches!(daemon.id.kind, DaemonKind::Gateway | DaemonKind::Api);
+        // Read last, because the leader takes any delay for clock skew.
+        report.unix_ms = unix_time().as_millis() as u64;
+        // Failures are normal during an election, and with a leader of an older version.
+        if let Err(error) = daemon.control.request_within(ControlRequest::DaemonReport(Box::new(report)), PERIOD).await
+        {
+            tracing::debug!(%error, "cannot send the daemon's report to the metadata service");
+        }
+    }
+}
+
+fn unix_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
