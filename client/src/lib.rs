@@ -12,5 +12,5 @@ pub mod shell;
 
 pub use shell::{
     AttachError, Cluster, Control, Disk, DiskId, DiskState, Gateway, GatewayOptions, Observer, OpenError, OpenVolume,
-    SizeMark, Volume,
+    SizeMark, Volume, VolumeMonitor,
 };

@@ -8,6 +8,7 @@ mod bucket;
 #[cfg(test)]
 mod tests;
 
+use super::Delay;
 use ashlar_types::export::Terms;
 use ashlar_types::qos::{Limits, Rate};
 use ashlar_types::{BlockOp, BlockRequest, Tick};
@@ -96,6 +97,7 @@ struct Waiter {
     number: u64,
     /// Requests of the other kind up to this number go first (M2).
     behind: u64,
+    since: Tick,
     demand: Demand,
     request: BlockRequest,
 }
@@ -108,6 +110,7 @@ pub struct Limiter {
     queues: [VecDeque<Waiter>; 2],
     last_number: u64,
     filled_at: Tick,
+    delay: Delay,
 }
 
 impl Limiter {
@@ -152,7 +155,8 @@ impl Limiter {
         let behind = others.find(|(age, other)| *age == COMPARED_MAX || overlaps(&other.demand));
         let behind = behind.map_or(0, |(_, other)| other.number);
         self.last_number += 1;
-        self.queues[demand.kind as usize].push_back(Waiter { number: self.last_number, behind, demand, request });
+        let waiter = Waiter { number: self.last_number, behind, since: now, demand, request };
+        self.queues[waiter.demand.kind as usize].push_back(waiter);
         None
     }
 
@@ -161,9 +165,15 @@ impl Limiter {
         self.fill(now);
         let ready = self.heads().filter(|head| self.ready_at(&head.demand) <= now);
         let kind = ready.min_by_key(|head| head.number)?.demand.kind;
-        let Waiter { demand, request, .. } = self.queues[kind as usize].pop_front()?;
+        let Waiter { demand, request, since, .. } = self.queues[kind as usize].pop_front()?;
+        self.delay.add(now - since);
         self.charge(&demand);
         Some(request)
+    }
+
+    /// Takes the waiting time of the requests that were released since the previous call.
+    pub(super) fn take_delay(&mut self) -> Delay {
+        std::mem::take(&mut self.delay)
     }
 
     /// When [`Limiter::release`] has something, if anything waits.

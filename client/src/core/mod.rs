@@ -10,6 +10,7 @@
 
 mod base;
 mod data;
+mod delays;
 mod fill;
 mod hint;
 mod lane;
@@ -34,6 +35,7 @@ mod window;
 mod tests;
 
 pub(crate) use data::{is_zeroes, zeroes};
+pub use delays::{Delay, Delays};
 pub use fill::{FillAction, FillKind, Filler};
 pub use limiter::Limiter;
 pub use limits::ClientLimits;
@@ -192,6 +194,11 @@ impl VolumeClient {
             of_parts.entry(request).or_insert(wait);
         }
         self.requests.waits(&of_parts, if self.router.knows_pool() { Wait::Queue } else { Wait::Metadata })
+    }
+
+    /// Takes the delays since the previous call, including those in the session's `limiter`.
+    pub(crate) fn take_delays(&mut self, limiter: &mut Limiter) -> Delays {
+        Delays { pool: self.router.grant().pool, throttled: limiter.take_delay(), osds: self.router.take_round_trips() }
     }
 
     /// The parts that have a number and no answer (R10), lowest first.

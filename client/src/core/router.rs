@@ -24,7 +24,7 @@ use super::presence::StackState;
 use super::renewal::Renewal;
 use super::stacks::Stacks;
 use super::window::Window;
-use super::{ClientAction, ClientLimits, SessionProgress};
+use super::{ClientAction, ClientLimits, Delay, SessionProgress};
 use ashlar_types::control::AttachGrant;
 use ashlar_types::view::{OsdInfo, PgConfig};
 use ashlar_types::{BlockError, ClusterId, OpNumber, OsdId, Revision, StackRevision, Tick};
@@ -57,6 +57,7 @@ pub(super) struct Router {
     keepers: keepers::Keepers,
     lanes: BTreeMap<LaneId, Lane>,
     links: BTreeMap<OsdId, Link>,
+    round_trips: BTreeMap<OsdId, Delay>,
     reach: reach::Reach,
     window: Window,
     stacks: Stacks,
@@ -100,6 +101,7 @@ impl Router {
             keepers: keepers::Keepers::default(),
             lanes: BTreeMap::new(),
             links: BTreeMap::new(),
+            round_trips: BTreeMap::new(),
             reach: reach::Reach::default(),
             window: Window::new(progress.next_number, &limits),
             next_connection: progress.next_connection,
@@ -111,6 +113,10 @@ impl Router {
 
     pub(super) fn progress(&self) -> SessionProgress {
         SessionProgress { next_number: self.window.next().0, next_connection: self.next_connection }
+    }
+
+    pub(super) fn take_round_trips(&mut self) -> BTreeMap<OsdId, Delay> {
+        std::mem::take(&mut self.round_trips)
     }
 
     pub(super) fn window(&self) -> &Window {

@@ -8,7 +8,7 @@ use super::connection::{Connection, LinkError, Open};
 use super::same_host::Target;
 use super::throttle::Throttle;
 use super::volume::{GrantedBy, Shared, request_stack};
-use crate::core::{ClientAction, ClientEvent, SessionProgress, VolumeClient};
+use crate::core::{ClientAction, ClientEvent, Delays, SessionProgress, VolumeClient};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError};
 use ashlar_types::export::Terms;
 use ashlar_types::view::ClusterView;
@@ -35,6 +35,7 @@ pub(super) enum Command {
     View(Arc<ClusterView>),
     Resized(u64),
     TellWaits,
+    TakeDelays(oneshot::Sender<Delays>),
     /// The limits that hold from now on.
     Terms(Box<Terms>),
     /// None hold any more, whatever terms come.
@@ -239,6 +240,7 @@ impl Engine {
                 self.step(ClientEvent::Release(size));
             }
             Command::TellWaits => self.owes_waits = true,
+            Command::TakeDelays(reply) => _ = reply.send(self.core.take_delays(&mut self.throttle.limiter)),
             Command::View(view) => self.on_view(view),
             // Who told of a smaller size last was late: without a hold volumes only grow.
             Command::Resized(size) if size <= self.core.size() => {}

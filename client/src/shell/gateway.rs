@@ -3,7 +3,10 @@
 //!
 //! G1: at most one session of a volume is open. G2: a session number is never served from its beginning twice (R10).
 
+mod monitors;
 mod questions;
+
+pub use monitors::VolumeMonitor;
 
 use super::base::Bases;
 use super::cluster::{Cluster, wrong_answer};

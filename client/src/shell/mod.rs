@@ -21,6 +21,6 @@ pub use crate::core::SizeMark;
 pub use cluster::Cluster;
 pub use control::{Control, ControlFuture};
 pub use disk::{AttachError, Disk};
-pub use gateway::{Gateway, GatewayOptions, OpenVolume};
+pub use gateway::{Gateway, GatewayOptions, OpenVolume, VolumeMonitor};
 pub use observer::{DiskId, DiskState, Observer};
 pub use volume::{OpenError, Volume};

@@ -5,7 +5,7 @@ use super::cluster::{Cluster, wrong_answer};
 use super::engine::{Command, Engine};
 use super::observer::{DiskId, DiskState};
 use super::worker::request_work;
-use crate::core::{ClientLimits, KnownSize, SessionProgress, SizeMark, StackState, VolumeClient};
+use crate::core::{ClientLimits, Delays, KnownSize, SessionProgress, SizeMark, StackState, VolumeClient};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
 use ashlar_types::export::Terms;
 use ashlar_types::{
@@ -228,6 +228,13 @@ impl Volume {
     pub(super) fn lift_limits(&self) {
         // An engine that has ended limits nothing.
         let _ = self.commands.send(Command::LiftLimits);
+    }
+
+    pub(super) fn take_delays(&self) -> oneshot::Receiver<Delays> {
+        let (reply, receiver) = oneshot::channel();
+        // If the engine has ended, the receiver fails.
+        let _ = self.commands.send(Command::TakeDelays(reply));
+        receiver
     }
 
     /// Whether the attachment was lost; all requests fail then.

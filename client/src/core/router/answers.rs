@@ -225,7 +225,9 @@ impl Router {
     pub(super) fn take_out(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) -> Option<Part> {
         let part = self.window.settle(number)?;
         let lane = self.lanes.entry(part.lane).or_default();
-        if part.sent.is_none() {
+        if let Some(sent) = part.sent {
+            self.round_trips.entry(sent.osd).or_default().add(now - sent.at);
+        } else {
             lane.waiting.remove(&number);
         }
         lane.answered(number);
