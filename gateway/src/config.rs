@@ -45,6 +45,12 @@ pub struct GatewayConfig {
     /// Jobs that it works on at a time, at most 64; with 0 it leaves them to others. Default 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs_max: Option<usize>,
+    /// Where to serve Prometheus metrics: `IP:PORT`, `IP:FIRST-LAST` or `off`. Default: a free port on loopback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics_listen: Option<String>,
+    /// How many of the busiest volumes get their own metrics, at most 10,000. Default 500.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics_volumes_max: Option<usize>,
 }
 
 /// Absolute paths of PEM files, read when the gateway starts or is restarted in place.
@@ -181,6 +187,10 @@ impl GatewayConfig {
         if self.clone_cache_bytes.is_some_and(|bytes| bytes > 1 << 40) {
             return Err("clone_cache_bytes: must be at most 1 TiB".to_owned());
         }
+        ashlar_metrics::check_listen(self.metrics_listen.as_deref())?;
+        if self.metrics_volumes_max.is_some_and(|volumes| volumes > 10_000) {
+            return Err("metrics_volumes_max: must be at most 10000".to_owned());
+        }
         match self.jobs_max.is_some_and(|jobs| jobs > 64) {
             true => Err("jobs_max: must be at most 64".to_owned()),
             false => Ok(()),
@@ -207,6 +217,8 @@ mod tests {
             iscsi: None,
             clone_cache_bytes: None,
             jobs_max: None,
+            metrics_listen: None,
+            metrics_volumes_max: None,
         }
     }
 
@@ -263,5 +275,6 @@ mod tests {
         }
         assert!(refused(|c| c.clone_cache_bytes = Some(u64::MAX)).starts_with("clone_cache_bytes:"));
         assert!(refused(|c| c.jobs_max = Some(65)).starts_with("jobs_max:"));
+        assert!(refused(|c| c.metrics_volumes_max = Some(10_001)).starts_with("metrics_volumes_max:"));
     }
 }

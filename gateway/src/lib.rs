@@ -11,6 +11,7 @@ mod config;
 mod error;
 mod fd_store;
 mod iscsi;
+mod metrics;
 mod nbd;
 mod process;
 mod serve;

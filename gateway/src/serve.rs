@@ -5,15 +5,18 @@ use crate::config::GatewayConfig;
 use crate::error::GatewayError;
 use crate::fd_store;
 use crate::iscsi::{self, Portal};
+use crate::metrics::GatewayMetrics;
 use crate::nbd::{Clearances, InUse, Volumes};
 use crate::restart::parcel::Parcel;
 use crate::restart::{self, Door, Invocation, Wish, pause};
 use ashlar_client::{Gateway, GatewayOptions};
 use ashlar_driver_nbd::{Limits, Listen, Server, TlsServer};
+use ashlar_metrics::{Daemon, Monitor};
 use ashlar_trust::hosts::host_name;
 use ashlar_trust::{Credentials, Role};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::error_text::reasons;
+use ashlar_types::monitoring::{DaemonId, DaemonKind};
 use ashlar_types::{BootId, Level};
 use ashlar_wire_control::ControlClient;
 use rustix::rand::{GetRandomFlags, getrandom};
@@ -72,6 +75,7 @@ pub async fn serve(
         ..defaults
     };
     let clients = crate::clients::Clients::default();
+    let metrics = GatewayMetrics::new(gateway.clone(), clients.clone(), tls.as_ref(), config.metrics_volumes_max);
     let clearances = Clearances::new(control.clone(), config.name.clone());
     let in_use = InUse::new(gateway.clone(), control.clone());
     let volumes = Volumes {
@@ -102,10 +106,11 @@ pub async fn serve(
     let daemon = |what| move |source: std::io::Error| GatewayError::System { what, source };
     let address =
         server.listen_tcp(config.nbd_listen, on_tcp).await.map_err(daemon("cannot listen for NBD on nbd_listen"))?;
+    let advertised = config.nbd_advertise.clone().unwrap_or_else(|| address.to_string());
     let request = ControlRequest::RegisterGateway {
         gateway: config.name.clone(),
         boot,
-        nbd_address: config.nbd_advertise.clone().unwrap_or_else(|| address.to_string()),
+        nbd_address: advertised.clone(),
         nbd_socket: config.nbd_socket.display().to_string(),
     };
     tokio::select! {
@@ -151,6 +156,7 @@ pub async fn serve(
             None
         }
     };
+    let monitor = start_monitor(&config, &control, advertised, metrics).await;
     let door = invocation.and_then(|invocation| Door::open(&config, invocation));
     // Last, since `up` takes it for a sign that the gateway is up: by then the cluster knows its addresses.
     // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
@@ -210,9 +216,21 @@ pub async fn serve(
         }
     }
     drop(chores);
-    tokio::join!(server.shutdown(), end_iscsi(), vhost.shutdown());
+    tokio::join!(server.shutdown(), end_iscsi(), vhost.shutdown(), monitor.stop());
     gateway.shutdown().await;
     Ok(None)
+}
+
+async fn start_monitor(
+    config: &GatewayConfig,
+    control: &ControlClient,
+    address: String,
+    metrics: GatewayMetrics,
+) -> Monitor {
+    let id = DaemonId::new(DaemonKind::Gateway, &config.name);
+    let host = config.host.clone().unwrap_or_else(host_name);
+    let daemon = Daemon { id, host, address, listen: config.metrics_listen.clone(), control: control.clone() };
+    Monitor::start(daemon, Arc::new(metrics)).await
 }
 
 fn new_boot_id() -> Result<BootId, GatewayError> {

@@ -40,6 +40,7 @@ pub enum TlsError {
 #[derive(Clone, Debug)]
 pub struct TlsServer {
     config: Arc<ServerConfig>,
+    certificate: Arc<[u8]>,
     thread: Arc<HandshakeThread>,
 }
 
@@ -79,6 +80,7 @@ impl TlsServer {
             }
         };
         let chain = certificates(certificate)?;
+        let certificate = chain.first().map(|own| Arc::from(&own[..])).unwrap_or_default();
         let unread = |source| TlsError::Read { what: "a private key", path: key.to_owned(), source };
         let secret = PrivateKeyDer::from_pem_file(key).map_err(unread)?;
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -89,7 +91,12 @@ impl TlsServer {
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         let thread = HandshakeThread::start().map_err(TlsError::Thread)?;
-        Ok(TlsServer { config: Arc::new(config), thread: Arc::new(thread) })
+        Ok(TlsServer { config: Arc::new(config), certificate, thread: Arc::new(thread) })
+    }
+
+    /// The server's own certificate, in DER.
+    pub fn certificate(&self) -> &[u8] {
+        &self.certificate
     }
 
     /// Returns when what handshakes have to compute by now is done.

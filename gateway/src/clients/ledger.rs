@@ -1,6 +1,7 @@
 //! The account of one client's requests: rates, latencies, and what the slow ones waited for. No clock and no I/O; its size is bounded by
 //! what the client has in flight.
 
+use super::Totals;
 use crate::report::{Client, Latency, SLOW_MS, SlowRequest, Traffic, Waited, Who};
 use ashlar_types::{BlockOp, Histogram, Wait};
 use std::collections::VecDeque;
@@ -36,6 +37,8 @@ pub struct Ledger<T> {
     slow_requests: u64,
     /// With their ends, latest first.
     slow: VecDeque<(Request, Instant)>,
+    /// Since the metrics last took them.
+    totals: Option<Box<Totals>>,
 }
 
 struct Request {
@@ -59,7 +62,7 @@ impl<T> Ledger<T> {
     pub fn new(now: Instant) -> Ledger<T> {
         let (open, free, slow) = Default::default();
         let windows = [Window::new(now), Window::new(now)];
-        Ledger { connected: now, open, free, windows, requests: 0, errors: 0, slow_requests: 0, slow }
+        Ledger { connected: now, open, free, windows, requests: 0, errors: 0, slow_requests: 0, slow, totals: None }
     }
 
     /// Gives its key.
@@ -94,10 +97,17 @@ impl<T> Ledger<T> {
         self.free.push(key as usize);
         let took = now.saturating_duration_since(request.began);
         let (bytes, latencies) = &mut **self.windows[1].done[request.kind as usize].get_or_insert_default();
-        latencies.add(took.as_micros() as u64);
-        if is_done && !matches!(request.kind, Kind::Other) {
-            *bytes += request.bytes;
+        let micros = took.as_micros() as u64;
+        let moved = if is_done && !matches!(request.kind, Kind::Other) { request.bytes } else { 0 };
+        latencies.add(micros);
+        *bytes += moved;
+        let totals = self.totals.get_or_insert_default();
+        match request.kind {
+            Kind::Read => totals.read.add(moved, micros),
+            Kind::Write => totals.write.add(moved, micros),
+            Kind::Other => totals.others += 1,
         }
+        totals.errors += u64::from(!is_done);
         self.requests += 1;
         self.errors += u64::from(!is_done);
         if took >= SLOW {
@@ -106,6 +116,11 @@ impl<T> Ledger<T> {
             self.slow.push_front((request, now));
         }
         asker
+    }
+
+    /// Takes the counts of the requests that have completed since the previous call.
+    pub fn take_totals(&mut self) -> Option<Box<Totals>> {
+        self.totals.take()
     }
 
     pub fn has_older_than(&self, now: Instant, age: Duration) -> bool {

@@ -2,6 +2,9 @@
 //! Why so: docs/internals/gateway.md#meters.
 
 mod ledger;
+mod totals;
+
+pub use totals::{Totals, Transfers};
 
 use crate::report::{Report, SLOW_MS, Who};
 use ashlar_types::control::ControlRequest;
@@ -29,9 +32,18 @@ pub struct Clients {
     busy: Accounts,
     /// One has come among them. While there is none, nothing wakes the gateway for samples.
     got_busy: Arc<Notify>,
+    /// The last counts of clients that have gone, until the metrics take them.
+    departed: Arc<Mutex<BTreeMap<String, Activity>>>,
 }
 
 type Accounts = Arc<Mutex<Vec<Weak<Account>>>>;
+
+/// The requests of all clients of one export.
+#[derive(Default)]
+pub struct Activity {
+    pub completed: Totals,
+    pub in_flight: usize,
+}
 
 /// One client's.
 pub struct Meter {
@@ -44,6 +56,7 @@ pub struct Meter {
 struct Account {
     who: Who,
     state: Mutex<State>,
+    departed: Arc<Mutex<BTreeMap<String, Activity>>>,
 }
 
 struct State {
@@ -62,7 +75,7 @@ struct Metered {
 impl Clients {
     pub fn meter(&self, who: Who) -> Meter {
         let state = Mutex::new(State { ledger: Ledger::new(Instant::now()), device: None, is_busy: false });
-        let account = Arc::new(Account { who, state });
+        let account = Arc::new(Account { who, state, departed: self.departed.clone() });
         lock(&self.accounts).push(Arc::downgrade(&account));
         Meter { completions: account.clone(), account, clients: self.clone() }
     }
@@ -87,6 +100,19 @@ impl Clients {
             }
         }
         backlogs
+    }
+
+    /// Takes the activity since the previous call, by export. Idle exports are left out.
+    pub fn take_activity(&self) -> BTreeMap<String, Activity> {
+        let mut exports = std::mem::take(&mut *lock(&self.departed));
+        self.all().iter().for_each(|account| account.move_activity_to(&mut exports));
+        exports
+    }
+
+    pub fn count_by_protocol(&self) -> BTreeMap<String, usize> {
+        let mut counts = BTreeMap::new();
+        self.all().iter().for_each(|account| *counts.entry(account.who.protocol.clone()).or_default() += 1);
+        counts
     }
 
     fn all(&self) -> Vec<Arc<Account>> {
@@ -173,6 +199,24 @@ impl BlockDevice for Metered {
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
         self.meter.pass(&self.device, request, completions);
+    }
+}
+
+impl Account {
+    fn move_activity_to(&self, exports: &mut BTreeMap<String, Activity>) {
+        let ledger = &mut lock(&self.state).ledger;
+        let completed = ledger.take_totals();
+        if completed.is_some() || !ledger.is_idle() {
+            let activity = exports.entry(self.who.export.clone()).or_default();
+            activity.completed.merge(&completed.unwrap_or_default());
+            activity.in_flight += ledger.under_way();
+        }
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.move_activity_to(&mut lock(&self.departed));
     }
 }
 

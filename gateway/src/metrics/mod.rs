@@ -1,0 +1,144 @@
+//! The gateway's metrics and load reports. Each second, the counts of its clients' meters and the delays of its
+//! sessions are added up by volume.
+
+mod counters;
+mod volumes;
+
+use crate::clients::{Activity, Clients};
+use ashlar_client::core::Delays;
+use ashlar_client::{Gateway, VolumeMonitor};
+use ashlar_driver_nbd::TlsServer;
+use ashlar_metrics::{Page, Source};
+use ashlar_types::iscsi::target_name;
+use ashlar_types::monitoring::{DaemonReport, LOAD_OSDS_MAX, LOAD_VOLUMES_MAX, Load, OsdLoad, VolumeLoad};
+use counters::Counters;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+use volumes::Volumes;
+
+const VOLUMES_DEFAULT: usize = 500;
+
+pub struct GatewayMetrics {
+    gateway: Gateway,
+    clients: Clients,
+    /// `notBefore` and `notAfter` of the NBD certificate.
+    validity: Option<(u64, u64)>,
+    state: Mutex<State>,
+}
+
+struct State {
+    sampled: Instant,
+    total: Counters,
+    volumes: Volumes,
+    clients: BTreeMap<String, usize>,
+}
+
+struct Sample {
+    volume: VolumeMonitor,
+    increase: Counters,
+    delays: Delays,
+}
+
+impl GatewayMetrics {
+    pub fn new(
+        gateway: Gateway,
+        clients: Clients,
+        tls: Option<&TlsServer>,
+        volumes_max: Option<usize>,
+    ) -> GatewayMetrics {
+        let validity = tls.and_then(|tls| ashlar_trust::validity(tls.certificate()).ok());
+        let volumes = Volumes::new(volumes_max.unwrap_or(VOLUMES_DEFAULT));
+        let state = State { sampled: Instant::now(), total: Counters::default(), volumes, clients: BTreeMap::new() };
+        GatewayMetrics { gateway, clients, validity, state: Mutex::new(state) }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Moves the counts of the open volumes out of `exports`. The sessions of idle volumes are not woken.
+    async fn sample(&self, exports: &mut BTreeMap<String, Activity>) -> Vec<Sample> {
+        // Volume names have no colon, and the names of iSCSI targets do.
+        let has_targets = exports.keys().any(|export| export.contains(':'));
+        let mut asked = Vec::new();
+        for volume in self.gateway.monitors() {
+            let target = (has_targets && volume.name().snapshot.is_none())
+                .then(|| target_name(self.gateway.cluster().id(), volume.id()));
+            let names = target.into_iter().chain([volume.name().to_string()]);
+            let increase = sum(names.filter_map(|name| exports.remove(&name)));
+            if !self.state().volumes.keep(volume.name(), volume.id()) || increase.activity() > 0 {
+                asked.push((volume.take_delays(), volume, increase));
+            }
+            // There may be thousands, and this thread also serves guests.
+            tokio::task::consume_budget().await;
+        }
+        let mut samples = Vec::new();
+        for (delays, volume, increase) in asked {
+            let Some(delays) = delays.await else { continue };
+            samples.push(Sample { volume, increase: Counters { throttled: delays.throttled, ..increase }, delays });
+        }
+        samples
+    }
+
+    fn record(&self, samples: &[Sample], increase: &Counters) {
+        let view = self.gateway.cluster().view();
+        let mut state = self.state();
+        state.total.in_flight = 0;
+        state.total.merge(increase);
+        state.volumes.add(samples.iter().map(|Sample { volume, increase, delays }| {
+            (volume.name(), volume.id(), view.pools.get(&delays.pool).map_or("", |pool| pool.name.as_str()), increase)
+        }));
+    }
+}
+
+fn sum(activities: impl Iterator<Item = Activity>) -> Counters {
+    let mut sum = Counters::default();
+    for Activity { completed, in_flight } in activities {
+        sum.merge(&Counters { completed, in_flight, ..Counters::default() });
+    }
+    sum
+}
+
+impl Sample {
+    fn load(&self) -> VolumeLoad {
+        let osds = self.delays.osds.iter();
+        let mut osds: Vec<_> =
+            osds.map(|(osd, delay)| OsdLoad { osd: *osd, ops: delay.requests, micros: delay.micros }).collect();
+        osds.sort_by_key(|osd| Reverse(osd.micros));
+        osds.truncate(LOAD_OSDS_MAX);
+        VolumeLoad { volume: self.volume.id(), name: self.volume.name().to_string(), io: self.increase.load(), osds }
+    }
+}
+
+impl Source for GatewayMetrics {
+    async fn collect(&self, page: &mut Page) {
+        let state = self.state();
+        state.total.collect(page, "gateway", &[]);
+        state.volumes.collect(page);
+        let clients = page.gauge("gateway_clients", "Connections and iSCSI sessions.");
+        for protocol in ["nbd", "iscsi", "vhost-user"] {
+            clients.add(&[("protocol", protocol)], state.clients.get(protocol).copied().unwrap_or(0) as f64);
+        }
+    }
+
+    async fn report(&self, report: &mut DaemonReport) {
+        let window_ms = std::mem::replace(&mut self.state().sampled, Instant::now()).elapsed().as_millis() as u64;
+        let mut exports = self.clients.take_activity();
+        self.state().clients = self.clients.count_by_protocol();
+        let mut samples = self.sample(&mut exports).await;
+        // The exports that are left are of volumes that have been closed.
+        let mut increase = sum(exports.into_values());
+        samples.iter().for_each(|sample| increase.merge(&sample.increase));
+        self.record(&samples, &increase);
+        samples.retain(|sample| sample.increase.activity() > 0);
+        samples.sort_by_cached_key(|sample| Reverse(sample.increase.activity()));
+        let volumes = samples.iter().take(LOAD_VOLUMES_MAX).map(Sample::load).collect();
+        report.load = Some(Load { window_ms, total: increase.load(), volumes });
+    }
+
+    fn certificates(&self) -> Vec<(&'static str, (u64, u64))> {
+        self.validity.map(|validity| ("nbd", validity)).into_iter().collect()
+    }
+}
