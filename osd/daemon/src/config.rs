@@ -49,6 +49,9 @@ pub struct OsdDaemonConfig {
     /// Requests of clients that are served at a time while volumes with shares compete, 1 to 1024. Default 16.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share_depth: Option<usize>,
+    /// Where to serve Prometheus metrics: `IP:PORT`, `IP:FIRST-LAST` or `off`. Default: a free port on loopback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics_listen: Option<String>,
 }
 
 impl OsdDaemonConfig {
@@ -67,6 +70,7 @@ impl OsdDaemonConfig {
             log_bytes: None,
             index_cache_bytes: None,
             share_depth: None,
+            metrics_listen: None,
         }
     }
 
@@ -111,6 +115,8 @@ impl OsdDaemonConfig {
         if let Some(depth) = self.share_depth.filter(|depth| !(1..=1024).contains(depth)) {
             return refuse("share_depth", format!("{depth} is not within 1 to 1024"));
         }
+        ashlar_metrics::check_listen(self.metrics_listen.as_deref())
+            .or_else(|error| refuse(error.key, error.reason))?;
         check_size("capacity", self.capacity, 64 * MIB, u64::MAX >> 1)?;
         check_size("log_bytes", self.log_bytes, 4 * MIB, 16 << 30)?;
         check_size("index_cache_bytes", self.index_cache_bytes, MIB, 1 << 40)

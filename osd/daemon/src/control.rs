@@ -4,10 +4,12 @@
 //! T2: nothing here blocks the data thread; what doesn't fit into a bounded queue is dropped, and the core asks again.
 
 use crate::error::OsdError;
+use crate::metrics::OsdMetrics;
 use crate::perf_outbox::PerfOutbox;
 use crate::same_host;
 use crate::shell::{DataPort, Shared, ToControl, ToData};
 use crate::space_outbox::SpaceOutbox;
+use ashlar_metrics::{Daemon, Monitor};
 use ashlar_osd_core::SpaceNews;
 use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat};
 use ashlar_types::history::{DiskEvidence, OsdProcess};
@@ -74,6 +76,7 @@ pub(crate) struct Identity {
     pub host: String,
     /// Bytes.
     pub capacity: u64,
+    pub metrics_listen: Option<String>,
 }
 
 pub(crate) struct Control {
@@ -81,6 +84,7 @@ pub(crate) struct Control {
     client: ControlClient,
     port: DataPort,
     shared: Arc<Shared>,
+    metrics: Arc<OsdMetrics>,
     /// Processes whose connections broke.
     suspects: Mutex<BTreeMap<OsdId, BootId>>,
     suspected: Notify,
@@ -100,13 +104,20 @@ enum Ending {
 }
 
 impl Control {
-    pub(crate) fn new(identity: Identity, client: ControlClient, port: DataPort, shared: Arc<Shared>) -> Arc<Control> {
+    pub(crate) fn new(
+        identity: Identity,
+        client: ControlClient,
+        port: DataPort,
+        shared: Arc<Shared>,
+        metrics: OsdMetrics,
+    ) -> Arc<Control> {
         let tasks = Arc::new(Semaphore::new(TASKS_MAX));
         Arc::new(Control {
             identity,
             client,
             port,
             shared,
+            metrics: Arc::new(metrics),
             suspects: Mutex::default(),
             suspected: Notify::new(),
             registered: Notify::new(),
@@ -134,6 +145,7 @@ impl Control {
         let (mut views, mut is_watching) = (mpsc::channel(1).1, false);
         let mut stop = shutdown.sender.subscribe();
         let mut alive = None;
+        let mut monitor = None;
         let ending = loop {
             tokio::select! {
                 message = inbox.recv() => match message {
@@ -151,6 +163,7 @@ impl Control {
                 },
                 () = self.registered.notified(), if !is_watching => {
                     (views, is_watching) = (self.client.watch(Revision(0)), true);
+                    monitor = Some(self.start_monitor().await);
                 }
                 Some(view) = views.recv() => {
                     self.port.send(ToData::View(Box::new(view)));
@@ -167,10 +180,20 @@ impl Control {
                 let _ = tokio::time::timeout(HANDOVER_LIMIT, self.report_last_mark(&mut inbox)).await;
             }
         }
+        // The error that has ended the OSD may be newer than its last report.
+        if let Some(monitor) = monitor.filter(|_| self.metrics.media().total() > 0) {
+            monitor.stop().await;
+        }
         match ending {
             Ending::Shutdown | Ending::DataThreadEnded => Ok(()),
             Ending::Refused(source) => Err(OsdError::Refused { osd: self.identity.osd, source }),
         }
+    }
+
+    async fn start_monitor(&self) -> Monitor {
+        let Identity { osd, address, host, metrics_listen: listen, .. } = self.identity.clone();
+        let daemon = Daemon { id: osd.into(), host, address, listen, control: self.client.clone() };
+        Monitor::start(daemon, self.metrics.clone()).await
     }
 
     fn on_message(self: &Arc<Self>, message: ToControl) {
@@ -187,7 +210,10 @@ impl Control {
             ToControl::Trust(osd) => {
                 self.suspects().remove(&osd);
             }
-            ToControl::Perf(news) => self.perf().add(news),
+            ToControl::Perf(news) => {
+                self.metrics.update(&news);
+                self.perf().add(news);
+            }
             ToControl::Space(news) => self.space().add(news),
         }
     }

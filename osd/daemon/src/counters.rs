@@ -38,6 +38,8 @@ counters! {
     disk_flushes_total
     disk_discards_total
     disk_errors_total
+    /// The same without failed discards and a full host, which say nothing about the medium.
+    media_errors_total
     connections_accepted_total
     connections_refused_total
     handshakes_failed_total

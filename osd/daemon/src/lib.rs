@@ -14,12 +14,14 @@ mod error;
 mod handshake;
 mod host_space;
 mod locate;
+mod metrics;
 mod mkfs;
 mod perf_outbox;
 mod ring;
 mod same_host;
 mod shell;
 mod signature;
+mod smart;
 mod space_outbox;
 mod tls;
 
@@ -106,6 +108,7 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
         address: config.advertised(bound),
         host: config.host.clone(),
         capacity: store.capacity,
+        metrics_listen: config.metrics_listen.clone(),
     };
     tracing::info!(
         osd = config.osd.0,
@@ -120,7 +123,8 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     let (port, inbox) = DataPort::new().map_err(|source| OsdError::System { what: "eventfd", source })?;
     let (outbox, control_inbox) = tokio::sync::mpsc::channel(CONTROL_WAITING_MAX);
     let shared = Arc::new(Shared::default());
-    let control = Control::new(identity, client, port.clone(), shared.clone());
+    let metrics = metrics::OsdMetrics::new(boot, shared.clone(), smart::watch(&disk.path));
+    let control = Control::new(identity, client, port.clone(), shared.clone(), metrics);
     let control = std::thread::Builder::new()
         .name("control".into())
         .spawn(move || control.run(control_inbox, shutdown))

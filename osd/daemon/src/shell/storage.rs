@@ -97,6 +97,7 @@ impl<C: Core> Shell<C> {
             (Err(error), Op::Discard { .. }) => return self.on_discarded(id, Err(error)),
             (Err(error), op) => {
                 add(&self.shared.counters.disk_errors_total, 1);
+                add(&self.shared.counters.media_errors_total, u64::from(!is_full(&error)));
                 self.is_host_full |= is_full(&error) && !self.disk.is_block_device;
                 tracing::error!(osd = self.osd.0, "{}", self.disk.describe(&format!("{op:?}"), &error));
                 Err(DiskError { kind: error.kind(), code: error.raw_os_error() })
