@@ -118,6 +118,7 @@ pub async fn joining_config(
         cluster: Some(control.view().await?.cluster.to_string()),
         bin_window: ashlar_mds::bin_window_default(),
         osd_out_after: ashlar_mds::osd_out_after_default(),
+        metrics_listen: None,
     })
 }
 

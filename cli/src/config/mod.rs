@@ -140,6 +140,7 @@ mod tests {
             cluster: Some("c".into()),
             bin_window: "01:00-05:00".into(),
             osd_out_after: 1,
+            metrics_listen: Some("off".into()),
             join: true,
             credentials: Some("/c".into()),
             allow_plaintext: true,
@@ -151,6 +152,7 @@ mod tests {
             log_bytes: Some(1),
             index_cache_bytes: Some(1),
             share_depth: Some(1),
+            metrics_listen: Some("off".into()),
             ..OsdDaemonConfig::new("/d", OsdId(1), ClusterId(1), Vec::new())
         };
         let proof = ProofConfig { user: "u".into(), secret_file: "/s".into() };
@@ -179,6 +181,8 @@ mod tests {
             }),
             clone_cache_bytes: Some(1),
             jobs_max: Some(1),
+            metrics_listen: Some("off".into()),
+            metrics_volumes_max: Some(1),
         };
         let keystone = KeystoneConfig {
             url: "http://k/v3".into(),
@@ -207,6 +211,8 @@ mod tests {
             backup_s3: Some(s3),
             openrc: Some("/o".into()),
             master_key_file: Some("/m".into()),
+            metrics_listen: Some("off".into()),
+            history_file: Some("/h".into()),
             glance: Some(api::GlanceConfig { url: "http://g".into(), folder: "/f".into() }),
             nova: Some(api::NovaConfig { url: "http://n".into() }),
             keystone: Some(keystone),

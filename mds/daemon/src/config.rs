@@ -42,6 +42,9 @@ pub struct MdsConfig {
     /// Whoever comes without TLS may do everything, also beside `credentials` and beyond loopback: while a cluster changes over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_plaintext: bool,
+    /// Where to serve Prometheus metrics: `IP:PORT`, `IP:FIRST-LAST` or `off`. Default: loopback, on port 9747 if it is free.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics_listen: Option<String>,
 }
 
 /// A machine has started again by then.
@@ -102,6 +105,9 @@ impl MdsConfig {
         }
         if self.data_dir.as_os_str().is_empty() {
             return wrong("data_dir", "must not be empty".into());
+        }
+        if let Err(error) = ashlar_metrics::check_listen(self.metrics_listen.as_deref()) {
+            return wrong(error.key, error.reason);
         }
         let Ok(listen) = self.listen.parse::<SocketAddr>() else {
             return wrong("listen", format!("{:?} is not IP:PORT", self.listen));
@@ -182,6 +188,7 @@ mod tests {
             cluster: None,
             bin_window: bin_window_default(),
             osd_out_after: osd_out_after_default(),
+            metrics_listen: None,
             join: false,
             credentials: None,
             allow_plaintext: false,

@@ -12,6 +12,7 @@ mod config;
 mod enrolment;
 mod hosts;
 mod listener;
+mod metrics;
 mod node_thread;
 mod rotation;
 mod server;
@@ -114,8 +115,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     let (mut settings, keys) = settings_and_keys(&config)?;
     settings.may_create = may_create;
     let credentials = keys.as_ref().map(|keys| keys.credentials.clone());
-    let renewal =
-        ControlClient::with_credentials(settings.peers.values().cloned(), credentials.clone())?.keep_renewed();
+    let client = ControlClient::with_credentials(settings.peers.values().cloned(), credentials.clone())?;
     let door = listener::Door { credentials, allows_plaintext: config.allow_plaintext };
     if door.allows_plaintext {
         tracing::warn!("allow_plaintext is set: any client that can reach this node has full access");
@@ -158,7 +158,9 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     let mut server = tokio::spawn(server);
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(door.serve(incoming, accepted));
-    tasks.spawn(renewal);
+    tasks.spawn(client.clone().keep_renewed());
+    let address = settings.peers[&settings.id].clone();
+    tasks.spawn(metrics::run(settings.id, address, config.metrics_listen.clone(), client, handle.clone()));
     if let Some(credentials) = &config.credentials {
         tasks.spawn(bootstrap::run(handle.clone(), Bootstrap::path_beside(credentials), imported));
     }
