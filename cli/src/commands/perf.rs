@@ -139,7 +139,7 @@ fn section(title: &str, span: &str, stages: &PerfReport) -> String {
 }
 
 /// Three digits are more than the buckets tell apart.
-fn micros(value: f64) -> String {
+pub(super) fn micros(value: f64) -> String {
     match value {
         v if v < 9.95 => format!("{v:.1}us"),
         v if v < 9_999.5 => format!("{v:.0}us"),

@@ -1,0 +1,42 @@
+//! `ashlar metrics`: where each daemon serves its metrics.
+
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::{Output, Table};
+use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::monitoring::{DaemonKind, DaemonState, DaemonStatus};
+use serde::Serialize;
+
+#[derive(Default, Serialize)]
+struct Endpoints {
+    /// The service discovery URL of each metadata node.
+    discovery: Vec<String>,
+    daemons: Vec<Endpoint>,
+}
+
+#[derive(Serialize)]
+struct Endpoint {
+    daemon: String,
+    role: DaemonKind,
+    host: String,
+    up: bool,
+    url: Option<String>,
+}
+
+pub async fn run(control: &Control) -> Result<Output, CliError> {
+    let status = match control.ask(ControlRequest::MonitorStatus).await? {
+        ControlReply::Monitor(status) => status,
+        reply => return Err(CliError::unexpected("the daemons", &reply)),
+    };
+    let (mut endpoints, mut table) = (Endpoints::default(), Table::new(&["DAEMON", "STATE", "HOST", "METRICS"]));
+    for DaemonStatus { id, info, state, .. } in status.daemons {
+        let url_of = |path| info.metrics_address.as_ref().map(|address| format!("http://{address}/{path}"));
+        endpoints.discovery.extend(url_of("targets").filter(|_| id.kind == DaemonKind::Mds));
+        let (daemon, up, url) = (id.to_string(), state == DaemonState::Up, url_of("metrics"));
+        let cells = [daemon.as_str(), if up { "up" } else { "down" }, &info.host, url.as_deref().unwrap_or("-")];
+        table.row(cells.map(|cell| cell.escape_debug().to_string()));
+        endpoints.daemons.push(Endpoint { daemon, role: id.kind, host: info.host, up, url });
+    }
+    let discovery: Vec<String> = endpoints.discovery.iter().map(|url| format!("service discovery: {url}")).collect();
+    Ok(Output::new(format!("{}\n{}", table.render(), discovery.join("\n")), endpoints))
+}
