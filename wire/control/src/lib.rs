@@ -9,7 +9,7 @@ pub mod convert;
 mod dial;
 mod resolver;
 
-pub use client::{ControlClient, ControlClientError, HeartbeatStream, Joined};
+pub use client::{ControlClient, ControlClientError, HeartbeatStream, Joined, claimed_user, on_behalf_of};
 pub use convert::ProtoError;
 pub use dial::{DialError, Security, Untrusted, dial};
 

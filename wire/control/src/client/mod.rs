@@ -3,11 +3,13 @@
 //! doing it twice is the same as once. C2: it ends by its deadline, which for
 //! patient callers begins when a name is resolved. C3: cheap to clone; all clones share connections.
 
+mod delegation;
 mod enrol;
 mod heartbeats;
 mod nodes;
 mod watch;
 
+pub use delegation::{claimed_user, on_behalf_of};
 pub use enrol::Joined;
 pub use heartbeats::HeartbeatStream;
 
@@ -221,7 +223,7 @@ impl ControlClient {
             Err(error) => return self.on_unconnected(address, error),
         };
         let message = proto::ControlRequest::from(request.clone());
-        match client.request(message).await {
+        match client.request(delegation::with_user(message)).await {
             Ok(answer) => {
                 self.nodes.list_again(&client);
                 self.judge(address, answer.into_inner().try_into(), request.properties().is_repeatable)
