@@ -75,6 +75,11 @@ fn values_of(bucket: usize) -> (u64, u64) {
 }
 
 impl Histogram {
+    /// The smallest value and the count of each bucket that is not empty.
+    pub fn lower_bounds(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
+        self.buckets().map(|(bucket, count)| (values_of(bucket.into()).0, count))
+    }
+
     pub fn add(&mut self, value: u64) {
         self.sum = self.sum.saturating_add(value);
         self.max = self.max.max(value);

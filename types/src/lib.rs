@@ -31,6 +31,7 @@ pub mod history;
 pub mod iscsi;
 pub mod job;
 pub mod layout;
+pub mod monitoring;
 pub mod operations;
 pub mod owner;
 pub mod perf;

@@ -30,6 +30,10 @@ pub enum Access {
     Admin,
     /// Administrators and the volume API.
     Volumes,
+    /// Administrators, and the API for the daily operations that the dashboard offers.
+    Operate,
+    /// Administrators, the API and metadata nodes, which all evaluate the cluster's health.
+    Monitor,
     /// Only callers that a specific rule admits.
     ByRule,
 }

@@ -9,6 +9,7 @@ use crate::capability::KeyRing;
 use crate::daemon::{GatewayInfo, LevelReport};
 use crate::job::{JobInfo, JobWork};
 use crate::layout::MovePlan;
+use crate::monitoring::{DaemonLoad, EventPage, MonitorStatus};
 use crate::perf::OsdPerf;
 use crate::records::RecordsDelta;
 use crate::recovery::RecoveryStatus;
@@ -74,4 +75,8 @@ pub enum ControlReply {
     LayerVolumes(Vec<(LayerId, Option<VolumeId>)>),
     /// The gateway's last report; empty if it has made none lately.
     Clients(Vec<u8>),
+    Monitor(Box<MonitorStatus>),
+    /// The last window of each gateway and OSD that has reported in the last three seconds.
+    Load(Vec<DaemonLoad>),
+    Events(EventPage),
 }

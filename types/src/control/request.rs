@@ -9,6 +9,7 @@ use super::{ControlError, ControlReply};
 use crate::erasure::Code;
 use crate::export::ExportPolicy;
 use crate::layout::{FailureDomain, OsdChange, PoolSpec, Scope, Supposition};
+use crate::monitoring::{DaemonId, DaemonReport, EventCursor};
 use crate::operations::SettingChange;
 use crate::qos::Qos;
 use crate::records::{RecordKey, RecordsChange};
@@ -590,6 +591,49 @@ pub enum ControlRequest {
         osd: OsdId,
         pg: Option<PgId>,
     },
+    /// Kept in the leader's memory. The leader stores the parts that have changed and must survive it.
+    DaemonReport(Box<DaemonReport>),
+    /// Stops monitoring a gateway or an API instance until it reports again. Refused while it is up.
+    DaemonForget {
+        daemon: DaemonId,
+    },
+    /// Answered by [`ControlReply::Monitor`].
+    MonitorStatus,
+    /// Answered by [`ControlReply::Load`].
+    LoadStatus {
+        /// How many volumes to list, the busiest over all gateways. The leader lists at most 1,000.
+        volumes_max: u32,
+        /// Lists only the volume with this first id.
+        volume: Option<VolumeId>,
+    },
+    /// Read. Answered by [`ControlReply::Events`].
+    EventList {
+        cursor: EventCursor,
+        limit: u32,
+    },
+    /// Sets or replaces a [`Mute`](crate::monitoring::Mute).
+    HealthMute {
+        code: String,
+        subject: Option<String>,
+        reason: String,
+        error: bool,
+        seconds: u64,
+        /// Seconds since 1970. The leader replaces it with its own time.
+        at: u64,
+    },
+    HealthUnmute {
+        code: String,
+        subject: Option<String>,
+    },
+    /// Resets the stored error counts of an OSD's disk.
+    MediaErrorsClear {
+        osd: OsdId,
+    },
+    /// Records that the reply to `MdsBackup` was saved.
+    MdsBackupDone {
+        /// Seconds since 1970. The leader replaces it with its own time.
+        at: u64,
+    },
 }
 
 impl ControlRequest {
@@ -600,7 +644,7 @@ impl ControlRequest {
 
     /// One row for each request: how it is handled, the cluster level that it needs, and who may send it.
     pub fn properties(&self) -> RequestProperties {
-        use super::handling::Access::{Admin, ByRule, Volumes};
+        use super::handling::Access::{Admin, ByRule, Monitor, Operate, Volumes};
         use super::handling::{leader, logged, read};
         use ControlRequest as R;
         match self {
@@ -608,7 +652,7 @@ impl ControlRequest {
             R::Attach { .. } => logged(1, Volumes).with_records(),
             R::AttachmentList { .. } => read(1, Volumes),
             R::AttachmentSetPolicy { .. } => logged(3, Volumes).repeatable().with_records(),
-            R::AuditList { .. } => read(2, Admin),
+            R::AuditList { .. } => read(2, Operate),
             R::BalancePause { .. } => logged(1, Admin).repeatable(),
             R::BarrierPassed { .. } => logged(1, ByRule).repeatable(),
             R::BaseGrant { .. } => read(1, ByRule),
@@ -618,16 +662,21 @@ impl ControlRequest {
             R::BinRestore { .. } => logged(1, Volumes).with_records(),
             R::BinWipe { .. } => logged(1, Volumes).with_records(),
             R::CapabilityKeys => read(2, ByRule),
-            R::ClientsOf { .. } => leader(3, Admin).repeatable(),
+            R::ClientsOf { .. } => leader(3, Operate).repeatable(),
             R::ClientsReport { .. } => leader(3, ByRule).repeatable(),
+            R::DaemonForget { .. } => logged(5, Admin),
+            R::DaemonReport(_) => leader(5, ByRule).repeatable(),
             R::DataTlsSet { .. } => logged(2, Admin).repeatable(),
             R::Detach { .. } => logged(1, Volumes).with_records(),
+            R::EventList { .. } => read(5, Monitor),
             R::GatewayHeartbeat { .. } => leader(2, ByRule).repeatable(),
-            R::GatewayList => leader(2, Volumes).repeatable(),
+            R::GatewayList => leader(2, Monitor).repeatable(),
+            R::HealthMute { .. } => logged(5, Operate).repeatable(),
+            R::HealthUnmute { .. } => logged(5, Operate),
             R::JobCancel { .. } => logged(1, Volumes).with_records(),
             R::JobDone { .. } => logged(1, ByRule),
             R::JobGrant { .. } => read(1, ByRule),
-            R::JobList => read(1, Volumes),
+            R::JobList => read(1, Monitor),
             R::JobProgress { .. } => logged(1, ByRule).repeatable(),
             R::JobSet { .. } => logged(1, Volumes).repeatable().with_records(),
             R::JobTake { .. } => leader(1, ByRule),
@@ -635,15 +684,19 @@ impl ControlRequest {
             R::LayerVolumes { .. } => read(2, ByRule),
             R::LayersGrant { .. } => read(2, Volumes),
             R::LevelRaise { .. } => logged(2, Admin).repeatable(),
-            R::LevelStatus => leader(2, Admin).repeatable(),
+            R::LevelStatus => leader(2, Monitor).repeatable(),
+            R::LoadStatus { .. } => leader(5, Monitor).repeatable(),
             R::MdsAdd { .. } => leader(1, ByRule).repeatable(),
             R::MdsBackup => read(2, Admin),
+            R::MdsBackupDone { .. } => logged(5, Admin).repeatable(),
             R::MdsLead { .. } => leader(1, Admin).repeatable(),
             R::MdsList => leader(1, ByRule).repeatable(),
             R::MdsRemove { .. } => leader(1, Admin),
+            R::MediaErrorsClear { .. } => logged(5, Admin),
             R::MergeDone { .. } => logged(1, ByRule).repeatable(),
+            R::MonitorStatus => leader(5, Monitor).repeatable(),
             R::MoveAttachment { .. } => logged(1, Volumes).repeatable().with_records(),
-            R::MovePlan { .. } => read(1, Admin),
+            R::MovePlan { .. } => read(1, Operate),
             R::OpenAttachment { .. } => logged(1, ByRule).repeatable(),
             R::OsdAbandon { .. } => logged(2, Admin),
             R::OsdCreate { .. } => logged(1, ByRule),
@@ -659,16 +712,16 @@ impl ControlRequest {
             R::OsdsUnreachable { .. } => leader(2, ByRule).repeatable(),
             // Soon out of date; the sender repeats what still holds.
             R::PeersFailing { .. } => leader(2, ByRule),
-            R::PerfStatus => leader(1, Admin).repeatable(),
+            R::PerfStatus => leader(1, Monitor).repeatable(),
             R::PgChange { .. } => logged(1, ByRule).repeatable(),
             R::PoolCreate { code: Some(_), .. } => leader(3, Admin),
             R::PoolCreate { spec, .. } if spec.has_rule() => leader(2, Admin),
             R::PoolCreate { .. } => logged(1, Admin).with_records(),
-            R::SpaceUseOfAll => leader(1, Admin).repeatable(),
+            R::SpaceUseOfAll => leader(1, Operate).repeatable(),
             R::SettingSet { .. } => logged(5, Admin).repeatable(),
-            R::SettingList => leader(1, Admin).repeatable(),
-            R::MaintenanceEnter { .. } => logged(5, Admin).repeatable(),
-            R::MaintenanceExit { .. } => logged(5, Admin).repeatable(),
+            R::SettingList => leader(1, Monitor).repeatable(),
+            R::MaintenanceEnter { .. } => logged(5, Operate).repeatable(),
+            R::MaintenanceExit { .. } => logged(5, Operate).repeatable(),
             R::PoolDelete { .. } => logged(5, Admin).with_records(),
             R::PoolKeepDeleted { .. } => logged(1, Admin).repeatable().with_records(),
             R::PoolList => read(1, ByRule),
@@ -682,7 +735,7 @@ impl ControlRequest {
             }
             R::RecordsOf { .. } => read(1, ByRule),
             R::RecordsSince { .. } => read(1, ByRule),
-            R::RecoveryStatus => read(2, Admin),
+            R::RecoveryStatus => read(2, Monitor),
             R::RegisterGateway { .. } => logged(1, ByRule).repeatable(),
             R::ScrubCancel { .. } => logged(1, Admin).repeatable().with_records(),
             R::ScrubDone { .. } => logged(1, ByRule).repeatable(),
@@ -728,7 +781,7 @@ impl ControlRequest {
             R::VolumeWipe { .. } => logged(1, Volumes).with_records(),
             R::WipeDone { .. } => logged(1, ByRule).repeatable(),
             R::WipeForget { .. } => logged(1, Admin).with_records(),
-            R::WipeList => read(1, Volumes),
+            R::WipeList => read(1, Monitor),
         }
     }
 }

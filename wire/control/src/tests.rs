@@ -913,3 +913,26 @@ fn a_tagged_request_is_refused_if_it_is_malformed_or_too_deep_or_has_a_message()
     assert!(matches!(received(vec![0xc1]), Err(ProtoError::Tagged { .. })));
     assert!(received(ashlar_types::tagged::encode(&ControlRequest::PoolList)).is_err());
 }
+
+#[test]
+fn monitoring_messages_survive_the_wire() {
+    use ashlar_types::monitoring::*;
+    let id = DaemonId::new(DaemonKind::Gateway, "g");
+    let load = Load { volumes: vec![VolumeLoad::default()], ..Load::default() };
+    let report = DaemonReport::new(id.clone(), BootId(1), DaemonInfo::default(), 2);
+    for request in [
+        ControlRequest::DaemonReport(Box::new(DaemonReport { load: Some(load.clone()), ..report })),
+        ControlRequest::MonitorStatus,
+        ControlRequest::EventList { cursor: EventCursor::NEWEST, limit: 3 },
+    ] {
+        assert_eq!(proto::ControlRequest::from(request.clone()).try_into(), Ok(request));
+    }
+    let media = [(OsdId(1), MediaErrors::default())].into();
+    for reply in [
+        ControlReply::Monitor(Box::new(MonitorStatus { media, ..MonitorStatus::default() })),
+        ControlReply::Load(vec![DaemonLoad { id, host: "h".into(), load }]),
+        ControlReply::Events(EventPage::default()),
+    ] {
+        assert_eq!(proto::ControlReply::from(reply.clone()).try_into(), Ok(reply));
+    }
+}

@@ -1,0 +1,19 @@
+//! What daemons report to the metadata service, and what health checks, metrics and the dashboard read from it.
+//!
+//! Times are seconds since 1970 by the leader's clock unless a field says otherwise. All types travel in the
+//! [`tagged`](crate::tagged) encoding and some are stored in it, so their field names are a format.
+
+mod daemon_id;
+mod event;
+mod load;
+mod report;
+mod status;
+
+pub use daemon_id::{DaemonId, DaemonIdError, DaemonKind};
+pub use event::{EVENT_PAGE_MAX, EVENTS_MAX, Event, EventCursor, EventPage, EventSeverity};
+pub use load::{DaemonLoad, IoLoad, LOAD_OSDS_MAX, LOAD_VOLUMES_MAX, Load, OpLoad, OsdLoad, VolumeLoad};
+pub use report::{CERTIFICATES_MAX, CertificateInfo, DaemonInfo, DaemonReport, MediaCounts};
+pub use status::{
+    Capacity, CapacitySample, DaemonState, DaemonStatus, MUTE_SECONDS_MAX, MUTES_MAX, MediaErrors, MonitorStatus, Mute,
+    PoolVolumes,
+};

@@ -1,0 +1,95 @@
+//! The leader's evidence for health checks and service discovery.
+
+use super::{DaemonId, DaemonInfo, MediaCounts};
+use crate::{Name, OsdId, PoolId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+pub const MUTES_MAX: usize = 256;
+/// A year.
+pub const MUTE_SECONDS_MAX: u64 = 366 * 24 * 60 * 60;
+
+/// Below level 5 nothing is stored, so this has only what the current leader has heard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MonitorStatus {
+    pub now: u64,
+    /// How long this node has been the leader.
+    pub leading_ms: u64,
+    /// All metadata nodes, all OSDs that have started, and the gateways and API instances that have reported.
+    pub daemons: Vec<DaemonStatus>,
+    /// The OSDs that have errors or a SMART verdict.
+    pub media: BTreeMap<OsdId, MediaErrors>,
+    /// When the cluster began to store monitoring data; `None` below level 5.
+    pub recording_since: Option<u64>,
+    pub last_backup: Option<u64>,
+    /// Oldest first: hourly for the last day, and daily for the month before it.
+    pub samples: Vec<CapacitySample>,
+    /// The mutes that have not expired.
+    pub mutes: Vec<Mute>,
+    pub pools: BTreeMap<PoolId, PoolVolumes>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DaemonStatus {
+    pub id: DaemonId,
+    pub info: DaemonInfo,
+    pub state: DaemonState,
+    /// When it entered this state; `None` until that is stored.
+    pub since: Option<u64>,
+    /// The age of its last report; `None` if this leader has received none.
+    pub silent_ms: Option<u64>,
+    /// How far its clock is ahead of the leader's; `None` without several recent reports.
+    pub clock_offset_ms: Option<i64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DaemonState {
+    Up,
+    /// It has shut down cleanly. A metadata node is never in this state.
+    Stopped,
+    /// It is dead, hung or cut off.
+    Silent,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MediaErrors {
+    /// Over all processes of the OSD, since an operator last cleared them.
+    pub counts: MediaCounts,
+    pub last_error_at: Option<u64>,
+    pub smart_passed: Option<bool>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CapacitySample {
+    pub at: u64,
+    pub cluster: Capacity,
+    /// The OSDs that hold each pool's PGs, including what other pools store on them.
+    pub pools: BTreeMap<PoolId, Capacity>,
+}
+
+/// Raw bytes, summed over OSDs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Capacity {
+    pub used: u64,
+    pub total: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mute {
+    pub code: String,
+    /// `None` mutes the check for all subjects.
+    pub subject: Option<String>,
+    pub until: u64,
+    pub reason: String,
+    /// Whether it also covers errors, and not only warnings.
+    pub error: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolVolumes {
+    pub count: u64,
+    /// The first few in alphabetical order.
+    pub names: Vec<Name>,
+}
