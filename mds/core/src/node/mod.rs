@@ -17,6 +17,7 @@ mod keys;
 mod lost_log;
 mod members;
 mod mirror;
+mod monitor;
 mod passes;
 mod ready;
 mod recovery;
@@ -67,6 +68,8 @@ pub enum NodeEvent {
     OsdLevel { osd: OsdId, boot: BootId, level: Level },
     /// Seconds since 1970, about each second. Only what expires and what is stamped depends on it, nothing of the protocol; it may jump.
     WallClock { unix: u64 },
+    /// Sent once a second, with the milliseconds since 1970: the leader records what has changed in the cluster.
+    MonitorTimer { unix_ms: u64 },
     /// Random bytes that nobody else knows, first of all after each start. The keys and eras that this node proposes are derived from them.
     Entropy(Secret),
     /// The heartbeat stream of an OSD process broke: starts detection, proves nothing.
@@ -148,6 +151,7 @@ pub struct MetadataNode {
     balance: balance::Balance,
     group: group::Group,
     roster: roster::Roster,
+    monitor: monitor::Monitor,
     witnesses: witnesses::Witnesses,
     /// The highest index that another node has called committed.
     committed_elsewhere: u64,
@@ -194,6 +198,7 @@ impl MetadataNode {
             balance: balance::Balance::default(),
             group: group::Group::new(applied),
             roster: roster::Roster::default(),
+            monitor: monitor::Monitor::default(),
             witnesses: witnesses::Witnesses::default(),
             committed_elsewhere: 0,
             next_tick: None,
@@ -230,6 +235,7 @@ impl MetadataNode {
                     self.propose_own(crate::state::Command::ClockReached { now: unix });
                 }
             }
+            NodeEvent::MonitorTimer { unix_ms } => self.on_monitor_timer(now, unix_ms),
             NodeEvent::OsdConnectionLost { osd, boot } => self.detector.on_suspicion(&self.state, osd, boot),
         }
         if self.next_tick.is_none_or(|at| now >= at) {
@@ -257,6 +263,16 @@ impl MetadataNode {
     /// Raft's term: in each of them one node leads at most.
     pub fn term(&self) -> u64 {
         self.raft.raft.term
+    }
+
+    /// The highest log index that this node knows to be committed.
+    pub fn committed(&self) -> u64 {
+        self.raft.raft.raft_log.committed
+    }
+
+    /// The highest log index that this node has applied.
+    pub fn applied(&self) -> u64 {
+        self.disk.applied
     }
 
     /// What this node has applied: never wrong, perhaps not the newest.

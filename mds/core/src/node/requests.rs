@@ -1,7 +1,7 @@
 //! Requests on their way to an answer. See N2 in mod.rs.
 
 use super::{MetadataNode, NodeAction};
-use crate::state::Command;
+use crate::state::{Command, check_monitoring_texts};
 use ashlar_types::control::{
     ControlError, ControlReply, ControlRequest, Handling, OsdHeartbeat, ServiceStatus, SpaceReport,
 };
@@ -102,6 +102,10 @@ impl MetadataNode {
                 let result = self.on_heartbeat(heartbeat);
                 return self.reply(id, result, actions);
             }
+            ControlRequest::DaemonReport(report) => {
+                let result = self.on_daemon_report(now, *report);
+                return self.reply(id, result, actions);
+            }
             other => other,
         };
         if let Some(result) = self.answer_from_memory(now, &request) {
@@ -118,7 +122,7 @@ impl MetadataNode {
         {
             return self.reply(id, Err(error), actions);
         }
-        if let Err(error) = self.check_space(&request) {
+        if let Err(error) = check_monitoring_texts(&request).and_then(|()| self.check_space(&request)) {
             return self.reply(id, Err(error), actions);
         }
         if self.requests.len() >= REQUESTS_MAX {
@@ -178,6 +182,9 @@ impl MetadataNode {
             R::ClientsReport { gateway, report } => self.on_clients_report(now, gateway, report),
             R::ClientsOf { gateway } => Ok(ControlReply::Clients(self.clients_of(now, gateway))),
             R::GatewayList => self.gateways(now).map(ControlReply::Gateways),
+            R::MonitorStatus => self.monitor_status(now),
+            R::LoadStatus { volumes_max, volume } => Ok(ControlReply::Load(self.load_status(*volumes_max, *volume))),
+            R::DaemonForget { daemon } => self.on_daemon_forget(daemon)?,
             R::LevelStatus => Ok(ControlReply::Levels(self.levels(now))),
             R::LevelRaise { level, .. } if *level <= self.state.level() => {
                 Ok(ControlReply::Done { revision: self.state.view_revision() })
@@ -233,7 +240,9 @@ impl MetadataNode {
             R::VolumeToBin { at, .. }
             | R::VolumeWipe { at, .. }
             | R::BinWipe { at, .. }
-            | R::MaintenanceEnter { at, .. },
+            | R::MaintenanceEnter { at, .. }
+            | R::HealthMute { at, .. }
+            | R::MdsBackupDone { at },
             Some(unix),
         ) = (&mut request, self.wall.unix)
         {
@@ -403,6 +412,7 @@ impl MetadataNode {
             self.recovery = super::recovery::Recovery::default();
             self.balance = super::balance::Balance::default();
             self.witnesses = super::witnesses::Witnesses::default();
+            self.monitor.on_leader_change();
         }
         if !self.is_leader() {
             // Reads can be asked again elsewhere. Writes may still take effect: they wait for their entry or their deadline.

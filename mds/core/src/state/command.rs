@@ -1,5 +1,6 @@
 //! The commands of the Raft log.
 
+use super::Observation;
 use ashlar_types::capability::KeyRing;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::erasure::Code;
@@ -55,6 +56,8 @@ pub enum Command {
     OsdStarted { process: Box<OsdProcess>, mark: DiskMark, reached: DiskMark },
     /// The leader's clock says `now`, in seconds since 1970: maintenance expires, and scrub windows open or close.
     ClockReached { now: u64 },
+    /// Changes of the monitoring data at time `at`. Ignored unless that data still has this version.
+    Observed { version: u64, at: u64, observation: Box<Observation> },
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

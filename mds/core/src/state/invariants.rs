@@ -23,6 +23,7 @@ impl ClusterState {
             assert!((1..=pool.replicas).contains(&pool.min_size), "R12: min_size lies within the copies");
         }
         self.assert_scrubs();
+        self.monitoring.assert_bounded();
         let mut sessions = BTreeSet::new();
         for volume in self.volumes.values() {
             self.assert_volume(volume);

@@ -48,7 +48,11 @@ impl Command {
             | C::MoveJobsDone { .. }
             | C::PoolGrow { .. } => Level::TWO,
             C::PoolPlaced { code: Some(_), .. } => Level::THREE,
-            C::EraBegin { .. } | C::MarksRecord { .. } | C::OsdStarted { .. } | C::ClockReached { .. } => Level::FIVE,
+            C::EraBegin { .. }
+            | C::MarksRecord { .. }
+            | C::OsdStarted { .. }
+            | C::ClockReached { .. }
+            | C::Observed { .. } => Level::FIVE,
         }
     }
 }

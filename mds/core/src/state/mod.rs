@@ -30,6 +30,7 @@ mod level;
 mod merge;
 mod migrate;
 mod mode;
+mod monitoring;
 mod move_job;
 mod operations;
 mod osd;
@@ -61,12 +62,15 @@ pub use audit::AuditChange;
 pub use command::{Command, Verdict};
 pub use format::FormatError;
 pub(crate) use job::NO_GATEWAY;
+pub(crate) use monitoring::check_monitoring_texts;
+pub use monitoring::{Condition, DaemonRecord, MediaRecord, Monitoring, Notice, Observation};
 pub(crate) use recovery::FAULTS_MAX;
 pub(crate) use reserve::Demand;
 pub use restore::{Finding, RestoreError, decode_survey, encode_survey};
 
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling};
 use ashlar_types::history::OsdProcess;
+use ashlar_types::monitoring::Mute;
 use ashlar_types::operations::Operations;
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::{Barrier, ClusterView};
@@ -156,6 +160,9 @@ pub struct ClusterState {
     records: Records,
     trail: audit::Trail,
 
+    #[serde(default, skip_serializing_if = "is_default")]
+    monitoring: Monitoring,
+
     // Derived from the rest.
     #[serde(skip)]
     volume_names: BTreeMap<Name, VolumeId>,
@@ -208,6 +215,7 @@ impl ClusterState {
             terms: Default::default(),
             data_access: Default::default(),
             trail: Default::default(),
+            monitoring: Monitoring::default(),
             history: Default::default(),
             touched: Default::default(),
             census: Census::default(),
@@ -247,6 +255,7 @@ impl ClusterState {
             Command::PgsMove { moves } => self.pgs_move(&moves),
             Command::OsdSilent { osd, boot } => self.osd_silent(osd, boot),
             Command::ClockReached { now } => self.clock_reached(now),
+            Command::Observed { version, at, observation } => self.observed(version, at, *observation),
             Command::EraBegin { id } => self.era_begin(id),
             Command::MarksRecord { marks } => self.marks_record(&marks),
             Command::OsdStarted { process, mark, reached } => self.osd_started(*process, mark, reached),
@@ -262,6 +271,13 @@ impl ClusterState {
             R::SettingSet { change } => self.setting_set(change),
             R::MaintenanceEnter { host, seconds, at } => self.maintenance_enter(host, seconds, at),
             R::MaintenanceExit { host } => self.maintenance_exit(&host),
+            R::HealthMute { code, subject, reason, error, seconds, at } => {
+                self.health_mute(Mute { code, subject, reason, error, until: at.saturating_add(seconds) }, at)
+            }
+            R::HealthUnmute { code, subject } => self.health_unmute(&code, subject.as_deref()),
+            R::DaemonForget { daemon } => self.daemon_forget(&daemon),
+            R::MediaErrorsClear { osd } => self.media_errors_clear(osd),
+            R::MdsBackupDone { at } => self.mds_backup_done(at),
             R::PoolSetScope { name, scope } => self.pool_set_scope(&name, scope),
             R::OsdSetClass { osd, class } => self.osd_set_class(osd, class),
             R::LevelRaise { level, .. } => self.level_raise(level),
@@ -361,6 +377,7 @@ impl ClusterState {
             R::SnapshotGroupShow { name } => self.snapshot_group_show(name),
             R::BinList => self.bin_list(),
             R::AuditList { after } => self.audit_list(*after),
+            R::EventList { cursor, limit } => self.event_list(*cursor, *limit),
             R::MdsBackup => Ok(ControlReply::MdsBackup(self.encode())),
             R::WipeList => self.wipe_list(),
             R::AttachmentList { gateway } => Ok(ControlReply::Attachments(self.attachment_list(gateway.as_deref()))),

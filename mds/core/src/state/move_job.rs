@@ -14,9 +14,9 @@ use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MoveRecord {
-    goal: MoveGoal,
+    pub(super) goal: MoveGoal,
     before: Vec<Setting>,
-    paused: bool,
+    pub(super) paused: bool,
     /// Moves that were begun for it.
     begun: u64,
     /// PGs of those that had not ended when the last one began.
@@ -45,6 +45,10 @@ fn serves(next: &PgMove, goal: MoveGoal) -> bool {
 }
 
 impl ClusterState {
+    pub fn is_drain_job(&self, job: JobId) -> bool {
+        self.recovery.jobs.get(&job).is_some_and(|job| matches!(job.goal, MoveGoal::Drain(_)))
+    }
+
     /// An operator has changed the OSD's place from this.
     pub(super) fn begin_osd_job(&mut self, osd: OsdId, before: &OsdPlace) {
         let now = self.place(osd);

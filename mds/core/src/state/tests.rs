@@ -29,6 +29,7 @@ mod level_5;
 mod merges;
 mod migrations;
 mod modes;
+mod monitoring;
 mod operations;
 mod pgs;
 mod pool_delete;

@@ -87,3 +87,21 @@ fn a_silent_daemon_holds_the_level_unless_forced() {
     old.raise(true).expect("forced");
     assert_eq!(old.node.state().level(), Level::TWO);
 }
+
+#[test]
+fn below_level_5_reports_are_served_from_memory_and_nothing_is_stored() {
+    use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonReport, EventCursor};
+    let (mut old, id) = (Old::new(), DaemonId::new(DaemonKind::Api, "a"));
+    let before = old.node.state().clone();
+    old.give(NodeEvent::MonitorTimer { unix_ms: 1000 });
+    let report = DaemonReport::new(id.clone(), BootId(1), Default::default(), 1000);
+    old.ask(ControlRequest::DaemonReport(Box::new(report))).expect("accepted");
+    old.give(NodeEvent::MonitorTimer { unix_ms: 2000 });
+    let Ok(ControlReply::Monitor(status)) = old.ask(ControlRequest::MonitorStatus) else { panic!("refused") };
+    assert!(status.daemons.iter().any(|daemon| daemon.id == id) && status.recording_since.is_none());
+    let events = ControlRequest::EventList { cursor: EventCursor::NEWEST, limit: 1 };
+    for request in [events, ControlRequest::MdsBackupDone { at: 0 }] {
+        assert!(old.ask(request).expect_err("too early").contains("upgrade finish"));
+    }
+    assert_eq!(*old.node.state(), before);
+}

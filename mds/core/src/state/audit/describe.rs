@@ -102,7 +102,7 @@ impl Command {
             Command::KeysRotate(keys) => AuditChange::named("KeysRotate").with("number", keys.number),
             // Repeated for as long as a fault lasts; its end is recorded.
             Command::FaultsReported { .. } => return None,
-            Command::EraBegin { .. } | Command::MarksRecord { .. } => return None,
+            Command::EraBegin { .. } | Command::MarksRecord { .. } | Command::Observed { .. } => return None,
             Command::OsdStarted { process, mark, reached } => {
                 let change = AuditChange::of(&R::from((**process).clone()));
                 if mark < reached { change.with("finding", "outdated disk") } else { change }

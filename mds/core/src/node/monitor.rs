@@ -1,0 +1,204 @@
+//! Receives the daemons' reports and answers monitoring requests. Reports stay in the leader's memory, and ages count
+//! only the time in which it ran (F1). See docs/internals/control-plane.md#monitoring.
+
+mod load;
+mod observe;
+mod registry;
+
+use super::MetadataNode;
+use crate::state::check_text;
+use ashlar_types::control::{ControlError, ControlReply};
+use ashlar_types::monitoring::{
+    CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus, PoolVolumes,
+};
+use ashlar_types::{Duration, Level, PoolId, Tick};
+use std::collections::{BTreeMap, VecDeque};
+
+const API_INSTANCES_MAX: usize = 1024;
+/// Load and clock offsets of older reports are not shown.
+const REPORT_AGE_MAX: Duration = Duration::from_millis(3000);
+/// A daemon has missed a report after this time.
+const REPORT_OVERDUE: Duration = Duration::from_millis(1500);
+/// Reports that arrive closer together count as one clock sample.
+const CLOCK_SAMPLE_GAP_MIN: Duration = Duration::from_millis(200);
+const CLOCK_SAMPLES_MIN: usize = 3;
+const CLOCK_SAMPLES_MAX: usize = 5;
+/// How long a rename or a migration may be missing from the pools' volume summaries.
+const SUMMARY_AGE_MAX: Duration = Duration::from_millis(10_000);
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// The last reading of the wall clock, in milliseconds since 1970.
+    clock: Option<(Tick, u64)>,
+    heard: BTreeMap<DaemonId, Heard>,
+    summary: Option<VolumeSummary>,
+}
+
+struct Heard {
+    report: DaemonReport,
+    /// By the time for which the leader has run.
+    at: Tick,
+    /// By the clock that also runs during a pause.
+    received: Tick,
+    /// Newest first.
+    clock_offsets: VecDeque<i64>,
+    /// When the reported media errors last rose, in seconds since 1970.
+    media_changed: u64,
+}
+
+struct VolumeSummary {
+    at: Tick,
+    count: usize,
+    pools: BTreeMap<PoolId, PoolVolumes>,
+}
+
+impl Monitor {
+    pub(super) fn on_leader_change(&mut self) {
+        *self = Monitor { clock: self.clock, ..Monitor::default() };
+    }
+
+    fn unix_ms(&self, now: Tick) -> Result<u64, ControlError> {
+        let (at, unix_ms) = self.clock.ok_or(ControlError::Busy)?;
+        Ok(unix_ms.saturating_add(millis(now - at)))
+    }
+}
+
+impl Heard {
+    /// A delay only makes the sender's clock look late, so the largest offset is the most accurate.
+    fn clock_offset(&self, ran: Tick) -> Option<i64> {
+        let is_known = self.clock_offsets.len() >= CLOCK_SAMPLES_MIN && ran - self.at <= REPORT_AGE_MAX;
+        self.clock_offsets.iter().copied().max().filter(|_| is_known)
+    }
+}
+
+impl MetadataNode {
+    pub(super) fn on_daemon_report(
+        &mut self,
+        now: Tick,
+        mut report: DaemonReport,
+    ) -> Result<ControlReply, ControlError> {
+        self.check_up_to_date()?;
+        check_report(&report)?;
+        self.check_reporter(&report)?;
+        let unix_ms = self.monitor.unix_ms(now)?;
+        let (mut clock_offsets, mut media_changed, mut was_stopping) = (VecDeque::new(), unix_ms / 1000, false);
+        if let Some(last) = self.monitor.heard.remove(&report.id).filter(|last| last.report.boot == report.boot) {
+            // The reports of one process can arrive out of order.
+            was_stopping = last.report.is_stopping;
+            report.is_stopping |= was_stopping;
+            report.media = report.media.combine(last.report.media, u64::max);
+            if report.media == last.report.media {
+                media_changed = last.media_changed;
+            }
+            // A leader that was paused receives a burst of old reports.
+            if now - last.received <= REPORT_AGE_MAX {
+                clock_offsets = last.clock_offsets;
+            }
+            if now - last.received < CLOCK_SAMPLE_GAP_MIN {
+                clock_offsets.pop_front();
+            }
+        }
+        clock_offsets.truncate(CLOCK_SAMPLES_MAX - 1);
+        let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+        clock_offsets.push_front(signed(report.unix_ms) - signed(unix_ms));
+        let begins_to_stop = report.is_stopping && !was_stopping;
+        let heard = Heard { report, at: self.detector.ran(), received: now, clock_offsets, media_changed };
+        self.monitor.heard.insert(heard.report.id.clone(), heard);
+        // This report is not repeated, and the leader's own host may be shutting down.
+        if begins_to_stop {
+            self.observe(unix_ms / 1000);
+        }
+        Ok(ControlReply::Done { revision: self.state.view_revision() })
+    }
+
+    fn check_reporter(&self, DaemonReport { id, boot, .. }: &DaemonReport) -> Result<(), ControlError> {
+        let is_member = match id.kind {
+            DaemonKind::Mds => id.mds().is_some_and(|node| self.members().contains(node)),
+            DaemonKind::Osd => id.osd().is_some_and(|osd| self.state.is_present(osd, *boot)),
+            DaemonKind::Gateway => self.state.has_gateway(&id.name),
+            DaemonKind::Api => return self.check_room_for_api(id),
+        };
+        if is_member { Ok(()) } else { Err(ControlError::NotFound { what: "daemon".into(), name: id.to_string() }) }
+    }
+
+    fn check_room_for_api(&self, id: &DaemonId) -> Result<(), ControlError> {
+        let is_known = self.monitor.heard.contains_key(id) || self.state.monitoring().daemons.contains_key(id);
+        if is_known || self.front_ends().iter().filter(|id| id.kind == DaemonKind::Api).count() < API_INSTANCES_MAX {
+            return Ok(());
+        }
+        Err(ControlError::Limit(format!(
+            "at most {API_INSTANCES_MAX} API instances are monitored; remove old ones with `ashlar health forget`"
+        )))
+    }
+
+    /// Returns `None` if the request has to go through the log.
+    pub(super) fn on_daemon_forget(&mut self, id: &DaemonId) -> Option<Result<ControlReply, ControlError>> {
+        let heard = self.monitor.heard.get(id).filter(|_| registry::is_front_end(id))?;
+        if !heard.report.is_stopping && self.detector.ran() - heard.at < REPORT_OVERDUE {
+            return Some(Err(ControlError::WrongState(format!("cannot forget {id}: it is running; stop it first"))));
+        }
+        self.monitor.heard.remove(id);
+        (self.state.level() < Level::FIVE).then(|| Ok(ControlReply::Done { revision: self.state.view_revision() }))
+    }
+
+    pub(super) fn monitor_status(&mut self, now: Tick) -> Result<ControlReply, ControlError> {
+        self.check_up_to_date()?;
+        let (now, ran) = (self.monitor.unix_ms(now)? / 1000, self.detector.ran());
+        let pools = self.pool_volumes();
+        let stored = self.state.monitoring();
+        let daemons = self.daemon_records(now).into_iter().map(|(id, record)| {
+            let heard = self.monitor.heard.get(&id);
+            DaemonStatus {
+                since: stored.daemons.get(&id).filter(|old| old.state == record.state).map(|_| record.since),
+                silent_ms: heard.map(|heard| millis(ran - heard.at)),
+                clock_offset_ms: heard.and_then(|heard| heard.clock_offset(ran)),
+                id,
+                info: record.info,
+                state: record.state,
+            }
+        });
+        let media = self.media_records().into_iter().map(|(osd, record)| (osd, record.errors));
+        Ok(ControlReply::Monitor(Box::new(MonitorStatus {
+            now,
+            leading_ms: millis(ran - Tick(0)),
+            daemons: daemons.collect(),
+            media: media.filter(|(_, errors)| *errors != MediaErrors::default()).collect(),
+            recording_since: stored.since,
+            last_backup: stored.last_backup,
+            samples: stored.samples.clone(),
+            mutes: stored.mutes_at(now).cloned().collect(),
+            pools,
+        })))
+    }
+
+    /// Cached, because every health check asks for it.
+    fn pool_volumes(&mut self) -> BTreeMap<PoolId, PoolVolumes> {
+        let (at, count, state) = (self.detector.ran(), self.state.volume_count(), &self.state);
+        self.monitor.summary.take_if(|old| old.count != count || at - old.at > SUMMARY_AGE_MAX);
+        let summary =
+            self.monitor.summary.get_or_insert_with(|| VolumeSummary { at, count, pools: state.volumes_by_pool() });
+        state.pool_ids().map(|pool| (pool, summary.pools.get(&pool).cloned().unwrap_or_default())).collect()
+    }
+}
+
+fn check_report(DaemonReport { id, info, load, .. }: &DaemonReport) -> Result<(), ControlError> {
+    check_text("the daemon's name", &id.name, false)?;
+    check_text("the host name", &info.host, true)?;
+    check_text("the address", &info.address, true)?;
+    check_text("the metrics address", info.metrics_address.as_deref().unwrap_or_default(), true)?;
+    check_text("the version", &info.version, true)?;
+    check_count("certificates", info.certificates.len(), CERTIFICATES_MAX)?;
+    info.certificates.iter().try_for_each(|it| check_text("a certificate's purpose", &it.what, false))?;
+    load.as_ref().map_or(Ok(()), load::check)
+}
+
+fn check_count(what: &str, count: usize, max: usize) -> Result<(), ControlError> {
+    if count > max {
+        return Err(ControlError::Invalid(format!("the report has {count} {what}; at most {max} are allowed")));
+    }
+    Ok(())
+}
+
+fn millis(span: Duration) -> u64 {
+    span.as_micros() / 1000
+}
