@@ -3,7 +3,7 @@
 
 use ashlar_mds_core::state::ClusterState;
 use ashlar_trust::hosts::REVOKED;
-use ashlar_trust::{Certificate, Distrust, Identity, unix_now};
+use ashlar_trust::{Certificate, Distrust, Identity, Role, unix_now};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -75,6 +75,15 @@ pub(crate) fn turn_strangers_away(request: Request<()>) -> Result<Request<()>, S
 impl Caller {
     pub(crate) fn of<T>(request: &Request<T>) -> Caller {
         request.extensions().get().cloned().unwrap_or(Caller::Stranger)
+    }
+
+    /// The name for the audit trail. Only callers that authenticate users may name one.
+    pub(crate) fn audit_name(&self, user: Option<String>) -> String {
+        let has_users = match self {
+            Caller::Certified(certificate) => matches!(certificate.identity.role, Role::Api | Role::Admin),
+            other => matches!(other, Caller::Plaintext(_)),
+        };
+        user.filter(|_| has_users).map_or_else(|| self.to_string(), |user| format!("{self} for {user}"))
     }
 
     pub(crate) fn is_anonymous(&self) -> bool {

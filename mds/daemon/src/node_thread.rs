@@ -37,9 +37,18 @@ type Answer = Result<Result<ControlReply, ControlError>, Denial>;
 
 pub(crate) enum Input {
     Event(NodeEvent),
-    Request { caller: Caller, request: ControlRequest, answer: oneshot::Sender<Answer> },
+    Request { caller: Caller, user: Option<String>, request: ControlRequest, answer: oneshot::Sender<Answer> },
     View { since: Revision, answer: oneshot::Sender<ClusterView> },
+    RaftStatus(oneshot::Sender<RaftStatus>),
     Stop,
+}
+
+pub(crate) struct RaftStatus {
+    pub(crate) is_leader: bool,
+    pub(crate) has_leader: bool,
+    pub(crate) term: u64,
+    pub(crate) committed: u64,
+    pub(crate) applied: u64,
 }
 
 /// What the node tells everybody.
@@ -78,12 +87,17 @@ pub(crate) struct NodeHandle {
 
 impl NodeHandle {
     pub(crate) async fn request(&self, caller: Caller, request: ControlRequest) -> Answer {
+        self.request_for(caller, None, request).await
+    }
+
+    /// `user` is the person for whom the caller claims to act.
+    pub(crate) async fn request_for(&self, caller: Caller, user: Option<String>, request: ControlRequest) -> Answer {
         if self.space.is_waiting() {
             // The caller goes on to another node.
             return Ok(Err(ControlError::NotLeader { leader: None }));
         }
         let (answer, answered) = oneshot::channel();
-        let taken = match self.take_at_once(Input::Request { caller, request, answer }) {
+        let taken = match self.take_at_once(Input::Request { caller, user, request, answer }) {
             Some(input) => self.inputs.try_send(input),
             None => Ok(()),
         };
@@ -117,6 +131,13 @@ impl NodeHandle {
     pub(crate) async fn view_since(&self, since: Revision) -> Option<ClusterView> {
         let (answer, answered) = oneshot::channel();
         self.inputs.try_send(Input::View { since, answer }).ok()?;
+        answered.await.ok()
+    }
+
+    /// `None` when the node has stopped or is overloaded.
+    pub(crate) async fn raft_status(&self) -> Option<RaftStatus> {
+        let (answer, answered) = oneshot::channel();
+        self.inputs.try_send(Input::RaftStatus(answer)).ok()?;
         answered.await.ok()
     }
 
@@ -248,7 +269,7 @@ impl Driver {
     fn take(&mut self, input: Input) {
         match input {
             Input::Event(event) => self.step(event),
-            Input::Request { caller, mut request, answer } => {
+            Input::Request { caller, user, mut request, answer } => {
                 if let Some(refusal) = self.refusal(&caller, &mut request) {
                     let _ = answer.send(refusal);
                     return;
@@ -256,11 +277,20 @@ impl Driver {
                 self.last_request += 1;
                 self.answers.insert(self.last_request, answer);
                 self.follow_rotations(self.last_request, &request);
-                self.step(NodeEvent::RequestBy { id: self.last_request, request, by: caller.to_string() });
+                self.step(NodeEvent::RequestBy { id: self.last_request, request, by: caller.audit_name(user) });
             }
             Input::View { since, answer } => {
                 // Nobody waits any more: nothing to do.
                 let _ = answer.send(self.node.view_since(since));
+            }
+            Input::RaftStatus(answer) => {
+                let _ = answer.send(RaftStatus {
+                    is_leader: self.node.is_leader(),
+                    has_leader: self.node.leader().is_some(),
+                    term: self.node.term(),
+                    committed: self.node.committed(),
+                    applied: self.node.applied(),
+                });
             }
             Input::Stop => {
                 self.stop_at = Some(if self.node.records_marks() { now() + LAST_MARKS } else { now() });
@@ -369,6 +399,7 @@ impl Driver {
         // A machine whose clock stands before 1970 doesn't know the time.
         if let Ok(since) = SystemTime::now().duration_since(UNIX_EPOCH) {
             self.step(NodeEvent::WallClock { unix: since.as_secs() });
+            self.step(NodeEvent::MonitorTimer { unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX) });
         }
     }
 

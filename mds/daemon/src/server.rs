@@ -61,6 +61,7 @@ impl Control for ControlService {
         if let Err(refusal) = self.check_level(request.get_ref().level) {
             return Ok(Response::new(Err(refusal).into()));
         }
+        let user = ashlar_wire_control::claimed_user(&request);
         let request = ControlRequest::try_from(request.into_inner());
         let request = request.map_err(|e| Status::invalid_argument(e.to_string()))?;
         if matches!(request, ControlRequest::DataTlsSet { on: true }) && !self.demands_certificates {
@@ -68,7 +69,7 @@ impl Control for ControlService {
                  certificates first";
             return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/security.md)"))).into()));
         }
-        let mut answer = self.node.request(caller.clone(), request).await?;
+        let mut answer = self.node.request_for(caller.clone(), user, request).await?;
         if let Ok(ControlReply::MdsNodes(nodes)) = &mut answer {
             self.hosts.fill_in(nodes);
         }

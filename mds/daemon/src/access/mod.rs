@@ -14,6 +14,8 @@ use ashlar_trust::Role::{Admin, Api, Gateway, Mds, Osd};
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS};
 use ashlar_trust::{Identity, Role};
 use ashlar_types::control::{Access, ControlError, ControlRequest};
+use ashlar_types::layout::OsdChange;
+use ashlar_types::monitoring::{DaemonId, DaemonKind};
 use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::{BootId, OsdId};
 
@@ -51,7 +53,11 @@ impl Asker<'_> {
             R::ViewSince { .. } | R::MdsList | R::ServiceStatus | R::PoolList => Ok(()),
 
             R::MdsAdd { .. } => self.is(&[Admin, Mds], "add a metadata node"),
-            R::JobSet { job, .. } | R::JobCancel { job } if state.is_move_job(*job) => {
+            R::DaemonReport(report) => self.is_daemon(&report.id),
+            R::SpaceUse { volume: None } if role == Mds => Ok(()),
+            // The dashboard drains disks.
+            R::OsdSet { change: OsdChange::Out(_), .. } if role == Api => Ok(()),
+            R::JobSet { job, .. } | R::JobCancel { job } if state.is_move_job(*job) && !state.is_drain_job(*job) => {
                 self.is(&[Admin], "administer the cluster")
             }
 
@@ -115,6 +121,8 @@ impl Asker<'_> {
             other => match other.properties().access {
                 Access::Admin => self.is(&[Admin], "administer the cluster"),
                 Access::Volumes => self.is(&[Admin, Api], "manage volumes"),
+                Access::Operate => self.is(&[Admin, Api], "operate the cluster"),
+                Access::Monitor => self.is(&[Admin, Api, Mds], "monitor the cluster"),
                 Access::ByRule => allow(false, || "send a request that has no access rule".into()),
             },
         }
@@ -125,6 +133,15 @@ impl Asker<'_> {
             let roles: Vec<&str> = roles.iter().map(|role| role.word()).collect();
             format!("{what}: this requires the role {}", roles.join(" or "))
         })
+    }
+
+    fn is_daemon(&self, id: &DaemonId) -> Verdict {
+        match id.kind {
+            DaemonKind::Mds => self.is(&[Mds], "act as a metadata node"),
+            DaemonKind::Osd => self.runs(id.osd().unwrap_or_default()),
+            DaemonKind::Gateway => self.is_gateway(&id.name),
+            DaemonKind::Api => self.is(&[Api, Admin], "act as an API instance"),
+        }
     }
 
     /// Imports, exports and backups attach volumes to gateways within their own processes, under names of their own.

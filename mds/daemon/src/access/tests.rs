@@ -3,6 +3,7 @@ use ControlRequest as R;
 use ashlar_mds_core::state::Command;
 use ashlar_types::control::{AttachGrant, AttachMode, ControlReply, PgChange, Provision};
 use ashlar_types::iscsi::{IscsiInitiator, IscsiLogin, IscsiTarget};
+use ashlar_types::monitoring::{DaemonInfo, DaemonReport, EventCursor};
 use ashlar_types::records::{Condition, RecordsChange};
 use ashlar_types::{ClusterId, Epoch, PgId, Revision, VolumeId};
 use serde::Serialize;
@@ -162,10 +163,10 @@ fn a_gateway_works_on_other_volumes_only_if_its_host_takes_jobs() {
 }
 
 #[test]
-fn a_gateway_tells_of_its_own_clients_and_only_an_admin_reads_that() {
+fn a_gateway_tells_of_its_own_clients_and_no_gateway_reads_that() {
     let world = World::new();
     assert_eq!(world.allowed(&R::ClientsReport { gateway: "h2".into(), report: vec![] }), "admin:h1 api:h1 gateway:h2");
-    assert_eq!(world.allowed(&R::ClientsOf { gateway: "h2".into() }), "admin:h1");
+    assert_eq!(world.allowed(&R::ClientsOf { gateway: "h2".into() }), "admin:h1 api:h1");
 }
 
 #[test]
@@ -252,4 +253,39 @@ fn only_an_administrator_stops_the_replacement_of_an_osd() {
     world.apply(R::OsdReplace { osd: OsdId(1), with: OsdId(3) });
     let cancel = |job| R::JobCancel { job: ashlar_types::JobId(job) };
     assert_eq!([1, 2].map(|job| world.allowed(&cancel(job))), ["admin:h1", "admin:h1 api:h1"]);
+}
+
+#[test]
+fn a_daemon_reports_only_for_itself() {
+    let world = World::new();
+    let allowed = ["mds.1", "osd.2", "osd.02", "gateway.h2", "api.x"].map(|id| {
+        world.allowed(&R::DaemonReport(Box::new(DaemonReport::new(of(id), BootId(1), DaemonInfo::default(), 0))))
+    });
+    assert_eq!(allowed, ["mds:h1", "osd:h2", "", "admin:h1 api:h1 gateway:h2", "admin:h1 api:h1"]);
+}
+
+#[test]
+fn the_api_monitors_and_drains_but_cannot_remove_an_osd_or_erase_evidence() {
+    let (mut world, osd) = (World::new(), OsdId(1));
+    let events = R::EventList { cursor: EventCursor::NEWEST, limit: 1 };
+    for request in [R::MonitorStatus, R::LoadStatus { volumes_max: 1, volume: None }, events, R::RecoveryStatus] {
+        assert_eq!(world.allowed(&request), "admin:h1 api:h1 mds:h1", "{request:?}");
+    }
+    let (drain, job) = (R::OsdSet { osd, change: OsdChange::Out(true) }, ashlar_types::JobId(1));
+    world.apply(drain.clone());
+    assert!(world.0.is_move_job(job));
+    let unmute = R::HealthUnmute { code: "X".into(), subject: None };
+    for request in [drain, R::JobCancel { job }, R::MaintenanceExit { host: "h1".into() }, unmute] {
+        assert_eq!(world.allowed(&request), "admin:h1 api:h1", "{request:?}");
+    }
+    for request in [
+        R::OsdSet { osd, change: OsdChange::Weight(1) },
+        R::OsdRemove { osd },
+        R::MediaErrorsClear { osd },
+        R::DaemonForget { daemon: of("api.x") },
+        R::MdsBackup,
+        R::MdsBackupDone { at: 0 },
+    ] {
+        assert_eq!(world.allowed(&request), "admin:h1", "{request:?}");
+    }
 }
