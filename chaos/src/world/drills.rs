@@ -2,6 +2,7 @@
 //! what recovery costs. Each drill ends like any seed, with all its checks.
 
 mod coded;
+mod monitoring;
 mod operations;
 mod torn;
 

@@ -191,10 +191,14 @@ impl World {
         leaders.max_by_key(|node| node.term()).map(MetadataNode::id)
     }
 
+    /// The state of each running node.
+    pub(super) fn states(&self) -> impl Iterator<Item = &ClusterState> {
+        self.mds.values().filter_map(|m| m.node.as_ref()).map(MetadataNode::state)
+    }
+
     /// Volumes that exist, by the node that has applied most.
     pub(super) fn newest_state(&self) -> Option<&ClusterState> {
-        let states = self.mds.values().filter_map(|m| m.node.as_ref()).map(MetadataNode::state);
-        states.max_by_key(|state| state.applied()).filter(|_| !self.is_metadata_old())
+        self.states().max_by_key(|state| state.applied()).filter(|_| !self.is_metadata_old())
     }
 
     /// A snapshot must hold the whole state, including the jobs and barriers that faults have left unfinished.
