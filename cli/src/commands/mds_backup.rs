@@ -9,15 +9,16 @@ use crate::config::{self, MdsConfig};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::layout::{Layout, Service};
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::place::Place;
 use crate::setup::account::as_owner_of;
 use crate::up::site::Site;
 use crate::up::{configs, inventory};
 use crate::{private_file, process};
 use ashlar_mds::backup::{self, ClusterState, Finding, FormatError};
-use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::survey::Survey;
+use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -27,8 +28,22 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 pub async fn backup(control: &Control, file: &Path) -> Result<Output, CliError> {
     match control.clone().with_patience(PATIENCE).ask(ControlRequest::MdsBackup).await? {
-        ControlReply::MdsBackup(bytes) => save(&bytes, file),
+        ControlReply::MdsBackup(bytes) => {
+            let output = save(&bytes, file)?;
+            record_backup(control).await;
+            Ok(output)
+        }
         reply => Err(CliError::unexpected("mds backup", &reply)),
+    }
+}
+
+/// The file is good even if this fails.
+async fn record_backup(control: &Control) {
+    use ControlClientError::{NotUnderstood, Refused};
+    match control.client().request(ControlRequest::MdsBackupDone { at: 0 }).await {
+        // Clusters below level 5 do not track backups.
+        Ok(_) | Err(NotUnderstood { .. } | Refused(ControlError::WrongState(_))) => {}
+        Err(error) => note(&format!("the backup is saved, but `ashlar health` may not know of it: {error}")),
     }
 }
 
