@@ -143,14 +143,11 @@ pub struct DaemonCommand<'a> {
     pub log: &'a Path,
 }
 
-/// Logs above this many bytes are set aside as `.old` when the daemon starts.
-const LOG_BYTES_KEPT: u64 = 16 << 20;
+/// Names the file that a daemon rotates. Unlike `--log-file`, it does not keep an older binary from starting.
+pub const LOG_FILE_VARIABLE: &str = "ASHLAR_LOG_FILE";
 
 /// Starts a daemon of this very binary. It appends to its log, so that earlier runs stay readable.
 pub fn start(daemon: &DaemonCommand<'_>) -> io::Result<Child> {
-    if std::fs::metadata(daemon.log).is_ok_and(|log| log.len() > LOG_BYTES_KEPT) {
-        std::fs::rename(daemon.log, daemon.log.with_extension("log.old"))?;
-    }
     let log = OpenOptions::new().create(true).append(true).open(daemon.log)?;
     Command::new(own_program()?)
         .arg(daemon.subcommand)
@@ -159,6 +156,7 @@ pub fn start(daemon: &DaemonCommand<'_>) -> io::Result<Child> {
         .arg("--pid-file")
         .arg(daemon.pid_file)
         .arg("--own-session")
+        .env(LOG_FILE_VARIABLE, daemon.log)
         .current_dir("/")
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)

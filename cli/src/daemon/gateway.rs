@@ -19,9 +19,11 @@ pub fn run(args: &DaemonArgs, take_over: &TakeOverArgs) -> Result<Output, CliErr
     }
     // Else each corner of its memory that a request touches counts as 2 MiB. Where the kernel can't, it works as well.
     let _ = disable_transparent_huge_pages(true);
+    let mut arguments = vec!["gateway".into(), "--config".into(), (&args.config).into()];
+    arguments.extend(super::log::settings::forwarded(args));
     let invocation = Invocation {
         find_binary: process::own_program,
-        arguments: vec!["gateway".into(), "--config".into(), (&args.config).into(), "--log".into(), (&args.log).into()],
+        arguments,
         takes_over: take_over.take_over,
     };
     super::run("gateway", args, |config| {

@@ -7,6 +7,8 @@ mod log;
 pub mod mds;
 pub mod osd;
 
+pub use log::log_exit_as_json;
+
 use crate::args::DaemonArgs;
 use crate::config::{self, ConfigFile};
 use crate::error::CliError;
@@ -32,7 +34,7 @@ fn run<C: ConfigFile>(
         let _ = rustix::process::setsid();
     }
     let _held = args.pid_file.as_deref().map(process::hold_pid_file_across_exec).transpose()?;
-    log::start(&args.log)?;
+    log::start(args)?;
     abort_on_panic();
     tracing::info!(daemon = name, pid = std::process::id(), version = env!("CARGO_PKG_VERSION"), "starting");
     for line in text.lines().filter(|line| !line.is_empty()) {
