@@ -27,7 +27,6 @@ use crate::config::{self, ApiConfig};
 use crate::control::Control;
 use crate::disk::{self, NewDisk};
 use crate::error::CliError;
-use crate::health;
 use crate::layout::{Layout, Service};
 use crate::output::{Output, note};
 use crate::place::Place;
@@ -365,7 +364,7 @@ async fn wait_for_primaries(control: &Control) -> Result<(), CliError> {
     let begin = Instant::now();
     while begin.elapsed() < PGS_PATIENCE {
         let view = control.view().await?;
-        if health::summarize(&view).without_primary == 0 {
+        if ashlar_health::pgs::summarize(&view).without_primary == 0 {
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -379,9 +378,11 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
     let started: Vec<String> = services.children.keys().map(Service::to_string).collect();
     let view = services.control()?.view().await?;
     let pools: Vec<_> = view.pools.values().collect();
-    let has_tls = config::read::<ApiConfig>(&layout.config(Service::Api)).is_ok_and(|config| config.tls.is_some());
+    let api_config = config::read::<ApiConfig>(&layout.config(Service::Api)).ok();
+    let has_tls = api_config.as_ref().is_some_and(|config| config.tls.is_some());
     let scheme = if has_tls { "https" } else { "http" };
     let api = cluster.api.as_ref().map(|api| format!("{scheme}://{}/v3", api.address));
+    let dashboard = api_config.as_ref().map(ApiConfig::dashboard_url);
     let osds: Vec<_> = cluster
         .osd
         .iter()
@@ -404,6 +405,7 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
         gateway: cluster.gateway.name.clone(),
         gateways: cluster.gateways().map(|(_, gateway)| gateway_json(gateway)).collect(),
         api: api.clone(),
+        dashboard: dashboard.clone(),
         openrc: layout.openrc(),
         osds,
         pools: pools.iter().map(|pool| PoolJson { name: pool.name.clone(), replicas: pool.replicas }).collect(),
@@ -438,6 +440,14 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
     }
     if let Some(api) = &api {
         let _ = writeln!(text, "  API   {api}, for OpenStack clients: `. {}`", shell_word(&layout.openrc()));
+    }
+    if let Some(dashboard) = &dashboard {
+        // The password itself is not printed, because this output often ends up in logs.
+        let account = match api_config.and_then(|config| config.keystone) {
+            Some(_) => "with your Keystone account".to_owned(),
+            None => format!("as admin, with the password from `grep OS_PASSWORD {}`", shell_word(&layout.openrc())),
+        };
+        let _ = writeln!(text, "Dashboard: {dashboard}\n  Sign in {account}.");
     }
     let _ = writeln!(text, "Try next:");
     if Place::default_folder().ok().as_deref() != Some(layout.root()) {
@@ -495,6 +505,7 @@ struct ClusterJson {
     gateway: String,
     gateways: Vec<GatewayJson>,
     api: Option<String>,
+    dashboard: Option<String>,
     openrc: PathBuf,
     osds: Vec<OsdJson>,
     pools: Vec<PoolJson>,

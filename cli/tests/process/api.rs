@@ -3,9 +3,10 @@
 use crate::support::Cluster;
 use crate::support::nbd::Nbd;
 use crate::support::rest::{Project, ask, sign_in};
-use crate::support::tools::wait_until;
+use crate::support::tools::{run_ok, wait_until};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 use std::time::Duration;
 
 fn is_signed_in(cluster: &Cluster) -> bool {
@@ -111,4 +112,20 @@ fn a_volume_keeps_its_data_on_its_way_to_another_pool() {
     nbd.disconnect();
     let volumes = cluster.json(&["volume", "list"]);
     assert_eq!(volumes.as_array().expect("a list").len(), 1, "{volumes}");
+}
+
+#[test]
+fn up_prints_the_dashboards_address_and_a_command_that_shows_the_password() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let (up, text) = (cluster.up_again(&[]), cluster.ok(&["up"]));
+    let url = up["dashboard"].as_str().expect("a URL");
+    assert!(text.contains(&format!("Dashboard: {url}\n")), "{text}");
+    let path = url.strip_prefix(&format!("http://{}", address(&up))).expect("served by the API");
+    let (head, _) = ask(&address(&up), &format!("HEAD {path}"), "", "").expect("it answers");
+    assert!(head.starts_with("HTTP/1.1 200") && head.contains("text/html"), "{head}");
+
+    let command = text.lines().find(|line| line.contains("Sign in as admin")).and_then(|line| line.split('`').nth(1));
+    let shown = run_ok(Command::new("sh").args(["-c", command.expect("a command")]));
+    let password = shown.trim().strip_prefix("export OS_PASSWORD=").expect("a password");
+    assert!(!text.contains(password), "{text}");
 }
