@@ -9,9 +9,11 @@ mod daemon;
 mod data_path;
 mod diff;
 mod disk_list;
+mod events;
 mod gateway;
 mod generate;
 mod group;
+mod health;
 mod host;
 mod identity;
 mod iscsi;
@@ -29,6 +31,8 @@ mod qos;
 mod scrub;
 mod settings;
 mod snapshot;
+mod support_bundle;
+mod top;
 mod transfer;
 mod up;
 mod upgrade;
@@ -41,13 +45,15 @@ pub use audit::AuditCommand;
 pub use backup::{BackupCommand, VerifyArgs};
 pub use bin::{BinCommand, DeleteArgs, PurgeArgs};
 pub use chaos::{ChaosCommand, SimArgs};
-pub use daemon::DaemonArgs;
+pub use daemon::{DaemonArgs, LogFormat, log_keep, log_max_size};
 pub use data_path::{DataPathCommand, TlsState};
 pub use diff::{Compared, SnapshotDiffArgs, VolumeDiffArgs};
 pub use disk_list::DiskCommand;
+pub use events::{EventsArgs, LowestSeverity};
 pub use gateway::{GatewayAction, GatewayCommand, RestartArgs, TakeOverArgs};
 pub use generate::{GenerateCommand, Shell};
 pub use group::SnapshotGroupCommand;
+pub use health::{CheckArgs, HealthAction, HealthArgs};
 pub use host::{HostAddArgs, HostCommand, InitArgs, JoinArgs, SiteArgs};
 pub use identity::{IdentityCommand, RestoreAdminArgs};
 pub use iscsi::IscsiCommand;
@@ -65,6 +71,8 @@ pub use qos::{QosCommand, QosTarget};
 pub use scrub::ScrubArgs;
 pub use settings::{ConfigCommand, SettingKey};
 pub use snapshot::{SnapshotArg, SnapshotCommand};
+pub use support_bundle::SupportBundleArgs;
+pub use top::{TopArgs, TopOrder};
 pub use transfer::{ExportArgs, ExportFormat, ImportArgs};
 pub use up::{DownArgs, UpArgs};
 pub use upgrade::UpgradeCommand;
@@ -128,7 +136,13 @@ pub enum Command {
     /// Show the state of the cluster and any problems
     Status,
     /// List problems and their remedies; exit with 1 if there are any
-    Health,
+    Health(HealthArgs),
+    /// Check this host's system, configuration, disks and connections
+    ///
+    /// Exits with 1 if a check fails. Warnings do not change the exit status.
+    Doctor,
+    /// Collect the cluster's state and this host's logs, without secrets
+    SupportBundle(SupportBundleArgs),
     /// Show the capacity and usage of the cluster and its pools
     Df,
     /// Manage or run OSDs, the storage daemons (one per disk)
@@ -182,6 +196,12 @@ pub enum Command {
     Scrub(ScrubArgs),
     /// Show request latency by stage, per OSD and for the cluster
     Perf(PerfArgs),
+    /// Show the busiest volumes and OSDs, live
+    Top(TopArgs),
+    /// List the Prometheus endpoints of the daemons
+    Metrics,
+    /// Show the history of state changes
+    Events(EventsArgs),
     /// List, export or verify the audit trail
     #[command(subcommand)]
     Audit(AuditCommand),

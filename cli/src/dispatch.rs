@@ -9,7 +9,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{self, Output};
 use crate::place::Place;
-use crate::{completion, daemon, disk, down, help, tenant, up};
+use crate::{completion, daemon, disk, doctor, down, help, support_bundle, tenant, up};
 use ashlar_trust::Role;
 use clap::ArgMatches;
 
@@ -41,6 +41,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
             ask(place, async |control, _| commands::attach_list::run(control, name).await)
         }
         Command::Audit(command) => ask(place, async |control, _| commands::audit::run(control, command).await),
+        Command::Events(args) => ask(place, async |control, _| commands::events::run(control, &args, json).await),
         Command::Upgrade(command) => ask(place, async |control, _| commands::upgrade::run(control, command).await),
         Command::Api(args) => daemon::api::run(&args),
         Command::Osd(osd) => match (osd.command, osd.daemon) {
@@ -57,8 +58,10 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Down(args) => down::run(&args, place),
         Command::Up(args) => block_on(up::run(args, place, json)),
         Command::Status => ask(place, async |control, place| commands::status::run(control, place).await),
-        Command::Health => ask(place, async |control, place| commands::status::health(control, place).await),
+        Command::Health(args) => ask(place, async |control, place| commands::health::run(control, place, args).await),
         Command::Config(command) => ask(place, async |control, _| commands::settings::run(control, command).await),
+        Command::Doctor => block_on(doctor::run(place)),
+        Command::SupportBundle(args) => support_bundle::run(place, args),
         Command::Df => ask(place, async |control, _| commands::df::run(control).await),
         Command::Pool(command) => ask(place, async |control, _| commands::pool::run(control, command).await),
         Command::Balance(args) => {
@@ -83,6 +86,8 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
             block_on(commands::identity::restore_admin(place, &args))
         }
         Command::Scrub(args) => ask(place, async |control, _| commands::scrub::run(control, &args).await),
+        Command::Top(args) => ask(place, async |control, _| commands::top::run(control, &args, json).await),
+        Command::Metrics => ask(place, async |control, _| commands::metrics::run(control).await),
         Command::Perf(args) => ask(place, async |control, _| commands::perf::run(control, &args, json).await),
         Command::Chaos(ChaosCommand::Sim(args)) => commands::chaos::sim(&args, json),
         Command::Completion { shell } => Ok(Output::text(completion::script(shell))),

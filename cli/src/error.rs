@@ -197,6 +197,17 @@ impl From<AttachError> for CliError {
     }
 }
 
+impl From<ashlar_health::GatherError> for CliError {
+    fn from(error: ashlar_health::GatherError) -> CliError {
+        match error {
+            ashlar_health::GatherError::Control(error) => CliError::Control(error),
+            ashlar_health::GatherError::UnexpectedReply(request) => {
+                CliError::Unexpected { request, reply: "a reply of another kind".into() }
+            }
+        }
+    }
+}
+
 impl From<GatewayError> for CliError {
     fn from(error: GatewayError) -> CliError {
         match error {

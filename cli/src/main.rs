@@ -9,11 +9,12 @@ mod control;
 mod daemon;
 mod disk;
 mod dispatch;
+mod doctor;
 mod down;
 mod error;
-mod health;
 mod help;
 mod host_folder;
+mod installation;
 mod keyring;
 mod layout;
 mod master_key;
@@ -29,6 +30,8 @@ mod process;
 mod random;
 mod setup;
 mod style;
+mod subprocess;
+mod support_bundle;
 mod tenant;
 mod transfer;
 mod up;
@@ -105,6 +108,8 @@ fn advice(error: &clap::Error) -> String {
 }
 
 fn fail(message: &str, status: u8) -> ExitCode {
-    output::note(&format!("{} {message}", style::error("ashlar:")));
+    if !daemon::log_exit_as_json(message) {
+        output::note(&format!("{} {message}", style::error("ashlar:")));
+    }
     ExitCode::from(status)
 }

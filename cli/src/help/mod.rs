@@ -11,11 +11,11 @@ use std::fmt::Write as _;
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Setup", &["up", "down", "init", "join"]),
     ("Volumes", &["volume", "snapshot", "pool", "qos", "job", "bin", "wipe", "backup"]),
-    ("Monitoring", &["status", "health", "df", "perf", "attach", "iscsi"]),
+    ("Monitoring", &["status", "health", "events", "df", "top", "perf", "metrics", "attach", "iscsi"]),
     ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "config", "upgrade"]),
     ("Placement and repair", &["balance", "explain", "what-if", "scrub"]),
     ("Security", &["audit", "data-path", "identity"]),
-    ("Tools", &["completion", "chaos"]),
+    ("Tools", &["doctor", "support-bundle", "completion", "chaos"]),
 ];
 
 /// One command line per line. A command shows the first lines that start with it, so the order matters.
@@ -33,10 +33,11 @@ const EXIT_STATUSES: [(&str, &str); 4] = [
     ("4", "A daemon could not start because its address is in use"),
 ];
 
-const ENVIRONMENT: [(&str, &str); 9] = [
+const ENVIRONMENT: [(&str, &str); 10] = [
     ("ASHLAR_CLUSTER", "Default for --cluster"),
     ("ASHLAR_CREDENTIALS", "Credentials file to use instead of the one in the cluster directory"),
     ("ASHLAR_API", "If 1, volume and snapshot commands use the volume API unless --cluster is given"),
+    ("ASHLAR_LOG_*", "Defaults for the --log-* options of daemons, including those that `ashlar up` starts"),
     ("OS_*", "OpenStack credentials for --api, as set by an openrc file"),
     ("AWS_*", "Endpoint and credentials of an S3 backup repository"),
     ("http_proxy, https_proxy, no_proxy", "Proxy settings for an S3 backup repository"),
@@ -53,7 +54,7 @@ pub fn command() -> Command {
         let _ = writeln!(template, "\n{}", heading(title));
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
             let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
-            let _ = writeln!(template, "  {HELP_LITERAL}{name:12}{HELP_LITERAL:#}{about}");
+            let _ = writeln!(template, "  {HELP_LITERAL}{name:16}{HELP_LITERAL:#}{about}");
         }
     }
     let _ = writeln!(template, "\n{}\n{{options}}{{after-help}}\n\n{}", heading("Options"), heading("Exit status"));

@@ -32,14 +32,20 @@ fn write_mds(layout: &Layout, cluster: &ClusterFile, id: MdsId) -> Result<(), Cl
         cluster: Some(cluster.cluster.clone()),
         bin_window: ashlar_mds::bin_window_default(),
         osd_out_after: ashlar_mds::osd_out_after_default(),
+        metrics_listen: None,
         join: false,
         credentials: tls::credentials(layout, cluster, Service::Mds(id))?,
         allow_plaintext: false,
     };
-    // All but these two is up's own.
+    // All but these three is up's own.
     config::write_decided(&layout.config(Service::Mds(id)), fresh, |config, fresh| {
         let bin_window = std::mem::take(&mut config.bin_window);
-        *config = MdsConfig { bin_window, osd_out_after: config.osd_out_after, ..fresh };
+        *config = MdsConfig {
+            bin_window,
+            osd_out_after: config.osd_out_after,
+            metrics_listen: config.metrics_listen.take(),
+            ..fresh
+        };
     })
 }
 
@@ -99,6 +105,8 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
         iscsi: iscsi.transpose()?,
         clone_cache_bytes: None,
         jobs_max: None,
+        metrics_listen: None,
+        metrics_volumes_max: None,
     };
     config::write_decided(&layout.config(Service::Gateway(number)), fresh, |config, fresh| {
         config.name = fresh.name;
@@ -135,6 +143,8 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliError> {
         backup_s3: None,
         openrc: Some(layout.openrc()),
         master_key_file: Some(master_key_file(layout, &path)?),
+        metrics_listen: None,
+        history_file: None,
         glance: None,
         nova: None,
         keystone: None,
