@@ -18,6 +18,12 @@ class Artifacts(unittest.TestCase):
         expected = [f"{artifact(pattern).name}: OK" for pattern in ("*.deb", "*.tar.gz", "*.oci.tar")]
         self.assertCountEqual(report.splitlines(), expected)
 
+    def test_monitoring_files(self) -> None:
+        for listing in (run("dpkg-deb", "--contents", artifact("*.deb")), run("tar", "-tf", artifact("*.tar.gz"))):
+            for name in ("prometheus/prometheus.yml", "prometheus/ashlar-alerts.yml", "grafana/ashlar-cluster.json"):
+                self.assertIn(f"/share/ashlar/{name}\n", listing)
+            self.assertIn("/share/doc/ashlar/docs/health.md\n", listing, "the alerts link to this runbook")
+
     def test_lintian(self) -> None:
         print(run("lintian", "--allow-root", "--fail-on=error,warning", "--tag-display-limit=0", artifact("*.deb")))
 

@@ -1,5 +1,6 @@
 """The life of a cluster that is installed by following the manual."""
 
+import json
 import re
 import shutil
 import tempfile
@@ -151,6 +152,29 @@ class Hosts(unittest.TestCase):
         self.assertEqual(daemons(host), {})
         self.assertEqual(host.run("find /etc /usr /var/lib -name '*ashlar*'"), "")
         self.assertEqual(host.run(f"head -c 8 {host.disk}"), "ASHLsupr")
+
+    def test_diagnostics(self) -> None:
+        with three_hosts() as (host, *_):
+            host.type("apt install ./ashlar_*.deb")
+            host.type("echo ASHLAR_LOG_FORMAT=json >/etc/default/ashlar")
+            host.type("ashlar init --address 10.0.0.1 --start")
+            host.type(f"ashlar osd create --disk {host.disk} --start")
+            self.assertIn("install smartmontools", host.type("ashlar doctor"))
+            self.assertEqual(json.loads(host.run("ashlar support-bundle /tmp/bundle.tar.gz --json"))["missing"], {})
+            self.assertIn('"daemon":"osd"', host.run("tar -xOf /tmp/bundle.tar.gz --wildcards '*/osd-1.journal'"))
+
+            # A loop device has no SMART data. Like the real program, this stand-in answers only root.
+            smartctl = host.root / "usr/sbin/smartctl"
+            smartctl.write_text("""#!/bin/sh\ntest -r "$3" && echo '{"smart_status":{"passed":false}}'\nexit 8\n""")
+            smartctl.chmod(0o700)
+            host.type("systemctl is-active ashlar-smart.timer")
+            host.type("systemctl start ashlar-smart && grep passed /run/ashlar-smart/*.json")
+            host.type("systemctl stop ashlar-osd@1")
+            self.assertIn("systemctl enable --now ashlar-osd@1", host.type("ashlar doctor", succeeds=False))
+            host.type("systemctl start ashlar-osd@1")
+            eventually(lambda: self.assertIn("DISK_SMART_FAILED", host.run("ashlar health", succeeds=False)))
+            host.type("apt remove ashlar")
+            eventually(lambda: host.run("systemctl is-active ashlar-smart.timer", succeeds=False))
 
     def test_tarball(self) -> None:
         with three_hosts() as (host, *_):
