@@ -66,7 +66,7 @@ def digest(value: object) -> str:
 def hash_files(tree: Path) -> dict[str, str]:
     hashes = {}
     for directory, children, names in os.walk(tree):
-        children[:] = [child for child in children if child not in (".git", "target", "__pycache__")]
+        children[:] = [child for child in children if child not in (".git", "target", "__pycache__", "node_modules")]
         for path in (Path(directory, name) for name in names):
             if path.is_file():
                 hashes[str(path.relative_to(tree))] = hashlib.sha256(path.read_bytes()).hexdigest()

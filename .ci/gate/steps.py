@@ -8,7 +8,7 @@ from .model import Files, Step, Tier
 
 CARGO = ("--locked", "--profile", "ci")
 
-PRODUCT = Files(packages=("ashlar",))
+PRODUCT = Files(("ashlar",), ("dashboard/dist/",))
 SIMULATOR = Files(packages=("ashlar-chaos",))
 SIMULATOR_TESTS = SIMULATOR.plus("chaos/tests/", "chaos/seeds/")
 PROCESS_TESTS = Files(("ashlar", "ashlar-guest", "ashlar-hosts", "ashlar-powerloss"), ("cli/tests/",))
@@ -43,12 +43,16 @@ REPLICATION = Files(
 )
 VOLUME_API = Files(paths=("volume-api/src/", ".ci/openstack", ".ci/clients/"))
 PACKAGING = Files(paths=("packaging/", "integrations/", ".ci/installation/", "README.md", "docs/install.md"))
-MANUAL = PRODUCT.plus(".ci/manual/", "README.md", "docs/")
+HEALTH = Files(paths=("health/src/", "metrics/src/", "mds/core/src/node/", "mds/daemon/src/"))
+MONITORING = Files(paths=("integrations/prometheus/", "integrations/grafana/", ".ci/monitoring/", ".ci/isolation"))
+DASHBOARD = Files(paths=("dashboard/", "admin-api/openapi.json", ".ci/dashboard"))
+MANUAL = PRODUCT.plus(".ci/manual/", ".ci/isolation", "README.md", "docs/")
 
 PLANTS = "binary_id(ashlar-chaos::plants)"
 PARTITIONS = "binary_id(ashlar::partitions)"
 UPGRADE = "(binary_id(ashlar::process) & test(/^upgrade::/))"
-OWN_STEPS = f"{PLANTS} | {PARTITIONS} | {UPGRADE}"
+HEALTH_FAULTS = "(binary_id(ashlar::process) & test(/^health_faults::/))"
+OWN_STEPS = f"{PLANTS} | {PARTITIONS} | {UPGRADE} | {HEALTH_FAULTS}"
 """The tests that are too slow for the gate's queue and have a heavy step each."""
 
 # Whole modules, so that a new test runs on erasure-coded pools unless it is named below.
@@ -150,6 +154,15 @@ def gate_steps(numbers: Numbers) -> list[Step]:
         Step("format", gate, "rustfmt", ("cargo", "fmt", "--all", "--", "--check"), needs_build=False),
         Step("shellcheck", gate, "lints of shell scripts", (".ci/lint", "shell"), needs_build=False),
         Step("python", gate, "ruff and mypy", (".ci/lint", "python"), needs_build=False),
+        Step(
+            "typescript",
+            gate,
+            "tsc, eslint and the dashboard's bundle",
+            (".ci/dashboard", "lint"),
+            inputs=DASHBOARD,
+            needs_build=False,
+        ),
+        Step("alert-rules", gate, "promtool and the runbook", (".ci/monitoring/run", "rules"), needs_build=False),
         Step("manual-links", gate, "the links in the manual", (".ci/manual/run", "links"), needs_build=False),
         Step(
             "driver",
@@ -235,6 +248,39 @@ def coded_slices(numbers: Numbers) -> list[Step]:
     ]
 
 
+def observability_steps(numbers: Numbers) -> list[Step]:
+    return [
+        Step(
+            "health-faults",
+            Tier.HEAVY,
+            "health names the cause of each injected fault",
+            nextest(numbers, HEALTH_FAULTS),
+            inputs=PROCESS_TESTS,
+            watches=HEALTH.plus("cli/tests/process/health_faults"),
+            seconds=150,
+        ),
+        Step(
+            "prometheus",
+            Tier.HEAVY,
+            "alerts and boards with a real Prometheus and Alertmanager",
+            (".ci/monitoring/run", "live"),
+            inputs=PRODUCT.plus(*MONITORING.paths),
+            watches=HEALTH.plus(*MONITORING.paths),
+            seconds=220,
+        ),
+        Step(
+            "browser",
+            Tier.HEAVY,
+            "the dashboard in headless Chromium",
+            (".ci/dashboard", "browser"),
+            inputs=PRODUCT.plus(*DASHBOARD.paths),
+            watches=DASHBOARD.plus("admin-api/src/"),
+            seconds=180,
+            first_seconds=60,
+        ),
+    ]
+
+
 def heavy_steps(numbers: Numbers) -> list[Step]:
     heavy = Tier.HEAVY
     return [
@@ -281,6 +327,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             watches=REPLICATION,
             seconds=125,
         ),
+        *observability_steps(numbers),
         *(
             Step(name, heavy, about, (".ci/openstack", "--only", name), {}, None, OPENSTACK, VOLUME_API, seconds)
             for name, about, seconds in (

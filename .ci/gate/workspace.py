@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-NOT_COPIED = ("/target", "/fuzz/target", "/fuzz/corpus", "/fuzz/artifacts", "__pycache__", ".*_cache")
+NOT_COPIED = ("/target", "/fuzz/target", "/fuzz/corpus", "/fuzz/artifacts", "__pycache__", ".*_cache", "node_modules")
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@ ROOT = Path(__file__).resolve().parents[2]
 FENCE = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 INDENTED = re.compile(r"(?<=\n\n)(?: {4}.*\n)+")
 SPAN = re.compile(r"`([^`]+)`")
-_GENERATED = {".git", "target", "corpus", "artifacts", "__pycache__", ".mypy_cache", ".ruff_cache"}
+_GENERATED = {".git", "target", "corpus", "artifacts", "node_modules", "__pycache__", ".mypy_cache", ".ruff_cache"}
 
 
 def files(root: Path) -> Iterator[Path]:

@@ -1,0 +1,1 @@
+"""Tests of the Prometheus and Grafana files in integrations/."""
