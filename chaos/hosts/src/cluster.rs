@@ -85,6 +85,13 @@ impl Cluster {
         json(&mut self.ashlar(None, FIRST, line))
     }
 
+    /// The report of `ashlar health`, whatever its exit status.
+    pub fn health(&self) -> Result<Value> {
+        let output = self.ashlar(None, FIRST, "health --json").output().map_err(system("ashlar health"))?;
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        serde_json::from_slice(&output.stdout).map_err(|_| HostsError::Command { command: "health".into(), said })
+    }
+
     /// A new volume, served by this gateway; its NBD URI.
     pub fn volume(&self, name: &str, bytes: u64, gateway: u8) -> Result<String> {
         self.ask(&format!("volume create {name} --size {bytes}"))?;

@@ -1,0 +1,244 @@
+//! Injects real faults, and checks that `ashlar health` names the true cause first and clears after the repair.
+
+use crate::health::{TIMEOUT, first_problem};
+use crate::scrub::{disk_of, flip, place_of, written};
+use crate::support::cluster::{Daemons, binary, free_port, freeze, kill, signal};
+use crate::support::nbd::Nbd;
+use crate::support::tools::{skipped, wait_until};
+use crate::support::{Cluster, missing, run_ok};
+use ashlar_hosts::{Daemon, Guest, Host, Load, Network};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::process::Command;
+
+const MIB: u64 = 1 << 20;
+
+fn healthy(options: &[&str]) -> Cluster {
+    let cluster = Cluster::up(options);
+    cluster.wait_healthy();
+    cluster
+}
+
+fn pid(cluster: &Cluster, daemon: &str) -> i32 {
+    cluster.pid(daemon).expect("the daemon runs")
+}
+
+fn restart(cluster: &Cluster) {
+    cluster.up_again(&[]);
+    cluster.wait_healthy();
+}
+
+#[track_caller]
+fn assert_says(value: &Value, words: &str) {
+    assert!(value.to_string().contains(words), "{words:?} is not in {value}");
+}
+
+/// Runs a command, and so the daemons that it starts, with a wall clock that is off by `offset`.
+fn with_clock(cluster: &Cluster, offset: &str, arguments: &[&str]) {
+    // The `faketime` wrapper itself would wait for the daemons to end.
+    let library = run_ok(Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]));
+    let variables = [("LD_PRELOAD", library.trim()), ("FAKETIME", offset), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
+    run_ok(cluster.command(arguments).envs(variables));
+}
+
+#[test]
+fn a_killed_a_stopped_and_a_suspended_osd_are_told_apart() {
+    let cluster = healthy(&[]);
+    cluster.ok(&["volume", "create", "db", "--size", "1GiB"]);
+    kill(pid(&cluster, "osd.1"));
+    let problem = first_problem(&cluster, "OSD_DOWN", "osd.1");
+    assert_eq!((&problem["severity"], &problem["command"]), (&json!("warning"), &json!("ashlar osd start 1")));
+    assert_eq!(problem["symptoms"][0]["code"], "PG_DEGRADED");
+    assert_eq!(problem["pools"][0]["failures_to_spare"], 1);
+    assert_eq!(problem["pools"][0]["volume_names"], json!(["db"]));
+    restart(&cluster);
+
+    freeze(pid(&cluster, "osd.2"));
+    let problem = first_problem(&cluster, "OSD_HUNG", "osd.2");
+    assert!(!problem.to_string().contains("osd start"), "{problem}");
+    signal(pid(&cluster, "osd.2"), Signal::CONT);
+    cluster.wait_healthy();
+
+    signal(pid(&cluster, "osd.3"), Signal::TERM);
+    first_problem(&cluster, "OSD_STOPPED", "osd.3");
+}
+
+#[test]
+fn an_erasure_coded_pool_without_redundancy_is_an_error() {
+    let cluster = healthy(&["--ec", "2+1"]);
+    kill(pid(&cluster, "osd.2"));
+    let problem = first_problem(&cluster, "OSD_DOWN", "osd.2");
+    assert_eq!((&problem["severity"], &problem["pools"][0]["failures_to_spare"]), (&json!("error"), &json!(0)));
+    assert!(cluster.run(&["health"]).stdout.contains("no redundancy is left"));
+    restart(&cluster);
+}
+
+#[test]
+fn a_suspended_gateway_a_killed_gateway_and_a_killed_api_instance_are_named() {
+    let cluster = healthy(&["--osds", "1"]);
+    cluster.volume("db", "1GiB");
+    freeze(pid(&cluster, "gateway"));
+    first_problem(&cluster, "GATEWAY_HUNG", "gateway.gateway.1");
+    kill(pid(&cluster, "gateway"));
+    assert_says(&first_problem(&cluster, "GATEWAY_DOWN", "gateway.gateway.1"), "1 attached volume");
+    restart(&cluster);
+
+    kill(pid(&cluster, "api"));
+    let problem = first_problem(&cluster, "API_DOWN", "api.");
+    wait_until("the instance cannot be forgotten", TIMEOUT, || {
+        let ran = cluster.run(&["health", "forget", problem["subject"].as_str().expect("a name")]);
+        ran.ok.then_some(()).ok_or(ran.stderr)
+    });
+    cluster.wait_healthy();
+}
+
+#[test]
+fn a_hung_metadata_service_is_named() {
+    let cluster = healthy(&["--osds", "1"]);
+    freeze(pid(&cluster, "mds.1"));
+    assert_says(&first_problem(&cluster, "MDS_NO_LEADER", "")["symptoms"][0], "is hung");
+    signal(pid(&cluster, "mds.1"), Signal::CONT);
+    cluster.wait_healthy();
+}
+
+#[test]
+fn a_rotten_disk_is_named_although_it_was_repaired_and_everything_restarted() {
+    let cluster = healthy(&[]);
+    written(&cluster);
+    // Each in turn, since a primary and a replica are repaired in different ways.
+    for osd in 1..=3 {
+        let (name, disk) = (format!("osd.{osd}"), disk_of(&cluster, osd));
+        cluster.ok(&["osd", "kill", &name]);
+        flip(&disk, place_of(&cluster, &disk));
+        cluster.ok(&["osd", "start", &name]);
+        cluster.wait_in_sync(TIMEOUT);
+        cluster.ok(&["scrub", "--deep", "--wait"]);
+        first_problem(&cluster, "DISK_MEDIA_ERRORS", &name);
+        cluster.ok(&["down"]);
+        cluster.up_again(&[]);
+        assert_says(&first_problem(&cluster, "DISK_MEDIA_ERRORS", &name), "media errors: 1 repaired block");
+        cluster.ok(&["health", "clear", &name]);
+        cluster.wait_healthy();
+    }
+}
+
+#[test]
+fn a_pool_that_refuses_writes_is_full() {
+    let cluster = healthy(&["--osd-size", "256MiB"]);
+    let mut nbd = Nbd::connect(&cluster.volume("db", "1GiB").address, "db").expect("served");
+    let data = vec![1; MIB as usize];
+    assert!((0..1024).any(|mib| nbd.write(mib * MIB, &data).expect("connected").is_err()));
+    assert_eq!(first_problem(&cluster, "POOL_FULL", "default")["severity"], "error");
+    nbd.disconnect();
+    cluster.ok(&["volume", "detach", "db"]);
+    cluster.ok(&["volume", "delete", "db"]);
+    cluster.wait_healthy();
+}
+
+#[test]
+fn a_pool_that_grows_every_day_is_named_before_it_is_full() {
+    if missing("a_pool_that_grows_every_day", &["faketime"]) {
+        return;
+    }
+    let cluster = healthy(&["--osds", "1", "--osd-size", "256MiB"]);
+    let address = cluster.volume("db", "1GiB").address;
+    for day in 1..=3 {
+        let mut nbd = Nbd::connect(&address, "db").expect("served");
+        for mib in day * 25..(day + 1) * 25 {
+            assert_eq!(nbd.write(mib * MIB, &vec![1; MIB as usize]).expect("connected"), Ok(()));
+        }
+        nbd.disconnect();
+        cluster.ok(&["down"]);
+        with_clock(&cluster, &format!("+{day}d"), &["up"]);
+    }
+    let problem = first_problem(&cluster, "POOL_FILLING", "default");
+    let growth = problem["pools"][0]["growth_per_day"].as_u64().expect("bytes");
+    // The first sample may already include the writes of the first day.
+    assert!((16 * MIB..28 * MIB).contains(&growth), "{problem}");
+    assert!(cluster.ok(&["status"]).contains("forecast pool default is full in"));
+}
+
+#[test]
+fn a_wrong_clock_and_an_old_metadata_backup_are_named() {
+    if missing("a_wrong_clock_and_an_old_metadata_backup", &["faketime"]) {
+        return;
+    }
+    let cluster = healthy(&[]);
+    let back_up = || cluster.ok(&["mds", "backup", &cluster.dir().join("backup").to_string_lossy()]);
+    back_up();
+    cluster.ok(&["osd", "kill", "2"]);
+    with_clock(&cluster, "+630", &["osd", "start", "2"]);
+    assert_says(&first_problem(&cluster, "CLOCK_SKEW", ""), "10 minutes ahead");
+
+    cluster.ok(&["down"]);
+    with_clock(&cluster, "+9d", &["up"]);
+    assert_says(&first_problem(&cluster, "METADATA_BACKUP_STALE", ""), "9 days old");
+    back_up();
+    cluster.wait_healthy();
+}
+
+#[test]
+fn a_certificate_near_its_end_is_named() {
+    if missing("a_certificate_near_its_end", &["faketime", "openssl"]) {
+        return;
+    }
+    let cluster = healthy(&["--osds", "1"]);
+    let issue = "-f -85d openssl req -x509 -days 90 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=api \
+                 -keyout api.key -out api.crt";
+    run_ok(Command::new("faketime").args(issue.split(' ')).current_dir(cluster.dir()));
+    let (dir, mds, port) = (cluster.dir().display(), &cluster.status()["mds_leader"], free_port());
+    let config = cluster.dir().join("https.toml");
+    let text = format!(
+        "listen = '127.0.0.1:{port}'\nmds = [{mds}]\ncredentials = '{dir}/credentials/api.pem'\n\
+         master_key_file = '{dir}/master-key'\n[tls]\ncertificate = '{dir}/api.crt'\nkey = '{dir}/api.key'\n"
+    );
+    std::fs::write(&config, text).expect("written");
+    let mut daemons = Daemons::default();
+    daemons.start("api", cluster.command(&["api", "--config"]).arg(config));
+    assert_says(&first_problem(&cluster, "CERTIFICATE_EXPIRING", ""), "the https certificate");
+}
+
+/// Waits until this is the only problem, then ends the fault.
+fn only_problem(cluster: &mut ashlar_hosts::Cluster, code: &str, subject: &str) -> ashlar_hosts::Result<()> {
+    ashlar_hosts::wait_until(&format!("{code} {subject} is the only problem"), || {
+        let problems = cluster.health()?["problems"].take();
+        let is_named = problems[0]["code"] == code && problems[0]["subject"] == subject && problems[1].is_null();
+        Ok((!is_named).then(|| problems.to_string()))
+    })?;
+    cluster.mend()?;
+    cluster.wait_healthy()
+}
+
+#[test]
+fn each_fault_of_a_host_or_the_network_is_one_problem() -> ashlar_hosts::Result<()> {
+    let Ok(network) = Network::new() else {
+        skipped("each_fault_of_a_host_or_the_network", "it needs root, iproute2 and nftables");
+        return Ok(());
+    };
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let disks: Vec<_> = (1..=6).map(|id| folder.path().join(format!("disk-{id}"))).collect();
+    for disk in &disks {
+        std::fs::File::create(disk).and_then(|file| file.set_len(1024 * MIB)).expect("a sparse file");
+    }
+    let cluster = &mut ashlar_hosts::Cluster::new(network, &binary(), folder.path(), &disks)?;
+
+    let host = Host::Storage(cluster.leader()?);
+    cluster.lose(host)?;
+    only_problem(cluster, "HOST_DOWN", &host.to_string())?;
+
+    cluster.network.cut(&[host], &host.others())?;
+    only_problem(cluster, "HOST_CUT_OFF", &host.to_string())?;
+
+    cluster.kill(Daemon::Mds(2));
+    only_problem(cluster, "MDS_DOWN", "mds.2")?;
+
+    cluster.hang(Daemon::Mds(3))?;
+    only_problem(cluster, "MDS_HUNG", "mds.3")?;
+
+    // Only traffic reveals a partition that spares the leader.
+    let guest = Guest::start(cluster, 1, 1, Load::Mixed)?;
+    let follower = Host::Storage(cluster.leader()? % 3 + 1);
+    cluster.network.cut(&[Host::Gateway(1)], &[follower])?;
+    only_problem(cluster, "NETWORK_PARTITION", &follower.to_string())?;
+    guest.finish()
+}
