@@ -10,10 +10,14 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
 use tonic::transport::Channel;
 
 /// Nodes learned from answers are kept up to this many.
 const NODES_MAX: usize = 16;
+/// Concurrent connection attempts to one node. An OSD has hundreds of requests in flight, and a TLS handshake for each
+/// can keep a slow node so busy that all of them time out, again and again.
+const DIALS_MAX: usize = 2;
 /// For clients that watch nothing.
 const LIST_PERIOD: Duration = Duration::from_secs(30);
 const LIST_LIMIT: Duration = Duration::from_secs(5);
@@ -23,6 +27,7 @@ struct Known {
     addresses: Vec<String>,
     supposed_leader: usize,
     channels: BTreeMap<String, Channel>,
+    dials: BTreeMap<String, Arc<Semaphore>>,
     /// When the list was asked for, or the client was made.
     listed: Instant,
 }
@@ -52,7 +57,13 @@ impl Nodes {
             let recorded = known_nodes::load(credentials.path()).into_iter().flatten();
             addresses.extend(recorded.filter(|at| endpoint(at).is_some() && !configured.contains(at)).take(NODES_MAX));
         }
-        let known = Known { addresses, supposed_leader: 0, channels: BTreeMap::new(), listed: Instant::now() };
+        let known = Known {
+            addresses,
+            supposed_leader: 0,
+            channels: BTreeMap::new(),
+            dials: BTreeMap::new(),
+            listed: Instant::now(),
+        };
         Ok(Nodes { configured, known: Mutex::new(known), security })
     }
 
@@ -82,16 +93,24 @@ impl Nodes {
     pub(super) async fn channel(&self, address: String) -> (String, Result<Channel, DialError>) {
         let channel = self.lock().channels.get(&address).cloned();
         let channel = match channel {
-            Some(channel) => channel,
-            None => match Box::pin(dial(&address, &self.security)).await {
-                Ok(channel) => {
-                    self.lock().channels.insert(address.clone(), channel.clone());
-                    channel
-                }
-                Err(error) => return (address, Err(error)),
-            },
+            Some(channel) => Ok(channel),
+            None => Box::pin(self.dial_or_wait(&address)).await,
         };
-        (address, Ok(channel))
+        (address, channel)
+    }
+
+    /// Callers beyond [`DIALS_MAX`] share the outcome of the first attempt that ends.
+    async fn dial_or_wait(&self, address: &str) -> Result<Channel, DialError> {
+        let permits = || Arc::new(Semaphore::new(DIALS_MAX));
+        let dials = self.lock().dials.entry(address.to_owned()).or_insert_with(permits).clone();
+        let Ok(_permit) = dials.try_acquire() else {
+            drop(dials.acquire().await);
+            let channel = self.lock().channels.get(address).cloned();
+            return channel.ok_or_else(|| DialError::Network("a concurrent connection attempt failed".into()));
+        };
+        let channel = dial(address, &self.security).await?;
+        self.lock().channels.insert(address.to_owned(), channel.clone());
+        Ok(channel)
     }
 
     /// The connection broke: the next use connects again, to another node.
@@ -164,11 +183,28 @@ impl Nodes {
         }
         known.supposed_leader = addresses.iter().position(|address| *address == leader).expect("added above");
         known.channels.retain(|address, _| addresses.contains(address));
+        known.dials.retain(|address, _| addresses.contains(address));
         known.addresses = addresses;
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
         // Nothing in here leaves the map half changed, so a panic elsewhere is no reason to stop.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn concurrent_requests_share_their_connection_attempts() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let nodes = Arc::new(Nodes::new([listener.local_addr().unwrap().to_string()], Security::Plaintext).unwrap());
+        let callers: tokio::task::JoinSet<_> =
+            std::iter::repeat_n(nodes, 50).map(|nodes| async move { nodes.connect().await.1 }).collect();
+        assert!(callers.join_all().await.iter().all(Result::is_ok));
+        listener.set_nonblocking(true).unwrap();
+        assert!((1..=DIALS_MAX).contains(&listener.incoming().map_while(Result::ok).count()));
     }
 }
