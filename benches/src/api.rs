@@ -1,6 +1,6 @@
 //! The volume API over HTTP: what clouds ask of it all day. Lists of a project, single volumes, and new ones until they are there.
 
-mod client;
+pub mod client;
 
 use crate::accept::Verdict;
 use crate::accounting::{Snapshot, Usage};
@@ -91,7 +91,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings, shape: &Shape) -> Result<Verd
 }
 
 /// Its quotas end nothing that is measured.
-async fn open_project(cluster: &Cluster) -> Result<Access, BenchError> {
+pub async fn open_project(cluster: &Cluster) -> Result<Access, BenchError> {
     let access = Access::sign_in(cluster).await?;
     let path = format!("/v3/os-quota-sets/{}", access.project);
     let limits = json!({ "quota_set": { "volumes": -1, "gigabytes": -1 } });

@@ -128,6 +128,11 @@ pub enum Command {
     Layers(LayersArgs),
     /// Requests to the volume API: lists, single volumes, new ones; and its memory
     Api,
+    /// Scrapes and the dashboard's requests with many volumes, beside a tenth as many
+    Monitoring {
+        #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=40_000))]
+        volumes: u32,
+    },
     /// Device bytes for each byte written at random, of the store core on a simulated disk far larger than its index cache
     Store(StoreArgs),
     /// The metadata service's core with a simulated cluster: state, placement, heartbeats, a host's death

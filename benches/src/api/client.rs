@@ -28,10 +28,13 @@ pub struct Client {
 }
 
 impl Access {
+    pub fn anonymous(address: &str) -> Access {
+        Access { address: address.to_owned(), token: String::new(), project: String::new() }
+    }
+
     /// With a token for the project of the cluster's first administrator.
     pub async fn sign_in(cluster: &Cluster) -> Result<Access, BenchError> {
-        let address = cluster.api().to_owned();
-        let mut client = Client::connect(&Access { address, token: String::new(), project: String::new() }).await?;
+        let mut client = Client::connect(&Access::anonymous(cluster.api())).await?;
         let user = json!({ "name": "admin", "domain": { "id": "default" }, "password": password(cluster.openrc())? });
         let identity = json!({ "methods": ["password"], "password": { "user": user } });
         let scope = json!({ "project": { "name": "admin", "domain": { "id": "default" } } });
