@@ -21,11 +21,7 @@ pub fn run(args: &DaemonArgs, take_over: &TakeOverArgs) -> Result<Output, CliErr
     let _ = disable_transparent_huge_pages(true);
     let mut arguments = vec!["gateway".into(), "--config".into(), (&args.config).into()];
     arguments.extend(super::log::settings::forwarded(args));
-    let invocation = Invocation {
-        find_binary: process::own_program,
-        arguments,
-        takes_over: take_over.take_over,
-    };
+    let invocation = Invocation { find_binary: process::own_program, arguments, takes_over: take_over.take_over };
     super::run("gateway", args, |config| {
         let mut signals = Ok(());
         ashlar_gateway::run_as_process(config, &invocation, async { signals = asked_to_end().await })?;

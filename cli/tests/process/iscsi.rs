@@ -1,6 +1,7 @@
-//! Volumes as iSCSI targets, for libiscsi's tools and suite, and QEMU's block driver.
+//! Volumes as iSCSI targets, for libiscsi's tools and QEMU's block driver.
 
-use crate::gateways::attach_to_both;
+mod suite;
+
 use crate::support::cluster::{Daemons, binary, free_port};
 use crate::support::tools::wait_until;
 use crate::support::{Cluster, missing, run, run_ok};
@@ -124,60 +125,4 @@ fn gateways_are_paths_to_a_volume_and_one_without_iscsi_is_no_portal() {
         }
         attached.stderr.contains("does not serve iSCSI").then_some(()).ok_or(attached.stderr)
     });
-}
-
-const RACING_PATHS: &str = "ALL.MultipathIO.CompareAndWriteAsync";
-
-/// That test knows no sense but MISCOMPARE. Where the volume rests at one gateway for a second or two, as on a busy machine, hosts get the
-/// unit attention ASYMMETRIC ACCESS STATE CHANGED, as implicit ALUA requires, and each fails its two assertions about the sense.
-fn minds_only_path_changes(stdout: &str, stderr: &str) -> bool {
-    let attentions = stderr.lines().filter(|line| line.contains("UNIT_ATTENTION") && line.contains("(0x2a06)")).count();
-    let failed = stdout
-        .lines()
-        .find_map(|line| line.trim_start().strip_prefix("asserts ")?.split_whitespace().nth(3)?.parse().ok());
-    attentions > 0 && failed == Some(2 * attentions) && stdout.matches("atask->sense.").count() == 2 * attentions
-}
-
-/// One process for each test, so that none decides another's outcome. Gives how many have passed, and which have failed.
-fn run_suite(uris: &[String; 2]) -> (usize, Vec<String>) {
-    let listed = run_ok(Command::new("iscsi-test-cu").arg("--list"));
-    let names = listed.lines().filter(|line| line.starts_with("ALL.") && line.split('.').count() == 3);
-    let (mut passed, mut complaints) = (0, Vec::new());
-    for name in names {
-        let test = format!("--test={name}");
-        let mut command = Command::new("timeout");
-        command.args(["300", "iscsi-test-cu", "--verbose", "--dataloss", &test]).args(uris);
-        let ran = run(command.envs((name == RACING_PATHS).then_some(("LIBISCSI_DEBUG", "1"))));
-        let said = ran.stdout.split_once("Test:").map_or("", |(_, said)| said);
-        // "tests", then how many there are, ran, passed and failed. What was refused as it should be is told as a failure, too.
-        let summary = ran.stdout.lines().find(|line| line.trim_start().starts_with("tests "));
-        let numbers: Vec<&str> = summary.unwrap_or_default().split_whitespace().skip(1).take(4).collect();
-        match ran.ok && numbers == ["1", "1", "1", "0"] {
-            true => passed += usize::from(!said.contains("[SKIPPED]")),
-            false if name == RACING_PATHS && minds_only_path_changes(&ran.stdout, &ran.stderr) => {}
-            false => complaints.push(name.to_owned()),
-        }
-    }
-    (passed, complaints)
-}
-
-#[test]
-fn libiscsis_suite_finds_no_fault() {
-    if missing("libiscsis_suite_finds_no_fault", &["iscsi-test-cu"]) {
-        return;
-    }
-    let cluster = Cluster::up(&["--gateways", "2"]);
-    cluster.ok(&["volume", "create", "v", "--size", "256MiB"]);
-    let attached = attach_to_both(&cluster);
-    // The second one is for its tests of multipath.
-    let uris = [0, 1].map(|path| {
-        let (portal, target) = (&attached["portals"][path], &attached["target"]);
-        format!("iscsi://{}/{}/0", portal.as_str().expect("an address"), target.as_str().expect("a name"))
-    });
-    let (passed, complaints) = run_suite(&uris);
-    // The first looks at its result before it has asked, the second asks for one block and wants to be told of another: docs/iscsi.md.
-    let expected = ["ALL.iSCSITMF.LUNResetSimpleAsync", "ALL.GetLBAStatus.UnmapSingle"];
-    let unexpected: Vec<&String> = complaints.iter().filter(|name| !expected.contains(&name.as_str())).collect();
-    assert!(unexpected.is_empty(), "{unexpected:?}");
-    assert!(passed >= 199, "only {passed} of the suite's tests had anything to say");
 }
