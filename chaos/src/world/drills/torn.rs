@@ -72,9 +72,16 @@ impl Drill {
     }
 }
 
-/// Returns whether the power cut had the intended effect: both members find a bad write that is undecided on all disks,
-/// and the primary had acknowledged the rotted one. A mount checks only data that is not known to be flushed.
-fn tear_and_rot(code: (u8, u8), torn: OsdId, rotted: OsdId, writes: u64) -> bool {
+/// Whether the mount finds the rotted block. It checks only data that is not known to be flushed.
+#[derive(Clone, Copy)]
+enum Rot {
+    Noticed,
+    Unnoticed,
+}
+
+/// Returns whether the power cut had the intended effect: the torn write is undecided on all disks, and the rotted one was
+/// acknowledged but is still undecided at the torn member.
+fn tear_and_rot(code: (u8, u8), rot: Rot, (torn, rotted): (OsdId, OsdId), writes: u64) -> bool {
     let mut drill = Drill::coded(Aim::Gentle, code, 2 * SECOND, |load| {
         (load.pause, load.read_permille, load.in_flight_max) = (20, 0, 2);
     });
@@ -89,7 +96,12 @@ fn tear_and_rot(code: (u8, u8), torn: OsdId, rotted: OsdId, writes: u64) -> bool
         let version = *on_disk[&osd].iter().find(|(_, is_intact)| !**is_intact)?.0;
         is_undecided_everywhere(&on_disk, version).then_some(version)
     };
-    if bad(torn).is_none() || bad(rotted).is_none_or(|version| is_undecided_everywhere(&in_memory, version)) {
+    let Some(torn_version) = bad(torn) else { return false };
+    let is_intended = match rot {
+        Rot::Noticed => bad(rotted).is_some_and(|version| !is_undecided_everywhere(&in_memory, version)),
+        Rot::Unnoticed => bad(rotted).is_none() && on_disk[&torn].keys().any(|version| *version < torn_version),
+    };
+    if !is_intended {
         return false;
     }
     drill.pass(4 * SECOND);
@@ -98,19 +110,32 @@ fn tear_and_rot(code: (u8, u8), torn: OsdId, rotted: OsdId, writes: u64) -> bool
 }
 
 /// Tries successive moments for the power cut until three have had the intended effect.
-fn survive_power_cuts(code: (u8, u8), pairs: &[(u32, u32)]) {
+fn survive_power_cuts(code: (u8, u8), rot: Rot, pairs: &[(u32, u32)]) {
     let attempts = (10..1500).step_by(10).flat_map(|writes| pairs.iter().map(move |pair| (*pair, writes)));
-    let hits = attempts.filter(|((torn, rotted), writes)| tear_and_rot(code, OsdId(*torn), OsdId(*rotted), *writes));
+    let hits =
+        attempts.filter(|((torn, rotted), writes)| tear_and_rot(code, rot, (OsdId(*torn), OsdId(*rotted)), *writes));
     assert_eq!(hits.take(3).count(), 3, "too few power cuts had the intended effect");
 }
 
 #[test]
 fn a_torn_shard_and_a_rotted_one_lose_no_acknowledged_write() {
-    survive_power_cuts((2, 1), &[(1, 2), (1, 3), (2, 3)]);
+    survive_power_cuts((2, 1), Rot::Noticed, &[(1, 2), (1, 3), (2, 3)]);
 }
 
 #[test]
 fn two_replicas_that_each_have_the_only_intact_copy_of_a_write_lose_neither() {
     // 1+1 is not a code, so the pool has two replicas.
-    survive_power_cuts((1, 1), &[(1, 2), (2, 1)]);
+    survive_power_cuts((1, 1), Rot::Noticed, &[(1, 2), (2, 1)]);
+}
+
+#[test]
+fn a_torn_replica_keeps_the_acknowledged_write_that_has_rotted_unnoticed_at_the_other() {
+    survive_power_cuts((1, 1), Rot::Unnoticed, &[(1, 2)]);
+    survive_power_cuts((1, 1), Rot::Unnoticed, &[(2, 1)]);
+}
+
+#[test]
+fn a_torn_shard_keeps_the_acknowledged_write_that_has_rotted_unnoticed_at_another() {
+    survive_power_cuts((2, 1), Rot::Unnoticed, &[(1, 2), (1, 3), (2, 3)]);
+    survive_power_cuts((2, 1), Rot::Unnoticed, &[(2, 1), (3, 1), (3, 2)]);
 }

@@ -46,6 +46,8 @@ enum Stage {
         decide: Decide,
         torn: Torn,
         missing: BTreeSet<OsdId>,
+        /// Requested instead of serving, once all members have stored the decisions.
+        next: Option<PgChange>,
     },
     /// Waits for a configuration without a damaged member, or with another primary.
     Stuck {
@@ -203,7 +205,7 @@ impl Pg {
                 let promise = Promise { config: self.config.clone(), undecided: undecided.clone() };
                 env.send(self.id, member, Message::Promise(promise));
             }
-            Stage::Decisions { decide, torn, missing } if missing.contains(&member) => {
+            Stage::Decisions { decide, torn, missing, .. } if missing.contains(&member) => {
                 env.send(self.id, member, Message::Decide(torn.decisions_for(member, decide)));
             }
             _ => {}
@@ -276,15 +278,21 @@ impl Pg {
                 return;
             }
         };
-        let fences = highest_fences(&reports);
+        let mut fences = highest_fences(&reports);
         commit_finished_merges(&mut decisions, env.store.prepared(self.id).map(|p| &p.write), &fences.retired);
         let torn = Torn::find(&reports, &decisions);
         let arrival = |chunk, version| env.store.arrival(self.id, chunk, version);
         let leaving = if in_sync_min > 1 { torn.earliest_member(arrival) } else { torn.removable_replica() };
-        if let Some(member) = leaving.filter(|_| can_spare_one) {
-            activation.stage = Stage::Stuck { change: PgChange::Remove(member) };
-            return self.drive_activation(env);
-        }
+        let next = match leaving.filter(|_| can_spare_one) {
+            Some(member) => {
+                torn.stop_before_damage(&mut decisions);
+                // A6: layers are retired only together with the commits of their merges.
+                fences = Fences::default();
+                Some(PgChange::Remove(member))
+            }
+            // A reply names only the epoch, so a second round needs an epoch of its own.
+            None => torn.defers_commits().then_some(PgChange::NextEpoch),
+        };
         let decide = Decide { pg: self.id, epoch: self.config.epoch, decisions, fences };
         let missing: BTreeSet<OsdId> = if P::has(Bug::SkipReconcile) {
             BTreeSet::from([me])
@@ -292,7 +300,7 @@ impl Pg {
             self.config.in_sync.iter().copied().collect()
         };
         let own = torn.decisions_for(me, &decide);
-        activation.stage = Stage::Decisions { decide, torn, missing };
+        activation.stage = Stage::Decisions { decide, torn, missing, next };
         activation.since = env.now;
         let epoch = activation.epoch;
         for member in self.others_in_sync(env) {
@@ -307,14 +315,13 @@ impl Pg {
         if activation.epoch != epoch || outcome != Outcome::Ok {
             return env.dropped.count(why);
         }
-        let Stage::Decisions { missing, torn, .. } = &mut activation.stage else { return env.dropped.count(why) };
+        let Stage::Decisions { missing, next, .. } = &mut activation.stage else { return env.dropped.count(why) };
         missing.remove(&from);
         if !missing.is_empty() {
             return;
         }
-        if torn.defers_commits() {
-            // A reply names only the epoch, so a second round needs an epoch of its own.
-            activation.stage = Stage::Stuck { change: PgChange::NextEpoch };
+        if let Some(change) = *next {
+            activation.stage = Stage::Stuck { change };
             return self.drive_activation(env);
         }
         if self.config.in_sync.len() == 1 {

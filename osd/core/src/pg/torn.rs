@@ -18,6 +18,14 @@ struct TornCopy {
     is_due: bool,
 }
 
+impl TornCopy {
+    fn exclude_from(&self, decisions: &mut [Decision]) {
+        for decision in decisions.iter_mut().filter(|decision| decision.chunk == self.chunk) {
+            decision.commit = decision.commit.min(self.prev);
+        }
+    }
+}
+
 /// The torn copies of the writes that an activation keeps.
 #[derive(Debug)]
 pub(super) struct Torn(Vec<TornCopy>);
@@ -65,6 +73,12 @@ impl Torn {
         self.premature().map(|copy| copy.member).find(|member| !is_needed(*member))
     }
 
+    /// Limits the commits to the writes that precede all damage. A member commits these before it leaves: they include
+    /// everything that it acknowledged, and the copies of the others may have rotted unnoticed.
+    pub(super) fn stop_before_damage(&self, decisions: &mut [Decision]) {
+        self.0.iter().for_each(|copy| copy.exclude_from(decisions));
+    }
+
     /// Whether some commits have to wait for another activation.
     pub(super) fn defers_commits(&self) -> bool {
         self.premature().next().is_some()
@@ -74,9 +88,7 @@ impl Torn {
     pub(super) fn decisions_for(&self, member: OsdId, decide: &Decide) -> Decide {
         let mut decide = decide.clone();
         for copy in self.premature().filter(|copy| copy.member == member) {
-            for decision in decide.decisions.iter_mut().filter(|decision| decision.chunk == copy.chunk) {
-                decision.commit = decision.commit.min(copy.prev);
-            }
+            copy.exclude_from(&mut decide.decisions);
         }
         decide
     }
