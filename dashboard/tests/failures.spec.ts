@@ -94,3 +94,24 @@ test("without the API server, the open page says so and keeps its contents", asy
   await cluster.recover();
   await expect(ui.main).toContainText("The cluster is healthy");
 });
+
+for (const [daemon, text] of [
+  ["api", /The API server (is slow to|does not) respond/],
+  ["mds.1", /The metadata service is down/],
+  ["osd.4", /OSD_HUNG/],
+] as const) {
+  test(`a hung ${daemon} appears in the open page`, async ({ page, ui, cluster }) => {
+    await ui.signIn("overview");
+    await expect(ui.main).toContainText("The cluster is healthy");
+    const stoppedAt = Date.now();
+    cluster.kill(daemon, "SIGSTOP");
+    try {
+      await expect.poll(() => page.getByText(text).count(), { intervals: [50] }).toBeGreaterThan(0);
+      console.log(`The hung ${daemon} appeared after ${Date.now() - stoppedAt} ms.`);
+    } finally {
+      cluster.kill(daemon, "SIGCONT");
+    }
+    await cluster.recover();
+    await expect(ui.main).not.toContainText(text);
+  });
+}

@@ -7,7 +7,11 @@ import { changeCount, get, hasCode } from "./client";
 export interface Resource<T> {
   data?: T;
   error?: unknown;
+  /** The current request has had no reply for a while, and has not timed out yet. */
+  overdue?: boolean;
 }
+
+const OVERDUE_MS = 2200;
 
 const tabIsHidden = new Store(document.hidden);
 document.addEventListener("visibilitychange", () => tabIsHidden.set(document.hidden));
@@ -26,13 +30,15 @@ export function usePoll<T>(path: string, intervalSeconds = 2): Resource<T> {
     let active = true;
     let timer: number | undefined;
     async function poll() {
+      timer = window.setTimeout(() => setState((last) => ({ ...last, overdue: true })), OVERDUE_MS);
       try {
         const data = await get<T>(path);
         if (active) setState({ path, data });
       } catch (error) {
         const gone = hasCode(error, "not_found") || hasCode(error, "forbidden");
-        if (active) setState((last) => (last.path === path && !gone ? { ...last, error } : { error }));
+        if (active) setState((last) => (last.path === path && !gone ? { path, data: last.data, error } : { error }));
       }
+      clearTimeout(timer);
       if (active) timer = window.setTimeout(() => void poll(), intervalSeconds * 1000);
     }
     void poll();

@@ -58,7 +58,15 @@ export function UsageBar(props: BarProps) {
   return <Bar {...props} tone={taken >= props.total * NEARLY_FULL ? "warning" : "info"} />;
 }
 
-export function Notice({ tone, role, children }: { tone: Tone; role?: "alert"; children: ComponentChildren }) {
+export function Notice({
+  tone,
+  role,
+  children,
+}: {
+  tone: Tone;
+  role?: "alert" | "status";
+  children: ComponentChildren;
+}) {
   return (
     <div class="notice" data-tone={tone} role={role}>
       <Icon name={tone} />

@@ -15,7 +15,7 @@ function Outage({ title, since }: { title: string; since?: number }) {
 }
 
 export function Banner({
-  overview: { data, error },
+  overview: { data, error, overdue },
   withProblems,
 }: {
   overview: Resource<Overview>;
@@ -25,6 +25,13 @@ export function Banner({
   if (hasCode(error, "unreachable")) return <Outage title="The API server does not respond." since={since} />;
   if (hasCode(error, "metadata_unavailable") || data?.stale_since)
     return <Outage title="The metadata service is down." since={since} />;
+
+  if (overdue && since !== undefined)
+    return (
+      <Notice tone="warning" role="status">
+        <strong>The API server is slow to respond.</strong> Pages show the state from {time(since)}.
+      </Notice>
+    );
 
   const [worst, ...others] = data?.cluster?.health.problems ?? [];
   if (!worst || !withProblems) return null;

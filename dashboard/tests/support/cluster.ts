@@ -75,10 +75,10 @@ export class Cluster {
     return JSON.parse(await this.run(`--json ${command}`)) as T;
   }
 
-  kill(daemon: string) {
+  kill(daemon: string, signal: NodeJS.Signals = "SIGKILL") {
     const pid = parseInt(readFileSync(join(this.directory, `run/${daemon}.pid`), "utf8"));
     expect(pid).toBeGreaterThan(1);
-    process.kill(pid, "SIGKILL");
+    process.kill(pid, signal);
   }
 
   private uri(volume: string) {
