@@ -142,6 +142,7 @@ impl MetadataNode {
             ControlRequest::PoolCreate { spec, code: Some(code) } => {
                 return self.propose_pool(id, self.state.plan_coded_pool(*spec, code), deadline, actions);
             }
+            ControlRequest::MediaErrorsClear { .. } => self.store_reports(now),
             ControlRequest::KeysRotate => return self.on_keys_rotate(id, deadline, actions),
             ControlRequest::BinPurgeExpired { volume, secure } => {
                 return self.on_purge_expired(id, volume, secure, deadline, actions);

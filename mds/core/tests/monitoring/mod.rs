@@ -134,6 +134,20 @@ fn media_errors_are_counted_once_across_restarts_and_stay_cleared() {
 }
 
 #[test]
+fn media_errors_can_be_cleared_as_soon_as_they_show() {
+    let mut cluster = Monitored::new();
+    cluster.ask(register(1, 1));
+    cluster.pass(2, &[report("osd.1", 1)]);
+    let media = MediaCounts { repaired_blocks: 1, ..MediaCounts::default() };
+    let report = DaemonReport { media, ..report("osd.1", 1) };
+    cluster.ask(R::DaemonReport(Box::new(report.clone())));
+    assert_eq!(cluster.status().media.len(), 1);
+    cluster.ask(R::MediaErrorsClear { osd: OsdId(1) });
+    cluster.pass(3, &[report]);
+    assert!(cluster.status().media.is_empty());
+}
+
+#[test]
 fn delayed_reports_are_not_clock_skew() {
     let mut cluster = Monitored::new();
     cluster.pass(3, &[DaemonReport { unix_ms: 60_000, ..report("api.ahead", 1) }, report("api.late", 1)]);

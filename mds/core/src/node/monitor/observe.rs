@@ -18,6 +18,13 @@ impl MetadataNode {
         self.observe(unix_ms / 1000);
     }
 
+    /// Health shows media errors before they are stored. A request to clear them must follow them in the log.
+    pub(in crate::node) fn store_reports(&mut self, now: Tick) {
+        if let Ok(unix_ms) = self.monitor.unix_ms(now) {
+            self.observe(unix_ms / 1000);
+        }
+    }
+
     pub(super) fn observe(&mut self, at: u64) {
         // R18: metadata that may have been rolled back stays as it is.
         if self.state.level() < Level::FIVE || self.check_up_to_date().is_err() || self.check_current().is_err() {
