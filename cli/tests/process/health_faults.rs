@@ -7,6 +7,8 @@ use crate::support::nbd::Nbd;
 use crate::support::tools::{skipped, wait_until};
 use crate::support::{Cluster, missing, run_ok};
 use ashlar_hosts::{Daemon, Guest, Host, Load, Network};
+use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_wire_control::ControlClient;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::Command;
@@ -135,6 +137,18 @@ fn a_pool_that_refuses_writes_is_full() {
     cluster.wait_healthy();
 }
 
+fn wait_for_capacity_samples(cluster: &Cluster, count: u64) {
+    let leader = cluster.status()["mds_leader"].as_str().expect("an address").to_owned();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let client = ControlClient::of_user([leader]).expect("credentials");
+    wait_until("a capacity sample is missing", TIMEOUT, || {
+        match runtime.block_on(client.request(ControlRequest::MonitorStatus)) {
+            Ok(ControlReply::Monitor(status)) if status.samples.len() as u64 == count => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+}
+
 #[test]
 fn a_pool_that_grows_every_day_is_named_before_it_is_full() {
     if missing("a_pool_that_grows_every_day", &["faketime"]) {
@@ -143,6 +157,7 @@ fn a_pool_that_grows_every_day_is_named_before_it_is_full() {
     let cluster = healthy(&["--osds", "1", "--osd-size", "256MiB"]);
     let address = cluster.volume("db", "1GiB").address;
     for day in 1..=3 {
+        wait_for_capacity_samples(&cluster, day);
         let mut nbd = Nbd::connect(&address, "db").expect("served");
         for mib in day * 25..(day + 1) * 25 {
             assert_eq!(nbd.write(mib * MIB, &vec![1; MIB as usize]).expect("connected"), Ok(()));
@@ -153,8 +168,7 @@ fn a_pool_that_grows_every_day_is_named_before_it_is_full() {
     }
     let problem = first_problem(&cluster, "POOL_FILLING", "default");
     let growth = problem["pools"][0]["growth_per_day"].as_u64().expect("bytes");
-    // The first sample may already include the writes of the first day.
-    assert!((16 * MIB..28 * MIB).contains(&growth), "{problem}");
+    assert!((24 * MIB..26 * MIB).contains(&growth), "{problem}");
     assert!(cluster.ok(&["status"]).contains("forecast pool default is full in"));
 }
 
