@@ -32,7 +32,8 @@ const PAGE_REQUESTS: [&str; 15] = [
     "topology",
     "pools",
     "volumes",
-    "volumes?search=disk-77",
+    // The smaller cluster has only 11 matches, and both replies should have the same size.
+    "volumes?search=disk-77&limit=10",
     "volumes/ID",
     "volumes/ID/tree",
     "volumes/ID/history?range=1h",
