@@ -130,7 +130,8 @@ fn lists_are_paged_and_bad_input_changes_nothing() {
     assert_eq!((&tree["nodes"][2]["id"], &tree["omitted"]), (&json!("vm-399"), &json!(102)));
 
     for log in ["/audit", "/events"] {
-        let mut page = admin.get(&format!("{log}?limit=2"));
+        // The leader records events only once a second.
+        let mut page = admin.until(&format!("{log}?limit=2"), |page| page["items"][0].is_object());
         let newest = page["items"][0]["number"].as_u64().expect("an entry");
         let mut numbers = column(&page["items"], "number");
         while !page["next"].is_null() && numbers.len() < 1000 {
