@@ -6,6 +6,7 @@ use crate::support::cluster::{freeze, kill, signal};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::cell::RefCell;
+use std::time::Duration;
 
 fn is_positive(value: &Value) -> bool {
     value.as_f64().is_some_and(|number| number > 0.0)
@@ -38,6 +39,7 @@ fn a_disk_is_drained_and_a_failure_is_shown_and_muted() {
     table.insert("host".to_owned(), "spare".into());
     std::fs::write(&config, table.to_string()).expect("writable");
     site.cluster.up_again(&[]);
+    site.cluster.wait_in_sync(Duration::from_secs(90));
     admin.ok("PUT /hosts/spare/maintenance", json!({"seconds": 600, "force": true}));
     assert!(column(&admin.get("/topology")["hosts"], "maintenance_until").iter().any(is_positive));
     admin.ok("DELETE /hosts/spare/maintenance", NONE);
@@ -110,7 +112,7 @@ fn the_last_known_state_is_served_while_the_metadata_service_hangs() {
     let (admin, tenant) = (site.admin(), site.user("tenant", "member", Some(&site.project("shop"))));
     admin.create("POST /volumes", json!({"name": "db", "size": GIB}));
     admin.ok("POST /volumes/db/attach", json!({}));
-    admin.until("/overview", |it| it["stale_since"].is_null());
+    admin.until("/overview", |it| it["stale_since"].is_null() && is_positive(&it["cluster"]["capacity"]["total"]));
     let mds = site.cluster.pid("mds.1").expect("running");
     freeze(mds);
     let overview = admin.until("/overview", |it| it["cluster"]["health"]["problems"][0]["code"] == "MDS_NO_LEADER");

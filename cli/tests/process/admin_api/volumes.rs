@@ -142,6 +142,8 @@ fn lists_are_paged_and_bad_input_changes_nothing() {
         assert_eq!(admin.get(&format!("{log}?before=0")), json!({"items": [], "next": null}));
     }
 
+    // The list has no usage until the OSD has reported.
+    site.cluster.used_bytes();
     let before = site.cli("volume list");
     for (request, body) in [
         ("GET /volumes?limit=201", NONE),
