@@ -9,6 +9,7 @@ use std::time::Duration;
 pub const GIB: u64 = 1 << 30;
 pub const PASSWORD: &str = "a password for tests";
 pub const NONE: Value = Value::Null;
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub struct Site {
     pub cluster: Cluster,
@@ -129,9 +130,17 @@ impl Client {
         reply.body
     }
 
+    /// Returns the first reply that is not marked as stale. On a busy machine the leader may count as down for a moment.
     #[track_caller]
     pub fn get(&self, path: &str) -> Value {
-        self.ok(&format!("GET {path}"), NONE)
+        let mut current = None;
+        wait_until(&format!("{path} is stale"), TIMEOUT, || {
+            let reply = current.insert(self.send(&format!("GET {path}"), NONE));
+            if reply.header("x-ashlar-stale-since").is_none() { Ok(()) } else { Err(format!("{reply:?}")) }
+        });
+        let reply = current.expect("the wait has succeeded");
+        assert!(reply.status < 300, "GET {path}: {}", reply.body);
+        reply.body
     }
 
     #[track_caller]
@@ -142,7 +151,7 @@ impl Client {
 
     pub fn until(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
         let mut body = NONE;
-        wait_until(path, Duration::from_secs(90), || {
+        wait_until(path, TIMEOUT, || {
             body = self.send(&format!("GET {path}"), NONE).body;
             if body["error"].is_null() && condition(&body) { Ok(()) } else { Err(body.to_string()) }
         });
@@ -161,7 +170,10 @@ impl Client {
     #[track_caller]
     pub fn snapshot(&self, volume: &str, name: &str) -> String {
         let created = self.ok(&format!("POST {volume}/snapshots"), json!({"name": name}));
-        self.until(volume, |detail| column(&detail["snapshots"], "state").iter().all(|state| state == "available"));
+        self.until(volume, |detail| {
+            let [ids, states] = ["id", "state"].map(|key| column(&detail["snapshots"], key));
+            ids.contains(&created["id"]) && states.iter().all(|state| state == "available")
+        });
         text(&created["id"]).to_owned()
     }
 }

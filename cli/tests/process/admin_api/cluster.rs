@@ -123,7 +123,7 @@ fn the_last_known_state_is_served_while_the_metadata_service_hangs() {
         let reply = admin.send(&format!("GET /{path}"), NONE);
         assert!(reply.status == 200 && reply.header("x-ashlar-stale-since").is_some(), "{path}: {reply:?}");
     }
-    assert_eq!([&admin, &tenant].map(|client| client.get("/volumes")["total"].clone()), [1, 0]);
+    assert_eq!([&admin, &tenant].map(|client| client.ok("GET /volumes", NONE)["total"].clone()), [1, 0]);
     admin.with("X-Auth-Token", "wrong").refused("GET /volumes", NONE, "unauthenticated");
     admin.refused("POST /volumes/db/detach", NONE, "metadata_unavailable");
     site.anonymous().refused("POST /session", json!({"user": "tenant", "password": PASSWORD}), "metadata_unavailable");
