@@ -82,7 +82,11 @@ fn a_suspended_gateway_a_killed_gateway_and_a_killed_api_instance_are_named() {
     freeze(pid(&cluster, "gateway"));
     first_problem(&cluster, "GATEWAY_HUNG", "gateway.gateway.1");
     kill(pid(&cluster, "gateway"));
-    assert_says(&first_problem(&cluster, "GATEWAY_DOWN", "gateway.gateway.1"), "1 attached volume");
+    // Health does not wait long for a new leader's list of gateways.
+    wait_until("the attached volume is not counted", TIMEOUT, || {
+        let problem = first_problem(&cluster, "GATEWAY_DOWN", "gateway.gateway.1").to_string();
+        problem.contains("1 attached volume").then_some(()).ok_or(problem)
+    });
     restart(&cluster);
 
     kill(pid(&cluster, "api"));
