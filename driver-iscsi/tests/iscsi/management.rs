@@ -182,9 +182,11 @@ fn a_logout_is_answered_when_nothing_is_under_way() {
 
 #[test]
 fn a_silent_initiator_is_asked_whether_it_lives() {
-    let running = Running::new(Settings { patience: Duration::from_millis(200), ..Settings::default() });
+    let running = Running::new(Settings { patience: Duration::from_secs(1), ..Settings::default() });
     running.add("disk", MIB, Completing::AtOnce, Access::Free);
-    let mut initiator = Initiator::log_in(&running, "disk", 1, &[]);
+    // It sends no command, because the first ping could come before the response.
+    let mut initiator = Initiator::connect(running.portals[0]);
+    assert_eq!(initiator.log_in_to("disk", &[]).login_status(), 0);
     for _ in 0..3 {
         let ping = initiator.receive();
         assert_eq!((ping.header.opcode(), ping.header.initiator_task_tag()), (NOP_IN, NO_TAG));
