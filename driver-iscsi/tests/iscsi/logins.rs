@@ -6,7 +6,7 @@ use ashlar_driver_iscsi::protocol::spec::*;
 use ashlar_driver_iscsi::protocol::{Algorithm, Bhs};
 use ashlar_driver_iscsi::{Access, Chap, Credentials, Settings};
 use ashlar_memory_disk::{Completing, until};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const TESTER: (&str, &str) = ("InitiatorName", "iqn.2026-01.com.example:tester");
 
@@ -153,7 +153,9 @@ fn chap_is_asked_for_and_its_challenges_never_repeat() {
 
 #[test]
 fn half_open_connections_hold_up_no_login() {
-    let running = Running::new(Settings { logins_max: 60, ..Settings::default() });
+    // Nothing times out, so a login that waited for a free place would never be answered.
+    let never = Duration::from_secs(3600);
+    let running = Running::new(Settings { logins_max: 60, login_time: never, patience: never, ..Settings::default() });
     running.add("disk", MIB, Completing::AtOnce, Access::Free);
     let mut first = Initiator::log_in(&running, "disk", 0, &[]);
     let mut idle = Vec::new();
@@ -170,10 +172,7 @@ fn half_open_connections_hold_up_no_login() {
             idle.remove(0); // what the server pushed out long ago: this process has few file descriptors
         }
         if number % 100 == 50 {
-            let start = Instant::now();
             Initiator::log_in(&running, "disk", 1, &[]).ping();
-            // Far more than it takes, on a busy machine.
-            assert!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
         }
     }
     until("the oldest are pushed out", || running.server.connections() <= 62);
