@@ -86,14 +86,19 @@ async fn a_task_outlasts_transient_refusals() {
 
 #[tokio::test]
 async fn a_waiting_extension_ends_when_an_operator_overtakes_it_or_at_its_deadline() {
-    let pace = Pace { sign_every: Duration::from_millis(20), patience: Duration::from_secs(1), ..Pace::default() };
-    let (cloud, link) = cloud_at(pace);
-    let (overtaken, late) = (volume(&cloud).await, volume(&cloud).await);
-    link.set(|_| busy());
-    extend(&cloud, &overtaken).await;
-    extend(&cloud, &late).await;
+    async fn waiting_extension(patience: Duration) -> (Cloud, String) {
+        let (cloud, link) = cloud_at(Pace { sign_every: Duration::from_millis(20), patience, ..Pace::default() });
+        let id = volume(&cloud).await;
+        link.set(|_| busy());
+        extend(&cloud, &id).await;
+        (cloud, id)
+    }
+
+    let (cloud, overtaken) = waiting_extension(Pace::default().patience).await;
     cloud.cluster.ask(R::VolumeExtend { name: name_of(&overtaken), size: 5 << 30 }).expect("extended");
     assert_eq!(cloud.until("available", "volumes", &overtaken).await["size"], 5);
+
+    let (cloud, late) = waiting_extension(Duration::from_secs(1)).await;
     assert_eq!(cloud.until("error_extending", "volumes", &late).await["size"], 1);
 }
 
