@@ -152,6 +152,7 @@ mod tests {
             log_bytes: Some(1),
             index_cache_bytes: Some(1),
             share_depth: Some(1),
+            tcp_only: true,
             metrics_listen: Some("off".into()),
             ..OsdDaemonConfig::new("/d", OsdId(1), ClusterId(1), Vec::new())
         };

@@ -33,6 +33,9 @@ pub struct OsdDaemonConfig {
     /// name an address that others can reach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertise: Option<String>,
+    /// Whether processes on this host must use TCP too, because the OSD offers no Unix socket. Default: false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tcp_only: bool,
     /// The failure domain "host". Default: the machine's host name.
     #[serde(default = "default_host")]
     pub host: String,
@@ -65,6 +68,7 @@ impl OsdDaemonConfig {
             credentials: None,
             listen: default_listen(),
             advertise: None,
+            tcp_only: false,
             host: default_host(),
             capacity: None,
             log_bytes: None,
@@ -235,6 +239,7 @@ mod tests {
             ("log_bytes = 4096", "log_bytes"),
             ("index_cache_bytes = 0", "index_cache_bytes"),
             ("share_depth = 0", "share_depth"),
+            ("tcp_only = \"yes\"", "tcp_only"),
             ("listen = \"here\"", "listen"),
             ("host = \"\"", "host"),
             ("surprise = 1", "surprise"),

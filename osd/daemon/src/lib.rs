@@ -150,10 +150,12 @@ fn listen(config: &OsdDaemonConfig, boot: BootId) -> Result<(Vec<Descriptor>, So
     let listener = TcpListener::bind(address).map_err(failed)?;
     let bound = listener.local_addr().map_err(failed)?;
     let mut listeners: Vec<Descriptor> = vec![Arc::new(listener.into())];
-    match same_host::listen(&same_host::name(config.cluster, config.osd, boot)) {
-        Ok(listener) => listeners.push(Arc::new(listener.into())),
-        Err(error) => {
-            tracing::warn!(osd = config.osd.0, %error, "cannot listen on the Unix socket; local clients will use TCP")
+    if !config.tcp_only {
+        match same_host::listen(&same_host::name(config.cluster, config.osd, boot)) {
+            Ok(listener) => listeners.push(Arc::new(listener.into())),
+            Err(error) => {
+                tracing::warn!(osd = config.osd.0, %error, "cannot listen on the Unix socket; local clients will use TCP")
+            }
         }
     }
     for listener in &listeners {
@@ -178,5 +180,24 @@ fn allow_many_descriptors() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
         tracing::warn!(%error, "cannot raise the open file limit");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::{ClusterId, OsdId};
+
+    #[tokio::test]
+    async fn tcp_only_leaves_out_the_unix_socket() {
+        for tcp_only in [false, true] {
+            let defaults = OsdDaemonConfig::new("disk", OsdId(1), ClusterId(1), Vec::new());
+            let config = OsdDaemonConfig { listen: "127.0.0.1:0".into(), tcp_only, ..defaults };
+            let boot = draw_boot_id().expect("a boot id");
+            let (_listeners, bound) = listen(&config, boot).expect("a free port");
+            std::net::TcpStream::connect(bound).expect("TCP is always served");
+            let unix = same_host::connect(&same_host::name(config.cluster, config.osd, boot)).await;
+            assert_eq!(unix.is_err(), tcp_only);
+        }
     }
 }
