@@ -1,5 +1,8 @@
 //! CRC32C (Castagnoli), the checksum of every block, frame and disk structure.
 
+#[cfg(target_arch = "x86_64")]
+mod sse;
+
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -9,17 +12,21 @@ use std::fmt;
 pub struct Crc(pub u32);
 
 impl Crc {
-    /// Every block goes through this wherever it arrives, so it takes the library that is faster here: docs/architecture.md#libraries.
+    /// Every block goes through this wherever it arrives, so it takes the fastest code for this CPU: docs/architecture.md#libraries.
     pub fn of(bytes: &[u8]) -> Crc {
         #[cfg(target_arch = "x86_64")]
-        if is_x86_feature_detected!("vpclmulqdq") && is_x86_feature_detected!("avx512vl") {
+        if bytes.len() >= 1024 && is_x86_feature_detected!("vpclmulqdq") && is_x86_feature_detected!("avx512vl") {
             return Crc(crc_fast::crc32_iscsi(bytes));
         }
-        Crc(crc32c::crc32c(bytes))
+        Crc::default().append(bytes)
     }
 
     /// The CRC of what this is the CRC of, followed by `bytes`.
     pub fn append(self, bytes: &[u8]) -> Crc {
+        #[cfg(target_arch = "x86_64")]
+        if let Some(crc) = sse::append(self.0, bytes) {
+            return Crc(crc);
+        }
         Crc(crc32c::crc32c_append(self.0, bytes))
     }
 }
@@ -48,12 +55,14 @@ mod tests {
 
     /// Each has code of its own for short inputs, for unaligned beginnings, and for what is left at the end.
     #[test]
-    fn both_libraries_agree_at_every_length_and_alignment() {
+    fn all_implementations_agree_at_every_length_and_alignment() {
         let bytes: Vec<u8> = (0..9000u32).map(|nth| (nth.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
         for first in 0..=64 {
             for len in (0..1100).chain(4000..4200).chain([8192]) {
                 let part = &bytes[first..first + len];
                 assert_eq!(crc_fast::crc32_iscsi(part), crc32c::crc32c(part), "{len} bytes from {first}");
+                assert_eq!(Crc::of(part).0, crc32c::crc32c(part), "{len} bytes from {first}");
+                assert_eq!(Crc::of(&bytes[..first]).append(part).0, crc32c::crc32c(&bytes[..first + len]));
             }
         }
     }
