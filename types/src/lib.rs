@@ -7,6 +7,7 @@ mod block_device;
 mod busy_poll;
 mod checksum;
 mod disk_name;
+mod flat_map;
 mod geometry;
 mod histogram;
 mod id_set;
@@ -17,6 +18,7 @@ mod payload;
 mod size;
 mod time;
 mod version;
+mod wake_gate;
 mod window;
 
 pub mod audit;
@@ -53,6 +55,7 @@ pub use block_device::{
 pub use busy_poll::BusyPoll;
 pub use checksum::Crc;
 pub use disk_name::DiskName;
+pub use flat_map::FlatMap;
 pub use geometry::{
     BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, CHUNK_BYTES, ChunkSlice, SECTOR_BYTES, STACK_LAYERS_MAX,
     split_by_chunk,
@@ -69,6 +72,7 @@ pub use payload::aligned_payload;
 pub use size::{SizeError, format_bytes, parse_bytes, parse_size, size_text};
 pub use time::{Duration, Tick};
 pub use version::{Epoch, Seq, Version};
+pub use wake_gate::WakeGate;
 pub use window::{DailyWindow, WindowError};
 
 /// The version of the product, as `ashlar --version` prints it.
