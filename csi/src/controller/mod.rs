@@ -1,0 +1,26 @@
+//! The controller and the group controller. Each call reads what an interrupted call has left, and continues there.
+
+mod create;
+mod group;
+mod names;
+mod page;
+mod placement;
+mod publish;
+mod snapshot;
+mod volume;
+
+use crate::api::{Api, Transport};
+use crate::locks::Locks;
+
+#[derive(Debug)]
+pub struct Controller {
+    api: Api,
+    has_topology: bool,
+    locks: Locks,
+}
+
+impl Controller {
+    pub fn new(transport: Box<dyn Transport>, has_topology: bool) -> Controller {
+        Controller { api: Api(transport), has_topology, locks: Locks::default() }
+    }
+}

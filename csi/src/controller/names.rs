@@ -1,0 +1,65 @@
+//! One volume or snapshot for each CSI name, although the volume API allows duplicate names.
+//!
+//! The request of a killed controller can arrive after its successor has repeated it. A resource is therefore marked as
+//! pending until just before its id is returned. A pending one has never been used, so it is safe to delete.
+
+use super::Controller;
+use crate::Result;
+use crate::api::{Header, Resource, optional};
+use serde_json::{Value, json};
+use tonic::Status;
+
+const NAME_KEY: &str = "csi.name";
+const PENDING_KEY: &str = "csi.pending";
+
+impl Header {
+    pub fn is_pending(&self) -> bool {
+        self.metadata.contains_key(PENDING_KEY)
+    }
+}
+
+impl Controller {
+    /// The resources of this name, pending ones last.
+    pub(super) fn named<R: Resource + AsRef<Header>>(&self, name: &str) -> Result<Vec<R>> {
+        // The API trims display names, so the metadata has the exact one.
+        let mut found: Vec<R> = self.api.list(Some(("name", name.trim())))?;
+        found.retain(|one| one.as_ref().metadata.get(NAME_KEY).is_some_and(|own| own == name));
+        found.sort_by_key(|one| one.as_ref().is_pending());
+        Ok(found)
+    }
+
+    pub(super) fn create_pending<R: Resource>(&self, name: &str, mut fields: Value) -> Result<String> {
+        fields["name"] = name.trim().into();
+        fields["metadata"] = json!({ NAME_KEY: name, PENDING_KEY: "true" });
+        self.api.create::<R>(fields)
+    }
+
+    /// Completes a creation. A failed resource is deleted, because Kubernetes never learns its id.
+    pub(super) fn confirm<R: Resource + AsRef<Header>>(&self, resource: &R) -> Result<()> {
+        let header = resource.as_ref();
+        self.delete_duplicates(resource)?;
+        if !header.is_pending() {
+            return Ok(());
+        }
+        if header.status == "error" {
+            let reason = self.api.failure(&header.id);
+            self.api.delete::<R>(&header.id)?;
+            return Err(Status::resource_exhausted(format!("cannot create the {}: {reason}", R::KIND)));
+        }
+        self.api.remove_metadata::<R>(&header.id, PENDING_KEY).map_err(|error| {
+            // Any other code would tell Kubernetes that nothing was created.
+            Status::unavailable(error.message())
+        })
+    }
+
+    pub(super) fn delete_duplicates<R: Resource + AsRef<Header>>(&self, resource: &R) -> Result<()> {
+        let own = resource.as_ref();
+        let Some(name) = own.metadata.get(NAME_KEY) else { return Ok(()) };
+        for other in self.named::<R>(name)?.iter().map(R::as_ref) {
+            if other.id != own.id && other.is_pending() && optional(self.api.settled::<R>(&other.id))?.is_some() {
+                self.api.delete::<R>(&other.id)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,188 @@
+//! Attaching with the kernel's iSCSI initiator, through the host's open-iscsi and multipath-tools.
+
+mod sysfs;
+#[cfg(test)]
+mod tests;
+
+use super::{Attacher, host};
+use crate::connection::is_node_id;
+use crate::wait::{TIMEOUT, wait_for};
+use crate::{Connection, NodeConfig, Result, Target};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use sysfs::Sysfs;
+use tonic::Status;
+
+const ISCSI_ERR_SESS_EXISTS: i32 = 15;
+const ISCSI_ERR_NO_OBJS_FOUND: i32 = 21;
+/// The exit code of multipath and multipathd for every failure. It varies between versions whether having nothing to
+/// do is one, so their effect is read from sysfs instead.
+const MULTIPATH_FAILED: i32 = 1;
+
+trait Programs: std::fmt::Debug + Send + Sync {
+    /// Returns true for the exit code 0, and false for one in `tolerated`.
+    fn run(&self, command: &[&str], tolerated: &[i32]) -> Result<bool>;
+}
+
+#[derive(Debug)]
+struct HostPrograms;
+
+impl Programs for HostPrograms {
+    fn run(&self, command: &[&str], tolerated: &[i32]) -> Result<bool> {
+        Ok(host::run(Command::new(command[0]).args(&command[1..]), tolerated)?.status.success())
+    }
+}
+
+#[derive(Debug)]
+pub struct Iscsi {
+    programs: Box<dyn Programs>,
+    sysfs: Sysfs,
+    initiator_file: PathBuf,
+    uses_multipath: bool,
+    timeout: Duration,
+}
+
+impl Iscsi {
+    pub fn new(config: &NodeConfig) -> Iscsi {
+        Iscsi {
+            programs: Box::new(HostPrograms),
+            sysfs: Sysfs("/sys".into()),
+            initiator_file: config.initiator_file.clone(),
+            uses_multipath: config.multipath,
+            timeout: TIMEOUT,
+        }
+    }
+
+    fn iscsiadm(&self, target: &Target, arguments: &[&str], tolerated: &[i32]) -> Result<bool> {
+        self.programs.run(&[&["iscsiadm", "-m", "node", "-T", &target.name], arguments].concat(), tolerated)
+    }
+
+    fn log_in(&self, connection: &Connection, portal: &str) -> Result<()> {
+        let target = &connection.target;
+        if !self.iscsiadm(target, &["-p", portal], &[ISCSI_ERR_NO_OBJS_FOUND])? {
+            self.iscsiadm(target, &["-p", portal, "-o", "new"], &[])?;
+        }
+        let set = |key: &str, value: &str| {
+            self.iscsiadm(target, &["-p", portal, "-o", "update", "-n", key, "-v", value], &[])
+        };
+        // After a reboot, the volume may belong to another node.
+        set("node.startup", "manual")?;
+        set("node.session.scan", "auto")?;
+        set("node.session.auth.authmethod", "CHAP")?;
+        set("node.session.auth.chap_algs", "SHA3-256,SHA256")?;
+        set("node.session.auth.username", &connection.chap_user)?;
+        set("node.session.auth.password", &connection.chap_secret)?;
+        // The default of 8 takes two minutes at a dead gateway, which is all the time that the kubelet allows.
+        set("node.session.initial_login_retry_max", "1")?;
+        self.iscsiadm(target, &["-p", portal, "--login"], &[ISCSI_ERR_SESS_EXISTS]).map(drop)
+    }
+
+    fn paths_wanted(&self, target: &Target) -> usize {
+        if self.uses_multipath { target.portals.len() } else { 1 }
+    }
+
+    fn multipath(&self, arguments: &[&str]) -> Result<()> {
+        self.programs.run(&[&["multipath"], arguments].concat(), &[MULTIPATH_FAILED]).map(drop)
+    }
+
+    /// Retries, because udev opens a device briefly after it is closed.
+    fn remove_map(&self, wwid: &str) -> Result<()> {
+        wait_for(&format!("the last user of multipath map {wwid} to close it"), self.timeout, || {
+            if let Some(map) = self.sysfs.map_of(wwid)? {
+                // The queued I/O of a fenced node would keep the map open.
+                self.programs.run(&["multipathd", "disablequeueing", "map", &map.name], &[MULTIPATH_FAILED])?;
+                self.multipath(&["-f", &map.name])?;
+            }
+            Ok(self.sysfs.map_of(wwid)?.is_none().then_some(()))
+        })
+    }
+}
+
+impl Attacher for Iscsi {
+    fn node_id(&self) -> Result<String> {
+        let unusable = |reason: &str| {
+            let file = self.initiator_file.display();
+            Status::failed_precondition(format!("cannot use {file}: {reason}; install open-iscsi and start iscsid"))
+        };
+        let text = std::fs::read_to_string(&self.initiator_file).map_err(|error| unusable(&error.to_string()))?;
+        let name = text.lines().rev().find_map(|line| line.trim().strip_prefix("InitiatorName="));
+        name.map(str::to_ascii_lowercase)
+            .filter(|name| is_node_id(name))
+            .ok_or_else(|| unusable("it has no valid InitiatorName"))
+    }
+
+    fn attach(&self, connection: &Connection) -> Result<PathBuf> {
+        let target = &connection.target;
+        let mut failure = None;
+        for portal in &target.portals {
+            if self.sysfs.sessions(&target.name)?.len() < self.paths_wanted(target)
+                && let Err(error) = self.log_in(connection, portal)
+            {
+                tracing::warn!(portal, error = error.message(), "cannot log in");
+                failure = Some(error);
+            }
+        }
+        // One path is enough, so that pods start while a gateway is down.
+        if let Some(error) = failure
+            && self.sysfs.sessions(&target.name)?.is_empty()
+        {
+            return Err(error);
+        }
+        let device = if self.uses_multipath { "multipathd to map" } else { "the disk of" };
+        wait_for(&format!("{device} {}", target.name), self.timeout, || {
+            if self.uses_multipath && self.device(target)?.is_none() {
+                // With find_multipaths, a disk with one path is mapped only if its WWID is registered.
+                for disk in self.sysfs.disks(&target.name)? {
+                    self.multipath(&["-a", &format!("/dev/{disk}")])?;
+                    self.multipath(&[&format!("/dev/{disk}")])?;
+                }
+            }
+            self.device(target)
+        })
+    }
+
+    fn device(&self, target: &Target) -> Result<Option<PathBuf>> {
+        let mut disks = self.sysfs.disks(&target.name)?;
+        let map = self.sysfs.map_over(&disks)?.map(|map| map.disk);
+        let disk = map.or(disks.pop().filter(|_| !self.uses_multipath));
+        Ok(disk.filter(|disk| self.sysfs.bytes(disk) > 0).map(|disk| Path::new("/dev").join(disk)))
+    }
+
+    fn resize(&self, target: &Target, bytes: i64) -> Result<()> {
+        let disks = self.sysfs.disks(&target.name)?;
+        // Gateways learn the new size at different times, and a map must not grow beyond any of its paths.
+        let size = wait_for("every path to report the new size", self.timeout, || {
+            disks.iter().try_for_each(|disk| self.sysfs.rescan(disk))?;
+            let sizes: Vec<i64> = disks.iter().map(|disk| self.sysfs.bytes(disk)).collect();
+            Ok(sizes.first().copied().filter(|first| *first >= bytes && sizes.iter().all(|size| size == first)))
+        })?;
+        let Some(map) = self.sysfs.map_over(&disks)? else { return Ok(()) };
+        wait_for(&format!("multipathd to resize {}", map.name), self.timeout, || {
+            self.programs.run(&["multipathd", "resize", "map", &map.name], &[MULTIPATH_FAILED])?;
+            Ok((self.sysfs.bytes(&map.disk) >= size).then_some(()))
+        })
+    }
+
+    fn fault(&self, target: &Target) -> Result<Option<String>> {
+        let up = self.sysfs.sessions(&target.name)?.iter().filter(|session| session.is_logged_in).count();
+        let wanted = self.paths_wanted(target);
+        Ok((up < wanted).then(|| format!("{up} of {wanted} iSCSI paths are up")))
+    }
+
+    fn detach(&self, target: &Target) -> Result<()> {
+        let map = self.sysfs.map_over(&self.sysfs.disks(&target.name)?)?;
+        if let Some(map) = &map {
+            self.remove_map(&map.wwid)?;
+        }
+        if !self.sysfs.sessions(&target.name)?.is_empty() {
+            self.iscsiadm(target, &["--logout"], &[ISCSI_ERR_NO_OBJS_FOUND])?;
+        }
+        if let Some(map) = &map {
+            // Any event of a path before the logout makes multipathd create the map again.
+            self.remove_map(&map.wwid)?;
+            self.multipath(&["-w", &map.wwid])?;
+        }
+        self.iscsiadm(target, &["-o", "delete"], &[ISCSI_ERR_NO_OBJS_FOUND]).map(drop)
+    }
+}

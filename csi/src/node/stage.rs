@@ -1,0 +1,109 @@
+//! Staging: attaching a volume, and mounting its file system once for all pods of the node.
+
+use super::file_system::{is_blank, make_blank};
+use super::records::{Record, Use};
+use super::{Node, mounts};
+use crate::access::Access;
+use crate::proto::{Empty, NodeStageVolumeRequest, PathRequest};
+use crate::request::required;
+use crate::{Connection, Result};
+use std::collections::BTreeMap;
+use std::path::Path;
+use tonic::{Code, Status};
+
+impl Node {
+    pub fn node_stage_volume(&self, request: NodeStageVolumeRequest) -> Result<Empty> {
+        let id = required("volume_id", &request.volume_id)?;
+        let path = mounts::absolute("staging_target_path", &request.staging_target_path)?;
+        let access = Access::parse(request.volume_capability.as_ref(), Code::FailedPrecondition)?;
+        let connection = Connection::from_context(&request.publish_context)?;
+        let staged = Use { is_read_only: connection.is_read_only || access.mounts_read_only(), access };
+        let _lock = self.locks.take("volume", id)?;
+        let mut record = match self.current_record(id, &connection)? {
+            Some(record) if record.staging_path == path && record.staged == staged => record,
+            Some(record) => {
+                let code = if record.staging_path == path { Code::AlreadyExists } else { Code::FailedPrecondition };
+                let path = record.staging_path.display();
+                return Err(Status::new(code, format!("volume {id} is staged at {path} with other arguments")));
+            }
+            None => {
+                mounts::check_free(path)?;
+                Record {
+                    attachment: connection.attachment.clone(),
+                    target: connection.target.clone(),
+                    staging_path: path.to_owned(),
+                    staged,
+                    is_formatting: false,
+                    published: BTreeMap::new(),
+                }
+            }
+        };
+        self.records.save(id, &record)?;
+        let was_in_use = mounts::find(path)?.is_some() || !record.in_use()?.is_empty();
+        let result = self.attacher.attach(&connection).and_then(|device| self.mount(id, &mut record, &device));
+        // The kubelet does not unstage after a final error, so the session would stay for ever.
+        if result.is_err()
+            && !was_in_use
+            && let Err(error) = self.release(id, &record)
+        {
+            tracing::warn!(volume = id, error = error.message(), "cannot clean up after a failed staging");
+        }
+        result.map(|()| Empty {})
+    }
+
+    /// The record of this attachment. What is left of an earlier one is removed before the new secret is used: the
+    /// node was fenced, so its cached and queued writes must never reach the volume.
+    fn current_record(&self, id: &str, connection: &Connection) -> Result<Option<Record>> {
+        match self.records.load(id)? {
+            Some(old) if old.attachment != connection.attachment => {
+                self.release(id, &Record { is_formatting: false, ..old }).map(|()| None)
+            }
+            record => Ok(record),
+        }
+    }
+
+    fn mount(&self, id: &str, record: &mut Record, device: &Path) -> Result<()> {
+        let Some(file_system) = record.staged.access.file_system else { return Ok(()) };
+        let is_read_only = record.staged.is_read_only;
+        if mounts::find(&record.staging_path)?.is_none() {
+            if record.is_formatting || (!is_read_only && is_blank(device)?) {
+                record.is_formatting = true;
+                self.records.save(id, record)?;
+                file_system.format(device)?;
+                record.is_formatting = false;
+                self.records.save(id, record)?;
+                tracing::info!(volume = id, ?file_system, "formatted");
+            }
+            file_system.mount(device, &record.staging_path, &record.staged.access.mount_flags, is_read_only)?;
+            tracing::info!(volume = id, device = %device.display(), "mounted");
+        }
+        // A clone can be larger than its source, and Kubernetes requests no expansion for it.
+        if is_read_only { Ok(()) } else { file_system.grow(device, &record.staging_path) }
+    }
+
+    pub fn node_unstage_volume(&self, request: PathRequest) -> Result<Empty> {
+        let id = required("volume_id", &request.volume_id)?;
+        let path = mounts::absolute("staging_target_path", &request.path)?;
+        let _lock = self.locks.take("volume", id)?;
+        if let Some(record) = self.records.load(id)?.filter(|record| record.staging_path == path) {
+            self.release(id, &record)?;
+        }
+        Ok(Empty {})
+    }
+
+    fn release(&self, id: &str, record: &Record) -> Result<()> {
+        if let Some((path, _)) = record.in_use()?.first() {
+            return Err(Status::failed_precondition(format!("volume {id} is still published at {}", path.display())));
+        }
+        mounts::unmount(&record.staging_path)?;
+        // The next node could neither mount nor format half a file system.
+        if record.is_formatting
+            && let Err(error) = self.device(record).and_then(|device| make_blank(&device))
+        {
+            tracing::warn!(volume = id, error = error.message(), "cannot remove an incomplete file system");
+        }
+        self.attacher.detach(&record.target)?;
+        tracing::info!(volume = id, "detached");
+        self.records.remove(id)
+    }
+}
