@@ -3,7 +3,7 @@
 
 mod queue;
 
-pub use queue::{Answer, Descriptor, INDIRECT, NEXT, Queue, Request, WRITE};
+pub use queue::{Answer, Descriptor, INDIRECT, NEXT, Queue, Request, Used, WRITE};
 pub use vhost::VhostBackend;
 pub use vhost::vhost_user::VhostUserFrontend;
 

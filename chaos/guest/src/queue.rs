@@ -73,6 +73,15 @@ pub struct Answer {
     pub data: Vec<u8>,
 }
 
+/// A completed request whose data is still in the guest's memory.
+#[derive(Clone, Copy, Debug)]
+pub struct Used {
+    pub head: u16,
+    pub status: u8,
+    /// The bytes that the device has written, including the status.
+    pub len: u32,
+}
+
 #[derive(Debug)]
 pub struct Queue {
     memory: GuestMemoryMmap,
@@ -209,10 +218,13 @@ impl Queue {
 
     /// The next that is returned. Sleeps until the interrupt comes if there is none yet.
     pub fn answer(&mut self) -> Answer {
-        loop {
-            if let Some(answer) = self.try_answer() {
-                return answer;
-            }
+        self.await_used();
+        self.try_answer().expect("the used ring has an entry")
+    }
+
+    /// Sleeps until the device has returned a request.
+    pub fn await_used(&self) {
+        while self.used_index() == self.used {
             self.store(AVAILABLE_AT + 4 + u64::from(self.size) * 2, self.used);
             fence(Ordering::SeqCst);
             if self.used_index() == self.used {
@@ -223,6 +235,12 @@ impl Queue {
     }
 
     pub fn try_answer(&mut self) -> Option<Answer> {
+        let Used { head, status, len } = self.take_used()?;
+        Some(Answer { head, status, data: self.get(self.buffer(head), (len as usize - 1).min(BUFFER_BYTES as usize)) })
+    }
+
+    /// Like [`Queue::try_answer`], without copying the data.
+    pub fn take_used(&mut self) -> Option<Used> {
         if self.used_index() == self.used {
             return None;
         }
@@ -231,8 +249,7 @@ impl Queue {
         self.used = self.used.wrapping_add(1);
         assert!(std::mem::take(&mut self.is_out[head as usize]), "{head} is returned, and was not in flight");
         let head = head as u16;
-        let data = self.get(self.buffer(head), (len as usize - 1).min(BUFFER_BYTES as usize));
-        Some(Answer { head, status: self.memory.read_obj(GuestAddress(self.status(head))).expect("mapped"), data })
+        Some(Used { head, status: self.memory.read_obj(GuestAddress(self.status(head))).expect("mapped"), len })
     }
 
     /// Where the request with this head has them.
