@@ -53,6 +53,8 @@ pub struct Usage {
     pub client: f64,
     /// All kernel threads of the machine, among them those of loop devices.
     pub kernel_threads: f64,
+    /// Busy seconds of the whole machine.
+    pub machine: f64,
     /// Processors that others kept busy.
     pub others_cores: f64,
     /// Processors that the host took away.
@@ -76,12 +78,18 @@ impl Usage {
 impl Snapshot {
     pub fn take(cluster: Option<&Cluster>) -> Snapshot {
         let daemons = cluster.map(Cluster::daemons).unwrap_or_default();
+        let disks = cluster.map(|cluster| disk_counts(cluster, &daemons)).unwrap_or_default();
+        Snapshot { disks, ..Snapshot::of_daemons(&daemons) }
+    }
+
+    /// CPU time only, of any system's daemons.
+    pub fn of_daemons(daemons: &[Daemon]) -> Snapshot {
         let mut processes: BTreeMap<String, Clocks> =
             daemons.iter().map(|daemon| (daemon.name.clone(), Clocks::of(daemon.pid))).collect();
         if let Ok(me) = i32::try_from(std::process::id()) {
             processes.insert("client".to_owned(), Clocks::of(me));
         }
-        let disks = cluster.map(|cluster| disk_counts(cluster, &daemons)).unwrap_or_default();
+        let disks = BTreeMap::new();
         Snapshot { at: Instant::now(), processes, kernel: kernel_threads(), machine: Machine::now(), disks }
     }
 
@@ -105,6 +113,7 @@ impl Snapshot {
             later.kernel.iter().map(|(pid, ns)| ns.saturating_sub(self.kernel.get(pid).copied().unwrap_or(0))).sum();
         usage.kernel_threads = seconds(kernel);
         let busy = seconds(later.machine.busy.saturating_sub(self.machine.busy));
+        usage.machine = busy;
         usage.others_cores = ((busy - usage.processes() - usage.kernel_threads) / elapsed).max(0.0);
         usage.steal_cores = seconds(later.machine.steal.saturating_sub(self.machine.steal)) / elapsed;
         self.add_disks(later, &mut usage);
@@ -148,6 +157,12 @@ impl Clocks {
         let by_ticks = later.ticks_ns.saturating_sub(self.ticks_ns);
         seconds(if by_ticks > by_scheduler + TICKS_SLACK_NS { by_ticks } else { by_scheduler })
     }
+}
+
+/// CPU time of the child processes that have been waited for: `cutime` and `cstime` of proc(5).
+pub fn children_cpu_seconds() -> f64 {
+    let fields = stat_fields(std::process::id().cast_signed()).unwrap_or_default();
+    (number(&fields, 13) + number(&fields, 14)) as f64 / rustix::param::clock_ticks_per_second() as f64
 }
 
 fn number(fields: &[String], index: usize) -> u64 {

@@ -3,11 +3,12 @@
 use crate::disks::{Medium, RAM};
 use crate::error::BenchError;
 use crate::measure::COPIES;
+use crate::process::require_programs;
 use crate::progress;
 use crate::report::{Cpu, Latency, Path as RowPath, Row};
 use crate::sandbox::Sandbox;
 use crate::settings::Settings;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 const UP: &str = "ceph-up.sh";
@@ -52,16 +53,7 @@ pub fn check(scripts: &Path) -> Result<(), BenchError> {
     if !rustix::process::geteuid().is_root() {
         return Err(BenchError::Wrong("--vs-ceph: Ceph's disks are loop devices, which only root can make".to_owned()));
     }
-    let folders: Vec<PathBuf> = std::env::var_os("PATH").iter().flat_map(std::env::split_paths).collect();
-    let is_missing = |program: &&str| !folders.iter().any(|folder| folder.join(program).is_file());
-    let missing: Vec<&str> = PROGRAMS.into_iter().filter(is_missing).collect();
-    match missing.is_empty() {
-        true => Ok(()),
-        false => Err(BenchError::Wrong(format!(
-            "--vs-ceph: {} not found; `apt-get install --no-install-recommends {PACKAGES}` brings what is needed",
-            missing.join(", ")
-        ))),
-    }
+    require_programs("--vs-ceph", &PROGRAMS, PACKAGES)
 }
 
 /// `None` unless it is asked for, and our disks are in RAM too. Variables that the scripts know (`PRELOAD`, `MAXWAIT`) reach them.

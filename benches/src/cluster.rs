@@ -103,6 +103,12 @@ impl Cluster {
         self.ashlar(&["down"]).map(|_| ())
     }
 
+    /// Kills the daemons and removes their directory, so that another cluster can use the disks.
+    pub fn destroy(self) -> Result<(), BenchError> {
+        self.daemons().iter().filter_map(Daemon::open).for_each(|process| process.kill());
+        std::fs::remove_dir_all(&self.folder).map_err(BenchError::file("remove", &self.folder))
+    }
+
     /// The daemons that run.
     pub fn daemons(&self) -> Vec<Daemon> {
         process::daemons(&self.folder)
@@ -180,6 +186,14 @@ impl Cluster {
         let memory = |daemon: Daemon| resident(daemon.pid).map(|(now, most)| (daemon.name, now, most));
         self.daemons().into_iter().filter_map(memory).collect()
     }
+}
+
+/// Sets a top-level key in a configuration file that `ashlar` wrote. `value` is in TOML syntax.
+pub fn set_config_key(path: &Path, key: &str, value: &str) -> Result<(), BenchError> {
+    let text = std::fs::read_to_string(path).map_err(BenchError::file("read", path))?;
+    let assignment = format!("{key} = ");
+    let rest: String = text.split_inclusive('\n').filter(|line| !line.starts_with(&assignment)).collect();
+    std::fs::write(path, format!("{assignment}{value}\n{rest}")).map_err(BenchError::file("write", path))
 }
 
 fn strings(value: &Value) -> Vec<String> {

@@ -1,13 +1,15 @@
 //! The disks under a measured cluster, and one more of the same kind for measuring it raw.
 
 use crate::error::BenchError;
+use crate::measure::RAW_UNUSED;
 use crate::sandbox::Sandbox;
 use crate::{accounting, progress};
 use clap::ValueEnum;
-use rustix::fs::FallocateFlags;
+use rustix::fs::{FallocateFlags, SeekFrom, seek};
 use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use vm_memory::{Bytes, FileOffset, MmapRegion, VolatileMemory};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Medium {
@@ -73,6 +75,30 @@ impl Disks {
         Ok(Disks { description: description.to_owned(), osds, raw, folder })
     }
 
+    /// Disks in RAM that need no flushes, like SSDs with power-loss protection. Needs root.
+    ///
+    /// Each is a partition, because an OSD flushes a whole loop device whatever cache that reports.
+    pub fn write_through(sandbox: &Sandbox, osds: usize, bytes: u64) -> Result<Disks, BenchError> {
+        let mut disks = Disks::make(sandbox, Medium::Ram, Path::new(RAM), 0, 0, RAW_UNUSED)?;
+        for path in (1..=osds).map(|osd| disks.folder.join(disk_name(osd))) {
+            File::create_new(&path).and_then(|file| file.set_len(bytes)).map_err(BenchError::file("create", &path))?;
+            let device = sandbox.write_through_device(&path, bytes)?;
+            let loop_name = device.file_name().map(|name| name.to_string_lossy().into_owned());
+            disks.osds.push(Disk { path: format!("{}p1", device.display()).into(), loop_name });
+        }
+        Ok(Disks { description: "write-through loop devices over RAM".to_owned(), ..disks })
+    }
+
+    /// Allocates memory for the disks as [`Disks::prefill`] does, but writes nothing, so OSDs may be running.
+    pub fn fill_holes(&self) -> Result<(), BenchError> {
+        std::thread::scope(|scope| {
+            let paths = (1..=self.osds.len()).map(|osd| self.folder.join(disk_name(osd)));
+            let fill = |path: PathBuf| scope.spawn(|| fill_holes(&path).map_err(BenchError::file("allocate", path)));
+            let threads: Vec<_> = paths.map(fill).collect();
+            threads.into_iter().try_for_each(|thread| thread.join().expect("the thread does not panic"))
+        })
+    }
+
     /// Writes the files in RAM of OSDs that are stopped with what they hold, as the raw device is before it is measured. Otherwise each first write to a place makes the kernel, and the host
     /// of a virtual machine, find and zero a page, which no disk does. Where memory is short it is only their beginnings, which stores use first.
     pub fn prefill(&self) -> Result<(), BenchError> {
@@ -97,6 +123,31 @@ impl Disks {
         }
         Ok(())
     }
+}
+
+/// tmpfs allocates and zeroes a missing page when it is read through a shared mapping.
+fn fill_holes(path: &Path) -> std::io::Result<()> {
+    let file = File::options().read(true).write(true).open(path)?;
+    let metadata = file.metadata()?;
+    let len = metadata.len();
+    if metadata.blocks() * 512 >= len {
+        return Ok(());
+    }
+    let mapping = MmapRegion::<()>::from_file(FileOffset::new(file.try_clone()?, 0), len as usize);
+    let mapping = mapping.map_err(std::io::Error::other)?;
+    let mut end = 0;
+    while end < len {
+        let start = seek(&file, SeekFrom::Hole(end))?;
+        end = seek(&file, SeekFrom::Data(start)).unwrap_or(len);
+        if start < end {
+            // A full file system is an error here, but SIGBUS in the mapping.
+            rustix::fs::fallocate(&file, FallocateFlags::empty(), start, end - start)?;
+        }
+        for page in (start..end).step_by(rustix::param::page_size()) {
+            mapping.as_volatile_slice().read_obj::<u8>(page as usize).map_err(std::io::Error::other)?;
+        }
+    }
+    Ok(())
 }
 
 fn disk_name(osd: usize) -> String {
@@ -130,6 +181,17 @@ impl DeviceCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn filling_holes_allocates_every_page_and_keeps_the_data() {
+        let file = tempfile::NamedTempFile::new_in(RAM).expect("a file in RAM");
+        file.as_file().set_len(1 << 20).expect("sparse");
+        file.as_file().write_all_at(b"data", 1 << 19).expect("writable");
+        let before = std::fs::read(file.path()).expect("readable");
+        fill_holes(file.path()).expect("enough memory");
+        assert_eq!(seek(file.as_file(), SeekFrom::Hole(0)), Ok(1 << 20));
+        assert!(std::fs::read(file.path()).expect("readable") == before);
+    }
 
     #[test]
     fn sectors_and_flushes_are_found_in_stat() {

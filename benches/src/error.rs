@@ -29,6 +29,8 @@ pub enum BenchError {
     Http { request: String, source: hyper::Error },
     #[error("{op} of {len} bytes at {offset}: {reason}")]
     Io { op: &'static str, offset: u64, len: u32, reason: BlockError },
+    #[error("I/O over {protocol} failed: {source}")]
+    Initiator { protocol: &'static str, source: io::Error },
     /// The worst thing that a measurement can find.
     #[error("wrong data in block {block}: {found}, expected {expected}")]
     WrongData { block: u64, found: String, expected: String },

@@ -26,10 +26,8 @@ pub fn run(sandbox: &Sandbox, args: &[String]) -> Result<FioOutcome, BenchError>
     // Without the last, a job that verifies leaves a file in the current folder.
     command.arg("--name=bench").arg("--output-format=json").arg("--verify_state_save=0").args(args);
     let printed = sandbox.run(&mut command)?;
-    // Warnings may stand before the JSON.
-    let begin = printed.iter().position(|byte| *byte == b'{').unwrap_or(0);
     let wrong = |reason: String| BenchError::Output { command: format!("fio {}", args.join(" ")), reason };
-    let value: Value = serde_json::from_slice(&printed[begin..]).map_err(|error| wrong(error.to_string()))?;
+    let value = find_report(&printed).ok_or_else(|| wrong("there is no JSON report".to_owned()))?;
     let job = &value["jobs"][0];
     if job["error"].as_i64() != Some(0) {
         return Err(wrong(format!("error {}", job["error"])));
@@ -37,9 +35,17 @@ pub fn run(sandbox: &Sandbox, args: &[String]) -> Result<FioOutcome, BenchError>
     parse(job).ok_or_else(|| wrong("figures are missing".to_owned()))
 }
 
+/// Warnings and an engine's messages may surround the report, and may contain JSON themselves.
+fn find_report(printed: &[u8]) -> Option<Value> {
+    let text = String::from_utf8_lossy(printed);
+    let begin = text[..text.find("\"fio version\"")?].rfind('{')?;
+    serde_json::Deserializer::from_str(&text[begin..]).into_iter().next()?.ok()
+}
+
 fn parse(job: &Value) -> Option<FioOutcome> {
     let direction = if job["read"]["total_ios"].as_u64()? > 0 { &job["read"] } else { &job["write"] };
-    let latency = &direction["clat_ns"];
+    // The total latency has percentiles only with `--lat_percentiles`.
+    let latency = &direction[if direction["lat_ns"]["percentile"].is_object() { "lat_ns" } else { "clat_ns" }];
     let percentile = |name: &str| latency["percentile"][name].as_f64().unwrap_or(0.0) / 1e3;
     let cpu_percent = job["usr_cpu"].as_f64()? + job["sys_cpu"].as_f64()?;
     Some(FioOutcome {
@@ -59,6 +65,23 @@ fn parse(job: &Value) -> Option<FioOutcome> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn the_report_is_found_among_other_output() {
+        let printed = b"config: {}\n{\n  \"fio version\": \"3\", \"jobs\": [7] }\ndisconnected\n";
+        assert_eq!(find_report(printed).expect("a report")["jobs"][0], 7);
+        assert_eq!(find_report(b"config: {}"), None);
+    }
+
+    #[test]
+    fn total_latency_is_preferred_where_it_has_percentiles() {
+        let latency = |ns: u32| json!({ "mean": ns, "max": ns, "percentile": { "99.000000": ns } });
+        let job = json!({
+            "read": { "total_ios": 1, "io_bytes": 1, "runtime": 1, "clat_ns": latency(1000), "lat_ns": latency(5000) },
+            "usr_cpu": 0, "sys_cpu": 0, "job_runtime": 1
+        });
+        assert_eq!(parse(&job).expect("whole").p99, 5.0);
+    }
 
     #[test]
     fn the_direction_that_ran_is_read() {

@@ -329,13 +329,8 @@ impl State {
         first
     }
 
-    /// splitmix64 (Steele, Lea, Flood 2014).
     fn random(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut x = self.random;
-        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        x ^ (x >> 31)
+        splitmix(&mut self.random)
     }
 
     fn on_completed(&mut self, place: usize, result: Result<BlockReply, BlockError>) {
@@ -388,7 +383,16 @@ impl State {
     }
 }
 
-fn noise(seed: u64) -> Bytes {
+/// splitmix64 (Steele, Lea, Flood 2014).
+pub fn splitmix(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let mut x = *state;
+    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ (x >> 31)
+}
+
+pub fn noise(seed: u64) -> Bytes {
     let mut x = seed | 1;
     let words = (0..NOISE / 8).flat_map(|_| {
         // xorshift64 (Marsaglia 2003).

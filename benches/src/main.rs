@@ -5,6 +5,7 @@
 //! - [`api`] measures requests to the volume API, [`scale`] the metadata service of a simulated cluster of 10,000 OSDs.
 //! - [`tls`] measures what TLS on the data path costs, [`coded`] erasure-coded pools, [`attachments`] what guests see of failures and of QoS.
 //! - [`failures`] measures what failures cost on several hosts, [`monitoring`] scrapes and dashboard requests.
+//! - [`compare`] measures beside Vitastor and other builds, [`local_reads`] reads from a copy on the same host; both through a [`client`].
 //! - [`figures`] says what is wanted of each figure, and judges.
 //! - [`load`] makes the load over the library, [`contents`] knows what a volume should hold; [`load_command`] does so on others' clusters.
 //! - [`accounting`] says what it cost, [`sandbox`] takes everything away again.
@@ -17,26 +18,31 @@ mod api;
 mod attachments;
 mod bare;
 mod ceph;
+mod client;
 mod cluster;
 mod coded;
+mod compare;
 mod contents;
 mod disks;
 mod error;
 mod failures;
 mod figures;
 mod fio;
+mod initiator;
 mod jobs;
 mod joined;
 mod layers;
 mod library;
 mod load;
 mod load_command;
+mod local_reads;
 mod measure;
 mod monitoring;
 mod noise;
 mod process;
 mod progress;
 mod report;
+mod sample;
 mod sandbox;
 mod scale;
 mod scaling;
@@ -60,6 +66,7 @@ use serde_json::{Value, json};
 use settings::{Command, CommandLine, Common, Settings, StoreArgs};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 
@@ -128,6 +135,14 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
         }
         Command::Jobs { no_nbd, no_raw, verify } => {
             take("jobs", jobs::run(sandbox, &settings, &Wanted { nbd: !no_nbd, raw: !no_raw, verify })?);
+        }
+        Command::Compare(args) => {
+            report["compare"] = compare::run(sandbox, &settings, &compare::Plan::new(args, settings.seconds)?)?;
+        }
+        Command::LocalReads { rounds } => {
+            let kinds = &[measure::READ_QD1, measure::READ_QD32, measure::READ_1M];
+            let shape = local_reads::Shape { kinds, rounds, time: Duration::from_secs(settings.seconds) };
+            report["local-reads"] = json!(local_reads::run(sandbox, &settings, ashlar_hosts::Network::new()?, &shape)?);
         }
         Command::KillStall { kills } => take("kill-stall", accept::kill_stall(sandbox, &settings, kills as usize)?),
         Command::Resync { bytes } => take("resync", accept::resync(sandbox, &settings, bytes)?),

@@ -64,7 +64,7 @@ impl Kind {
         }
     }
 
-    fn fio_args(&self, bytes: u64, time: Duration) -> Vec<String> {
+    pub fn fio_args(&self, bytes: u64, time: Duration) -> Vec<String> {
         let rw = match (self.random, self.is_write) {
             (true, true) => "randwrite",
             (true, false) => "randread",
@@ -76,7 +76,7 @@ impl Kind {
             format!("--bs={}", self.request_bytes),
             format!("--iodepth={}", self.depth),
             format!("--size={bytes}"),
-            format!("--runtime={}", time.as_secs().max(1)),
+            format!("--runtime={}ms", time.as_millis().max(1)),
             "--time_based".to_owned(),
             "--randrepeat=0".to_owned(),
             "--norandommap".to_owned(),

@@ -1,5 +1,6 @@
 //! Processes by pid and start time, so that a reused pid is never signalled or accounted.
 
+use crate::error::BenchError;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::os::fd::OwnedFd;
@@ -17,6 +18,16 @@ pub struct Daemon {
 }
 
 impl Daemon {
+    /// Fails with the end of the daemon's log if it has exited.
+    pub fn check_running(&self, log: &Path) -> Result<(), BenchError> {
+        if self.open().is_some_and(|handle| !handle.wait(Duration::ZERO)) {
+            return Ok(());
+        }
+        let log = std::fs::read_to_string(log).unwrap_or_default();
+        let last: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(20)).collect();
+        Err(BenchError::Wrong(format!("{} has exited; its log ends with:\n{}", self.name, last.join("\n"))))
+    }
+
     /// A handle to the process, if it still is the one that the pid file means.
     pub fn open(&self) -> Option<Handle> {
         let pid = Pid::from_raw(self.pid)?;
@@ -86,6 +97,20 @@ pub fn marked(name: &str, value: &Path) -> Vec<Daemon> {
         has_mark.then(|| Daemon { name: name.to_owned(), pid, start })
     });
     found.collect()
+}
+
+/// Fails unless the programs that `option` needs are in `$PATH`. `packages` are the Debian packages that have them.
+pub fn require_programs(option: &str, programs: &[&str], packages: &str) -> Result<(), BenchError> {
+    let folders: Vec<_> = std::env::var_os("PATH").iter().flat_map(std::env::split_paths).collect();
+    let is_missing = |program: &&str| !folders.iter().any(|folder| folder.join(program).is_file());
+    let missing: Vec<&str> = programs.iter().copied().filter(is_missing).collect();
+    match missing.is_empty() {
+        true => Ok(()),
+        false => Err(BenchError::Wrong(format!(
+            "{option}: {} not found; `apt-get install --no-install-recommends {packages}` brings what is needed",
+            missing.join(", ")
+        ))),
+    }
 }
 
 /// Field 22 of proc(5)'s `stat`.

@@ -210,6 +210,15 @@ pub fn render(cells: &[Vec<String>]) -> String {
     text
 }
 
+/// A table that can be pasted into the documentation.
+pub fn markdown(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let mut text = format!("| {} |\n|{}\n", header.join(" | "), " --- |".repeat(header.len()));
+    for row in rows {
+        let _ = writeln!(text, "| {} |", row.join(" | "));
+    }
+    text
+}
+
 /// A figure beside what is wanted.
 #[derive(Clone, Debug, Serialize)]
 pub struct Bar {

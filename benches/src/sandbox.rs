@@ -4,13 +4,13 @@
 
 use crate::error::BenchError;
 use crate::library::Attachments;
-use crate::process::{self, Handle};
+use crate::process::{self, Daemon, Handle};
 use rustix::fs::FlockOperation;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const PREFIX: &str = "ashlar-bench.";
@@ -21,6 +21,8 @@ const MARK: &str = "ASHLAR_BENCH_FOLDER";
 enum Leftover {
     /// A child whose end somebody waits for.
     Child(u64, Handle),
+    /// A child that runs until it is killed.
+    Daemon(Child),
     /// The folder of `ashlar up`, whose daemons are to be killed.
     Cluster(PathBuf),
     Loop(PathBuf),
@@ -127,9 +129,26 @@ impl Sandbox {
 
     /// A loop device over a file, past the page cache where the file system allows that.
     pub fn loop_device(&self, file: &Path) -> Result<PathBuf, BenchError> {
+        self.attach_loop(file, &[])
+    }
+
+    /// A loop device that reports no volatile cache, and has one partition over all of it.
+    pub fn write_through_device(&self, file: &Path, bytes: u64) -> Result<PathBuf, BenchError> {
+        // With this option the kernel removes the partition when the device is detached.
+        let device = self.attach_loop(file, &["--partscan"])?;
+        self.run(Command::new("addpart").arg(&device).args(["1", "0", &(bytes / 512).to_string()]))?;
+        let state = self.lock();
+        state.refuse_after_end()?;
+        let setting = write_cache(&device);
+        std::fs::write(&setting, "write through").map_err(BenchError::file("write", setting))?;
+        Ok(device)
+    }
+
+    fn attach_loop(&self, file: &Path, options: &[&str]) -> Result<PathBuf, BenchError> {
         let mut state = self.lock();
         state.refuse_after_end()?;
-        let attach = |direct: &str| Command::new("losetup").args(["--find", "--show", direct]).arg(file).output();
+        let attach =
+            |direct: &str| Command::new("losetup").args(["--find", "--show", direct]).args(options).arg(file).output();
         let mut output = attach("--direct-io=on").map_err(spawn_error("losetup"))?;
         if !output.status.success() {
             output = attach("--direct-io=off").map_err(spawn_error("losetup"))?;
@@ -168,6 +187,18 @@ impl Sandbox {
         let mut output = output.map_err(spawn_error(&program))?;
         output.stderr = reader.join().unwrap_or_default();
         if output.status.success() { Ok(output.stdout) } else { Err(failed(&describe(command), &output)) }
+    }
+
+    /// Starts a program that runs until it is cleaned up, with its output in `log`.
+    pub fn start(&self, name: &str, command: &mut Command, log: &Path) -> Result<Daemon, BenchError> {
+        let files = File::create(log).and_then(|file| Ok((file.try_clone()?, file)));
+        let (stdout, stderr) = files.map_err(BenchError::file("create", log))?;
+        let mut state = self.lock();
+        state.refuse_after_end()?;
+        let child = command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).spawn().map_err(spawn_error(name))?;
+        let pid = child.id().cast_signed();
+        state.leftovers.push(Leftover::Daemon(child));
+        Ok(Daemon { name: name.to_owned(), pid, start: process::start_time(pid).unwrap_or_default() })
     }
 
     /// The signal that ends this, if one does: what fails then fails because of it.
@@ -210,6 +241,11 @@ impl Leftover {
     fn take_away(self) {
         match self {
             Leftover::Child(_, handle) => handle.kill(),
+            Leftover::Daemon(mut child) => {
+                if let Err(error) = child.kill().and_then(|()| child.wait()) {
+                    eprintln!("cannot kill process {}: {error}", child.id());
+                }
+            }
             Leftover::Cluster(folder) => kill_cluster(&folder),
             Leftover::Loop(device) => detach(&device),
             Leftover::Attached(attachments) => {
@@ -246,7 +282,7 @@ fn kill_scripts(folder: &Path) {
     // What was killed may just have started something.
     for _ in 0..5 {
         let running = process::marked(MARK, folder);
-        running.iter().filter_map(process::Daemon::open).for_each(|handle| handle.kill());
+        running.iter().filter_map(Daemon::open).for_each(|handle| handle.kill());
         if running.is_empty() {
             break;
         }
@@ -254,7 +290,18 @@ fn kill_scripts(folder: &Path) {
     loops_over(folder).iter().for_each(|device| detach(device));
 }
 
+fn write_cache(device: &Path) -> PathBuf {
+    Path::new("/sys/block").join(device.file_name().unwrap_or_default()).join("queue/write_cache")
+}
+
 fn detach(device: &Path) {
+    // The setting outlives the attachment, and the device's next user would silently lose its flushes.
+    let setting = write_cache(device);
+    if std::fs::read_to_string(&setting).is_ok_and(|mode| mode.trim() == "write through")
+        && let Err(error) = std::fs::write(&setting, "write back")
+    {
+        eprintln!("cannot reset {}: {error}", setting.display());
+    }
     match Command::new("losetup").arg("--detach").arg(device).status() {
         Ok(status) if status.success() => {}
         other => eprintln!("cannot detach {}: {other:?}", device.display()),

@@ -1,5 +1,6 @@
 //! The command line.
 
+use crate::compare::CompareArgs;
 use crate::disks::Medium;
 use crate::layers::Part;
 use ashlar_types::erasure::Code;
@@ -46,7 +47,7 @@ pub struct Common {
     /// Size of each OSD's disk
     #[arg(long, global = true, value_name = "SIZE", value_parser = size, default_value = "5GiB")]
     pub osd_size: u64,
-    /// In `jobs`, `coded` and `scaling` leave disks in RAM empty, as the others do, so that the kernel's getting memory for them is measured too
+    /// In `jobs`, `coded`, `compare` and `scaling` leave disks in RAM empty, as the others do, so that the kernel's getting memory for them is measured too
     #[arg(long, global = true)]
     pub sparse: bool,
     /// Size of the volume
@@ -72,6 +73,14 @@ pub enum Command {
         /// Verified contents in the library's jobs; costs the client some time
         #[arg(long)]
         verify: bool,
+    },
+    /// Compare with Vitastor or with other builds, in turns on the same disks; needs root
+    Compare(CompareArgs),
+    /// Measure network traffic and rates of reads on a host that holds a copy; needs root
+    LocalReads {
+        /// Number of turns that each read policy gets
+        #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
+        rounds: u32,
     },
     /// SIGKILL of one OSD after the other under QD1 writes: the longest stall
     KillStall {
@@ -284,6 +293,8 @@ mod tests {
             "b resync --bytes 64MiB --medium file",
             "b scaling --rounds 5 --json f",
             "b size --volumes 100 --overwrites 1",
+            "b compare --vitastor v --baseline a --baseline b --only vhost-user,ec --jobs read-qd1,write-1m",
+            "b local-reads --rounds 1 --seconds 1",
             "b layers",
             "b api --medium file",
             "b layers --only snapshot,first-write --layers 1000 --shared-bytes 64MiB --cache 1.5GiB",
@@ -299,6 +310,8 @@ mod tests {
             "b load --mds a:1 --volume v --request-size 1000",
             "b load --mds a:1 --volume v --rate 0",
             "b kill-stall --kills 0",
+            "b compare --rounds 0",
+            "b compare --jobs read",
             "b layers --only none",
             "b layers --layers 100001",
         ] {

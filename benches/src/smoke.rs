@@ -3,6 +3,7 @@
 use crate::accept::Verdict;
 use crate::api;
 use crate::cluster::Cluster;
+use crate::compare::{self, Plan, Workload};
 use crate::disks::Disks;
 use crate::error::BenchError;
 use crate::figures::Figure;
@@ -11,6 +12,7 @@ use crate::layers;
 use crate::library::create_volumes;
 use crate::load::{Job, Until};
 use crate::load_command;
+use crate::local_reads;
 use crate::measure::{self, attach_nbd, make_volume, nbd_device};
 use crate::report::{Row, table};
 use crate::sandbox::Sandbox;
@@ -31,6 +33,11 @@ pub fn run(sandbox: &Sandbox, settings: &Settings) -> Result<(), BenchError> {
     one_cluster(sandbox, settings)?;
     sandbox.clean_to(keep);
     let time = Duration::from_millis(300);
+    let small = Settings { osd_bytes: OSD_BYTES, volume_bytes: VOLUME_BYTES, is_sparse: true, ..settings.clone() };
+    compare_all_rows(sandbox, &small, time)?;
+    sandbox.clean_to(keep);
+    read_locally(sandbox, &small, time)?;
+    sandbox.clean_to(keep);
     let shape = scaling::Shape {
         clients: vec![1, 2],
         volumes: vec![2, 8],
@@ -70,6 +77,36 @@ pub fn run(sandbox: &Sandbox, settings: &Settings) -> Result<(), BenchError> {
     check_figures(&store_core::run(&args.into())?, 1)?;
     println!("smoke: all data was right");
     Ok(())
+}
+
+/// Uses ordinary disks, which need neither root nor a writable sysfs.
+fn compare_all_rows(sandbox: &Sandbox, settings: &Settings, time: Duration) -> Result<(), BenchError> {
+    let disks = Disks::make(sandbox, settings.medium, &settings.file_parent, 3, OSD_BYTES, measure::RAW_UNUSED)?;
+    let plan = Plan { jobs: vec![Workload::ReadQd1, Workload::WriteQd32], rounds: 1, time, ..Plan::default() };
+    let report = compare::run_on(sandbox, settings, &plan, &disks)?;
+    let lines = report["results"]["lines"].as_array().into_iter().flatten();
+    let whole =
+        lines.filter(|line| ["iops", "p99_us", "process_cpu_us"].iter().all(|key| line[key].as_f64() > Some(0.0)));
+    match whole.count() == 5 * plan.jobs.len() {
+        true => Ok(()),
+        false => Err(BenchError::Wrong(format!("figures of the five rows are missing: {report}"))),
+    }
+}
+
+fn read_locally(sandbox: &Sandbox, settings: &Settings, time: Duration) -> Result<(), BenchError> {
+    let network = match ashlar_hosts::Network::new() {
+        Ok(network) => network,
+        Err(error) => {
+            println!("local-reads is skipped, because it needs network namespaces: {error}");
+            return Ok(());
+        }
+    };
+    let shape = local_reads::Shape { kinds: &[measure::READ_1M], rounds: 1, time };
+    // On a busy machine reads leave a slow local copy, so only the primaries' traffic is certain.
+    match &local_reads::run(sandbox, settings, network, &shape)?[..] {
+        [_local, primary] if primary.network_bytes_per_byte > 0.0 => Ok(()),
+        lines => Err(BenchError::Wrong(format!("no network traffic was counted: {lines:?}"))),
+    }
 }
 
 /// Load of every kind on one cluster, also while an OSD is killed and comes back.

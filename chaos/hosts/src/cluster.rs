@@ -65,7 +65,8 @@ impl Cluster {
         (1..=3).map(|rack| format!("{}:7400", Host::Storage(rack).ip())).collect()
     }
 
-    pub(crate) fn folder_of(&self, host: Host) -> PathBuf {
+    /// The directory with a host's configuration files and sockets.
+    pub fn folder_of(&self, host: Host) -> PathBuf {
         self.folder.join(host.to_string())
     }
 
@@ -76,7 +77,8 @@ impl Cluster {
         command
     }
 
-    pub(crate) fn on_host(&self, host: Host, line: &str) -> Command {
+    /// `ashlar LINE` on a host, with that host's credentials.
+    pub fn on_host(&self, host: Host, line: &str) -> Command {
         self.ashlar(Some(host), host, line)
     }
 

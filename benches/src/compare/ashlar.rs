@@ -1,0 +1,92 @@
+//! A turn of Ashlar: one cluster, and the rows that use its transport.
+
+use super::Bench;
+use super::plan::{Row, Transport, Turn};
+use super::results::Results;
+use crate::client::{Client, Fio};
+use crate::cluster::{Cluster, set_config_key};
+use crate::error::BenchError;
+use crate::initiator::{Driver, Iscsi, Virtio};
+use crate::library::{self, Library};
+use crate::measure;
+use std::path::Path;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+pub fn run(
+    bench: &Bench,
+    turn: &Turn,
+    binary: &Path,
+    transport: Transport,
+    results: &mut Results,
+) -> Result<(), BenchError> {
+    let cluster = start(bench, binary, transport)?;
+    let bytes = bench.settings.volume_bytes;
+    let create =
+        |volume, pool| cluster.ashlar(&["volume", "create", volume, "--size", &bytes.to_string(), "--pool", pool]);
+    create("replicated", "default")?;
+    for row in bench.plan.rows().filter(|row| row.transport() == transport) {
+        let volume = if row == Row::Ec { "coded" } else { "replicated" };
+        if row == Row::Ec {
+            cluster.ashlar(&["pool", "create", "ec", "--ec", "2+1", "--failure-domain", "osd"])?;
+            create(volume, "ec")?;
+        }
+        cluster.wait_in_sync(TIMEOUT)?;
+        library::wait_for_usual_primaries(cluster.mds())?;
+        let mut library = Library::attach(cluster.mds(), volume, None)?;
+        measure::fill(&mut library, false)?;
+        if matches!(row, Row::Library | Row::Ec) {
+            bench.measure(turn, row, &mut library, &cluster.daemons(), results)?;
+            library.detach()?;
+        } else {
+            library.detach()?;
+            bench.measure(turn, row, &mut *front_end(&cluster, row, volume, bytes)?, &cluster.daemons(), results)?;
+            cluster.ashlar(&["volume", "detach", volume])?;
+        }
+        // A degraded cluster writes fewer copies, and would look faster.
+        cluster.wait_in_sync(Duration::ZERO)?;
+    }
+    cluster.destroy()
+}
+
+fn start(bench: &Bench, binary: &Path, transport: Transport) -> Result<Cluster, BenchError> {
+    let up = || Cluster::up_with(bench.sandbox, binary, bench.disks, &["--wipe".to_owned()]);
+    let cluster = up()?;
+    if transport == Transport::Unix {
+        return Ok(cluster);
+    }
+    // `up` creates the pool again. After a restart, the old one would have unbalanced primaries for half a minute.
+    cluster.ashlar(&["pool", "delete", "default"])?;
+    cluster.down()?;
+    for (osd, _) in cluster.disks() {
+        set_config_key(&cluster.folder().join(osd).join("config.toml"), "tcp_only", "true")?;
+    }
+    up()
+}
+
+/// Attaches the volume to the gateway and connects the row's client.
+fn front_end(cluster: &Cluster, row: Row, volume: &str, bytes: u64) -> Result<Box<dyn Client>, BenchError> {
+    let attach = |protocol| cluster.ashlar(&["volume", "attach", volume, protocol]);
+    let text = |reply: &serde_json::Value, key: &str| {
+        reply[key].as_str().map(str::to_owned).ok_or_else(|| BenchError::Output {
+            command: "ashlar volume attach".to_owned(),
+            reason: format!("{key} is missing in {reply}"),
+        })
+    };
+    Ok(match row {
+        Row::VhostUser => {
+            let socket = text(&attach("--vhost-user")?, "vhost_user_socket")?;
+            Box::new(Driver::new(Virtio::connect(Path::new(&socket)), bytes)?)
+        }
+        Row::Iscsi => {
+            let reply = attach("--iscsi")?;
+            Box::new(Driver::new(Iscsi::login(&text(&reply, "portal")?, &text(&reply, "target")?), bytes)?)
+        }
+        Row::Nbd => {
+            let engine = measure::nbd_device(&measure::attach_nbd(cluster, volume)?);
+            Box::new(Fio::new(cluster.sandbox(), &engine, bytes))
+        }
+        Row::Library | Row::Ec => unreachable!("these rows use no gateway"),
+    })
+}
