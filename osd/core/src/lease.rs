@@ -3,7 +3,7 @@
 //! L2: a grant is to one process (boot); the metadata service's word that a newer boot runs ends it.
 //! L3: who names an epoch in a request serves no older one of that PG ever again, so that ends its grants for those, however late it arrives.
 //!     A primary that hears of its successor gives its leases back in this way (docs/decisions/022-leases-name-their-pgs.md).
-//! L4: a member that reads (pg/coded/member_read.rs) holds up only an epoch in which it isn't in sync: any other needs its own promise, which ends its reading.
+//! L4: a member that reads (pg/member_read.rs) holds up only an epoch in which it isn't in sync: any other needs its own promise, which ends its reading.
 //! The holder's side is in `pg::read` and `renewals`.
 
 use ashlar_types::view::ClusterView;

@@ -63,6 +63,10 @@ pub enum Bug {
     MemberReadsPastPrepared,
     /// MR2: a member answers reads without leases.
     NoMemberLease,
+    /// R19: a replica answers a read although a write to its blocks is prepared.
+    ReplicaReadsPastPrepared,
+    /// R19: a replica answers reads without leases.
+    NoReplicaLease,
     /// R14: the disk neither records views nor presents any evidence.
     OldMetadataTrusted,
     /// R15: heartbeats don't say how far the disk has got.

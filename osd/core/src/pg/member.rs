@@ -160,7 +160,7 @@ impl Pg {
                 && env.store.prepared_of(self.id, *chunk).any(|p| p.write.version == *version)
         });
         let has_merge = |chunk| env.store.prepared_of(self.id, chunk).any(|p| p.write.change.is_merge());
-        if self.scheme.is_some() && known.iter().any(|(chunk, _)| has_merge(*chunk)) {
+        if self.member_reads.is_reading() && known.iter().any(|(chunk, _)| has_merge(*chunk)) {
             self.member_reads.on_merged();
         }
         if !known.is_empty() {
@@ -237,7 +237,11 @@ impl Pg {
             env.store(self.id, StoreOp::Promise { pg: self.id, epoch }, Pending::Nothing);
             return;
         }
-        env.store(self.id, StoreOp::Promise { pg: self.id, epoch }, Pending::MemberPromise { conn, promise });
+        env.store(
+            self.id,
+            StoreOp::Promise { pg: self.id, epoch },
+            Pending::MemberPromise { conn, promise: Box::new(promise) },
+        );
     }
 
     /// R4: the promise is durable, and with it, in the order of the log, every prepare accepted before.
@@ -294,7 +298,7 @@ impl Pg {
             return;
         }
         let answer = Message::Decided(Decided { pg: self.id, epoch, outcome: Outcome::Ok });
-        self.apply_decisions(&decide, Pending::Answer { conn, message: answer }, env);
+        self.apply_decisions(&decide, Pending::Answer { conn, message: Box::new(answer) }, env);
     }
 
     /// Both sides of R4. The last operation's completion covers all of them: they end in order.
@@ -364,7 +368,7 @@ impl Pg {
         }
         let answer = Message::FloorRaised(FloorRaised { pg, epoch, barrier, outcome: Outcome::Ok });
         env.drop_fenced_sessions(pg, &fences);
-        env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::Answer { conn, message: answer });
+        env.store(pg, StoreOp::RaiseFloor { pg, fences }, Pending::Answer { conn, message: Box::new(answer) });
     }
 
     /// R8: begins a join session, or goes on with its list.
@@ -539,7 +543,8 @@ impl Pg {
     pub(crate) fn may_grant<P: Policy>(&self, holder: OsdId, epoch: Epoch, env: &Env<P>) -> Option<Lessee> {
         let lessee = if self.member_reads.is_reader(holder, epoch) { Lessee::Member } else { Lessee::Primary };
         let is_giving_back = self.config.epoch == epoch && self.config.primary != Some(holder);
-        let may = (lessee == Lessee::Member || !is_giving_back)
+        let is_refused = if lessee == Lessee::Member { self.withholds_member_leases(env.me()) } else { is_giving_back };
+        let may = !is_refused
             && epoch == promised(env, self.id)
             && epoch >= self.wanted
             && env.view.osds.contains_key(&holder);

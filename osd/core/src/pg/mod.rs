@@ -16,6 +16,8 @@ mod join;
 mod laps;
 mod layers;
 mod member;
+mod member_read;
+mod member_set;
 mod merge;
 mod outdated;
 mod over;
@@ -40,14 +42,14 @@ use activation::Activation;
 use ashlar_types::control::PgChange;
 use ashlar_types::dropped::DropReason;
 use ashlar_types::view::PgConfig;
-use ashlar_types::{BlockIndex, ChunkId, Crc, Epoch, OpId, OsdId, PgId, Tick, Version};
+use ashlar_types::{BlockIndex, ChunkId, Crc, Epoch, FlatMap, OpId, OsdId, PgId, Tick, Version};
 use ashlar_wire::{FetchRequest, IoStatus, Message, Outcome, Promise, ShardRequest};
-use coded::{Gathers, MemberReads, Scheme};
+use coded::{Gathers, Scheme};
 pub(crate) use layers::Form;
+use member_read::MemberReads;
 use primary::Primary;
-pub(crate) use primary::refusal;
+pub(crate) use primary::{UnsentCommits, refusal};
 use repair::Repairs;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What a completion of the store means to its PG.
@@ -73,14 +75,14 @@ pub(crate) enum Pending {
     /// A member's answer that may go once the operation is durable.
     Answer {
         conn: ConnId,
-        message: Message,
+        message: Box<Message>,
     },
     /// The same of a push, which goes when the pace of recovery allows.
     Pushed(Box<Receipt>),
     /// A member's promise: what it reports is built then, when every earlier prepare is settled.
     MemberPromise {
         conn: ConnId,
-        promise: Promise,
+        promise: Box<Promise>,
     },
     /// The primary's own promise.
     OwnPromise {
@@ -198,7 +200,7 @@ pub(crate) struct Pg {
     config: PgConfig,
     role: Role,
     /// Prepares that this member has under way, with the connection to answer on.
-    preparing: BTreeMap<(ChunkId, Version), (ConnId, u64)>,
+    preparing: FlatMap<(ChunkId, Version), (ConnId, u64)>,
     attempts: u64,
     /// The highest epoch that anybody, this OSD included, has asked to promise: no lease of an older one is granted any more (R5).
     wanted: Epoch,
@@ -223,7 +225,7 @@ impl Pg {
             id,
             config,
             role: Role::Follower,
-            preparing: BTreeMap::new(),
+            preparing: FlatMap::new(),
             attempts: 0,
             wanted: Epoch(0),
             withheld: None,
@@ -242,6 +244,7 @@ impl Pg {
         self.config.epoch
     }
 
+    #[inline]
     pub(crate) fn is_member(&self, osd: OsdId) -> bool {
         self.config.is_member(osd)
     }
@@ -271,11 +274,13 @@ impl Pg {
         }
     }
 
+    #[inline]
     pub(crate) fn is_active(&self) -> bool {
         matches!(self.role, Role::Active(_))
     }
 
     /// Why an answer to a request of an active primary of `epoch` is of no use, if it is not.
+    #[inline]
     pub(crate) fn why_not_serving(&self, epoch: Epoch) -> Option<DropReason> {
         (epoch != self.config.epoch || !self.is_active()).then(|| self.why_dropped(epoch))
     }
@@ -409,12 +414,12 @@ impl Pg {
             Pending::MemberPrepare { epoch, chunk, version, attempt, watch } => {
                 self.answer_prepare(epoch, chunk, version, attempt, watch, env);
             }
-            Pending::Answer { conn, message } => env.reply(conn, message),
+            Pending::Answer { conn, message } => env.reply(conn, *message),
             Pending::Pushed(receipt) => {
                 env.perf.on_push(env.now);
                 env.pace.hold(*receipt, Need::of(&self.config, &env.view), env.now);
             }
-            Pending::MemberPromise { conn, promise } => self.answer_promise(conn, promise, env),
+            Pending::MemberPromise { conn, promise } => self.answer_promise(conn, *promise, env),
             Pending::OwnPromise { epoch } => self.on_own_promise(epoch, env),
             Pending::OwnDecision { epoch } => {
                 let me = env.me();
@@ -455,7 +460,9 @@ impl Pg {
         outcome: ReadOutcome,
         env: &mut Env<P>,
     ) {
-        if let Some((pending, outcome)) = self.complete_read(token, pending, outcome, env) {
+        if self.scheme.is_none() {
+            self.on_whole_read(token, pending, outcome, env);
+        } else if let Some((pending, outcome)) = self.complete_read(token, pending, outcome, env) {
             self.on_whole_read(token, pending, outcome, env);
         }
     }

@@ -5,6 +5,7 @@
 //! failover below `min_size` they may: a write that was committed elsewhere and is only prepared here. Then the read waits (R6).
 //! Which layers are looked at the store's resolved index says, as far as it is in memory (store/resolved.rs).
 
+use super::member_read::Step;
 use super::repair::Waiting;
 use super::{Pending, Pg};
 use crate::env::Env;
@@ -12,7 +13,7 @@ use crate::net::Below;
 use crate::policy::Policy;
 use crate::store::NextBelow;
 use crate::store::api::{ReadKind, ReadOutcome, Token};
-use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, LayerId, Version};
+use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, LayerId, PgId, Version};
 use ashlar_wire::IoStatus;
 use std::sync::Arc;
 
@@ -89,6 +90,34 @@ impl StackRead {
         }
     }
 
+    /// Moves on to the next layer that may have a missing block.
+    fn next_layer<P: Policy>(&mut self, pg: PgId, env: &mut Env<P>) -> Option<(ChunkId, BlockRange)> {
+        let NextBelow { nth, range, is_resolved } =
+            env.store.next_below(pg, &self.below, self.looked_at, self.index, self.unknown())?;
+        self.looked_at = nth + 1;
+        self.expected = is_resolved.then_some(range.first());
+        Some((ChunkId { layer: self.below[nth], index: self.index }, range))
+    }
+
+    /// Adds one layer's intact blocks. Returns `None` where a primary would start again.
+    pub(super) fn step_at_replica<P: Policy>(
+        &mut self,
+        pg: PgId,
+        outcome: ReadOutcome,
+        env: &mut Env<P>,
+    ) -> Option<Step> {
+        let chunk = outcome.chunk;
+        self.add(outcome);
+        if self.is_missed() {
+            env.store.forget_resolved(pg, chunk);
+            return None;
+        }
+        match self.next_layer(pg, env) {
+            Some((chunk, range)) => Some(Step::Read(chunk, range)),
+            None => self.found.take().map(Step::Found),
+        }
+    }
+
     /// The blocks that no layer so far has written.
     fn unknown(&self) -> impl Iterator<Item = BlockIndex> {
         let found = self.found.iter().flat_map(|found| found.range.iter().zip(&found.states));
@@ -125,7 +154,6 @@ impl Pg {
             reads.remove(&token);
             return Some(outcome);
         }
-        let index = outcome.chunk.index;
         let hidden = (!outcome.bad.is_empty()).then(|| outcome.clone());
         let chunk = outcome.chunk;
         read.add(outcome);
@@ -135,12 +163,7 @@ impl Pg {
             self.read_anew(token, pending, env);
             return None;
         }
-        let next = env.store.next_below(pg, &read.below, read.looked_at, index, read.unknown());
-        let next = next.map(|NextBelow { nth, range, is_resolved }| {
-            read.looked_at = nth + 1;
-            read.expected = is_resolved.then_some(range.first());
-            (ChunkId { layer: read.below[nth], index }, range, read.kind)
-        });
+        let next = read.next_layer(pg, env).map(|(chunk, range)| (chunk, range, read.kind));
         let ended = if next.is_none() { reads.remove(&token) } else { None };
         let found = ended.and_then(|StackRead { found, depths, .. }| {
             if let Some(op) = self.primary().and_then(|p| p.reads.get_mut(&token)) {

@@ -18,6 +18,7 @@ mod many_pgs;
 mod merges;
 mod perf;
 mod repairs;
+mod replica_reads;
 mod reserved;
 mod rollbacks;
 mod shares;

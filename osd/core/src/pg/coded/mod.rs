@@ -25,7 +25,7 @@ mod spread;
 
 pub(super) use destage::Destage;
 pub(super) use gather::Gathers;
-pub(super) use member_read::MemberReads;
+pub(super) use member_read::BlockSearch;
 pub(super) use spread::{Shards, Spread, cost_of};
 
 use super::Pg;
