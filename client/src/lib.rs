@@ -10,7 +10,8 @@
 pub mod core;
 pub mod shell;
 
+pub use crate::core::ReadPolicy;
 pub use shell::{
-    AttachError, Cluster, Control, Disk, DiskId, DiskState, Gateway, GatewayOptions, Observer, OpenError, OpenVolume,
-    SizeMark, Volume, VolumeMonitor,
+    AttachError, Cluster, Control, Disk, DiskId, DiskState, Gateway, GatewayOptions, IoThreads, Observer, OpenError, OpenVolume,
+    Placement, SizeMark, Volume, VolumeMonitor,
 };

@@ -40,6 +40,7 @@ pub use fill::{FillAction, FillKind, Filler};
 pub use limiter::Limiter;
 pub use limits::ClientLimits;
 pub(crate) use presence::{Ahead, Level, Place, Presence, StackState, place};
+pub use router::ReadPolicy;
 pub use shrink::{ShrinkAction, ShrinkJob, ShrinkJobAction, ShrinkRefusal, Shrinker};
 pub use size::{KnownSize, SizeMark};
 pub(crate) use trouble::cut;
@@ -167,6 +168,11 @@ impl VolumeClient {
         let requests = Requests::new(grant.size, grant.read_only, grant.base, &limits);
         let base = Base::new(grant.base);
         VolumeClient { requests, base, router: Router::new(grant, limits, progress), fenced: false, awaits_hold: false }
+    }
+
+    /// Chooses the copies that serve later reads. A new client has [`ReadPolicy::Primary`].
+    pub fn set_read_policy(&mut self, policy: ReadPolicy) {
+        self.router.set_read_policy(policy);
     }
 
     pub fn progress(&self) -> SessionProgress {

@@ -1,6 +1,6 @@
 //! Brings each part to the primary of its PG and its answer back, whatever happens on the way: one number for each part, sent
 //! again under the same number until it is answered (R10). Here are its state and its timer. A part leaves in `send`, over one of the
-//! `links`, and ends in `answers`; `view` and `grant` take in what the metadata service says. Some reads try a short cut first (`keepers`).
+//! `links`, and ends in `answers`; `view` and `grant` take in what the metadata service says. Some reads try a short cut first (`keepers`, `replicas`).
 //!
 //! T1: a part waits in the lane of its PG, or is sent, or waits for its base; one of them. T2: a part that is answered is out of the window, so it
 //! can't be sent again. T3 is in links.rs, T4 in send.rs.
@@ -10,10 +10,14 @@ mod change_over;
 mod grant;
 mod keepers;
 mod links;
+mod load;
 mod reach;
+mod replicas;
 mod send;
 mod view;
 mod waits;
+
+pub use replicas::ReadPolicy;
 
 use super::base::Stretch;
 use super::lane::{Gate, Lane, LaneId};
@@ -27,7 +31,7 @@ use super::window::Window;
 use super::{ClientAction, ClientLimits, Delay, SessionProgress};
 use ashlar_types::control::AttachGrant;
 use ashlar_types::view::{OsdInfo, PgConfig};
-use ashlar_types::{BlockError, ClusterId, OpNumber, OsdId, Revision, StackRevision, Tick};
+use ashlar_types::{BlockError, ClusterId, FlatMap, OpNumber, OsdId, Revision, StackRevision, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 /// What an answer means for the request behind it.
@@ -53,9 +57,10 @@ pub(super) struct Router {
     pg_count: Option<u32>,
     osds: BTreeMap<OsdId, OsdInfo>,
     /// Of the volume's pool, by index.
-    configs: BTreeMap<u32, PgConfig>,
+    configs: FlatMap<u32, PgConfig>,
     keepers: keepers::Keepers,
-    lanes: BTreeMap<LaneId, Lane>,
+    replicas: replicas::Replicas,
+    lanes: FlatMap<LaneId, Lane>,
     links: BTreeMap<OsdId, Link>,
     round_trips: BTreeMap<OsdId, Delay>,
     reach: reach::Reach,
@@ -97,9 +102,10 @@ impl Router {
             revision: Revision(0),
             pg_count: None,
             osds: BTreeMap::new(),
-            configs: BTreeMap::new(),
+            configs: FlatMap::new(),
             keepers: keepers::Keepers::default(),
-            lanes: BTreeMap::new(),
+            replicas: replicas::Replicas::default(),
+            lanes: FlatMap::new(),
             links: BTreeMap::new(),
             round_trips: BTreeMap::new(),
             reach: reach::Reach::default(),
@@ -179,14 +185,11 @@ impl Router {
                 let states = [waits, part.sent.is_some(), part.needs_base];
                 assert!(states.iter().filter(|is| **is).count() == 1, "T1: {number} waits or is sent: {states:?}");
             }
-            let waiting: usize = self.lanes.values().map(|lane| lane.waiting.len()).sum();
+            let waiting = self.lanes.sum(|lane| lane.waiting.len());
             assert!(waiting <= self.window.unanswered(), "T2: only unanswered parts wait");
-            for lane in self.lanes.values() {
-                if let Gate::Probing { number, .. } = lane.gate {
-                    let probing = self.window.get(number).is_some_and(|part| part.sent.is_some());
-                    assert!(probing, "a lane waits only for a part that is being done");
-                }
-            }
+            let is_sent = |number| self.window.get(number).is_some_and(|part| part.sent.is_some());
+            let is_stuck = |lane: &Lane| matches!(lane.gate, Gate::Probing { number, .. } if !is_sent(number));
+            assert!(!self.lanes.any(is_stuck), "a lane waits only for a part that is being done");
         }
     }
 }

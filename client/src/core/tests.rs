@@ -7,6 +7,7 @@ mod layers;
 mod migration;
 mod model;
 mod renewal;
+mod replicas;
 mod scripted;
 mod shrinks;
 mod stacks;

@@ -36,6 +36,7 @@ impl Window {
         }
     }
 
+    #[inline]
     pub(super) fn has_room(&self) -> bool {
         self.unanswered < self.unanswered_max
             && self.parts.len() < self.span_max
@@ -43,6 +44,7 @@ impl Window {
     }
 
     /// Gives the part the next number.
+    #[inline]
     pub(super) fn admit(&mut self, part: Part) -> OpNumber {
         assert!(self.has_room(), "R10: the number of unanswered requests is bounded");
         let number = self.next();
@@ -65,21 +67,29 @@ impl Window {
         self.unanswered
     }
 
+    pub(super) fn read_bytes(&self) -> u64 {
+        self.read_bytes
+    }
+
+    #[inline]
     fn index(&self, number: OpNumber) -> Option<usize> {
         usize::try_from(number.0.checked_sub(self.lowest)?).ok()
     }
 
     /// The part, if it has no answer yet.
+    #[inline]
     pub(super) fn get(&self, number: OpNumber) -> Option<&Part> {
         self.parts.get(self.index(number)?)?.as_ref()
     }
 
+    #[inline]
     pub(super) fn get_mut(&mut self, number: OpNumber) -> Option<&mut Part> {
         let index = self.index(number)?;
         self.parts.get_mut(index)?.as_mut()
     }
 
     /// Takes out a part that has its answer: its number is never sent again.
+    #[inline]
     pub(super) fn settle(&mut self, number: OpNumber) -> Option<Part> {
         let index = self.index(number)?;
         let part = self.parts.get_mut(index)?.take()?;

@@ -2,6 +2,8 @@
 
 use super::control::{Control, ControlFuture};
 use super::engine::Command;
+use crate::core::ReadPolicy;
+use ashlar_trust::hosts::host_name;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{ClusterId, OsdId, Revision};
@@ -46,6 +48,7 @@ struct State {
     is_asking_all: bool,
     osd_warning: Warning,
     mds_warning: Warning,
+    read_policy: ReadPolicy,
 }
 
 /// Of a trouble that shows again with each attempt.
@@ -82,6 +85,7 @@ impl Cluster {
             is_asking_all: false,
             osd_warning: Warning::default(),
             mds_warning: Warning::default(),
+            read_policy: ReadPolicy::Local { host: host_name() },
         };
         let (id, wanted) = (state.view.cluster, Arc::new(Notify::new()));
         let terms_revision = watch::Sender::new(state.view.terms_revision);
@@ -103,6 +107,15 @@ impl Cluster {
     /// Changes when an attachment with a policy, of whatever gateway, begins, moves or ends, and when a policy or a limit changes.
     pub fn terms_revision(&self) -> watch::Receiver<Revision> {
         self.inner.terms_revision.subscribe()
+    }
+
+    /// Sets the policy of volumes that are opened later. The default is [`ReadPolicy::Local`] with this machine's name.
+    pub fn set_read_policy(&self, policy: ReadPolicy) {
+        self.inner.lock().read_policy = policy;
+    }
+
+    pub(super) fn read_policy(&self) -> ReadPolicy {
+        self.inner.lock().read_policy.clone()
     }
 
     pub(super) fn control(&self) -> &Arc<dyn Control> {

@@ -17,6 +17,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -102,6 +103,7 @@ pub struct Volume {
     attachment: AttachmentId,
     generation: Generation,
     terms: watch::Sender<Terms>,
+    runtime: Handle,
 }
 
 impl Volume {
@@ -175,11 +177,13 @@ impl Volume {
         // Before any request. The receiver is still here.
         let _ = commands.send(Command::Terms(grant.terms.clone()));
         let (id, generation) = (grant.first_id, grant.generation);
-        let core = VolumeClient::resume(grant, limits, progress);
+        let mut core = VolumeClient::resume(grant, limits, progress);
+        core.set_read_policy(cluster.read_policy());
         let engine = Engine::new(core, shared.clone(), cluster.clone(), base, (commands.downgrade(), receiver));
-        tokio::spawn(engine.run());
+        let runtime = Handle::current();
+        runtime.spawn(engine.run());
         let (size, shrinking) = (Mutex::new(KnownSize::new(size)), tokio::sync::Mutex::new(()));
-        Arc::new(Volume { shared, commands, size, shrinking, id, attachment, generation, terms })
+        Arc::new(Volume { shared, commands, size, shrinking, id, attachment, generation, terms, runtime })
     }
 
     pub fn name(&self) -> &DiskName {
@@ -188,6 +192,10 @@ impl Volume {
 
     pub fn session(&self) -> SessionId {
         self.shared.session
+    }
+
+    pub(super) fn runtime(&self) -> &Handle {
+        &self.runtime
     }
 
     pub(super) fn id(&self) -> VolumeId {

@@ -224,6 +224,9 @@ impl Router {
     /// A part has its answer.
     pub(super) fn take_out(&mut self, now: Tick, number: OpNumber, actions: &mut Vec<ClientAction>) -> Option<Part> {
         let part = self.window.settle(number)?;
+        if let Some(sent) = part.sent.filter(|_| part.kind == IoKind::Read) {
+            self.note_read_latency(now, sent.osd, now - sent.at);
+        }
         let lane = self.lanes.entry(part.lane).or_default();
         if let Some(sent) = part.sent {
             self.round_trips.entry(sent.osd).or_default().add(now - sent.at);

@@ -33,6 +33,7 @@ impl Router {
         }
         let next = Router::new(*self.next.take()?, self.limits, self.progress());
         let mut old = std::mem::replace(self, next);
+        self.replicas = std::mem::take(&mut old.replicas);
         let parts: Vec<Part> = old.window.drain().chain(std::mem::take(&mut old.restarts)).collect();
         let fails = |part: &Part| (is_open(part) || part.is_in_doubt) && !old.may_repeat(part);
         let (failed, others): (Vec<Part>, Vec<Part>) = parts.into_iter().partition(fails);

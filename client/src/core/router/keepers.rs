@@ -1,5 +1,6 @@
 //! In an erasure-coded pool a read of one block goes first to the member that keeps it (docs/decisions/078-reads-at-members.md). That is a short cut
 //! and no more: a part tries it once, and after anything but data it goes to the primary, whose word alone counts.
+//! The same holds for the copy that `replicas` chooses in a replicated pool.
 
 use super::Router;
 use crate::core::ClientAction;
@@ -36,27 +37,32 @@ impl Router {
         &mut self,
         now: Tick,
         number: OpNumber,
+        primary: OsdId,
         actions: &mut Vec<ClientAction>,
     ) -> Option<OsdId> {
-        let keeper = self.keeper_of(self.window.get(number)?, now)?;
+        let part = self.window.get(number)?;
+        if part.kind != IoKind::Read || part.has_tried_keeper || self.grant.attachment == AttachmentId::FROZEN {
+            return None;
+        }
+        let keeper = match self.keepers.codings.get(&part.lane.pg) {
+            Some(coding) => self.keeper_of(part, coding, now)?,
+            None => self.replica_for(part, number, primary, now)?,
+        };
         self.open_link(now, keeper, actions).then_some(keeper)
     }
 
-    fn keeper_of(&self, part: &Part, now: Tick) -> Option<OsdId> {
+    fn keeper_of(&self, part: &Part, coding: &Coding, now: Tick) -> Option<OsdId> {
         let pg = part.lane.pg;
-        let coding = self.keepers.codings.get(&pg)?;
-        let may = part.kind == IoKind::Read && !part.has_tried_keeper && self.grant.attachment != AttachmentId::FROZEN;
-        let range = BlockRange::covering(part.offset, part.len).filter(|range| may && range.count() == 1)?;
+        let range = BlockRange::covering(part.offset, part.len).filter(|range| range.count() == 1)?;
         let (config, (_, position)) = (self.configs.get(&pg)?, coding.code.locate(range.first()));
         let keeper = config.in_sync.iter().copied().find(|member| coding.positions.get(member) == Some(&position))?;
-        let is_avoided = self
-            .keepers
-            .refusing
-            .get(&(pg, keeper))
-            .max(self.keepers.late.get(&keeper))
-            .is_some_and(|until| now < *until);
-        let is_up = self.osds.get(&keeper).is_some_and(|info| info.up);
-        (config.primary != Some(keeper) && is_up && !is_avoided).then_some(keeper)
+        (config.primary != Some(keeper) && self.may_try_member(pg, keeper, now)).then_some(keeper)
+    }
+
+    /// Whether a member is up, and has neither refused nor been late recently.
+    pub(super) fn may_try_member(&self, pg: u32, member: OsdId, now: Tick) -> bool {
+        let avoided_until = self.keepers.refusing.get(&(pg, member)).max(self.keepers.late.get(&member));
+        avoided_until.is_none_or(|until| *until <= now) && self.osds.get(&member).is_some_and(|info| info.up)
     }
 
     /// A part that was sent to a keeper goes to the primary. `refusal`: `None` if it got no answer in time.

@@ -61,6 +61,9 @@ impl Router {
     }
 
     pub(super) fn pump_all(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
+        if !self.lanes.any(|lane| !lane.waiting.is_empty()) {
+            return;
+        }
         let waiting: Vec<LaneId> =
             self.lanes.iter().filter(|(_, lane)| !lane.waiting.is_empty()).map(|(id, _)| *id).collect();
         for lane in waiting {
@@ -94,7 +97,7 @@ impl Router {
     }
 
     fn send(&mut self, now: Tick, number: OpNumber, primary: OsdId, epoch: Epoch, actions: &mut Vec<ClientAction>) {
-        let keeper = self.way_to_keeper(now, number, actions);
+        let keeper = self.way_to_keeper(now, number, primary, actions);
         let (osd, is_to_keeper) = (keeper.unwrap_or(primary), keeper.is_some());
         let lowest_unanswered = self.window.lowest();
         let newest = self.stacks.newest();

@@ -26,6 +26,7 @@ impl Router {
                 self.reach.trust(*osd);
             }
         }
+        self.review_replicas(view);
         if let Some(pool) = view.pools.get(&self.grant.pool) {
             self.resize_pool(pool.pg_count);
         }
