@@ -14,6 +14,9 @@ pub struct GatewayConfig {
     /// The machine's name, as its OSDs have it: for `volume attach --host`, and to tell who is near. Default: this machine's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
+    /// Which copies serve reads in replicated pools. Default: `local`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_from: Option<ReadFrom>,
     /// The metadata nodes, `HOST:PORT` each.
     pub mds: Vec<String>,
     /// The file with its key and certificate. Default: none, for a cluster without TLS.
@@ -45,12 +48,27 @@ pub struct GatewayConfig {
     /// Jobs that it works on at a time, at most 64; with 0 it leaves them to others. Default 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs_max: Option<usize>,
+    /// Threads that serve volumes, 1 to 1024. Default: one for each CPU that the process may use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub io_threads: Option<usize>,
+    /// Microseconds for which a busy I/O thread polls before it sleeps, at most 200; 0 turns polling off. Default 50.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub busy_poll_us: Option<u64>,
     /// Where to serve Prometheus metrics: `IP:PORT`, `IP:FIRST-LAST` or `off`. Default: a free port on loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics_listen: Option<String>,
     /// How many of the busiest volumes get their own metrics, at most 10,000. Default 500.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics_volumes_max: Option<usize>,
+}
+
+/// The values of `read_from`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ReadFrom {
+    /// The copy on the gateway's host, or else the primary; other copies too while that OSD is busy.
+    Local,
+    Primary,
 }
 
 /// Absolute paths of PEM files, read when the gateway starts or is restarted in place.
@@ -146,6 +164,7 @@ fn default_connections() -> usize {
 
 impl GatewayConfig {
     pub const CONNECTIONS_DEFAULT: usize = 4096;
+    pub const BUSY_POLL_US_DEFAULT: u64 = 50;
 
     pub fn is_tls_on_socket(&self) -> bool {
         self.nbd_tls.as_ref().is_some_and(|tls| tls.unix)
@@ -187,6 +206,12 @@ impl GatewayConfig {
         if self.clone_cache_bytes.is_some_and(|bytes| bytes > 1 << 40) {
             return Err("clone_cache_bytes: must be at most 1 TiB".to_owned());
         }
+        if self.io_threads.is_some_and(|threads| !(1..=1024).contains(&threads)) {
+            return Err("io_threads: must be from 1 to 1024".to_owned());
+        }
+        if self.busy_poll_us.is_some_and(|span| span > 200) {
+            return Err("busy_poll_us: must be at most 200".to_owned());
+        }
         ashlar_metrics::check_listen(self.metrics_listen.as_deref())?;
         if self.metrics_volumes_max.is_some_and(|volumes| volumes > 10_000) {
             return Err("metrics_volumes_max: must be at most 10000".to_owned());
@@ -206,6 +231,7 @@ mod tests {
         GatewayConfig {
             name: "host-1".into(),
             host: None,
+            read_from: None,
             mds: vec!["127.0.0.1:7400".into()],
             nbd_listen: "127.0.0.1:10809".parse().expect("an address"),
             credentials: None,
@@ -217,6 +243,8 @@ mod tests {
             iscsi: None,
             clone_cache_bytes: None,
             jobs_max: None,
+            io_threads: None,
+            busy_poll_us: None,
             metrics_listen: None,
             metrics_volumes_max: None,
         }
@@ -274,6 +302,9 @@ mod tests {
             assert!(refusal.starts_with(field), "{refusal}");
         }
         assert!(refused(|c| c.clone_cache_bytes = Some(u64::MAX)).starts_with("clone_cache_bytes:"));
+        assert!(refused(|c| c.io_threads = Some(0)).starts_with("io_threads:"));
+        assert!(refused(|c| c.io_threads = Some(1025)).starts_with("io_threads:"));
+        assert!(refused(|c| c.busy_poll_us = Some(201)).starts_with("busy_poll_us:"));
         assert!(refused(|c| c.jobs_max = Some(65)).starts_with("jobs_max:"));
         assert!(refused(|c| c.metrics_volumes_max = Some(10_001)).starts_with("metrics_volumes_max:"));
     }

@@ -24,7 +24,7 @@ pub mod report;
 pub mod restart;
 pub mod vhost_socket;
 
-pub use config::{GatewayConfig, IscsiConfig, NbdTlsConfig, ProofConfig, SOCKET_PATH_BYTES_MAX};
+pub use config::{GatewayConfig, IscsiConfig, NbdTlsConfig, ProofConfig, ReadFrom, SOCKET_PATH_BYTES_MAX};
 pub use error::GatewayError;
 pub use process::{run, run_as_process};
 pub use serve::SHUTDOWN_TIME_MAX;

@@ -1,7 +1,7 @@
 //! The life of a gateway: it registers with the metadata service, starts the front ends, and serves until it is shut down
 //! or restarted.
 
-use crate::config::GatewayConfig;
+use crate::config::{GatewayConfig, ReadFrom};
 use crate::error::GatewayError;
 use crate::fd_store;
 use crate::iscsi::{self, Portal};
@@ -9,7 +9,7 @@ use crate::metrics::GatewayMetrics;
 use crate::nbd::{Clearances, InUse, Volumes};
 use crate::restart::parcel::Parcel;
 use crate::restart::{self, Door, Invocation, Wish, pause};
-use ashlar_client::{Gateway, GatewayOptions};
+use ashlar_client::{Gateway, GatewayOptions, IoThreads, ReadPolicy};
 use ashlar_driver_nbd::{Limits, Listen, Server, TlsServer};
 use ashlar_metrics::{Daemon, Monitor};
 use ashlar_trust::hosts::host_name;
@@ -20,6 +20,7 @@ use ashlar_types::monitoring::{DaemonId, DaemonKind};
 use ashlar_types::{BootId, Level};
 use ashlar_wire_control::ControlClient;
 use rustix::rand::{GetRandomFlags, getrandom};
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -257,6 +258,12 @@ async fn heartbeat(config: &GatewayConfig, control: &ControlClient) {
     }
 }
 
+fn io_threads(config: &GatewayConfig) -> IoThreads {
+    let cpus = std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
+    let busy_poll = Duration::from_micros(config.busy_poll_us.unwrap_or(GatewayConfig::BUSY_POLL_US_DEFAULT));
+    IoThreads::new(config.io_threads.and_then(NonZeroUsize::new).unwrap_or(cpus), busy_poll)
+}
+
 /// Daemons may start in any order: waits for the metadata service as long as it takes.
 async fn connect(config: &GatewayConfig, control: &ControlClient, boot: BootId) -> Gateway {
     let defaults = GatewayOptions::default();
@@ -266,8 +273,14 @@ async fn connect(config: &GatewayConfig, control: &ControlClient, boot: BootId) 
     let mut warned: Option<Instant> = None;
     loop {
         let control = Arc::new(control.clone());
-        match Gateway::connect(control, config.name.clone(), boot, options).await {
-            Ok(gateway) => return gateway,
+        match Gateway::connect_on(Some(io_threads(config)), control, config.name.clone(), boot, options).await {
+            Ok(gateway) => {
+                gateway.cluster().set_read_policy(match config.read_from.unwrap_or(ReadFrom::Local) {
+                    ReadFrom::Local => ReadPolicy::Local { host: config.host.clone().unwrap_or_else(host_name) },
+                    ReadFrom::Primary => ReadPolicy::Primary,
+                });
+                return gateway;
+            }
             Err(error) if warned.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) => {
                 warned = Some(Instant::now());
                 tracing::warn!(error = reasons(&error), "waiting for the metadata service");

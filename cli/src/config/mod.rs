@@ -181,7 +181,10 @@ mod tests {
                 discovery_mutual: Some(proof),
             }),
             clone_cache_bytes: Some(1),
+            read_from: Some(ashlar_gateway::ReadFrom::Primary),
             jobs_max: Some(1),
+            io_threads: Some(1),
+            busy_poll_us: Some(1),
             metrics_listen: Some("off".into()),
             metrics_volumes_max: Some(1),
         };

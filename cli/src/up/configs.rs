@@ -103,8 +103,11 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
         nbd_tls: nbd_tls::config(layout),
         nbd_refuse_at_shutdown: false,
         iscsi: iscsi.transpose()?,
+        read_from: None,
         clone_cache_bytes: None,
         jobs_max: None,
+        io_threads: None,
+        busy_poll_us: None,
         metrics_listen: None,
         metrics_volumes_max: None,
     };
