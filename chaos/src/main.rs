@@ -8,7 +8,7 @@ use std::process::ExitCode;
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str =
-    "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--ec] [--jobs N] [--trace]
+    "usage: ashlar-chaos sim [--seeds N] [--first-seed N] [--seed N] [--plant NAME] [--aim NAME] [--ec] [--primary-reads] [--jobs N] [--trace]
        ashlar-chaos plants [--seeds N]     finds each planted bug";
 
 struct Arguments {
@@ -35,9 +35,10 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let seeds = if command == "plants" { 5000 } else { 100 };
     let mut arguments = Arguments { command, first_seed: 0, seeds, jobs: 2, options: Options::default() };
     while let Some(word) = words.next() {
-        if word == "--trace" || word == "--ec" {
+        if word == "--trace" || word == "--ec" || word == "--primary-reads" {
             arguments.options.trace |= word == "--trace";
             arguments.options.is_coded |= word == "--ec";
+            arguments.options.primary_reads |= word == "--primary-reads";
             continue;
         }
         let value = words.next().ok_or_else(|| format!("{word} needs a value"))?;
@@ -70,9 +71,11 @@ fn simulate(arguments: &Arguments) -> ExitCode {
             }
         });
     eprintln!(
-        "{} events, {} requests, {} crashes, {} blocks checked ({} undecided) in {:.1} s",
+        "{} events, {} requests ({} local and {} spread reads), {} crashes, {} blocks checked ({} undecided) in {:.1} s",
         summary.events,
         summary.requests,
+        summary.local_reads,
+        summary.spread_reads,
         summary.crashes,
         summary.registers,
         summary.unknown,

@@ -19,6 +19,8 @@ pub struct Options {
     pub aim_as_if: Option<Plant>,
     /// The pool is erasure-coded; the seed draws the code.
     pub is_coded: bool,
+    /// Replicated pools are read at their primaries, whatever the seed draws.
+    pub primary_reads: bool,
     /// Prints the event log.
     pub trace: bool,
 }
@@ -70,7 +72,8 @@ pub struct SeedReport {
 impl SeedReport {
     /// The command that does the same again.
     pub fn replay(&self) -> String {
-        let mut line = format!("ashlar chaos sim --seed {}", self.seed);
+        let command = if self.options.primary_reads { "ashlar-chaos sim --primary-reads" } else { "ashlar chaos sim" };
+        let mut line = format!("{command} --seed {}", self.seed);
         if let Some(plant) = self.options.plant {
             line.push_str(&format!(" --plant {plant}"));
         }
@@ -104,6 +107,8 @@ pub struct Summary {
     pub registers: u64,
     pub unknown: u64,
     pub crashes: u64,
+    pub local_reads: u64,
+    pub spread_reads: u64,
 }
 
 impl fmt::Display for Summary {
@@ -179,6 +184,8 @@ pub fn run(first: u64, count: u64, options: Options, jobs: usize, mut progress: 
         summary.registers += report.stats.registers;
         summary.unknown += report.stats.unknown;
         summary.crashes += report.stats.crashes;
+        summary.local_reads += report.stats.local_reads;
+        summary.spread_reads += report.stats.spread_reads;
         progress(&report);
         if report.failure.is_some() {
             summary.failures.push(report);

@@ -32,7 +32,10 @@ fn seeds_that_found_bugs_pass() {
         let text = fs::read_to_string(file.path()).expect("a readable file");
         let (seed, options) = parse(&text).unwrap_or_else(|e| panic!("{:?}: {e}", file.path()));
         let report = run_seed(seed, options);
-        if report.failure.is_some() {
+        // Reads from replicas change a seed's course, and its bug may need the primary to serve them.
+        let has_replica_reads = report.stats.local_reads + report.stats.spread_reads > 0;
+        let at_primaries = has_replica_reads.then(|| run_seed(seed, Options { primary_reads: true, ..options }));
+        for report in at_primaries.into_iter().chain([report]).filter(|report| report.failure.is_some()) {
             failed.push(format!("{:?}: {report}", file.file_name()));
         }
     }

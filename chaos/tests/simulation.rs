@@ -12,6 +12,8 @@ fn the_honest_cluster_passes() {
     assert!(lines.is_empty(), "{summary}\n{}", lines.join("\n"));
     assert!(summary.requests > SEEDS * 100, "the workload hardly runs: {} requests", summary.requests);
     assert!(summary.crashes > SEEDS, "hardly anything fails: {} crashes", summary.crashes);
+    assert!(summary.local_reads > SEEDS * 10, "replicas hardly serve: {} reads", summary.local_reads);
+    assert!(summary.spread_reads > SEEDS, "reads hardly spread: {}", summary.spread_reads);
     assert!(summary.unknown * 100 <= summary.registers, "{} of {} undecided", summary.unknown, summary.registers);
 }
 

@@ -72,6 +72,8 @@ plants! {
         ParityFromMixedGenerations, "parity-from-mixed-generations";
         MemberReadsPastPrepared, "member-reads-past-prepared";
         NoMemberLease, "no-member-lease";
+        ReplicaReadsPastPrepared, "replica-reads-past-prepared";
+        NoReplicaLease, "no-replica-lease";
         OldMetadataTrusted, "old-metadata-trusted";
         MarkNotReported, "mark-not-reported";
         CopiesNotCompared, "copies-not-compared";
@@ -111,6 +113,11 @@ pub fn new_machine(plant: Option<Plant>, config: OsdConfig, now: Tick) -> Box<dy
 }
 
 impl Plant {
+    /// Whether it shows only when gateways read from replicas.
+    pub fn needs_replica_reads(self) -> bool {
+        matches!(self, Plant::ReplicaReadsPastPrepared | Plant::NoReplicaLease)
+    }
+
     /// Whether it is a bug of erasure-coded pools only.
     pub fn needs_code(self) -> bool {
         use Plant as P;

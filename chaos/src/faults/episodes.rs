@@ -66,10 +66,11 @@ impl Faults {
     }
 
     fn at_primary(&mut self, world: &mut World, config: &PgConfig, primary: OsdId) -> Instant {
-        // In an erasure-coded PG other members hold leases too.
+        // Other members hold leases too, if they serve reads.
         let is_about_leases = matches!(self.aim(), Aim::IsolatePrimary | Aim::RestartGrantor);
         let primary = match world.shape.code {
             Some(_) if is_about_leases => self.rng.choose(&config.in_sync).copied().unwrap_or(primary),
+            None if is_about_leases => self.rng.choose(&world.local_copies(config)).copied().unwrap_or(primary),
             _ => primary,
         };
         match self.aim() {

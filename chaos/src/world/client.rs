@@ -191,6 +191,7 @@ impl World {
             NetEvent::LinkDown(osd) => ClientEvent::LinkDown(osd),
             NetEvent::LinkReceived(osd, message) => {
                 self.trace(|| format!("client {id} <- {osd} {}", super::trace::brief(&message)));
+                self.count_read(id, osd, &message);
                 ClientEvent::Received(osd, message)
             }
             NetEvent::Received(..) | NetEvent::Closed(_) => return,
@@ -234,7 +235,8 @@ impl World {
                 let client = self.clients.get_mut(&id).expect("it was just there");
                 client.base = base;
                 let size = grant.size;
-                let session = VolumeClient::new(grant, keys::client_limits());
+                let mut session = VolumeClient::new(grant, keys::client_limits());
+                session.set_read_policy(self.shape.read_policy(id));
                 client.state = ClientState::Running(Box::new(session));
                 self.size_granted(id, size);
                 self.watch(ProcId::Client(id));
@@ -365,6 +367,7 @@ impl World {
             ClientAction::Link { osd, .. } => self.net.open(self.now, me, osd),
             ClientAction::LinkSend(osd, message) => {
                 self.trace(|| format!("client {id} -> {osd} {}", super::trace::brief(&message)));
+                self.count_read(id, osd, &message);
                 self.net.send_on_link(self.now, me, osd, &message);
             }
             ClientAction::Complete(tag, result) => self.on_complete(id, tag, result),

@@ -4,6 +4,7 @@
 mod coded;
 mod monitoring;
 mod operations;
+mod replica_reads;
 mod torn;
 
 use super::{Happening, Phase, World};

@@ -27,6 +27,7 @@ mod placement;
 mod planted;
 mod process;
 pub mod racks;
+mod replica_reads;
 mod rollbacks;
 mod scrub;
 mod shape;
@@ -180,6 +181,12 @@ pub struct Stats {
     /// A bit for each kind of blow at each step that has come (`steps`).
     pub ambushes: u64,
     pub shard_requests: u64,
+    /// Reads that gateways have sent to a replica other than the primary: on their own host, and on another.
+    pub local_reads: u64,
+    pub spread_reads: u64,
+    /// The data that gateways have received, and the part of it that came from other hosts.
+    pub read_bytes: u64,
+    pub remote_read_bytes: u64,
     pub registers: u64,
     pub unknown: u64,
     /// Two runs of one seed give the same number.
@@ -210,6 +217,7 @@ impl World {
         if is_coded || options.plant.or(options.aim_as_if).is_some_and(Plant::needs_code) {
             coded::draw(&mut rng, aim, &mut shape, &mut workload);
         }
+        shape.reader_host = replica_reads::draw_host(&rng, options, &shape);
         change(&mut shape, &mut workload);
         let profile = NetProfile {
             delay: *rng.choose(&[30, 100, 100, 400]).expect("not empty"),

@@ -398,6 +398,9 @@ impl World {
             DiskOp::Discard { .. } => 50,
         };
         let mut delay = self.rng.delay(typical);
+        if matches!(op, DiskOp::Read { .. }) {
+            delay += self.busy_read_delay(osd);
+        }
         self.trouble_for(osd, io, &op);
         let o = self.osds.get_mut(&osd).expect("it has just acted");
         if self.now < o.slow_until {

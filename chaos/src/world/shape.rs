@@ -45,6 +45,8 @@ pub struct Shape {
     pub has_other_pool: bool,
     pub growth: Option<splits::Growth>,
     pub racks: Option<racks::Racks>,
+    /// The host of the first gateway; host 0 has no OSD. `None`: replicated pools are read at their primaries.
+    pub reader_host: Option<u32>,
 }
 
 impl Shape {
@@ -88,6 +90,7 @@ impl Shape {
             wipes_freed: false,
             growth: None,
             racks: None,
+            reader_host: None,
             code: None,
             destage_after: 0,
         };

@@ -211,7 +211,8 @@ impl World {
         let filler = Filler::new(kind, job.position, grant.size, job.rate);
         let session = grant.session;
         let base = grant.base.map(|layer| self.begin_base(ProcId::Worker(id), layer));
-        let client = VolumeClient::new(grant, keys::client_limits());
+        let mut client = VolumeClient::new(grant, keys::client_limits());
+        client.set_read_policy(self.shape.read_policy(id));
         let work = Work { job: job.id, session, client, filler, base, wakes: [None; 2] };
         let worker = self.workers.get_mut(&id).expect("it was just answered");
         worker.state = WorkerState::Working(Box::new(work));
