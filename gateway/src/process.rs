@@ -50,7 +50,7 @@ fn runtime() -> Result<Runtime, GatewayError> {
     runtime.map_err(|source| GatewayError::System { what: "cannot start threads", source })
 }
 
-/// Half of the processors: the others do the work of those who ask, and a request that wakes another thread on its way costs more than it gains.
+/// For handshakes, jobs and the control plane: half of the processors. Volumes have I/O threads of their own.
 fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2)
 }

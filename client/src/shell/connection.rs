@@ -3,14 +3,14 @@
 
 use super::same_host::{Stream, Target};
 use ashlar_trust::{Credentials, Distrust, Role};
-use ashlar_types::ClusterId;
+use ashlar_types::{ClusterId, WakeGate};
 use ashlar_wire::{Decoder, Encoder, FrameError, Message};
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio_rustls::{TlsConnector, rustls};
 
@@ -51,6 +51,8 @@ pub(super) enum Connection {
 
 pub(super) struct Open {
     stream: Box<dyn Stream>,
+    /// A volume may have hundreds of connections, of which few have input at a time.
+    input: WakeGate,
     decoder: Decoder,
     encoder: Encoder,
     out: VecDeque<Bytes>,
@@ -77,6 +79,7 @@ impl Open {
     pub(super) fn new(stream: Box<dyn Stream>, cluster: ClusterId) -> Open {
         Open {
             stream,
+            input: WakeGate::default(),
             decoder: Decoder::greeting_first(cluster),
             encoder: Encoder::new(cluster),
             out: VecDeque::new(),
@@ -90,17 +93,17 @@ impl Open {
 
     /// Reads and decodes until there is nothing more for now. What was decoded before an error counts.
     pub(super) fn poll_receive(&mut self, cx: &mut Context<'_>, inbox: &mut Vec<Message>) -> Result<(), LinkError> {
-        loop {
-            let read = pin!(self.stream.read_buf(self.decoder.buffer())).poll(cx);
-            match read {
-                Poll::Pending => return Ok(()),
-                Poll::Ready(Ok(0)) => return Err(LinkError::Closed),
-                Poll::Ready(Ok(_)) => {}
-                Poll::Ready(Err(error)) => return Err(error.into()),
+        let received = self.input.poll(cx, |cx| {
+            while ready!(pin!(self.stream.read_buf(self.decoder.buffer())).poll(cx))? > 0 {
+                while let Some(message) = self.decoder.next()? {
+                    inbox.push(message);
+                }
             }
-            while let Some(message) = self.decoder.next()? {
-                inbox.push(message);
-            }
+            Poll::Ready(Err(LinkError::Closed))
+        });
+        match received {
+            Poll::Ready(ended) => ended,
+            Poll::Pending => Ok(()),
         }
     }
 

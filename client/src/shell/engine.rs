@@ -5,7 +5,8 @@
 use super::base::{BaseDisk, ReplyTo};
 use super::cluster::Cluster;
 use super::connection::{Connection, LinkError, Open};
-use super::same_host::Target;
+use super::same_host::{Stream, Target};
+use super::threads::note_work;
 use super::throttle::Throttle;
 use super::volume::{GrantedBy, Shared, request_stack};
 use crate::core::{ClientAction, ClientEvent, Delays, SessionProgress, VolumeClient};
@@ -15,8 +16,10 @@ use ashlar_types::view::ClusterView;
 use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, OsdId, Tick, VolumeId, Wait};
 use ashlar_wire::Message;
 use ashlar_wire_control::ControlClientError;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::ops::Bound;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -68,6 +71,9 @@ enum Told {
     Gone,
 }
 
+/// Has the stream of a connection that was just established.
+type LinkOutcome = Result<Option<Box<dyn Stream>>, LinkError>;
+
 pub(super) struct Engine {
     core: VolumeClient,
     shared: Arc<Shared>,
@@ -89,6 +95,10 @@ pub(super) struct Engine {
     inbox: Vec<Message>,
     actions: Vec<ClientAction>,
     started: Instant,
+    /// The clock is read once for each batch of events.
+    now: Cell<Option<Tick>>,
+    /// A connection or the timer is new, and has to be polled before the task sleeps.
+    has_new_source: bool,
     wake_at: Option<Tick>,
     /// When the throttle lets the next request go on.
     release_at: Option<Tick>,
@@ -132,6 +142,8 @@ impl Engine {
             inbox: Vec::new(),
             actions: Vec::new(),
             started,
+            now: Cell::new(None),
+            has_new_source: false,
             wake_at: None,
             release_at: None,
             sleep: Box::pin(tokio::time::sleep_until(started)),
@@ -156,13 +168,17 @@ impl Engine {
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
-            let mut busy = self.poll_commands(cx);
-            busy |= self.poll_connections(cx);
+            self.now.set(None);
+            // Replies first: their completions may submit requests, which then leave in this pass.
+            self.poll_connections(cx);
+            // Only an empty queue registers the waker. A second look usually finds that, and saves a whole pass.
+            let mut busy = (0..2).all(|_| self.poll_commands(cx));
             busy |= self.poll_clock(cx);
             busy |= self.poll_throttle();
             // Behind those whose steps may ask, so that a new question is polled before the task sleeps.
             busy |= self.poll_stack(cx);
             busy |= self.flush(cx);
+            busy |= std::mem::take(&mut self.has_new_source);
             if self.is_over() {
                 return Poll::Ready(());
             }
@@ -190,6 +206,7 @@ impl Engine {
                 Poll::Ready(0) => self.abandoned = true,
                 Poll::Ready(_) => busy = true,
             }
+            self.now.set(None);
             let full = batch.len() == COMMANDS_PER_BATCH;
             for command in batch.drain(..) {
                 self.on_command(command);
@@ -212,6 +229,7 @@ impl Engine {
                     return completions.complete(request.tag, Err(BlockError::ShuttingDown));
                 }
                 request.tag = self.waiting.put(request.tag, completions);
+                note_work();
                 if self.throttle.limiter.is_unused() {
                     return self.step(ClientEvent::Submit(request));
                 }
@@ -263,40 +281,49 @@ impl Engine {
         self.step(ClientEvent::View(view));
     }
 
-    fn poll_connections(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut busy = false;
-        let osds: Vec<OsdId> = self.connections.keys().copied().collect();
-        for osd in osds {
-            let Some(connection) = self.connections.get_mut(&osd) else { continue };
-            match connection {
-                Connection::Dialing(dial) => match dial.as_mut().poll(cx) {
-                    Poll::Pending => {}
-                    Poll::Ready(Ok(stream)) => {
-                        *connection = Connection::Open(Box::new(Open::new(stream, self.cluster.id())));
-                        self.step(ClientEvent::LinkUp(osd));
-                        busy = true;
-                    }
-                    Poll::Ready(Err(error)) => {
-                        self.on_link_error(osd, &error);
-                        busy = true;
-                    }
-                },
-                Connection::Open(open) => {
-                    let mut inbox = std::mem::take(&mut self.inbox);
-                    let result = open.poll_receive(cx, &mut inbox);
-                    for message in inbox.drain(..) {
-                        self.step(ClientEvent::Received(osd, message));
-                        busy = true;
-                    }
-                    self.inbox = inbox;
-                    if let Err(error) = result {
-                        self.on_link_error(osd, &error);
-                        busy = true;
-                    }
+    fn poll_connections(&mut self, cx: &mut Context<'_>) {
+        let (mut inbox, mut after) = (std::mem::take(&mut self.inbox), Bound::Unbounded);
+        // A step may add and remove connections, so the search starts again behind the last one.
+        while let Some((osd, outcome)) = self.next_ready(cx, after, &mut inbox) {
+            after = Bound::Excluded(osd);
+            self.now.set(None);
+            for message in inbox.drain(..) {
+                self.step(ClientEvent::Received(osd, message));
+            }
+            match outcome {
+                Ok(None) => {}
+                Ok(Some(stream)) => {
+                    self.add_connection(osd, Connection::Open(Box::new(Open::new(stream, self.cluster.id()))));
+                    self.step(ClientEvent::LinkUp(osd));
                 }
+                Err(error) => self.on_link_error(osd, &error),
             }
         }
-        busy
+        self.inbox = inbox;
+    }
+
+    /// Finds the next connection that has received messages, has been established or has failed.
+    fn next_ready(
+        &mut self,
+        cx: &mut Context<'_>,
+        after: Bound<OsdId>,
+        inbox: &mut Vec<Message>,
+    ) -> Option<(OsdId, LinkOutcome)> {
+        self.connections.range_mut((after, Bound::Unbounded)).find_map(|(osd, connection)| match connection {
+            Connection::Dialing(dial) => match dial.as_mut().poll(cx) {
+                Poll::Ready(dialed) => Some((*osd, dialed.map(Some))),
+                Poll::Pending => None,
+            },
+            Connection::Open(open) => match open.poll_receive(cx, inbox) {
+                Ok(()) if inbox.is_empty() => None,
+                received => Some((*osd, received.map(|()| None))),
+            },
+        })
+    }
+
+    fn add_connection(&mut self, osd: OsdId, connection: Connection) {
+        self.connections.insert(osd, connection);
+        self.has_new_source = true;
     }
 
     fn poll_clock(&mut self, cx: &mut Context<'_>) -> bool {
@@ -304,6 +331,7 @@ impl Engine {
             return false;
         }
         self.armed = false;
+        self.now.set(None);
         // `poll_throttle` follows, and sets it anew.
         self.release_at = None;
         if self.wake_at.is_some_and(|at| at <= self.now()) {
@@ -327,8 +355,6 @@ impl Engine {
         let release_at = self.throttle.limiter.next_release();
         if std::mem::replace(&mut self.release_at, release_at) != release_at {
             self.arm();
-            // So that the timer is polled before the task sleeps.
-            busy = true;
         }
         busy
     }
@@ -403,9 +429,13 @@ impl Engine {
     // ---- the core
 
     fn now(&self) -> Tick {
-        let elapsed = self.started.elapsed();
-        // Not 0, which the core takes for "never".
-        Tick(u64::try_from(elapsed.as_micros()).expect("a process doesn't live for 500,000 years") + 1)
+        let now = self.now.get().unwrap_or_else(|| {
+            let elapsed = self.started.elapsed();
+            // Not 0, which the core takes for "never".
+            Tick(u64::try_from(elapsed.as_micros()).expect("a process doesn't live for 500,000 years") + 1)
+        });
+        self.now.set(Some(now));
+        now
     }
 
     fn step(&mut self, event: ClientEvent) {
@@ -435,7 +465,7 @@ impl Engine {
                     false => Connection::dial(target),
                     true => Connection::dial_tls(target, self.cluster.control().credentials().cloned()),
                 };
-                self.connections.insert(osd, connection);
+                self.add_connection(osd, connection);
             }
             ClientAction::LinkSend(osd, message) => {
                 if let Some(Connection::Open(open)) = self.connections.get_mut(&osd) {
@@ -446,7 +476,10 @@ impl Engine {
                 Some(base) => base.submit(op, ReplyTo::Clone { key, engine: self.own.clone() }),
                 None => unreachable!("who is granted a volume over a base opens the base first"),
             },
-            ClientAction::Complete(key, result) => self.waiting.complete(key, result),
+            ClientAction::Complete(key, result) => {
+                self.waiting.complete(key, result);
+                note_work();
+            }
             ClientAction::WantView => self.cluster.want_view(),
             ClientAction::Unreachable(osds) => self.cluster.report_unreachable(osds),
             ClientAction::WantStack => self.ask_for_stack(),
@@ -485,6 +518,7 @@ impl Engine {
         if let Some(at) = wake.into_iter().chain(end).min() {
             self.sleep.as_mut().reset(at);
             self.armed = true;
+            self.has_new_source = true;
         }
     }
 

@@ -11,10 +11,11 @@ pub use monitors::VolumeMonitor;
 use super::base::Bases;
 use super::cluster::{Cluster, wrong_answer};
 use super::control::Control;
+use super::threads::{IoThreads, Placement};
 use super::volume::{Holder, OpenError, Volume, request_grant};
 use super::worker::Worker;
 use crate::core::{ClientLimits, SessionProgress};
-use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachGrant, AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::export::{ExportPolicy, Terms};
 use ashlar_types::{BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SessionId, VolumeId};
 use ashlar_wire_control::ControlClientError;
@@ -22,7 +23,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayOptions {
@@ -67,6 +70,7 @@ struct Inner {
     holder: Holder,
     options: GatewayOptions,
     slots: Mutex<BTreeMap<DiskName, Arc<Slot>>>,
+    threads: Option<IoThreads>,
     ending: AtomicBool,
     /// For terms.rs.
     opened: Arc<Notify>,
@@ -92,6 +96,8 @@ struct Slot {
 #[derive(Default)]
 struct SlotState {
     volume: Option<Arc<Volume>>,
+    /// Held until `volume` is closed.
+    placement: Option<Arc<Placement>>,
     /// Connections to `volume`.
     users: usize,
     /// Counts how often it was left without users, so that an old timer doesn't close it.
@@ -120,12 +126,23 @@ impl Gateway {
         boot: BootId,
         options: GatewayOptions,
     ) -> Result<Gateway, ControlClientError> {
+        Gateway::connect_on(None, control, id, boot, options).await
+    }
+
+    /// Like [`Gateway::connect`]. With `threads`, volumes run on them instead of the runtime that opens them.
+    pub async fn connect_on(
+        threads: Option<IoThreads>,
+        control: Arc<dyn Control>,
+        id: String,
+        boot: BootId,
+        options: GatewayOptions,
+    ) -> Result<Gateway, ControlClientError> {
         let cluster = Cluster::connect(control).await?;
         let (slots, ending) = (Mutex::new(BTreeMap::new()), AtomicBool::new(false));
         let holder = Holder { gateway: id, boot };
         let bases = Arc::new(Bases::new(cluster.clone(), options.limits, options.base_cache_bytes));
         let (revisions, opened) = (cluster.terms_revision(), Arc::new(Notify::new()));
-        let inner = Arc::new(Inner { cluster, bases, holder, options, slots, ending, opened: opened.clone() });
+        let inner = Arc::new(Inner { cluster, bases, holder, options, slots, threads, ending, opened: opened.clone() });
         tokio::spawn(super::terms::follow(WeakGateway(Arc::downgrade(&inner)), revisions, opened));
         Ok(Gateway { inner })
     }
@@ -138,6 +155,11 @@ impl Gateway {
 
     pub fn cluster(&self) -> &Cluster {
         &self.inner.cluster
+    }
+
+    /// Where a volume runs, or will run once it is opened.
+    pub fn place(&self, name: &DiskName) -> Arc<Placement> {
+        self.inner.threads.as_ref().map_or_else(Placement::on_current_runtime, |threads| threads.place(name))
     }
 
     pub(super) fn open_volumes(&self) -> Vec<Arc<Volume>> {
@@ -224,16 +246,34 @@ impl Gateway {
         };
         let used = slot.lock().used.filter(|(session, _)| *session == grant.session);
         let progress = used.map_or_else(SessionProgress::default, |(_, progress)| progress);
-        let volume = Volume::start(cluster, grant, options.limits, progress, &self.inner.bases).await?;
+        let placement = self.place(&name);
+        let volume = self.start(placement.runtime(), grant, progress).await?;
         let mut state = slot.lock();
         // Connections to a session that is over keep it until they go; it has nothing more to do.
         state.volume = Some(volume.clone());
+        state.placement = Some(placement);
         state.users = 0;
         drop(state);
         if volume.terms().borrow().revision < cluster.view().terms_revision {
             self.inner.opened.notify_one();
         }
         Ok(self.share(slot, volume))
+    }
+
+    /// Starts the session on `runtime`, along with those of a clone's ancestors that are not open yet.
+    async fn start(
+        &self,
+        runtime: &Handle,
+        grant: AttachGrant,
+        progress: SessionProgress,
+    ) -> Result<Arc<Volume>, OpenError> {
+        let inner = self.inner.clone();
+        let start =
+            async move { Volume::start(&inner.cluster, grant, inner.options.limits, progress, &inner.bases).await };
+        // In a set, so that it ends if the caller gives up.
+        let mut task = JoinSet::new();
+        task.spawn_on(start, runtime);
+        task.join_next().await.and_then(Result::ok).ok_or(OpenError::ShuttingDown)?
     }
 
     /// For a process that is about to end: what waits for a limit goes on at once, so that front ends needn't wait for it.
@@ -316,6 +356,7 @@ async fn close(slot: Arc<Slot>, patience: Duration, is_right: impl Fn(&SlotState
     if let Some(progress) = volume.close(patience).await {
         slot.lock().used = Some((volume.session(), progress));
     }
+    drop(slot.lock().placement.take());
     tracing::info!(volume = %volume.name(), "volume closed");
 }
 
@@ -338,6 +379,11 @@ impl OpenVolume {
 
     pub fn name(&self) -> &DiskName {
         self.volume.name()
+    }
+
+    /// The runtime that serves the volume. Requests are cheapest when they are submitted there.
+    pub fn runtime(&self) -> &Handle {
+        self.volume.runtime()
     }
 
     /// As the metadata service said when this was opened, or since.
@@ -390,7 +436,7 @@ impl Drop for OpenVolume {
         let left = state.left;
         drop(state);
         // Without a runtime the process is ending, and the volume with it.
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let Ok(runtime) = Handle::try_current() else { return };
         let (slot, options) = (self.slot.clone(), self.options);
         runtime.spawn(async move {
             tokio::time::sleep(options.close_after).await;
