@@ -6,6 +6,7 @@
 //!     process dies, its successor finds each request either marked or returned.
 //! The layout is the specification's for split queues, version 1, with batches of one.
 
+use super::RING_SIZE_MAX;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use vm_memory::{AtomicAccess, Bytes, GuestMemoryError, GuestRegionMmap, MemoryRegionAddress};
@@ -25,6 +26,9 @@ const ENTRY_BYTES: u64 = 16;
 const QUEUE_ALIGN: u64 = 64;
 
 /// The records of all queues of a device.
+///
+/// QEMU 10.0.13 asks for records of its `queue-size`, but lets the guest set up larger queues. So the records that were
+/// asked for are followed by spare ones of the largest size. Regions of older gateways lack them, and are otherwise alike.
 #[derive(Debug)]
 pub struct InflightRegion {
     pub mapping: Arc<GuestRegionMmap>,
@@ -37,10 +41,17 @@ impl InflightRegion {
         u64::from(queues) * (HEADER_BYTES + u64::from(queue_size) * ENTRY_BYTES).next_multiple_of(QUEUE_ALIGN)
     }
 
+    pub fn bytes_with_spares(queues: u16, queue_size: u16) -> u64 {
+        InflightRegion::bytes(queues, queue_size) + InflightRegion::bytes(queues, RING_SIZE_MAX)
+    }
+
     /// `None` if it has no room for such a queue.
     pub fn record(&self, queue: u16, size: u16) -> Option<Inflight> {
-        let base = InflightRegion::bytes(queue, self.queue_size);
-        let fits = queue < self.queues && size <= self.queue_size;
+        let base = match size <= self.queue_size {
+            true => InflightRegion::bytes(queue, self.queue_size),
+            false => InflightRegion::bytes(self.queues, self.queue_size) + InflightRegion::bytes(queue, RING_SIZE_MAX),
+        };
+        let fits = queue < self.queues && size <= RING_SIZE_MAX && base + entry(size) <= self.mapping.size() as u64;
         fits.then(|| Inflight { mapping: self.mapping.clone(), base, size, counter: 0 })
     }
 }

@@ -70,7 +70,10 @@ pub fn create_inflight(asked: &VhostUserInflight) -> Result<(VhostUserInflight, 
 }
 
 pub fn map_inflight(told: &VhostUserInflight, file: File) -> Result<InflightRegion, SetupError> {
-    let mapping = map(file, told.mmap_offset, inflight_bytes(told)?, 0)?;
+    let with_spares = inflight_bytes(told)?;
+    let has_spares = file.metadata().is_ok_and(|file| file.len().saturating_sub(told.mmap_offset) >= with_spares);
+    let bytes = if has_spares { with_spares } else { InflightRegion::bytes(told.num_queues, told.queue_size) };
+    let mapping = map(file, told.mmap_offset, bytes, 0)?;
     Ok(InflightRegion { mapping, queues: told.num_queues, queue_size: told.queue_size })
 }
 
@@ -79,7 +82,7 @@ fn inflight_bytes(shape: &VhostUserInflight) -> Result<u64, SetupError> {
     if queues > QUEUES_MAX || size > RING_SIZE_MAX {
         return Err(SetupError::Shape { queues, size });
     }
-    Ok(InflightRegion::bytes(queues, size))
+    Ok(InflightRegion::bytes_with_spares(queues, size))
 }
 
 fn map(file: File, offset: u64, len: u64, start: u64) -> Result<Arc<GuestRegionMmap>, SetupError> {

@@ -1,9 +1,13 @@
 //! A guest outlives its server.
 
 use super::*;
-use ashlar_guest::{Guest, Request};
+use crate::ring::InflightRegion;
+use ashlar_guest::{Guest, Request, VhostBackend, VhostUserFrontend};
 use ashlar_memory_disk::{Dice, until};
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::fd::AsRawFd;
+use vhost::vhost_user::message::VhostUserInflight;
 
 #[test]
 fn a_successor_does_what_was_left_in_the_order_in_which_it_came_and_nothing_else() {
@@ -114,4 +118,48 @@ fn one_front_end_is_served_at_a_time_and_the_next_when_the_device_is_done_with_t
     assert!(!second.is_finished());
     held.finish(0);
     second.join().expect("served");
+}
+
+/// Kills a server that has requests of two queues in flight, and checks that its successor finds them in `region`.
+fn replay_from(queue_size: u16, region: impl FnOnce(&mut Guest) -> (VhostUserInflight, File)) {
+    let (rig, disk) = (Rig::new(), disk(Completing::AtOnce));
+    let (old, mut guest) = (Held::over(&disk), Guest::new(2, queue_size));
+    let (export, socket) = rig.serve("a", old.clone());
+    guest.greet(&socket).expect("served");
+    let ((shape, file), memory) = (region(&mut guest), guest.regions());
+    let start = |guest: &mut Guest| {
+        guest.front().set_inflight_fd(&shape, file.as_raw_fd()).expect("mapped");
+        guest.front().set_mem_table(&memory).expect("mapped");
+        (0..2).for_each(|queue| guest.start(queue, guest.queues[queue].used_index()).expect("started"));
+    };
+    start(&mut guest);
+    let left = [0, 1].map(|queue| {
+        let mut heads: Vec<u16> = (0..10).map(|_| guest.queues[queue].submit(&Request::flush())).collect();
+        until("they are at the device", || old.count() == queue * 9 + 10);
+        // Out of order, so that the used ring does not tell which are left.
+        old.finish(queue * 9 + 9);
+        assert_eq!(Some(guest.queues[queue].answer().head), heads.pop());
+        heads
+    });
+    rig.shutdown(export, Duration::ZERO);
+    guest.await_end();
+
+    let _export = rig.serve("a", disk);
+    guest.greet(&socket).expect("served");
+    start(&mut guest);
+    for (queue, heads) in guest.queues.iter_mut().zip(left) {
+        assert_eq!(Vec::from_iter(heads.iter().map(|_| queue.answer().head)), heads);
+    }
+}
+
+#[test]
+fn queues_that_are_larger_than_the_front_end_announced_are_served_and_replayed() {
+    replay_from(128, |guest| guest.front().get_inflight_fd(&VhostUserInflight::new(0, 0, 2, 4)).expect("a region"));
+}
+
+#[test]
+fn the_shorter_region_of_an_older_gateway_is_still_used() {
+    let (file, bytes) = (tempfile::tempfile().expect("a file"), InflightRegion::bytes(2, 128));
+    file.set_len(bytes).expect("resized");
+    replay_from(128, |_| (VhostUserInflight::new(bytes, 0, 2, 128), file));
 }
