@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 /// Between two questions for the attachments: every gateway of the cluster hears of every change.
@@ -296,6 +297,10 @@ impl Disk for Attached {
 
     fn open(&self, peer: Peer) -> OpenFuture<'_> {
         Box::pin(async move { Ok(self.admit(peer, self.gateway.open(&self.name.to_string()).await?)?) })
+    }
+
+    fn runtime(&self) -> Handle {
+        self.user().map_or_else(Handle::current, |(_, open)| open.runtime().clone())
     }
 
     /// G2 of `gateway/restart.rs`.

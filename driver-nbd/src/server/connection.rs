@@ -5,7 +5,7 @@ use super::crowd::Party;
 use super::export::{Export, Peer, offer};
 use super::flight::Flight;
 use super::handover::Parked;
-use super::link::{Link, Outlet};
+use super::link::{Inlet, Link, Outlet};
 use super::reader::{Ended, Reader};
 use super::registry::Place;
 use super::tls::TlsServer;
@@ -14,6 +14,7 @@ use super::window::Window;
 use super::writer::{WriterSide, write_replies};
 use super::{OpenError, Shared};
 use crate::protocol::{Event, Offer, ReplyStyle, Session, Tls, Violation};
+use ashlar_types::WakeGate;
 use bytes::BytesMut;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,7 +114,7 @@ impl Haggling<'_> {
                     tracing::debug!(%reason, "NBD handshake ended");
                     self.opened = None;
                     self.place.leave();
-                    close(link).await;
+                    close(link.read, link.write).await;
                     return None;
                 }
             }
@@ -228,8 +229,19 @@ fn export_is_full(shared: &Shared, name: &str) -> OpenError {
     ))
 }
 
-/// The transmission phase.
+/// The transmission phase, on the runtime of the export's device.
 pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, established: Established) {
+    let runtime = established.export.runtime();
+    if let Err(error) = link.socket.move_to(&runtime) {
+        return tracing::warn!(peer = %link.peer, %error, "cannot move an NBD connection to its volume's thread");
+    }
+    // In a set, so that it ends when the registry aborts this task.
+    let mut task = JoinSet::new();
+    task.spawn_on(serve_requests(shared, place, link, established), &runtime);
+    task.join_next().await;
+}
+
+async fn serve_requests(shared: Arc<Shared>, place: Place, link: Link, established: Established) {
     let Established { export, seat, session, input, style, is_adopted } = established;
     let (name, peer, limits) = (export.name(), link.peer.clone(), &shared.limits);
     tracing::debug!(volume = %name, %peer, "NBD client connected");
@@ -256,7 +268,7 @@ pub(super) async fn transmit(shared: Arc<Shared>, place: Place, link: Link, esta
     };
     let reason = tokio::select! {
         reason = read_and_write(reader, link.write, link.peer, style) => reason,
-        () = shared.held_up(&name, &flight, &window) => Ended::HeldUp,
+        () = WakeGate::around(shared.held_up(&name, &flight, &window)) => Ended::HeldUp,
     };
     match reason {
         Ended::Violation(_) | Ended::Stalled | Ended::HeldUp | Ended::Revoked => {
@@ -290,9 +302,9 @@ async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer
     let ended = tokio::select! {
         // Before the first request too: a handshake may have opened the export a while ago.
         biased;
-        () = export.revoked() => Ended::Revoked,
+        () = WakeGate::around(export.revoked()) => Ended::Revoked,
         ended = reader.read_requests() => ended,
-        failed = writer.join_next() => match failed {
+        failed = WakeGate::around(writer.join_next()) => match failed {
             Some(Ok(Err(ended))) => return ended,
             Some(Err(_)) | None => return Ended::Shutdown, // the runtime is going down
             Some(Ok(Ok(_))) => unreachable!("the writer goes on until the reader is done"),
@@ -319,7 +331,7 @@ async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer
             Err(error) => tracing::warn!(volume = %name, %peer, %error, "an NBD connection can't be handed over"),
         },
         _ => tokio::select! {
-            () = close(Link { read, write, peer }) => {}
+            () = close(read, write) => {}
             () = shared.parking(Some(&name)) => {}
         },
     }
@@ -328,10 +340,10 @@ async fn read_and_write(mut reader: Reader<'_>, mut write: Box<dyn Outlet>, peer
 
 /// Closes so that what was said last arrives: closing with input unread would reset the connection and take replies along
 /// that the client has not read yet. Nothing can go wrong here that still matters.
-async fn close(mut link: Link) {
+async fn close(mut read: Inlet, mut write: Box<dyn Outlet>) {
     let _ = timeout(CLOSING_TIME, async move {
-        let _ = link.write.shutdown().await;
-        let _ = tokio::io::copy(&mut link.read, &mut tokio::io::sink()).await;
+        let _ = write.shutdown().await;
+        let _ = tokio::io::copy(&mut read, &mut tokio::io::sink()).await;
     })
     .await;
 }

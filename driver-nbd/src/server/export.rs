@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
+use tokio::runtime::Handle;
 
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub type ExportFuture<'a, T> = Later<'a, Result<T, OpenError>>;
@@ -33,6 +34,11 @@ pub trait Export: Send + Sync {
     fn name(&self) -> String;
 
     fn device(&self) -> Arc<dyn BlockDevice>;
+
+    /// The runtime that the device runs on. The connection moves there after its handshake.
+    fn runtime(&self) -> Handle {
+        Handle::current()
+    }
 
     /// Says to a successor under which grant a connection was served: [`Parked::grant`](super::Parked::grant).
     fn grant(&self) -> u64;

@@ -1,13 +1,15 @@
 //! A connection's two directions, whatever carries them: TCP, a Unix socket, or TLS over either.
 
 use super::export::{Origin, Peer};
+use super::socket::{Socket, Stream};
 use socket2::SockRef;
 use std::io::{self, IoSlice};
-use std::os::fd::{AsFd, OwnedFd};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream, tcp, unix};
+use tokio::net::{TcpStream, UnixStream};
 
 /// What the kernel keeps of a new connection's replies that it can't send yet; else it takes 4 MiB (`tcp_wmem`) for a client that reads
 /// nothing. A Unix socket takes about 200 KiB by itself.
@@ -26,21 +28,26 @@ pub(super) struct Link {
     pub read: Inlet,
     pub write: Box<dyn Outlet>,
     pub peer: Peer,
+    /// Beneath both directions, and beneath TLS.
+    pub socket: Socket,
 }
 
 impl Link {
     pub fn tcp(stream: TcpStream) -> io::Result<Link> {
         let peer = Peer { origin: Origin::Tcp(stream.peer_addr()?), tls: None };
         SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_FIRST)?;
-        let (read, half) = stream.into_split();
-        let write = TcpOutlet { half, short_queue_bytes_left: SHORT_QUEUE_BYTES };
-        Ok(Link { read: Box::new(read), write: Box::new(write), peer })
+        Ok(Link::new(Stream::Tcp(stream), peer, SHORT_QUEUE_BYTES))
     }
 
     pub fn unix(stream: UnixStream) -> io::Result<Link> {
         let peer = Peer { origin: Origin::Unix { user: stream.peer_cred()?.uid() }, tls: None };
-        let (read, write) = stream.into_split();
-        Ok(Link { read: Box::new(read), write: Box::new(write), peer })
+        Ok(Link::new(Stream::Unix(stream), peer, 0))
+    }
+
+    fn new(stream: Stream, peer: Peer, short_queue_bytes_left: usize) -> Link {
+        let socket = Socket::new(stream);
+        let write = SocketOutlet { socket: socket.clone(), short_queue_bytes_left, is_handed_over: false };
+        Link { read: Box::new(socket.clone()), write: Box::new(write), peer, socket }
     }
 
     /// Of what [`Outlet::into_socket`] gave; it is non-blocking still.
@@ -53,26 +60,30 @@ impl Link {
 }
 
 /// Lifts [`UNSENT_BYTES_FIRST`] by itself, since nobody reaches the socket through TLS.
-struct TcpOutlet {
-    half: tcp::OwnedWriteHalf,
+struct SocketOutlet {
+    socket: Socket,
     short_queue_bytes_left: usize,
+    is_handed_over: bool,
 }
 
-impl TcpOutlet {
+impl SocketOutlet {
+    fn shut_down(&self) -> io::Result<()> {
+        self.socket.with_fd(|fd| SockRef::from(&fd).shutdown(Shutdown::Write))
+    }
+
     fn on_written(&mut self, count: usize) -> io::Result<usize> {
         if (1..=count).contains(&self.short_queue_bytes_left) {
             // Zero stands for the system's setting.
-            SockRef::from(self.half.as_ref()).set_tcp_notsent_lowat(0)?;
+            self.socket.with_fd(|fd| SockRef::from(&fd).set_tcp_notsent_lowat(0))?;
         }
         self.short_queue_bytes_left = self.short_queue_bytes_left.saturating_sub(count);
         Ok(count)
     }
 }
 
-impl AsyncWrite for TcpOutlet {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let count = ready!(Pin::new(&mut self.half).poll_write(context, bytes))?;
-        Poll::Ready(self.on_written(count))
+impl AsyncWrite for SocketOutlet {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -80,42 +91,44 @@ impl AsyncWrite for TcpOutlet {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let count = ready!(Pin::new(&mut self.half).poll_write_vectored(context, slices))?;
+        let count = ready!(self.socket.poll_send(context, slices))?;
         Poll::Ready(self.on_written(count))
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.half.is_write_vectored()
+        true
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.half).poll_flush(context)
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.half).poll_shutdown(context)
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.shut_down())
     }
 }
 
-impl Outlet for TcpOutlet {
-    fn into_socket(self: Box<Self>) -> io::Result<OwnedFd> {
-        let socket = self.half.as_ref().as_fd().try_clone_to_owned()?;
-        self.half.forget(); // dropped, it would shut its direction down
+impl Outlet for SocketOutlet {
+    fn into_socket(mut self: Box<Self>) -> io::Result<OwnedFd> {
+        let socket = self.socket.with_fd(|fd| fd.try_clone_to_owned())?;
+        self.is_handed_over = true;
         Ok(socket)
     }
 }
 
-impl Outlet for unix::OwnedWriteHalf {
-    fn into_socket(self: Box<Self>) -> io::Result<OwnedFd> {
-        let socket = (*self).as_ref().as_fd().try_clone_to_owned()?;
-        self.forget();
-        Ok(socket)
+impl Drop for SocketOutlet {
+    fn drop(&mut self) {
+        if !self.is_handed_over {
+            // It fails if the client is gone already.
+            let _ = self.shut_down();
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::fd::AsFd;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 

@@ -1,6 +1,6 @@
 //! The server: listens, admits connections, runs the protocol core over sockets. It has no opinion about the protocol.
 //!
-//! V1: a connection costs two tasks, whatever it asks; a request costs none.
+//! V1: a connection costs three tasks, whatever it asks; a request costs none.
 //! V2: memory per connection is bounded by [`Limits`], and so is the number of connections. What ended ones still have at a
 //!     device is bounded for each export.
 //! V3: a client waits for nobody but itself and the device, unless it has more than a MiB under way: then it may wait for
@@ -19,6 +19,7 @@ mod pool;
 mod reader;
 mod registry;
 mod slices;
+mod socket;
 mod tls;
 mod turnstile;
 mod window;

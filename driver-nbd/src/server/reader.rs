@@ -9,7 +9,7 @@ use super::registry::Place;
 use super::window::Window;
 use crate::protocol::spec::{EXTENDED_REQUEST_BYTES, PAYLOAD_BYTES_MAX};
 use crate::protocol::{Command, Event, Request, Session, Violation};
-use ashlar_types::{BlockDevice, BlockOp, BlockReply, aligned_payload};
+use ashlar_types::{BlockDevice, BlockOp, BlockReply, WakeGate};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::future::{Future, poll_fn};
 use std::io;
@@ -86,12 +86,12 @@ impl<'a> Reader<'a> {
     /// while during which requests are refused with `NBD_ESHUTDOWN`.
     pub async fn read_requests(&mut self) -> Ended {
         let shared = self.shared;
-        let mut shutdown = pin!(async {
+        let mut shutdown = pin!(WakeGate::around(async {
             // It fails only without the sender, which is in `shared`.
             let _ = shared.shutdown.subscribe().wait_for(|shutdown| *shutdown).await;
-        });
+        }));
         let mut linger = pin!(async { tokio::time::sleep(shared.limits.shutdown_linger).await });
-        let mut parking = pin!(shared.parking(Some(self.name)));
+        let mut parking = pin!(WakeGate::around(shared.parking(Some(self.name))));
         let mut shutting_down = false;
         let mut read_ahead = READ_AHEAD_BYTES;
         loop {
@@ -113,10 +113,10 @@ impl<'a> Reader<'a> {
                     Ok(Pace::new(&shared.limits, halts).keep(read, || Hold::Own).await??)
                 });
                 poll_fn(|context| {
-                    let mut shutdown: Pin<&mut dyn Future<Output = ()>> =
+                    let shutdown: Pin<&mut dyn Future<Output = ()>> =
                         if shutting_down { linger.as_mut() } else { shutdown.as_mut() };
                     // A client may never let the socket run empty.
-                    if *shared.shutdown.borrow() && shutdown.as_mut().poll(context).is_ready() {
+                    if shutdown.poll(context).is_ready() {
                         return Poll::Ready(Woken::Shutdown);
                     }
                     if let Poll::Ready(result) = read.as_mut().poll(context) {
@@ -126,7 +126,7 @@ impl<'a> Reader<'a> {
                     if may_park && parking.as_mut().poll(context).is_ready() {
                         return Poll::Ready(Woken::Parking);
                     }
-                    shutdown.poll(context).map(|()| Woken::Shutdown)
+                    Poll::Pending
                 })
                 .await
             };
@@ -229,6 +229,10 @@ impl<'a> Reader<'a> {
             self.place.on_used();
         }
         let mut reserving = pin!(reserving);
+        // There is usually room, which then costs no timer.
+        if let Poll::Ready(reserved) = poll_fn(|context| Poll::Ready(reserving.as_mut().poll(context))).await {
+            return reserved;
+        }
         match tokio::time::timeout(self.shared.limits.stall_time, &mut reserving).await {
             Ok(reserved) => reserved,
             Err(_) => {
@@ -256,7 +260,7 @@ impl<'a> Reader<'a> {
 
     /// A write's payload, straight into the buffer that goes to the device; only what was read ahead is copied.
     async fn receive(&mut self, len: usize, reserved: &Reserved<'_>) -> Result<Bytes, Ended> {
-        let mut payload = aligned_payload(len);
+        let mut payload = BytesMut::with_capacity(len);
         let here = len.min(self.input.len());
         payload.extend_from_slice(&self.input[..here]);
         self.input.advance(here);

@@ -113,7 +113,12 @@ impl TlsServer {
         let stream = running.join_next().await.expect("one was spawned")??;
         let names = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(names).unwrap_or_default();
         let (read, write) = tokio::io::split(stream);
-        Ok(Link { read: Box::new(read), write: Box::new(write), peer: Peer { tls: Some(names), ..link.peer } })
+        Ok(Link {
+            read: Box::new(read),
+            write: Box::new(write),
+            peer: Peer { tls: Some(names), ..link.peer },
+            socket: link.socket,
+        })
     }
 }
 

@@ -4,6 +4,7 @@
 
 use super::{RING_SIZE_MAX, RingError};
 use bytes::Bytes;
+use smallvec::SmallVec;
 use virtio_queue::desc::split::Descriptor;
 use vm_memory::{Bytes as _, GuestAddress, GuestMemoryError, GuestMemoryMmap};
 
@@ -26,8 +27,8 @@ pub struct Chain {
 /// Ranges of the guest's addresses, as one run of bytes. Whether there is memory behind them shows when they are used.
 #[derive(Debug, Default)]
 pub struct Buffers {
-    /// None is empty, or reaches beyond the last address.
-    parts: Vec<(u64, u32)>,
+    /// None is empty, or reaches beyond the last address. A small request has one for its data, and one for its header or status.
+    parts: SmallVec<[(u64, u32); 2]>,
 }
 
 impl Chain {

@@ -9,8 +9,7 @@ use super::control::Control;
 use super::message::MessageError;
 use super::parked::{Descriptors, FrontEnd};
 use super::session::{Phase, Session};
-use super::{Patience, SetupError};
-use crate::protocol::Serial;
+use super::{Disk, Patience, SetupError};
 use ashlar_types::BlockDevice;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 use rustix::io::retry_on_intr;
@@ -55,7 +54,7 @@ impl Connection {
     pub fn start(
         socket: tokio::net::UnixStream,
         device: Arc<dyn BlockDevice>,
-        serial: Serial,
+        disk: &dyn Disk,
         prepare: impl FnOnce(&mut Control) -> Result<(), SetupError>,
     ) -> Result<Connection, SetupError> {
         let failed = |source| SetupError::System { what: "serve a connection", source };
@@ -64,13 +63,16 @@ impl Connection {
         let shared = Arc::new(Shared {
             socket,
             announcer: Announcer::default(),
-            session: Mutex::new(Session::new(device, serial)),
+            session: Mutex::new(Session::new(device, disk.serial())),
             turned: Condvar::new(),
             hush: eventfd(0, EventfdFlags::CLOEXEC).map_err(io::Error::from).map_err(failed)?,
         });
+        // Tasks and kick descriptors go to the runtime that is entered.
+        let runtime = disk.runtime();
+        let _entered = runtime.enter();
         let mut control = Control::new(shared.clone());
         prepare(&mut control)?;
-        let (runtime, span, (tell, silent)) = (tokio::runtime::Handle::current(), Span::current(), oneshot::channel());
+        let (runtime, span, (tell, silent)) = (runtime.clone(), Span::current(), oneshot::channel());
         let thread = std::thread::Builder::new().name("vhost-user".to_owned()).spawn(move || {
             // The device is dropped within the runtime if this thread is the last to have it.
             let (_runtime, _span) = (runtime.enter(), span.enter());

@@ -57,7 +57,7 @@ impl Listener {
             let socket = UnixStream::from_std(socket)?;
             let device = self.disk.reopen(peer_of(&socket)?).await?;
             let restore = |control: &mut _| front_end.restore(control, from);
-            Ok(Connection::start(socket, device, self.disk.serial(), restore)?)
+            Ok(Connection::start(socket, device, &*self.disk, restore)?)
         };
         let resumed: Result<_, Refusal> = resuming.await;
         self.connection = resumed
@@ -94,7 +94,7 @@ impl Listener {
         self.waiting = Some(socket);
         let opened = self.disk.open(peer).await;
         let socket = self.waiting.take().expect("it was put there above");
-        Ok(Connection::start(socket, opened?, self.disk.serial(), |_| Ok(()))?)
+        Ok(Connection::start(socket, opened?, &*self.disk, |_| Ok(()))?)
     }
 
     /// Returns what is in flight to the guest, and closes the connection.

@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::Instrument;
@@ -41,6 +42,11 @@ pub trait Disk: Send + Sync + 'static {
 
     /// The same for the connection that [`Export::adopt`] goes on with. It fails unless that may still use what it had.
     fn reopen(&self, peer: Peer) -> OpenFuture<'_>;
+
+    /// The runtime of the device that was opened last. The queues are served there.
+    fn runtime(&self) -> Handle {
+        Handle::current()
+    }
 }
 
 /// The process of a front end.

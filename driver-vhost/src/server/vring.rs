@@ -1,6 +1,7 @@
 //! A queue as the front end sets it up ("Ring states"), with the descriptors by which the two sides wake each other.
 
 use crate::ring::{Ring, RingError};
+use ashlar_types::WakeGate;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -33,7 +34,11 @@ pub struct Running {
 
 /// An eventfd. Tokio's pipe is its one way to wait for a descriptor without unsafe code.
 #[derive(Debug)]
-pub struct Kick(Receiver);
+pub struct Kick {
+    event: Receiver,
+    /// A guest has a queue for each of its CPUs, and most are idle in any one turn.
+    gate: WakeGate,
+}
 
 impl Kick {
     pub fn new(event: File) -> io::Result<Kick> {
@@ -41,16 +46,16 @@ impl Kick {
         if std::fs::read_link(format!("/proc/self/fd/{}", event.as_raw_fd()))?.as_os_str() != "anon_inode:[eventfd]" {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "not an eventfd"));
         }
-        Receiver::from_file_unchecked(event).map(Kick)
+        Receiver::from_file_unchecked(event).map(|event| Kick { event, gate: WakeGate::default() })
     }
 
     /// Whether there was one since the last call. The counter is never read: each write to it is an edge, and 2^64 of them take centuries.
-    fn poll(&self, cx: &mut Context<'_>) -> bool {
+    fn poll(&mut self, cx: &mut Context<'_>) -> bool {
         let mut is_kicked = false;
-        while let Poll::Ready(Ok(())) = self.0.poll_read_ready(cx) {
+        while let Poll::Ready(Ok(())) = self.gate.poll(cx, |cx| self.event.poll_read_ready(cx)) {
             is_kicked = true;
             // Forgets the edge.
-            let _ = self.0.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+            let _ = self.event.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
         }
         is_kicked
     }
@@ -58,7 +63,7 @@ impl Kick {
 
 impl AsFd for Kick {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.event.as_fd()
     }
 }
 

@@ -17,6 +17,7 @@ use ashlar_types::{BlockDevice, DiskName, VolumeId};
 use ashlar_wire_control::ControlClientError;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 
 /// Before a volume's number. No name has a colon, so a name never leads to another volume than the one that has it.
 const BY_ID: &str = "id:";
@@ -152,6 +153,10 @@ impl Export for Served {
 
     fn device(&self) -> Arc<dyn BlockDevice> {
         self.device.clone()
+    }
+
+    fn runtime(&self) -> Handle {
+        self.volume.runtime().clone()
     }
 
     fn grant(&self) -> u64 {
