@@ -3,8 +3,8 @@
 //! I2: reservations are answered for when the metadata service has them, and only by who knew the last ones.
 //! I3: the volume's attachment and the order of the gateways in the record change together: whoever stands first has the volume.
 
+mod device;
 mod discovery;
-mod elsewhere;
 mod space;
 mod volumes;
 

@@ -9,6 +9,7 @@ use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+const READ_CAPACITY_10: u8 = 0x25;
 const READ_10: u8 = 0x28;
 const WRITE_10: u8 = 0x2a;
 const GOOD: u8 = 0x00;
@@ -94,6 +95,19 @@ impl Host {
     /// By this one.
     pub fn ask_at(&mut self, path: usize, cdb: [u8; 16], data: &[u8]) -> u8 {
         self.until_answered(|host| host.try_at(path, cdb, data, 0)).0
+    }
+
+    /// Uses this path from now on, as long as it answers.
+    pub fn prefer(&mut self, path: usize) {
+        self.path = path;
+    }
+
+    /// The size in bytes that READ CAPACITY (10) reports on this path.
+    pub fn capacity_at(&mut self, path: usize) -> u64 {
+        let mut cdb = [0; 16];
+        cdb[0] = READ_CAPACITY_10;
+        let (_, data) = self.until_answered(|host| host.try_at(path, cdb, &[], 8));
+        (u64::from(u32::from_be_bytes(*data.first_chunk().expect("the last sector"))) + 1) * 512
     }
 
     fn until_answered(&mut self, mut attempt: impl FnMut(&mut Host) -> Option<Answer>) -> (u8, Vec<u8>) {

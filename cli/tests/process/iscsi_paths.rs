@@ -246,3 +246,20 @@ fn a_host_that_stays_logged_in_sees_its_volume_grow() {
     });
     assert_eq!(host.write(last_sector / 8, 2), 0);
 }
+
+#[test]
+fn every_path_reports_the_new_size_as_soon_as_a_volume_is_extended() {
+    let cluster = Cluster::up(&["--osds", "1", "--gateways", "2"]);
+    cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
+    let (target, portals) = both_ways(&attach_to_both(&cluster));
+    let mut host = Host::new("a", &target, &portals);
+    assert_eq!([0, 1].map(|path| host.capacity_at(path)), [8 << 20; 2]);
+    // The other gateway has never owned the volume at first, and has lost it in the later rounds.
+    for (owner, mib) in [(0, 12u32), (1, 16), (0, 20)] {
+        host.prefer(owner);
+        assert_eq!(host.write(0, 1), 0);
+        cluster.ok(&["volume", "extend", "v", "--size", &format!("{mib}MiB")]);
+        assert_eq!([0, 1].map(|path| host.capacity_at(path)), [u64::from(mib) << 20; 2]);
+        assert_eq!(host.write(mib * 256 - 1, 2), 0);
+    }
+}

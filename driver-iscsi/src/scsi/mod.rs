@@ -111,6 +111,8 @@ pub enum Concern {
     Path,
     /// The same, in an answer that also brings what the host has to be told of: unit attentions.
     News,
+    /// The disk's size, which must be the same on all paths.
+    Capacity,
     /// What is on the disk.
     Disk,
     /// Who may use the disk.

@@ -247,6 +247,7 @@ impl Command {
 
     pub fn concern(&self) -> Concern {
         match self.needs {
+            _ if matches!((self.opcode, self.action), (0x25, _) | (0x9e, Some(0x10))) => Concern::Capacity,
             Needs::Own | Needs::Keys => Concern::Reservations,
             Needs::Nothing if self.opcode != 0x03 => Concern::Path,
             Needs::Nothing | Needs::Unit => Concern::News,

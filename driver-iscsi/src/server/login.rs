@@ -17,7 +17,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::SystemTime;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 /// Read at a time: more than most login requests have.
 const LOGIN_READ_BYTES: usize = 2048;
@@ -50,12 +53,7 @@ enum Failed {
     Closed,
 }
 
-pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
-    shared: Arc<Shared>,
-    place: Place,
-    mut socket: S,
-    route: Route,
-) {
+pub(super) async fn serve(shared: Arc<Shared>, place: Place, mut socket: TcpStream, route: Route) {
     let login = log_in(&shared, &place, &mut socket, route);
     let peer = route.peer;
     let entered = match tokio::time::timeout(shared.settings.login_time, login).await {
@@ -66,6 +64,21 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         }
         Err(_) => return tracing::debug!(%peer, "an iSCSI login timed out"),
     };
+    let runtime = entered.target.as_ref().map_or_else(Handle::current, |target| shared.targets.runtime(&target.name));
+    let session = async move {
+        match socket.into_std().and_then(TcpStream::from_std) {
+            Ok(socket) => run_session(&shared, &place, socket, route, entered).await,
+            Err(error) => tracing::warn!(%peer, %error, "cannot move an iSCSI session to its volume's thread"),
+        }
+    };
+    // In a set, so that it ends when the registry aborts this task.
+    let mut task = JoinSet::new();
+    task.spawn_on(session, &runtime);
+    task.join_next().await;
+}
+
+async fn run_session(shared: &Shared, place: &Place, socket: TcpStream, route: Route, entered: Entered) {
+    let peer = route.peer;
     let Entered { record, settled, target, response, input } = entered;
     let initiator = InitiatorPort { name: settled.names.initiator.clone(), isid: settled.isid };
     let nexus = Nexus { initiator, port: TargetPort(route.portal_group) };

@@ -1,5 +1,5 @@
 //! The server: listens, logs initiators in, runs their sessions. What is right by the protocols is decided in `protocol` and `scsi`.
-//! V1: a session costs one task, whatever it asks; a command costs none.
+//! V1: a session costs two tasks, whatever it asks; a command costs none.
 //! V2: a connection has at most 64 KiB of memory before its login is over, and there is a bound to such connections; a new one always finds a place.
 //! V3: nothing of an ended session, or of a command that was aborted, reaches a device once whoever ended it was told.
 //!

@@ -1,4 +1,4 @@
-//! What other gateways have done that hosts are to be told of: resets, and reservations that they have lost. A host that looks at its path hears of it at once.
+//! What other gateways have done that hosts are to be told of: resets, reservations that they have lost, and a new size. A host that looks at its path hears of it at once.
 //! H1: a command that brings news is answered when the cluster was asked after it had come, or gives no answer soon.
 
 use super::mailbox::Letter;
@@ -7,6 +7,7 @@ use super::shelf::OpenTarget;
 use super::tenure::Request;
 use super::work::Stage;
 use crate::protocol::TaskId;
+use crate::scsi::{Concern, LogicalUnit};
 use std::time::Duration;
 
 /// The path is in order even if the cluster doesn't answer, and the host must not take it for lost.
@@ -39,9 +40,17 @@ impl Service {
         let Some(seat) = self.seat.as_ref().filter(|_| self.listening.is_none()) else { return };
         self.listening = Some(self.commands);
         let (target, mailbox) = (seat.target.clone(), self.mailbox.clone());
+        let mut requests = self.waiting(u64::MAX, Stage::listening).into_iter();
+        let needs_size =
+            requests.any(|(_, request)| LogicalUnit::concern(request.lun, &request.cdb) == Concern::Capacity);
         tokio::spawn(async move {
+            let size = async {
+                if needs_size {
+                    target.targets.refresh_size(&target.name).await;
+                }
+            };
             // What it has not learned now it learns later.
-            let _ = tokio::time::timeout(HEARING_MAX, target.listen()).await;
+            let _ = tokio::time::timeout(HEARING_MAX, async { tokio::join!(size, target.listen()) }).await;
             mailbox.post(Letter::Heard);
         });
     }

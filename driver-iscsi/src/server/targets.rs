@@ -7,6 +7,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use tokio::runtime::Handle;
 
 pub type TargetsFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -49,6 +50,16 @@ pub trait Targets: Send + Sync + 'static {
     /// What is kept of the reservations now, whichever gateway has the disk.
     fn reservations<'a>(&'a self, _target: &'a str) -> TargetsFuture<'a, Result<Reservations, Refusal>> {
         Box::pin(async { Err(Refusal::NotFound) })
+    }
+
+    /// Brings the size of an open target's devices up to date. READ CAPACITY waits for it if the target has a [`Tenure`].
+    fn refresh_size<'a>(&'a self, _target: &'a str) -> TargetsFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
+    /// The runtime that an open target's device runs on. Sessions move there after their login.
+    fn runtime(&self, _target: &str) -> Handle {
+        Handle::current()
     }
 
     /// Called when a session with a target begins; it drops what this gives when it ends.

@@ -46,7 +46,7 @@ impl Service {
         }
         match (LogicalUnit::concern(request.lun, &request.cdb), self.footing) {
             (Concern::Path, _) | (Concern::Disk, Footing::Firm) => self.admit(task, request, false),
-            (Concern::News, _) => self.hold_for_news(task, request),
+            (Concern::News | Concern::Capacity, _) => self.hold_for_news(task, request),
             (Concern::Reservations, Footing::Firm) => self.hold_for_word(task, request),
             (_, _) => {
                 if self.footing == Footing::Lost {

@@ -8,7 +8,7 @@ use super::service::{Receiving, Service};
 use super::tenure::Request;
 use crate::protocol::{Next, TaskId, spec};
 use crate::scsi::{Answers, Cdb, KeepError, Progress, Response, SenseKey, Status, TRANSFER_BYTES_MAX, Task, code};
-use ashlar_types::{BlockError, BlockReply, BlockRequest, aligned_payload};
+use ashlar_types::{BlockError, BlockReply, BlockRequest};
 use bytes::{Bytes, BytesMut};
 use std::task::{Context, Poll};
 
@@ -450,10 +450,10 @@ impl Service {
     }
 }
 
-/// Moves data into a larger buffer, if need be; aligned, as the device likes it.
+/// Moves data into a larger buffer, if need be.
 fn make_room(data: &mut BytesMut, bytes: usize) {
     if data.capacity() < bytes {
-        let mut larger = aligned_payload(bytes);
+        let mut larger = BytesMut::with_capacity(bytes);
         larger.extend_from_slice(data);
         *data = larger;
     }

@@ -1,12 +1,12 @@
 //! The volumes of the cluster as targets: which of them this gateway serves, and how it comes to have them.
 
+use super::device::{Observation, TargetVolume};
 use super::discovery;
-use super::elsewhere::Elsewhere;
 use crate::config::IscsiConfig;
 use crate::documents::{self, Kept};
 use crate::error::GatewayError;
 use crate::report::Who;
-use ashlar_client::{OpenError, OpenVolume};
+use ashlar_client::OpenError;
 use ashlar_driver_iscsi::scsi::{self, Identity, KeepError, Naa, PortGroup, Reservations, TargetPort};
 use ashlar_driver_iscsi::{
     Access, Chap, Credentials, Names, Opened, Portal, Refusal, Tap, TargetEntry, Targets, TargetsFuture, Tenure,
@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
+use tokio::runtime::Handle;
 
 /// Others may change the same record at the same time; each try is of one of them that was done.
 const TRIES: u32 = 20;
@@ -30,28 +31,38 @@ pub(super) struct Volumes {
     discovery: Access,
     /// The configuration says by what address initiators reach this gateway.
     is_advertised: bool,
-    /// Those that other gateways have, by the target's name, while the server tells of them.
-    elsewhere: Mutex<BTreeMap<String, Weak<Elsewhere>>>,
-    /// The same of those that this gateway has.
-    here: Mutex<BTreeMap<String, Weak<OpenVolume>>>,
+    /// By the target's name, while the server has a device of it.
+    in_use: Mutex<BTreeMap<String, Weak<TargetVolume>>>,
 }
 
 impl Volumes {
     pub fn new(portal: super::Portal, config: &IscsiConfig) -> Result<Volumes, GatewayError> {
         let (discovery, is_advertised) = (discovery::access(config)?, config.advertise.is_some());
-        Ok(Volumes { portal, discovery, is_advertised, elsewhere: Mutex::default(), here: Mutex::default() })
+        Ok(Volumes { portal, discovery, is_advertised, in_use: Mutex::default() })
     }
 
     pub fn portal(&self) -> &super::Portal {
         &self.portal
     }
 
-    fn elsewhere(&self) -> MutexGuard<'_, BTreeMap<String, Weak<Elsewhere>>> {
-        self.elsewhere.lock().unwrap_or_else(PoisonError::into_inner)
+    fn in_use(&self) -> MutexGuard<'_, BTreeMap<String, Weak<TargetVolume>>> {
+        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn here(&self) -> MutexGuard<'_, BTreeMap<String, Weak<OpenVolume>>> {
-        self.here.lock().unwrap_or_else(PoisonError::into_inner)
+    fn volume(&self, target: &str) -> Option<Arc<TargetVolume>> {
+        self.in_use().get(target)?.upgrade()
+    }
+
+    fn use_volume(&self, target: &IscsiTarget, seen: Observation) -> Arc<TargetVolume> {
+        let mut in_use = self.in_use();
+        if let Some(volume) = in_use.get(&target.name).and_then(Weak::upgrade) {
+            volume.observe(seen);
+            return volume;
+        }
+        let volume = TargetVolume::new(self.portal.gateway.place(&target.volume_name.clone().into()), seen);
+        in_use.retain(|_, volume| volume.strong_count() > 0);
+        in_use.insert(target.name.clone(), Arc::downgrade(&volume));
+        volume
     }
 
     /// Those that this gateway serves.
@@ -122,22 +133,13 @@ impl Volumes {
         if !device.policy().allow.is_empty() {
             return Err(Refusal::NotAuthorized);
         }
-        {
-            let mut known = self.here();
-            known.retain(|_, device| device.strong_count() > 0);
-            known.insert(target.name.clone(), Arc::downgrade(&device));
-        }
-        self.opened(target, device).await
+        let seen = Observation { asked: Instant::now(), info: device.info(), is_here: true };
+        self.opened(target, self.use_volume(target, seen).device(Some(device))).await
     }
 
     async fn tell_of(&self, target: &IscsiTarget) -> Result<Opened, Refusal> {
-        let device = Arc::new(Elsewhere::new(self.ask(target).await?));
-        {
-            let mut known = self.elsewhere();
-            known.retain(|_, device| device.strong_count() > 0);
-            known.insert(target.name.clone(), Arc::downgrade(&device));
-        }
-        self.opened(target, device).await
+        let seen = self.ask(target).await?;
+        self.opened(target, self.use_volume(target, seen).device(None)).await
     }
 
     async fn opened(&self, target: &IscsiTarget, device: Arc<dyn BlockDevice>) -> Result<Opened, Refusal> {
@@ -163,10 +165,11 @@ impl Volumes {
         Ok(known.into_iter().map(|kept| kept.value).collect())
     }
 
-    async fn ask(&self, target: &IscsiTarget) -> Result<DeviceInfo, Refusal> {
+    async fn ask(&self, target: &IscsiTarget) -> Result<Observation, Refusal> {
+        let (asked, is_here) = (Instant::now(), target.is_at(&self.portal.name));
         let request = ControlRequest::VolumeShow { name: target.volume_name.clone() };
         match self.portal.control.request(request).await {
-            Ok(ControlReply::Volume(volume)) => Ok(device_info(&volume)),
+            Ok(ControlReply::Volume(volume)) => Ok(Observation { asked, info: device_info(&volume), is_here }),
             Ok(reply) => Err(silence(&GatewayError::unexpected("volume show", &reply))),
             Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Err(Refusal::NotFound),
             Err(error) => Err(silence(&error.into())),
@@ -175,18 +178,11 @@ impl Volumes {
 
     /// How a volume is now, if the server tells of it.
     pub async fn learn(&self, target: &IscsiTarget) {
-        let device = self.elsewhere().get(&target.name).and_then(Weak::upgrade);
-        if let Some(device) = device
-            && let Ok(info) = self.ask(target).await
-        {
-            device.learn(info);
-        }
-        let open = self.here().get(&target.name).and_then(Weak::upgrade);
-        let size = open.filter(|open| !open.is_fenced()).map(|open| open.info().size);
-        if let Some(size) = size
-            && target.is_at(&self.portal.name)
-            && self.ask(target).await.is_ok_and(|info| info.size > size)
-        {
+        let Some(volume) = self.volume(&target.name) else { return };
+        let Ok(seen) = self.ask(target).await else { return };
+        let size = seen.info.size;
+        volume.observe(seen);
+        if volume.open().is_some_and(|open| open.info().size < size) {
             // An open volume learns its size when it is opened once more. If that fails, the next look tries again.
             drop(self.portal.gateway.open(target.volume_name.as_str()).await);
         }
@@ -375,6 +371,18 @@ impl Targets for Volumes {
         reservations: Reservations,
     ) -> TargetsFuture<'a, Result<(), KeepError>> {
         Box::pin(self.keep_reservations(target, tenure, reservations))
+    }
+
+    fn refresh_size<'a>(&'a self, target: &'a str) -> TargetsFuture<'a, ()> {
+        Box::pin(async {
+            if let Ok(target) = self.target(target).await {
+                self.learn(&target.value).await;
+            }
+        })
+    }
+
+    fn runtime(&self, target: &str) -> Handle {
+        self.volume(target).map_or_else(Handle::current, |volume| volume.placement.runtime().clone())
     }
 
     fn tap(&self, names: &Names, address: SocketAddr) -> Option<Box<dyn Tap>> {
