@@ -27,12 +27,14 @@ pub struct BlockRange {
 
 impl BlockRange {
     /// `None` unless `1 <= count` and the run ends within the chunk.
+    #[inline]
     pub fn new(first: BlockIndex, count: u16) -> Option<BlockRange> {
         let end = u32::from(first.0) + u32::from(count);
         (count > 0 && end <= BLOCKS_PER_CHUNK).then_some(BlockRange { first: first.0, count })
     }
 
     /// The blocks that hold the bytes `offset..offset + len` of a chunk; `None` where that is empty or past its end.
+    #[inline]
     pub fn covering(offset: u32, len: u32) -> Option<BlockRange> {
         let end = offset.checked_add(len)?;
         if len == 0 || end > CHUNK_BYTES {
@@ -46,36 +48,44 @@ impl BlockRange {
     /// All blocks of a chunk.
     pub const WHOLE: BlockRange = BlockRange { first: 0, count: BLOCKS_PER_CHUNK as u16 };
 
+    #[inline]
     pub fn first(self) -> BlockIndex {
         BlockIndex(self.first)
     }
 
+    #[inline]
     pub fn count(self) -> u16 {
         self.count
     }
 
     /// One past the last block's index.
+    #[inline]
     pub fn end(self) -> u16 {
         self.first + self.count
     }
 
+    #[inline]
     pub fn bytes(self) -> u32 {
         u32::from(self.count) * BLOCK_BYTES
     }
 
     /// The offset of its first byte in the chunk.
+    #[inline]
     pub fn byte_offset(self) -> u32 {
         u32::from(self.first) * BLOCK_BYTES
     }
 
+    #[inline]
     pub fn overlaps(self, other: BlockRange) -> bool {
         self.first < other.end() && other.first < self.end()
     }
 
+    #[inline]
     pub fn contains(self, block: BlockIndex) -> bool {
         self.first <= block.0 && block.0 < self.end()
     }
 
+    #[inline]
     pub fn iter(self) -> impl Iterator<Item = BlockIndex> {
         (self.first..self.end()).map(BlockIndex)
     }

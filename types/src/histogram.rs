@@ -53,6 +53,7 @@ impl fmt::Debug for Histogram {
     }
 }
 
+#[inline]
 fn bucket_of(value: u64) -> usize {
     if value < SUB as u64 {
         return value as usize;
@@ -80,6 +81,7 @@ impl Histogram {
         self.buckets().map(|(bucket, count)| (values_of(bucket.into()).0, count))
     }
 
+    #[inline]
     pub fn add(&mut self, value: u64) {
         self.sum = self.sum.saturating_add(value);
         self.max = self.max.max(value);

@@ -69,8 +69,9 @@ impl<T: Numbered> IdSet<T> {
         self.ranges.insert(first, last);
     }
 
+    #[inline]
     pub fn contains(&self, id: T) -> bool {
-        self.covers(id, id)
+        !self.is_empty() && self.covers(id, id)
     }
 
     fn covers(&self, first: T, last: T) -> bool {

@@ -8,9 +8,7 @@ pub fn aligned_payload(len: usize) -> BytesMut {
     const ALIGN: usize = 4096;
     let mut buffer = BytesMut::with_capacity(len + ALIGN - 1);
     let skip = buffer.as_ptr().align_offset(ALIGN);
-    buffer.resize(skip, 0);
-    let _ = buffer.split_to(skip);
-    buffer
+    buffer.split_off(skip)
 }
 
 #[cfg(test)]

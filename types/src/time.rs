@@ -17,6 +17,7 @@ pub struct Duration(pub u64);
 impl Duration {
     pub const ZERO: Duration = Duration(0);
 
+    #[inline]
     pub const fn from_micros(us: u64) -> Duration {
         Duration(us)
     }
@@ -25,6 +26,7 @@ impl Duration {
         Duration(ms * 1000)
     }
 
+    #[inline]
     pub const fn as_micros(self) -> u64 {
         self.0
     }
@@ -33,6 +35,7 @@ impl Duration {
 impl Tick {
     /// The first time from this one on that is a multiple of `raster`, which is not 0.
     #[must_use]
+    #[inline]
     pub fn up_to_multiple_of(self, raster: Duration) -> Tick {
         Tick(self.0.checked_next_multiple_of(raster.0).unwrap_or(u64::MAX))
     }
@@ -40,6 +43,7 @@ impl Tick {
 
 impl Add<Duration> for Tick {
     type Output = Tick;
+    #[inline]
     fn add(self, span: Duration) -> Tick {
         Tick(self.0.saturating_add(span.0))
     }
@@ -48,6 +52,7 @@ impl Add<Duration> for Tick {
 impl Sub<Tick> for Tick {
     type Output = Duration;
     /// Zero where the other is later.
+    #[inline]
     fn sub(self, earlier: Tick) -> Duration {
         Duration(self.0.saturating_sub(earlier.0))
     }

@@ -53,27 +53,33 @@ pub struct Version(u64);
 impl Version {
     pub const NONE: Version = Version(0);
 
+    #[inline]
     pub fn new(epoch: Epoch, seq: Seq) -> Version {
         Version(u64::from(epoch.0) << 32 | u64::from(seq.0))
     }
 
+    #[inline]
     pub fn epoch(self) -> Epoch {
         Epoch((self.0 >> 32) as u32)
     }
 
+    #[inline]
     pub fn seq(self) -> Seq {
         Seq((self.0 & 0xffff_ffff) as u32)
     }
 
+    #[inline]
     pub fn to_bits(self) -> u64 {
         self.0
     }
 
+    #[inline]
     pub fn from_bits(bits: u64) -> Version {
         Version(bits)
     }
 
     /// The version of the next write to this chunk in `epoch`, or `None` when the numbers of this epoch are used up.
+    #[inline]
     pub fn successor(self, epoch: Epoch) -> Option<Version> {
         assert!(epoch >= self.epoch(), "R3: a write in an epoch older than its chunk's");
         if epoch > self.epoch() {

@@ -222,10 +222,12 @@ pub struct PgConfig {
 }
 
 impl PgConfig {
+    #[inline]
     pub fn is_in_sync(&self, osd: OsdId) -> bool {
         self.in_sync.contains(&osd)
     }
 
+    #[inline]
     pub fn is_member(&self, osd: OsdId) -> bool {
         self.members.contains(&osd)
     }
