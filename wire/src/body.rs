@@ -25,8 +25,8 @@ use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 
 /// Appends the body of a message; gives back its payload.
-pub(crate) fn put(message: &Message, out: &mut BytesMut) -> Bytes {
-    let no_payload = Bytes::new();
+pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
+    static NO_PAYLOAD: Bytes = Bytes::new();
     match message {
         Message::Hello(m) => m.put(out),
         Message::SignedHello(m) => m.put(out),
@@ -35,25 +35,25 @@ pub(crate) fn put(message: &Message, out: &mut BytesMut) -> Bytes {
         Message::HelloReply(m) => m.put(out),
         Message::IoRequest(m) => {
             m.put(out);
-            return m.payload.clone();
+            return &m.payload;
         }
         Message::IoReply(m) => {
             m.put(out);
-            return m.payload.clone();
+            return &m.payload;
         }
         Message::OverRequest(m) => {
             m.put(out);
-            return m.request.payload.clone();
+            return &m.request.payload;
         }
         Message::OverReply(m) => {
             m.put(out);
-            return m.reply.payload.clone();
+            return &m.reply.payload;
         }
         Message::LayersRequest(m) => m.put(out),
         Message::LayersReply(m) => m.put(out),
         Message::Prepare(m) => {
             m.put(out);
-            return m.payload.clone();
+            return &m.payload;
         }
         Message::Stack(m) => m.put(out),
         Message::Prepared(m) => m.put(out),
@@ -74,29 +74,29 @@ pub(crate) fn put(message: &Message, out: &mut BytesMut) -> Bytes {
         Message::JoinChunks(m) => m.put(out),
         Message::Push(m) => {
             m.put(out);
-            return m.payload.clone();
+            return &m.payload;
         }
         Message::Pushed(m) => m.put(out),
         Message::FetchRequest(m) => m.put(out),
         Message::FetchReply(m) => {
             m.put(out);
-            return m.payload.clone();
+            return &m.payload;
         }
         Message::DigestRequest(m) => m.put(out),
         Message::DigestReply(m) => m.put(out),
         Message::CodedPush(m) => {
             m.put(out);
-            return m.push.payload.clone();
+            return &m.push.payload;
         }
         Message::ShardRequest(m) => m.put(out),
         Message::ShardReply(m) => {
             m.put(out);
-            return m.payload.clone();
+            return &m.payload;
         }
         Message::DestageRequest(m) => m.put(out),
         Message::DestageGrant(m) => m.put(out),
     }
-    no_payload
+    &NO_PAYLOAD
 }
 
 /// Reads a body, all of it, and gives the message its payload.
@@ -277,9 +277,11 @@ macro_rules! layout {
     ($($name:ident { $($field:ident: $type:ty),* $(,)? } $(+ $payload:ident)?)*) => {$(
         impl Field for $name {
             const MIN_BYTES: usize = 0 $(+ <$type as Field>::MIN_BYTES)*;
+            #[inline]
             fn put(&self, out: &mut BytesMut) {
                 $(<$type as Field>::put(&self.$field, out);)*
             }
+            #[inline]
             fn get(from: &mut Reader<'_>) -> Result<$name, FrameError> {
                 $(let $field = <$type as Field>::get(from)?;)*
                 Ok($name { $($field,)* $($payload: Bytes::new())? })
@@ -300,9 +302,11 @@ macro_rules! newtype {
     ($($name:ident($inner:ty))*) => {$(
         impl Field for $name {
             const MIN_BYTES: usize = <$inner as Field>::MIN_BYTES;
+            #[inline]
             fn put(&self, out: &mut BytesMut) {
                 self.0.put(out);
             }
+            #[inline]
             fn get(from: &mut Reader<'_>) -> Result<$name, FrameError> {
                 <$inner as Field>::get(from).map($name)
             }
@@ -321,10 +325,12 @@ macro_rules! tags {
     ($($name:ident { $($variant:ident = $number:literal),* $(,)? })*) => {$(
         impl Field for $name {
             const MIN_BYTES: usize = 1;
+            #[inline]
             fn put(&self, out: &mut BytesMut) {
                 let tag: u8 = match self { $($name::$variant => $number,)* };
                 tag.put(out);
             }
+            #[inline]
             fn get(from: &mut Reader<'_>) -> Result<$name, FrameError> {
                 match u8::get(from)? {
                     $($number => Ok($name::$variant),)*

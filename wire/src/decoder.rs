@@ -7,7 +7,7 @@
 use crate::error::FrameError;
 use crate::frame::{FRAME_ALIGN, HEADER_BYTES, Header};
 use crate::message::Message;
-use ashlar_types::{ClusterId, aligned_payload};
+use ashlar_types::{BLOCK_BYTES, ClusterId, aligned_payload};
 use bytes::BytesMut;
 
 /// Sizes of receive buffers, in bytes: a quiet connection holds little, a busy one receives much at once.
@@ -17,6 +17,8 @@ const BUFFER_BYTES_MAX: usize = 256 << 10;
 const SPENT_BUFFERS: usize = 2;
 /// Less room than this isn't worth a receive.
 const ROOM_BYTES_MIN: usize = 4096;
+/// Room for a frame with one block and a few without, so that a lone request arrives in one receive and is not moved.
+const REQUEST_ROOM_BYTES: usize = BLOCK_BYTES as usize + 4 * FRAME_ALIGN;
 const PAGE_BYTES: usize = 4096;
 
 #[derive(Debug)]
@@ -94,21 +96,22 @@ impl Decoder {
             return Ok(None);
         }
         self.header = None;
-        let frame = self.buffer.split_to(header.frame_bytes()).freeze();
-        self.len_before = self.buffer.len();
-        self.longest_frame = self.longest_frame.max(frame.len());
-        if frame.len() > BUFFER_BYTES_MAX {
+        let frame_bytes = header.frame_bytes();
+        self.len_before = self.buffer.len() - frame_bytes;
+        self.longest_frame = self.longest_frame.max(frame_bytes);
+        if frame_bytes > BUFFER_BYTES_MAX {
             // Another such frame is likely, and all that comes with its header has to be moved into a buffer that holds it.
             (self.size, self.received_max) = (BUFFER_BYTES_MIN, 0);
             self.spent.clear();
         }
-        debug_assert!((frame.as_ptr() as usize).is_multiple_of(FRAME_ALIGN), "D1");
-        let message = header.read_message(frame)?;
-        self.is_greeted = true;
-        Ok(Some(message))
+        debug_assert!((self.buffer.as_ptr() as usize).is_multiple_of(FRAME_ALIGN), "D1");
+        let message = header.take_message(&mut self.buffer);
+        self.is_greeted |= message.is_ok();
+        message.map(Some)
     }
 
     /// Reads and checks the first frame's header as soon as it is there.
+    #[inline]
     fn read_header(&mut self) -> Result<Option<Header>, FrameError> {
         if self.header.is_none()
             && let Some(bytes) = self.buffer.first_chunk::<HEADER_BYTES>()
@@ -140,7 +143,7 @@ impl Decoder {
     fn make_room(&mut self) {
         let (held, missing) = (self.buffer.len(), self.missing_bytes());
         let room = self.buffer.capacity() - held;
-        let fits = if missing > 0 { room >= missing } else { room >= ROOM_BYTES_MIN };
+        let fits = if missing > 0 { room >= missing } else { room >= REQUEST_ROOM_BYTES };
         if fits {
             return;
         }
@@ -180,9 +183,7 @@ impl Decoder {
             if self.spent[i].try_reclaim(bytes + PAGE_BYTES - 1) {
                 let mut buffer = self.spent.swap_remove(i);
                 let skip = buffer.as_ptr().align_offset(PAGE_BYTES);
-                buffer.resize(skip, 0);
-                let _ = buffer.split_to(skip);
-                return buffer;
+                return buffer.split_off(skip);
             }
         }
         if self.spent.len() == SPENT_BUFFERS {

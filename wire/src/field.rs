@@ -6,7 +6,7 @@
 use crate::error::FrameError;
 use crate::frame::Kind;
 use ashlar_types::{IdSet, Numbered};
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use std::collections::BTreeMap;
 
 /// The most items of any list, whatever their size.
@@ -26,16 +26,19 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    #[inline]
     pub(crate) fn new(kind: Kind, body: &'a [u8]) -> Reader<'a> {
         Reader { kind, rest: body }
     }
 
+    #[inline]
     fn take<const N: usize>(&mut self) -> Result<[u8; N], FrameError> {
         let (head, rest) = self.rest.split_first_chunk::<N>().ok_or(FrameError::Short { kind: self.kind })?;
         self.rest = rest;
         Ok(*head)
     }
 
+    #[inline]
     pub(crate) fn finish(&self) -> Result<(), FrameError> {
         match self.rest.len() {
             0 => Ok(()),
@@ -52,6 +55,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A list's count, which the remaining bytes can hold (F2).
+    #[inline]
     fn count(&mut self, item_bytes_min: usize) -> Result<usize, FrameError> {
         let items = u64::from(u32::get(self)?);
         let fits = (self.rest.len() / item_bytes_min.max(1)) as u64;
@@ -63,16 +67,19 @@ impl<'a> Reader<'a> {
     }
 }
 
+#[inline]
 fn put_count(items: usize, out: &mut BytesMut) {
     let count = u32::try_from(items).ok().filter(|n| u64::from(*n) <= MAX_LIST_ITEMS);
-    out.put_u32_le(count.expect("cores bound their lists far below MAX_LIST_ITEMS"));
+    count.expect("cores bound their lists far below MAX_LIST_ITEMS").put(out);
 }
 
 impl Field for u8 {
     const MIN_BYTES: usize = 1;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
-        out.put_u8(*self);
+        out.extend_from_slice(&self.to_le_bytes());
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<u8, FrameError> {
         let [byte] = from.take()?;
         Ok(byte)
@@ -81,9 +88,11 @@ impl Field for u8 {
 
 impl Field for u16 {
     const MIN_BYTES: usize = 2;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
-        out.put_u16_le(*self);
+        out.extend_from_slice(&self.to_le_bytes());
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<u16, FrameError> {
         from.take().map(u16::from_le_bytes)
     }
@@ -91,9 +100,11 @@ impl Field for u16 {
 
 impl Field for u32 {
     const MIN_BYTES: usize = 4;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
-        out.put_u32_le(*self);
+        out.extend_from_slice(&self.to_le_bytes());
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<u32, FrameError> {
         from.take().map(u32::from_le_bytes)
     }
@@ -101,9 +112,11 @@ impl Field for u32 {
 
 impl Field for u64 {
     const MIN_BYTES: usize = 8;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
-        out.put_u64_le(*self);
+        out.extend_from_slice(&self.to_le_bytes());
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<u64, FrameError> {
         from.take().map(u64::from_le_bytes)
     }
@@ -111,9 +124,11 @@ impl Field for u64 {
 
 impl Field for u128 {
     const MIN_BYTES: usize = 16;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
-        out.put_u128_le(*self);
+        out.extend_from_slice(&self.to_le_bytes());
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<u128, FrameError> {
         from.take().map(u128::from_le_bytes)
     }
@@ -121,9 +136,11 @@ impl Field for u128 {
 
 impl<const N: usize> Field for [u8; N] {
     const MIN_BYTES: usize = N;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
-        out.put_slice(self);
+        out.extend_from_slice(self);
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<[u8; N], FrameError> {
         from.take()
     }
@@ -131,9 +148,11 @@ impl<const N: usize> Field for [u8; N] {
 
 impl Field for bool {
     const MIN_BYTES: usize = 1;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
-        out.put_u8(u8::from(*self));
+        u8::from(*self).put(out);
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<bool, FrameError> {
         match u8::get(from)? {
             0 => Ok(false),
@@ -145,12 +164,14 @@ impl Field for bool {
 
 impl<T: Field> Field for Option<T> {
     const MIN_BYTES: usize = 1;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
         self.is_some().put(out);
         if let Some(value) = self {
             value.put(out);
         }
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<Option<T>, FrameError> {
         bool::get(from)?.then(|| T::get(from)).transpose()
     }
@@ -158,10 +179,12 @@ impl<T: Field> Field for Option<T> {
 
 impl<T: Field> Field for Vec<T> {
     const MIN_BYTES: usize = 4;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
         put_count(self.len(), out);
         self.iter().for_each(|item| item.put(out));
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<Vec<T>, FrameError> {
         let count = from.count(T::MIN_BYTES)?;
         let mut items = Vec::with_capacity(count);
@@ -174,10 +197,12 @@ impl<T: Field> Field for Vec<T> {
 
 impl<A: Field, B: Field> Field for (A, B) {
     const MIN_BYTES: usize = A::MIN_BYTES + B::MIN_BYTES;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
         self.0.put(out);
         self.1.put(out);
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<(A, B), FrameError> {
         Ok((A::get(from)?, B::get(from)?))
     }
@@ -185,6 +210,7 @@ impl<A: Field, B: Field> Field for (A, B) {
 
 impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
     const MIN_BYTES: usize = 4;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
         put_count(self.len(), out);
         for (key, value) in self {
@@ -192,6 +218,7 @@ impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
             value.put(out);
         }
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<BTreeMap<K, V>, FrameError> {
         let count = from.count(K::MIN_BYTES + V::MIN_BYTES)?;
         let mut map = BTreeMap::new();
@@ -208,10 +235,12 @@ impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
 
 impl<T: Field + Numbered> Field for IdSet<T> {
     const MIN_BYTES: usize = 4;
+    #[inline]
     fn put(&self, out: &mut BytesMut) {
         put_count(self.ranges().len(), out);
         self.ranges().for_each(|range| range.put(out));
     }
+    #[inline]
     fn get(from: &mut Reader<'_>) -> Result<IdSet<T>, FrameError> {
         let ranges: Vec<(T, T)> = Field::get(from)?;
         IdSet::from_ranges(ranges).ok_or_else(|| from.contradiction("the ranges of a set overlap or touch"))

@@ -9,7 +9,7 @@ use crate::body;
 use crate::error::FrameError;
 use crate::message::Message;
 use ashlar_types::{BLOCK_BYTES, CHUNK_BYTES, ClusterId, Crc};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 /// What each version of the data protocol changed. A frame names the one that gave its kind the form it has, so what didn't change is read by
 /// older receivers, and what they would misread is refused by them.
@@ -144,6 +144,7 @@ impl Kind {
         Kind::DestageGrant,
     ];
 
+    #[inline]
     fn from_number(number: u16) -> Result<Kind, FrameError> {
         let index = usize::from(number).checked_sub(1);
         let kind = index.and_then(|i| Kind::ALL.get(i)).copied().ok_or(FrameError::Kind { found: number })?;
@@ -196,6 +197,7 @@ impl Kind {
         }
     }
 
+    #[inline]
     pub fn version(self) -> DataVersion {
         match self {
             Kind::Stack => DataVersion::V2,
@@ -210,6 +212,7 @@ impl Kind {
     }
 
     /// The longest payload of this kind.
+    #[inline]
     fn payload_bytes_max(self) -> usize {
         match self {
             Kind::IoRequest | Kind::IoReply | Kind::OverReply | Kind::Prepare | Kind::Push => MAX_PAYLOAD_BYTES,
@@ -226,6 +229,7 @@ impl Kind {
     }
 
     /// Hellos are read whatever cluster they come from, so that their receiver can say what is wrong.
+    #[inline]
     pub fn is_greeting(self) -> bool {
         matches!(self, Kind::Hello | Kind::SignedHello | Kind::HelloReply)
     }
@@ -243,11 +247,13 @@ pub(crate) struct Header {
 }
 
 /// Cuts a fixed-size field out of a header.
+#[inline]
 fn field<const N: usize>(header: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
     *header[at..].first_chunk::<N>().expect("offsets are constants within the header")
 }
 
 impl Header {
+    #[inline]
     pub(crate) fn read(bytes: &[u8; HEADER_BYTES]) -> Result<Header, FrameError> {
         let magic = field::<4>(bytes, 0);
         if magic != MAGIC {
@@ -283,24 +289,38 @@ impl Header {
     }
 
     /// Header, body and padding.
+    #[inline]
     pub(crate) fn head_bytes(&self) -> usize {
         (HEADER_BYTES + self.body_bytes).next_multiple_of(FRAME_ALIGN)
     }
 
+    #[inline]
     pub(crate) fn frame_bytes(&self) -> usize {
         self.head_bytes() + self.payload_bytes.next_multiple_of(FRAME_ALIGN)
     }
 
-    /// The message in a whole frame; its payload is a slice of it.
-    pub(crate) fn read_message(&self, mut frame: Bytes) -> Result<Message, FrameError> {
-        assert!(frame.len() == self.frame_bytes(), "W1: the decoder cuts whole frames");
+    /// Takes a whole frame off the front of `buffer`. The message's payload is a slice of it.
+    #[inline]
+    pub(crate) fn take_message(&self, buffer: &mut BytesMut) -> Result<Message, FrameError> {
+        let head_bytes = self.head_bytes();
+        if self.payload_bytes == 0 {
+            // Most frames have none, and need not touch the buffer's reference count.
+            let message = self.read_message(&buffer[..head_bytes], Bytes::new());
+            buffer.advance(head_bytes);
+            return message;
+        }
+        let frame = buffer.split_to(self.frame_bytes()).freeze();
+        self.read_message(&frame, frame.slice(head_bytes..head_bytes + self.payload_bytes))
+    }
+
+    fn read_message(&self, frame: &[u8], payload: Bytes) -> Result<Message, FrameError> {
         let kind = self.kind;
-        let mut payload = frame.split_off(self.head_bytes());
-        let (covered, padding) = frame.split_at(HEADER_BYTES + self.body_bytes);
+        let (head, rest) = frame.split_at(self.head_bytes());
+        let (covered, padding) = head.split_at(HEADER_BYTES + self.body_bytes);
         let (header, body) = covered.split_at(HEADER_BYTES);
         check_crc(kind, "header and body", self.crc, Crc::of(&header[..CRC_AT]).append(body))?;
-        let payload_padding = payload.split_off(self.payload_bytes);
-        if [padding, &payload_padding].iter().any(|p| **p != ZEROES[..p.len()]) {
+        let is_zero = |bytes: &[u8]| bytes.is_empty() || *bytes == ZEROES[..bytes.len()];
+        if !is_zero(padding) || !is_zero(&rest[self.payload_bytes..]) {
             return Err(FrameError::Reserved { kind });
         }
         if kind.has_payload_crc() {
@@ -347,34 +367,34 @@ fn tail_of(payload: &Bytes) -> &'static [u8] {
 /// When the message breaks a limit of this file: cores keep far below them.
 pub fn encode(message: &Message, cluster: ClusterId) -> EncodedFrame {
     let mut head = BytesMut::with_capacity(FRAME_ALIGN);
-    let payload = put_head(message, cluster, &mut head);
+    let payload = put_head(message, cluster, &mut head).clone();
     EncodedFrame { head: head.freeze(), payload }
 }
 
 /// Appends header, body and padding; gives back the payload that follows them.
-fn put_head(message: &Message, cluster: ClusterId, out: &mut BytesMut) -> Bytes {
+fn put_head<'m>(message: &'m Message, cluster: ClusterId, out: &mut BytesMut) -> &'m Bytes {
     let kind = Kind::of(message);
     let start = out.len();
-    out.put_bytes(0, HEADER_BYTES);
+    out.extend_from_slice(&[0; HEADER_BYTES]);
     let payload = body::put(message, out);
     let body_bytes = out.len() - start - HEADER_BYTES;
     assert!(body_bytes <= MAX_BODY_BYTES, "a core made {kind:?} of {body_bytes} bytes");
     assert!(payload.len() <= kind.payload_bytes_max(), "a core made {kind:?} with {} bytes of payload", payload.len());
-    let payload_crc = if kind.has_payload_crc() { Crc::of(&payload) } else { Crc(0) };
+    let payload_crc = if kind.has_payload_crc() { Crc::of(payload) } else { Crc(0) };
 
-    let mut header = &mut out[start..start + HEADER_BYTES];
-    header.put_slice(&MAGIC);
-    header.put_u16_le(kind.version() as u16);
-    header.put_u16_le(kind as u16);
-    header.put_u128_le(cluster.0);
-    header.put_u32_le(u32::try_from(body_bytes).expect("at most MAX_BODY_BYTES"));
-    header.put_u32_le(u32::try_from(payload.len()).expect("at most what its kind may have"));
-    header.put_u32_le(payload_crc.0);
-    let crc = Crc::of(&out[start..start + CRC_AT]).append(&out[start + HEADER_BYTES..]);
-    out[start + CRC_AT..start + HEADER_BYTES].copy_from_slice(&crc.0.to_le_bytes());
+    let (header, body) = out[start..].split_at_mut(HEADER_BYTES);
+    let length = |bytes: usize| u32::try_from(bytes).expect("checked above").to_le_bytes();
+    header[..4].copy_from_slice(&MAGIC);
+    header[4..6].copy_from_slice(&(kind.version() as u16).to_le_bytes());
+    header[6..8].copy_from_slice(&(kind as u16).to_le_bytes());
+    header[8..24].copy_from_slice(&cluster.0.to_le_bytes());
+    header[24..28].copy_from_slice(&length(body_bytes));
+    header[28..32].copy_from_slice(&length(payload.len()));
+    header[32..36].copy_from_slice(&payload_crc.0.to_le_bytes());
+    let crc = Crc::of(&header[..CRC_AT]).append(body);
+    header[CRC_AT..].copy_from_slice(&crc.0.to_le_bytes());
 
-    let filled = out.len() - start;
-    out.put_bytes(0, filled.next_multiple_of(FRAME_ALIGN) - filled);
+    out.resize(start + (HEADER_BYTES + body_bytes).next_multiple_of(FRAME_ALIGN), 0);
     payload
 }
 
@@ -405,15 +425,17 @@ impl Encoder {
         }
         let before = self.heads.len();
         let payload = put_head(message, self.cluster, &mut self.heads);
-        let tail = tail_of(&payload);
+        let tail = tail_of(payload);
         self.bytes += self.heads.len() - before + payload.len() + tail.len();
-        if payload.len() <= Self::COPIED_PAYLOAD_BYTES {
-            self.heads.put_slice(&payload);
-        } else {
+        if payload.len() > Self::COPIED_PAYLOAD_BYTES {
             self.cut();
-            self.pieces.push(payload);
+            self.pieces.push(payload.clone());
+        } else if !payload.is_empty() {
+            self.heads.extend_from_slice(payload);
         }
-        self.heads.put_slice(tail);
+        if !tail.is_empty() {
+            self.heads.extend_from_slice(tail);
+        }
     }
 
     fn cut(&mut self) {
@@ -423,10 +445,12 @@ impl Encoder {
     }
 
     /// Bytes collected.
+    #[inline]
     pub fn len(&self) -> usize {
         self.bytes
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
     }

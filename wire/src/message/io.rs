@@ -121,6 +121,7 @@ pub enum IoKind {
 
 impl IoKind {
     /// Whether it changes the chunk, if it is done.
+    #[inline]
     pub fn is_write(self) -> bool {
         match self {
             IoKind::Write | IoKind::Zero | IoKind::Fill | IoKind::CompareAndWrite => true,
@@ -129,11 +130,13 @@ impl IoKind {
     }
 
     /// Whether a request of this kind has a payload.
+    #[inline]
     pub fn carries_data(self) -> bool {
         self.payload_bytes(1) > 0
     }
 
     /// How long the payload of a request for `len` bytes is.
+    #[inline]
     pub fn payload_bytes(self, len: u32) -> usize {
         match self {
             IoKind::Write | IoKind::Fill => len as usize,

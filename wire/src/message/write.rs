@@ -30,6 +30,7 @@ pub enum Change {
 }
 
 impl Change {
+    #[inline]
     pub fn range(&self) -> BlockRange {
         match self {
             Change::Write { range, .. } | Change::Zero { range } => *range,
@@ -39,6 +40,7 @@ impl Change {
     }
 
     /// The checksums of the blocks of its payload.
+    #[inline]
     pub fn local_crcs(&self) -> impl Iterator<Item = Crc> {
         let (plain, coded) = match self {
             Change::Write { crcs, .. } => (&crcs[..], None),
@@ -49,6 +51,7 @@ impl Change {
     }
 
     /// How many blocks its payload has.
+    #[inline]
     pub fn local_blocks(&self) -> usize {
         match self {
             Change::Write { range, .. } => range.count().into(),
@@ -57,15 +60,18 @@ impl Change {
         }
     }
 
+    #[inline]
     pub fn is_destage(&self) -> bool {
         matches!(self, Change::Coded(coded) if coded.is_destage)
     }
 
     /// Whether it only moves data: no client asked for it, and none reads anything else afterwards.
+    #[inline]
     pub fn is_transparent(&self) -> bool {
         self.is_merge() || self.is_destage()
     }
 
+    #[inline]
     pub fn is_merge(&self) -> bool {
         matches!(self, Change::Merge { .. })
     }
@@ -88,6 +94,7 @@ pub struct WriteMeta {
 
 impl WriteMeta {
     /// The chunk that a merge takes over.
+    #[inline]
     pub fn merged_chunk(&self) -> Option<ChunkId> {
         match &self.change {
             Change::Merge { from, .. } => Some(ChunkId { layer: *from, ..self.chunk }),

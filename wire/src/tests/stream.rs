@@ -113,6 +113,21 @@ fn moved_while_receiving(decoder: &mut Decoder, mut rest: &[u8]) -> (usize, usiz
 }
 
 #[test]
+fn a_lone_block_always_arrives_in_one_receive() {
+    let mut rng = Rng { list_max: 1, ..Rng::new(17) };
+    let Message::IoReply(mut reply) = message(Kind::IoReply, &mut rng) else { unreachable!("as asked for") };
+    (reply.blocks, reply.payload) = (vec![Some(Crc(7))], vec![7; BLOCK_BYTES as usize].into());
+    let (block, small) = (frame_of(&Message::IoReply(reply)), frame_of(&message(Kind::Commit, &mut rng)));
+    let mut decoder = Decoder::new(CLUSTER);
+    for _ in 0..200 {
+        let beside = rng.below(3) as usize;
+        let bytes = [small.repeat(beside), block.clone()].concat();
+        assert!(decoder.buffer().capacity() >= bytes.len());
+        assert_eq!(moved_while_receiving(&mut decoder, &bytes), (1 + beside, 0));
+    }
+}
+
+#[test]
 fn long_frames_are_received_where_they_stay() {
     let Message::IoReply(mut reply) = message(Kind::IoReply, &mut Rng::new(16)) else { unreachable!("as asked for") };
     for bytes in [256 << 10, 1 << 20, MAX_PAYLOAD_BYTES] {
