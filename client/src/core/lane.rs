@@ -8,7 +8,7 @@ use ashlar_types::{OpNumber, Tick};
 use std::collections::BTreeSet;
 
 /// Reads and writes don't share a lane: below `min_size` (R12) a PG takes the ones and not the others.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LaneId {
     /// The PG's index in the volume's pool.
     pub(super) pg: u32,

@@ -3,18 +3,21 @@
 
 mod line;
 
+use ashlar_types::FlatMap;
 use line::Line;
 use std::collections::BTreeMap;
 
 /// A request that waits for so many begins a [`Line`].
 const CROWD: u32 = 128;
+/// Up to this many ranges are cheaper to scan than to keep sorted.
+const UNSORTED_MAX: usize = 64;
 
 /// Requests that hold or await their range. A gateway's volume may have 1,000 connections with 256 requests each, so none of
 /// them may look at all the others.
 #[derive(Debug, Default)]
 pub(super) struct RangeLock {
-    /// By key, that is in order of arrival.
-    held: BTreeMap<u64, Held>,
+    held: FlatMap<u64, Held>,
+    last_key: Option<u64>,
     reads: Ranges,
     writes: Ranges,
     line: Line,
@@ -31,6 +34,8 @@ struct Held {
 /// given range start inside it or less than their length before it, and of those that start there, most do.
 #[derive(Debug, Default)]
 struct Ranges {
+    /// With their keys. Only what does not fit here goes into `classes`.
+    unsorted: Vec<(u64, Held)>,
     /// By class, then start and key; gives the end. No class is empty.
     classes: BTreeMap<u32, BTreeMap<(u64, u64), u64>>,
 }
@@ -41,10 +46,17 @@ impl Ranges {
     }
 
     fn insert(&mut self, key: u64, held: &Held) {
+        if self.unsorted.len() < UNSORTED_MAX {
+            return self.unsorted.push((key, *held));
+        }
         self.classes.entry(Ranges::class(held)).or_default().insert((held.start, key), held.end);
     }
 
     fn remove(&mut self, key: u64, held: &Held) {
+        if let Some(at) = self.unsorted.iter().position(|(other, _)| *other == key) {
+            self.unsorted.swap_remove(at);
+            return;
+        }
         let class = Ranges::class(held);
         let ranges = self.classes.get_mut(&class).expect("what is removed was inserted");
         ranges.remove(&(held.start, key));
@@ -53,7 +65,19 @@ impl Ranges {
         }
     }
 
-    /// Keys and ends of all that reach into the range, and of some that end before it.
+    /// Calls `found` with the key of each range that overlaps this one.
+    fn find_overlaps(&self, range: &Held, found: &mut impl FnMut(u64)) {
+        for (key, other) in &self.unsorted {
+            if other.start < range.end && range.start < other.end {
+                found(*key);
+            }
+        }
+        if !self.classes.is_empty() {
+            self.candidates(range).filter(|(_, end)| *end > range.start).for_each(|(key, _)| found(key));
+        }
+    }
+
+    /// Keys and ends of all in `classes` that reach into the range, and of some that end before it.
     fn candidates(&self, range: &Held) -> impl Iterator<Item = (u64, u64)> {
         let (start, end) = (range.start, range.end);
         self.classes.iter().flat_map(move |(class, ranges)| {
@@ -67,7 +91,8 @@ impl RangeLock {
     /// Takes in a request of at least a byte, later than all before. Gives the number of releases it must await.
     pub(super) fn acquire(&mut self, key: u64, start: u64, len: u64, writes: bool) -> u32 {
         assert!(len > 0, "a request for nothing is answered at once");
-        assert!(self.held.last_key_value().is_none_or(|(last, _)| *last < key), "keys rise in order of arrival");
+        assert!(self.last_key < Some(key), "keys rise in order of arrival");
+        self.last_key = Some(key);
         let new = Held { start, end: start + len, writes };
         if !self.line.is_empty() && self.line.join(key, new) {
             return 1;
@@ -82,17 +107,19 @@ impl RangeLock {
     /// All that it overlaps are earlier, also when it comes out of the line (N1).
     #[inline]
     fn hold(&mut self, key: u64, new: Held) -> u32 {
-        let blockers = self.conflicting(&new).count();
+        let mut blockers = 0;
+        self.find_conflicts(&new, |_| blockers += 1);
         if new.writes { &mut self.writes } else { &mut self.reads }.insert(key, &new);
         self.held.insert(key, new);
-        u32::try_from(blockers).expect("fewer requests than u32 counts")
+        blockers
     }
 
     /// Ends a request; calls `released` with each later one that was waiting for it, and the number of releases that this one awaits instead.
     pub(super) fn release(&mut self, key: u64, mut released: impl FnMut(u64, u32)) {
         let ended = self.held.remove(&key).expect("only what was acquired is released");
         if ended.writes { &mut self.writes } else { &mut self.reads }.remove(key, &ended);
-        let mut later: Vec<u64> = self.conflicting(&ended).filter(|later| *later > key).collect();
+        let mut later = Vec::new();
+        self.find_conflicts(&ended, |other| later.extend((other > key).then_some(other)));
         later.sort_unstable();
         later.into_iter().for_each(|later| released(later, 0));
         if !self.line.is_empty() {
@@ -102,12 +129,12 @@ impl RangeLock {
         }
     }
 
-    /// Keys of the requests that overlap this one, unless both only read.
-    fn conflicting(&self, with: &Held) -> impl Iterator<Item = u64> {
-        let start = with.start;
-        let reads = with.writes.then(|| self.reads.candidates(with));
-        let all = reads.into_iter().flatten().chain(self.writes.candidates(with));
-        all.filter(move |(_, end)| *end > start).map(|(key, _)| key)
+    /// Calls `found` with the keys of the requests that overlap this one, unless both only read.
+    fn find_conflicts(&self, with: &Held, mut found: impl FnMut(u64)) {
+        if with.writes {
+            self.reads.find_overlaps(with, &mut found);
+        }
+        self.writes.find_overlaps(with, &mut found);
     }
 }
 
@@ -206,9 +233,10 @@ mod tests {
             let start = if dice(50) == 0 { 0 } else { dice(5000) };
             let new = Held { start, end: start + len, writes: dice(3) == 0 };
             let expected = naive(&held, key, &new);
-            assert_eq!(lock.acquire(key, start, len, new.writes) as usize, expected.len());
+            // Past the line, which the test of crowds covers.
+            assert_eq!(lock.hold(key, new) as usize, expected.len());
             held.push((key, new));
-            while held.len() > 60 || (!held.is_empty() && dice(3) == 0) {
+            while held.len() > 4 * UNSORTED_MAX || (!held.is_empty() && dice(3) == 0) {
                 let (key, ended) = held.remove(dice(held.len() as u64) as usize);
                 let mut later = naive(&held, key, &ended);
                 later.retain(|other| *other > key);
@@ -231,6 +259,6 @@ mod tests {
         let request = Held { start: 50_000 * 8192, end: 50_000 * 8192 + 16_384, writes: true };
         let seen = lock.reads.candidates(&request).count() + lock.writes.candidates(&request).count();
         assert!(seen <= 5, "{seen}");
-        assert_eq!(lock.conflicting(&request).count(), 3);
+        assert_eq!(lock.hold(100_001, request), 3);
     }
 }

@@ -21,7 +21,9 @@ const ZEROES_PARTS_MAX: usize = 8;
 #[derive(Debug)]
 enum Work {
     Read {
-        pieces: Vec<Vec<Bytes>>,
+        /// Of the first part, which is usually the only one.
+        first: Vec<Bytes>,
+        later: Vec<Vec<Bytes>>,
     },
     Write {
         data: Bytes,
@@ -199,7 +201,8 @@ impl Request {
                 self.error.get_or_insert(error);
             }
             (Ok(PartOutput::Filled { is_busy }), _) => self.is_busy |= is_busy,
-            (Ok(PartOutput::Data(data)), Work::Read { pieces }) => put(pieces, slot, data),
+            (Ok(PartOutput::Data(data)), Work::Read { first, .. }) if slot == 0 => *first = data,
+            (Ok(PartOutput::Data(data)), Work::Read { later, .. }) => put(later, slot - 1, data),
             (Ok(PartOutput::Extents(extents)), Work::Extents { found }) => put(found, slot, extents),
             (Ok(PartOutput::Layers { extents, next }), Work::Layers(work)) => {
                 work.extents += extents.len();
@@ -230,8 +233,8 @@ impl Request {
             return Err(error);
         }
         Ok(match self.work {
-            Work::Read { mut pieces } if pieces.len() == 1 => BlockReply::Data(pieces.remove(0)),
-            Work::Read { pieces } => BlockReply::Data(pieces.into_iter().flatten().collect()),
+            Work::Read { first, later } if later.is_empty() => BlockReply::Data(first),
+            Work::Read { first, later } => BlockReply::Data([first].into_iter().chain(later).flatten().collect()),
             Work::Extents { found } => BlockReply::Extents(join_extents(found)),
             Work::Layers(work) => BlockReply::Layers(join_layers(work.found)),
             Work::Write { fills: true, .. } => BlockReply::Filled { is_busy: self.is_busy },

@@ -11,7 +11,7 @@ use crate::core::part::{Part, PartOutput};
 use crate::core::range_lock::RangeLock;
 use crate::core::sweep::Sweep;
 use ashlar_types::control::BaseLayer;
-use ashlar_types::{BLOCK_BYTES, BlockError, BlockOp, BlockReply, BlockRequest, CHUNK_BYTES, Crc, Wait};
+use ashlar_types::{BLOCK_BYTES, BlockError, BlockOp, BlockReply, BlockRequest, CHUNK_BYTES, Crc, FlatMap, Wait};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -35,7 +35,7 @@ pub(in crate::core) struct Requests {
     layers_bytes_max: u64,
     next_key: u64,
     /// In order of arrival.
-    pending: BTreeMap<u64, Request>,
+    pending: FlatMap<u64, Request>,
     lock: RangeLock,
     /// Wait for nobody and have bytes that are in no part yet. Served in turn, so that a long one doesn't hold up the others.
     ready: VecDeque<u64>,
@@ -45,7 +45,7 @@ impl Requests {
     pub(in crate::core) fn new(size: u64, read_only: bool, base: Option<BaseLayer>, limits: &ClientLimits) -> Requests {
         let extents_bytes_max = u64::from(limits.extents_chunks_max) * u64::from(CHUNK_BYTES);
         let layers_bytes_max = u64::from(limits.layers_chunks_max) * u64::from(CHUNK_BYTES);
-        let (pending, lock, ready) = (BTreeMap::new(), RangeLock::default(), VecDeque::new());
+        let (pending, lock, ready) = (FlatMap::new(), RangeLock::default(), VecDeque::new());
         let mut new = Requests {
             size: 0,
             held_from: None,
@@ -88,7 +88,7 @@ impl Requests {
 
     /// Whether nothing that is under way reaches behind where it is held. Asked only while a hold is waited for, so it may look at each.
     pub(in crate::core) fn is_held(&self) -> bool {
-        self.held_from.is_some_and(|from| self.pending.values().all(|request| request.offset + request.len <= from))
+        self.held_from.is_some_and(|from| !self.pending.any(|request| request.offset + request.len > from))
     }
 
     pub(in crate::core) fn size(&self) -> u64 {
@@ -121,7 +121,9 @@ impl Requests {
         let (work, offset, len) = match request.op {
             // R1: what completed is durable, so there is nothing to wait for.
             BlockOp::Flush => return Some(Finished { tag, result: Ok(BlockReply::Done) }),
-            BlockOp::Read { offset, len } => (Work::Read { pieces: Vec::new() }, offset, u64::from(len)),
+            BlockOp::Read { offset, len } => {
+                (Work::Read { first: Vec::new(), later: Vec::new() }, offset, u64::from(len))
+            }
             BlockOp::Write { offset, data } => self.write(offset, data, false, end),
             BlockOp::Fill { offset, data } => self.write(offset, data, true, end),
             BlockOp::CompareAndWrite { offset, expected, data } => {

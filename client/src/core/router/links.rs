@@ -38,7 +38,7 @@ impl Router {
             return;
         }
         self.back_off_link(now, osd);
-        if self.lanes.values().any(|lane| !lane.waiting.is_empty()) {
+        if self.lanes.any(|lane| !lane.waiting.is_empty()) {
             self.want_view(now, actions);
         }
         self.pump_all(now, actions);

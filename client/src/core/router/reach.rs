@@ -53,7 +53,7 @@ impl Router {
             return;
         }
         // The answer brings the view, for which the watch may be cut off too.
-        let is_waiting = self.lanes.values().any(|lane| !lane.waiting.is_empty());
+        let is_waiting = self.lanes.any(|lane| !lane.waiting.is_empty());
         let pause = if is_waiting { self.limits.view_interval } else { REPORT_EVERY };
         match self.reach.reported_at.filter(|at| now < *at + pause) {
             Some(at) => self.wake_by(at + pause),
