@@ -3,8 +3,7 @@
 //! C1: the free blocks of the store are never fewer than what is granted and not yet used.
 //! So a prepare within its credit never fails for space, on any member.
 
-use ashlar_types::{Epoch, PgId};
-use std::collections::BTreeMap;
+use ashlar_types::{Epoch, FlatMap, PgId};
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Account {
@@ -15,7 +14,7 @@ struct Account {
 
 #[derive(Debug, Default)]
 pub(crate) struct CreditLedger {
-    accounts: BTreeMap<PgId, Account>,
+    accounts: FlatMap<PgId, Account>,
     /// Sum of what is granted and not used, in blocks.
     outstanding: u64,
     /// Blocks that the host's file system can still store, if the disk is a sparse file. Grants stay within it.

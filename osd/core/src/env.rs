@@ -8,7 +8,7 @@ use crate::osd::OsdConfig;
 use crate::pace::{Need, Pace};
 use crate::peers::Peers;
 use crate::perf::Perf;
-use crate::pg::Pending;
+use crate::pg::{Pending, UnsentCommits};
 use crate::policy::{Bug, Policy};
 use crate::renewals::Renewals;
 use crate::store::Store;
@@ -19,7 +19,7 @@ use ashlar_types::control::{ControlRequest, PgChange};
 use ashlar_types::dropped::Dropped;
 use ashlar_types::erasure::{Code, OVERLAY_PART};
 use ashlar_types::view::{ClusterView, Fences, PgConfig, RESERVED_HEADROOM_BLOCKS, reserved_blocks};
-use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, OsdId, PgId, Tick};
+use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, FlatMap, OsdId, PgId, Tick};
 use ashlar_wire::{IoKind, IoRequest, LeaseRequest, Message};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -70,7 +70,7 @@ pub(crate) struct Env<P: Policy> {
     small_at: Option<Tick>,
     pub digests: Digests,
     pub perf: Perf,
-    tokens: BTreeMap<Token, (PgId, Pending)>,
+    tokens: FlatMap<Token, (PgId, Pending)>,
     last_token: u64,
     last_control: u64,
     asked: BTreeMap<PgId, Asked>,
@@ -78,7 +78,7 @@ pub(crate) struct Env<P: Policy> {
     /// Barriers passed, to be told with the next poll.
     passed: BTreeMap<u64, BTreeSet<PgId>>,
     pub renewals: Renewals,
-    pub(crate) dirty: BTreeSet<PgId>,
+    pub unsent_commits: UnsentCommits,
     /// Merges that a PG is done with, likewise.
     merged: BTreeMap<u64, BTreeSet<PgId>>,
     merges: usize,
@@ -120,6 +120,14 @@ struct Asked {
     at: BTreeMap<PgChange, Tick>,
 }
 
+/// The earliest of some optional times.
+#[inline]
+pub(crate) fn earliest<const N: usize>(times: [Option<Tick>; N]) -> Option<Tick> {
+    const NEVER: Tick = Tick(u64::MAX);
+    let first = times.iter().fold(NEVER, |first, at| first.min(at.unwrap_or(NEVER)));
+    (first < NEVER).then_some(first)
+}
+
 impl<P: Policy> Env<P> {
     pub(crate) fn new(config: OsdConfig, now: Tick) -> Env<P> {
         Env {
@@ -142,14 +150,14 @@ impl<P: Policy> Env<P> {
             small_at: None,
             digests: Digests::default(),
             perf: Perf::new(now),
-            tokens: BTreeMap::new(),
+            tokens: FlatMap::new(),
             last_token: 0,
             last_control: 0,
             asked: BTreeMap::new(),
             timers: BTreeSet::new(),
             passed: BTreeMap::new(),
             renewals: Renewals::default(),
-            dirty: BTreeSet::new(),
+            unsent_commits: UnsentCommits::default(),
             merged: BTreeMap::new(),
             merges: 0,
             merge_waiters: BTreeSet::new(),
@@ -214,17 +222,20 @@ impl<P: Policy> Env<P> {
         Token(self.last_token)
     }
 
+    #[inline]
     fn token(&mut self, pg: PgId, pending: Pending) -> Token {
         let token = self.new_token();
         self.tokens.insert(token, (pg, pending));
         token
     }
 
+    #[inline]
     pub(crate) fn take_pending(&mut self, token: Token) -> Option<(PgId, Pending)> {
         self.tokens.remove(&token)
     }
 
     /// Submits a change; `pending` comes back to the PG when it is durable.
+    #[inline]
     pub(crate) fn store(&mut self, pg: PgId, op: StoreOp, pending: Pending) {
         let token = self.token(pg, pending);
         self.store.submit(token, op);
@@ -270,11 +281,13 @@ impl<P: Policy> Env<P> {
         self.store.read_runs(token, pg, chunk, runs);
     }
 
+    #[inline]
     pub(crate) fn reply(&mut self, conn: ConnId, message: Message) {
         self.net.reply(conn, message, &mut self.actions);
     }
 
     /// Sends a request to another OSD if the link is ready; wants the link in any case.
+    #[inline]
     pub(crate) fn send(&mut self, pg: PgId, osd: OsdId, message: Message) {
         self.want_link(pg, osd);
         self.net.send(osd, message, self.now, &mut self.actions);
@@ -295,17 +308,20 @@ impl<P: Policy> Env<P> {
         self.wake(pg, self.now + span);
     }
 
-    pub(crate) fn due(&mut self) -> BTreeSet<PgId> {
-        let mut due = BTreeSet::new();
-        while let Some((at, pg)) = self.timers.first().copied().filter(|(at, _)| *at <= self.now) {
-            self.timers.remove(&(at, pg));
-            due.insert(pg);
+    /// Takes the PGs whose timers have expired.
+    pub(crate) fn due(&mut self) -> Vec<PgId> {
+        let mut due = self.unsent_commits.due(self.now).to_vec();
+        while let Some((_, pg)) = self.timers.first().copied().filter(|(at, _)| *at <= self.now) {
+            self.timers.pop_first();
+            due.push(pg);
         }
+        due.sort_unstable();
+        due.dedup();
         due
     }
 
     pub(crate) fn next_timer(&self) -> Option<Tick> {
-        self.timers.first().map(|(at, _)| *at)
+        earliest([self.timers.first().map(|(at, _)| *at), self.unsent_commits.deadline()])
     }
 
     /// Asks for a new configuration; repeated calls repeat the request every so often, until the epoch has changed.
@@ -366,6 +382,9 @@ impl<P: Policy> Env<P> {
     }
 
     pub(crate) fn tell_passed_barriers(&mut self) {
+        if self.passed.is_empty() && self.merged.is_empty() {
+            return;
+        }
         for (barrier, pgs) in std::mem::take(&mut self.passed) {
             self.control(ControlRequest::BarrierPassed { barrier, pgs: pgs.into_iter().collect() });
         }

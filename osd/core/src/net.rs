@@ -12,12 +12,13 @@ use crate::{Action, ConnId};
 use ashlar_types::capability::Signature;
 use ashlar_types::view::{ClusterView, Fences, OsdInfo};
 use ashlar_types::{
-    BootId, ClusterId, Duration, Epoch, KeyNumber, LayerId, OpNumber, OsdId, PoolId, SessionId, StackRevision, Tick,
+    BootId, ClusterId, Duration, Epoch, FlatMap, KeyNumber, LayerId, OpNumber, OsdId, PoolId, SessionId, StackRevision,
+    Tick,
 };
 use ashlar_wire::{
     ClientHello, Hello, HelloReply, HelloStatus, IoReply, Message, PeerHello, STACKS_KEPT, Scope, Stack,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How long after a failed attempt a link is tried again.
@@ -69,6 +70,7 @@ impl Client {
         Client { hello, scope, stacks: Vec::new(), differences: BTreeMap::new() }
     }
 
+    #[inline]
     pub(crate) fn stack(&self, revision: StackRevision) -> Option<&NamedStack> {
         self.stacks.iter().find(|stack| stack.revision == revision)
     }
@@ -125,7 +127,7 @@ pub(crate) struct Net {
     boot: BootId,
     cluster: ClusterId,
     admission: Admission,
-    conns: BTreeMap<ConnId, Peer>,
+    conns: FlatMap<ConnId, Peer>,
     /// The key that each connection was last signed with (N4).
     vouched: BTreeMap<ConnId, KeyNumber>,
     forgeries: u64,
@@ -137,8 +139,10 @@ pub(crate) struct Net {
     osds: BTreeMap<OsdId, (BootId, u64, ConnId)>,
     links: BTreeMap<OsdId, Link>,
     last_connection: u64,
+    /// No link can have been silent for too long before this time, so most polls need not look.
+    silent_not_before: Tick,
     /// Links that something was sent on since the last poll; commits ride along.
-    touched: BTreeSet<OsdId>,
+    touched: Vec<OsdId>,
 }
 
 impl Net {
@@ -148,7 +152,7 @@ impl Net {
             boot,
             cluster,
             admission: Admission::Nobody,
-            conns: BTreeMap::new(),
+            conns: FlatMap::new(),
             vouched: BTreeMap::new(),
             forgeries: 0,
             warn_not_before: Tick(0),
@@ -158,7 +162,8 @@ impl Net {
             osds: BTreeMap::new(),
             links: BTreeMap::new(),
             last_connection: 0,
-            touched: BTreeSet::new(),
+            silent_not_before: Tick(0),
+            touched: Vec::new(),
         }
     }
 
@@ -167,6 +172,7 @@ impl Net {
         self.boot = boot;
     }
 
+    #[inline]
     pub(crate) fn peer(&self, conn: ConnId) -> Option<&Peer> {
         self.conns.get(&conn)
     }
@@ -289,6 +295,7 @@ impl Net {
         });
     }
 
+    #[inline]
     pub(crate) fn reply(&self, conn: ConnId, message: Message, actions: &mut Vec<Action>) {
         if self.conns.contains_key(&conn) {
             actions.push(Action::Send(conn, message));
@@ -370,23 +377,28 @@ impl Net {
         right
     }
 
+    #[inline]
     pub(crate) fn is_ready(&self, osd: OsdId) -> bool {
         self.links.get(&osd).is_some_and(|link| link.state == LinkState::Ready)
     }
 
     /// Sends a request on a ready link; else drops it. Whoever has requests outstanding sends them again when the link is ready (N2).
+    #[inline]
     pub(crate) fn send(&mut self, osd: OsdId, message: Message, now: Tick, actions: &mut Vec<Action>) {
         if let Some(link) = self.links.get_mut(&osd).filter(|link| link.state == LinkState::Ready) {
             if message.is_answered() {
                 link.asked.get_or_insert(now);
                 link.unheard.get_or_insert(now);
             }
-            self.touched.insert(osd);
+            if !self.touched.contains(&osd) {
+                self.touched.push(osd);
+            }
             actions.push(Action::LinkSend(osd, message));
         }
     }
 
     /// Something arrived on a link.
+    #[inline]
     pub(crate) fn on_heard(&mut self, osd: OsdId) {
         if let Some(link) = self.links.get_mut(&osd) {
             (link.asked, link.unheard) = (None, None);
@@ -412,16 +424,29 @@ impl Net {
     }
 
     /// Links to be given up (N3).
-    pub(crate) fn silent(&self, now: Tick) -> Vec<OsdId> {
+    #[inline]
+    pub(crate) fn silent(&mut self, now: Tick) -> Vec<OsdId> {
+        if now < self.silent_not_before {
+            return Vec::new();
+        }
+        let asked = self.links.values().filter(|link| link.state == LinkState::Ready).filter_map(|link| link.asked);
+        self.silent_not_before = asked.fold(now, Tick::min) + LINK_SILENCE;
         let is_silent =
             |link: &Link| link.state == LinkState::Ready && link.asked.is_some_and(|since| since + LINK_SILENCE <= now);
         self.links.iter().filter(|(_, link)| is_silent(link)).map(|(osd, _)| *osd).collect()
     }
 
+    #[inline]
     pub(crate) fn is_touched(&self, osd: OsdId) -> bool {
         self.touched.contains(&osd)
     }
 
+    #[inline]
+    pub(crate) fn is_any_touched(&self) -> bool {
+        !self.touched.is_empty()
+    }
+
+    #[inline]
     pub(crate) fn clear_touched(&mut self) {
         self.touched.clear();
     }

@@ -72,6 +72,7 @@ impl Perf {
     }
 
     /// A message has been received in the turn that began at `now`.
+    #[inline]
     pub(crate) fn on_message(&mut self, now: Tick) {
         self.turn_began = now;
         self.messages += 1;
@@ -85,6 +86,7 @@ impl Perf {
     }
 
     /// A client's request is received. Right after a turn that worked on a push, it has waited for that turn.
+    #[inline]
     pub(crate) fn on_request(&mut self, job: Job, now: Tick) {
         if let Some(began) = self.push_turn.filter(|began| began.turn + 1 == self.turn) {
             let ended = self.time_of(began);
@@ -95,6 +97,7 @@ impl Perf {
     }
 
     /// What the present turn, which began at `now`, gives to others leaves at its end (M1).
+    #[inline]
     pub fn when_sent(&self, now: Tick) -> Moment {
         Moment { at: now, turn: self.turn }
     }
@@ -148,6 +151,7 @@ impl Perf {
     }
 
     /// The request is answered; its last lap runs until the answer leaves.
+    #[inline]
     pub(crate) fn finish(&mut self, job: Job, watch: Stopwatch) {
         self.finished.push((job, watch));
         if self.finished.len() >= FINISHED_MAX {
@@ -169,6 +173,7 @@ impl Perf {
         self.changed |= bit(stage);
     }
 
+    #[inline]
     fn time_of(&self, moment: Moment) -> Tick {
         // Neither the present turn nor one that is long gone.
         if moment.turn < self.turn && self.turn - moment.turn <= TURNS {
@@ -179,6 +184,7 @@ impl Perf {
     }
 }
 
+#[inline]
 fn bit(stage: Stage) -> u32 {
     1 << stage as u32
 }

@@ -26,6 +26,11 @@ impl Renewals {
         self.wanted.entry(lessor).or_default().push((pg, epoch));
     }
 
+    #[inline]
+    pub(crate) fn has_wanted(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
     /// The PGs that may ask an OSD now because another one does.
     pub(crate) fn call_company(&mut self, now: Tick) -> Vec<(PgId, OsdId)> {
         let mut called = Vec::new();

@@ -9,7 +9,7 @@ mod other_osds;
 mod views;
 mod wanted_scrub;
 
-use crate::env::Env;
+use crate::env::{Env, earliest};
 use crate::housekeeping::Housekeeping;
 use crate::keys::KeyFetch;
 use crate::leaving::Leaving;
@@ -25,9 +25,8 @@ use crate::wiping::Wiping;
 use crate::wiping_freed::WipingFreed;
 use crate::{Action, ConnId, Event};
 use ashlar_types::control::{ControlReply, OsdUsage};
-use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, LayerId, PgId, Revision, Tick};
+use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
-use std::collections::BTreeMap;
 use views::Views;
 use wanted_scrub::WantedScrub;
 
@@ -73,7 +72,7 @@ impl OsdConfig {
 #[derive(Debug)]
 pub struct Osd<P: Policy = Honest> {
     env: Env<P>,
-    pgs: BTreeMap<PgId, Pg>,
+    pgs: FlatMap<PgId, Pg>,
     keeping: Housekeeping,
     key_fetch: KeyFetch,
     views: Views,
@@ -93,7 +92,7 @@ impl<P: Policy> Osd<P> {
         Osd {
             shares: Shares::new(config.share_depth),
             env: Env::new(config, now),
-            pgs: BTreeMap::new(),
+            pgs: FlatMap::new(),
             keeping: Housekeeping::default(),
             key_fetch: KeyFetch::default(),
             views: Views::default(),
@@ -155,9 +154,11 @@ impl<P: Policy> Osd<P> {
             self.pgs.values_mut().for_each(|pg| pg.leave_unfit_members(&mut self.env));
         }
         self.env.resume_pushes();
-        for pg in self.env.due() {
-            if let Some(pg) = self.pgs.get_mut(&pg) {
-                pg.on_timer(&mut self.env);
+        if self.env.next_timer().is_some_and(|at| at <= self.env.now) {
+            for pg in self.env.due() {
+                if let Some(pg) = self.pgs.get_mut(&pg) {
+                    pg.on_timer(&mut self.env);
+                }
             }
         }
         self.keeping.act(self.env.now, &mut self.env.store);
@@ -175,18 +176,9 @@ impl<P: Policy> Osd<P> {
         // What the store reports may make work for it: until it has nothing to say, which takes two rounds at most times.
         for _ in 0..ROUNDS_MAX {
             self.handle_store_events();
-            for pg in std::mem::take(&mut self.env.dirty) {
-                if let Some(pg) = self.pgs.get_mut(&pg) {
-                    pg.tell_commits(&mut self.env);
-                }
-            }
             self.forget_damage();
-            for (pg, lessor) in self.env.renewals.call_company(self.env.now) {
-                if let Some(pg) = self.pgs.get_mut(&pg) {
-                    pg.renew_lease_in_company(lessor, &mut self.env);
-                }
-            }
-            self.env.send_lease_requests();
+            self.renew_leases();
+            self.send_commits();
             self.env.tell_passed_barriers();
             self.env.store.poll(&mut self.env.actions);
             if !self.handle_store_events() {
@@ -196,14 +188,47 @@ impl<P: Policy> Osd<P> {
         self.env.net.clear_touched();
         self.note_answers();
         actions.append(&mut self.env.actions);
-        let keeping = self.keeping.next(self.env.now, &self.env.store);
-        let wiping = self.wiping.next(self.env.now).into_iter().chain(self.wiping_freed.next(&self.env));
-        let leaving = self.leaving.next(self.env.now);
-        let pace = self.env.pace.next(&self.env.perf.slack, self.env.now).map(|at| at.max(self.env.now));
-        let timers = [self.env.next_timer(), pace, self.env.next_look_at_peers(), self.splitting.next()];
-        let shares = self.shares.next(self.env.now);
-        if let Some(at) = timers.into_iter().flatten().chain(shares).chain(keeping).chain(wiping).chain(leaving).min() {
+        if let Some(at) = self.next_wake() {
             actions.push(Action::WakeAt(at));
+        }
+    }
+
+    fn next_wake(&mut self) -> Option<Tick> {
+        let (env, now) = (&self.env, self.env.now);
+        earliest([
+            env.next_timer(),
+            env.pace.next(&env.perf.slack, now).map(|at| at.max(now)),
+            env.next_look_at_peers(),
+            self.keeping.next(now, &env.store),
+            self.wiping.next(now),
+            self.wiping_freed.next(env),
+            self.leaving.next(now),
+            self.splitting.next(),
+            self.shares.next(now),
+        ])
+    }
+
+    fn renew_leases(&mut self) {
+        if !self.env.renewals.has_wanted() {
+            return;
+        }
+        for (pg, lessor) in self.env.renewals.call_company(self.env.now) {
+            if let Some(pg) = self.pgs.get_mut(&pg) {
+                pg.renew_lease_in_company(lessor, &mut self.env);
+            }
+        }
+        self.env.send_lease_requests();
+    }
+
+    /// Sends the commits that can ride on this turn's messages, and those that have waited long enough.
+    fn send_commits(&mut self) {
+        if !self.env.net.is_any_touched() && self.env.unsent_commits.due(self.env.now).is_empty() {
+            return;
+        }
+        for pg in self.env.unsent_commits.take() {
+            if let Some(pg) = self.pgs.get_mut(&pg) {
+                pg.tell_listed_commits(&mut self.env);
+            }
         }
     }
 
@@ -211,12 +236,11 @@ impl<P: Policy> Osd<P> {
     fn handle_store_events(&mut self) -> bool {
         let mut had_any = false;
         loop {
-            let mut events = std::mem::take(&mut self.store_events);
-            self.env.store.take_events(&mut events);
-            if events.is_empty() {
-                self.store_events = events;
+            self.env.store.take_events(&mut self.store_events);
+            if self.store_events.is_empty() {
                 return had_any;
             }
+            let mut events = std::mem::take(&mut self.store_events);
             had_any = true;
             for event in events.drain(..) {
                 self.on_store_event(event);
@@ -358,7 +382,7 @@ impl<P: Policy> Osd<P> {
     /// Every PG has been brought back whole since damage was found (R4).
     fn forget_damage(&mut self) {
         let is_told = self.env.mounted && self.env.view.revision.0 > 0;
-        if self.env.damaged && is_told && !self.pgs.values().any(Pg::is_in_doubt) {
+        if self.env.damaged && is_told && !self.pgs.any(Pg::is_in_doubt) {
             self.env.damaged = false;
             self.env.forget_damage();
         }

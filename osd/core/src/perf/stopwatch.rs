@@ -41,11 +41,13 @@ pub(crate) struct Stopwatch {
 
 impl Stopwatch {
     /// Has been received in the turn that began at `now`.
+    #[inline]
     pub(crate) fn start(now: Tick) -> Stopwatch {
         Stopwatch { lap: Lap::Admit, before: Lap::Admit, since: Moment { at: now, turn: NO_TURN }, laps: [0; LAPS] }
     }
 
     /// The next lap begins with what has come in the turn that began at `now`.
+    #[inline]
     pub(crate) fn come(&mut self, next: Lap, perf: &Perf, now: Tick) {
         let begun = perf.time_of(self.since);
         self.add(self.before, begun - self.since.at);
@@ -55,11 +57,13 @@ impl Stopwatch {
     }
 
     /// The next lap begins when what this turn gives leaves (M1).
+    #[inline]
     pub(crate) fn go(&mut self, next: Lap, perf: &Perf, now: Tick) {
         self.come(next, perf, now);
         self.since = perf.when_sent(self.since.at);
     }
 
+    #[inline]
     fn add(&mut self, lap: Lap, span: Duration) {
         let micros = u32::try_from(span.as_micros()).unwrap_or(u32::MAX);
         let lap = &mut self.laps[lap as usize];

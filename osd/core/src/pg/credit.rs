@@ -7,7 +7,7 @@ use super::Pg;
 use super::join::Join;
 use super::primary::Proposal;
 use crate::env::Env;
-use crate::policy::{Bug, Policy};
+use crate::policy::Policy;
 use crate::store::Store;
 use ashlar_types::{ChunkId, Duration, Epoch, OsdId};
 use ashlar_wire::{Change, CreditGrant, CreditRequest, IoStatus, Message, ReservedGrant, ReservedRequest};
@@ -95,8 +95,7 @@ impl Pg {
             let has_room = env.credit.available(space.free) >= pages || env.store.has_reserve_for(pages);
             return if has_room { DestageCredit::Taken } else { DestageCredit::Refused };
         }
-        let (in_sync, joiners) = self.participants(chunk, !P::has(Bug::WriteOnMissingChunk));
-        let everyone: Vec<OsdId> = in_sync.into_iter().chain(joiners).collect();
+        let everyone = self.participants::<P>(chunk);
         let ahead = if is_again { credit_ahead(env.open_space()) } else { 0 };
         let Some(primary) = self.primary() else { return DestageCredit::Refused };
         primary.credit_used_at = env.now;
@@ -137,20 +136,18 @@ impl Pg {
     /// Takes blocks out of the credit of every participant, or asks those for more whose credit doesn't suffice.
     pub(super) fn take_credit<P: Policy>(&mut self, proposal: &Proposal, blocks: u64, env: &mut Env<P>) -> bool {
         let (pg, me, epoch, now) = (self.id, env.me(), self.config.epoch, env.now);
-        let (in_sync, joiners) = self.participants(proposal.request.chunk, !P::has(Bug::WriteOnMissingChunk));
-        let everyone: Vec<OsdId> = in_sync.into_iter().chain(joiners).collect();
-        let space = env.store.space();
-        let (free, is_reserved) = (env.open_space(), env.is_reserved(&proposal.request));
+        let everyone = self.participants::<P>(proposal.request.chunk);
         let Some(primary) = self.primary() else { return false };
         let mut suffices = true;
         let mut short = Vec::new();
-        for member in &everyone {
+        for member in everyone.iter() {
             let line = primary.credit.entry(*member).or_default();
             if line.granted - line.used < blocks && *member == me {
+                let free = env.open_space();
                 line.granted = env.credit.request(pg, epoch, line.used + blocks + credit_ahead(free), free);
-                if line.granted - line.used < blocks && is_reserved {
+                if line.granted - line.used < blocks && env.is_reserved(&proposal.request) {
                     // Nothing ahead: what is taken out of what is reserved is spent on it.
-                    line.granted = env.credit.request(pg, epoch, line.used + blocks, space.free);
+                    line.granted = env.credit.request(pg, epoch, line.used + blocks, env.store.space().free);
                 }
             }
             if line.granted - line.used >= blocks {
@@ -167,7 +164,7 @@ impl Pg {
         let Some(primary) = self.primary() else { return false };
         if suffices {
             primary.credit_used_at = now;
-            for member in &everyone {
+            for member in everyone.iter() {
                 primary.credit.entry(*member).or_default().used += blocks;
             }
             assert!(env.credit.spend(pg, epoch, blocks), "C1: own credit was just checked");
@@ -332,13 +329,12 @@ impl Pg {
             let is_reserved = env.is_reserved(&proposal.request);
             let blocks = self.cost_of(chunk, &proposal.change, env);
             let is_short = |line: Option<&CreditLine>| line.is_none_or(|l| l.granted - l.used < blocks);
-            let (in_sync, joiners) = self.participants(chunk, !P::has(Bug::WriteOnMissingChunk));
-            let takes_part = |m: &OsdId| in_sync.contains(m) || joiners.contains(m);
+            let everyone = self.participants::<P>(chunk);
             if self.is_fenced_off(&proposal, env) {
                 continue;
             }
             let refused = refused_by
-                .filter(|(m, _)| takes_part(m))
+                .filter(|(m, _)| everyone.contains(m))
                 .filter(|(m, _)| self.primary().is_some_and(|p| is_short(p.credit.get(m))));
             match refused {
                 Some((member, Refused::Open)) if is_reserved => {

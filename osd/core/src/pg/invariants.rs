@@ -61,7 +61,7 @@ impl Pg {
             assert!(write.version.epoch() <= primary.epoch, "R3: no write of {chunk} is from a later epoch");
             assert!(previous.is_none_or(|version| write.prev == version), "R9: the writes of {chunk} form a chain");
             previous = Some(write.version);
-            for member in &in_flight.waiting {
+            for member in in_flight.waiting.iter() {
                 let takes_part = self.config.is_in_sync(*member) || primary.joins.contains_key(member);
                 assert!(takes_part, "R1: a write of {chunk} waits for {member}, which takes no part");
             }

@@ -18,7 +18,7 @@ use crate::policy::{Bug, Policy};
 use ashlar_types::control::{ControlRequest, PgChange};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::scrub::ScrubTarget;
-use ashlar_types::{BootId, ChunkId, Duration, Epoch, OsdId, PgId, Tick, Version};
+use ashlar_types::{BootId, ChunkId, Duration, Epoch, FlatMap, OsdId, PgId, Tick, Version};
 use ashlar_wire::{JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed};
 use bytes::Bytes;
 use push::Reading;
@@ -88,7 +88,7 @@ impl Join {
     }
 
     /// U1: whether the member has anything to fetch but chunks that can't be read, and those that wait for such a one (J4).
-    fn is_catching_up(&self, chunks: &BTreeMap<ChunkId, ChunkOps>) -> bool {
+    fn is_catching_up(&self, chunks: &FlatMap<ChunkId, ChunkOps>) -> bool {
         let is_held_up = |chunk: &ChunkId| {
             let below = chunks.get(chunk).into_iter().flat_map(|ops| &ops.chain).filter_map(|w| w.write.merged_chunk());
             below.chain([*chunk]).any(|chunk| self.unreadable.contains(chunk))
@@ -166,7 +166,7 @@ impl Pg {
             }
         }
         let mut freed: Vec<ChunkId> = join.reading.into_keys().collect();
-        for (chunk, ops) in &mut primary.chunks {
+        for (chunk, ops) in primary.chunks.iter_mut() {
             for in_flight in &mut ops.chain {
                 if in_flight.waiting.remove(&member) {
                     freed.push(*chunk);

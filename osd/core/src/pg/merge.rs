@@ -12,6 +12,7 @@
 //!     who stood on it with a clone is not, but its clone is gone, and what it may still ask for late is refused: parts of it have moved.
 
 use super::floor::FloorOp;
+use super::member_set::MemberSet;
 use super::primary::{InFlight, ReadOp};
 use super::repair::Waiting;
 use super::{Pending, Pg, Role};
@@ -201,10 +202,10 @@ impl Pg {
         }
         let op = StoreOp::Prepare { pg, write: write.clone(), payload: Bytes::new() };
         env.store(pg, op, Pending::OwnPrepare { epoch, chunk: upper, version });
-        let waiting = self.config.in_sync.iter().copied().collect();
+        let waiting = MemberSet::of(&self.config.in_sync);
         let sent = env.perf.when_sent(now);
         let Some(primary) = self.primary() else { return };
-        let telling = primary.tellings;
+        let telling = primary.commits.tellings;
         let in_flight = InFlight {
             answered: env.now,
             write,
@@ -280,7 +281,7 @@ impl Pg {
         let Some(primary) = self.primary() else { return };
         match pending {
             Pending::ClientRead { .. } => {
-                if let Some(ReadOp { queued, .. }) = primary.reads.remove(&token) {
+                if let Some(ReadOp { queued, .. }) = primary.reads.remove(&token).map(|read| *read) {
                     self.go_on_with(Waiting::Read(queued), env);
                 }
             }

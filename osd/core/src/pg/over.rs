@@ -21,6 +21,7 @@ pub(super) struct SentBase {
 }
 
 /// Cuts the base's blocks off the end of the payload; `None`: it is shorter than they are.
+#[inline]
 pub(super) fn split(request: &mut IoRequest, crcs: Vec<Crc>) -> Option<SentBase> {
     if crcs.is_empty() {
         return Some(SentBase::default());
@@ -29,16 +30,18 @@ pub(super) fn split(request: &mut IoRequest, crcs: Vec<Crc>) -> Option<SentBase>
     let data = request.payload.split_off(at);
     let range = BlockRange::covering(request.offset, request.len);
     let writes = request.kind.is_write();
-    let indexes = range.filter(|_| writes).map(|range| edges(request, range).into_iter().collect());
+    let indexes = range.filter(|_| writes).map(|range| edges(request, range).collect());
     Some(SentBase { crcs, data, indexes: indexes.unwrap_or_default() })
 }
 
 impl SentBase {
     /// Whether it is there for all blocks that need it, and for no others; or not at all.
+    #[inline]
     pub(super) fn fits(&self) -> bool {
         self.crcs.is_empty() || self.crcs.len() == self.indexes.len()
     }
 
+    #[inline]
     pub(super) fn is_undamaged(&self) -> bool {
         self.data.chunks_exact(BLOCK_BYTES as usize).map(Crc::of).eq(self.crcs.iter().copied())
     }

@@ -11,12 +11,14 @@ mod order;
 mod patience;
 
 pub(super) use admission::judge_floor;
+pub(crate) use commits::UnsentCommits;
 pub(super) use patience::MEMBER_PATIENCE;
 
 use super::coded::{Destage, Shards, Spread};
 use super::credit::CreditLine;
 use super::floor::FloorOp;
 use super::join::Join;
+use super::member_set::MemberSet;
 use super::merge::Merges;
 use super::over::Over;
 use super::scrub::Scrub;
@@ -28,9 +30,10 @@ use crate::net::Below;
 use crate::perf::{Moment, Stopwatch};
 use crate::policy::Policy;
 use crate::store::api::{ReadOutcome, Token};
-use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, OpId, OsdId, PgId, Tick, Version};
+use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, FlatMap, OpId, OsdId, PgId, Tick};
 use ashlar_wire::{Change, IoKind, IoReply, IoRequest, IoStatus, LeaseGrant, Message, Prepare, WriteMeta};
 use bytes::Bytes;
+use commits::Commits;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How often an active primary with work under way looks after it.
@@ -39,10 +42,11 @@ const TICK: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Primary {
     pub epoch: Epoch,
-    pub chunks: BTreeMap<ChunkId, ChunkOps>,
+    pub chunks: FlatMap<ChunkId, ChunkOps>,
     /// Every admitted request that changes something, with the connection to answer on (W3).
-    pub ops: BTreeMap<OpId, AnswerTo>,
-    pub reads: BTreeMap<Token, ReadOp>,
+    pub ops: FlatMap<OpId, AnswerTo>,
+    /// Boxed, so that the table that a burst leaves behind in each PG is small.
+    pub reads: FlatMap<Token, Box<ReadOp>>,
     /// Reads through more than one layer that are under way, of clients and for merges.
     pub stack_reads: BTreeMap<Token, StackRead>,
     /// Reads that wait for leases (R5).
@@ -67,12 +71,7 @@ pub(super) struct Primary {
     pub uncredited: VecDeque<Proposal>,
     /// Since when the first of them has waited.
     pub uncredited_since: Tick,
-    pub untold: BTreeMap<OsdId, BTreeMap<ChunkId, Version>>,
-    /// Told lately, in order; told again when the link was made anew, for it may have been lost with the old one.
-    pub told: BTreeMap<OsdId, VecDeque<Told>>,
-    /// How often commits were told.
-    pub tellings: u64,
-    pub untold_since: Option<Tick>,
+    pub commits: Commits,
     pub joins_begun: u32,
     pub scrub: Scrub,
     pub merges: Merges,
@@ -81,15 +80,6 @@ pub(super) struct Primary {
     /// Chunks whose queues are to be looked at; a list, so that a long row of refused requests takes no stack.
     to_start: Vec<ChunkId>,
     is_starting: bool,
-}
-
-/// A commit that a member was told of and has not shown to have heard.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Told {
-    /// Which telling it was part of.
-    pub telling: u64,
-    pub chunk: ChunkId,
-    pub version: Version,
 }
 
 /// What is under way on one chunk.
@@ -113,6 +103,7 @@ pub(super) struct ChunkOps {
 }
 
 impl ChunkOps {
+    #[inline]
     pub(super) fn is_idle(&self) -> bool {
         self.chain.is_empty()
             && self.begun.is_empty()
@@ -133,11 +124,13 @@ impl ChunkOps {
         self.chain.is_empty() && self.begun.is_empty() && self.merging.is_empty()
     }
 
+    #[inline]
     pub(super) fn holds_writes(&self) -> bool {
         self.pinned > 0 || self.is_held || self.is_held_for_merge || self.is_held_for_destage
     }
 
     /// A merge or a destage is in nobody's way who only reads (M2 in merge.rs, D1 in coded/destage.rs).
+    #[inline]
     fn is_busy(&self, range: BlockRange, is_write: bool) -> bool {
         self.chain
             .iter()
@@ -153,7 +146,7 @@ pub(super) struct InFlight {
     pub payload: Bytes,
     /// Whether `payload` is here; for a write kept from an earlier epoch it must be read first.
     pub is_loaded: bool,
-    pub waiting: BTreeSet<OsdId>,
+    pub waiting: MemberSet,
     pub since: Tick,
     /// When somebody last said that it is durable.
     pub answered: Tick,
@@ -170,6 +163,7 @@ pub(super) struct InFlight {
 
 impl InFlight {
     /// What a member takes of it.
+    #[inline]
     pub(super) fn share_of(&self, member: OsdId) -> (WriteMeta, Bytes) {
         match &self.spread {
             Some(spread) => spread.share_of(member, &self.write, &self.payload),
@@ -177,6 +171,7 @@ impl InFlight {
         }
     }
 
+    #[inline]
     pub(super) fn prepare_for(&self, member: OsdId, pg: PgId, epoch: Epoch) -> Message {
         let (write, payload) = self.share_of(member);
         Message::Prepare(Prepare { pg, epoch, write, payload })
@@ -196,6 +191,7 @@ pub(super) struct Queued {
 }
 
 impl Queued {
+    #[inline]
     pub(super) fn is_write(&self) -> bool {
         self.request.kind.is_write()
     }
@@ -204,6 +200,7 @@ impl Queued {
 /// A whole-block change, ready to be replicated.
 #[derive(Debug)]
 pub(super) struct Proposal {
+    /// Its data and CRCs may have moved into `payload` and `change`.
     pub request: IoRequest,
     pub change: Change,
     pub payload: Bytes,
@@ -216,6 +213,7 @@ pub(super) struct Proposal {
 }
 
 impl Proposal {
+    #[inline]
     pub(super) fn new(queued: Queued, change: Change, payload: Bytes) -> Proposal {
         let Queued { request, below, over, watch, .. } = queued;
         Proposal { request, change, payload, below, is_over: over.is_some(), watch, shards: Shards::default() }
@@ -246,9 +244,9 @@ impl Primary {
     pub(super) fn new(epoch: Epoch) -> Primary {
         Primary {
             epoch,
-            chunks: BTreeMap::new(),
-            ops: BTreeMap::new(),
-            reads: BTreeMap::new(),
+            chunks: FlatMap::new(),
+            ops: FlatMap::new(),
+            reads: FlatMap::new(),
             stack_reads: BTreeMap::new(),
             unleased: VecDeque::new(),
             unleased_since: Tick(0),
@@ -264,10 +262,7 @@ impl Primary {
             credit_used_at: Tick(0),
             uncredited: VecDeque::new(),
             uncredited_since: Tick(0),
-            untold: BTreeMap::new(),
-            told: BTreeMap::new(),
-            tellings: 0,
-            untold_since: None,
+            commits: Commits::default(),
             joins_begun: 0,
             to_start: Vec::new(),
             is_starting: false,
@@ -314,11 +309,13 @@ impl Primary {
     }
 }
 
+#[inline]
 pub(crate) fn refusal(op: OpId, status: IoStatus, epoch: Epoch) -> Message {
     Message::IoReply(IoReply { op, status, epoch, blocks: vec![], payload: Bytes::new() })
 }
 
 impl Pg {
+    #[inline]
     pub(super) fn primary(&mut self) -> Option<&mut Primary> {
         match &mut self.role {
             Role::Active(primary) => Some(primary),
@@ -327,6 +324,7 @@ impl Pg {
     }
 
     /// In-sync members, this OSD among them.
+    #[inline]
     pub(super) fn is_awaited(&self, member: OsdId) -> bool {
         self.config.is_in_sync(member) || matches!(&self.role, Role::Active(p) if p.pending_add.contains(&member))
     }
@@ -408,9 +406,12 @@ impl Pg {
     /// Looks again soon while anything is under way; an idle primary sleeps.
     pub(super) fn keep_timer<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
+        if self.primary().is_none_or(|p| p.timer_at.is_some_and(|at| now < at)) {
+            return;
+        }
         let has_merges = self.has_merges_to_do(env);
         let Some(primary) = self.primary() else { return };
-        let has_work = primary.chunks.values().any(|c| !c.chain.is_empty())
+        let has_work = primary.chunks.any(|c| !c.chain.is_empty())
             || primary.awaits_leases()
             || !primary.uncredited.is_empty()
             || primary.credit.values().any(|line| line.granted > line.used)
@@ -419,7 +420,7 @@ impl Pg {
             || primary.scrub.has_work()
             || primary.merges.has_slot()
             || has_merges;
-        if has_work && primary.timer_at.is_none_or(|at| at <= now) {
+        if has_work {
             primary.timer_at = Some(now + TICK);
             env.wake(pg, now + TICK);
         }

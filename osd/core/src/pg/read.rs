@@ -20,7 +20,11 @@ use std::collections::BTreeSet;
 impl Pg {
     pub(super) fn begin_read<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
         let now = env.now;
-        if !self.has_leases::<P>(env.me(), now) {
+        if self.leases_end(env.me()).is_some_and(|end| now + RENEW_BEFORE < end) {
+            self.read_at = now;
+        } else if self.has_leases::<P>(env.me(), now) {
+            self.renew_leases(env);
+        } else {
             queued.watch.come(Lap::Lease, &env.perf, now);
             if let Some(primary) = self.primary() {
                 if !primary.awaits_leases() {
@@ -32,7 +36,6 @@ impl Pg {
             self.keep_timer(env);
             return;
         }
-        self.renew_leases(env);
         queued.watch.go(Lap::Store, &env.perf, now);
         let epoch = self.config.epoch;
         let kind = if queued.request.kind == IoKind::Read { ReadKind::Data } else { ReadKind::States };
@@ -41,7 +44,7 @@ impl Pg {
             if let Some(below) = &queued.below {
                 primary.stack_reads.insert(token, StackRead::new(kind, queued.request.chunk, below.clone()));
             }
-            primary.reads.insert(token, ReadOp { queued, depths: Vec::new() });
+            primary.reads.insert(token, Box::new(ReadOp { queued, depths: Vec::new() }));
         }
     }
 
@@ -50,9 +53,15 @@ impl Pg {
         self.config.members.iter().copied().filter(move |m| *m != me && self.is_awaited(*m))
     }
 
+    /// When the first lease that a read needs runs out. `None` unless this OSD is the active primary.
+    fn leases_end(&self, me: OsdId) -> Option<Tick> {
+        let super::Role::Active(primary) = &self.role else { return None };
+        let ends = self.lessors(me).map(|member| primary.leases.get(&member).copied().unwrap_or_default());
+        Some(ends.fold(Tick(u64::MAX), Tick::min))
+    }
+
     pub(super) fn has_leases<P: Policy>(&self, me: OsdId, now: Tick) -> bool {
-        let super::Role::Active(primary) = &self.role else { return false };
-        P::has(Bug::NoReadLease) || self.lessors(me).all(|m| primary.leases.get(&m).is_some_and(|until| now < *until))
+        self.leases_end(me).is_some_and(|end| now < end || P::has(Bug::NoReadLease))
     }
 
     /// Asks for leases that are missing.
@@ -184,7 +193,7 @@ impl Pg {
             self.begin_read(read.queued, env);
             return;
         }
-        let ReadOp { mut queued, depths } = read;
+        let ReadOp { mut queued, depths } = *read;
         // L2: a layer may have been dropped while the read waited, for a lease or an index page. What it had then looks as if never written.
         let rests_on_absence = queued.below.is_some() || outcome.states.iter().any(|s| s.stamp == Version::NONE);
         let standing = if rests_on_absence { self.judge_standing(&queued.request, env) } else { Ok(()) };

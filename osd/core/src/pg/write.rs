@@ -3,6 +3,7 @@
 
 use super::coded::{self, Shards};
 use super::compare;
+use super::member_set::MemberSet;
 use super::primary::{InFlight, Proposal, Queued, refusal};
 use super::stack::StackRead;
 use super::{Pending, Pg, Role};
@@ -18,6 +19,7 @@ use ashlar_types::{
 };
 use ashlar_wire::{Change, IoKind, IoRequest, IoStatus, Outcome, Prepared, WriteMeta};
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
 /// After how long the data of a write kept from an earlier epoch is read again that could not be read; twice as long after each attempt.
@@ -60,36 +62,33 @@ pub(super) fn fragments_match(request: &IoRequest) -> bool {
 }
 
 /// The blocks at the ends of its range of which a write needs the old data: those that it covers only partly, and the one of a compare-and-write.
-pub(super) fn edges(request: &IoRequest, range: BlockRange) -> BTreeSet<BlockIndex> {
-    let mut edges = BTreeSet::new();
-    if !request.offset.is_multiple_of(BLOCK_BYTES) || request.kind == IoKind::CompareAndWrite {
-        edges.insert(range.first());
-    }
-    if !(request.offset + request.len).is_multiple_of(BLOCK_BYTES) {
-        edges.insert(BlockIndex(range.end() - 1));
-    }
-    edges
+#[inline]
+pub(super) fn edges(request: &IoRequest, range: BlockRange) -> impl Iterator<Item = BlockIndex> + use<> {
+    let needs_first = !request.offset.is_multiple_of(BLOCK_BYTES) || request.kind == IoKind::CompareAndWrite;
+    let needs_last = !(request.offset + request.len).is_multiple_of(BLOCK_BYTES);
+    let (first, last) = (needs_first.then_some(range.first()), needs_last.then_some(BlockIndex(range.end() - 1)));
+    first.into_iter().chain(last.filter(|_| last != first))
 }
 
 impl Pg {
     /// The request's blocks are taken (`ChunkOps::begun`).
-    pub(super) fn begin_write<P: Policy>(&mut self, queued: Queued, env: &mut Env<P>) {
+    pub(super) fn begin_write<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
         if !self.has_min_size::<P>(false) {
             self.end_begun(queued.request.chunk, queued.request.op, env);
             self.answer(queued.request.op, IoStatus::Retry, env);
             return;
         }
-        let request = &queued.request;
+        let request = &mut queued.request;
         if request.kind == IoKind::Fill {
             self.read_first(queued, ReadKind::States, env);
             return;
         }
-        if edges(request, queued.range).is_empty() {
+        if edges(request, queued.range).next().is_none() {
             let change = match request.kind {
                 IoKind::Zero => Change::Zero { range: queued.range },
-                _ => Change::Write { range: queued.range, crcs: request.crcs.clone() },
+                _ => Change::Write { range: queued.range, crcs: std::mem::take(&mut request.crcs) },
             };
-            let payload = request.payload.clone();
+            let payload = std::mem::take(&mut request.payload);
             self.propose(Proposal::new(queued, change, payload), env);
             return;
         }
@@ -106,8 +105,7 @@ impl Pg {
     fn read_first<P: Policy>(&mut self, queued: Queued, kind: ReadKind, env: &mut Env<P>) {
         let ranges: Vec<BlockRange> = match kind {
             ReadKind::Data => {
-                let edges = edges(&queued.request, queued.range).into_iter();
-                edges.filter_map(|block| BlockRange::new(block, 1)).collect()
+                edges(&queued.request, queued.range).filter_map(|block| BlockRange::new(block, 1)).collect()
             }
             _ => vec![queued.range],
         };
@@ -220,17 +218,15 @@ impl Pg {
     }
 
     /// Everybody who must have the write: in sync, about to be, or joining with this chunk already pushed (R1).
-    pub(super) fn participants(&mut self, chunk: ChunkId, has_honest_joiners: bool) -> (Vec<OsdId>, Vec<OsdId>) {
-        let in_sync = self.config.in_sync.clone();
-        let Some(primary) = self.primary() else { return (vec![], vec![]) };
-        let joiners: Vec<OsdId> = primary
-            .joins
-            .iter()
-            .filter(|(_, join)| join.covers(chunk) || !has_honest_joiners)
-            .map(|(member, _)| *member)
-            .filter(|m| !in_sync.contains(m))
-            .collect();
-        (in_sync, joiners)
+    pub(super) fn participants<P: Policy>(&self, chunk: ChunkId) -> MemberSet {
+        let mut everyone = MemberSet::of(&self.config.in_sync);
+        if let Role::Active(primary) = &self.role
+            && !primary.joins.is_empty()
+        {
+            let joins = primary.joins.iter().filter(|(_, join)| join.covers(chunk) || P::has(Bug::WriteOnMissingChunk));
+            joins.for_each(|(member, _)| everyone.insert(*member));
+        }
+        everyone
     }
 
     /// A whole-block change whose blocks are taken.
@@ -329,13 +325,10 @@ impl Pg {
     ) {
         let (pg, epoch, me, now) = (self.id, self.config.epoch, env.me(), env.now);
         let (chunk, version, spread) = (write.chunk, write.version, self.spread(me, &write, shards));
-        let (in_sync, joiners) = self.participants(chunk, !P::has(Bug::WriteOnMissingChunk));
-        let mut waiting: BTreeSet<OsdId> = in_sync.iter().copied().collect();
-        if !P::has(Bug::JoinerNotAwaited) {
-            waiting.extend(&joiners);
-        }
+        let everyone = self.participants::<P>(chunk);
+        let mut waiting = MemberSet::of(if P::has(Bug::JoinerNotAwaited) { &self.config.in_sync } else { &everyone });
         if P::has(Bug::SwitchBeforeDurable) && matches!(write.change, Change::Coded(_)) {
-            waiting = BTreeSet::from([me]);
+            waiting = MemberSet::of(&[me]);
         }
         let Some(primary) = self.primary() else { return };
         let in_flight = InFlight {
@@ -346,12 +339,12 @@ impl Pg {
             since: now,
             answered: now,
             unread: None,
-            telling: primary.tellings,
+            telling: primary.commits.tellings,
             watch,
             sent: env.perf.when_sent(now),
             spread,
         };
-        for member in in_sync.into_iter().chain(joiners).filter(|m| *m != me) {
+        for member in everyone.iter().copied().filter(|m| *m != me) {
             env.send(pg, member, in_flight.prepare_for(member, pg, epoch));
         }
         let (write, payload) = in_flight.share_of(me);
@@ -392,9 +385,10 @@ impl Pg {
                 in_flight.compare(from, &mut env.peers, env.now);
             }
         }
-        let telling = in_flight.telling;
-        self.has_heard(from, telling);
-        self.try_commit(chunk, env);
+        primary.commits.on_heard(from, in_flight.telling);
+        if ops.chain.front().is_some_and(|first| first.waiting.is_empty()) {
+            self.try_commit(chunk, env);
+        }
     }
 
     /// R9: a member that cannot take the next write of a chunk has lost its place; it is brought back by a join.
@@ -434,7 +428,7 @@ impl Pg {
             return;
         }
         let (pg, me) = (self.id, env.me());
-        let (mut answered, mut merged) = (Vec::new(), Vec::new());
+        let (mut answered, mut merged) = (SmallVec::<[_; 2]>::new(), Vec::new());
         let Role::Active(primary) = &mut self.role else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
         if ops.pinned > 0 {
@@ -450,15 +444,14 @@ impl Pg {
         }
         let Some(newest) = newest else { return };
         for member in self.config.in_sync.iter().filter(|m| **m != me).chain(primary.joins.keys()) {
-            primary.untold.entry(*member).or_default().insert(chunk, newest);
+            primary.commits.add(*member, chunk, newest);
         }
-        primary.untold_since.get_or_insert(env.now);
-        env.dirty.insert(pg);
+        primary.commits.schedule(pg, env.now, &mut env.unsent_commits);
         env.store.commit(pg, &[(chunk, newest)]);
         for lower in merged {
             self.on_merged(chunk, lower, env);
         }
-        for (op, watch) in answered {
+        for &(op, watch) in &answered {
             self.answer(op, IoStatus::Ok, env);
             watch.into_iter().for_each(|watch| env.perf.finish(Job::Write, watch));
         }

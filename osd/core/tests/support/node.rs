@@ -68,7 +68,8 @@ pub struct Node {
     pub controls: Vec<ControlRequest>,
     pub closed: BTreeSet<ConnId>,
     pub failed: Option<String>,
-    wake: Option<Tick>,
+    /// When the OSD last asked to be woken.
+    pub wake: Option<Tick>,
     view: ClusterView,
     last_op: u64,
     /// What the client's requests name.

@@ -7,7 +7,6 @@ use crate::ConnId;
 use crate::env::Env;
 use crate::net::{Below, Peer};
 use crate::perf::Stopwatch;
-use crate::pg::floor::FloorOp;
 use crate::pg::layers::Form;
 use crate::pg::over::{self, SentBase};
 use crate::pg::{Pg, Role, compare};
@@ -61,10 +60,10 @@ impl Pg {
             return;
         }
         let Some(primary) = self.primary() else { return };
-        if primary.moves_answer(&queued) {
+        let waiting = primary.chunks.get(&queued.request.chunk).map_or(0, |c| c.queue.len());
+        if waiting + primary.unleased.len() > 0 && primary.moves_answer(&queued) {
             return;
         }
-        let waiting = primary.chunks.get(&queued.request.chunk).map_or(0, |c| c.queue.len());
         if primary.ops.len() >= OPS_MAX || primary.reads.len() + primary.unleased.len() + waiting >= OPS_MAX {
             env.reply(conn, refusal(queued.request.op, IoStatus::Retry, epoch));
             return;
@@ -72,9 +71,7 @@ impl Pg {
         if queued.is_write() {
             primary.ops.insert(queued.request.op, AnswerTo::new(conn, &queued.request));
         }
-        let chunk = queued.request.chunk;
-        primary.chunks.entry(chunk).or_default().queue.push_back(queued);
-        self.start_queued(chunk, env);
+        self.start_or_queue(queued, env);
     }
 
     /// Fencing comes first (docs/internals/replication.md#fencing), then epochs, then the request itself. Gives the
@@ -139,7 +136,7 @@ impl Pg {
     /// docs/internals/replication.md#fencing: by what is durable, and by what is about to be.
     pub(in crate::pg) fn judge_floors<P: Policy>(&self, request: &IoRequest, env: &Env<P>) -> Result<(), IoStatus> {
         let coming = match &self.role {
-            Role::Active(primary) => Some(&primary.floors),
+            Role::Active(primary) => Some(&primary.floors).filter(|floors| !floors.is_empty()),
             _ if self.serves_as_member(request, env) => None,
             _ => return Err(IoStatus::WrongEpoch),
         };
@@ -153,14 +150,18 @@ impl Pg {
             });
         }
         let durable = fences.and_then(|f| f.floors.get(&request.volume));
-        let coming = coming.into_iter().flat_map(|floors| floors.values()).filter(|f| f.volume() == request.volume);
-        durable
-            .into_iter()
-            .chain(coming.clone().map(FloorOp::floor))
-            .try_for_each(|floor| judge_floor::<P>(floor, request))?;
+        if let Some(floor) = durable {
+            judge_floor::<P>(floor, request)?;
+        }
+        let mut is_coming = false;
+        if let Some(floors) = coming {
+            for op in floors.values().filter(|op| op.volume() == request.volume) {
+                judge_floor::<P>(op.floor(), request)?;
+                is_coming |= op.is_raising(request.stack_revision);
+            }
+        }
         // L2: a new stack is served when nobody can write or read by the old one any more.
         let passed = durable.map_or(StackRevision::FIRST, |f| f.stack_revision.max(StackRevision::FIRST));
-        let is_coming = coming.into_iter().any(|f| f.is_raising(request.stack_revision));
         if request.stack_revision > passed || is_coming { Err(IoStatus::Retry) } else { Ok(()) }
     }
 

@@ -3,13 +3,13 @@
 
 use super::InFlight;
 use crate::env::Env;
+use crate::pg::member_set::MemberSet;
 use crate::pg::{Pending, Pg};
 use crate::policy::Policy;
 use crate::store::api::ReadKind;
 use ashlar_types::Tick;
 use ashlar_wire::{Change, WriteMeta};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 
 impl Pg {
     /// A3, R12: what was kept but not committed waits for more members; whoever has it already is not awaited again.
@@ -24,7 +24,7 @@ impl Pg {
                 write: write.clone(),
                 payload: Bytes::new(),
                 is_loaded: !matches!(write.change, Change::Write { .. }),
-                waiting: BTreeSet::new(),
+                waiting: MemberSet::default(),
                 since: now,
                 answered: now,
                 unread: None,

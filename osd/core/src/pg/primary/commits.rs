@@ -1,13 +1,13 @@
 //! How members hear of commits: with another message if there is one soon, else in one of their own. A commit has no reply, so it is
 //! remembered until the member answers a later write, and told again if the link breaks before.
 
-use super::Told;
 use super::admission::OPS_MAX;
 use crate::env::Env;
 use crate::pg::Pg;
 use crate::policy::Policy;
-use ashlar_types::{Duration, OsdId, Tick};
+use ashlar_types::{ChunkId, Duration, OsdId, PgId, Tick, Version};
 use ashlar_wire::{Commit, Message};
+use std::collections::VecDeque;
 
 /// Commits told in one message.
 const COMMITS_MAX: usize = 256;
@@ -19,67 +19,164 @@ const COMMIT_DELAY: Duration = Duration::from_millis(3);
 /// and the raster of the times at which that is looked at: a time of its own for each write is a wake-up for each write.
 const COMMIT_RASTER: Duration = Duration::from_millis(4);
 
-impl Pg {
-    /// Tells members what is committed: with the next message to them, or when it has waited long enough.
-    pub(crate) fn tell_commits<P: Policy>(&mut self, env: &mut Env<P>) {
-        let (pg, now) = (self.id, env.now);
-        let Some(primary) = self.primary() else { return };
-        let Some(since) = primary.untold_since else { return };
-        let is_due = since + COMMIT_DELAY <= now;
-        let epoch = primary.epoch;
-        primary.tellings += 1;
-        let (told, telling) = (&mut primary.told, primary.tellings);
-        primary.untold.retain(|member, committed| {
-            let rides = is_due || env.net.is_touched(*member) || committed.len() >= COMMITS_MAX;
-            if !env.net.is_ready(*member) || !rides {
-                return true;
+/// The PGs of an OSD whose commits wait for a message to ride on. Unlike a PG's timer, their shared deadline ends when the
+/// commits have left, so a steady writer causes no wake-up.
+#[derive(Debug, Default)]
+pub(crate) struct UnsentCommits {
+    pgs: Vec<PgId>,
+    deadline: Option<Tick>,
+}
+
+impl UnsentCommits {
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<Tick> {
+        self.deadline
+    }
+
+    /// All listed PGs once the deadline has come, and none before.
+    #[inline]
+    pub(crate) fn due(&self, now: Tick) -> &[PgId] {
+        if self.deadline.is_some_and(|at| at <= now) { &self.pgs } else { &[] }
+    }
+
+    /// Empties the list. The caller must call [`Pg::tell_listed_commits`] for each PG.
+    pub(crate) fn take(&mut self) -> Vec<PgId> {
+        std::mem::take(self).pgs
+    }
+}
+
+/// The commits of one PG that its members may not have heard of.
+#[derive(Debug, Default)]
+pub(in crate::pg) struct Commits {
+    outboxes: Vec<Outbox>,
+    /// How often commits were told.
+    pub tellings: u64,
+    /// When the untold ones get a message of their own. Those for a broken link wait for the link instead.
+    due_at: Option<Tick>,
+    /// Whether the PG is in [`UnsentCommits`].
+    is_listed: bool,
+}
+
+#[derive(Debug)]
+struct Outbox {
+    member: OsdId,
+    /// The newest version of each chunk, sorted by chunk.
+    untold: Vec<(ChunkId, Version)>,
+    /// Oldest first.
+    told: VecDeque<Told>,
+}
+
+/// A commit that a member was told of and has not shown to have heard.
+#[derive(Clone, Copy, Debug)]
+struct Told {
+    /// Which telling it was part of.
+    telling: u64,
+    chunk: ChunkId,
+    version: Version,
+}
+
+impl Outbox {
+    fn add(&mut self, chunk: ChunkId, version: Version) {
+        match self.untold.binary_search_by_key(&chunk, |(chunk, _)| *chunk) {
+            Ok(at) => self.untold[at].1 = self.untold[at].1.max(version),
+            Err(at) => self.untold.insert(at, (chunk, version)),
+        }
+    }
+
+    fn take_untold(&mut self, telling: u64) -> Vec<(ChunkId, Version)> {
+        for &(chunk, version) in &self.untold {
+            if self.told.len() == TOLD_MAX {
+                self.told.pop_front();
             }
-            let told = told.entry(*member).or_default();
-            told.extend(committed.iter().map(|(chunk, version)| Told { telling, chunk: *chunk, version: *version }));
-            while told.len() > TOLD_MAX {
-                told.pop_front();
-            }
-            let committed = std::mem::take(committed).into_iter().collect();
-            env.net.send(*member, Message::Commit(Commit { pg, epoch, committed }), env.now, &mut env.actions);
-            false
+            self.told.push_back(Told { telling, chunk, version });
+        }
+        std::mem::take(&mut self.untold)
+    }
+}
+
+impl Commits {
+    fn outbox(&mut self, member: OsdId) -> &mut Outbox {
+        let at = self.outboxes.iter().position(|outbox| outbox.member == member).unwrap_or_else(|| {
+            self.outboxes.push(Outbox { member, untold: Vec::new(), told: VecDeque::new() });
+            self.outboxes.len() - 1
         });
-        if primary.untold.is_empty() {
-            primary.untold_since = None;
-        } else if !is_due {
-            env.dirty.insert(pg);
-            env.wake(pg, (since + COMMIT_DELAY).up_to_multiple_of(COMMIT_RASTER));
+        &mut self.outboxes[at]
+    }
+
+    /// Queues a commit for a member; [`Commits::schedule`] must follow.
+    pub(in crate::pg) fn add(&mut self, member: OsdId, chunk: ChunkId, version: Version) {
+        let outbox = self.outbox(member);
+        outbox.add(chunk, version);
+        if outbox.untold.len() >= COMMITS_MAX {
+            self.due_at = Some(Tick(0));
+        }
+    }
+
+    /// Makes sure that what is queued leaves, with other messages or at its deadline.
+    pub(in crate::pg) fn schedule(&mut self, pg: PgId, now: Tick, unsent: &mut UnsentCommits) {
+        if self.outboxes.iter().all(|outbox| outbox.untold.is_empty()) {
+            self.due_at = None;
+            return;
+        }
+        let at = self.due_at.get_or_insert(now + COMMIT_DELAY).up_to_multiple_of(COMMIT_RASTER).max(now);
+        unsent.deadline = Some(unsent.deadline.map_or(at, |other| other.min(at)));
+        if !std::mem::replace(&mut self.is_listed, true) {
+            unsent.pgs.push(pg);
         }
     }
 
     /// The member has answered what was sent after these, on the same link.
-    pub(in crate::pg) fn has_heard(&mut self, member: OsdId, telling: u64) {
-        if let Some(told) = self.primary().and_then(|p| p.told.get_mut(&member)) {
-            while told.front().is_some_and(|t| t.telling <= telling) {
-                told.pop_front();
+    pub(in crate::pg) fn on_heard(&mut self, member: OsdId, telling: u64) {
+        let Some(outbox) = self.outboxes.iter_mut().find(|outbox| outbox.member == member) else { return };
+        while outbox.told.front().is_some_and(|told| told.telling <= telling) {
+            outbox.told.pop_front();
+        }
+    }
+}
+
+impl Pg {
+    /// Tells members what is committed: with the next message to them, or when it has waited long enough.
+    pub(super) fn tell_commits<P: Policy>(&mut self, env: &mut Env<P>) {
+        let (pg, now) = (self.id, env.now);
+        let Some(primary) = self.primary() else { return };
+        let (epoch, commits) = (primary.epoch, &mut primary.commits);
+        let Some(is_due) = commits.due_at.map(|at| at <= now) else { return };
+        commits.tellings += 1;
+        for outbox in commits.outboxes.iter_mut().filter(|outbox| !outbox.untold.is_empty()) {
+            if (is_due || env.net.is_touched(outbox.member)) && env.net.is_ready(outbox.member) {
+                let commit = Commit { pg, epoch, committed: outbox.take_untold(commits.tellings) };
+                env.net.send(outbox.member, Message::Commit(commit), now, &mut env.actions);
             }
+        }
+        if is_due {
+            commits.due_at = None;
+        } else {
+            commits.schedule(pg, now, &mut env.unsent_commits);
         }
     }
 
-    pub(in crate::pg) fn tell_commits_now<P: Policy>(&mut self, env: &mut Env<P>) {
-        if let Some(primary) = self.primary()
-            && primary.untold_since.is_some()
-        {
-            primary.untold_since = Some(Tick(0));
-        }
+    /// As [`Pg::tell_commits`], for a PG that was taken out of [`UnsentCommits`].
+    pub(crate) fn tell_listed_commits<P: Policy>(&mut self, env: &mut Env<P>) {
+        let Some(primary) = self.primary() else { return };
+        primary.commits.is_listed = false;
         self.tell_commits(env);
     }
 
-    /// The member may not have heard of the commits that it was told of lately.
+    pub(in crate::pg) fn tell_commits_now<P: Policy>(&mut self, env: &mut Env<P>) {
+        let Some(primary) = self.primary() else { return };
+        primary.commits.due_at = Some(Tick(0));
+        self.tell_commits(env);
+    }
+
+    /// The member's link is ready again. It may not have heard of the commits that it was told of lately.
     pub(super) fn tell_again<P: Policy>(&mut self, member: OsdId, env: &mut Env<P>) {
         let pg = self.id;
         let Some(primary) = self.primary() else { return };
-        let told = primary.told.remove(&member).unwrap_or_default();
-        let untold = primary.untold.entry(member).or_default();
-        for Told { chunk, version, .. } in told {
-            let newest = untold.entry(chunk).or_default();
-            *newest = (*newest).max(version);
+        let outbox = primary.commits.outbox(member);
+        for Told { chunk, version, .. } in std::mem::take(&mut outbox.told) {
+            outbox.add(chunk, version);
         }
-        primary.untold_since.get_or_insert(env.now);
-        env.dirty.insert(pg);
+        primary.commits.due_at = Some(Tick(0));
+        primary.commits.schedule(pg, env.now, &mut env.unsent_commits);
     }
 }

@@ -10,6 +10,25 @@ use ashlar_types::ChunkId;
 use std::collections::VecDeque;
 
 impl Pg {
+    /// W2: starts a new request at once if nothing waits in its chunk or overlaps it, and queues it otherwise.
+    #[inline]
+    pub(super) fn start_or_queue<P: Policy>(&mut self, queued: Queued, env: &mut Env<P>) {
+        let (chunk, is_write) = (queued.request.chunk, queued.is_write());
+        let may_be_throttled = is_write && self.scheme.is_some();
+        let Some(primary) = self.primary() else { return };
+        let is_in_the_way =
+            |ops: &ChunkOps| !ops.queue.is_empty() || ops.holds_writes() || ops.is_busy(queued.range, is_write);
+        if may_be_throttled || primary.chunks.get(&chunk).is_some_and(is_in_the_way) {
+            primary.chunks.entry(chunk).or_default().queue.push_back(queued);
+            self.start_queued(chunk, env);
+        } else if is_write {
+            primary.chunks.entry(chunk).or_default().begun.push((queued.request.op, queued.range));
+            self.begin_write(queued, env);
+        } else {
+            self.begin_read(queued, env);
+        }
+    }
+
     /// W2: starts every queued request of a chunk that nothing before it stands in the way of.
     pub(in crate::pg) fn start_queued<P: Policy>(&mut self, chunk: ChunkId, env: &mut Env<P>) {
         let Some(primary) = self.primary() else { return };
@@ -29,6 +48,12 @@ impl Pg {
         let code = self.scheme.as_ref().map(|scheme| scheme.code());
         let Some(primary) = self.primary() else { return };
         let Some(ops) = primary.chunks.get_mut(&chunk) else { return };
+        if ops.queue.is_empty() && !ops.holds_writes() {
+            if ops.is_idle() {
+                primary.chunks.remove(&chunk);
+            }
+            return;
+        }
         let mut kept: VecDeque<Queued> = VecDeque::new();
         let mut ready = Vec::new();
         for queued in std::mem::take(&mut ops.queue) {
