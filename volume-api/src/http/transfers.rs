@@ -6,6 +6,7 @@ use super::{Body, Call, Link, NoContent};
 use crate::core::time::as_text;
 use crate::core::transfer::{self, CreateTransfer, Transfer};
 use crate::core::{Fault, Microversion, Time};
+use crate::service::random_transfer_key;
 use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -164,7 +165,7 @@ async fn create(call: Call, Body(body): Body<Create>) -> Result<(StatusCode, Jso
         no_snapshots: body.no_snapshots == Some(Flag(true)),
         may_be_encrypted: call.version >= Microversion(70),
     };
-    let (id, key) = (Uuid::new_v4(), Uuid::new_v4().simple().to_string());
+    let (id, key) = (Uuid::new_v4(), random_transfer_key()?);
     let transfer = call.change(|draft| transfer::create(draft, &call.caller, id, &request, &key)).await?.value;
     Ok((StatusCode::ACCEPTED, Json(WrappedTransfer { transfer: TransferView::new(&transfer, &call, Some(key)) })))
 }

@@ -43,6 +43,16 @@ pub fn random_secret() -> Result<String, Fault> {
     Ok(URL_SAFE_NO_PAD.encode(random))
 }
 
+/// Returns 95 random bits in 16 characters, the longest key that Horizon's form accepts. They are letters and digits,
+/// because command-line clients would take a leading `-` for an option.
+pub fn random_transfer_key() -> Result<String, Fault> {
+    const DIGITS: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let mut random = [0; 16];
+    fill(&mut random)?;
+    let (number, base) = (u128::from_le_bytes(random), DIGITS.len() as u128);
+    Ok((0..16).map(|place| char::from(DIGITS[(number / base.pow(place) % base) as usize])).collect())
+}
+
 fn fill(bytes: &mut [u8]) -> Result<(), Fault> {
     let filled = SystemRandom::new().fill(bytes);
     filled.map_err(|_| Fault::unavailable("The system's random number generator is unavailable. Try again."))

@@ -25,7 +25,7 @@ pub use change::{ChangeError, Changed};
 pub use cluster::{Cluster, ClusterFuture, NbdProbe, ProbeFuture};
 pub use disks::{DiskFuture, Disks};
 pub use identity::{Identity, Proof, Wanted, new_id};
-pub use keys::{random_key, random_secret};
+pub use keys::{random_key, random_secret, random_transfer_key};
 pub use repository::{Checked, Repository, RepositoryError, S3Error, S3Options, Wrong};
 
 use crate::core::secret::seal::MasterKey;

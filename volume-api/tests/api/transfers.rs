@@ -31,6 +31,19 @@ async fn a_volume_goes_with_its_snapshots_to_whoever_has_the_key() {
 }
 
 #[tokio::test]
+async fn keys_differ_and_fit_the_form_of_horizon() {
+    let cloud = Cloud::new();
+    let mut keys = Vec::new();
+    for _ in 0..5 {
+        let (_, key) = offer(&cloud, "volume-transfers", json!({"volume_id": volume(&cloud).await})).await;
+        let key = key.as_str().expect("a key").to_owned();
+        assert!(key.len() == 16 && key.bytes().all(|byte| byte.is_ascii_alphanumeric()), "{key}");
+        assert!(!keys.contains(&key), "{key}");
+        keys.push(key);
+    }
+}
+
+#[tokio::test]
 async fn an_offer_is_listed_and_withdrawn() {
     let cloud = Cloud::new();
     let volume = volume(&cloud).await;
