@@ -5,6 +5,10 @@
 //! Called by `store::Store` and its checkpoint. Knows nothing of logs or reads: whoever frees a block has made sure that nobody needs it.
 
 use crate::format::{BlockAddr, Run};
+use smallvec::SmallVec;
+
+/// The blocks of one allocation, which is nearly always a single run.
+pub(super) type Runs = SmallVec<[Run; 1]>;
 
 const WORD_BITS: u64 = 64;
 /// Blocks whose free ones are counted together, so that full parts of the disk are passed over.
@@ -100,19 +104,23 @@ impl Allocator {
 
     /// Marks a run as used if all of it is free.
     pub(super) fn take_run(&mut self, run: Run) -> bool {
-        let free = run.end() <= self.blocks && run.blocks().all(|b| self.is_free(b));
-        if free {
-            run.blocks().for_each(|b| assert!(self.take(b), "A1"));
+        if run.end() > self.blocks || masks(run).any(|(word, mask, _)| self.words[word] & mask != 0) {
+            return false;
         }
-        free
+        for (word, mask, count) in masks(run) {
+            self.words[word] |= mask;
+            self.group_free[word / GROUP_WORDS] -= count;
+        }
+        self.free -= u64::from(run.count);
+        self.frontier = self.frontier.max(run.end());
+        true
     }
 
     pub(super) fn give_back(&mut self, run: Run) {
-        for block in run.blocks() {
-            let (word, bit) = ((block.0 / WORD_BITS) as usize, 1 << (block.0 % WORD_BITS));
-            assert!(self.words[word] & bit != 0, "A2: {block} is free already");
-            self.words[word] &= !bit;
-            self.group_free[(block.0 / GROUP_BITS) as usize] += 1;
+        for (word, mask, count) in masks(run) {
+            assert!(self.words[word] & mask == mask, "A2: a block of {run:?} is free already");
+            self.words[word] &= !mask;
+            self.group_free[word / GROUP_WORDS] += count;
         }
         self.free += u64::from(run.count);
     }
@@ -121,7 +129,7 @@ impl Allocator {
     ///
     /// # Panics
     /// If fewer are free: callers account for space before they promise it (docs/internals/replication.md#store).
-    pub(super) fn allocate(&mut self, count: u32, near: Near, out: &mut Vec<Run>) {
+    pub(super) fn allocate(&mut self, count: u32, near: Near, out: &mut Runs) {
         assert!(u64::from(count) <= self.free, "space was promised that is not there: {count} of {}", self.free);
         if count == 0 {
             return;
@@ -278,6 +286,17 @@ impl Allocator {
     }
 }
 
+/// The words of the bitmap that a run touches, each with the run's bits in it and their number.
+fn masks(run: Run) -> impl Iterator<Item = (usize, u64, u16)> {
+    let (mut at, end) = (run.first.0, run.end());
+    std::iter::from_fn(move || {
+        let (word, bit) = (at / WORD_BITS, at % WORD_BITS);
+        let count = (end - at).min(WORD_BITS - bit);
+        at += count;
+        (count > 0).then(|| (word as usize, u64::MAX >> (WORD_BITS - count) << bit, count as u16))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -285,10 +304,10 @@ mod tests {
     #[test]
     fn neighbours_in_time_are_neighbours_on_disk() {
         let mut allocator = Allocator::new(10_000);
-        let mut runs = Vec::new();
+        let mut runs = Runs::new();
         allocator.allocate(3, Near::Last, &mut runs);
         allocator.allocate(1024, Near::Last, &mut runs);
-        assert_eq!(runs, [Run { first: BlockAddr(0), count: 3 }, Run { first: BlockAddr(3), count: 1024 }]);
+        assert_eq!(runs[..], [Run { first: BlockAddr(0), count: 3 }, Run { first: BlockAddr(3), count: 1024 }]);
         assert_eq!(allocator.free_blocks(), 10_000 - 1027);
     }
 
@@ -297,12 +316,12 @@ mod tests {
         for blocks in [4095, 4096, 4097, 20_000] {
             for hole in [0, 1, 63, 64, blocks / 2, blocks - 1] {
                 let mut allocator = Allocator::new(blocks);
-                allocator.allocate(blocks as u32, Near::Last, &mut Vec::new());
+                allocator.allocate(blocks as u32, Near::Last, &mut Runs::new());
                 for near in [Near::Last, Near::Anything] {
                     allocator.give_back(Run::one(BlockAddr(hole)));
-                    let mut runs = Vec::new();
+                    let mut runs = Runs::new();
                     allocator.allocate(1, near, &mut runs);
-                    assert_eq!(runs, [Run::one(BlockAddr(hole))]);
+                    assert_eq!(runs[..], [Run::one(BlockAddr(hole))]);
                     assert_eq!(allocator.free_blocks(), 0);
                 }
             }
@@ -315,14 +334,14 @@ mod tests {
         for block in (0..4096).step_by(2) {
             assert!(allocator.take(BlockAddr(block)));
         }
-        let mut runs = Vec::new();
+        let mut runs = Runs::new();
         allocator.allocate(100, Near::Last, &mut runs);
         assert_eq!(runs.len(), 100);
         assert!(runs.iter().all(|r| r.count == 1 && r.first.0 % 2 == 1));
     }
 
     fn allocate(allocator: &mut Allocator, count: u32, near: Near) -> Run {
-        let mut runs = Vec::new();
+        let mut runs = Runs::new();
         allocator.allocate(count, near, &mut runs);
         assert_eq!(runs.len(), 1, "{runs:?}");
         runs[0]

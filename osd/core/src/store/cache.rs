@@ -2,11 +2,9 @@
 //! the hand passed gets another round.
 //! C1: a page is in the cache only as it is on disk; a freed address is forgotten before it is used again.
 
-#![expect(clippy::disallowed_types, reason = "the map is on the read path, and is never iterated")]
-
 use crate::format::{BlockAddr, PAGE_BYTES};
+use ashlar_types::FlatMap;
 use bytes::Bytes;
-use std::collections::HashMap;
 
 /// A page that was checked when it was read, or found damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +23,7 @@ struct Place {
 #[derive(Debug)]
 pub(super) struct PageCache {
     places: Vec<Place>,
-    by_addr: HashMap<BlockAddr, usize>,
+    by_addr: FlatMap<BlockAddr, usize>,
     hand: usize,
     places_max: usize,
     /// The budget.
@@ -38,10 +36,11 @@ fn places_in(bytes: u64) -> usize {
 
 impl PageCache {
     pub(super) fn new(bytes: u64) -> PageCache {
-        PageCache { places: Vec::new(), by_addr: HashMap::new(), hand: 0, places_max: places_in(bytes), bytes }
+        PageCache { places: Vec::new(), by_addr: FlatMap::new(), hand: 0, places_max: places_in(bytes), bytes }
     }
 
     /// Leaves so much of its budget to others, but for an eighth.
+    #[inline]
     pub(super) fn leave_to_others(&mut self, bytes: u64) {
         self.places_max = places_in(self.bytes.saturating_sub(bytes).max(self.bytes / 8));
         while self.places.len() > self.places_max {
@@ -59,9 +58,13 @@ impl PageCache {
     }
 
     pub(super) fn get(&mut self, addr: BlockAddr) -> Option<CachedPage> {
+        self.get_ref(addr).cloned()
+    }
+
+    pub(super) fn get_ref(&mut self, addr: BlockAddr) -> Option<&CachedPage> {
         let place = &mut self.places[*self.by_addr.get(&addr)?];
         place.is_used = true;
-        Some(place.page.clone())
+        Some(&place.page)
     }
 
     pub(super) fn insert(&mut self, addr: BlockAddr, page: CachedPage) {

@@ -6,12 +6,13 @@
 //! Called by `store::Store::poll` and `on_disk`. Why so: docs/decisions/011-store-index-and-checkpoints.md.
 
 use super::api::StoreError;
+use super::batch::BatchData;
 use super::cache::{CachedPage, PageCache};
 use super::change_pages::ChangePages;
 use super::delta::{BlockSet, Delta, FreedRun, blocks_to_wipe, release};
 use super::device::{Device, Purpose};
 use super::directory::{Entry, Leaf, Stored};
-use super::log::{LogPoint, data_writes};
+use super::log::LogPoint;
 use super::read::check_page;
 use super::space::SpaceKeeper;
 use super::state::{Purge, State};
@@ -144,7 +145,7 @@ impl Checkpoint {
         state.pgs.iter().for_each(|(pg, mem)| put_pg(&mut body, *pg, &mem.state));
         put_prepared_count(&mut body, state.pgs.values().map(|m| m.prepared.len()).sum());
         let (mut snapshot, mut order) = (Vec::new(), BTreeMap::new());
-        for (pg, mem) in &mut state.pgs {
+        for (pg, mem) in state.pgs.iter_mut() {
             assert!(mem.frozen.is_empty(), "the last checkpoint has ended");
             mem.frozen = std::mem::take(&mut mem.active);
             assert!(mem.moved_away.is_empty(), "the last checkpoint has ended");
@@ -335,7 +336,7 @@ impl Checkpoint {
         let mut keys = Vec::with_capacity(WINDOW_PAGES);
         // A PG that was split off since has copies of its parent's (B3 in split.rs).
         let was_there = |pg: &PgId| self.snapshot.binary_search_by_key(pg, |leaf| leaf.pg).is_ok();
-        for (pg, mem) in cx.state.pgs.range((from_pg, Unbounded)).filter(|(pg, _)| was_there(pg)) {
+        for (pg, mem) in cx.state.pgs.iter_from(from_pg).filter(|(pg, _)| was_there(pg)) {
             let from = match self.cursor {
                 Some((at, chunk, quarter)) if at == *pg => Excluded((chunk, quarter)),
                 _ => Unbounded,
@@ -514,15 +515,9 @@ impl Checkpoint {
     }
 
     fn write(&mut self, cx: &mut CheckpointContext<'_>, runs: &[Run], bytes: BytesMut) {
-        let bytes = bytes.freeze();
-        let mut at = 0;
-        let mut data = Vec::with_capacity(runs.len());
-        for run in runs {
-            let end = at + run.bytes() as usize;
-            data.push((*run, bytes.slice(at..end)));
-            at = end;
-        }
-        for op in data_writes(data) {
+        let mut data = BatchData::default();
+        data.add(runs, bytes.freeze());
+        for op in data.writes(false) {
             self.writes += 1;
             cx.device.start(Purpose::CheckpointWrite, op);
         }
@@ -552,7 +547,7 @@ impl Checkpoint {
             }
         }
         state.merged.clear();
-        for mem in state.pgs.values_mut().filter(|mem| !mem.frozen.is_empty()) {
+        for (_, mem) in state.pgs.iter_mut().filter(|(_, mem)| !mem.frozen.is_empty()) {
             state.merged.push(std::mem::take(&mut mem.frozen));
         }
         for mem in state.pgs.values() {

@@ -13,7 +13,7 @@ impl<P: Policy> Store<P> {
 
     /// In order.
     pub fn pgs(&self) -> impl Iterator<Item = PgId> {
-        self.state.pgs.keys().copied()
+        self.state.pgs.iter().map(|(pg, _)| *pg)
     }
 
     pub fn versions(&self, pg: PgId, chunk: ChunkId) -> ChunkVersions {

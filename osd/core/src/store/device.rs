@@ -4,8 +4,7 @@ use super::api::{StoreError, Token};
 use super::stats::StoreStats;
 use crate::format::{BlockAddr, Run, directory_page::PageRef, index_page::PagePlace};
 use crate::{Action, DiskError, DiskOp, IoId};
-use ashlar_types::PgId;
-use std::collections::BTreeMap;
+use ashlar_types::{FlatMap, PgId};
 
 /// What an operation was for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +55,7 @@ struct UnderWay {
 #[derive(Debug, Default)]
 pub(super) struct Device {
     next: u64,
-    under_way: BTreeMap<IoId, UnderWay>,
+    under_way: FlatMap<IoId, UnderWay>,
     actions: Vec<Action>,
     pub stats: StoreStats,
 }
@@ -93,11 +92,15 @@ impl Device {
         io
     }
 
+    #[inline]
     pub(super) fn drain(&mut self, actions: &mut Vec<Action>) {
-        actions.append(&mut self.actions);
+        if !self.actions.is_empty() {
+            actions.append(&mut self.actions);
+        }
     }
 
     /// What a finished operation was for, and the error it would be; `None` for a number that is not under way.
+    #[inline]
     pub(super) fn finish(&mut self, io: IoId) -> Option<(Purpose, impl FnOnce(DiskError) -> StoreError + use<>)> {
         let UnderWay { purpose, name, at, len } = self.under_way.remove(&io)?;
         Some((purpose, move |source| StoreError::Device { op: name, at, len, source }))

@@ -2,11 +2,11 @@
 //! D1: leaves are in order, no leaf is empty or holds more than a page. D2: a leaf with a place on disk is as it is there.
 //! A checkpoint takes the leaves by reference count; what changes meanwhile is copied, so it sees one moment.
 
+use super::sorted_map::SortedMap;
 use crate::format::BlockAddr;
 use crate::format::directory_page::{DirectoryEntry, ENTRIES_MAX, PageRef};
 use crate::format::index_page::QUARTERS;
 use ashlar_types::{ChunkId, ChunkIndex, Crc, LayerId, Version};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// As a [`DirectoryEntry`], smaller.
@@ -89,7 +89,7 @@ const GROWTH: usize = 8;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Directory {
     /// By a lower bound of its chunks.
-    leaves: BTreeMap<ChunkId, Leaf>,
+    leaves: SortedMap<ChunkId, Leaf>,
     len: usize,
 }
 
@@ -113,8 +113,8 @@ impl Directory {
     }
 
     /// The leaf of a chunk with its key, in one search: each request looks its chunk up several times.
-    fn keyed_leaf(&self, chunk: ChunkId) -> Option<(&ChunkId, &Leaf)> {
-        self.leaves.range(..=chunk).next_back().or_else(|| self.leaves.first_key_value())
+    fn keyed_leaf(&self, chunk: ChunkId) -> Option<&(ChunkId, Leaf)> {
+        self.leaves.floor(&chunk).or_else(|| self.leaves.iter().next())
     }
 
     fn leaf_key(&self, chunk: ChunkId) -> Option<ChunkId> {
@@ -162,8 +162,7 @@ impl Directory {
 
     /// Counts as a change.
     pub(super) fn get_mut(&mut self, chunk: ChunkId) -> Option<&mut Entry> {
-        let key = self.leaf_key(chunk)?;
-        let leaf = self.leaves.get_mut(&key)?;
+        let leaf = self.leaves.floor_mut(&chunk)?;
         let at = leaf.entries.binary_search_by_key(&chunk, Entry::chunk).ok()?;
         leaf.stored = None;
         Some(&mut Arc::make_mut(&mut leaf.entries)[at])
@@ -233,7 +232,7 @@ impl Directory {
     /// At mount, leaf by leaf in order; false where it is out of order.
     pub(super) fn append(&mut self, entries: Vec<Entry>, stored: Stored) -> bool {
         let Some(first) = entries.first().map(Entry::chunk) else { return false };
-        if self.leaves.last_key_value().and_then(|(_, l)| l.entries.last()).is_some_and(|last| last.chunk() >= first) {
+        if self.leaves.values().next_back().and_then(|l| l.entries.last()).is_some_and(|last| last.chunk() >= first) {
             return false;
         }
         self.len += entries.len();
@@ -249,8 +248,8 @@ impl Directory {
     pub(super) fn iter_after(&self, after: Option<ChunkId>) -> impl Iterator<Item = &Entry> {
         let from = after.and_then(|chunk| self.leaf_key(chunk));
         let leaves = match from {
-            Some(key) => self.leaves.range(key..),
-            None => self.leaves.range(..),
+            Some(key) => self.leaves.starting_at(&key).iter(),
+            None => self.leaves.iter(),
         };
         leaves.flat_map(|(_, l)| l.entries.iter()).skip_while(move |e| after.is_some_and(|a| e.chunk() <= a))
     }
@@ -270,6 +269,7 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeMap;
 
     fn chunk(index: u32) -> ChunkId {
         ChunkId { layer: LayerId(1), index: ChunkIndex(index) }

@@ -157,10 +157,10 @@ impl Checker<'_> {
     }
 
     fn state(&mut self, state: &State) {
-        for (pg, mem) in &state.pgs {
+        for (pg, mem) in state.pgs.iter() {
             self.report.pgs += 1;
             let mut newest: BTreeMap<ChunkId, Version> = BTreeMap::new();
-            for ((chunk, version), entry) in &mem.prepared {
+            for ((chunk, version), entry) in mem.prepared.iter() {
                 self.report.prepared_writes += 1;
                 let committed = mem.directory.get(*chunk).map(|e| e.committed).unwrap_or_default();
                 let before = newest.insert(*chunk, *version).unwrap_or(committed);

@@ -174,7 +174,7 @@ fn checkpoint(offline: &Offline) -> Vec<Item> {
 
 fn directory(offline: &Offline) -> Vec<Item> {
     let mut items = Vec::new();
-    for (pg, mem) in &offline.state.pgs {
+    for (pg, mem) in offline.state.pgs.iter() {
         for entry in mem.directory.iter() {
             let versions = mem.versions(entry.chunk());
             let pages: Vec<String> = entry

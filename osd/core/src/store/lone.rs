@@ -323,7 +323,7 @@ impl State {
         if self.lone.max == 0 && self.lone.len == 0 {
             return false;
         }
-        let mem = self.pgs.entry(pg).or_default();
+        let mem = self.pgs.get_or_add(pg);
         let before = mem.lone.get(quarter);
         let is_lone = match before {
             Some((other, _)) => other == block,
@@ -349,7 +349,7 @@ impl State {
 
     /// Makes a quarter's lone change a delta.
     fn end_lone(&mut self, pg: PgId, quarter: Quarter) {
-        let mem = self.pgs.entry(pg).or_default();
+        let mem = self.pgs.get_or_add(pg);
         let Some((block, slot)) = mem.lone.remove(quarter) else { return };
         let wipe = self.wiped_layers.has(quarter.0.data_layer());
         if wipe && mem.has_older(quarter.0, quarter.1) {
@@ -382,7 +382,7 @@ impl State {
         while left > 0 {
             let after = self.lone.hand.take();
             let from = after.map_or(Unbounded, |(pg, _)| Included(pg));
-            let found = self.pgs.range((from, Unbounded)).find_map(|(pg, mem)| {
+            let found = self.pgs.iter_from(from).find_map(|(pg, mem)| {
                 let after = after.filter(|(at, _)| at == pg).map(|(_, quarter)| quarter);
                 let quarters = mem.lone.quarters_after(after, left);
                 (!quarters.is_empty()).then_some((*pg, quarters))
@@ -397,7 +397,7 @@ impl State {
 
     pub(super) fn assert_lone(&self) {
         let mut len = 0;
-        for (pg, mem) in &self.pgs {
+        for (pg, mem) in self.pgs.iter() {
             mem.lone.assert_invariants();
             len += mem.lone.len();
             for (chunk, quarter) in mem.lone.iter().map(PackedChange::quarter) {

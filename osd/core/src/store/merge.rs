@@ -7,6 +7,7 @@
 //! it is durable (K1), and the checkpoint that purges the page leaves the block alone. What the upper chunk hides is freed as if the lower one had been
 //! dropped. Why so: docs/decisions/027-merging-layers.md.
 
+use super::allocator::Runs;
 use super::api::{MergeRefusal, Token};
 use super::cache::{CachedPage, PageCache};
 use super::delta::{BlockSet, Delta};
@@ -158,7 +159,7 @@ pub(super) fn advance(cx: &mut SubmitContext<'_>, mut waiting: WaitingMerge) {
         Gathered::Moved(_) if !has_room(cx.running, cx.state) => cx.running.merges.push(waiting),
         Gathered::Moved(moved) => {
             log_record::encode_prepare_merge(&mut cx.running.log.open_batch().bytes, pg, &waiting.write, &moved);
-            cx.state.prepare(pg, waiting.write, Vec::new(), moved, true);
+            cx.state.prepare(pg, waiting.write, Runs::new(), moved, true);
             added(cx, Some(token));
         }
     }
@@ -187,7 +188,7 @@ pub(super) fn cancel_merges(running: &mut Running, pg: PgId) {
 }
 
 impl PgMem {
-    pub(super) fn insert_prepared(&mut self, entry: PreparedEntry) {
+    pub(super) fn insert_prepared(&mut self, entry: Box<PreparedEntry>) {
         let write = &entry.public.write;
         let key = (write.chunk, write.version);
         if let Some(below) = write.merged_chunk() {
@@ -197,8 +198,14 @@ impl PgMem {
         self.prepared.insert(key, entry);
     }
 
-    pub(super) fn remove_prepared(&mut self, key: &(ChunkId, Version)) -> Option<PreparedEntry> {
-        let entry = self.prepared.remove(key)?;
+    /// Removes the oldest prepared write of a chunk with a version in `first..=last`.
+    pub(super) fn remove_prepared(
+        &mut self,
+        chunk: ChunkId,
+        first: Version,
+        last: Version,
+    ) -> Option<Box<PreparedEntry>> {
+        let entry = self.prepared.remove_first_between(&(chunk, first), &(chunk, last))?;
         if let Some(below) = entry.public.write.merged_chunk() {
             self.merges.remove(&below);
         }
@@ -207,9 +214,7 @@ impl PgMem {
 
     /// Whether a prepared write of the chunk changes one of these blocks. The range of a merge or a destage has others too.
     pub(super) fn writes_to(&self, part: ChunkId, blocks: BlockRange) -> bool {
-        let chunk = part.owner();
-        let range = (chunk, Version::NONE)..=(chunk, Version::from_bits(u64::MAX));
-        self.prepared.range(range).any(|(_, entry)| match &entry.public.write.change {
+        self.chain(part.owner()).any(|entry| match &entry.public.write.change {
             Change::Merge { .. } => {
                 let first = MovedBlock::place(part, blocks.first());
                 let next = entry.moved.get(entry.moved.partition_point(|moved| moved.place < first));
@@ -263,7 +268,7 @@ impl State {
         let below = write.merged_chunk().expect("the caller looked");
         self.resolved.forget(pg, upper);
         self.resolved.forget(pg, below);
-        let mem = self.pgs.entry(pg).or_default();
+        let mem = self.pgs.get_or_add(pg);
         // R10: who repeats a write that came into the chunk below is to hear that it is done.
         for at in mem.state.sessions.values_mut().flat_map(|session| session.writes.values_mut()) {
             if at.0 == below {
@@ -282,7 +287,7 @@ impl State {
         let (is_merging, generation) = (self.is_merging, self.generation);
         self.end_lone_of(pg, below);
         self.end_lone_of(pg, upper);
-        let mem = self.pgs.entry(pg).or_default();
+        let mem = self.pgs.get_or_add(pg);
         let Some(entry) = mem.directory.remove(below) else { return };
         let has_frozen = is_merging && !entry.is_born_in(generation);
         let wipe = self.wiped_layers.has(below.data_layer()) || self.wiped_layers.has(upper.data_layer());

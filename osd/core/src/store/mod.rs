@@ -12,6 +12,7 @@ pub mod fsck;
 pub mod inspect;
 
 mod allocator;
+mod batch;
 mod cache;
 mod change_pages;
 mod checkpoint;
@@ -29,11 +30,13 @@ mod merge;
 mod mount;
 mod offline;
 mod owed;
+mod pg_table;
 mod read;
 mod replay;
 mod reserve;
 mod resolved;
 mod running;
+mod sorted_map;
 mod space;
 mod space_api;
 mod split;
@@ -67,7 +70,6 @@ use read::ReadContext;
 use resolved::{Resolved, Stack};
 use running::Running;
 use state::State;
-use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use wiped_layers::WipedLayers;
@@ -93,7 +95,7 @@ pub struct Store<P = Honest> {
     state: State,
     cache: PageCache,
     device: Device,
-    events: VecDeque<StoreEvent>,
+    events: Vec<StoreEvent>,
     policy: PhantomData<P>,
 }
 
@@ -153,7 +155,7 @@ impl<P: Policy> Store<P> {
             },
             cache,
             device: Device::default(),
-            events: VecDeque::new(),
+            events: Vec::new(),
             policy: PhantomData,
         }
     }
@@ -276,7 +278,7 @@ impl<P: Policy> Store<P> {
                 cache: &mut self.cache,
                 device: &mut self.device,
                 events: &mut self.events,
-                under_way: &running.log.under_way,
+                log: &running.log,
             };
             running.reads.start(&mut cx, token, pg, outcome, kind);
         }
@@ -337,7 +339,7 @@ impl<P: Policy> Store<P> {
                     cache: &mut self.cache,
                     device: &mut self.device,
                     events: &mut self.events,
-                    under_way: &running.log.under_way,
+                    log: &running.log,
                 };
                 match purpose {
                     Purpose::Mount(_) => unreachable!("mount is done"),
@@ -370,7 +372,7 @@ impl<P: Policy> Store<P> {
 
     fn fail(&mut self, error: StoreError) {
         self.phase = Phase::Failed;
-        self.events.push_back(StoreEvent::Failed(error));
+        self.events.push(StoreEvent::Failed(error));
     }
 
     fn on_batch_written(&mut self, seq: u64) {
@@ -425,24 +427,29 @@ impl<P: Policy> Store<P> {
         let (uses_flush, writes_through) = (self.uses_flush(), self.writes_through());
         let identity = self.identity();
         let Phase::Running(running) = &mut self.phase else { return };
-        let mut cx =
-            submit::SubmitContext { state: &mut self.state, cache: &mut self.cache, device: &mut self.device, running };
-        submit::retry_repairs(&mut cx);
-        merge::retry_merges(&mut cx);
-        let refused = running.refused_merges.drain(..);
-        self.events.extend(refused.map(|(token, why)| StoreEvent::MergeRefused(token, why)));
+        if !(running.repairs.is_empty() && running.merges.is_empty() && running.refused_merges.is_empty()) {
+            let (state, cache, device) = (&mut self.state, &mut self.cache, &mut self.device);
+            let mut cx = submit::SubmitContext { state, cache, device, running };
+            submit::retry_repairs(&mut cx);
+            merge::retry_merges(&mut cx);
+            let refused = running.refused_merges.drain(..);
+            self.events.extend(refused.map(|(token, why)| StoreEvent::MergeRefused(token, why)));
+        }
         running.finish_mount(&mut self.events, uses_flush, P::has(Bug::DamagedTailVetoes));
         running.advance_wipe(&mut self.state, &self.device, &mut self.events);
         running.share_memory(&self.state, &mut self.cache);
         running.send_batches(&self.state, &mut self.device, writes_through);
         running.maybe_begin_checkpoint(&mut self.state, &mut self.device);
-        let (state, cache, device) = (&mut self.state, &mut self.cache, &mut self.device);
-        if let Err(full) = running.advance_checkpoint(identity, state, cache, device, &mut self.events, uses_flush) {
-            return self.fail(full);
+        if running.checkpoint.is_some() {
+            let (state, cache, device) = (&mut self.state, &mut self.cache, &mut self.device);
+            if let Err(full) = running.advance_checkpoint(identity, state, cache, device, &mut self.events, uses_flush)
+            {
+                return self.fail(full);
+            }
+            // A finished checkpoint makes room in the ring, or lets mount end.
+            running.send_batches(&self.state, &mut self.device, writes_through);
+            running.finish_mount(&mut self.events, uses_flush, P::has(Bug::DamagedTailVetoes));
         }
-        // A finished checkpoint makes room in the ring, or lets mount end.
-        running.send_batches(&self.state, &mut self.device, writes_through);
-        running.finish_mount(&mut self.events, uses_flush, P::has(Bug::DamagedTailVetoes));
         running.maybe_flush(&mut self.device, uses_flush);
         running.settle_space();
         self.state.merged.pop();
@@ -451,7 +458,11 @@ impl<P: Policy> Store<P> {
 
     /// Moves what has been reported to `events`.
     pub fn take_events(&mut self, events: &mut Vec<StoreEvent>) {
-        events.extend(self.events.drain(..));
+        if events.is_empty() {
+            std::mem::swap(events, &mut self.events);
+        } else {
+            events.append(&mut self.events);
+        }
     }
 
     /// Nothing is under way and nothing waits; what was freed is free again.

@@ -387,7 +387,7 @@ impl Mount {
     fn fetch_pages(&mut self, state: &State) {
         self.wanted.clear();
         let from = self.scan_after.map(|(pg, _)| pg).unwrap_or_default();
-        'pgs: for (pg, mem) in state.pgs.range(from..) {
+        'pgs: for (pg, mem) in state.pgs.iter_from(std::ops::Bound::Included(from)) {
             let after = self.scan_after.filter(|(at, _)| at == pg).map(|(_, chunk)| chunk);
             for entry in mem.directory.iter_after(after) {
                 if self.wanted.len() >= SCAN_PAGES {

@@ -4,16 +4,15 @@
 use super::api::{ReadKind, ReadOutcome, StoreEvent, Token};
 use super::cache::{CachedPage, PageCache};
 use super::device::{Device, Purpose};
-use super::log::DataUnderWay;
+use super::log::Log;
 use super::state::{State, quarters};
 use crate::format::index_page::{IndexPage, PagePlace, Slot, slot_of};
 use crate::format::placeholder::is_placeholder;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
 use crate::{DiskOp, DiskResult};
-use ashlar_types::{BLOCK_BYTES, BlockIndex, ChunkId, Crc, PgId, Version};
+use ashlar_types::{BLOCK_BYTES, BlockIndex, ChunkId, Crc, FlatMap, PgId, Version};
 use ashlar_wire::{BlockState, Change, Content, Entry};
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
 
 /// Neighbouring blocks are read together up to this many.
 const BLOCKS_PER_READ_MAX: u16 = 256;
@@ -30,6 +29,32 @@ struct ReadOp {
 }
 
 impl ReadOp {
+    /// Starts one device read for each run of adjacent blocks.
+    fn read_blocks(&mut self, cx: &mut ReadContext<'_>, number: u64, addrs: &[Option<BlockAddr>]) {
+        if self.kind != ReadKind::Verify {
+            self.outcome.data = addrs.iter().map(|_| Bytes::new()).collect();
+        }
+        let mut last: Option<DataRun> = None;
+        for (nth, addr) in addrs.iter().enumerate() {
+            let Some(at) = *addr else { continue };
+            // A placeholder has to fail its checksum, and only what comes from the disk is verified.
+            if let Some(bytes) = cx.log.unwritten(at)
+                && !self.outcome.states[nth].crc.is_some_and(|crc| is_placeholder(&bytes, crc))
+            {
+                if let Some(data) = self.outcome.data.get_mut(nth) {
+                    *data = bytes;
+                }
+            } else if let Some(run) = last.as_mut().filter(|run| run.continues_with(nth, at)) {
+                run.count += 1;
+            } else if let Some(run) = last.replace(DataRun { first: nth as u16, count: 1, at }) {
+                self.start_run(cx.device, number, run);
+            }
+        }
+        if let Some(run) = last {
+            self.start_run(cx.device, number, run);
+        }
+    }
+
     fn start_run(&mut self, device: &mut Device, number: u64, run: DataRun) {
         self.outstanding += 1;
         let read = DiskOp::Read { at: run.at.byte_offset(), len: u32::from(run.count) * BLOCK_BYTES };
@@ -46,12 +71,23 @@ pub(super) struct DataRun {
     at: BlockAddr,
 }
 
+impl DataRun {
+    fn continues_with(&self, nth: usize, addr: BlockAddr) -> bool {
+        usize::from(self.first + self.count) == nth
+            && self.at.0 + u64::from(self.count) == addr.0
+            && self.count < BLOCKS_PER_READ_MAX
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    active: BTreeMap<u64, ReadOp>,
+    active: FlatMap<u64, Box<ReadOp>>,
     /// Reads that wait for a page.
-    loading: BTreeMap<BlockAddr, Vec<u64>>,
+    loading: FlatMap<BlockAddr, Vec<u64>>,
     next: u64,
+    oldest: u64,
+    /// Where the blocks of the read that is being resolved are. Kept between reads only for its memory.
+    addrs: Vec<Option<BlockAddr>>,
 }
 
 /// The parts of the store that reads use.
@@ -60,8 +96,8 @@ pub(super) struct ReadContext<'a> {
     pub state: &'a mut State,
     pub cache: &'a mut PageCache,
     pub device: &'a mut Device,
-    pub events: &'a mut VecDeque<StoreEvent>,
-    pub under_way: &'a DataUnderWay,
+    pub events: &'a mut Vec<StoreEvent>,
+    pub log: &'a Log,
 }
 
 impl Reads {
@@ -72,7 +108,7 @@ impl Reads {
 
     /// All reads with lower numbers have ended.
     pub(super) fn oldest(&self) -> u64 {
-        self.active.first_key_value().map_or(self.next, |(number, _)| *number)
+        self.oldest
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -94,17 +130,34 @@ impl Reads {
     ) {
         let number = self.next;
         self.next += 1;
-        self.active.insert(number, ReadOp { token, pg, kind, outcome, pages: Vec::new(), outstanding: 0 });
-        self.resolve_when_ready(cx, number);
+        self.advance(cx, number, Box::new(ReadOp { token, pg, kind, outcome, pages: Vec::new(), outstanding: 0 }));
     }
 
-    /// Goes on if every page is at hand; else asks for those that are not.
-    fn resolve_when_ready(&mut self, cx: &mut ReadContext<'_>, number: u64) {
-        let op = self.active.get_mut(&number).expect("an active read");
+    /// Takes the states and places of all blocks at this moment and starts reading, or else asks for the missing index pages.
+    fn advance(&mut self, cx: &mut ReadContext<'_>, number: u64, mut op: Box<ReadOp>) {
+        self.addrs.clear();
+        if let ReadKind::Prepared(version) = op.kind {
+            self.addrs = prepared_states(cx.state, op.pg, version, &mut op.outcome);
+        } else if !committed_states(cx, &mut op, &mut self.addrs) {
+            self.load_pages(cx, number, &mut op);
+            self.active.insert(number, op);
+            return;
+        }
+        op.pages.clear();
+        if op.kind != ReadKind::States {
+            op.read_blocks(cx, number, &self.addrs);
+        }
+        if op.outstanding == 0 {
+            self.finish(cx, number, *op);
+        } else {
+            self.active.insert(number, op);
+        }
+    }
+
+    /// Asks for the index pages that a read lacks. It holds on to the others, which the cache may evict meanwhile.
+    fn load_pages(&mut self, cx: &mut ReadContext<'_>, number: u64, op: &mut ReadOp) {
         let (chunk, pg) = (op.outcome.chunk, op.pg);
-        let mut missing = 0;
-        let pages = quarters(op.outcome.range).filter(|_| !matches!(op.kind, ReadKind::Prepared(_)));
-        for (quarter, _, _) in pages {
+        for (quarter, _, _) in quarters(op.outcome.range) {
             let Some(page) = cx.state.view(pg, chunk, quarter).map(|v| v.page).filter(|p| !p.is_none()) else {
                 continue;
             };
@@ -115,7 +168,7 @@ impl Reads {
                 op.pages.push((page.addr(), cached));
                 continue;
             }
-            missing += 1;
+            op.outstanding += 1;
             let waiting = self.loading.entry(page.addr()).or_default();
             waiting.push(number);
             if waiting.len() == 1 {
@@ -124,10 +177,7 @@ impl Reads {
                 cx.device.start(Purpose::Page { pg, addr: page.addr(), place }, read);
             }
         }
-        op.outstanding = missing;
-        if missing == 0 {
-            self.resolve(cx, number);
-        }
+        assert!(op.outstanding > 0, "a page was missing");
     }
 
     /// A page has come.
@@ -155,44 +205,10 @@ impl Reads {
             op.pages.push((addr, page.clone()));
             op.outstanding -= 1;
             if op.outstanding == 0 {
-                self.resolve_when_ready(cx, number);
+                let op = self.active.remove(&number).expect("it was just looked at");
+                self.advance(cx, number, op);
             }
         }
-    }
-
-    /// Takes states and places of all blocks at this moment, and starts reading.
-    fn resolve(&mut self, cx: &mut ReadContext<'_>, number: u64) {
-        let op = self.active.get_mut(&number).expect("an active read");
-        let outcome = &mut op.outcome;
-        outcome.committed = cx.state.versions(op.pg, outcome.chunk).committed;
-        let count = usize::from(outcome.range.count());
-        let addrs = match op.kind {
-            ReadKind::Prepared(version) => prepared_states(cx.state, op.pg, version, outcome),
-            ReadKind::Data | ReadKind::States | ReadKind::Verify => {
-                committed_states(cx.state, op.pg, &op.pages, outcome)
-            }
-        };
-        op.pages = Vec::new();
-        match op.kind {
-            ReadKind::Data | ReadKind::Prepared(_) => op.outcome.data = vec![Bytes::new(); count],
-            ReadKind::States | ReadKind::Verify => {}
-        }
-        if op.kind != ReadKind::States {
-            let mut addrs = addrs;
-            for (at, place) in addrs.iter_mut().enumerate() {
-                let Some(bytes) = place.and_then(|addr| cx.under_way.get(addr)) else { continue };
-                if op.outcome.states[at].crc.is_some_and(|crc| is_placeholder(&bytes, crc)) {
-                    // Only what comes from the disk is held against its checksum.
-                    continue;
-                }
-                *place = None;
-                if let Some(data) = op.outcome.data.get_mut(at) {
-                    *data = bytes;
-                }
-            }
-            runs_to_read(&addrs).into_iter().for_each(|run| op.start_run(cx.device, number, run));
-        }
-        self.finish_when_done(cx, number);
     }
 
     pub(super) fn on_data(&mut self, cx: &mut ReadContext<'_>, number: u64, run: DataRun, result: DiskResult) {
@@ -204,12 +220,13 @@ impl Reads {
             let single = |i| DataRun { first: first + i, count: 1, at: BlockAddr(at.0 + u64::from(i)) };
             return (0..count).for_each(|i| op.start_run(cx.device, number, single(i)));
         }
-        let bytes = result.ok().filter(|b| b.len() == usize::from(count) * BLOCK_BYTES as usize);
+        let mut bytes = result.ok().filter(|b| b.len() == usize::from(count) * BLOCK_BYTES as usize);
         for i in 0..count {
             let at = usize::from(first + i);
             let expected = op.outcome.states[at].crc.expect("only present blocks are read");
             let from = usize::from(i) * BLOCK_BYTES as usize;
-            let block = bytes.as_ref().map(|b| b.slice(from..from + BLOCK_BYTES as usize));
+            let block =
+                if count == 1 { bytes.take() } else { bytes.as_ref().map(|b| b.slice(from..from + PAGE_BYTES)) };
             match block.filter(|b| Crc::of(b) == expected) {
                 Some(_) if op.outcome.data.is_empty() => {}
                 Some(good) => op.outcome.data[at] = good,
@@ -220,42 +237,53 @@ impl Reads {
         if let Some(bytes) = bytes.filter(is_longest) {
             op.outcome.run = bytes;
         }
-        self.finish_when_done(cx, number);
+        if op.outstanding == 0 {
+            let op = self.active.remove(&number).expect("it was just looked at");
+            self.finish(cx, number, *op);
+        }
     }
 
-    fn finish_when_done(&mut self, cx: &mut ReadContext<'_>, number: u64) {
-        if self.active[&number].outstanding > 0 {
-            return;
+    #[inline]
+    fn finish(&mut self, cx: &mut ReadContext<'_>, number: u64, mut op: ReadOp) {
+        if self.active.is_empty() {
+            self.oldest = self.next;
+        } else if number == self.oldest {
+            self.oldest = (number + 1..self.next).find(|later| self.active.contains_key(later)).expect("one is active");
         }
-        let mut op = self.active.remove(&number).expect("it was just looked at");
         op.outcome.bad.sort_unstable();
         cx.device.stats.bad_blocks += op.outcome.bad.len() as u64;
-        cx.events.push_back(StoreEvent::Read(op.token, op.outcome));
+        cx.events.push(StoreEvent::Read(op.token, op.outcome));
     }
 }
 
-/// Fills in the states of a range and says where its blocks are.
-fn committed_states(
-    state: &State,
-    pg: PgId,
-    pages: &[(BlockAddr, CachedPage)],
-    outcome: &mut ReadOutcome,
-) -> Vec<Option<BlockAddr>> {
-    let mut addrs = Vec::with_capacity(outcome.range.count().into());
-    outcome.states.reserve_exact(outcome.range.count().into());
+/// Fills in the states of a read's range, and adds the places of its blocks to `addrs`. Returns false, with no states, if an index page is missing.
+fn committed_states(cx: &mut ReadContext<'_>, op: &mut ReadOp, addrs: &mut Vec<Option<BlockAddr>>) -> bool {
+    let outcome = &mut op.outcome;
+    outcome.states = Vec::with_capacity(outcome.range.count().into());
     let mut runs = outcome.runs.iter().peekable();
     for (quarter, first, blocks) in quarters(outcome.range) {
-        let view = state.view(pg, outcome.chunk, quarter);
-        let page = view.and_then(|v| pages.iter().find(|(addr, _)| *addr == v.page.addr()));
+        let view = cx.state.view(op.pg, outcome.chunk, quarter);
+        outcome.committed = view.as_ref().map_or(Version::NONE, |view| view.committed);
+        let mut page = None;
+        if let Some(addr) = view.as_ref().filter(|view| !view.page.is_none()).map(|view| view.page.addr()) {
+            let held = op.pages.iter().find(|(at, _)| *at == addr).map(|(_, page)| page);
+            page = held.or_else(|| cx.cache.get_ref(addr));
+            if page.is_none() {
+                outcome.states.clear();
+                outcome.bad.clear();
+                outcome.remote.clear();
+                return false;
+            }
+        }
         for block in u16::from(first)..u16::from(first) + blocks {
             let at = BlockIndex(outcome.range.first().0 + addrs.len() as u16);
             runs.next_if(|run| run.end() == at.0);
-            let slot = match view.filter(|_| runs.peek().is_none_or(|run| run.contains(at))) {
+            let slot = match view.as_ref().filter(|_| runs.peek().is_none_or(|run| run.contains(at))) {
                 None => Slot::Never,
                 Some(view) => view.get(block as u8).unwrap_or_else(|| match page {
                     None => Slot::Never,
-                    Some((_, CachedPage::Good(bytes))) => slot_of(bytes, usize::from(block)),
-                    Some((_, CachedPage::Damaged)) => Slot::Lost,
+                    Some(CachedPage::Good(bytes)) => slot_of(bytes, usize::from(block)),
+                    Some(CachedPage::Damaged) => Slot::Lost,
                 }),
             };
             if slot == Slot::Lost {
@@ -269,11 +297,12 @@ fn committed_states(
             outcome.states.push(BlockState { stamp, crc: content.crc() });
         }
     }
-    addrs
+    true
 }
 
 /// The same for a prepared write; all bad if it is not there.
 fn prepared_states(state: &State, pg: PgId, version: Version, outcome: &mut ReadOutcome) -> Vec<Option<BlockAddr>> {
+    outcome.committed = state.versions(pg, outcome.chunk).committed;
     let entry = state.pgs.get(&pg).and_then(|m| m.prepared.get(&(outcome.chunk, version)));
     match entry.map(|e| (&e.public.write.change, &e.runs)) {
         Some((Change::Write { range, crcs }, runs)) if *range == outcome.range => {
@@ -299,22 +328,4 @@ pub(super) fn check_page(result: DiskResult, identity: Identity, place: PagePlac
         Ok(bytes) if IndexPage::decode(&bytes, identity, place).is_ok() => CachedPage::Good(bytes.slice(..PAGE_BYTES)),
         _ => CachedPage::Damaged,
     }
-}
-
-fn runs_to_read(addrs: &[Option<BlockAddr>]) -> Vec<DataRun> {
-    let mut runs: Vec<DataRun> = Vec::new();
-    for (i, addr) in addrs.iter().enumerate() {
-        let Some(addr) = addr else { continue };
-        match runs.last_mut() {
-            Some(DataRun { first, count, at })
-                if usize::from(*first + *count) == i
-                    && at.0 + u64::from(*count) == addr.0
-                    && *count < BLOCKS_PER_READ_MAX =>
-            {
-                *count += 1;
-            }
-            _ => runs.push(DataRun { first: i as u16, count: 1, at: *addr }),
-        }
-    }
-    runs
 }

@@ -76,7 +76,7 @@ impl Replay {
 
     /// Makes the state from the checkpoint and the records behind it.
     pub(super) fn run(&mut self, superblock: &Superblock, state: &mut State) -> Result<(), StoreError> {
-        state.pgs.clear();
+        state.pgs = Default::default();
         state.freed.clear();
         state.purge.clear();
         state.counts = Counts::default();
@@ -86,7 +86,7 @@ impl Replay {
         state.seen = superblock.seen;
         for (pg, directory, lone) in &self.index {
             let (directory, lone) = (directory.clone(), lone.clone());
-            state.pgs.insert(*pg, PgMem { directory, lone, ..PgMem::default() });
+            *state.pg_mut(*pg) = PgMem { directory, lone, ..PgMem::default() };
         }
         state.count_lone();
         for (pg, pg_state) in &self.body.pgs {
@@ -102,7 +102,7 @@ impl Replay {
                 return Err(StoreError::Corrupt { structure: "checkpoint", at, detail });
             }
             let public = PreparedWrite { write: write.clone(), data_good: *data_good, arrival: mem.arrivals };
-            mem.insert_prepared(PreparedEntry { public, runs: runs.clone(), moved: moved.clone() });
+            mem.insert_prepared(Box::new(PreparedEntry { public, runs: runs[..].into(), moved: moved.clone() }));
         }
         self.records = 0;
         self.unproven.clear();
@@ -196,7 +196,7 @@ impl Replay {
             let mut prepared =
                 state.pgs.iter_mut().filter_map(|(pg, mem)| Some((pg, mem.prepared.get_mut(&(chunk, version))?)));
             // One that was committed meanwhile is found bad by whoever reads it.
-            if let Some((pg, entry)) = prepared.find(|(_, entry)| entry.runs == runs) {
+            if let Some((pg, entry)) = prepared.find(|(_, entry)| entry.runs[..] == runs[..]) {
                 entry.public.data_good = false;
                 suspicion.suspect.push(format!("the data of the prepared write {version} of {chunk} ({pg}) is bad"));
             }

@@ -5,7 +5,7 @@ use super::cache::PageCache;
 use super::checkpoint::{Checkpoint, CheckpointContext, Root};
 use super::delta::{FreedRun, blocks_to_wipe};
 use super::device::{Device, Purpose};
-use super::log::{FlushUnderWay, Log, Sending, data_writes};
+use super::log::{FlushUnderWay, Log, Sending};
 use super::merge::WaitingMerge;
 use super::mount::{Mounted, Pending};
 use super::read::Reads;
@@ -13,10 +13,9 @@ use super::space::{SpaceKeeper, fixed_blocks};
 use super::state::State;
 use super::submit::WaitingRepair;
 use super::wipe::{Moment, Wipe, WipeReport};
+use crate::format::Identity;
 use crate::format::superblock::Superblock;
-use crate::format::{BlockAddr, Identity};
 use crate::{DiskOp, DiskResult};
-use std::collections::VecDeque;
 
 /// This many zeroed blocks are worth a checkpoint of their own when nothing else is going on.
 const ZEROED_WORTH: u64 = 1024;
@@ -53,8 +52,6 @@ pub(super) struct Running {
 
 #[derive(Debug, Default)]
 struct Subsumed {
-    /// Where the runs of their data begin.
-    data: Vec<BlockAddr>,
     tokens: Vec<Token>,
     released: Vec<FreedRun>,
 }
@@ -84,13 +81,16 @@ impl Running {
         self.checkpoint.as_mut().expect("its operation was under way")
     }
 
-    pub(super) fn settle_log(&mut self, upto: u64, events: &mut VecDeque<StoreEvent>) {
-        let settled = self.log.on_durable(upto);
-        events.extend(settled.tokens.into_iter().map(StoreEvent::Stored));
-        self.space.free_after_reads(self.reads.next(), settled.released);
+    pub(super) fn settle_log(&mut self, upto: u64, events: &mut Vec<StoreEvent>) {
+        self.log.on_durable(upto, |batch| {
+            events.extend(batch.tokens.drain(..).map(StoreEvent::Stored));
+            if !batch.released.is_empty() {
+                self.space.free_after_reads(self.reads.next(), batch.released.drain(..));
+            }
+        });
     }
 
-    pub(super) fn on_flushed(&mut self, events: &mut VecDeque<StoreEvent>) {
+    pub(super) fn on_flushed(&mut self, events: &mut Vec<StoreEvent>) {
         let flush = self.flush.take().expect("one flush is under way");
         self.settle_log(flush.upto, events);
         if flush.for_checkpoint {
@@ -103,12 +103,14 @@ impl Running {
 
     /// Index pages that are to be written: by the running checkpoint, by the next one, and for prepared writes when they commit. But for lone changes,
     /// whose pages come later.
+    #[inline]
     pub(super) fn pages_due(&self, state: &State) -> u64 {
         let running = self.checkpoint.as_ref().map_or(0, Checkpoint::pages_left);
         (running + state.active_pages + state.prepared_pages) as u64
     }
 
     /// What is free beyond the index pages that are due.
+    #[inline]
     pub(super) fn space(&self, state: &State) -> Space {
         let pages = self.pages_due(state) + state.lone_len() as u64;
         Space { unfilled: state.counts.reservation.unfilled(), ..self.space.space(pages) }
@@ -128,6 +130,7 @@ impl Running {
     }
 
     /// Whether little is going on, and what was dropped since the last checkpoint began is worth one.
+    #[inline]
     pub(super) fn has_dropped(&self, state: &State) -> bool {
         let has_some = !state.purge.is_empty() || !state.freed.deferred.is_empty() || state.zeroed >= ZEROED_WORTH;
         has_some && self.log.is_idle() && self.checkpoint.is_none()
@@ -191,7 +194,8 @@ impl Running {
         wipe.on_done(nth, result, &mut self.space, device, uses_flush);
     }
 
-    pub(super) fn advance_wipe(&mut self, state: &mut State, device: &Device, events: &mut VecDeque<StoreEvent>) {
+    #[inline]
+    pub(super) fn advance_wipe(&mut self, state: &mut State, device: &Device, events: &mut Vec<StoreEvent>) {
         if self.wipe.is_none() {
             return;
         }
@@ -206,7 +210,7 @@ impl Running {
                 return;
             }
             report.damaged_pages = device.stats.bad_pages;
-            events.push_back(StoreEvent::Wiped(report));
+            events.push(StoreEvent::Wiped(report));
         } else if wipe.wants_checkpoint(now) {
             state.is_space_wanted = true;
             state.is_all_wanted |= wipe.is_waiting();
@@ -223,12 +227,17 @@ impl Running {
     }
 
     /// What a large checkpoint has freed is free in portions while somebody waits for a write.
+    #[inline]
     pub(super) fn settle_space(&mut self) {
+        if self.space.has_settled(u64::MAX) {
+            return;
+        }
         let most = if self.log.is_idle() { usize::MAX } else { RUNS_SETTLED_MAX };
         self.space.settle(self.reads.oldest(), most);
     }
 
     /// Index pages are kept in what changes leave of the memory for both.
+    #[inline]
     pub(super) fn share_memory(&self, state: &State, cache: &mut PageCache) {
         let merging = self.checkpoint.as_ref().map_or(0, Checkpoint::load);
         cache.leave_to_others(state.changes_bytes(merging));
@@ -239,7 +248,11 @@ impl Running {
         self.pages_due(state) + pages <= self.space.reserve() / 2
     }
 
+    #[inline]
     pub(super) fn send_batches(&mut self, state: &State, device: &mut Device, through: bool) {
+        if !self.log.has_open() {
+            return;
+        }
         // On a disk that is nearly full nobody is refused for blocks that a record in memory would free.
         if self.space(state).free < self.space.reserve() {
             self.log.settle();
@@ -253,12 +266,8 @@ impl Running {
         if self.subsumed.is_some() {
             return;
         }
-        let mut ops = Vec::new();
-        while self.log.send(self.superblock.seq, how, |seq, op| ops.push((seq, op))) {
-            device.stats.batches += 1;
-        }
-        for (seq, op) in ops {
-            device.start(Purpose::Batch(seq), op);
+        while self.log.can_send(how) {
+            self.log.send(self.superblock.seq, how, device);
         }
     }
 
@@ -315,13 +324,13 @@ impl Running {
         if self.log.has_open() {
             let mut subsumed = Subsumed::default();
             for batch in self.log.take_open() {
-                subsumed.data.extend(batch.data.iter().map(|(run, _)| run.first));
                 subsumed.tokens.extend(batch.tokens);
                 subsumed.released.extend(batch.released);
-                for op in data_writes(batch.data) {
+                for op in batch.data.writes(false) {
                     checkpoint.adopt_write();
                     device.start(Purpose::CheckpointWrite, op);
                 }
+                self.log.subsumed_data.push(batch.data);
             }
             self.subsumed = Some(subsumed);
         }
@@ -342,7 +351,7 @@ impl Running {
         state: &mut State,
         cache: &mut PageCache,
         device: &mut Device,
-        events: &mut VecDeque<StoreEvent>,
+        events: &mut Vec<StoreEvent>,
         uses_flush: bool,
     ) -> Result<(), StoreError> {
         let Some(checkpoint) = &mut self.checkpoint else { return Ok(()) };
@@ -371,7 +380,7 @@ impl Running {
         state: &mut State,
         cache: &mut PageCache,
         device: &mut Device,
-        events: &mut VecDeque<StoreEvent>,
+        events: &mut Vec<StoreEvent>,
     ) {
         let checkpoint = self.checkpoint.take().expect("it is done");
         self.superblock = checkpoint.superblock(&self.superblock);
@@ -380,7 +389,7 @@ impl Running {
         self.root = root;
         self.space.free_after_reads(self.reads.next(), freed);
         if let Some(subsumed) = self.subsumed.take() {
-            self.log.under_way.arrived(&subsumed.data);
+            self.log.subsumed_data.clear();
             events.extend(subsumed.tokens.into_iter().map(StoreEvent::Stored));
             self.space.free_after_reads(self.reads.next(), subsumed.released);
         }
@@ -392,6 +401,7 @@ impl Running {
     }
 
     /// One flush at a time; everything written when it starts rides on it.
+    #[inline]
     pub(super) fn maybe_flush(&mut self, device: &mut Device, uses_flush: bool) {
         let for_checkpoint = self.checkpoint.as_ref().is_some_and(Checkpoint::wants_flush);
         let for_mount = self.report.as_ref().is_some_and(|p| !p.is_flushed && !p.wants_checkpoint);
@@ -403,13 +413,14 @@ impl Running {
     }
 
     /// Tells of the mount when what it read is on stable storage: a record that it found may have been in the disk's volatile cache only.
-    pub(super) fn finish_mount(&mut self, events: &mut VecDeque<StoreEvent>, uses_flush: bool, hides_damage: bool) {
+    #[inline]
+    pub(super) fn finish_mount(&mut self, events: &mut Vec<StoreEvent>, uses_flush: bool, hides_damage: bool) {
         let Some(pending) = &mut self.report else { return };
         if pending.wants_checkpoint || (uses_flush && !pending.is_flushed) {
             return;
         }
         let mut report = self.report.take().expect("it was just looked at").report;
         report.damaged &= !hides_damage;
-        events.push_back(StoreEvent::Mounted(report));
+        events.push(StoreEvent::Mounted(report));
     }
 }

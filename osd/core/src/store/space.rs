@@ -2,7 +2,7 @@
 //! P1: a freed block is handed out again only when the record or checkpoint that freed it is durable and every read that was under way
 //! then has ended. P2: writes leave a reserve that checkpoints live on, so deletes and recovery work on a full disk.
 
-use super::allocator::{Allocator, Near};
+use super::allocator::{Allocator, Near, Runs};
 use super::api::{Space, StoreError};
 use super::delta::{FreedRun, blocks_to_wipe};
 use super::trim::TrimMap;
@@ -55,6 +55,7 @@ impl SpaceKeeper {
     }
 
     /// `pages_due`: index pages that checkpoints may have to add.
+    #[inline]
     pub(super) fn space(&self, pages_due: u64) -> Space {
         let free = self.allocator.free_blocks() + self.trimming_blocks + self.wiping_blocks;
         Space {
@@ -67,13 +68,13 @@ impl SpaceKeeper {
     }
 
     /// For data. What was promised as free is there, however many pages have come due since: they are in the reserve.
-    pub(super) fn allocate_data(&mut self, blocks: u32, near: Near) -> Vec<Run> {
+    pub(super) fn allocate_data(&mut self, blocks: u32, near: Near) -> Runs {
         if blocks == 0 {
-            return Vec::new();
+            return Runs::new();
         }
         let free = self.allocator.free_blocks();
         assert!(u64::from(blocks) + self.reserve / 4 <= free, "P2: {blocks} blocks beyond the space that was promised");
-        let mut runs = Vec::with_capacity(1);
+        let mut runs = Runs::new();
         self.allocator.allocate(blocks, near, &mut runs);
         runs
     }
@@ -82,13 +83,13 @@ impl SpaceKeeper {
     ///
     /// # Errors
     /// Not even the reserve has them. What is on the disk stays as it is.
-    pub(super) fn allocate_pages(&mut self, pages: usize) -> Result<Vec<Run>, StoreError> {
+    pub(super) fn allocate_pages(&mut self, pages: usize) -> Result<Runs, StoreError> {
         let (free, total) = (self.allocator.free_blocks(), self.allocator.blocks());
         let need = pages as u64;
         let Some(count) = u32::try_from(pages).ok().filter(|_| need <= free) else {
             return Err(StoreError::Full { need, free, total });
         };
-        let mut runs = Vec::with_capacity(1);
+        let mut runs = Runs::new();
         self.allocator.allocate(count, Near::Last, &mut runs);
         Ok(runs)
     }
@@ -120,6 +121,7 @@ impl SpaceKeeper {
     }
 
     /// Whether all that was freed before the read of this number is free.
+    #[inline]
     pub(super) fn has_settled(&self, next_read: u64) -> bool {
         self.limbo.front().is_none_or(|(until, _)| *until > next_read)
     }
@@ -146,6 +148,7 @@ impl SpaceKeeper {
         self.trim.freed_all(self.allocator.blocks());
     }
 
+    #[inline]
     pub(super) fn untrimmed_blocks(&self) -> u64 {
         self.trim.blocks()
     }

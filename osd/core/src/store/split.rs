@@ -82,7 +82,7 @@ impl State {
         for below in parted.map(|(below, _)| *below).collect::<Vec<_>>() {
             self.take_back_merge_of(parent, below);
         }
-        let old = self.pgs.entry(parent).or_default();
+        let old = self.pgs.get_or_add(parent);
         old.state.promised = epoch;
         let mut new = old.split_off(moves);
         for entry in new.directory.iter() {
@@ -100,7 +100,7 @@ impl State {
         if self.split_forgets_ids {
             new.state.sessions.clear();
         }
-        self.pgs.insert(child, new);
+        *self.pg_mut(child) = new;
     }
 
     /// B3: where a chunk is now that was in `pg` when the running checkpoint began.
@@ -118,8 +118,8 @@ impl PgMem {
         let mut state = self.state.clone();
         state.sessions.values_mut().for_each(|session| session.writes.retain(|_, (chunk, _)| moves(chunk)));
         self.state.sessions.values_mut().for_each(|session| session.writes.retain(|_, (chunk, _)| !moves(chunk)));
-        let (prepared, active, merges);
-        (prepared, self.prepared) = std::mem::take(&mut self.prepared).into_iter().partition(|((c, _), _)| moves(c));
+        let prepared = self.prepared.split_off(|(chunk, _)| moves(chunk));
+        let (active, merges);
         (active, self.active) = std::mem::take(&mut self.active).into_iter().partition(|((c, _), _)| moves(c));
         (merges, self.merges) = std::mem::take(&mut self.merges).into_iter().partition(|(below, _)| moves(below));
         let (directory, lone) = (self.directory.split_off(&moves), self.lone.split_off(&moves));

@@ -5,12 +5,15 @@
 //! takes the merge back. Merges: merge.rs.
 //! Blocks whose last mention went away are put into `released`; who freed them decides when they may be used again.
 
+use super::allocator::Runs;
 use super::api::{ChunkVersions, PgState, PreparedWrite, SessionState};
 use super::counts::Counts;
 use super::delta::{BlockSet, Delta, Deltas, Freed, FreedRun};
 use super::directory::{Directory, Entry};
 use super::lone::{IndexMemory, LoneChanges, LoneTally};
+use super::pg_table::PgTable;
 use super::resolved::Resolved;
+use super::sorted_map::SortedMap;
 use super::wiped_layers::WipedLayers;
 use crate::format::change_page::PackedChange;
 use crate::format::directory_page::PageRef;
@@ -39,7 +42,7 @@ pub(super) struct Purge {
 #[derive(Debug)]
 pub(super) struct PreparedEntry {
     pub public: PreparedWrite,
-    pub runs: Vec<Run>,
+    pub runs: Runs,
     /// What a merge moves.
     pub moved: Vec<MovedBlock>,
 }
@@ -48,7 +51,7 @@ pub(super) struct PreparedEntry {
 pub(super) struct PgMem {
     pub state: PgState,
     pub directory: Directory,
-    pub prepared: BTreeMap<(ChunkId, Version), PreparedEntry>,
+    pub prepared: SortedMap<(ChunkId, Version), Box<PreparedEntry>>,
     /// The `arrival` of the next prepared write.
     pub arrivals: u64,
     /// Changes since the beginning of the last checkpoint.
@@ -65,7 +68,7 @@ pub(super) struct PgMem {
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    pub pgs: BTreeMap<PgId, PgMem>,
+    pub pgs: PgTable,
     /// Something durable was lost (see `MountReport::damaged`).
     pub damaged: bool,
     /// The newest view that is recorded.
@@ -112,6 +115,8 @@ pub(super) struct QuarterView<'a> {
     pub lone: Option<(u8, Slot)>,
     pub frozen: Option<&'a Delta>,
     pub page: PageRef,
+    /// The version of the chunk.
+    pub committed: Version,
 }
 
 impl QuarterView<'_> {
@@ -144,13 +149,23 @@ pub(super) fn quarters(range: BlockRange) -> impl Iterator<Item = (u8, u8, u16)>
 impl PgMem {
     pub(super) fn versions(&self, chunk: ChunkId) -> ChunkVersions {
         let committed = self.directory.get(chunk).map(|e| e.committed).unwrap_or_default();
-        let last = self.prepared.range((chunk, Version::NONE)..=(chunk, Version::from_bits(u64::MAX))).next_back();
-        ChunkVersions { committed, newest: last.map_or(committed, |((_, version), _)| *version) }
+        ChunkVersions { committed, newest: self.last_prepared(chunk).unwrap_or(committed) }
+    }
+
+    #[inline]
+    fn last_prepared(&self, chunk: ChunkId) -> Option<Version> {
+        let ((of, version), _) = self.prepared.floor(&(chunk, Version::from_bits(u64::MAX)))?;
+        (*of == chunk).then_some(*version)
+    }
+
+    /// The prepared writes of a chunk, oldest first.
+    pub(super) fn chain(&self, chunk: ChunkId) -> impl Iterator<Item = &PreparedEntry> {
+        let entries = self.prepared.starting_at(&(chunk, Version::NONE)).iter();
+        entries.map_while(move |((of, _), entry)| (*of == chunk).then_some(&**entry))
     }
 
     pub(super) fn prepared_of(&self, chunk: ChunkId) -> impl Iterator<Item = &PreparedWrite> {
-        let range = (chunk, Version::NONE)..=(chunk, Version::from_bits(u64::MAX));
-        self.prepared.range(range).map(|(_, p)| &p.public)
+        self.chain(chunk).map(|entry| &entry.public)
     }
 
     /// Whether a new delta of a quarter stands over a page, or over one that is being merged into a page.
@@ -217,7 +232,7 @@ impl PgMem {
 
 impl State {
     pub(super) fn pg_mut(&mut self, pg: PgId) -> &mut PgMem {
-        self.pgs.entry(pg).or_default()
+        self.pgs.get_or_add(pg)
     }
 
     pub(super) fn versions(&self, pg: PgId, chunk: ChunkId) -> ChunkVersions {
@@ -233,6 +248,7 @@ impl State {
             lone: mem.lone.get((chunk, quarter)),
             frozen: if is_frozen { mem.frozen.get(&(chunk, quarter)) } else { None },
             page: entry.pages[usize::from(quarter)],
+            committed: entry.committed,
         })
     }
 
@@ -260,21 +276,16 @@ impl State {
     }
 
     /// `moved`: of a merge.
-    pub(super) fn prepare(
-        &mut self,
-        pg: PgId,
-        write: WriteMeta,
-        runs: Vec<Run>,
-        moved: Vec<MovedBlock>,
-        data_good: bool,
-    ) {
+    pub(super) fn prepare(&mut self, pg: PgId, write: WriteMeta, runs: Runs, moved: Vec<MovedBlock>, data_good: bool) {
         self.take_back_merge_of(pg, write.chunk);
         self.resolved.forget(pg, write.chunk);
         let (generation, ids_max) = (self.generation, self.retry_ids_max);
         let mem = self.pg_mut(pg);
-        assert_eq!(mem.versions(write.chunk).newest, write.prev, "R9: {} of {}", write.version, write.chunk);
+        let known = mem.directory.get(write.chunk).map(|entry| entry.committed);
+        let committed = known.unwrap_or_else(|| mem.directory.entry(write.chunk, generation).committed);
+        let newest = mem.last_prepared(write.chunk).unwrap_or(committed);
+        assert_eq!(newest, write.prev, "R9: {} of {}", write.version, write.chunk);
         assert!(write.version > write.prev, "R9: versions rise");
-        mem.directory.entry(write.chunk, generation);
         let id = RetryId {
             op: write.op,
             lowest_unanswered: write.lowest_unanswered,
@@ -290,7 +301,7 @@ impl State {
         }
         let pages = pages_of(&write);
         let public = PreparedWrite { write, data_good, arrival: mem.arrivals };
-        mem.insert_prepared(PreparedEntry { public, runs, moved });
+        mem.insert_prepared(Box::new(PreparedEntry { public, runs, moved }));
         self.prepared_pages += pages;
     }
 
@@ -310,19 +321,17 @@ impl State {
         self.pg_mut(pg).state.rolled_back.extend(rolled_back.iter().copied());
     }
 
-    fn commit(&mut self, pg: PgId, chunk: ChunkId, upto: Version) {
-        let mut committed = None;
-        loop {
-            let mem = self.pgs.entry(pg).or_default();
-            let range = (chunk, Version::NONE)..=(chunk, upto);
-            let Some((&key, _)) = mem.prepared.range(range).next() else { break };
-            let entry = mem.remove_prepared(&key).expect("it was just found");
-            committed = Some(key.1);
+    pub(super) fn commit(&mut self, pg: PgId, chunk: ChunkId, upto: Version) {
+        let mut stamp = Version::NONE;
+        while stamp < upto {
+            let mem = self.pgs.get_or_add(pg);
+            let Some(entry) = mem.remove_prepared(chunk, Version::NONE, upto) else { break };
+            stamp = entry.public.write.version;
+            mem.directory.get_mut(chunk).expect("S2").committed = stamp;
             self.prepared_pages -= pages_of(&entry.public.write);
             if !entry.public.data_good {
                 self.wiped_layers.doubt(&IdSet::range(chunk.data_layer(), chunk.data_layer()));
             }
-            let stamp = key.1;
             match &entry.public.write.change {
                 Change::Write { range, crcs } => {
                     let addrs = entry.runs.iter().flat_map(|run| run.blocks());
@@ -340,10 +349,6 @@ impl State {
                 Change::Coded(coded) => self.commit_coded(pg, chunk, stamp, coded, &entry.runs),
                 Change::Merge { .. } => self.merge(pg, &entry.public.write, &entry.moved),
             }
-        }
-        if let Some(version) = committed {
-            let mem = self.pg_mut(pg);
-            mem.directory.get_mut(chunk).expect("S2").committed = version;
         }
     }
 
@@ -364,7 +369,7 @@ impl State {
             if self.set_lone(pg, (chunk, quarter), first, single) {
                 continue;
             }
-            let mem = self.pgs.entry(pg).or_default();
+            let mem = self.pgs.get_or_add(pg);
             if (is_reserved || wipe) && mem.has_older(chunk, quarter) {
                 if is_reserved {
                     self.counts.reservation.add_doubles(count.into());
@@ -390,19 +395,14 @@ impl State {
 
     pub(super) fn roll_back(&mut self, pg: PgId, chunk: ChunkId, beyond: Version, record: bool) {
         let wipe = self.wiped_layers.has(chunk.data_layer());
-        let mem = self.pgs.entry(pg).or_default();
-        loop {
-            let range = (chunk, Version::NONE)..=(chunk, Version::from_bits(u64::MAX));
-            let Some((&key, _)) = mem.prepared.range(range).next_back() else { break };
-            if key.1 <= beyond {
-                break;
-            }
-            let entry = mem.remove_prepared(&key).expect("it was just found");
+        let mem = self.pgs.get_or_add(pg);
+        while let Some(version) = mem.last_prepared(chunk).filter(|version| *version > beyond) {
+            let entry = mem.remove_prepared(chunk, version, version).expect("it was just found");
             mem.forget_id(&entry.public.write);
             self.prepared_pages -= pages_of(&entry.public.write);
             self.freed.released.extend(entry.runs.into_iter().map(|run| FreedRun { run, wipe }));
             if record {
-                mem.state.rolled_back.insert(key);
+                mem.state.rolled_back.insert((chunk, version));
             }
         }
         if mem.versions(chunk) == ChunkVersions::default() && mem.directory.get(chunk).is_some() {
@@ -467,7 +467,7 @@ impl State {
     ) {
         self.take_back_merge_of(pg, chunk);
         let (generation, ids_max) = (self.generation, self.retry_ids_max);
-        let mem = self.pgs.entry(pg).or_default();
+        let mem = self.pgs.get_or_add(pg);
         let expected = ChunkVersions { committed: from, newest: from };
         assert_eq!(mem.versions(chunk), expected, "R8: a push to {chunk}");
         assert!(to >= from && to > Version::NONE, "R8: only upward");
@@ -508,7 +508,7 @@ impl State {
     fn drop_entry(&mut self, pg: PgId, chunk: ChunkId) {
         self.end_lone_of(pg, chunk);
         let (is_merging, generation) = (self.is_merging, self.generation);
-        let mem = self.pgs.entry(pg).or_default();
+        let mem = self.pgs.get_or_add(pg);
         let Some(entry) = mem.directory.remove(chunk) else { return };
         self.wiped_layers.chunk_dropped(chunk.data_layer());
         let has_frozen = is_merging && !entry.is_born_in(generation);
@@ -551,8 +551,8 @@ impl State {
     pub(super) fn replay(&mut self, record: Record, data_good: bool) -> Result<(), FormatError> {
         self.check_replay(&record)?;
         match record {
-            Record::Prepare { pg, write, runs } => self.prepare(pg, write, runs, Vec::new(), data_good),
-            Record::PrepareMerge { pg, write, moved } => self.prepare(pg, write, Vec::new(), moved, true),
+            Record::Prepare { pg, write, runs } => self.prepare(pg, write, runs.into(), Vec::new(), data_good),
+            Record::PrepareMerge { pg, write, moved } => self.prepare(pg, write, Runs::new(), moved, true),
             Record::Resolve { pg, commit, rollback, rolled_back } => self.resolve(pg, &commit, &rollback, &rolled_back),
             Record::Promise { pg, epoch } => self.pg_mut(pg).state.promised = epoch,
             Record::RaiseFloor { pg, fences } => self.raise_floor(pg, &fences),
@@ -602,13 +602,13 @@ impl State {
 
     pub(super) fn assert_invariants(&self) {
         let (mut pages, mut prepared_pages) = (0, 0);
-        for (pg, mem) in &self.pgs {
+        for (pg, mem) in self.pgs.iter() {
             prepared_pages += mem.prepared.values().map(|p| pages_of(&p.public.write)).sum::<usize>();
             mem.directory.assert_invariants();
             pages += mem.active.len();
             assert!(mem.active.keys().all(|(c, _)| mem.directory.get(*c).is_some()), "S2: {pg}");
             let mut last: Option<(ChunkId, Version)> = None;
-            for ((chunk, version), entry) in &mem.prepared {
+            for ((chunk, version), entry) in mem.prepared.iter() {
                 let committed = mem.directory.get(*chunk).expect("S2").committed;
                 let before = last.filter(|(c, _)| c == chunk).map_or(committed, |(_, v)| v);
                 assert_eq!(entry.public.write.prev, before, "S3: {chunk} {version}");

@@ -107,7 +107,7 @@ pub(super) fn submit(cx: &mut SubmitContext<'_>, token: Token, op: StoreOp) {
 
 /// Nobody waits for it, so it doesn't make its batch leave.
 pub(super) fn commit(cx: &mut SubmitContext<'_>, pg: PgId, commit: &[(ChunkId, Version)]) {
-    cx.state.resolve(pg, commit, &[], &[]);
+    commit.iter().for_each(|(chunk, upto)| cx.state.commit(pg, *chunk, *upto));
     log_record::encode_resolve(&mut cx.running.log.open_batch().bytes, pg, commit, &[], &[]);
     cx.running.log.current().added_lazily(&mut cx.state.freed.released);
     cx.device.stats.records += 1;
@@ -125,8 +125,8 @@ fn prepare(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, write: WriteMeta,
     let runs = cx.running.space.allocate_data(blocks as u32, cx.running.log.near());
     let batch = cx.running.log.open_batch();
     log_record::encode_prepare(&mut batch.bytes, pg, &write, &runs);
-    cx.running.log.add_data(&runs, &payload);
     cx.device.stats.client_bytes += payload.len() as u64;
+    cx.running.log.add_data(&runs, payload);
     cx.state.prepare(pg, write, runs, Vec::new(), true);
     added(cx, Some(token));
 }
@@ -141,8 +141,8 @@ fn push(cx: &mut SubmitContext<'_>, token: Token, op: StoreOp) {
     let runs = cx.running.space.allocate_data(present as u32, Near::Last);
     let batch = cx.running.log.open_batch();
     log_record::encode_push(&mut batch.bytes, pg, chunk, from, to, &blocks, &stripes, &ids, &runs);
-    cx.running.log.add_data(&runs, &payload);
     cx.device.stats.client_bytes += payload.len() as u64;
+    cx.running.log.add_data(&runs, payload);
     cx.state.push(pg, chunk, from, to, &blocks, &stripes, &ids, &runs);
     added(cx, Some(token));
 }
@@ -206,8 +206,8 @@ fn repair(
             let runs = cx.running.space.allocate_data(1, Near::Last);
             let batch = cx.running.log.open_batch();
             log_record::encode_repair(&mut batch.bytes, pg, chunk, block, stamp, crc, runs[0].first);
-            cx.running.log.add_data(&runs, &payload);
             cx.device.stats.client_bytes += payload.len() as u64;
+            cx.running.log.add_data(&runs, payload);
             cx.state.repair(pg, chunk, block, stamp, crc, runs[0].first);
             added(cx, Some(token));
         }
