@@ -201,26 +201,33 @@ const ZERO: u32 = 2;
 const MERGE: u32 = 3;
 const CODED: u32 = 4;
 
+pub(super) const PG_BYTES: usize = 8;
+/// Up to and including the range.
+pub(super) const WRITE_META_BYTES: usize = 80;
 pub(super) const CHUNK_VERSION_BYTES: usize = 20;
 pub(super) const PUSHED_BLOCK_BYTES: usize = 16;
 pub(super) const RETRY_ID_BYTES: usize = 64;
 
 /// The counterpart of [`Reader`].
 pub(super) trait Put: BufMut {
+    #[inline]
     fn put_count(&mut self, count: usize) {
         self.put_u32_le(u32::try_from(count).expect("lists in memory are shorter than 2^32"));
     }
 
+    #[inline]
     fn put_pg(&mut self, pg: PgId) {
         self.put_u32_le(pg.pool.0);
         self.put_u32_le(pg.index);
     }
 
+    #[inline]
     fn put_chunk(&mut self, chunk: ChunkId) {
         self.put_u64_le(chunk.layer.0);
         self.put_u32_le(chunk.index.0);
     }
 
+    #[inline]
     fn put_chunk_versions(&mut self, list: impl ExactSizeIterator<Item = (ChunkId, Version)>) {
         self.put_count(list.len());
         for (chunk, version) in list {
@@ -229,6 +236,7 @@ pub(super) trait Put: BufMut {
         }
     }
 
+    #[inline]
     fn put_runs(&mut self, runs: &[Run]) {
         self.put_u16_le(u16::try_from(runs.len()).expect("a chunk has 1024 blocks"));
         for run in runs {
@@ -237,16 +245,19 @@ pub(super) trait Put: BufMut {
         }
     }
 
+    #[inline]
     fn put_op(&mut self, op: OpId) {
         self.put_u64_le(op.session.0);
         self.put_u64_le(op.number.0);
     }
 
+    #[inline]
     fn put_range(&mut self, range: BlockRange) {
         self.put_u16_le(range.first().0);
         self.put_u16_le(range.count());
     }
 
+    #[inline]
     fn put_write_meta(&mut self, write: &WriteMeta) {
         self.put_chunk(write.chunk);
         self.put_u64_le(write.version.to_bits());

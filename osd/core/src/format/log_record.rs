@@ -1,6 +1,6 @@
 //! Log records: what was done, in order. A record is a kind, the length of its body, and the body.
 
-use super::codec::{CHUNK_VERSION_BYTES, PUSHED_BLOCK_BYTES, Put, RETRY_ID_BYTES, Reader};
+use super::codec::{CHUNK_VERSION_BYTES, PG_BYTES, PUSHED_BLOCK_BYTES, Put, RETRY_ID_BYTES, Reader, WRITE_META_BYTES};
 use super::moved::{self, MovedBlock};
 use super::{BlockAddr, FormatError, Run};
 use ashlar_types::history::Position;
@@ -10,7 +10,7 @@ use ashlar_types::{
     AttachmentId, BlockIndex, ChunkId, Crc, Epoch, Generation, IdSet, Numbered, PgId, Revision, StackRevision, Version,
     VolumeId,
 };
-use ashlar_wire::{JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
+use ashlar_wire::{Change, JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
 use bytes::{BufMut, BytesMut};
 
 /// Kind u8, three zero bytes, length u32.
@@ -121,12 +121,31 @@ fn put_record(out: &mut BytesMut, kind: u8, body: impl FnOnce(&mut BytesMut)) {
     super::codec::put_u32_at(out, at + 4, u32::try_from(len).expect("a record fits a batch"));
 }
 
+/// The same for a body of known length. Each field is then a store into a slice, where a `BytesMut` takes a call and a copy.
+#[inline]
+fn put_sized_record(out: &mut BytesMut, kind: u8, len: usize, body: impl FnOnce(&mut &mut [u8])) {
+    let at = out.len();
+    out.resize(at + RECORD_HEADER_BYTES + len, 0);
+    let mut rest = &mut out[at..];
+    rest.put_u32_le(kind.into());
+    rest.put_count(len);
+    body(&mut rest);
+    assert!(rest.is_empty(), "a record has its stated length");
+}
+
 pub fn encode_prepare(out: &mut BytesMut, pg: PgId, write: &WriteMeta, runs: &[Run]) {
-    put_record(out, PREPARE, |out| {
+    fn body(out: &mut impl BufMut, pg: PgId, write: &WriteMeta, runs: &[Run]) {
         out.put_pg(pg);
         out.put_write_meta(write);
         out.put_runs(runs);
-    });
+    }
+    if let Change::Write { crcs, .. } = &write.change {
+        let runs_bytes = size_of::<u16>() + runs.len() * size_of::<u64>();
+        let len = PG_BYTES + WRITE_META_BYTES + crcs.len() * size_of::<u32>() + runs_bytes;
+        put_sized_record(out, PREPARE, len, |out| body(out, pg, write, runs));
+    } else {
+        put_record(out, PREPARE, |out| body(out, pg, write, runs));
+    }
 }
 
 pub fn encode_prepare_merge(out: &mut BytesMut, pg: PgId, write: &WriteMeta, moved: &[MovedBlock]) {
@@ -144,7 +163,9 @@ pub fn encode_resolve(
     rollback: &[(ChunkId, Version)],
     rolled_back: &[(ChunkId, Version)],
 ) {
-    put_record(out, RESOLVE, |out| {
+    let entries = commit.len() + rollback.len() + rolled_back.len();
+    let len = PG_BYTES + 3 * size_of::<u32>() + entries * CHUNK_VERSION_BYTES;
+    put_sized_record(out, RESOLVE, len, |out| {
         out.put_pg(pg);
         out.put_chunk_versions(commit.iter().copied());
         out.put_chunk_versions(rollback.iter().copied());

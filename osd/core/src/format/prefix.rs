@@ -25,7 +25,8 @@ pub fn seal_as(bytes: &mut [u8], magic: u64, version: u32, identity: Identity) -
     bytes[CLUSTER_AT..OSD_AT].copy_from_slice(&identity.cluster.0.to_le_bytes());
     bytes[OSD_AT..RESERVED_AT].copy_from_slice(&identity.osd.0.to_le_bytes());
     bytes[RESERVED_AT..PREFIX_BYTES].fill(0);
-    let crc = calculate(bytes);
+    bytes[CRC_AT..CLUSTER_AT].fill(0);
+    let crc = Crc::of(bytes);
     bytes[CRC_AT..CLUSTER_AT].copy_from_slice(&crc.0.to_le_bytes());
     crc
 }
