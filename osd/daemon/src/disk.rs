@@ -37,7 +37,8 @@ pub(crate) struct Disk {
     pub is_sparse: bool,
     /// False where the file system refuses O_DIRECT.
     pub is_direct: bool,
-    /// Whether it may lose writes that were not flushed.
+    /// Whether it may lose writes that were not flushed. Otherwise it gets no flushes, and every write asks for FUA instead. The kernel
+    /// drops that flag for free while the device is write-through, and honours it as soon as the cache is turned on.
     pub has_volatile_cache: bool,
     /// What addresses in memory must be multiples of.
     memory_align: usize,
@@ -67,7 +68,12 @@ impl Disk {
         if !is_direct {
             tracing::warn!(disk = %path.display(), "the file system does not support direct I/O; using the page cache");
         }
-        let has_volatile_cache = !is_block_device || block_device_has_volatile_cache(status.st_rdev);
+        let sysfs = format!("/sys/dev/block/{}:{}", fs::major(status.st_rdev), fs::minor(status.st_rdev));
+        let has_volatile_cache = !(is_block_device && is_direct && is_write_through(Path::new(&sysfs)));
+        if !has_volatile_cache {
+            // The store will not flush what it finds at mount.
+            fs::fdatasync(&file).map_err(|e| failed("flushed", e))?;
+        }
         let is_sparse = !is_block_device && u64::try_from(status.st_blocks).unwrap_or(0) * 512 < size;
         let (path, file) = (path.to_owned(), Arc::new(file));
         Ok(Disk {
@@ -182,17 +188,13 @@ fn direct_alignment(file: impl std::os::fd::AsFd) -> (usize, usize) {
     }
 }
 
-/// Only a device that says "write through" and is not a file in disguise keeps what was not flushed.
-fn block_device_has_volatile_cache(device: u64) -> bool {
-    let base = PathBuf::from(format!("/sys/dev/block/{}:{}", fs::major(device), fs::minor(device)));
-    if base.join("loop").exists() {
-        return true;
-    }
+/// Whether the block device with this sysfs directory is known to have no volatile cache. The kernel sends such a device no flushes.
+fn is_write_through(base: &Path) -> bool {
     // A partition has no queue of its own.
     let setting = ["queue/write_cache", "../queue/write_cache"]
         .iter()
         .find_map(|name| std::fs::read_to_string(base.join(name)).ok());
-    setting.is_none_or(|text| text.trim() != "write through")
+    setting.is_some_and(|text| text.trim() == "write through")
 }
 
 #[cfg(test)]
@@ -213,6 +215,18 @@ mod tests {
         assert!(matches!(Disk::open(file.path()), Err(OsdError::InUse { .. })));
         drop(disk);
         assert!(Disk::open(file.path()).is_ok());
+    }
+
+    #[test]
+    fn only_a_device_that_says_so_is_write_through_and_its_partitions_too() {
+        let device = tempfile::tempdir().expect("a directory");
+        let (queue, partition) = (device.path().join("queue"), device.path().join("part1"));
+        std::fs::create_dir(&queue).and_then(|()| std::fs::create_dir(&partition)).expect("created");
+        assert!(!is_write_through(device.path()));
+        for (setting, expected) in [("write back\n", false), ("", false), ("write through\n", true)] {
+            std::fs::write(queue.join("write_cache"), setting).expect("written");
+            assert_eq!([device.path(), &partition].map(is_write_through), [expected; 2], "{setting}");
+        }
     }
 
     #[test]

@@ -28,7 +28,7 @@ impl<C: Core> Shell<C> {
                 add(&counters.disk_write_bytes_total, bytes as u64);
                 add(&counters.disk_write_copied_bytes_total, copied as u64);
                 self.count_host_bytes(bytes as u64);
-                Op::Write { file, at, pieces, through }
+                Op::Write { file, at, pieces, through: through || !self.disk.has_volatile_cache }
             }
             DiskOp::Read { at, len } => {
                 assert!(inside(at, u64::from(len)), "the store stays within its disk");
