@@ -217,6 +217,8 @@ pub enum Command {
     Gateway(GatewayCommand),
     /// Run the volume API (OpenStack Block Storage v3) in the foreground
     Api(DaemonArgs),
+    /// Run the CSI plugin for Kubernetes in the foreground
+    Csi(DaemonArgs),
     /// Print a shell completion script
     Completion {
         /// Shell that will load the script

@@ -44,6 +44,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Events(args) => ask(place, async |control, _| commands::events::run(control, &args, json).await),
         Command::Upgrade(command) => ask(place, async |control, _| commands::upgrade::run(control, command).await),
         Command::Api(args) => daemon::api::run(&args),
+        Command::Csi(args) => daemon::csi::run(&args),
         Command::Osd(osd) => match (osd.command, osd.daemon) {
             (Some(action), _) => osd_action(place, action),
             (None, Some(args)) => daemon::osd::run(&args, osd.wait_for_disk),

@@ -2,6 +2,7 @@
 //! D1: a panic in any thread ends the process, however it was built: a daemon never goes on with a part of itself dead.
 
 pub mod api;
+pub mod csi;
 pub mod gateway;
 mod log;
 pub mod mds;

@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Setup", &["up", "down", "init", "join"]),
     ("Volumes", &["volume", "snapshot", "pool", "qos", "job", "bin", "wipe", "backup"]),
     ("Monitoring", &["status", "health", "events", "df", "top", "perf", "metrics", "attach", "iscsi"]),
-    ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "config", "upgrade"]),
+    ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "csi", "config", "upgrade"]),
     ("Placement and repair", &["balance", "explain", "what-if", "scrub"]),
     ("Security", &["audit", "data-path", "identity"]),
     ("Tools", &["doctor", "support-bundle", "completion", "chaos"]),
@@ -22,9 +22,9 @@ const GROUPS: [(&str, &[&str]); 7] = [
 const EXAMPLES: &str = include_str!("examples.txt");
 const EXAMPLES_SHOWN: usize = 3;
 
-const WITHOUT_CLUSTER: [&str; 9] =
-    ["init", "join", "api", "completion", "chaos", "chaos sim", "osd inspect", "osd fsck", "osd survey"];
-const WITHOUT_JSON: [&str; 2] = ["api", "completion"];
+const WITHOUT_CLUSTER: [&str; 10] =
+    ["init", "join", "api", "csi", "completion", "chaos", "chaos sim", "osd inspect", "osd fsck", "osd survey"];
+const WITHOUT_JSON: [&str; 3] = ["api", "csi", "completion"];
 
 const EXIT_STATUSES: [(&str, &str); 4] = [
     ("0", "The command succeeded"),
@@ -38,7 +38,7 @@ const ENVIRONMENT: [(&str, &str); 10] = [
     ("ASHLAR_CREDENTIALS", "Credentials file to use instead of the one in the cluster directory"),
     ("ASHLAR_API", "If 1, volume and snapshot commands use the volume API unless --cluster is given"),
     ("ASHLAR_LOG_*", "Defaults for the --log-* options of daemons, including those that `ashlar up` starts"),
-    ("OS_*", "OpenStack credentials for --api, as set by an openrc file"),
+    ("OS_*", "OpenStack credentials for --api and the CSI controller, as set by an openrc file"),
     ("AWS_*", "Endpoint and credentials of an S3 backup repository"),
     ("http_proxy, https_proxy, no_proxy", "Proxy settings for an S3 backup repository"),
     ("TMPDIR", "Directory in which imported images are unpacked [default: /var/tmp]"),

@@ -2,6 +2,7 @@
 //! Nothing here knows a cluster's folder or its metadata service. Why there are two ways: docs/tenants.md.
 
 mod attach;
+mod blocking;
 mod error;
 mod http;
 mod openrc;
@@ -11,6 +12,7 @@ mod snapshot;
 mod volume;
 mod way;
 
+pub use blocking::BlockingSession;
 pub use error::TenantError;
 pub use way::{OFFERED, is_chosen};
 

@@ -5,7 +5,7 @@ use super::http::{Answer, Http};
 use super::openrc::Openrc;
 use hyper::{Method, StatusCode};
 use serde_json::Value;
-use std::cell::RefCell;
+use std::sync::Mutex;
 
 /// The first in which attached volumes are extended and have snapshots taken without more ado, as on the direct way.
 const MICROVERSION: &str = "volume 3.66";
@@ -15,7 +15,8 @@ pub struct Session {
     identity: Http,
     credentials: Value,
     api: Http,
-    token: RefCell<String>,
+    token: Mutex<String>,
+    pub project_id: String,
 }
 
 impl Session {
@@ -25,7 +26,8 @@ impl Session {
         let credentials = openrc.sign_in()?;
         let (token, told) = sign_in(&identity, &credentials).await?;
         let api = Http::new(openrc.endpoint(&told["token"]["catalog"])?, authorities)?;
-        Ok(Session { identity, credentials, api, token: RefCell::new(token) })
+        let project_id = told["token"]["project"]["id"].as_str().unwrap_or_default().to_owned();
+        Ok(Session { identity, credentials, api, token: Mutex::new(token), project_id })
     }
 
     pub async fn get(&self, path: &str) -> Result<Value, TenantError> {
@@ -57,12 +59,12 @@ impl Session {
     }
 
     /// What got no answer is not sent again: it may have been done.
-    async fn ask(&self, method: Method, path: &str, body: &Value) -> Result<Value, TenantError> {
+    pub async fn ask(&self, method: Method, path: &str, body: &Value) -> Result<Value, TenantError> {
         let mut answer = self.send(&method, path, body).await?;
         // A long wait outlasts a token.
         if answer.status == StatusCode::UNAUTHORIZED {
             let (token, _) = sign_in(&self.identity, &self.credentials).await?;
-            self.token.replace(token);
+            *self.token.lock().expect("not poisoned") = token;
             answer = self.send(&method, path, body).await?;
         }
         match answer.status.is_success() {
@@ -72,7 +74,7 @@ impl Session {
     }
 
     async fn send(&self, method: &Method, path: &str, body: &Value) -> Result<Answer, TenantError> {
-        let token = self.token.borrow().clone();
+        let token = self.token.lock().expect("not poisoned").clone();
         let headers = [("x-auth-token", token.as_str()), ("openstack-api-version", MICROVERSION)];
         self.api.send(method, path, &headers, body).await
     }
