@@ -46,6 +46,7 @@ PACKAGING = Files(paths=("packaging/", "integrations/", ".ci/installation/", "RE
 HEALTH = Files(paths=("health/src/", "metrics/src/", "mds/core/src/node/", "mds/daemon/src/"))
 MONITORING = Files(paths=("integrations/prometheus/", "integrations/grafana/", ".ci/monitoring/", ".ci/isolation"))
 DASHBOARD = Files(paths=("dashboard/", "admin-api/openapi.json", ".ci/dashboard"))
+CHART = PRODUCT.plus(".ci/chart", ".ci/isolation", "integrations/kubernetes/")
 MANUAL = PRODUCT.plus(".ci/manual/", ".ci/isolation", "README.md", "docs/")
 
 PLANTS = "binary_id(ashlar-chaos::plants)"
@@ -194,6 +195,7 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             inputs=PROCESS_TESTS,
         ),
         Step("manual-commands", gate, "the manual's commands", (".ci/manual/run", "commands"), inputs=MANUAL),
+        Step("chart", gate, "the Helm chart", (".ci/chart",), inputs=CHART),
         Step("flows", gate, "OpenStack's clients", (".ci/openstack", "--only", "flows"), inputs=OPENSTACK),
         Step(
             "simulator-tests",

@@ -1,0 +1,11 @@
+{{- if and .Values.storageCapacity (empty .Values.zones) }}
+{{- fail "storageCapacity needs zones, because Kubernetes tracks capacity by topology" }}
+{{- end }}
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: csi.ashlar.io
+spec:
+  attachRequired: true
+  fsGroupPolicy: File
+  storageCapacity: {{ .Values.storageCapacity }}
