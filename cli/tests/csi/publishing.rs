@@ -1,0 +1,71 @@
+//! Which nodes can write to a volume.
+
+use crate::cloud::Cloud;
+use crate::initiator::Initiator;
+use crate::plugin::*;
+use ashlar_csi::proto::{CreateVolumeRequest, Mode};
+use serde_json::json;
+use tonic::Code::*;
+
+#[test]
+fn a_fenced_node_cannot_write_on_any_path_even_when_the_volume_returns_to_it() {
+    let cloud = Cloud::up("2");
+    let plugin = cloud.plugin();
+    let id = plugin.volume(claim("a"));
+    let old = plugin.publish(&id, NODE_A).unwrap();
+    assert_eq!(plugin.publish(&id, NODE_A).unwrap().chap_secret, old.chap_secret);
+    let refusal = plugin.publish(&id, NODE_B).unwrap_err();
+    assert!(refusal.code() == FailedPrecondition && refusal.message().contains(NODE_A), "{refusal}");
+    plugin.unpublish(&id, NODE_B).unwrap();
+    let mut paths = [0, 1].map(|path| Initiator::log_in(&old, path).unwrap());
+    paths.iter_mut().for_each(|path| path.write(1));
+    let late_writes = paths.each_mut().map(|path| path.begin_write(3));
+
+    plugin.unpublish(&id, NODE_A).unwrap();
+    let mut successor = Initiator::open(&plugin.publish(&id, NODE_B).unwrap());
+    assert_eq!(successor.read(), 1);
+    successor.write(2);
+    assert_eq!(late_writes.map(|finish| finish()), [false; 2]);
+    assert!(!paths.iter_mut().any(|path| path.can_write(3)));
+    plugin.unpublish(&id, NODE_A).unwrap();
+    assert_eq!(successor.read(), 2);
+
+    plugin.unpublish(&id, NODE_B).unwrap();
+    let new = plugin.publish(&id, NODE_A).unwrap();
+    assert!((0..2).all(|path| Initiator::log_in(&old, path).is_err()));
+    assert_eq!(Initiator::open(&new).read(), 2);
+}
+
+#[test]
+fn access_modes_are_enforced() {
+    let cloud = Cloud::up("1");
+    cloud.add_type("shared", json!({"multiattach": "<is> True"}));
+    let plugin = cloud.plugin();
+    let id = plugin.volume(CreateVolumeRequest { parameters: map("type", "shared"), ..claim("a") });
+    let share = |node| Initiator::open(&plugin.publish_as(&id, node, Mode::MultiNodeMultiWriter, false).unwrap());
+    let [mut a, mut b] = [NODE_A, NODE_B].map(share);
+    a.write(1);
+    plugin.unpublish(&id, NODE_A).unwrap();
+    assert!(!a.can_write(2));
+    assert_eq!(b.read(), 1);
+    b.write(3);
+    assert_eq!(plugin.get(&id).unwrap().status.unwrap().published_node_ids, [NODE_B]);
+    assert_eq!(code(plugin.publish(&id, NODE_A)), FailedPrecondition);
+    assert_eq!(code(plugin.delete(&id)), FailedPrecondition);
+
+    plugin.unpublish(&id, "").unwrap();
+    let mut reader = Initiator::open(&plugin.publish_as(&id, NODE_A, Mode::SingleNodeWriter, true).unwrap());
+    assert!(!reader.can_write(4));
+    assert_eq!(reader.read(), 3);
+    for (volume, node, expected) in [
+        (&*id, NODE_A, AlreadyExists),
+        (&id, "unknown", NotFound),
+        (&id, "", InvalidArgument),
+        (ABSENT, NODE_A, NotFound),
+        ("", NODE_A, InvalidArgument),
+    ] {
+        assert_eq!(code(plugin.publish(volume, node)), expected, "{volume} {node}");
+    }
+    assert_eq!(["", ABSENT].map(|id| code(plugin.unpublish(id, NODE_A))), [InvalidArgument, Ok]);
+    assert_eq!(cloud.count("attachments"), 1);
+}

@@ -1,0 +1,153 @@
+//! Creating, listing, expanding and deleting volumes.
+
+use crate::cloud::{Cloud, id};
+use crate::plugin::*;
+use crate::support::cluster::kill;
+use crate::support::tools::wait_until;
+use ashlar_csi::proto::*;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tonic::Code::*;
+
+fn sized(required: i64, limit: i64) -> CreateVolumeRequest {
+    CreateVolumeRequest { capacity_range: range(required, limit), ..claim("a") }
+}
+
+fn with(key: &str, value: &str) -> CreateVolumeRequest {
+    CreateVolumeRequest { parameters: map(key, value), ..claim("a") }
+}
+
+fn used_as(capability: VolumeCapability) -> CreateVolumeRequest {
+    CreateVolumeRequest { volume_capabilities: vec![capability], ..claim("a") }
+}
+
+fn in_zones(zones: &[&str]) -> CreateVolumeRequest {
+    let requisite = zones.iter().copied().map(Topology::of_zone).collect();
+    CreateVolumeRequest {
+        accessibility_requirements: Some(TopologyRequirement { requisite, preferred: vec![] }),
+        ..claim("a")
+    }
+}
+
+#[test]
+fn bad_requests_get_the_specified_codes_and_create_nothing() {
+    let cloud = Cloud::up("1");
+    cloud.set_quotas(json!({"gigabytes": 5, "per_volume_gigabytes": 8}));
+    cloud.add_type("nowhere", json!({"volume_backend_name": "none"}));
+    let encryption =
+        json!({"provider": "luks", "control_location": "front-end", "cipher": "aes-xts-plain64", "key_size": 256});
+    cloud.admin(
+        &format!("POST /v3/types/{}/encryption", cloud.add_type("luks", json!({}))),
+        json!({"encryption": encryption}),
+    );
+    let plugin = cloud.plugin();
+    let ntfs = Some(MountVolume { fs_type: "ntfs".into(), mount_flags: vec![] });
+    for (request, expected) in [
+        (claim(""), InvalidArgument),
+        (claim(&"x".repeat(129)), InvalidArgument),
+        (CreateVolumeRequest { volume_capabilities: vec![], ..claim("a") }, InvalidArgument),
+        (CreateVolumeRequest { mutable_parameters: map("iops", "1"), ..claim("a") }, InvalidArgument),
+        (used_as(VolumeCapability::default()), InvalidArgument),
+        (used_as(block(Mode::MultiNodeMultiWriter)), InvalidArgument),
+        (used_as(VolumeCapability { block: None, mount: ntfs, ..block(Mode::SingleNodeWriter) }), InvalidArgument),
+        (with("tpye", "fast"), InvalidArgument),
+        (with("type", "unknown"), InvalidArgument),
+        (with("type", "luks"), InvalidArgument),
+        (with("type", "nowhere"), ResourceExhausted),
+        (sized(-1, 0), InvalidArgument),
+        (sized(2 * GIB, GIB), InvalidArgument),
+        (sized(1, 4096), OutOfRange),
+        (sized(i64::MAX, 0), OutOfRange),
+        (sized(9 * GIB, 0), OutOfRange),
+        (sized(6 * GIB, 0), ResourceExhausted),
+        (in_zones(&["moon"]), ResourceExhausted),
+        (from_snapshot("a", ABSENT), NotFound),
+        (from_volume("a", "detail"), NotFound),
+    ] {
+        assert_eq!(code(plugin.create(request.clone())), expected, "{request:?}");
+    }
+    cloud.assert_empty();
+
+    let volume = plugin.create(in_zones(&["moon", "nova"])).unwrap();
+    assert_eq!(volume.accessible_topology, [Topology::of_zone("nova")]);
+    assert_eq!(plugin.create(with("csi.storage.k8s.io/pvc/name", "db")).unwrap(), volume);
+    for request in [
+        sized(2 * GIB, 0),
+        with("type", "nowhere"),
+        in_zones(&["moon"]),
+        from_volume("a", ABSENT),
+        used_as(block(Mode::MultiNodeMultiWriter)),
+    ] {
+        assert_eq!(code(plugin.create(request.clone())), AlreadyExists, "{request:?}");
+    }
+    let id = &volume.volume_id;
+    assert_eq!([GIB + 1, GIB].map(|bytes| plugin.expand(id, range(bytes, 0)).unwrap()), [2 * GIB; 2]);
+    let refused = [None, range(GIB, GIB), range(6 * GIB, 0)].map(|range| code(plugin.expand(id, range)));
+    assert_eq!(refused, [InvalidArgument, OutOfRange, ResourceExhausted]);
+    assert_eq!(code(plugin.expand(ABSENT, range(GIB, 0))), NotFound);
+    for (mode, is_confirmed) in [(Mode::SingleNodeSingleWriter, true), (Mode::MultiNodeMultiWriter, false)] {
+        let request = ValidateVolumeCapabilitiesRequest {
+            volume_id: id.clone(),
+            volume_capabilities: vec![block(mode)],
+            ..Default::default()
+        };
+        let response = plugin.controller(async |c| c.validate_volume_capabilities(request).await).unwrap();
+        assert_eq!(response.confirmed.is_some(), is_confirmed);
+    }
+    assert_eq!(["", "none", id, id].map(|id| code(plugin.delete(id))), [InvalidArgument, Ok, Ok, Ok]);
+    cloud.assert_empty();
+
+    kill(cloud.cluster.pid("api").unwrap());
+    assert_eq!([code(plugin.delete(id)), code(plugin.unpublish(id, NODE_A))], [Unavailable; 2]);
+}
+
+#[test]
+fn lists_are_paged_and_confined_to_the_project() {
+    let cloud = Cloud::up("1");
+    let foreign = id(&cloud.admin("POST /v3/volumes", json!({"volume": {"size": 1, "name": "a"}}))["volume"]);
+    let plugin = cloud.plugin();
+    assert_eq!(code(plugin.get(&foreign)), NotFound);
+    let names = ["a", " a", "ü &b=%+", "123", "'q'", &"x".repeat(128)];
+    let mut ids = names.map(|name| plugin.volume(claim(name)));
+    assert_eq!(names.map(|name| plugin.volume(claim(name))), ids);
+    ids.sort();
+    let list = |token: &str| {
+        let request = ListVolumesRequest { max_entries: 3, starting_token: token.into() };
+        plugin.controller(async |c| c.list_volumes(request).await)
+    };
+    assert_eq!(code(list("invalid-token")), Aborted);
+    let first = list("").unwrap();
+    plugin.delete(&ids[3]).unwrap();
+    let second = list(&first.next_token).unwrap();
+    assert_eq!(second.next_token, "");
+    let listed = first.entries.into_iter().chain(second.entries).map(|entry| entry.volume.unwrap().volume_id);
+    assert_eq!(Vec::from_iter(listed), [&ids[..3], &ids[4..]].concat());
+}
+
+#[test]
+fn the_type_decides_qos_and_capacity_and_a_failed_volume_is_kept() {
+    let cloud = Cloud::up("1");
+    let gold = cloud.add_type("gold", json!({}));
+    let qos = cloud.admin("POST /v3/qos-specs", json!({"qos_specs": {"name": "gold", "total_iops_sec": "54321"}}));
+    cloud.admin(&format!("GET /v3/qos-specs/{}/associate?vol_type_id={gold}", id(&qos["qos_specs"])), Value::Null);
+    cloud.set_quotas(json!({"gigabytes": 10, "gigabytes_gold": 4}));
+    let plugin = cloud.plugin();
+    let id = plugin.volume(with("type", "gold"));
+    wait_until("no limit", Duration::from_secs(60), || {
+        let shown = cloud.cluster.json(&["qos", "show", &format!("volume-{id}")]).to_string();
+        shown.contains(":54321").then_some(()).ok_or(shown)
+    });
+    for (name, zone, gib) in [("gold", "nova", 3), ("__DEFAULT__", "nova", 9), ("gold", "moon", 0)] {
+        let request = GetCapacityRequest {
+            parameters: map("type", name),
+            accessible_topology: Some(Topology::of_zone(zone)),
+            volume_capabilities: vec![block(Mode::Unknown)],
+        };
+        assert_eq!(plugin.controller(async |c| c.get_capacity(request).await).unwrap().available_capacity, gib * GIB);
+    }
+    let is_abnormal = || plugin.get(&id).unwrap().status.unwrap().volume_condition.unwrap().abnormal;
+    assert!(!is_abnormal());
+    cloud.admin(&format!("POST /v3/volumes/{id}/action"), json!({"os-reset_status": {"status": "error"}}));
+    assert_eq!(plugin.volume(with("type", "gold")), id);
+    assert!(is_abnormal());
+}
