@@ -48,7 +48,9 @@ impl Controller {
         let attachment = match own.pop() {
             Some(own) if own.attachment.attach_mode == mode => own.attachment,
             Some(_) => {
-                return Err(Status::already_exists(format!("volume {id} is published to this node, but not as {mode}")));
+                return Err(Status::already_exists(format!(
+                    "volume {id} is published to this node, but not as {mode}"
+                )));
             }
             None => self.attach(id, node, mode)?,
         };
