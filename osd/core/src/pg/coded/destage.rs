@@ -1,5 +1,5 @@
 //! The primary turns dirty rows into new generations of their stripes, one round at a time in each PG: chunks that have gone cold, at the pace of
-//! recovery (C4 in pace.rs); the fullest, at once, when the overlay is half full. Writes that would add to a full overlay wait.
+//! recovery (C4 in pace.rs); the fullest, at once, when the overlay is nearly full. Writes that would add to a full overlay wait.
 //!
 //! D1: from before the chunk's index is read until the round's record is in its chain, nothing else is under way on it. So the record holds exactly what
 //!     the chunk holds, and changes nothing that anybody reads: reads don't wait for it, and it may be of a frozen layer.
@@ -22,10 +22,10 @@ use crate::store::Store;
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::erasure::Code;
-use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Duration, Epoch, Tick, Version};
+use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Duration, Epoch, Tick, Version};
 use ashlar_wire::{Change, Coded, Content, Entry, IoKind, WriteMeta};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A chunk that a push, a merge or a scrub has is looked at again after this time.
 const BUSY_AGAIN: Duration = Duration::from_millis(50);
@@ -140,7 +140,7 @@ impl Pg {
         }
         let cold_at = env.now + env.config.destage_after;
         destage.overlay.on_write(chunk, change, cold_at);
-        let is_pressed = destage.overlay.movable_blocks() > env.overlay_blocks_max / 2;
+        let is_pressed = destage.overlay.is_nearly_full(env.overlay_blocks_max);
         let at = if is_pressed && destage.round.is_none() { env.now } else { cold_at };
         if !destage.overlay.is_empty() && (destage.wake_at <= env.now || at < destage.wake_at) {
             destage.wake_at = at;
@@ -189,7 +189,7 @@ impl Pg {
             if primary.merges.is_waiting() {
                 return Err(Some(now + BUSY_AGAIN));
             }
-            let chunk = if destage.overlay.movable_blocks() > env.overlay_blocks_max / 2 {
+            let chunk = if destage.overlay.is_nearly_full(env.overlay_blocks_max) {
                 let due = destage.overlay.coldest(now).ok().filter(|_| destage.rounds.is_multiple_of(DUE_EVERY));
                 due.or_else(|| destage.overlay.fullest(is_free)).ok_or(Some(now + BUSY_AGAIN))?
             } else {
@@ -230,7 +230,7 @@ impl Pg {
         let (since, stage, awaited, read) = (env.now, Stage::Draining, BTreeSet::new(), Vec::new());
         primary.destage.rounds += 1;
         primary.destage.booked.take_if(|booked| *booked <= env.now);
-        let is_paced = lower.is_none() && primary.destage.overlay.movable_blocks() <= env.overlay_blocks_max / 2;
+        let is_paced = lower.is_none() && !primary.destage.overlay.is_nearly_full(env.overlay_blocks_max);
         if is_paced {
             env.perf.on_push(env.now);
         }
@@ -351,17 +351,13 @@ impl Pg {
         let (pg, Some(scheme)) = (self.id, self.scheme.clone()) else { return };
         let Some(Destage { round: Some(round), overlay, .. }) = self.destage() else { return };
         // D1: each block has one source, which is as it was planned.
-        let mut data: BTreeMap<BlockIndex, (Crc, &Bytes)> = BTreeMap::new();
-        for outcome in read {
-            let blocks = outcome.range.iter().zip(&outcome.states).zip(&outcome.data).filter(|(_, d)| !d.is_empty());
-            for (block, found) in blocks.filter_map(|((block, state), bytes)| Some((block, (state.crc?, bytes)))) {
-                let earlier = data.insert(block, found);
-                assert!(earlier.is_none(), "D1: {block:?} of {} was read from two layers", round.chunk);
-            }
-        }
+        let data_of = |(block, source): &(BlockIndex, Source)| {
+            let outcome = read.iter().find(|outcome| *source == Source::Data(outcome.chunk))?;
+            let data = &outcome.data[usize::from(block.0 - outcome.range.first().0)];
+            outcome.state(*block).crc.filter(|_| !data.is_empty()).map(|crc| (crc, &data[..]))
+        };
         let planned = plan.rows.len();
-        let is_there =
-            |(block, source): &(BlockIndex, Source)| !matches!(source, Source::Data(_)) || data.contains_key(block);
+        let is_there = |block: &(BlockIndex, Source)| !matches!(block.1, Source::Data(_)) || data_of(block).is_some();
         plan.rows.retain(|row| row.blocks.iter().all(is_there));
         round.has_unreadable = plan.rows.len() < planned;
         if round.has_unreadable && !overlay.is_stuck(round.chunk) {
@@ -374,12 +370,14 @@ impl Pg {
         if round.has_unreadable && plan.rows.is_empty() {
             return self.fail_round(UNREADABLE_AGAIN, env);
         }
-        let (mut encoder, mut blocks) = (Encoder::new(&scheme, plan.rows.len().min(data.len())), Vec::new());
+        let filled = plan.rows.iter().filter(|row| row.has_data()).count();
+        let mut encoder = Encoder::new(&scheme, filled);
+        let mut blocks = Vec::with_capacity(filled * usize::from(scheme.code().data()));
         for row in &plan.rows {
-            encoder.add(row.row, row.blocks.iter().map(|(block, _)| data.get(block).map(|(crc, d)| (*crc, &d[..]))));
-            blocks.extend(row.blocks.iter().filter(|(_, source)| *source != Source::Nothing).map(|(at, _)| Entry {
-                at: *at,
-                content: data.get(at).map_or(Content::Zero, |(crc, _)| Content::Striped(*crc)),
+            encoder.add(row.row, row.blocks.iter().map(data_of));
+            blocks.extend(row.blocks.iter().filter(|(_, source)| *source != Source::Nothing).map(|block| Entry {
+                at: block.0,
+                content: data_of(block).map_or(Content::Zero, |(crc, _)| Content::Striped(crc)),
             }));
         }
         let mut shards = encoder.finish();

@@ -63,6 +63,12 @@ impl Overlay {
         self.blocks - self.stuck_blocks
     }
 
+    /// Whether chunks must be destaged before they are cold. A later start gives each round more blocks and fuller rows.
+    /// The rest of the quota takes the writes that arrive during a round.
+    pub(super) fn is_nearly_full(&self, quota: u64) -> bool {
+        self.movable_blocks() > quota * 3 / 4
+    }
+
     pub(super) fn is_dirty(&self, chunk: ChunkId) -> bool {
         self.chunks.contains_key(&chunk)
     }
@@ -220,6 +226,19 @@ mod tests {
         }
         assert_eq!(overlay.coldest(Tick(15)), Err(Some(Tick(20))));
         assert_eq!(overlay.coldest(Tick(40)), Ok(chunk(1)));
+    }
+
+    #[test]
+    fn destaging_starts_before_writes_have_to_wait() {
+        for quota in [16, 17, 1000] {
+            let mut overlay = Overlay::default();
+            overlay.on_write(chunk(0), &write(0, quota * 2 / 3), Tick(1));
+            assert!(!overlay.is_nearly_full(quota.into()));
+            overlay.on_write(chunk(0), &write(0, quota - 1), Tick(1));
+            assert!(overlay.is_nearly_full(quota.into()));
+            overlay.set_stuck(chunk(0), Tick(50));
+            assert!(!overlay.is_nearly_full(quota.into()));
+        }
     }
 
     #[test]

@@ -67,7 +67,7 @@ pub(super) struct RowPlan {
 }
 
 impl RowPlan {
-    fn has_data(&self) -> bool {
+    pub(super) fn has_data(&self) -> bool {
         self.blocks.iter().any(|(_, source)| matches!(source, Source::Data(_)))
     }
 }
@@ -106,15 +106,17 @@ pub(super) fn destage(code: Code, index: &Index, misfits: &BTreeSet<Row>, order:
         return Plan { rows: empty, is_all: filled.is_empty() };
     }
     let most = ROUND_BLOCKS / usize::from(code.data());
-    let is_all = filled.len() <= most;
+    if filled.len() <= most {
+        return Plan { rows: filled, is_all: true };
+    }
     let overlay_of = |row| index.row(code, row).iter().filter(|(_, content)| content.is_overlay()).count();
     match order {
-        Order::Fullest => filled.sort_by_key(|plan| Reverse(overlay_of(plan.row))),
+        Order::Fullest => filled.sort_by_cached_key(|plan| Reverse(overlay_of(plan.row))),
         Order::From(first) => filled.sort_by_key(|plan| plan.row < first),
     }
     filled.truncate(most);
     filled.sort_by_key(|plan| plan.row);
-    Plan { rows: filled, is_all }
+    Plan { rows: filled, is_all: false }
 }
 
 /// The rows that keep `lower` from being merged into `upper`.

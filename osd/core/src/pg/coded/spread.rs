@@ -11,6 +11,7 @@ use ashlar_types::erasure::Row;
 use ashlar_types::{BLOCK_BYTES, BlockRange, Crc, OsdId, aligned_payload};
 use ashlar_wire::{Change, Coded, Content, Entry, WriteMeta};
 use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 const BLOCK: usize = BLOCK_BYTES as usize;
@@ -48,7 +49,7 @@ impl<'a> Encoder<'a> {
     pub(super) fn add<'b>(&mut self, row: Row, blocks: impl Iterator<Item = Option<(Crc, &'b [u8])>>) {
         let (data, parity) = self.shards.split_at_mut(self.scheme.code().data().into());
         let entry = |crc: Option<Crc>| Entry { at: row.slot(), content: crc.map_or(Content::Zero, Content::Here) };
-        let (mut inputs, mut has_data) = (Vec::with_capacity(data.len()), false);
+        let (mut inputs, mut has_data) = (SmallVec::<[&[u8]; 16]>::new(), false);
         for ((entries, payload), block) in data.iter_mut().zip(blocks.chain(std::iter::repeat(None))) {
             entries.push(entry(block.map(|(crc, _)| crc)));
             payload.extend_from_slice(block.map_or(&[], |(_, bytes)| bytes));
@@ -58,13 +59,14 @@ impl<'a> Encoder<'a> {
         if !has_data {
             return parity.iter_mut().for_each(|(entries, _)| entries.push(entry(None)));
         }
-        let mut outputs = Vec::with_capacity(parity.len());
+        let mut outputs = SmallVec::<[&mut [u8]; 4]>::new();
         for (_, payload) in parity.iter_mut() {
             let at = payload.len();
             payload.resize(at + BLOCK, 0);
             outputs.push(&mut payload[at..]);
         }
         self.scheme.codec.encode(&inputs, &mut outputs);
+        drop(outputs);
         for (entries, payload) in parity {
             entries.push(entry(Some(Crc::of(&payload[payload.len() - BLOCK..]))));
         }
@@ -80,7 +82,7 @@ impl<'a> Encoder<'a> {
 pub(in crate::pg) struct Spread {
     scheme: Arc<Scheme>,
     /// They get the overlay's entries without its data. Everybody else is a holder, also who joins later (EC1).
-    bystanders: Vec<OsdId>,
+    bystanders: SmallVec<[OsdId; 8]>,
     shards: Shards,
 }
 
@@ -100,7 +102,8 @@ impl Spread {
         let (entries, shards) = self.shards.0.get(position).cloned().unwrap_or_default();
         coded.shards = entries;
         let overlay = if is_holder { payload.clone() } else { Bytes::new() };
-        (WriteMeta { change: Change::Coded(coded), ..*write }, join_pieces(vec![overlay, shards]))
+        let payload = if shards.is_empty() { overlay } else { join_pieces(vec![overlay, shards]) };
+        (WriteMeta { change: Change::Coded(coded), ..*write }, payload)
     }
 }
 
@@ -151,7 +154,7 @@ impl Pg {
         assert!(self.config.in_sync.len() >= code.data().into(), "EC1: {:?} of {code}", self.config);
         let others = self.config.in_sync.iter().copied().filter(|member| *member != me);
         let count = self.config.in_sync.len() - 1;
-        let mut bystanders: Vec<OsdId> =
+        let mut bystanders: SmallVec<[OsdId; 8]> =
             others.cycle().skip(write.chunk.index.0 as usize % count).take(count).collect();
         let bit = |block| 1u32 << code.locate(block).1;
         let kept: u32 = match &write.change {
