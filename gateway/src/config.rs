@@ -51,9 +51,6 @@ pub struct GatewayConfig {
     /// Threads that serve volumes, 1 to 1024. Default: one for each CPU that the process may use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub io_threads: Option<usize>,
-    /// Microseconds for which a busy I/O thread polls before it sleeps, at most 200; 0 turns polling off. Default 50.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub busy_poll_us: Option<u64>,
     /// Where to serve Prometheus metrics: `IP:PORT`, `IP:FIRST-LAST` or `off`. Default: a free port on loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics_listen: Option<String>,
@@ -164,7 +161,6 @@ fn default_connections() -> usize {
 
 impl GatewayConfig {
     pub const CONNECTIONS_DEFAULT: usize = 4096;
-    pub const BUSY_POLL_US_DEFAULT: u64 = 50;
 
     pub fn is_tls_on_socket(&self) -> bool {
         self.nbd_tls.as_ref().is_some_and(|tls| tls.unix)
@@ -209,9 +205,6 @@ impl GatewayConfig {
         if self.io_threads.is_some_and(|threads| !(1..=1024).contains(&threads)) {
             return Err("io_threads: must be from 1 to 1024".to_owned());
         }
-        if self.busy_poll_us.is_some_and(|span| span > 200) {
-            return Err("busy_poll_us: must be at most 200".to_owned());
-        }
         ashlar_metrics::check_listen(self.metrics_listen.as_deref())?;
         if self.metrics_volumes_max.is_some_and(|volumes| volumes > 10_000) {
             return Err("metrics_volumes_max: must be at most 10000".to_owned());
@@ -244,7 +237,6 @@ mod tests {
             clone_cache_bytes: None,
             jobs_max: None,
             io_threads: None,
-            busy_poll_us: None,
             metrics_listen: None,
             metrics_volumes_max: None,
         }
@@ -304,7 +296,6 @@ mod tests {
         assert!(refused(|c| c.clone_cache_bytes = Some(u64::MAX)).starts_with("clone_cache_bytes:"));
         assert!(refused(|c| c.io_threads = Some(0)).starts_with("io_threads:"));
         assert!(refused(|c| c.io_threads = Some(1025)).starts_with("io_threads:"));
-        assert!(refused(|c| c.busy_poll_us = Some(201)).starts_with("busy_poll_us:"));
         assert!(refused(|c| c.jobs_max = Some(65)).starts_with("jobs_max:"));
         assert!(refused(|c| c.metrics_volumes_max = Some(10_001)).starts_with("metrics_volumes_max:"));
     }

@@ -260,8 +260,7 @@ async fn heartbeat(config: &GatewayConfig, control: &ControlClient) {
 
 fn io_threads(config: &GatewayConfig) -> IoThreads {
     let cpus = std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
-    let busy_poll = Duration::from_micros(config.busy_poll_us.unwrap_or(GatewayConfig::BUSY_POLL_US_DEFAULT));
-    IoThreads::new(config.io_threads.and_then(NonZeroUsize::new).unwrap_or(cpus), busy_poll)
+    IoThreads::new(config.io_threads.and_then(NonZeroUsize::new).unwrap_or(cpus))
 }
 
 /// Daemons may start in any order: waits for the metadata service as long as it takes.

@@ -184,7 +184,6 @@ mod tests {
             read_from: Some(ashlar_gateway::ReadFrom::Primary),
             jobs_max: Some(1),
             io_threads: Some(1),
-            busy_poll_us: Some(1),
             metrics_listen: Some("off".into()),
             metrics_volumes_max: Some(1),
         };

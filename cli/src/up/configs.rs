@@ -107,7 +107,6 @@ fn write_gateway(layout: &Layout, cluster: &ClusterFile, number: u8) -> Result<(
         clone_cache_bytes: None,
         jobs_max: None,
         io_threads: None,
-        busy_poll_us: None,
         metrics_listen: None,
         metrics_volumes_max: None,
     };

@@ -12,13 +12,12 @@ use std::time::Duration;
 const REQUESTS: u64 = 500;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Turns polling off, so that a thread sleeps between any two requests that it handles.
 fn start(io_threads: usize) -> Cluster {
     let cluster = Cluster::up(&["--osds", "1", "--gateways", "2"]);
     for gateway in ["gateway", "gateway.2"] {
         let path = cluster.dir().join(gateway).join("config.toml");
         let config = std::fs::read_to_string(&path).expect("ours");
-        std::fs::write(path, format!("io_threads = {io_threads}\nbusy_poll_us = 0\n{config}")).expect("ours");
+        std::fs::write(path, format!("io_threads = {io_threads}\n{config}")).expect("ours");
     }
     cluster.ok(&["gateway", "restart"]);
     cluster

@@ -6,7 +6,6 @@ use super::base::{BaseDisk, ReplyTo};
 use super::cluster::Cluster;
 use super::connection::{Connection, LinkError, Open};
 use super::same_host::{Stream, Target};
-use super::threads::note_work;
 use super::throttle::Throttle;
 use super::volume::{GrantedBy, Shared, request_stack};
 use crate::core::{ClientAction, ClientEvent, Delays, SessionProgress, VolumeClient};
@@ -229,7 +228,6 @@ impl Engine {
                     return completions.complete(request.tag, Err(BlockError::ShuttingDown));
                 }
                 request.tag = self.waiting.put(request.tag, completions);
-                note_work();
                 if self.throttle.limiter.is_unused() {
                     return self.step(ClientEvent::Submit(request));
                 }
@@ -476,10 +474,7 @@ impl Engine {
                 Some(base) => base.submit(op, ReplyTo::Clone { key, engine: self.own.clone() }),
                 None => unreachable!("who is granted a volume over a base opens the base first"),
             },
-            ClientAction::Complete(key, result) => {
-                self.waiting.complete(key, result);
-                note_work();
-            }
+            ClientAction::Complete(key, result) => self.waiting.complete(key, result),
             ClientAction::WantView => self.cluster.want_view(),
             ClientAction::Unreachable(osds) => self.cluster.report_unreachable(osds),
             ClientAction::WantStack => self.ask_for_stack(),

@@ -1,16 +1,11 @@
 //! A gateway's I/O threads. Each has its own runtime, and each volume stays on one of them together with its clients'
 //! connections, so that a request never waits for another thread to wake up.
 
-mod poller;
-
-pub(super) use poller::note_work;
-
 use ashlar_types::DiskName;
 use std::collections::BTreeMap;
 use std::io;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
-use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
@@ -18,7 +13,6 @@ use tokio::sync::oneshot;
 #[derive(Debug)]
 pub struct IoThreads {
     count: NonZeroUsize,
-    busy_poll: Duration,
     state: Mutex<State>,
 }
 
@@ -51,9 +45,8 @@ impl Placement {
 }
 
 impl IoThreads {
-    /// A busy thread polls for up to `busy_poll` before it sleeps; zero turns that off.
-    pub fn new(count: NonZeroUsize, busy_poll: Duration) -> IoThreads {
-        IoThreads { count, busy_poll, state: Mutex::default() }
+    pub fn new(count: NonZeroUsize) -> IoThreads {
+        IoThreads { count, state: Mutex::default() }
     }
 
     /// The volume's thread, or else the one with the fewest volumes.
@@ -63,7 +56,7 @@ impl IoThreads {
             return placement;
         }
         if threads.len() < self.count.get() && threads.iter().all(|thread| Arc::strong_count(thread) > 1) {
-            match Thread::start(threads.len(), self.busy_poll) {
+            match Thread::start(threads.len()) {
                 Ok(thread) => threads.push(Arc::new(thread)),
                 Err(error) => tracing::warn!(volume = %name, %error, "cannot start an I/O thread; sharing another one"),
             }
@@ -79,20 +72,17 @@ impl IoThreads {
 }
 
 impl Thread {
-    fn start(number: usize, busy_poll: Duration) -> io::Result<Thread> {
+    fn start(number: usize) -> io::Result<Thread> {
         let (stop, stopped) = oneshot::channel();
         // The thread comes first: if it failed to start, dropping its runtime inside the caller's would panic.
         let (send, receive) = mpsc::channel::<Runtime>();
         std::thread::Builder::new().name(format!("ashlar-io-{number}")).spawn(move || {
             if let Ok(runtime) = receive.recv() {
-                runtime.block_on(async {
-                    poller::start(busy_poll).await;
-                    // Only ever closed.
-                    let _ = stopped.await;
-                });
+                // It returns when the sender is dropped.
+                let _ = runtime.block_on(stopped);
             }
         })?;
-        let runtime = Builder::new_current_thread().enable_all().on_thread_park(poller::before_sleep).build()?;
+        let runtime = Builder::new_current_thread().enable_all().build()?;
         let thread = Thread { runtime: runtime.handle().clone(), _stop: Some(stop) };
         send.send(runtime).expect("the thread waits for its runtime");
         Ok(thread)
@@ -106,7 +96,7 @@ mod tests {
     use std::thread::ThreadId;
 
     fn pool(count: usize) -> IoThreads {
-        IoThreads::new(count.try_into().expect("not zero"), Duration::ZERO)
+        IoThreads::new(count.try_into().expect("not zero"))
     }
 
     fn place(pool: &IoThreads, number: usize) -> Arc<Placement> {
