@@ -47,6 +47,7 @@ HEALTH = Files(paths=("health/src/", "metrics/src/", "mds/core/src/node/", "mds/
 MONITORING = Files(paths=("integrations/prometheus/", "integrations/grafana/", ".ci/monitoring/", ".ci/isolation"))
 DASHBOARD = Files(paths=("dashboard/", "admin-api/openapi.json", ".ci/dashboard"))
 CHART = PRODUCT.plus(".ci/chart", ".ci/isolation", "integrations/kubernetes/")
+CINDER = Files(paths=("integrations/cinder/", ".ci/cinder-driver/", ".ci/cloud/", "docs/cinder.md"))
 MANUAL = PRODUCT.plus(".ci/manual/", ".ci/isolation", "README.md", "docs/")
 
 PLANTS = "binary_id(ashlar-chaos::plants)"
@@ -283,6 +284,25 @@ def observability_steps(numbers: Numbers) -> list[Step]:
     ]
 
 
+def cinder_steps() -> list[Step]:
+    return [
+        Step(
+            f"cinder-{suite}",
+            Tier.HEAVY,
+            about,
+            (".ci/cinder-driver/run", suite),
+            inputs=PRODUCT.plus(*CINDER.paths, ".ci/isolation", ".ci/manual/"),
+            watches=watches,
+            seconds=seconds,
+            first_seconds=40,
+        )
+        for suite, about, watches, seconds in (
+            ("driver", "the driver's tests in a real Cinder", CINDER.plus("volume-api/src/"), 145),
+            ("tempest", "tempest through a real Cinder with the driver", CINDER, 290),
+        )
+    ]
+
+
 def heavy_steps(numbers: Numbers) -> list[Step]:
     heavy = Tier.HEAVY
     return [
@@ -330,6 +350,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             seconds=125,
         ),
         *observability_steps(numbers),
+        *cinder_steps(),
         *(
             Step(name, heavy, about, (".ci/openstack", "--only", name), {}, None, OPENSTACK, VOLUME_API, seconds)
             for name, about, seconds in (

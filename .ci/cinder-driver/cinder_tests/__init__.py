@@ -1,0 +1,1 @@
+"""Tests of the Cinder driver in a real Cinder."""

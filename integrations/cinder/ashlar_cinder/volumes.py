@@ -1,0 +1,89 @@
+"""Idempotent operations on volumes and snapshots."""
+
+import time
+
+from cinder import exception
+
+from .api import Api, AshlarError, Json
+from .profiles import Profile
+
+# The description of the volumes and snapshots that belong to Cinder. Unlike metadata, it can change in the same
+# request as a snapshot's name.
+MANAGED = "Managed by Cinder"
+# Gateways poll for a new size, and Cinder tells Nova to rescan as soon as the driver returns.
+GATEWAY_REFRESH_SECONDS = 3
+
+
+def create(api: Api, name: str, size: int, profile: Profile, **source: str) -> None:
+    api.volumes.ensure(name, description=MANAGED, size=size, volume_type=profile.ensure_type(api), **source)
+
+
+def delete(api: Api, name: str) -> None:
+    if volume := api.volumes.find(name):
+        # Cinder has deleted its own snapshots, so these were unmanaged in order to keep them.
+        if api.snapshots.search(volume_id=volume["id"]):
+            raise exception.VolumeIsBusy(volume_name=name)
+        disconnect_all(api, volume)
+        leave_group(api, volume)
+        api.volumes.delete(volume)
+
+
+def extend(api: Api, name: str, size: int) -> None:
+    volume = api.volumes.get(name)
+    if volume["size"] < size:
+        api.volumes.act(volume, "os-extend", new_size=size)
+        volume = api.volumes.settled(volume)
+    if volume["status"] == "error_extending":
+        # The data is intact, and Cinder records the failure in its own status.
+        api.volumes.act(volume, "os-reset_status", status="available")
+    if volume["size"] < size:
+        raise api.volumes.failure("extend", volume)
+    if volume["id"] in connected(api, volume_id=volume["id"]):
+        time.sleep(GATEWAY_REFRESH_SECONDS)
+
+
+def retype(api: Api, volume: Json, profile: Profile) -> None:
+    """Returns after the cutover if the pool changes. The cluster then moves the data in the background."""
+    wanted = profile.ensure_type(api)
+    if volume["volume_type"] != wanted:
+        leave_group(api, volume)
+        api.volumes.act(volume, "os-retype", new_type=wanted, migration_policy="on-demand")
+        volume = api.volumes.settled(volume)
+    if volume["volume_type"] != wanted:
+        raise api.volumes.failure("retype", volume)
+    if volume["os-vol-host-attr:host"] != host_of(profile.pool):
+        raise AshlarError(reason=f"volume {volume['name']} is not in pool {profile.pool}; run `ashlar volume migrate`")
+
+
+def revert(api: Api, name: str, snapshot: str) -> None:
+    volume = api.volumes.get(name)
+    # Cinder reverts only detached volumes, so any connection is stale.
+    disconnect_all(api, volume)
+    api.volumes.act(volume, "revert", snapshot_id=api.snapshots.get(snapshot)["id"])
+
+
+def create_snapshot(api: Api, name: str, volume: str) -> None:
+    api.snapshots.ensure(name, description=MANAGED, volume_id=api.volumes.get(volume)["id"])
+
+
+def delete_snapshot(api: Api, name: str) -> None:
+    if snapshot := api.snapshots.find(name):
+        api.snapshots.delete(snapshot)
+
+
+def connected(api: Api, **filters: str) -> set[str]:
+    """Returns the ids of the volumes that some host has access to."""
+    return {row["volume_id"] for row in api.rows("attachments", "attachments", **filters)}
+
+
+def disconnect_all(api: Api, volume: Json) -> None:
+    api.volumes.act(volume, "os-terminate_connection", connector=None)
+
+
+def leave_group(api: Api, volume: Json) -> None:
+    if volume["group_id"]:
+        api.groups.update({"id": volume["group_id"]}, remove_volumes=volume["id"])
+
+
+def host_of(pool: str) -> str:
+    return f"ashlar@{pool}#{pool}"
