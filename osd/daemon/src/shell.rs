@@ -32,7 +32,7 @@ use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, BusyPoll, ClusterId, Duration, OsdId, Revision, Tick};
 use host::Host;
 use keys::KeyedView;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -212,13 +212,15 @@ pub(crate) struct Shell<C> {
     ring: Ring<Tag>,
     now: Tick,
     /// By number; an inbound one's is its `ConnId`.
-    connections: HashMap<u64, Connection>,
+    connections: BTreeMap<u64, Box<Connection>>,
     last_key: u64,
     links: BTreeMap<OsdId, LinkState>,
     last_serial: u64,
     deadlines: BTreeSet<(Tick, u64)>,
     /// Connections with something new to send.
     touched: Vec<u64>,
+    /// Scratch space of [`Shell::answer`].
+    answered: Vec<u64>,
     queued_bytes: usize,
     admission: Admission,
     wake_at: Option<Tick>,
@@ -293,12 +295,13 @@ impl<C: Core> Shell<C> {
             shared: parts.shared,
             ring,
             now: clock::now(),
-            connections: HashMap::new(),
+            connections: BTreeMap::new(),
             last_key: 0,
             links: BTreeMap::new(),
             last_serial: 0,
             deadlines: BTreeSet::new(),
             touched: Vec::new(),
+            answered: Vec::new(),
             queued_bytes: 0,
             admission: Admission::default(),
             wake_at: None,

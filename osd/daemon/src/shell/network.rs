@@ -66,7 +66,7 @@ impl<C: Core> Shell<C> {
         self.last_key += 1;
         let key = self.last_key;
         let until = self.now + GREETING_TIME;
-        self.connections.insert(key, Connection::new(role, Arc::new(socket), tls, self.cluster, until));
+        self.connections.insert(key, Box::new(Connection::new(role, Arc::new(socket), tls, self.cluster, until)));
         self.deadlines.insert((until, key));
         self.shared.counters.connections_open.store(self.connections.len() as u64, Ordering::Relaxed);
         if let Role::Link(osd) = role {
@@ -198,17 +198,16 @@ impl<C: Core> Shell<C> {
 
     /// Starts the sends of [`Shell::flush_touched`] on the connections that others opened.
     pub(super) fn answer(&mut self) {
-        let mut touched = std::mem::take(&mut self.touched);
-        let is_inbound = |key: &u64| self.connections.get(key).is_some_and(|c| c.role == Role::Inbound);
-        let (mut inbound, others): (Vec<u64>, Vec<u64>) = touched.drain(..).partition(is_inbound);
-        self.touched = others;
-        if inbound.is_empty() {
-            return;
+        let mut inbound = std::mem::take(&mut self.answered);
+        let is_inbound = |key: &mut u64| self.connections.get(key).is_some_and(|c| c.role == Role::Inbound);
+        self.touched.sort_unstable();
+        self.touched.dedup();
+        inbound.extend(self.touched.extract_if(.., is_inbound));
+        if !inbound.is_empty() {
+            self.core.perf().on_answered(clock::now());
         }
-        self.core.perf().on_answered(clock::now());
-        inbound.sort_unstable();
-        inbound.dedup();
-        inbound.into_iter().for_each(|key| self.send(key));
+        inbound.drain(..).for_each(|key| self.send(key));
+        self.answered = inbound;
     }
 
     /// Starts a send for each connection that has something to say and none under way.
@@ -270,7 +269,7 @@ impl<C: Core> Shell<C> {
     }
 
     fn forget_if_over(&mut self, key: u64) {
-        if self.connections.get(&key).is_some_and(Connection::is_over) {
+        if self.connections.get(&key).is_some_and(|c| c.is_over()) {
             self.connections.remove(&key);
             self.shared.counters.connections_open.store(self.connections.len() as u64, Ordering::Relaxed);
         }
