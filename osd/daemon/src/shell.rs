@@ -12,6 +12,7 @@ mod network;
 mod perf;
 mod secure;
 mod storage;
+mod workload;
 
 use crate::clock;
 use crate::connection::Connection;
@@ -38,6 +39,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
+use workload::Workload;
 
 /// How long a new connection may take for its hello.
 const GREETING_TIME: Duration = Duration::from_millis(5000);
@@ -232,6 +234,7 @@ pub(crate) struct Shell<C> {
     started: usize,
     scrub: ScrubSchedule,
     busy_poll: BusyPoll,
+    workload: Workload,
     actions: Vec<Action>,
     /// Events that actions have caused; handled with the next batch.
     deferred: Vec<Event>,
@@ -310,6 +313,7 @@ impl<C: Core> Shell<C> {
             started: 0,
             scrub: ScrubSchedule::new(clock::now(), parts.osd),
             busy_poll: BusyPoll::default(),
+            workload: Workload::default(),
             actions: Vec::new(),
             deferred: vec![Event::Start],
             stop_at: None,
@@ -333,11 +337,12 @@ impl<C: Core> Shell<C> {
 
     /// Starts everything and waits for something to do.
     fn wait(&mut self) -> io::Result<()> {
+        self.workload.on_turn(self.now, self.started, self.disk_ops);
         let (count, timeout) = self.patience();
         if timeout == Some(std::time::Duration::ZERO) {
             return self.ring.enter(count, timeout);
         }
-        if self.busy_poll.is_on(self.now) {
+        if self.busy_poll.is_on(self.now) && self.workload.gains_from_polling(self.now) {
             let span = std::time::Duration::from_micros(BusyPoll::SPAN.as_micros());
             match self.ring.look(span, YIELD_MAX)? {
                 Looked::Found => {
