@@ -14,7 +14,7 @@ pub fn enter_mount_namespace(path: &Path) -> io::Result<()> {
     let namespace = File::open(path)?;
     // setns refuses a thread that shares its root directory with another.
     // SAFETY: only unsharing the file descriptor table is unsound, and it stays shared.
-    #[allow(unsafe_code)]
+    #[allow(unsafe_code)] // There is no safe call for unshare.
     unsafe { unshare_unsafe(UnshareFlags::FS) }?;
     Ok(move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Mount))?)
 }
