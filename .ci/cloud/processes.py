@@ -2,6 +2,7 @@
 
 import configparser
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -13,6 +14,8 @@ from pathlib import Path
 Sections = Mapping[str, Mapping[str, object]]
 
 TIMEOUT_SECONDS = 600
+# The address of the services. A test with guests sets one that they can reach.
+HOST = os.environ.get("CLOUD_HOST", "127.0.0.1")
 
 
 def wait_until(goal: str, is_reached: Callable[[], object]) -> None:
@@ -44,6 +47,12 @@ class Site:
     def log(self, name: str) -> str:
         return (self.logs / f"{name}.log").read_text(errors="replace")
 
+    def keep_logs(self, name: str, directory: Path) -> None:
+        """Replaces a program's own log directory with a link, so that its logs outlive the test."""
+        shutil.copytree(directory, self.logs / name, dirs_exist_ok=True)
+        shutil.rmtree(directory)
+        directory.symlink_to(self.logs / name)
+
     def start(self, name: str, *command: str | Path, **environment: str) -> None:
         print(f"starting {name}", flush=True)
         with (self.logs / f"{name}.log").open("a") as log:
@@ -65,7 +74,7 @@ class Site:
         """Starts a WSGI application. OpenStack's parse the command line, so a wrapper replaces gunicorn's."""
         wrapper = self.directory / f"serve_{port}.py"
         wrapper.write_text(f"import sys\nsys.argv = {[name, *arguments]!r}\nfrom {module} import application\n")
-        options = (f"--bind=127.0.0.1:{port}", "--threads=8", "--timeout=0", "--keep-alive=0", "--no-control-socket")
+        options = (f"--bind={HOST}:{port}", "--threads=8", "--timeout=0", "--keep-alive=0", "--no-control-socket")
         application = (f"--pythonpath={self.directory}", f"{wrapper.stem}:application")
         self.start(name, "gunicorn", *options, *application, **environment)
         self.wait_for_port(port)
@@ -84,7 +93,7 @@ class Site:
     def wait_for_port(self, port: int) -> None:
         def is_open() -> bool:
             with socket.socket() as probe:
-                return probe.connect_ex(("127.0.0.1", port)) == 0
+                return probe.connect_ex((HOST, port)) == 0
 
         self.wait(f"port {port}", is_open)
 

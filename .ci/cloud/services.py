@@ -10,11 +10,11 @@ from keystoneauth1.adapter import Adapter
 from keystoneauth1.identity.v3 import Password
 from keystoneauth1.session import Session
 
-from .processes import TIMEOUT_SECONDS, Sections, Site
+from .processes import HOST, TIMEOUT_SECONDS, Sections, Site
 
 ETC = Path(sys.prefix, "etc")
-KEYSTONE = "http://127.0.0.1:5000/v3"
-GLANCE = "http://127.0.0.1:9292"
+KEYSTONE = f"http://{HOST}:5000/v3"
+GLANCE = f"http://{HOST}:9292"
 REGION = "RegionOne"
 ADMIN = {
     "auth_url": KEYSTONE,
@@ -37,7 +37,7 @@ def start_database(site: Site) -> None:
     site.start(
         "mariadb",
         *("mariadbd", "--no-defaults", "--user=root", f"--datadir={data}", f"--socket={data}/socket"),
-        *("--bind-address=127.0.0.1", "--skip-grant-tables", "--skip-name-resolve"),
+        *(f"--bind-address={HOST}", "--skip-grant-tables", "--skip-name-resolve"),
         # The data is thrown away, and schema migrations would spend most of their time in fsync.
         *("--innodb-flush-log-at-trx-commit=0", "--innodb-file-per-table=0", "--debug-no-sync"),
     )
@@ -46,22 +46,23 @@ def start_database(site: Site) -> None:
 
 def create_database(name: str) -> str:
     """Returns its URL."""
-    with pymysql.connect(host="127.0.0.1", user="root") as connection:
+    with pymysql.connect(host=HOST, user="root") as connection:
         connection.query(f"CREATE DATABASE {name} CHARACTER SET utf8")
-    return f"mysql+pymysql://root@127.0.0.1/{name}?charset=utf8"
+    return f"mysql+pymysql://root@{HOST}/{name}?charset=utf8"
 
 
 def start_broker(site: Site) -> None:
     base = site.directory / "rabbitmq"
     base.mkdir()
+    (base / "rabbitmq.conf").write_text("loopback_users = none\n")
     # RabbitMQ cannot start Erlang's port mapper from an unpacked package.
-    site.start("epmd", "epmd", "-address", "127.0.0.1")
+    site.start("epmd", "epmd", "-address", HOST)
     site.wait_for_port(4369)
     site.start(
         "rabbitmq",
         "rabbitmq-server",
         RABBITMQ_NODENAME="rabbit@localhost",
-        RABBITMQ_NODE_IP_ADDRESS="127.0.0.1",
+        RABBITMQ_NODE_IP_ADDRESS=HOST,
         RABBITMQ_MNESIA_BASE=str(base),
         RABBITMQ_LOG_BASE=str(base),
         RABBITMQ_LOGS="-",
@@ -108,7 +109,7 @@ def register(kind: str, name: str, url: str) -> None:
 def prepare_service(site: Site, name: str) -> Sections:
     """Creates a service's database, and returns the options that connect it to the shared services."""
     return {
-        "DEFAULT": {"transport_url": "rabbit://guest:guest@127.0.0.1/", "rpc_response_timeout": TIMEOUT_SECONDS},
+        "DEFAULT": {"transport_url": f"rabbit://guest:guest@{HOST}/", "rpc_response_timeout": TIMEOUT_SECONDS},
         "database": {"connection": create_database(name)},
         "keystone_authtoken": {
             **ADMIN,
