@@ -77,22 +77,38 @@ def run(
 
 def kill_marked(value: str) -> None:
     wanted = f"{MARKER}={value}".encode()
-    # A process may start another before the signal reaches it.
+    # A process may start another during a scan, and exit before the scan reaches it. So one clean scan is not enough.
+    clean_scans = 0
     for _ in range(50):
         found = [int(name) for name in os.listdir("/proc") if name.isdigit() and wanted in variables_of(name)]
-        if not found:
+        clean_scans = 0 if found else clean_scans + 1
+        if clean_scans == 2:
             return
         for pid in found:
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, signal.SIGKILL)
-        time.sleep(0.05)
+        if found:
+            time.sleep(0.05)
 
 
 def variables_of(pid: str) -> list[bytes]:
-    try:
-        return Path("/proc", pid, "environ").read_bytes().split(b"\0")
-    except OSError:
-        return []
+    """The environment reads as empty or truncated during an `execve`, so this waits for the call to finish."""
+    deadline = time.monotonic() + GRACE_SECONDS
+    with contextlib.suppress(OSError):
+        while True:
+            variables = Path("/proc", pid, "environ").read_bytes()
+            if len(variables) == environment_size(pid) or time.monotonic() >= deadline:
+                return variables.split(b"\0")
+            time.sleep(0.001)
+    return []
+
+
+def environment_size(pid: str) -> int | None:
+    """Returns None while the process loads a program."""
+    # The numbers are those of proc_pid_stat(5). Field 2 is the name, which may contain spaces and parentheses.
+    fields = dict(enumerate(Path("/proc", pid, "stat").read_bytes().rpartition(b")")[2].split(), start=3))
+    memory, code_start, start, end = (int(fields[number]) for number in (23, 26, 50, 51))
+    return None if memory and not code_start else end - start
 
 
 def remove(directory: str) -> None:

@@ -3,6 +3,7 @@
 import contextlib
 import io
 import os
+import subprocess
 import tempfile
 import time
 import unittest
@@ -72,6 +73,11 @@ class Running(unittest.TestCase):
         pid, scratch = ((self.workspace.tree / name).read_text().strip() for name in ("pid", "scratch"))
         self.assertFalse(any(processes.variables_of(pid)))
         self.assertFalse(Path(scratch).exists())
+
+    def test_a_process_is_recognised_while_it_starts_another_program(self):
+        with subprocess.Popen([*["env"] * 200, "cat"], stdin=subprocess.PIPE, env={"MARK": "1"}) as child:
+            for _ in range(200):
+                self.assertIn(b"MARK=1", processes.variables_of(str(child.pid)))
 
     def test_the_copy_gets_a_new_time_exactly_where_the_contents_changed(self):
         checkout, tree = self.workspace.checkout, self.workspace.tree
