@@ -1,8 +1,9 @@
 """Runs one suite. The PID namespace of .ci/cinder-driver/run ends the services afterwards."""
 
 import sys
-import unittest
 from pathlib import Path
+
+from cloud.suite import run_tests
 
 from . import stack, tempest_suite
 
@@ -11,11 +12,7 @@ def main(suite: str, pattern: str = "") -> bool:
     stack.start()
     if suite == "tempest":
         return tempest_suite.run(pattern)
-    loader = unittest.TestLoader()
-    loader.testNamePatterns = [f"*{pattern}*"]
-    here = Path(__file__).parent
-    result = unittest.TextTestRunner(verbosity=2).run(loader.discover(str(here), top_level_dir=str(here.parent)))
-    return result.wasSuccessful() and result.testsRun > 0
+    return run_tests(Path(__file__).parent, pattern)
 
 
 if __name__ == "__main__":
