@@ -12,11 +12,14 @@ skip_unless_root() {
 }
 
 # debian_root RELEASE PACKAGE...: prints the path of a minimal root with these packages.
+# With root_variant=extract, they and their dependencies are only unpacked, which is much faster.
 debian_root() {
     local release=$1 root mirror
     shift
-    root=${cache:?}/roots/$release-$(sha256sum <<<"$*" | cut -c 1-8)
-    if [ ! -d "$root" ]; then
+    root=${cache:?}/roots/$release${root_variant:+-$root_variant}-$(sha256sum <<<"$*" | cut -c 1-8)
+    mkdir -p "$cache/roots"
+    # Another test may be creating the same root.
+    if flock 9 && [ ! -d "$root" ]; then
         install_packages mmdebstrap
         say "creating a root file system of Debian $release"
         # shellcheck disable=SC2016 # apt expands the field, not the shell
@@ -24,9 +27,9 @@ debian_root() {
         rm -rf --one-file-system "$root.partial"
         mkdir -p "$root.partial"
         # The mounts of an interrupted run disappear with the namespace.
-        unshare --mount mmdebstrap --variant=apt --include="$*" --aptopt="$(apt-config dump Acquire)" \
-            "$release" "$root.partial" "$mirror" || fail "mmdebstrap could not create $root"
+        unshare --mount mmdebstrap --variant="${root_variant:-apt}" --include="$*" --aptopt="$(apt-config dump Acquire)" \
+            --dpkgopt=force-unsafe-io "$release" "$root.partial" "$mirror" || fail "mmdebstrap could not create $root"
         mv "$root.partial" "$root"
-    fi >&2
+    fi >&2 9>"$root.lock"
     echo "$root"
 }
