@@ -51,10 +51,11 @@ def create_database(name: str) -> str:
     return f"mysql+pymysql://root@{HOST}/{name}?charset=utf8"
 
 
-def start_broker(site: Site) -> None:
+def start_broker(site: Site, settings: str = "") -> None:
+    """`settings` holds further lines for rabbitmq.conf."""
     base = site.directory / "rabbitmq"
     base.mkdir()
-    (base / "rabbitmq.conf").write_text("loopback_users = none\n")
+    (base / "rabbitmq.conf").write_text(f"loopback_users = none\n{settings}")
     # RabbitMQ cannot start Erlang's port mapper from an unpacked package.
     site.start("epmd", "epmd", "-address", HOST)
     site.wait_for_port(4369)
