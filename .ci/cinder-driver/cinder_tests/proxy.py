@@ -1,4 +1,4 @@
-"""An HTTP proxy between the driver and Ashlar, which loses or delays the replies to chosen requests."""
+"""An HTTP proxy between the driver and Ashlar, which loses, fails or delays the replies to chosen requests."""
 
 import re
 import threading
@@ -12,9 +12,10 @@ from cloud.processes import TIMEOUT_SECONDS
 
 @dataclass
 class Trap:
-    """Catches one request whose method, path and body match. Ashlar executes it, but the driver gets no reply."""
+    """Catches one request whose method, path and body match. Ashlar executes it, but the driver misses the reply."""
 
     pattern: str
+    status: int | None = None
     sprung: threading.Event = field(default_factory=threading.Event)
     released: threading.Event = field(default_factory=threading.Event)
 
@@ -37,6 +38,10 @@ class Proxy:
         trap.released.set()
         return trap
 
+    def fail_reply(self, pattern: str) -> None:
+        """Answers like a load balancer that has timed out."""
+        self.lose_reply(pattern).status = 504
+
     def _take_trap(self, request: str) -> Trap | None:
         with self._lock:
             trap = next((trap for trap in self._traps if re.search(trap.pattern, request)), None)
@@ -57,6 +62,8 @@ class Proxy:
                 if trap := proxy._take_trap(f"{self.command} {self.path} {body.decode()}"):
                     trap.sprung.set()
                     trap.released.wait(TIMEOUT_SECONDS)
+                    if trap.status:
+                        self.send_error(trap.status)
                     return
                 self.send_response_only(reply.status)
                 for name, value in reply.getheaders():

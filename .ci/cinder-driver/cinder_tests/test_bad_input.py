@@ -1,31 +1,15 @@
 """Calls the driver directly, with configurations and requests that a working Cinder would not pass on."""
 
-from cinder import exception, objects
-from cinder.volume.configuration import Configuration
-from oslo_config import cfg
+from ashlar_cinder import manage, settings, volumes
+from ashlar_cinder.api import AshlarError, Conflict
+from ashlar_cinder.profiles import Profile
+from cinder import exception
 
 from . import stack
 from .case import Case
-
-# Cinder's modules use these classes while they are imported.
-objects.register_all()
-
-from ashlar_cinder import manage, settings, volumes  # noqa: E402
-from ashlar_cinder.api import AshlarError, Conflict  # noqa: E402
-from ashlar_cinder.driver import AshlarDriver  # noqa: E402
-from ashlar_cinder.profiles import Profile  # noqa: E402
+from .direct import start_driver
 
 THIN, THICK = Profile("default", "thin", {}), Profile("default", "lazy", {})
-
-
-def start_driver(**changes):
-    section = "direct"
-    options = {key: value for key, value in (stack.documented_backend() | changes).items() if value is not None}
-    cfg.CONF([], default_config_files=[str(stack.site.configure("direct.conf", {section: options}))])
-    driver = AshlarDriver(configuration=Configuration(settings.OPTIONS, section))
-    driver.do_setup(None)
-    driver.check_for_setup_error()
-    return driver
 
 
 class Settings(Case):
@@ -97,6 +81,11 @@ class Requests(Case):
             volumes.extend(self.api, "existing", 50)
         volume = self.api.volumes.get("existing")
         self.assertEqual((volume["status"], volume["size"]), ("available", 1))
+
+    def test_an_extension_that_failed_unnoticed_can_be_repeated(self):
+        self.api.volumes.act(self.existing(1, THIN), "os-reset_status", status="error_extending")
+        volumes.extend(self.api, "existing", 2)
+        self.assertEqual(self.api.volumes.get("existing")["size"], 2)
 
     def test_a_failed_retype_changes_nothing(self):
         before = self.existing(50, THIN)

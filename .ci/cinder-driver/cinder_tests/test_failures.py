@@ -19,6 +19,22 @@ class Failures(Case):
         self.assertEqual(backing(volume)["size"], 2)
         self.assertEqual([trap.pattern for trap in traps if not trap.sprung.is_set()], [])
 
+    def test_lost_replies_to_a_group_snapshot(self):
+        member_type = volume_type()
+        group = self.group(member_type)
+        self.member(group, member_type)
+        requests = ("POST /v3/groups ", "POST /v3/group_snapshots ", "DELETE /v3/group_snapshots")
+        traps = [proxy.lose_reply(request) for request in requests]
+        self.delete("group_snapshot", self.create("group_snapshot", group_id=group))
+        self.assertEqual([trap.pattern for trap in traps if not trap.sprung.is_set()], [])
+
+    def test_a_rescheduled_creation_gives_a_working_volume(self):
+        proxy.fail_reply("POST /v3/volumes ")
+        volume = self.volume(volume_type=volume_type())
+        self.write(volume, 1)
+        self.expect_log("returned 504")
+        self.assert_holds(volume, 1)
+
     def test_a_volume_that_an_operator_deleted_can_be_deleted(self):
         volume = self.volume()
         backend.delete(f"/volumes/{backing(volume)['id']}")

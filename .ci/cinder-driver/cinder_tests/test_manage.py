@@ -2,7 +2,7 @@
 
 from . import stack
 from .case import HOST, Case, act, backing, volume_type
-from .stack import cinder
+from .stack import cinder, proxy
 
 
 def listed(kind, name):
@@ -39,6 +39,21 @@ class Manage(Case):
         again = self.manage("volume", f"volume-{volume}", host=HOST)
         self.manage("snapshot", f"snapshot-{snapshot}", volume_id=again)
         self.assert_holds(again, 1)
+
+    def test_deleting_the_record_of_an_interrupted_adoption_keeps_the_data(self):
+        def interrupt(kind, name, **body):
+            proxy.fail_reply(f"PUT /v3/{kind}s/")
+            failed = self.begin(kind, f"/manageable_{kind}s", ref={"source-name": name}, **body)
+            self.expect_log(f"/v3/{kind}s/")
+            # The operator does this if cinder-volume was killed instead.
+            cinder.post(f"/{kind}s/{failed}/action", json={"os-reset_status": {"status": "error"}})
+            self.delete(kind, failed)
+            return self.manage(kind, f"{kind}-{failed}", **body)
+
+        stack.ashlar("volume", "create", "precious", "--size=1GiB", "--pool=default")
+        stack.ashlar("snapshot", "create", "precious@friday")
+        interrupt("snapshot", "friday", volume_id=interrupt("volume", "precious", host=HOST))
+        self.assertIn("friday", str(stack.ashlar("snapshot", "list", "precious")))
 
     def test_bad_references_change_nothing(self):
         volume = self.volume(volume_type=volume_type())

@@ -1,7 +1,7 @@
 """A client of Ashlar's volume API.
 
-Resources have the names that Cinder gives them and are found by those names. The driver therefore stores nothing in
-Cinder's database, and can find a resource even if it was killed before the API replied.
+Resources have the names that Cinder gives them and are found by those names. The driver can therefore find a
+resource even if it was killed before the API replied.
 """
 
 import functools

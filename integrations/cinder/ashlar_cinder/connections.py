@@ -1,9 +1,12 @@
-"""Gives initiators access to volumes, and revokes it.
+"""Matches Cinder's attachments and copies with the claims on a volume.
 
-Ashlar has one connection per volume and initiator. Cinder may have several attachments for it, and none at all while it
-copies the volume itself.
+Cinder does not tell a driver which attachment ends, and records each change only after the driver has returned.
+Counting a host's attachments therefore goes wrong when requests overlap. Instead, the driver writes the claim into the
+connector, which Cinder stores with the attachment and passes back at the detach.
 """
 
+import logging
+import uuid
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
@@ -11,8 +14,15 @@ from cinder import context, exception, objects
 from cinder.objects.volume import Volume
 from oslo_concurrency import lockutils
 
-from . import volumes
-from .api import Api, Json
+from . import access
+from .api import Api, AshlarError, Json, retried
+
+LOG = logging.getLogger(__name__)
+
+COPYING = ("downloading", "uploading")
+# The claims of running image copies. A copy has no attachment, and an attach or detach overwrites the status that
+# shows it.
+_copies: set[str] = set()
 
 
 def initiator(connector: Json) -> str:
@@ -23,15 +33,17 @@ def initiator(connector: Json) -> str:
 
 
 def connect(api: Api, volume: Volume, connector: Json) -> Json:
-    # Without the host's name, Ashlar cannot confuse two initiators of one host. The mode is left to the hypervisor,
-    # because Ashlar enforces one mode for all hosts and Cinder allows a mix.
-    host = {"initiator": initiator(connector), "multipath": bool(connector.get("multipath"))}
     with _locked(volume) as current:
-        backing = api.volumes.get(volume.name)
-        if len(current.volume_attachment) == 1 and _is_unused(current):
-            # Two simultaneous detaches on one host can each have kept the connection for the other.
-            volumes.disconnect_all(api, backing)
-        data = api.volumes.act(backing, "os-initialize_connection", connector=host)["connection_info"]["data"]
+        claim = connector[_key(volume)] = _choose_claim(current, connector)
+        try:
+            data = _grant(api, current, claim, connector)
+        except AshlarError:
+            # Cinder deletes a failed attachment without calling the driver.
+            if claim not in _recorded(current):
+                _try_to_revoke(api, volume, {claim})
+            raise
+        if current.status in COPYING:
+            _copies.add(claim)
     # Cinder adds encryption, caching and front-end QoS from its own volume type.
     target = {key: value for key, value in data.items() if key.startswith(("target_", "auth_"))}
     return {"driver_volume_type": "iscsi", "data": {**target, "volume_id": volume.id, "discard": True}}
@@ -40,39 +52,90 @@ def connect(api: Api, volume: Volume, connector: Json) -> Json:
 def disconnect(api: Api, volume: Volume, connector: Json | None, force: bool = False) -> None:
     """Returns when the host is fenced, unless it still needs the volume. No connector stands for all hosts."""
     with _locked(volume) as current:
+        if connector:
+            _copies.discard(connector.get(_key(volume), ""))
         backing = api.volumes.find(volume.name)
-        if not backing:
-            return
-        if not connector:
-            volumes.disconnect_all(api, backing)
-        elif not _is_still_needed(current, connector, force):
-            api.volumes.act(backing, "os-terminate_connection", connector={"initiator": initiator(connector)})
+        if backing and connector:
+            access.revoke(api, backing, _ending(current, backing, connector, force))
+        elif backing:
+            access.revoke_all(api, backing)
 
 
 def revoke_stale(api: Api, candidates: Iterable[Volume]) -> None:
-    """Ends the connections that a killed driver opened before Cinder could record them."""
-    connected = volumes.connected(api)
-    backing = {row["name"]: row for row in api.rows("volumes", "volumes") if row["id"] in connected}
+    """Ends the connections that a killed driver left behind. No request may be running."""
+    backings = {row["name"]: row for row in api.volumes.search()}
     for volume in candidates:
-        if volume.name in backing and _is_unused(volume):
-            volumes.disconnect_all(api, backing[volume.name])
+        if volume.name in backings and (stale := _abandoned(volume, backings[volume.name])):
+            _try_to_revoke(api, volume, stale)
 
 
-def _is_unused(volume: Volume) -> bool:
-    # An upload cannot be running: this is asked at start-up, or for a volume that was just reserved.
-    return (
+def _choose_claim(volume: Volume, connector: Json) -> str:
+    is_repeated = len(volume.volume_attachment) == _attachments_on_host(volume, connector) == 1
+    if is_repeated and volume.status not in COPYING and (own := _recorded(volume)):
+        return own.pop()
+    return f"{access.CLAIM}{uuid.uuid4()}"
+
+
+@retried
+def _grant(api: Api, volume: Volume, claim: str, connector: Json) -> Json:
+    backing = api.volumes.get(volume.name)
+    # A second reservation may own a claim that Cinder is about to record.
+    if _reservations(volume) == 1:
+        access.revoke(api, backing, _abandoned(volume, backing) - {claim})
+    return access.grant(api, backing, claim, initiator(connector), bool(connector.get("multipath")))
+
+
+def _ending(volume: Volume, backing: Json, connector: Json, force: bool) -> set[str]:
+    if claim := connector.get(_key(volume)):
+        return {claim} if _reservations(volume) else {claim} | _abandoned(volume, backing)
+    # The connector is the caller's own in a forced detach, in the older calls, and in another service's copy.
+    # Only the copy passes `force`. Otherwise, one of the host's attachments is the one that ends.
+    if _attachments_on_host(volume, connector) > (0 if force else 1):
+        return set()
+    return {claim for claim, name in access.claims(backing).items() if name == initiator(connector)}
+
+
+def _try_to_revoke(api: Api, volume: Volume, ending: set[str]) -> None:
+    try:
+        if backing := api.volumes.find(volume.name):
+            access.revoke(api, backing, ending)
+    except AshlarError as error:
+        LOG.warning("Cannot revoke a stale connection to %s; its next attach or deletion does: %s", volume.name, error)
+
+
+def _abandoned(volume: Volume, backing: Json) -> set[str]:
+    """Returns the claims without an owner, or none if a backup, a migration or the older calls may hold some."""
+    statuses = {each.attach_status for each in volume.volume_attachment}
+    is_explained = (
         volume.status in ("available", "reserved", "uploading")
-        and volume.migration_status in (None, "success", "error")
-        and all(each.attach_status == "reserved" and not each.connector for each in volume.volume_attachment)
+        or (volume.status == "attaching" and "attaching" in statuses)
+        or (volume.status in ("in-use", "detaching") and "attached" in statuses)
     )
+    are_all_known = len(_recorded(volume)) + _reservations(volume) == len(volume.volume_attachment)
+    if is_explained and are_all_known and volume.migration_status in (None, "success", "error"):
+        return access.claims(backing).keys() - _recorded(volume) - _copies
+    return set()
 
 
-def _is_still_needed(volume: Volume, connector: Json, force: bool) -> bool:
-    recorded = [each.connector for each in volume.volume_attachment if each.connector]
-    same_host = [each for each in recorded if str(each.get("initiator")).lower() == initiator(connector)]
-    # Cinder passes `force` when it ends a copy of its own. Otherwise, one of the attachments is the one that ends.
-    is_copy = force and connector not in same_host
-    return len(same_host) > (0 if is_copy else 1)
+def _key(volume: Volume) -> str:
+    # A copy between two volumes uses one connector for both.
+    return f"ashlar:{volume.name}"
+
+
+def _connectors(volume: Volume) -> list[Json]:
+    return [each.connector for each in volume.volume_attachment if each.connector]
+
+
+def _recorded(volume: Volume) -> set[str]:
+    return {each[_key(volume)] for each in _connectors(volume) if _key(volume) in each}
+
+
+def _attachments_on_host(volume: Volume, connector: Json) -> int:
+    return sum(str(each.get("initiator")).lower() == initiator(connector) for each in _connectors(volume))
+
+
+def _reservations(volume: Volume) -> int:
+    return sum(each.attach_status == "reserved" and not each.connector for each in volume.volume_attachment)
 
 
 @contextmanager

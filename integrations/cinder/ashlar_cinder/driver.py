@@ -4,9 +4,9 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from cinder import exception
+from cinder import exception, objects
 from cinder.common import constants
-from cinder.context import RequestContext
+from cinder.context import RequestContext, get_admin_context
 from cinder.objects.group import Group
 from cinder.objects.group_snapshot import GroupSnapshot
 from cinder.objects.snapshot import Snapshot
@@ -105,14 +105,17 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
         self._create(volume, source_volid=self._api.volumes.get(src_vref.name)["id"])
 
     def _create(self, volume: Volume, **source: str) -> None:
-        volumes.create(self._api, volume.name, volume.size, _profile(volume.volume_type_id, volume.host), **source)
+        profile = _profile(volume.volume_type_id, volume.host)
+        volumes.create(self._api, volume.name, volume.size, profile, metadata={volumes.CREATOR: volume.host}, **source)
 
     @retried
     def delete_volume(self, volume: Volume) -> None:
         if volume.status == "error_managing_deleting":
             # The data never became Cinder's.
             manage.release(self._api.volumes, volume.name)
-        else:
+        elif not volume.host:
+            volumes.delete_failed_attempt(self._api, volume.name, self.host, lambda: _scheduled_host(volume))
+        elif not manage.release_if_unconfirmed(self._api.volumes, volume.name, volume.provider_id):
             volumes.delete(self._api, volume.name)
 
     @retried
@@ -139,7 +142,8 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
 
     @retried
     def delete_snapshot(self, snapshot: Snapshot) -> None:
-        volumes.delete_snapshot(self._api, snapshot.name)
+        if not manage.release_if_unconfirmed(self._api.snapshots, snapshot.name, snapshot.provider_id):
+            volumes.delete_snapshot(self._api, snapshot.name)
 
     @retried
     def revert_to_snapshot(self, context: RequestContext, volume: Volume, snapshot: Snapshot) -> None:
@@ -154,7 +158,6 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
     def validate_connector(self, connector: Json) -> None:
         connections.initiator(connector)
 
-    @retried
     def initialize_connection(self, volume: Volume, connector: Json, **kwargs: object) -> Json:
         return connections.connect(self._api, volume, connector)
 
@@ -246,9 +249,10 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
         return manage.find_volume(self._api, _pool(volume.host), existing_ref).size
 
     @retried
-    def manage_existing(self, volume: Volume, existing_ref: Json) -> None:
+    def manage_existing(self, volume: Volume, existing_ref: Json) -> Json:
         with lockutils.lock("ashlar-manage", external=True):
             manage.adopt_volume(self._api, volume.name, _profile(volume.volume_type_id, volume.host), existing_ref)
+        return {"provider_id": self._api.volumes.get(volume.name)["id"]}
 
     @retried
     def unmanage(self, volume: Volume) -> None:
@@ -260,10 +264,11 @@ class AshlarDriver(driver.VolumeDriver):  # type: ignore[misc]
         return manage.find_snapshot(self._api, _pool(snapshot.volume.host), snapshot.volume_name, existing_ref).size
 
     @retried
-    def manage_existing_snapshot(self, snapshot: Snapshot, existing_ref: Json) -> None:
+    def manage_existing_snapshot(self, snapshot: Snapshot, existing_ref: Json) -> Json:
         pool = _pool(snapshot.volume.host)
         with lockutils.lock("ashlar-manage", external=True):
             manage.adopt_snapshot(self._api, snapshot.name, pool, snapshot.volume_name, existing_ref)
+        return {"provider_id": self._api.snapshots.get(snapshot.name)["id"]}
 
     @retried
     def unmanage_snapshot(self, snapshot: Snapshot) -> None:
@@ -292,6 +297,11 @@ def _pool(host: str) -> str:
     if not pool:
         raise exception.InvalidHost(reason=f"{host} names no pool; use HOST@BACKEND#POOL")
     return pool
+
+
+def _scheduled_host(volume: Volume) -> str | None:
+    host: str | None = objects.Volume.get_by_id(get_admin_context(read_deleted="yes"), volume.id).host
+    return host
 
 
 def _profile(type_id: str, host: str) -> profiles.Profile:

@@ -9,10 +9,13 @@ from dataclasses import dataclass
 
 from cinder import exception
 
-from . import volumes
+from . import access, volumes
 from .api import Api, Collection, Json
 from .profiles import Profile
 from .volumes import MANAGED, host_of
+
+ADOPTED = "Adopted by Cinder"
+RELEASED = "Unmanaged by Cinder"
 
 
 @dataclass(frozen=True)
@@ -38,7 +41,7 @@ class Candidate:
 
 
 def volume_candidates(api: Api, pool: str) -> list[Candidate]:
-    connected = volumes.connected(api)
+    connected = access.connected(api)
     candidates = []
     for volume in api.volumes.search(host=host_of(pool)):
         obstacle = _obstacle(volume) or ("volume in use" if volume["id"] in connected else None)
@@ -83,7 +86,7 @@ def adopt_volume(api: Api, name: str, profile: Profile, reference: Json) -> None
         request = {"ref": reference, "name": candidate.name, **placement}
         volume = api.call("POST", "manageable_volumes", {"volume": request})["volume"]
     # The name changes last, so that deleting the record of a failed attempt in Cinder does not delete the data.
-    api.volumes.update(volume, name=name, description=MANAGED)
+    api.volumes.update(volume, name=name, description=ADOPTED)
 
 
 def adopt_snapshot(api: Api, name: str, pool: str, volume: str, reference: Json) -> None:
@@ -94,12 +97,21 @@ def adopt_snapshot(api: Api, name: str, pool: str, volume: str, reference: Json)
     if not snapshot:
         request = {"ref": reference, "name": candidate.name, "volume_id": api.volumes.get(volume)["id"]}
         snapshot = api.call("POST", "manageable_snapshots", {"snapshot": request})["snapshot"]
-    api.snapshots.update(snapshot, name=name, description=MANAGED)
+    api.snapshots.update(snapshot, name=name, description=ADOPTED)
+
+
+def release_if_unconfirmed(collection: Collection, name: str, provider_id: str | None) -> bool:
+    """Keeps adopted data if Cinder never recorded the adoption. The record then looks like a failed creation."""
+    resource = None if provider_id else collection.find(name)
+    if not resource or resource["description"] not in (ADOPTED, RELEASED):
+        return False
+    collection.update(resource, description=RELEASED)
+    return True
 
 
 def release(collection: Collection, name: str) -> None:
     if resource := collection.find(name):
-        collection.update(resource, description="Unmanaged by Cinder")
+        collection.update(resource, description=RELEASED)
 
 
 def _choose(candidates: list[Candidate], reference: Json, among: str) -> Candidate:
@@ -119,7 +131,7 @@ def _name(resource: Json) -> str:
 
 
 def _obstacle(resource: Json) -> str | None:
-    if resource["description"] == MANAGED:
+    if resource["description"] in (MANAGED, ADOPTED):
         return "already managed"
     if resource.get("encrypted"):
         return "encrypted with a key that Cinder does not have"

@@ -1,45 +1,70 @@
 """Idempotent operations on volumes and snapshots."""
 
 import time
+from collections.abc import Callable
 
 from cinder import exception
+from oslo_concurrency import lockutils
 
+from . import access
 from .api import Api, AshlarError, Json
 from .profiles import Profile
 
 # The description of the volumes and snapshots that belong to Cinder. Unlike metadata, it can change in the same
 # request as a snapshot's name.
 MANAGED = "Managed by Cinder"
+# The metadata key for the backend and pool that created a volume.
+CREATOR = "cinder-creator"
 # Gateways poll for a new size, and Cinder tells Nova to rescan as soon as the driver returns.
 GATEWAY_REFRESH_SECONDS = 3
 
 
-def create(api: Api, name: str, size: int, profile: Profile, **source: str) -> None:
-    api.volumes.ensure(name, description=MANAGED, size=size, volume_type=profile.ensure_type(api), **source)
+def create(api: Api, name: str, size: int, profile: Profile, **properties: object) -> None:
+    with lockutils.lock(f"ashlar-create-{name}"):
+        api.volumes.ensure(name, description=MANAGED, size=size, volume_type=profile.ensure_type(api), **properties)
 
 
 def delete(api: Api, name: str) -> None:
     if volume := api.volumes.find(name):
-        # Cinder has deleted its own snapshots, so these were unmanaged in order to keep them.
-        if api.snapshots.search(volume_id=volume["id"]):
-            raise exception.VolumeIsBusy(volume_name=name)
-        disconnect_all(api, volume)
-        leave_group(api, volume)
-        api.volumes.delete(volume)
+        _delete(api, volume)
+
+
+def delete_failed_attempt(api: Api, name: str, backend: str, scheduled_host: Callable[[], str | None]) -> None:
+    """Cinder cleans up after it has rescheduled, so the name may already belong to the next attempt's volume."""
+    # An attempt in the same pool reuses the volume, and runs in this process. Any other attempt refuses it.
+    with lockutils.lock(f"ashlar-create-{name}"):
+        if volume := api.volumes.find(name):
+            creator = volume["metadata"].get(CREATOR, "")
+            if creator.startswith(f"{backend}#") and creator != scheduled_host():
+                _delete(api, volume)
+
+
+def _delete(api: Api, volume: Json) -> None:
+    # Cinder has deleted its own snapshots, so these were unmanaged in order to keep them.
+    if api.snapshots.search(volume_id=volume["id"]):
+        raise exception.VolumeIsBusy(volume_name=volume["name"])
+    access.revoke_all(api, volume)
+    leave_group(api, volume)
+    api.volumes.delete(volume)
 
 
 def extend(api: Api, name: str, size: int) -> None:
     volume = api.volumes.get(name)
+    _clear_failed_extension(api, volume)
     if volume["size"] < size:
         api.volumes.act(volume, "os-extend", new_size=size)
         volume = api.volumes.settled(volume)
-    if volume["status"] == "error_extending":
-        # The data is intact, and Cinder records the failure in its own status.
-        api.volumes.act(volume, "os-reset_status", status="available")
+        _clear_failed_extension(api, volume)
     if volume["size"] < size:
         raise api.volumes.failure("extend", volume)
-    if volume["id"] in connected(api, volume_id=volume["id"]):
+    if volume["id"] in access.connected(api, volume_id=volume["id"]):
         time.sleep(GATEWAY_REFRESH_SECONDS)
+
+
+def _clear_failed_extension(api: Api, volume: Json) -> None:
+    # The data is intact, and Cinder records the failure in its own status.
+    if volume["status"] == "error_extending":
+        api.volumes.act(volume, "os-reset_status", status="available")
 
 
 def retype(api: Api, volume: Json, profile: Profile) -> None:
@@ -58,7 +83,7 @@ def retype(api: Api, volume: Json, profile: Profile) -> None:
 def revert(api: Api, name: str, snapshot: str) -> None:
     volume = api.volumes.get(name)
     # Cinder reverts only detached volumes, so any connection is stale.
-    disconnect_all(api, volume)
+    access.revoke_all(api, volume)
     api.volumes.act(volume, "revert", snapshot_id=api.snapshots.get(snapshot)["id"])
 
 
@@ -69,15 +94,6 @@ def create_snapshot(api: Api, name: str, volume: str) -> None:
 def delete_snapshot(api: Api, name: str) -> None:
     if snapshot := api.snapshots.find(name):
         api.snapshots.delete(snapshot)
-
-
-def connected(api: Api, **filters: str) -> set[str]:
-    """Returns the ids of the volumes that some host has access to."""
-    return {row["volume_id"] for row in api.rows("attachments", "attachments", **filters)}
-
-
-def disconnect_all(api: Api, volume: Json) -> None:
-    api.volumes.act(volume, "os-terminate_connection", connector=None)
 
 
 def leave_group(api: Api, volume: Json) -> None:
