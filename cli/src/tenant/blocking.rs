@@ -27,15 +27,25 @@ impl Transport for BlockingSession {
     }
 
     fn send(&self, method: Method, path: &str, body: &Value) -> Result<Value, ApiError> {
-        self.runtime.block_on(self.session.ask(method, path, body)).map_err(|error| {
+        let answer = self.runtime.block_on(self.session.exchange(method, path, body)).map_err(|error| {
             let status = match &error {
-                TenantError::Refused { status, .. } => Some(status.as_u16()),
                 // A 404 of the identity service must not be taken for a deleted volume.
                 TenantError::SignIn { status, .. } if *status == StatusCode::UNAUTHORIZED => Some(status.as_u16()),
                 _ => None,
             };
             ApiError { status, message: reasons(&error) }
-        })
+        })?;
+        match answer.status {
+            status if status.is_success() => Ok(answer.body),
+            // A proxy without a route also sends 404, which would pass for a completed deletion or fence.
+            StatusCode::NOT_FOUND if answer.body.get("itemNotFound").is_none() => {
+                Err(ApiError { status: None, message: format!("the 404 reply for {path} is not from the volume API") })
+            }
+            status => Err(ApiError {
+                status: Some(status.as_u16()),
+                message: TenantError::Refused { status, message: answer.message() }.to_string(),
+            }),
+        }
     }
 }
 

@@ -58,8 +58,16 @@ impl Session {
         }
     }
 
-    /// What got no answer is not sent again: it may have been done.
     pub async fn ask(&self, method: Method, path: &str, body: &Value) -> Result<Value, TenantError> {
+        let answer = self.exchange(method, path, body).await?;
+        match answer.status.is_success() {
+            true => Ok(answer.body),
+            false => Err(TenantError::Refused { status: answer.status, message: answer.message() }),
+        }
+    }
+
+    /// What got no answer is not sent again: it may have been done.
+    pub async fn exchange(&self, method: Method, path: &str, body: &Value) -> Result<Answer, TenantError> {
         let mut answer = self.send(&method, path, body).await?;
         // A long wait outlasts a token.
         if answer.status == StatusCode::UNAUTHORIZED {
@@ -67,10 +75,7 @@ impl Session {
             *self.token.lock().expect("not poisoned") = token;
             answer = self.send(&method, path, body).await?;
         }
-        match answer.status.is_success() {
-            true => Ok(answer.body),
-            false => Err(TenantError::Refused { status: answer.status, message: answer.message() }),
-        }
+        Ok(answer)
     }
 
     async fn send(&self, method: &Method, path: &str, body: &Value) -> Result<Answer, TenantError> {

@@ -38,6 +38,18 @@ impl Held {
     }
 }
 
+/// A proxy that has lost its route to the API. Returns its address.
+pub fn start_without_route() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut request in listener.incoming().flatten().flat_map(|client| Held::read(client, "")) {
+            write!(request.client, "HTTP/1.1 404 Not Found\r\nconnection: close\r\n\r\n").unwrap();
+        }
+    });
+    address
+}
+
 /// Delivers reads and sends all other requests to `changes`. Returns its address.
 pub fn start(api: String, changes: Sender<Option<Held>>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -37,6 +37,14 @@ fn a_fenced_node_cannot_write_on_any_path_even_when_the_volume_returns_to_it() {
 }
 
 #[test]
+fn a_404_from_a_proxy_is_neither_a_fence_nor_a_deletion() {
+    let cloud = Cloud::up("1");
+    let id = cloud.plugin().volume(claim("a"));
+    let plugin = cloud.plugin_through(&crate::proxy::start_without_route());
+    assert_eq!([plugin.unpublish(&id, NODE_A), plugin.delete(&id)].map(code), [Unavailable; 2]);
+}
+
+#[test]
 fn access_modes_are_enforced() {
     let cloud = Cloud::up("1");
     cloud.add_type("shared", json!({"multiattach": "<is> True"}));
