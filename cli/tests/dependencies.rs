@@ -86,7 +86,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &[],
     ),
     // A tenant of the volume API, which it reaches through the command line's HTTP client.
-    ("ashlar-csi", &[], &[]),
+    ("ashlar-csi", &["ashlar-types"], &[]),
     ("ashlar-sim-disk", &["ashlar-osd-core", "ashlar-types"], &[]),
     ("ashlar-plants", &["ashlar-osd-core", "ashlar-types"], &[]),
     ("ashlar-memory-disk", &["ashlar-types"], &[]),

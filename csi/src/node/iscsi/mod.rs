@@ -8,6 +8,8 @@ use super::{Attacher, host};
 use crate::connection::is_node_id;
 use crate::wait::{TIMEOUT, wait_for};
 use crate::{Connection, NodeConfig, Result, Target};
+use ashlar_types::iscsi::{target_name, unit_id};
+use ashlar_types::{ClusterId, VolumeId};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -63,18 +65,20 @@ impl Iscsi {
         if !self.iscsiadm(target, &["-p", portal], &[ISCSI_ERR_NO_OBJS_FOUND])? {
             self.iscsiadm(target, &["-p", portal, "-o", "new"], &[])?;
         }
-        let set = |key: &str, value: &str| {
-            self.iscsiadm(target, &["-p", portal, "-o", "update", "-n", key, "-v", value], &[])
-        };
-        // After a reboot, the volume may belong to another node.
-        set("node.startup", "manual")?;
-        set("node.session.scan", "auto")?;
-        set("node.session.auth.authmethod", "CHAP")?;
-        set("node.session.auth.chap_algs", "SHA3-256,SHA256")?;
-        set("node.session.auth.username", &connection.chap_user)?;
-        set("node.session.auth.password", &connection.chap_secret)?;
-        // The default of 8 takes two minutes at a dead gateway, which is all the time that the kubelet allows.
-        set("node.session.initial_login_retry_max", "1")?;
+        let settings = [
+            // After a reboot, the volume may belong to another node.
+            ("node.startup", "manual"),
+            ("node.session.scan", "auto"),
+            ("node.session.auth.authmethod", "CHAP"),
+            ("node.session.auth.chap_algs", "SHA3-256,SHA256"),
+            ("node.session.auth.username", &connection.chap_user),
+            ("node.session.auth.password", &connection.chap_secret),
+            // The default of 8 takes two minutes at a dead gateway, which is all the time that the kubelet allows.
+            ("node.session.initial_login_retry_max", "1"),
+        ];
+        let mut update = vec!["-p", portal, "-o", "update"];
+        update.extend(settings.into_iter().flat_map(|(key, value)| ["-n", key, "-v", value]));
+        self.iscsiadm(target, &update, &[])?;
         self.iscsiadm(target, &["-p", portal, "--login"], &[ISCSI_ERR_SESS_EXISTS]).map(drop)
     }
 
@@ -99,6 +103,15 @@ impl Iscsi {
     }
 }
 
+/// The WWID of the target's disk. It follows from the name, so it is known before the first path and after the last.
+fn wwid(target: &Target) -> Option<String> {
+    let (prefix, volume) = target.name.rsplit_once(":volume-")?;
+    let cluster = ClusterId(u128::from_str_radix(prefix.rsplit_once(':')?.1, 16).ok()?);
+    let volume = VolumeId(volume.parse().ok()?);
+    let naa = u128::from_be_bytes(unit_id(cluster, volume));
+    (target_name(cluster, volume) == target.name).then(|| format!("3{naa:032x}"))
+}
+
 impl Attacher for Iscsi {
     fn node_id(&self) -> Result<String> {
         let unusable = |reason: &str| {
@@ -114,6 +127,17 @@ impl Attacher for Iscsi {
 
     fn attach(&self, connection: &Connection) -> Result<PathBuf> {
         let target = &connection.target;
+        let wwid = wwid(target)
+            .ok_or_else(|| Status::invalid_argument(format!("{:?} is not an Ashlar target", target.name)))?;
+        if self.uses_multipath && self.device(target)?.is_none() {
+            // With find_multipaths, a disk with one path is mapped only if its WWID is registered.
+            self.multipath(&["-a", &wwid])?;
+            // An interrupted call may have left disks without a map. Only multipathd may create it, because a map that
+            // it does not monitor never regains a failed path.
+            for disk in self.sysfs.disks(&target.name)? {
+                self.programs.run(&["multipathd", "add", "path", &disk], &[MULTIPATH_FAILED])?;
+            }
+        }
         let mut failure = None;
         for portal in &target.portals {
             if self.sysfs.sessions(&target.name)?.len() < self.paths_wanted(target)
@@ -130,16 +154,7 @@ impl Attacher for Iscsi {
             return Err(error);
         }
         let device = if self.uses_multipath { "multipathd to map" } else { "the disk of" };
-        wait_for(&format!("{device} {}", target.name), self.timeout, || {
-            if self.uses_multipath && self.device(target)?.is_none() {
-                // With find_multipaths, a disk with one path is mapped only if its WWID is registered.
-                for disk in self.sysfs.disks(&target.name)? {
-                    self.multipath(&["-a", &format!("/dev/{disk}")])?;
-                    self.multipath(&[&format!("/dev/{disk}")])?;
-                }
-            }
-            self.device(target)
-        })
+        wait_for(&format!("{device} {}", target.name), self.timeout, || self.device(target))
     }
 
     fn device(&self, target: &Target) -> Result<Option<PathBuf>> {
@@ -172,16 +187,20 @@ impl Attacher for Iscsi {
 
     fn detach(&self, target: &Target) -> Result<()> {
         let map = self.sysfs.map_over(&self.sysfs.disks(&target.name)?)?;
-        if let Some(map) = &map {
-            self.remove_map(&map.wwid)?;
+        // A fenced node's map can outlive its sessions, and would send its queued writes to the paths of the next login.
+        let wwid = map.map(|map| map.wwid).or_else(|| wwid(target));
+        if let Some(wwid) = &wwid {
+            self.remove_map(wwid)?;
         }
         if !self.sysfs.sessions(&target.name)?.is_empty() {
             self.iscsiadm(target, &["--logout"], &[ISCSI_ERR_NO_OBJS_FOUND])?;
         }
-        if let Some(map) = &map {
+        if let Some(wwid) = &wwid {
             // Any event of a path before the logout makes multipathd create the map again.
-            self.remove_map(&map.wwid)?;
-            self.multipath(&["-w", &map.wwid])?;
+            self.remove_map(wwid)?;
+            if self.uses_multipath {
+                self.multipath(&["-w", wwid])?;
+            }
         }
         self.iscsiadm(target, &["-o", "delete"], &[ISCSI_ERR_NO_OBJS_FOUND]).map(drop)
     }

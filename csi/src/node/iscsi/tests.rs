@@ -6,6 +6,9 @@ use std::sync::Arc;
 use tempfile::TempDir;
 use tonic::Code;
 
+const TARGET: &str = "iqn.2026-12.io.ashlar:0123456789abcdef:volume-17";
+const WWID: &str = "3602a541789abcdef0000000000000011";
+
 /// Portal `a` gives the disk `sda`. The files `down-a` and `busy` inject faults.
 #[derive(Clone, Debug)]
 struct Model(Arc<TempDir>);
@@ -25,9 +28,16 @@ impl Model {
     }
 
     fn create_map(&self) {
-        self.put("block/dm-0/dm/uuid", "mpath-36001");
+        self.put("block/dm-0/dm/uuid", &format!("mpath-{WWID}"));
         self.put("block/dm-0/dm/name", "mpatha");
         self.put("block/dm-0/size", "8");
+    }
+
+    fn add_path(&self, disk: &str) {
+        if self.has("wwids") {
+            self.create_map();
+            self.put(&format!("block/{disk}/holders/dm-0"), "");
+        }
     }
 
     fn iscsiadm(&self, arguments: &[&str]) -> i32 {
@@ -35,17 +45,20 @@ impl Model {
             ["-p", portal, "-o", "new"] => self.put(&format!("nodes/{portal}/default"), ""),
             ["-p", portal, ..] if !self.has(&format!("nodes/{portal}")) => return ISCSI_ERR_NO_OBJS_FOUND,
             ["-p", _] => {}
-            ["-p", portal, "-o", "update", "-n", key, "-v", value] => self.put(&format!("nodes/{portal}/{key}"), value),
+            ["-p", portal, "-o", "update", settings @ ..] => {
+                settings.chunks(4).for_each(|words| self.put(&format!("nodes/{portal}/{}", words[1]), words[3]));
+            }
             ["-p", portal, "--login"] if self.has(&format!("down-{portal}")) => return 8,
             ["-p", portal, "--login"] if self.has(&format!("block/sd{portal}")) => return ISCSI_ERR_SESS_EXISTS,
             ["-p", portal, "--login"] => {
                 assert!(self.has(&format!("nodes/{portal}/node.session.auth.password")));
                 let session = format!("class/iscsi_session/session{portal}");
-                self.put(&format!("{session}/targetname"), "iqn.t");
+                self.put(&format!("{session}/targetname"), TARGET);
                 self.put(&format!("{session}/state"), "LOGGED_IN");
                 self.put(&format!("{session}/device/target2:0:0/2:0:0:0/block/sd{portal}"), "");
                 self.put(&format!("block/sd{portal}/size"), "8");
                 self.put(&format!("block/sd{portal}/device/rescan"), "");
+                self.add_path(&format!("sd{portal}"));
             }
             ["--logout"] => {
                 assert!(!self.has("block/dm-0"), "the paths were removed under their map");
@@ -63,15 +76,12 @@ impl Programs for Model {
     fn run(&self, command: &[&str], tolerated: &[i32]) -> Result<bool> {
         let mut code = 0;
         match command {
-            ["iscsiadm", "-m", "node", "-T", "iqn.t", rest @ ..] => code = self.iscsiadm(rest),
-            ["multipath", "-a", _] => self.put("wwids", ""),
-            ["multipath", "-w", "36001"] => fs::remove_file(self.path("wwids")).unwrap(),
+            ["iscsiadm", "-m", "node", "-T", TARGET, rest @ ..] => code = self.iscsiadm(rest),
+            ["multipath", "-a", WWID] => self.put("wwids", ""),
+            ["multipath", "-w", WWID] => code = fs::remove_file(self.path("wwids")).map_or(MULTIPATH_FAILED, |()| 0),
             ["multipath", "-f", "mpatha"] if self.has("busy") => code = MULTIPATH_FAILED,
             ["multipath", "-f", "mpatha"] => fs::remove_dir_all(self.path("block/dm-0")).unwrap(),
-            ["multipath", device] if self.has("wwids") => {
-                self.create_map();
-                self.put(&format!("{}/holders/dm-0", device.replace("/dev", "block")), "");
-            }
+            ["multipathd", "add", "path", disk] => self.add_path(disk),
             ["multipathd", "resize", "map", "mpatha"] => self.put("block/dm-0/size", "16"),
             ["multipathd", "disablequeueing", "map", "mpatha"] => {}
             other => panic!("{other:?}"),
@@ -89,7 +99,7 @@ fn host(uses_multipath: bool) -> (Model, Iscsi, Connection) {
         uses_multipath,
         timeout: Duration::ZERO,
     };
-    let target = Target { name: "iqn.t".into(), portals: vec!["a".into(), "b".into()] };
+    let target = Target { name: TARGET.into(), portals: vec!["a".into(), "b".into()] };
     let connection = Connection {
         attachment: "1".into(),
         target,
@@ -131,6 +141,24 @@ fn a_busy_map_keeps_its_paths_and_a_recreated_map_is_removed() {
         iscsi.detach(&connection.target).unwrap();
         assert_eq!(["block/dm-0", "class", "nodes", "wwids"].map(|file| model.has(file)), [false; 4]);
     }
+}
+
+#[test]
+fn a_map_that_has_lost_its_sessions_is_removed() {
+    let (model, iscsi, connection) = host(true);
+    iscsi.attach(&connection).unwrap();
+    fs::remove_dir_all(model.path("class")).unwrap();
+    iscsi.detach(&connection.target).unwrap();
+    assert!(!model.has("block/dm-0"));
+}
+
+#[test]
+fn sessions_that_have_lost_their_map_get_a_new_one() {
+    let (model, iscsi, connection) = host(true);
+    iscsi.attach(&connection).unwrap();
+    iscsi.remove_map(WWID).unwrap();
+    iscsi.attach(&connection).unwrap();
+    assert!(model.has("block/dm-0"));
 }
 
 #[test]
