@@ -13,11 +13,18 @@ const BLANK_BYTES: usize = 1 << 20;
 const BLKID_FOUND_NOTHING: i32 = 2;
 const E2FSCK_REPAIRED: [i32; 3] = [1, 2, 3];
 
-/// blkid cannot decide this: it also finds nothing on an unreadable device or behind a damaged superblock.
+/// blkid alone cannot decide this: it also finds nothing on an unreadable device or behind a damaged superblock.
+/// It does find signatures beyond the start, such as those of RAID members and the second header of LUKS.
 pub fn is_blank(device: &Path) -> Result<bool> {
     let mut start = vec![0; BLANK_BYTES];
     File::open(device).and_then(|mut file| file.read_exact(&mut start)).map_err(cannot("read", device))?;
-    Ok(start.iter().all(|byte| *byte == 0))
+    Ok(start.iter().all(|byte| *byte == 0) && signature(device)?.is_empty())
+}
+
+fn signature(device: &Path) -> Result<String> {
+    let probe =
+        run(Command::new("blkid").args(["-p", "-s", "TYPE", "-o", "value"]).arg(device), &[BLKID_FOUND_NOTHING])?;
+    Ok(String::from_utf8_lossy(&probe.stdout).trim().to_owned())
 }
 
 pub fn make_blank(device: &Path) -> Result<()> {
@@ -44,11 +51,9 @@ impl FileSystem {
     }
 
     pub(super) fn mount(self, device: &Path, path: &Path, flags: &[String], is_read_only: bool) -> Result<()> {
-        let probe =
-            run(Command::new("blkid").args(["-p", "-s", "TYPE", "-o", "value"]).arg(device), &[BLKID_FOUND_NOTHING])?;
-        let (found, name) = (String::from_utf8_lossy(&probe.stdout), self.name());
-        if found.trim() != name {
-            let found = if found.is_empty() { "no known file system" } else { found.trim() };
+        let (found, name) = (signature(device)?, self.name());
+        if found != name {
+            let found = if found.is_empty() { "no known file system" } else { &found };
             return Err(Status::failed_precondition(format!(
                 "the volume holds {found} instead of {name}; only a blank, writable volume is formatted"
             )));
