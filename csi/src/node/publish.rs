@@ -3,10 +3,10 @@
 use super::host::{cannot, if_present, run};
 use super::records::{Record, Use};
 use super::{Node, mounts, not_staged};
-use crate::Result;
 use crate::access::Access;
 use crate::proto::{Empty, NodePublishVolumeRequest, PathRequest};
 use crate::request::required;
+use crate::{Connection, Result};
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
@@ -21,6 +21,11 @@ impl Node {
         let _lock = self.locks.take("volume", id)?;
         let record = self.records.load(id)?.filter(|record| record.staging_path == staging_path);
         let mut record = record.ok_or_else(not_staged)?;
+        if let Ok(connection) = Connection::from_context(&request.publish_context)
+            && connection.attachment != record.attachment
+        {
+            self.restage(id, &mut record, &connection)?;
+        }
         let is_block = record.staged.access.file_system.is_none();
         let device = self.device(&record)?;
         // Otherwise the pod would write to the node's own disk.

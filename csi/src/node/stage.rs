@@ -41,8 +41,9 @@ impl Node {
         self.records.save(id, &record)?;
         let was_in_use = mounts::find(path)?.is_some() || !record.in_use()?.is_empty();
         let result = self.attacher.attach(&connection).and_then(|device| self.mount(id, &mut record, &device));
-        // The kubelet does not unstage after a final error, so the session would stay for ever.
-        if result.is_err()
+        // The kubelet does not unstage after a final error, so the session would stay for ever. After a timeout it
+        // calls again, and a slow node would never finish if each call started from the beginning.
+        if result.as_ref().is_err_and(|error| error.code() != Code::Unavailable)
             && !was_in_use
             && let Err(error) = self.release(id, &record)
         {
@@ -60,6 +61,17 @@ impl Node {
             }
             record => Ok(record),
         }
+    }
+
+    /// Replaces a fenced staging, for a kubelet that was cut off and still counts on it. The record stays even if this
+    /// fails, because that kubelet will not call NodeStageVolume again.
+    pub(super) fn restage(&self, id: &str, record: &mut Record, connection: &Connection) -> Result<()> {
+        record.is_formatting = false;
+        self.disconnect(id, record)?;
+        record.target = connection.target.clone();
+        self.mount(id, record, &self.attacher.attach(connection)?)?;
+        record.attachment = connection.attachment.clone();
+        self.records.save(id, record)
     }
 
     fn mount(&self, id: &str, record: &mut Record, device: &Path) -> Result<()> {
@@ -92,6 +104,11 @@ impl Node {
     }
 
     fn release(&self, id: &str, record: &Record) -> Result<()> {
+        self.disconnect(id, record)?;
+        self.records.remove(id)
+    }
+
+    fn disconnect(&self, id: &str, record: &Record) -> Result<()> {
         if let Some((path, _)) = record.in_use()?.first() {
             return Err(Status::failed_precondition(format!("volume {id} is still published at {}", path.display())));
         }
@@ -104,6 +121,6 @@ impl Node {
         }
         self.attacher.detach(&record.target)?;
         tracing::info!(volume = id, "detached");
-        self.records.remove(id)
+        Ok(())
     }
 }

@@ -9,6 +9,7 @@ use crate::proto::*;
 use crate::request::required;
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 use tonic::{Code, Status};
 
@@ -68,12 +69,18 @@ impl Node {
     fn record_at(&self, id: &str, path: &str) -> Result<Record> {
         let (id, path) = (required("volume_id", id)?, Path::new(required("volume_path", path)?));
         if let Some(record) = self.records.load(id)?
-            && (record.staging_path == path || record.published.contains_key(path))
+            && (record.staging_path == path || record.published.contains_key(path) || self.is_device(&record, path))
             && (record.staged.access.file_system.is_none() || mounts::find(path)?.is_some())
         {
             return Ok(record);
         }
         Err(Status::not_found(format!("volume {id} is not at {}", path.display())))
+    }
+
+    /// The kubelet names a raw block volume by its own bind mount of the published path.
+    fn is_device(&self, record: &Record, path: &Path) -> bool {
+        let number = |path: &Path| Some(path.metadata().ok().filter(|file| file.file_type().is_block_device())?.rdev());
+        number(path).is_some_and(|given| self.device(record).is_ok_and(|own| number(&own) == Some(given)))
     }
 }
 

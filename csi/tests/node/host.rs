@@ -184,17 +184,20 @@ impl Disk<'_> {
         PathRequest { volume_id: self.id.clone(), path: self.host.path(name) }
     }
 
-    pub fn stage(&self) -> Result<Empty> {
-        let connection = Connection {
+    fn connection(&self) -> Connection {
+        Connection {
             attachment: self.attachment.into(),
             target: self.target(),
             chap_user: "user".into(),
             chap_secret: "secret".into(),
             is_read_only: false,
-        };
+        }
+    }
+
+    pub fn stage(&self) -> Result<Empty> {
         self.host.node().node_stage_volume(NodeStageVolumeRequest {
             volume_id: self.id.clone(),
-            publish_context: connection.into_context(),
+            publish_context: self.connection().into_context(),
             staging_target_path: self.staging.clone(),
             volume_capability: self.capability(),
         })
@@ -208,6 +211,7 @@ impl Disk<'_> {
         self.host.node().node_publish_volume(NodePublishVolumeRequest {
             volume_id: self.id.clone(),
             staging_target_path: self.staging.clone(),
+            publish_context: self.connection().into_context(),
             target_path: self.host.path(pod),
             volume_capability: self.capability(),
             readonly,

@@ -93,7 +93,11 @@ fn only_a_blank_writable_volume_is_formatted() {
         disk.stage().and_then(|_| disk.unstage()).unwrap();
     }
     damaged.file().write_all_at(&[0; 4096], 0).unwrap();
-    for disk in [Disk { kind: "xfs".into(), ..other }, damaged, host.volume("ext4", SingleNodeReaderOnly)] {
+    // A LUKS2 volume can be recovered from its second header.
+    let encrypted = host.volume("ext4", SingleNodeWriter);
+    encrypted.file().write_all_at(b"SKUL\xba\xbe\0\x02", 4 << 20).unwrap();
+    encrypted.file().write_all_at(&(4_u64 << 20).to_be_bytes(), (4 << 20) + 256).unwrap();
+    for disk in [Disk { kind: "xfs".into(), ..other }, damaged, encrypted, host.volume("ext4", SingleNodeReaderOnly)] {
         let before = run(&["cksum", &disk.image]);
         assert_eq!(code(disk.stage()), FailedPrecondition);
         assert_eq!(run(&["cksum", &disk.image]), before);
@@ -118,6 +122,30 @@ fn an_interrupted_format_is_repeated_unless_another_node_may_have_had_the_volume
         }
         assert_eq!(code(Disk { attachment, ..disk }.stage()), expected);
     }
+}
+
+#[test]
+fn a_new_pod_does_not_get_a_fenced_mount() {
+    let Some(host) = Host::new() else { return };
+    let old = host.volume("xfs", SingleNodeMultiWriter);
+    old.start("old");
+    fs::write(host.path("old/file"), "data").unwrap();
+    run(&["xfs_io", "-x", "-c", "syncfs", "-c", "shutdown", &old.staging]);
+    let new = Disk { attachment: "after a fence", ..old.clone() };
+    assert_eq!(code(new.publish("new", false)), FailedPrecondition);
+    old.unpublish("old").unwrap();
+    new.publish("new", false).unwrap();
+    assert_eq!(fs::read(host.path("new/file")).unwrap(), b"data");
+}
+
+#[test]
+fn a_block_volume_is_found_by_any_path_of_its_device() {
+    let Some(host) = Host::new() else { return };
+    let [disk, other] = [(); 2].map(|()| host.volume("block", SingleNodeWriter));
+    disk.start("pod");
+    other.start("other");
+    run(&["ln", "-s", "pod", &host.path("alias")]);
+    assert_eq!([disk, other].map(|disk| code(disk.stats("alias"))), [Ok, NotFound]);
 }
 
 #[test]
