@@ -10,6 +10,9 @@ pub struct CsiConfig {
     /// Whether to serve the controller and the group controller.
     #[serde(default)]
     pub controller: bool,
+    /// Whether to release the volumes of unreachable nodes, through the Kubernetes API.
+    #[serde(default)]
+    pub failover: bool,
     /// Whether volumes are tied to their availability zones.
     #[serde(default)]
     pub topology: bool,
@@ -43,6 +46,7 @@ impl CsiConfig {
     pub fn check(&self) -> Result<(), &'static str> {
         match &self.node {
             _ if !self.socket.is_absolute() => Err("socket must be an absolute path, without unix://"),
+            _ if self.failover && !self.controller => Err("failover needs controller = true"),
             None if !self.controller => Err("there is nothing to serve; set controller = true or add a [node] table"),
             Some(node) if !node.state_directory.is_absolute() => Err("node.state_directory must be an absolute path"),
             Some(node) if node.zone.as_deref() == Some("") => Err("node.zone must not be empty"),

@@ -2,13 +2,14 @@
 //!
 //! The [`Controller`] turns calls into requests to the volume API, and keeps no state. The [`Node`] formats and mounts
 //! the block devices that an [`Attacher`] provides. Neither is on the data path. Both are blocking code, which
-//! [`Server`] runs on a thread for each call.
+//! [`Server`] runs on a thread for each call. [`Failover`] releases the volumes of unreachable nodes.
 
 mod access;
 mod api;
 mod config;
 mod connection;
 mod controller;
+mod failover;
 mod identity;
 mod locks;
 mod node;
@@ -25,6 +26,7 @@ pub use api::{ApiError, Method, Transport};
 pub use config::{CsiConfig, NodeConfig};
 pub use connection::{Connection, Target};
 pub use controller::Controller;
+pub use failover::{Failover, Kubernetes};
 pub use node::{Attacher, Iscsi, Node, enter_mount_namespace};
 pub use server::Server;
 

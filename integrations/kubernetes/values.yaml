@@ -11,6 +11,9 @@ caConfigMap: ""
 kubeletDirectory: /var/lib/kubelet
 # Without multipath a node uses one gateway, and its I/O stops while that is down.
 multipath: true
+# Fences the volumes of pods that Kubernetes evicts from an unreachable node, so that the pods can start elsewhere.
+# It lets the controller list and delete pods in all namespaces.
+failover: true
 # Availability zones, which must equal the nodes' topology.kubernetes.io/zone labels. Nodes in other zones get no
 # plugin. If the list is empty, every node can use every volume.
 zones: []

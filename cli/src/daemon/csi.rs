@@ -1,12 +1,15 @@
 //! `ashlar csi --config FILE`.
 
+mod service_account;
+
 use super::{asked_to_end, runtime};
 use crate::args::DaemonArgs;
 use crate::config::ConfigFile;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::tenant::BlockingSession;
-use ashlar_csi::{Controller, CsiConfig, Iscsi, Node, NodeConfig, Server, enter_mount_namespace};
+use ashlar_csi::{Controller, CsiConfig, Failover, Iscsi, Node, NodeConfig, Server, enter_mount_namespace};
+use service_account::ServiceAccount;
 use std::mem::ManuallyDrop;
 use std::path::Path;
 
@@ -22,8 +25,13 @@ pub fn run(args: &DaemonArgs) -> Result<Output, CliError> {
         let node = config.node.as_ref().map(node).transpose()?;
         // Dropping it would wait for abandoned calls, which can hang on a device. The next start resumes their work.
         let runtime = ManuallyDrop::new(runtime(1)?);
+        let account =
+            config.failover.then(|| ServiceAccount::open(&args.config, runtime.handle().clone())).transpose()?;
         let session = config.controller.then(|| BlockingSession::open(runtime.handle().clone())).transpose()?;
         let controller = session.map(|session| Controller::new(Box::new(session), config.topology));
+        if let Some(account) = account {
+            std::thread::spawn(move || Failover(account).run());
+        }
         let server = Server { version: env!("CARGO_PKG_VERSION"), controller, node };
         let mut signals = Ok(());
         let served = runtime.block_on(server.serve(&config, async { signals = asked_to_end().await }));

@@ -14,6 +14,7 @@ mod way;
 
 pub use blocking::BlockingSession;
 pub use error::TenantError;
+pub use http::Http;
 pub use way::{OFFERED, is_chosen};
 
 use crate::args::Command;

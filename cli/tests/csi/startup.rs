@@ -21,6 +21,8 @@ fn bad_settings_are_explained() {
         ("", "nothing to serve"),
         ("controler = true", "controler"),
         ("controller = true", "OS_AUTH_URL"),
+        ("controller = true\nfailover = true", "only in a Kubernetes pod"),
+        ("failover = true\n[node]", "needs controller"),
         ("topology = true\n[node]", "node.zone"),
         ("[node]\nmount_namespace = '/dev/null'", "cannot enter the mount namespace"),
     ] {

@@ -23,6 +23,7 @@ spec:
         csi.ashlar.io/config: |
           socket = "/csi/csi.sock"
           controller = true
+          failover = {{ .Values.failover }}
           topology = {{ not (empty .Values.zones) }}
     spec:
       serviceAccountName: {{ .Release.Name }}-controller

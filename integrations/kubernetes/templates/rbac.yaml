@@ -1,5 +1,5 @@
 {{- $name := printf "%s-controller" .Release.Name }}
-# For the sidecars. The plugin itself does not use the Kubernetes API.
+# For the sidecars. The plugin itself uses the Kubernetes API only for failover.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: {{ $name }}, namespace: {{ .Release.Namespace }}}
@@ -16,6 +16,10 @@ rules:
   - {apiGroups: [storage.k8s.io], resources: [storageclasses, csinodes], verbs: [get, list, watch]}
   - {apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [get, list, watch, patch]}
   - {apiGroups: [storage.k8s.io], resources: [volumeattachments/status], verbs: [patch]}
+  {{- if .Values.failover }}
+  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
+  - {apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [delete]}
+  {{- end }}
   {{- if .Values.snapshots }}
   - apiGroups: [snapshot.storage.k8s.io, groupsnapshot.storage.k8s.io]
     resources: [volumesnapshots, volumesnapshotclasses, volumegroupsnapshotclasses]
