@@ -198,6 +198,10 @@ fn filters<T: Listed>(query: &Query, caller: &Caller, version: Microversion) -> 
             _ if is_part => Test::Contains(text.to_lowercase()),
             "created_at" | "updated_at" if version >= Microversion(60) => Test::Times(times(text)?),
             "metadata" | "glance_metadata" | "group_spec" => Test::Pairs(pairs(text)?),
+            // Cinder's database ignores case, and Horizon relies on that. These words are all lower or all upper case.
+            "status" | "resource_type" | "message_level" => {
+                Test::Equals(vec![text.to_ascii_lowercase(), text.to_ascii_uppercase()])
+            }
             _ => Test::Equals(vec![text.clone()]),
         };
         filters.push(Filter { field: field.to_owned(), test });

@@ -43,6 +43,8 @@ async fn messages_are_filtered_and_paged_from_3_5_on() {
     assert_eq!(count(&format!("GET /v3/messages?resource_uuid={volume}")).await, Some(1));
     assert_eq!(count("GET /v3/messages?resource_uuid=other").await, Some(0));
     assert_eq!(count("GET /v3/messages?resource_uuid=other 3.4").await, Some(1));
+    assert_eq!(count("GET /v3/messages?resource_type=volume&message_level=Error").await, Some(1));
+    assert_eq!(count("GET /v3/messages?resource_type=volume_backup").await, Some(0));
     let page = cloud.expect(200, MEMBER, "GET /v3/messages?limit=1", Value::Null).await;
     assert_eq!(page["messages_links"][0]["rel"], "next");
     cloud.expect(400, MEMBER, "GET /v3/messages?colour=red", Value::Null).await;
