@@ -1,0 +1,1 @@
+"""Tests of Ashlar as the block storage of a real Nova."""
