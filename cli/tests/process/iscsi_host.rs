@@ -97,6 +97,11 @@ impl Host {
         self.until_answered(|host| host.try_at(path, cdb, data, 0)).0
     }
 
+    /// Like [`Host::write`], but never tries the other path.
+    pub fn write_at(&mut self, path: usize, block: u32, byte: u8) -> u8 {
+        self.ask_at(path, transfer(WRITE_10, block), &[byte; BLOCK])
+    }
+
     /// Uses this path from now on, as long as it answers.
     pub fn prefer(&mut self, path: usize) {
         self.path = path;

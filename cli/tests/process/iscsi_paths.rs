@@ -263,3 +263,20 @@ fn every_path_reports_the_new_size_as_soon_as_a_volume_is_extended() {
         assert_eq!(host.write(mib * 256 - 1, 2), 0);
     }
 }
+
+#[test]
+fn a_former_owner_serves_the_blocks_that_were_added_since() {
+    let cluster = Cluster::up(&["--osds", "1", "--gateways", "2"]);
+    cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
+    let (target, portals) = both_ways(&attach_to_both(&cluster));
+    let mut host = Host::new("a", &target, &portals);
+    assert_eq!([0, 1].map(|path| host.write_at(path, 0, 1)), [0; 2]);
+    for (former_owner, mib) in [(0, 12u8), (1, 16)] {
+        cluster.ok(&["volume", "extend", "v", "--size", &format!("{mib}MiB")]);
+        assert_eq!(host.capacity_at(former_owner), u64::from(mib) << 20);
+        let last_block = u32::from(mib) * 256 - 1;
+        assert_eq!(host.write_at(former_owner, last_block, mib), 0);
+        host.prefer(former_owner);
+        assert_eq!(host.read(last_block), [mib; 4096]);
+    }
+}

@@ -61,6 +61,15 @@ impl TargetVolume {
     }
 }
 
+impl Device {
+    /// Whether the volume has grown since `open` lost it. `open` would refuse the new blocks as out of range without
+    /// asking an OSD, and initiators do not retry that error.
+    fn has_outgrown(&self, open: &Arc<OpenVolume>) -> bool {
+        let is_current = self.volume.open().is_some_and(|current| Arc::ptr_eq(&current, open));
+        !is_current && open.info().size < self.info().size
+    }
+}
+
 impl BlockDevice for Device {
     fn info(&self) -> DeviceInfo {
         self.volume.open().map_or_else(|| self.volume.state().seen.info.clone(), |open| open.info())
@@ -68,8 +77,8 @@ impl BlockDevice for Device {
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
         match &self.open {
-            Some(open) => open.submit(request, completions),
-            None => completions.complete(request.tag, Err(BlockError::Fenced)),
+            Some(open) if !self.has_outgrown(open) => open.submit(request, completions),
+            _ => completions.complete(request.tag, Err(BlockError::Fenced)),
         }
     }
 
