@@ -13,7 +13,7 @@ use crate::config::IscsiConfig;
 use crate::documents::{self, Kept};
 use crate::error::GatewayError;
 use ashlar_client::Gateway;
-use ashlar_driver_iscsi::{Server, Settings};
+use ashlar_driver_iscsi::{Server, SessionInfo, Settings};
 use ashlar_types::control::ControlError;
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiSession, IscsiSessions, SESSIONS};
 use ashlar_types::records::{Condition, RecordsChange};
@@ -103,19 +103,20 @@ async fn look_after(volumes: Arc<Volumes>, server: Server) {
     let (mut told, mut tenures) = (None, BTreeMap::new());
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
-        let logged_in = logged_in(&server);
-        if !logged_in.is_empty() {
-            look(&volumes, &server, &logged_in, &mut tenures).await;
+        // Listed before the targets are read, so that no session is judged by a record older than its login.
+        let sessions = server.sessions();
+        if sessions.iter().any(|session| session.target.is_some()) {
+            look(&volumes, &server, &sessions, &mut tenures).await;
         }
-        let sessions = for_the_cluster(volumes.portal(), logged_in);
+        let sessions = for_the_cluster(volumes.portal(), logged_in(sessions));
         if told.as_ref() != Some(&sessions) && tell(volumes.portal(), &sessions).await {
             told = Some(sessions);
         }
     }
 }
 
-fn logged_in(server: &Server) -> Vec<IscsiSession> {
-    let sessions = server.sessions().into_iter().filter_map(|session| {
+fn logged_in(sessions: Vec<SessionInfo>) -> Vec<IscsiSession> {
+    let sessions = sessions.into_iter().filter_map(|session| {
         Some(IscsiSession {
             target: session.target?,
             initiator: session.initiator,
@@ -133,10 +134,10 @@ fn for_the_cluster(portal: &Portal, mut sessions: Vec<IscsiSession>) -> IscsiSes
 }
 
 /// Ends the sessions at volumes that were detached, and those of hosts that a record no longer lets in. Tells the others which gateway has the volume, once it has stayed there: each change makes a host look at its paths anew. `tenures`: what was seen last.
-async fn look(volumes: &Arc<Volumes>, server: &Server, sessions: &[IscsiSession], tenures: &mut BTreeMap<String, u64>) {
+async fn look(volumes: &Arc<Volumes>, server: &Server, sessions: &[SessionInfo], tenures: &mut BTreeMap<String, u64>) {
     // Nothing is concluded from a silence.
     let (Ok(targets), Ok(gateways)) = (volumes.targets().await, volumes.gateways().await) else { return };
-    let in_use: BTreeSet<&str> = sessions.iter().map(|session| session.target.as_str()).collect();
+    let in_use: BTreeSet<&str> = sessions.iter().filter_map(|session| session.target.as_deref()).collect();
     tenures.retain(|name, _| in_use.contains(name.as_str()));
     for &name in &in_use {
         let Some(target) = targets.iter().find(|target| target.name == name) else {
@@ -144,13 +145,16 @@ async fn look(volumes: &Arc<Volumes>, server: &Server, sessions: &[IscsiSession]
             server.close_target(name).await;
             continue;
         };
-        let is_out = |initiator: &str| target.entry(initiator).is_none();
-        if sessions.iter().any(|session| session.target == name && is_out(&session.initiator)) {
-            tracing::info!(
-                target_name = name,
-                "some initiators have lost access to the iSCSI target; closing their sessions"
-            );
-            server.expel(name, is_out);
+        for session in sessions.iter().filter(|session| session.target.as_deref() == Some(name)) {
+            let initiator = session.initiator.as_str();
+            if !volumes::required_access(target, initiator).is_ok_and(|required| required.is_met_by(&session.proved)) {
+                tracing::info!(
+                    target_name = name,
+                    initiator,
+                    "an iSCSI session has lost access to its target; closing it"
+                );
+                server.expel(session);
+            }
         }
         let has_stayed = tenures.insert(name.to_owned(), target.tenure) == Some(target.tenure);
         if let Some(unit) = server.unit(name).await.filter(|_| has_stayed) {

@@ -41,6 +41,10 @@ impl Chap {
             _ => Ok(Chap { initiator, target }),
         }
     }
+
+    pub(super) fn initiator(&self) -> &Credentials {
+        &self.initiator
+    }
 }
 
 /// `CHAP_A`, as registered with IANA.

@@ -35,6 +35,17 @@ pub enum Access {
     Chap(Chap),
 }
 
+impl Access {
+    /// Whether a session that passed `proved` at its login has shown the credentials that this requires.
+    pub fn is_met_by(&self, proved: &Access) -> bool {
+        match (self, proved) {
+            (Access::Free, _) => true,
+            (Access::Chap(_), Access::Free) => false,
+            (Access::Chap(required), Access::Chap(proved)) => required.initiator() == proved.initiator(),
+        }
+    }
+}
+
 /// What the shell does next; it also sends what was put into `out`.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LoginEvent {

@@ -7,7 +7,7 @@
 use super::mailbox::{Guard, Letter, Mailbox};
 use super::service::Service;
 use super::shelf::{Disk, OpenTarget};
-use crate::protocol::{Names, Refusal, TaskId};
+use crate::protocol::{Refusal, TaskId};
 use crate::scsi::{Naa, NexusId, Unreached};
 use ashlar_types::{BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions};
 use std::collections::BTreeMap;
@@ -172,9 +172,9 @@ impl Service {
         let tenure = disk.number();
         if disk.tenure.is_some() && self.errands.proved.get(&naa) != Some(&tenure) {
             let errand = Box::new(Errand { ping: 0, tenure, task, naa, ops });
-            let (names, mailbox) = (Names { initiator, target: Some(target.name.clone()) }, self.mailbox.clone());
+            let mailbox = self.mailbox.clone();
             tokio::spawn(async move {
-                let entry = target.lets_in(&names).await;
+                let entry = target.lets_in_initiator(&initiator).await;
                 mailbox.post(Letter::LetIn(errand, entry));
             });
             return;

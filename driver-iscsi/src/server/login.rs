@@ -5,10 +5,10 @@ use super::mailbox::{Letter, Mailbox, Order};
 use super::memory::Account;
 use super::registry::{Place, Record};
 use super::service::Service;
-use super::shelf::OpenTarget;
+use super::shelf::{Disk, OpenTarget};
 use super::targets::Portal;
 use super::{Ended, Shared};
-use crate::protocol::{Challenge, Login, LoginEvent, Manners, Out, Refusal, Session, Settled};
+use crate::protocol::{Access, Challenge, Login, LoginEvent, Manners, Out, Refusal, Session, Settled};
 use crate::scsi::{InitiatorPort, Nexus, TargetPort};
 use bytes::{BufMut, BytesMut};
 use std::io::{self, Read};
@@ -33,11 +33,17 @@ pub(super) struct Route {
     pub portal_group: u16,
 }
 
+/// A target, and its disk as it was before the session's access was last checked.
+struct Admission {
+    target: Arc<OpenTarget>,
+    disk: Disk,
+}
+
 /// A login that has succeeded, but for the last word.
 struct Entered {
     record: Arc<Record>,
     settled: Settled,
-    target: Option<Arc<OpenTarget>>,
+    admission: Option<Admission>,
     /// The last response, which waits until the session is there.
     response: Vec<u8>,
     input: BytesMut,
@@ -64,7 +70,8 @@ pub(super) async fn serve(shared: Arc<Shared>, place: Place, mut socket: TcpStre
         }
         Err(_) => return tracing::debug!(%peer, "an iSCSI login timed out"),
     };
-    let runtime = entered.target.as_ref().map_or_else(Handle::current, |target| shared.targets.runtime(&target.name));
+    let target = entered.admission.as_ref().map(|admission| &admission.target);
+    let runtime = target.map_or_else(Handle::current, |target| shared.targets.runtime(&target.name));
     let session = async move {
         match socket.into_std().and_then(TcpStream::from_std) {
             Ok(socket) => run_session(&shared, &place, socket, route, entered).await,
@@ -79,11 +86,11 @@ pub(super) async fn serve(shared: Arc<Shared>, place: Place, mut socket: TcpStre
 
 async fn run_session(shared: &Shared, place: &Place, socket: TcpStream, route: Route, entered: Entered) {
     let peer = route.peer;
-    let Entered { record, settled, target, response, input } = entered;
+    let Entered { record, settled, admission, response, input } = entered;
     let initiator = InitiatorPort { name: settled.names.initiator.clone(), isid: settled.isid };
     let nexus = Nexus { initiator, port: TargetPort(route.portal_group) };
-    let seat = target.as_ref().map(|target| target.join(nexus, record.mailbox.clone()));
-    let part = target.map_or_else(|| shared.memory.target(), |target| target.part.clone());
+    let seat = admission.map(|Admission { target, disk }| target.join(nexus, &record, disk));
+    let part = seat.as_ref().map_or_else(|| shared.memory.target(), |seat| seat.target.part.clone());
     let account = Account::new(shared.memory.clone(), part);
     let mut out = Out::new(&settled.parameters);
     out.push_raw(&response);
@@ -121,9 +128,9 @@ async fn log_in<S: AsyncRead + AsyncWrite + Unpin>(
     let mut login = Login::new(manners, challenge(shared)?);
     let mut out = Vec::new();
     match converse(shared, place, socket, route, &mut login, &mut out).await {
-        Ok((input, settled, target, record, handle)) => {
+        Ok((input, settled, admission, record, handle)) => {
             login.on_opened(handle, &mut out);
-            Ok(Entered { record, settled, target, response: out, input })
+            Ok(Entered { record, settled, admission, response: out, input })
         }
         // "the target MUST terminate the connection immediately" where the login phase has not begun (4.2.4).
         Err(Failed::Refused(Refusal::NotALogin)) if !login.has_begun() => Err(Refusal::NotALogin.into()),
@@ -136,7 +143,7 @@ async fn log_in<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-type Conversed = (BytesMut, Settled, Option<Arc<OpenTarget>>, Arc<Record>, u16);
+type Conversed = (BytesMut, Settled, Option<Admission>, Arc<Record>, u16);
 
 async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     shared: &Shared,
@@ -147,6 +154,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     out: &mut Vec<u8>,
 ) -> Result<Conversed, Failed> {
     let mut input = BytesMut::new();
+    let mut required = Access::Free;
     let mut event = LoginEvent::Incomplete;
     loop {
         event = match event {
@@ -166,12 +174,12 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                 if login.tsih() != 0 && shared.registry.session(login.tsih()).is_none() {
                     return Err(Refusal::NoSession.into());
                 }
-                let access = shared.targets.access(&names).await?;
-                login.on_access(access, out)?
+                required = shared.targets.access(&names).await?;
+                login.on_access(required.clone(), out)?
             }
             LoginEvent::Settled(settled) => {
-                let (target, record, handle) = enter(shared, place, route, &settled).await?;
-                return Ok((input, settled, target, record, handle));
+                let (admission, record, handle) = enter(shared, place, route, &settled, required).await?;
+                return Ok((input, settled, admission, record, handle));
             }
         }
     }
@@ -183,7 +191,8 @@ async fn enter(
     place: &Place,
     route: Route,
     settled: &Settled,
-) -> Result<(Option<Arc<OpenTarget>>, Arc<Record>, u16), Refusal> {
+    proved: Access,
+) -> Result<(Option<Admission>, Arc<Record>, u16), Refusal> {
     if settled.tsih != 0 {
         // 6.3.5: of a session that is there this can only be the one connection that it may have, come again.
         let old = shared.registry.session(settled.tsih).filter(|old| old.names == settled.names);
@@ -194,12 +203,9 @@ async fn enter(
             Some(_) => {}
         }
     }
-    let target = match &settled.names.target {
-        Some(name) => Some(shared.shelf.open(name).await?),
-        None => None,
-    };
     let record = Arc::new(Record {
         names: settled.names.clone(),
+        proved,
         isid: settled.isid,
         cid: settled.cid,
         portal_group: route.portal_group,
@@ -210,6 +216,10 @@ async fn enter(
         commands: AtomicU64::new(0),
         mailbox: Arc::new(Mailbox::default()),
     });
+    let admission = match &settled.names.target {
+        Some(name) => Some(admit(shared, name, &record).await?),
+        None => None,
+    };
     let (handle, old) = place.enter(record.clone(), settled.tsih)?;
     if let Some(old) = old {
         let (guard, mut done) = mpsc::unbounded_channel();
@@ -217,7 +227,16 @@ async fn enter(
         drop(old);
         while done.recv().await.is_some() {}
     }
-    Ok((target, record, handle))
+    Ok((admission, record, handle))
+}
+
+/// The host may have been fenced since its login began. In this order, a fence either fails the check or invalidates
+/// the disk.
+async fn admit(shared: &Shared, name: &str, record: &Record) -> Result<Admission, Refusal> {
+    let target = shared.shelf.open(name).await?;
+    let disk = target.disk().clone();
+    target.lets_in(record).await?;
+    Ok(Admission { target, disk })
 }
 
 fn challenge(shared: &Shared) -> io::Result<Challenge> {

@@ -22,7 +22,7 @@ mod work;
 
 pub use targets::{Opened, Portal, Tap, TargetEntry, Targets, TargetsFuture, Tenure};
 
-use crate::protocol::Violation;
+use crate::protocol::{Access, Violation};
 use crate::scsi::{Abort, LogicalUnit, Reservations};
 use mailbox::{Letter, Order};
 use memory::Memory;
@@ -120,6 +120,8 @@ impl Ended {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionInfo {
     pub initiator: String,
+    /// The authentication that its login passed.
+    pub proved: Access,
     pub isid: [u8; 6],
     /// The session's handle.
     pub tsih: u16,
@@ -209,12 +211,11 @@ impl Server {
         }
     }
 
-    /// Ends the sessions of those who may no longer use a target here. The others don't notice.
-    pub fn expel(&self, target: &str, is_meant: impl Fn(&str) -> bool) {
-        for (_, record) in self.shared.registry.sessions() {
-            if record.names.target.as_deref() == Some(target) && is_meant(&record.names.initiator) {
-                record.mailbox.post(Letter::Order(Order::End { why: Ended::TargetClosed, guard: None }));
-            }
+    /// Ends a session that has lost access to its target, but not a later one with the same handle.
+    pub fn expel(&self, session: &SessionInfo) {
+        if let Some(record) = self.shared.registry.session(session.tsih).filter(|record| record.since == session.since)
+        {
+            record.mailbox.post(Letter::Order(Order::End { why: Ended::TargetClosed, guard: None }));
         }
     }
 
@@ -251,6 +252,7 @@ impl SessionInfo {
     fn new(tsih: u16, record: &Record) -> SessionInfo {
         SessionInfo {
             initiator: record.names.initiator.clone(),
+            proved: record.proved.clone(),
             isid: record.isid,
             tsih,
             address: record.address,

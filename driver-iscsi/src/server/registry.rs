@@ -3,7 +3,7 @@
 //! R2: an initiator port has one session with a portal group of a target; a new one ends the old one (6.3.5).
 
 use super::mailbox::{Letter, Mailbox, Order};
-use crate::protocol::{Names, Refusal};
+use crate::protocol::{Access, Names, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
@@ -16,6 +16,8 @@ use tokio::task::AbortHandle;
 #[derive(Debug)]
 pub(super) struct Record {
     pub names: Names,
+    /// The authentication that its login passed.
+    pub proved: Access,
     pub isid: [u8; 6],
     pub cid: u16,
     pub portal_group: u16,

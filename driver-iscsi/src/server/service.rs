@@ -257,7 +257,11 @@ impl Service {
                 let (guard, own) = mpsc::unbounded_channel();
                 self.clear(None, &guard); // now: what comes behind the request is not meant
                 self.managing += 1;
+                let record = self.record.clone();
                 tokio::spawn(async move {
+                    if function != spec::ABORT_TASK_SET && !target.may_reset(&record).await {
+                        return mailbox.post(Letter::Managed { tag, response: spec::FUNCTION_REJECTED });
+                    }
                     let response = target.manage(nexus, function, own).await;
                     mailbox.post(Letter::Managed { tag, response });
                     if function == spec::TARGET_COLD_RESET {

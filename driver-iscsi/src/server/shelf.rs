@@ -2,10 +2,11 @@
 
 use super::Ended;
 use super::elsewhere::{Neighbours, Visits};
-use super::mailbox::{Guard, Letter, Mailbox, Order};
+use super::mailbox::{Guard, Letter, Order};
 use super::memory::{Memory, Part};
+use super::registry::Record;
 use super::targets::{Targets, Tenure};
-use crate::protocol::{Names, Refusal, TaskId, spec};
+use crate::protocol::{Refusal, TaskId, spec};
 use crate::scsi::{Abort, KeepError, LogicalUnit, Nexus, NexusId, Reservations, Reset};
 use ashlar_types::BlockDevice;
 use std::collections::BTreeMap;
@@ -22,6 +23,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const TAKING_MAX: Duration = Duration::from_millis(500);
 /// For the other gateways to learn of a reset, before it is answered all the same.
 const TELLING_MAX: Duration = Duration::from_secs(5);
+/// How long a reset waits for its access check. Resets must also work while the cluster does not respond.
+const RESET_CHECK_MAX: Duration = Duration::from_secs(1);
 /// Before reservations that could not be kept are tried again.
 const KEEP_PAUSE: Duration = Duration::from_secs(1);
 
@@ -38,7 +41,7 @@ pub(super) struct OpenTarget {
     pub part: Part,
     pub targets: Arc<dyn Targets>,
     /// Sessions, and ended ones of which the device still has requests.
-    members: Mutex<BTreeMap<NexusId, Arc<Mailbox>>>,
+    members: Mutex<BTreeMap<NexusId, Arc<Record>>>,
     /// What copies that other targets were given have here.
     pub visits: Visits,
     pub neighbours: Arc<Neighbours>,
@@ -78,7 +81,7 @@ impl fmt::Debug for OpenTarget {
 }
 
 impl OpenTarget {
-    fn members(&self) -> MutexGuard<'_, BTreeMap<NexusId, Arc<Mailbox>>> {
+    fn members(&self) -> MutexGuard<'_, BTreeMap<NexusId, Arc<Record>>> {
         self.members.lock().expect("nobody panics with it")
     }
 
@@ -117,9 +120,29 @@ impl OpenTarget {
         Ok(disk)
     }
 
-    /// Whether these still may use it.
-    pub async fn lets_in(&self, names: &Names) -> Result<(), Refusal> {
-        self.targets.access(names).await.map(drop)
+    /// Checks that a session's login would still succeed. Its name is not enough: a fenced host that gets the volume
+    /// back has the same name and a new secret.
+    pub async fn lets_in(&self, session: &Record) -> Result<(), Refusal> {
+        let required = self.targets.access(&session.names).await?;
+        required.is_met_by(&session.proved).then_some(()).ok_or(Refusal::NotAuthorized)
+    }
+
+    /// Checks that an initiator has a session here whose login would still succeed.
+    pub async fn lets_in_initiator(&self, initiator: &str) -> Result<(), Refusal> {
+        let sessions: Vec<Arc<Record>> =
+            self.members().values().filter(|session| session.names.initiator == initiator).cloned().collect();
+        for session in sessions {
+            match self.lets_in(&session).await {
+                Err(Refusal::NotAuthorized) => {}
+                verdict => return verdict,
+            }
+        }
+        Err(Refusal::NotAuthorized)
+    }
+
+    /// False if the session is known to have lost access.
+    pub async fn may_reset(&self, session: &Record) -> bool {
+        tokio::time::timeout(RESET_CHECK_MAX, self.lets_in(session)).await != Ok(Err(Refusal::NotAuthorized))
     }
 
     /// Another gateway has taken the disk in this tenure.
@@ -145,22 +168,23 @@ impl OpenTarget {
         Ok(true)
     }
 
-    pub fn join(self: &Arc<Self>, nexus: Nexus, mailbox: Arc<Mailbox>) -> Seat {
+    /// `disk` must have been read before the session's access was last checked.
+    pub fn join(self: &Arc<Self>, nexus: Nexus, session: &Arc<Record>, disk: Disk) -> Seat {
         let nexus = self.unit.join(nexus);
-        self.members().insert(nexus, mailbox.clone());
+        self.members().insert(nexus, session.clone());
         if self.is_lost.load(Ordering::SeqCst) {
             // That was while this one logged in.
-            mailbox.post(Letter::Order(Order::End { why: Ended::DeviceLost, guard: None }));
+            session.mailbox.post(Letter::Order(Order::End { why: Ended::DeviceLost, guard: None }));
         }
-        Seat { target: self.clone(), disk: self.disk().clone(), nexus, has_left: false }
+        Seat { target: self.clone(), disk, nexus, has_left: false }
     }
 
     /// Waits until the device has answered all that these sessions have asked of it until now. Gives those that had commands aborted.
     pub async fn drain(&self, of: &[NexusId], abort: Abort, except: Option<(NexusId, TaskId)>) -> Vec<NexusId> {
         let (guard, mut done) = mpsc::unbounded_channel();
-        for (nexus, mailbox) in self.members().iter().filter(|(nexus, _)| of.contains(nexus)) {
+        for (nexus, session) in self.members().iter().filter(|(nexus, _)| of.contains(nexus)) {
             let except = except.filter(|(of, _)| of == nexus).map(|(_, task)| task);
-            mailbox.post(Letter::Order(Order::Drain { abort, except, guard: guard.clone() }));
+            session.mailbox.post(Letter::Order(Order::Drain { abort, except, guard: guard.clone() }));
         }
         self.visits.guard(|host| of.contains(&host), &guard);
         drop(guard);
@@ -272,8 +296,8 @@ impl OpenTarget {
 
     /// The guard is held until none of them asks anything more of the device.
     pub fn end_sessions(&self, why: Ended, guard: Option<&Guard>) {
-        for mailbox in self.members().values() {
-            mailbox.post(Letter::Order(Order::End { why, guard: guard.cloned() }));
+        for session in self.members().values() {
+            session.mailbox.post(Letter::Order(Order::End { why, guard: guard.cloned() }));
         }
     }
 }

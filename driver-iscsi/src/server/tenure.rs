@@ -4,7 +4,7 @@
 //! So what was under way here when another gateway took the disk begins again when it has come back, unless it has done a part of its work.
 //! M2: a command is refused by reservations, or changes or tells them, only when the cluster has said since it came that the disk is here: another gateway may
 //! have changed them.
-//! M3: what the session may have is asked anew when the disk has come: it may have been detached meanwhile, and attached for another host.
+//! M3: what the session may have is asked anew when the disk has come: it may have been detached meanwhile, and attached for another host or with another secret.
 //! M4: a reset that came to another gateway has taken the disk there, and is known here when it comes back. What had come before does nothing any more.
 
 use super::Ended;
@@ -76,9 +76,15 @@ impl Service {
         let Some(seat) = self.seat.as_ref().filter(|_| self.asked.is_none()) else { return };
         self.asked = Some(self.commands);
         let (target, tenure, mailbox) = (seat.target.clone(), seat.disk.number(), self.mailbox.clone());
+        let record = self.record.clone();
         tokio::spawn(async move {
-            let word = target.confirm(tenure).await;
-            mailbox.post(Letter::Confirmed(word));
+            let confirm = async {
+                let is_here = target.confirm(tenure).await?;
+                // A new attachment counts its tenures from zero, so the number may match by chance.
+                target.lets_in(&record).await?;
+                Ok(is_here)
+            };
+            mailbox.post(Letter::Confirmed(confirm.await));
         });
     }
 
@@ -96,6 +102,9 @@ impl Service {
             Ok(false) => {
                 self.on_disk_gone(self.tenure());
                 self.take_disk();
+            }
+            Err(Refusal::NotAuthorized) => {
+                return self.mailbox.post(Letter::Order(Order::End { why: Ended::DeviceLost, guard: None }));
             }
             Err(refusal) => {
                 tracing::warn!(
@@ -152,9 +161,9 @@ impl Service {
         tokio::spawn(async move {
             let take = async {
                 // Who may not use it doesn't take it from those who may.
-                target.lets_in(&record.names).await?;
+                target.lets_in(&record).await?;
                 let disk = target.take(known).await?;
-                target.lets_in(&record.names).await?; // M3
+                target.lets_in(&record).await?; // M3
                 Ok(disk)
             };
             mailbox.post(Letter::Taken(take.await));

@@ -1,7 +1,7 @@
 //! EXTENDED COPY between disks of one gateway.
 
 use crate::initiator::*;
-use crate::support::{Disks, MIB, Running, naa};
+use crate::support::{Disks, MIB, Running, chap, naa};
 use ashlar_driver_iscsi::protocol::Bhs;
 use ashlar_driver_iscsi::protocol::spec::*;
 use ashlar_driver_iscsi::{Access, Settings, Tenure};
@@ -93,4 +93,14 @@ fn after_a_disk_has_come_its_first_copy_takes_a_sign_of_life() {
     assert_eq!(to.contents(0, 4096), [7; 4096]);
     copy(&mut from);
     assert_eq!(from.receive().scsi_status(), GOOD);
+}
+
+#[test]
+fn a_copy_needs_a_session_that_proved_the_current_secret() {
+    let disks = Disks::in_tenure(Tenure { number: 1, is_here: true });
+    let (running, to, [mut from, _there]) = two_disks(disks, Completing::AtOnce);
+    running.require("to", chap("the new secret"));
+    copy(&mut from);
+    assert_eq!(from.receive().scsi_status(), (2, 0x0d02));
+    assert_eq!(to.contents(0, 1), [0]);
 }

@@ -50,12 +50,3 @@ fn both_sides_prove_who_they_are_before_the_list_is_told() {
     initiator.send_targets("All");
     assert_eq!(initiator.receive().value("TargetName"), Some(iqn("disk")));
 }
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold("0x".to_owned(), |text, byte| text + &format!("{byte:02x}"))
-}
-
-fn bytes(hex: &str) -> Vec<u8> {
-    let bytes = (2..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
-    bytes.collect::<Result<_, _>>().expect("hexadecimal")
-}

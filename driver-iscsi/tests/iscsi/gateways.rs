@@ -1,7 +1,9 @@
 //! One disk behind two gateways, of which one has it at a time.
 
+mod secrets;
+
 use crate::initiator::*;
-use crate::support::{MIB, iqn};
+use crate::support::{MIB, chap, iqn};
 use ashlar_driver_iscsi::protocol::Bhs;
 use ashlar_driver_iscsi::protocol::spec::*;
 use ashlar_driver_iscsi::scsi::{self, Identity, KeepError, Naa, PortGroup, Reservations, TargetPort};
@@ -41,6 +43,7 @@ struct State {
     lives: u64,
     /// It is for others now.
     is_closed: bool,
+    secret: Option<&'static str>,
 }
 
 impl Cluster {
@@ -104,7 +107,8 @@ impl Targets for Gateway {
 
     fn access<'a>(&'a self, _: &'a Names) -> TargetsFuture<'a, Result<Access, Refusal>> {
         let is_closed = self.cluster.state().is_closed;
-        Box::pin(async move { if is_closed { Err(Refusal::NotAuthorized) } else { Ok(Access::Free) } })
+        let access = self.cluster.state().secret.map_or(Access::Free, chap);
+        Box::pin(async move { if is_closed { Err(Refusal::NotAuthorized) } else { Ok(access) } })
     }
 
     fn open<'a>(&'a self, _: &'a str) -> TargetsFuture<'a, Result<Opened, Refusal>> {

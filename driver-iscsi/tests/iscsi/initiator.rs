@@ -2,7 +2,7 @@
 
 use crate::support::{Running, iqn};
 use ashlar_driver_iscsi::protocol::spec::*;
-use ashlar_driver_iscsi::protocol::{Bhs, padding};
+use ashlar_driver_iscsi::protocol::{Algorithm, Bhs, padding};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -55,6 +55,15 @@ pub fn text(keys: &[(&str, &str)]) -> Vec<u8> {
     keys.iter().flat_map(|(key, value)| format!("{key}={value}\0").into_bytes()).collect()
 }
 
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold("0x".to_owned(), |text, byte| text + &format!("{byte:02x}"))
+}
+
+pub fn bytes(hex: &str) -> Vec<u8> {
+    let bytes = (2..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
+    bytes.collect::<Result<_, _>>().expect("hexadecimal")
+}
+
 /// READ (10) and WRITE (10).
 pub fn cdb_10(opcode: u8, block: u32, blocks: u16) -> [u8; 16] {
     let mut cdb = [0; 16];
@@ -102,6 +111,16 @@ impl Initiator {
         self.header_digest = response.value("HeaderDigest").is_some_and(|digest| digest == "CRC32C");
         self.data_digest = response.value("DataDigest").is_some_and(|digest| digest == "CRC32C");
         response
+    }
+
+    /// Passes the security stage as the user of [`crate::support::chap`].
+    pub fn authenticate(&mut self, name: &str, secret: &str) {
+        self.login(SECURITY, &[("InitiatorName", &iqn("tester")), ("TargetName", &iqn(name)), ("AuthMethod", "CHAP")]);
+        let asked = self.login(SECURITY, &[("CHAP_A", "7")]);
+        let id = asked.value("CHAP_I").and_then(|id| id.parse().ok()).expect("an id");
+        let challenge = bytes(&asked.value("CHAP_C").expect("a challenge"));
+        let response = hex(&Algorithm::Sha256.response(id, secret.as_bytes(), &challenge));
+        assert_eq!(self.login(TO_OPERATIONAL, &[("CHAP_N", "me"), ("CHAP_R", &response)]).login_status(), 0);
     }
 
     /// One login request and its response.

@@ -149,7 +149,8 @@ fn who_may_no_longer_use_a_target_has_to_go_and_the_others_stay() {
     let mut goes = Initiator::connect(running.portals[0]);
     let names = [("InitiatorName", "iqn.2026-01.com.example:other"), ("TargetName", &iqn("disk"))];
     assert_eq!(goes.login(OPERATIONAL | TO_FULL, &names).login_status(), 0);
-    running.server.expel(&iqn("disk"), |initiator| initiator.ends_with(":other"));
+    let sessions = running.server.sessions();
+    running.server.expel(sessions.iter().find(|session| session.initiator.ends_with(":other")).expect("logged in"));
     assert!(goes.is_closed());
     stays.ping();
 }

@@ -2,7 +2,7 @@
 
 use ashlar_driver_iscsi::scsi::{self, Identity, KeepError, Naa, PortGroup, Reservations, TargetPort};
 use ashlar_driver_iscsi::{
-    Access, Names, Opened, Refusal, Server, Settings, TargetEntry, Targets, TargetsFuture, Tenure,
+    Access, Chap, Credentials, Names, Opened, Refusal, Server, Settings, TargetEntry, Targets, TargetsFuture, Tenure,
 };
 use ashlar_memory_disk::{Completing, MemoryDevice, SERVER_THREAD, server_panics};
 use std::collections::BTreeMap;
@@ -31,6 +31,11 @@ struct Disk {
 
 pub fn iqn(name: &str) -> String {
     format!("iqn.2026-01.com.example:{name}")
+}
+
+pub fn chap(secret: &str) -> Access {
+    let credentials = Credentials { name: "me".to_owned(), secret: secret.into() };
+    Access::Chap(Chap::new(credentials, None).expect("one secret"))
 }
 
 pub fn naa(name: &str) -> Naa {
@@ -159,6 +164,10 @@ impl Running {
         let disk = Disk { device: device.clone(), access, kept: Reservations::default() };
         self.disks.disks.lock().expect("not poisoned").insert(name.to_owned(), disk);
         device
+    }
+
+    pub fn require(&self, name: &str, access: Access) {
+        self.disks.with(name, |disk| disk.access = access).expect("the disk exists");
     }
 
     /// As a detach does it: what was kept of its reservations is gone too.

@@ -99,11 +99,7 @@ impl Volumes {
     async fn access(&self, names: &Names) -> Result<Access, Refusal> {
         // Who discovers sees nothing but what he may use.
         let Some(name) = &names.target else { return Ok(self.discovery.clone()) };
-        let target = self.target(name).await?.value;
-        let entry = target.entry(&names.initiator).ok_or(Refusal::NotAuthorized)?;
-        let Some(login) = &entry.login else { return Ok(Access::Free) };
-        let chap = Chap::new(credentials(login), entry.mutual.as_ref().map(credentials));
-        chap.map(Access::Chap).map_err(|error| Refusal::Unavailable(error.to_string()))
+        required_access(&self.target(name).await?.value, &names.initiator)
     }
 
     async fn open_target(&self, name: &str) -> Result<Opened, Refusal> {
@@ -280,6 +276,13 @@ impl Volumes {
         let key = documents::key(&format!("{TARGETS}{target}")).map_err(|error| unavailable(target, &error))?;
         Ok(Condition::At { key, revision: known.revision })
     }
+}
+
+pub(super) fn required_access(target: &IscsiTarget, initiator: &str) -> Result<Access, Refusal> {
+    let entry = target.entry(initiator).ok_or(Refusal::NotAuthorized)?;
+    let Some(login) = &entry.login else { return Ok(Access::Free) };
+    let chap = Chap::new(credentials(login), entry.mutual.as_ref().map(credentials));
+    chap.map(Access::Chap).map_err(|error| Refusal::Unavailable(error.to_string()))
 }
 
 /// The port groups of a target: each gateway is one. Who has the volume answers soonest.
