@@ -1,8 +1,9 @@
-//! The API daemon's metrics: its requests, and each project's usage and quotas.
+//! The API daemon's metrics: its requests, notifications and image cache, and each project's usage and quotas.
 
 use crate::tenant::{self, Quota};
 use ashlar_metrics::{Latencies, Page};
 use ashlar_volume_api::core::backup::Backup;
+use ashlar_volume_api::core::image_cache::Entry;
 use ashlar_volume_api::core::quota::{Counter, Resource};
 use ashlar_volume_api::core::{Snapshot, State, Volume};
 use ashlar_volume_api::service::Service;
@@ -59,6 +60,8 @@ impl ApiMetrics {
 
     pub fn collect(&self, page: &mut Page) {
         self.collect_requests(page);
+        self.collect_notifications(page);
+        self.collect_image_cache(page);
         let quotas = self.service.look(largest_projects);
         let usage = page.gauge("project_usage", "The amount of a resource that a project uses.");
         for (project, quota) in &quotas {
@@ -70,6 +73,25 @@ impl ApiMetrics {
                 limits.add(&[("project", project), ("resource", quota.resource)], limit as f64);
             }
         }
+    }
+
+    fn collect_notifications(&self, page: &mut Page) {
+        let backlog = self.service.backlog();
+        page.gauge("notifications_pending", "Notifications that the broker has not confirmed.")
+            .add(&[], backlog.events as f64);
+        page.gauge("notifications_pending_bytes", "The size of the pending notifications.")
+            .add(&[], backlog.bytes as f64);
+        page.gauge("notifications_delay_seconds", "The age of the oldest pending notification.")
+            .add(&[], backlog.age_seconds as f64);
+        page.counter("notifications_dropped", "Notifications that found no room in the backlog.")
+            .add(&[], backlog.dropped as f64);
+    }
+
+    fn collect_image_cache(&self, page: &mut Page) {
+        let sizes: Vec<u64> = self.service.look(|state| state.all::<Entry>().map(|entry| entry.size << 30).collect());
+        page.gauge("image_cache_images", "Images in the image cache.").add(&[], sizes.len() as f64);
+        page.gauge("image_cache_bytes", "The provisioned size of the cached images.")
+            .add(&[], sizes.iter().sum::<u64>() as f64);
     }
 
     fn collect_requests(&self, page: &mut Page) {

@@ -16,6 +16,7 @@ mod group;
 mod health;
 mod host;
 mod identity;
+mod image_cache;
 mod iscsi;
 mod job;
 mod maintenance;
@@ -56,6 +57,7 @@ pub use group::SnapshotGroupCommand;
 pub use health::{CheckArgs, HealthAction, HealthArgs};
 pub use host::{HostAddArgs, HostCommand, InitArgs, JoinArgs, SiteArgs};
 pub use identity::{IdentityCommand, RestoreAdminArgs};
+pub use image_cache::ImageCacheCommand;
 pub use iscsi::IscsiCommand;
 pub use job::{FlattenArgs, JobArgs, JobCommand, MigrateArgs};
 pub use maintenance::MaintenanceCommand;
@@ -189,6 +191,9 @@ pub enum Command {
     /// Verify backups that the volume API has created
     #[command(subcommand)]
     Backup(BackupCommand),
+    /// Show or empty the volume API's cache of Glance images
+    #[command(subcommand)]
+    ImageCache(ImageCacheCommand),
     /// Recover access to the volume API's built-in identity service
     #[command(subcommand)]
     Identity(IdentityCommand),

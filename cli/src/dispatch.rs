@@ -83,6 +83,9 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Bin(command) => ask(place, async |control, _| commands::bin::run(control, command).await),
         Command::Wipe(command) => ask(place, async |control, _| commands::wipe::run(control, command).await),
         Command::Backup(BackupCommand::Verify(args)) => block_on(commands::backup::verify(place, &args)),
+        Command::ImageCache(command) => {
+            ask(place, async |control, _| commands::image_cache::run(control, command).await)
+        }
         Command::Identity(IdentityCommand::RestoreAdmin(args)) => {
             block_on(commands::identity::restore_admin(place, &args))
         }

@@ -3,7 +3,9 @@
 //! `core/`: what the API knows and decides, without I/O. `service/`: follows the records, changes them, works on tasks.
 //! `http/`: requests into calls of the two, answers into JSON. `keystone/`: whose a token is, where a Keystone says so.
 //! `glance/`: images that become volumes, and volumes that become images. `nova`: what servers have to know of their volumes.
+//! `broker/`: publishes notifications to RabbitMQ.
 
+pub mod broker;
 pub mod core;
 pub mod glance;
 pub mod http;

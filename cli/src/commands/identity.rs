@@ -1,7 +1,7 @@
 //! `ashlar identity restore-admin`: the way back to an administrator who may do everything, for who has the machine.
 
 use crate::args::RestoreAdminArgs;
-use crate::config::{self, ApiConfig};
+use crate::config::{self, ApiConfig, NotificationsConfig};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::layout;
@@ -11,7 +11,7 @@ use crate::place::Place;
 use crate::up::host_name;
 use ashlar_trust::Role;
 use ashlar_volume_api::core::Fault;
-use ashlar_volume_api::service::{Identity, Service};
+use ashlar_volume_api::service::{Identity, Parts, Service};
 use serde::Serialize;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -35,7 +35,10 @@ pub async fn restore_admin(place: Option<Place>, args: &RestoreAdminArgs) -> Res
     control.view().await?;
     let url = config.identity_url();
     let password = openrc::create(openrc, &config)?;
-    let identity = Identity::new(Service::new(Arc::new(control.client().clone())), url);
+    // Like any instance, this one applies the pending reports of operators' commands, which cause notifications.
+    let parts =
+        Parts { notifications: config.notifications.as_ref().map(NotificationsConfig::settings), ..Parts::default() };
+    let identity = Identity::new(Service::with(Arc::new(control.client().clone()), parts), url);
     let failed = |source: Fault| CliError::Daemon { what: "cannot restore the user admin", source: source.into() };
     identity.restore_admin(&password, &host_name()).await.map_err(failed)?;
     let text =

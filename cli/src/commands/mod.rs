@@ -28,6 +28,7 @@ mod growth;
 pub mod health;
 pub mod host;
 pub mod identity;
+pub mod image_cache;
 pub mod import;
 pub mod inspect;
 pub mod iscsi;

@@ -22,10 +22,15 @@ struct Deleted {
 }
 
 pub async fn run(control: &Control, name: Name) -> Result<Output, CliError> {
+    let had_images = super::image_cache::clear_unused_pool(control, &name).await?;
     let deadline = Instant::now() + TIMEOUT;
     while let Err(error) = control.ask(ControlRequest::PoolDelete { name: name.clone() }).await {
-        let is_transient =
-            matches!(error, CliError::Control(ControlClientError::Refused(ControlError::Unavailable(_))));
+        let is_transient = match error {
+            CliError::Control(ControlClientError::Refused(ControlError::Unavailable(_))) => true,
+            // A cached image is kept until the deletion of its last clone has finished.
+            CliError::Control(ControlClientError::Refused(ControlError::WrongState(_))) => had_images,
+            _ => false,
+        };
         if !is_transient || Instant::now() >= deadline {
             return Err(error);
         }

@@ -1,13 +1,16 @@
 //! `ashlar api --config FILE`.
 
+mod notifications;
 mod tls;
 
+pub use notifications::NotificationsConfig;
 pub use tls::TlsConfig;
 
 use super::ConfigFile;
 use crate::error::CliError;
 use ashlar_trust::hosts::host_name;
 use ashlar_types::check_address;
+use ashlar_volume_api::core::image_cache::Limits;
 use ashlar_volume_api::http::IDENTITY_PATH;
 use ashlar_volume_api::service::{Repository, S3Options};
 use serde::{Deserialize, Serialize};
@@ -64,6 +67,9 @@ pub struct ApiConfig {
     /// Who is told when a server's volume has grown or has a new image. Needs `keystone`, whose user must have the role `admin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nova: Option<NovaConfig>,
+    /// The RabbitMQ that gets Cinder's notifications. Without it none are recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notifications: Option<NotificationsConfig>,
     /// Who says whose a token is. Without it the identity service that is built in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keystone: Option<KeystoneConfig>,
@@ -77,6 +83,19 @@ pub struct GlanceConfig {
     /// The directory for temporary files of images that are not raw, four images at a time. Default `/var/tmp`.
     #[serde(default = "default_folder")]
     pub folder: PathBuf,
+    /// The number of cached images in the cluster; 0 turns the cache off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_images_max: Option<usize>,
+    /// The sum of their virtual sizes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_gib_max: Option<u64>,
+}
+
+impl GlanceConfig {
+    /// The defaults are not written to the file, so that an older version can still read it.
+    pub fn cache_limits(&self) -> Limits {
+        Limits { images: self.cache_images_max.unwrap_or(20), gib: self.cache_gib_max.unwrap_or(200) }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -223,6 +242,7 @@ impl ApiConfig {
                 return Err("glance.folder: is not an absolute path".to_owned());
             }
         }
+        self.notifications.iter().try_for_each(NotificationsConfig::check)?;
         if let Some(nova) = &self.nova {
             check_url("nova.url", &nova.url)?;
             if self.keystone.is_none() {

@@ -3,7 +3,7 @@
 
 mod api;
 
-pub use api::{ApiConfig, KeystoneConfig};
+pub use api::{ApiConfig, KeystoneConfig, NotificationsConfig};
 pub use ashlar_gateway::{GatewayConfig, IscsiConfig, NbdTlsConfig, SOCKET_PATH_BYTES_MAX};
 pub use ashlar_mds::{MdsConfig, PeerConfig};
 pub use ashlar_osd::OsdDaemonConfig;
@@ -216,7 +216,13 @@ mod tests {
             master_key_file: Some("/m".into()),
             metrics_listen: Some("off".into()),
             history_file: Some("/h".into()),
-            glance: Some(api::GlanceConfig { url: "http://g".into(), folder: "/f".into() }),
+            glance: Some(api::GlanceConfig {
+                url: "http://g".into(),
+                folder: "/f".into(),
+                cache_images_max: Some(1),
+                cache_gib_max: Some(1),
+            }),
+            notifications: Some(NotificationsConfig::default()),
             nova: Some(api::NovaConfig { url: "http://n".into() }),
             keystone: Some(keystone),
             tls: Some(api::TlsConfig {

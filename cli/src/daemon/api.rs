@@ -7,7 +7,7 @@ mod tls;
 
 use super::{asked_to_end, main_runtime};
 use crate::args::DaemonArgs;
-use crate::config::{ApiConfig, KeystoneConfig};
+use crate::config::{ApiConfig, KeystoneConfig, NotificationsConfig};
 use crate::control::Control;
 use crate::down;
 use crate::error::CliError;
@@ -17,10 +17,12 @@ use crate::{master_key, nbd_probe, openrc};
 use ashlar_admin_api::{Admin, ApiMetrics};
 use ashlar_trust::Role;
 use ashlar_types::ClusterId;
+use ashlar_volume_api::broker::Rabbit;
 use ashlar_volume_api::core::Fault;
 use ashlar_volume_api::core::secret::seal::MasterKey;
 use ashlar_volume_api::glance::{GlanceOptions, Images};
 use ashlar_volume_api::http::{Api, Logins, ServeLimits, app, identity_routes, key_manager_routes, serve, whole};
+use ashlar_volume_api::https::pem;
 use ashlar_volume_api::keystone::{Keystone, KeystoneOptions};
 use ashlar_volume_api::nova::{Nova, NovaOptions};
 use ashlar_volume_api::service::{Identity, NbdProbe, Parts, ProbeFuture, Service};
@@ -80,11 +82,13 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
         ended = &mut ended => return ended,
     };
     let client = Arc::new(control.client().clone());
+    let broker = config.notifications.as_ref().map(broker).transpose()?;
     let parts = Parts {
         disks: Some(client.clone()),
         repository: config.repository()?,
         images: images(&config)?,
         nova: nova(&config)?,
+        notifications: config.notifications.as_ref().map(NotificationsConfig::settings),
         nbd_probe: Some(Arc::new(AsClient)),
         master_key: master_key(config.master_key_file.as_deref())?,
         place: Some(format!("{}/{}", host_name(), config.listen)),
@@ -134,6 +138,9 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
     tracing::info!(address = %config.listen, url = config.endpoint(), "serving the volume API");
     let worker = service.clone();
     let work = tokio::spawn(async move { worker.work().await });
+    if let Some(broker) = broker {
+        tokio::spawn(async move { service.notify(&broker).await });
+    }
     tokio::spawn(admin.clone().watch_cluster());
     let monitor = metrics::start(&config, &control, metrics, https).await;
     let stopping = tokio::sync::Notify::new();
@@ -219,7 +226,12 @@ fn ask_keystone(config: &KeystoneConfig) -> Result<Keystone, CliError> {
 fn images(config: &ApiConfig) -> Result<Option<Images>, CliError> {
     let Some(glance) = &config.glance else { return Ok(None) };
     let user = config.keystone.as_ref().map(keystone_options).transpose()?;
-    let images = Images::new(GlanceOptions { url: glance.url.clone(), user, folder: glance.folder.clone() });
+    let images = Images::new(GlanceOptions {
+        url: glance.url.clone(),
+        user,
+        folder: glance.folder.clone(),
+        cache: glance.cache_limits(),
+    });
     images.map(Some).map_err(|source| CliError::Daemon { what: "cannot use Glance", source: source.into() })
 }
 
@@ -235,18 +247,33 @@ fn nova(config: &ApiConfig) -> Result<Option<Nova>, CliError> {
     nova.map(Some).map_err(|source| CliError::Daemon { what: "cannot use Nova", source: source.into() })
 }
 
-/// How the API's own user signs in.
-fn keystone_options(config: &KeystoneConfig) -> Result<KeystoneOptions, CliError> {
-    let path = &config.password_file;
+fn broker(config: &NotificationsConfig) -> Result<Rabbit, CliError> {
+    let broker = Rabbit::new(config.broker_options(), read_password(&config.password_file)?);
+    if !config.tls {
+        return Ok(broker);
+    }
+    let read = |path: &Path| {
+        pem::authorities(path).map_err(|source| CliError::File { action: "read", path: path.to_owned(), source })
+    };
+    let secured = broker.with_tls(config.ca_file.as_deref().map(read).transpose()?);
+    secured.map_err(|source| CliError::Daemon { what: "cannot use TLS for notifications", source: source.into() })
+}
+
+fn read_password(path: &Path) -> Result<String, CliError> {
     let password = std::fs::read_to_string(path).map_err(|source| CliError::File {
         action: "read password",
-        path: path.clone(),
+        path: path.to_owned(),
         source,
     })?;
+    Ok(password.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// How the API's own user signs in.
+fn keystone_options(config: &KeystoneConfig) -> Result<KeystoneOptions, CliError> {
     Ok(KeystoneOptions {
         url: config.url.clone(),
         username: config.username.clone(),
-        password: password.trim_end_matches(['\r', '\n']).to_owned(),
+        password: read_password(&config.password_file)?,
         user_domain: config.user_domain.clone(),
         project: config.project.clone(),
         project_domain: config.project_domain.clone(),

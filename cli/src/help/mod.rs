@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Setup", &["up", "down", "init", "join"]),
-    ("Volumes", &["volume", "snapshot", "pool", "qos", "job", "bin", "wipe", "backup"]),
+    ("Volumes", &["volume", "snapshot", "pool", "qos", "job", "bin", "wipe", "backup", "image-cache"]),
     ("Monitoring", &["status", "health", "events", "df", "top", "perf", "metrics", "attach", "iscsi"]),
     ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "csi", "config", "upgrade"]),
     ("Placement and repair", &["balance", "explain", "what-if", "scrub"]),

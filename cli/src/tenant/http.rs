@@ -5,7 +5,7 @@ use ashlar_volume_api::https::{self, Connector, pem};
 use http_body_util::{BodyExt, Limited};
 use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
-use rustls::{CertificateError, RootCertStore};
+use rustls::CertificateError;
 use serde_json::Value;
 use std::error::Error;
 use std::io;
@@ -99,14 +99,7 @@ fn certificate_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Certifi
 fn connector(scheme: &str, authorities: Option<&str>) -> io::Result<Connector> {
     match (scheme, authorities) {
         ("http", _) => https::connector("http:"),
-        (_, Some(path)) => https::connector_trusting(read_roots(path)?),
+        (_, Some(path)) => https::connector_trusting(pem::authorities(path.as_ref())?),
         (_, None) => https::connector("https:"),
     }
-}
-
-fn read_roots(path: &str) -> io::Result<RootCertStore> {
-    let certificates = pem::certificates(path.as_ref());
-    let mut roots = RootCertStore::empty();
-    let (added, _) = roots.add_parsable_certificates(certificates.map_err(io::Error::other)?);
-    if added == 0 { Err(io::Error::other("the file contains no valid CA certificate")) } else { Ok(roots) }
 }

@@ -149,6 +149,7 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliError> {
         history_file: None,
         glance: None,
         nova: None,
+        notifications: None,
         keystone: None,
         tls: None,
     };

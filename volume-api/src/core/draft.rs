@@ -55,6 +55,10 @@ impl<'a> Draft<'a> {
         self.now
     }
 
+    pub fn instance(&self) -> Uuid {
+        self.instance
+    }
+
     pub fn put<T: Document>(&mut self, document: &T) {
         let value = serde_json::to_vec(document).expect("our own structures have a JSON form");
         self.records.insert(key::<T>(document.id()), Some(value));
@@ -77,6 +81,16 @@ impl<'a> Draft<'a> {
 
     pub fn has_command(&self) -> bool {
         self.command.is_some()
+    }
+
+    pub fn pending_command(&self) -> Option<&ControlRequest> {
+        self.command.as_ref()
+    }
+
+    /// Returns how many more records and bytes the transaction can take.
+    pub fn room(&self) -> (usize, usize) {
+        let bytes = self.sizes().chain(self.keys().map(str::len)).sum();
+        (RecordsChange::KEYS_MAX.saturating_sub(self.records.len()), RecordsChange::BYTES_MAX.saturating_sub(bytes))
     }
 
     /// Whether a batch may take another document. Leaves room for two of the largest size, and for the records that go with a volume.

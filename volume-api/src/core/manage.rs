@@ -1,6 +1,7 @@
 //! What the cluster has and the API doesn't know: volumes and snapshots that were made by other means come under its management, and leave it.
 //! In the cluster they stay what they are, under the name that they have.
 
+use super::image_cache::Entry;
 use super::listing::{Listed, Value};
 use super::scheduler::{self, Pool};
 use super::volume::{self, Delete, Status, check_metadata, check_text, is_copied};
@@ -41,9 +42,10 @@ impl Listed for Manageable {
     }
 }
 
-fn obstacle_of_volume(info: &VolumeInfo, id: Option<&str>) -> Option<&'static str> {
+fn obstacle_of_volume(state: &State, info: &VolumeInfo, id: Option<&str>) -> Option<&'static str> {
     match info.state {
         _ if id.is_some() => Some("already managed"),
+        _ if state.get::<Entry>(info.name.as_str()).is_some() => Some("part of the image cache"),
         VolumeState::Creating => Some("volume is being created"),
         VolumeState::Deleting => Some("volume is being deleted"),
         VolumeState::Attached => Some("volume in use"),
@@ -60,7 +62,7 @@ pub fn volumes(state: &State, infos: &[VolumeInfo], pool: &Name) -> Vec<Manageab
             name: info.name.to_string(),
             volume_name: None,
             size: gibibytes(info.size),
-            obstacle: obstacle_of_volume(info, id),
+            obstacle: obstacle_of_volume(state, info, id),
             id: id.map(str::to_owned),
         }
     };
@@ -128,7 +130,7 @@ pub fn manage_volume(
     request.described.check()?;
     let state = draft.state();
     let known = state.all::<Volume>().find(|volume| volume.cluster_name == info.name);
-    if let Some(why) = obstacle_of_volume(info, known.map(|volume| volume.id.as_str())) {
+    if let Some(why) = obstacle_of_volume(state, info, known.map(|volume| volume.id.as_str())) {
         return Err(refuse(&info.name, why));
     }
     let volume_type = volume_type::of_new_volume(state, caller, request.volume_type.as_deref(), None)?;

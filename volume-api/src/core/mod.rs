@@ -17,11 +17,13 @@ pub mod group_snapshot;
 pub mod group_type;
 pub mod identity;
 pub mod image;
+pub mod image_cache;
 pub mod listing;
 pub mod manage;
 pub mod message;
 pub mod metadata;
 pub mod microversion;
+pub mod notification;
 pub mod qos;
 pub mod quota;
 pub mod report;
@@ -70,5 +72,8 @@ fn register(state: &mut State) {
     state.knows::<quota::QuotaSet>();
     state.knows::<quota::QuotaClass>();
     state.knows::<secret::Secret>();
+    state.knows::<image_cache::Entry>();
+    state.knows::<notification::Outbox>();
+    state.knows::<notification::Batch>();
     identity::register(state);
 }

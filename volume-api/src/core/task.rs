@@ -112,6 +112,12 @@ pub enum Work {
         asker: Asker,
         is_new: bool,
     },
+    /// A new volume, which the cluster does not have yet, is cloned from the image cache. Only from level 5 on.
+    ImageClone {
+        volume: String,
+        image: String,
+        asker: Asker,
+    },
     /// An image that has no data yet gets those of the volume, by way of a snapshot that nobody else knows.
     ImageUpload {
         volume: String,

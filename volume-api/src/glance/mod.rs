@@ -14,6 +14,7 @@ pub use download::DownloadError;
 pub(crate) use upload::Upload;
 
 use crate::core::image::Image;
+use crate::core::image_cache::Limits;
 use crate::keystone::{self, KeystoneError, KeystoneOptions};
 use ashlar_images::{Expect, ImageFormat, Input, Options, SourceError};
 use download::Download;
@@ -32,6 +33,7 @@ pub struct GlanceOptions {
     pub user: Option<KeystoneOptions>,
     /// The directory for temporary files of images that are not raw. They have no name, and are gone with the process.
     pub folder: PathBuf,
+    pub cache: Limits,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,15 +51,16 @@ pub enum SetUpError {
 pub struct Images {
     pub glance: Glance,
     pub(crate) user: Option<keystone::Client>,
+    pub(crate) cache: Limits,
     folder: PathBuf,
     places: Semaphore,
 }
 
 impl Images {
     pub fn new(options: GlanceOptions) -> Result<Images, SetUpError> {
-        let GlanceOptions { url, user, folder } = options;
+        let GlanceOptions { url, user, folder, cache } = options;
         let user = user.map(keystone::Client::new).transpose()?;
-        Ok(Images { glance: Glance::new(&url)?, user, folder, places: Semaphore::new(COPIES_MAX) })
+        Ok(Images { glance: Glance::new(&url)?, user, cache, folder, places: Semaphore::new(COPIES_MAX) })
     }
 
     /// Held while an image is copied.

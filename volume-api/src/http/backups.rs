@@ -5,7 +5,7 @@ mod view;
 use super::fields::Flag;
 use super::volumes::action::{no_such_action, read, single};
 use super::{Body, Call, NoContent};
-use crate::core::backup::{self, Backup, CreateBackup, UpdateBackup};
+use crate::core::backup::{self, Backup, CreateBackup, SERVICE, UpdateBackup};
 use crate::core::volume::CreateVolume;
 use crate::core::{Fault, Microversion, Volume};
 use ashlar_types::records::RecordsChange;
@@ -22,9 +22,6 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 use uuid::Uuid;
 use view::{BackupView, BackupViews, Summaries, Summary, WrappedBackup, WrappedSummary};
-
-/// By the class of a driver clients know what has written a backup. They expect it among Cinder's.
-const SERVICE: &str = "cinder.backup.drivers.ashlar.AshlarBackupDriver";
 
 /// Every record that can be exported can be imported, though Base64 makes it a third larger.
 const IMPORT_BYTES_MAX: usize = 2 * RecordsChange::VALUE_BYTES_MAX;

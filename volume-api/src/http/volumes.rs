@@ -67,7 +67,7 @@ fn page(state: &State, call: &Call) -> Result<listing::Page<Volume>, Fault> {
 
 /// `host`: `ashlar@POOL#POOL`, or the part of it before `#` or `@`.
 fn is_on(volume: &Volume, host: &str) -> bool {
-    let Some(own) = view::host(volume) else { return false };
+    let Some(own) = volume.host() else { return false };
     own.strip_prefix(host).is_some_and(|rest| rest.is_empty() || rest.starts_with(['@', '#']))
 }
 

@@ -1,5 +1,6 @@
 //! Reads certificates and private keys from PEM files that operators provide.
 
+use rustls::RootCertStore;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::Path;
@@ -23,6 +24,14 @@ pub enum PemError {
     Damaged,
     #[error("the key is encrypted; remove its passphrase with `openssl pkey -in FILE -out NEW_FILE`")]
     Encrypted,
+}
+
+/// Returns the certificates in the file as trust anchors.
+pub fn authorities(path: &Path) -> io::Result<RootCertStore> {
+    let certificates = certificates(path);
+    let mut roots = RootCertStore::empty();
+    let (added, _) = roots.add_parsable_certificates(certificates.map_err(io::Error::other)?);
+    if added == 0 { Err(io::Error::other("the file contains no valid CA certificate")) } else { Ok(roots) }
 }
 
 /// Returns all certificates in the file. There is at least one.

@@ -5,7 +5,7 @@ use crate::core::draft::Changes;
 use crate::core::qos::back_end;
 use crate::core::state::{Document, key};
 use crate::core::task::Task;
-use crate::core::{Draft, Fault, Time, report};
+use crate::core::{Draft, Fault, Time, notification, report};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
@@ -109,9 +109,11 @@ impl Service {
         let mut uncertain: Vec<(u64, T)> = Vec::new();
         let mut number = *last_number;
         let qos_task = Uuid::new_v4();
+        let mut notifications = self.notifications;
         for _ in 0..TRIES_MAX {
             number += 1;
             *last_number = number;
+            let mut has_events = false;
             let (revision, made) = {
                 let state = self.state();
                 let mut draft = Draft::new(&state, Service::now(), self.instance).with_sealer(self.sealer()?);
@@ -127,6 +129,7 @@ impl Service {
                     if is_first {
                         forget_silent(&mut draft);
                     }
+                    has_events = notifications.is_some_and(|settings| notification::record(&mut draft, settings) > 0);
                 }
                 (state.revision(), value.map(|value| (value, draft.finish())))
             };
@@ -153,12 +156,18 @@ impl Service {
                     return Ok(Some(Changed { value, reply: reply.map(|reply| *reply) }));
                 }
                 Ok(_) => unreachable!("the control client gives each request its own kind of answer"),
-                Err(ControlClientError::Refused(ControlError::Conflict { .. })) => {}
+                // The other change may have made room.
+                Err(ControlClientError::Refused(ControlError::Conflict { .. })) => notifications = self.notifications,
                 Err(ControlClientError::Refused(ControlError::Undecided) | ControlClientError::Broken { .. }) => {
                     uncertain.push((number, value));
                 }
                 Err(ControlClientError::Refused(ControlError::Unavailable(reason))) => {
                     return Err(ChangeError::Transient(reason));
+                }
+                // N3: when the records have reached their limit, a deletion must still be able to make room.
+                Err(ControlClientError::Refused(ControlError::Limit(_))) if has_events => {
+                    notifications = notifications.map(|usual| notification::Settings { backlog_bytes_max: 0, ..usual });
+                    continue;
                 }
                 Err(ControlClientError::Refused(refusal)) => return Err(ChangeError::Refused(refusal)),
                 Err(error) => return Err(unreachable(&error).into()),

@@ -9,8 +9,10 @@ mod cluster;
 mod disks;
 mod fence;
 mod identity;
+mod image_cache;
 mod keys;
 mod login;
+mod notifications;
 mod pools;
 mod readings;
 mod reports;
@@ -25,12 +27,14 @@ pub use change::{ChangeError, Changed};
 pub use cluster::{Cluster, ClusterFuture, NbdProbe, ProbeFuture};
 pub use disks::{DiskFuture, Disks};
 pub use identity::{Identity, Proof, Wanted, new_id};
+pub use image_cache::delete_cached_image;
 pub use keys::{random_key, random_secret, random_transfer_key};
+pub use notifications::Backlog;
 pub use repository::{Checked, Repository, RepositoryError, S3Error, S3Options, Wrong};
 
 use crate::core::secret::seal::MasterKey;
 use crate::core::task::Pace;
-use crate::core::{Fault, State, Time};
+use crate::core::{Fault, State, Time, notification};
 use crate::glance::Images;
 use crate::nova::Nova;
 use ashlar_types::control::{ControlReply, ControlRequest};
@@ -53,6 +57,8 @@ pub struct Parts {
     pub images: Option<Images>,
     /// Which is told of the volumes of its servers.
     pub nova: Option<Nova>,
+    /// With these, changes record their notifications, which [`Service::notify`] sends.
+    pub notifications: Option<notification::Settings>,
     /// Without it, no gateway is known to require TLS.
     pub nbd_probe: Option<Arc<dyn NbdProbe>>,
     /// By which the keys of encrypted volumes are sealed.
@@ -70,6 +76,7 @@ pub struct Service {
     repository: Option<Repository>,
     images: Option<Images>,
     nova: Option<Nova>,
+    notifications: Option<notification::Settings>,
     nbd_probe: Option<Arc<dyn NbdProbe>>,
     master_key: Option<MasterKey>,
     /// Of this process.
@@ -102,13 +109,14 @@ impl Service {
     }
 
     pub fn with(cluster: Arc<dyn Cluster>, parts: Parts) -> Arc<Service> {
-        let Parts { pace, disks, repository, images, nova, nbd_probe, master_key, place } = parts;
+        let Parts { pace, disks, repository, images, nova, notifications, nbd_probe, master_key, place } = parts;
         Arc::new(Service {
             cluster,
             disks,
             repository,
             images,
             nova,
+            notifications,
             nbd_probe,
             master_key,
             instance: Uuid::new_v4(),

@@ -82,7 +82,7 @@ impl Service {
         self.read(look).await
     }
 
-    fn whole_state(&self) -> Option<RwLockReadGuard<'_, State>> {
+    pub(super) fn whole_state(&self) -> Option<RwLockReadGuard<'_, State>> {
         Some(self.state()).filter(|_| !self.readings.is_partial.load(Ordering::SeqCst))
     }
 

@@ -125,6 +125,10 @@ type Seen = BTreeMap<String, (Uuid, u64, Instant)>;
 impl Service {
     /// Works on tasks for as long as the instance lives.
     pub async fn work(self: &Arc<Service>) {
+        tokio::join!(self.run_tasks(), self.maintain_image_cache());
+    }
+
+    async fn run_tasks(self: &Arc<Service>) {
         let running = Arc::new(Mutex::new(BTreeSet::new()));
         let mut seen = Seen::new();
         loop {
@@ -143,7 +147,7 @@ impl Service {
 
     /// Whether another instance served where this one does now: then it has ended. One that has changed something since this one began lives, and is on
     /// another machine of the same name.
-    fn succeeds(&self, state: &State, other: Uuid) -> bool {
+    pub(super) fn succeeds(&self, state: &State, other: Uuid) -> bool {
         let other = state.get::<Instance>(&other.to_string());
         self.place.is_some() && other.is_some_and(|other| other.place == self.place && other.changed_at < self.began_at)
     }

@@ -6,6 +6,7 @@ use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER, TestCluster, reques
 use ashlar_types::control::{ControlRequest, Provision};
 use ashlar_volume_api::core::State;
 use ashlar_volume_api::core::identity::{DEFAULT_DOMAIN, user_by_name};
+use ashlar_volume_api::core::image_cache::Limits;
 use ashlar_volume_api::core::task::{Pace, Task};
 use ashlar_volume_api::glance::{GlanceOptions, Images};
 use ashlar_volume_api::http::{Api, app};
@@ -28,6 +29,10 @@ pub struct Site {
 }
 
 pub async fn parts(glance: &StandIn, disks: Arc<MemoryDisks>, has_keystone: bool) -> Parts {
+    parts_with_cache(glance, disks, has_keystone, Limits::default()).await
+}
+
+pub async fn parts_with_cache(glance: &StandIn, disks: Arc<MemoryDisks>, has_keystone: bool, cache: Limits) -> Parts {
     let (url, keystone) = glance.start().await;
     let text = str::to_owned;
     let user = KeystoneOptions {
@@ -39,7 +44,7 @@ pub async fn parts(glance: &StandIn, disks: Arc<MemoryDisks>, has_keystone: bool
         project_domain: text("Default"),
         remember: Duration::ZERO,
     };
-    let options = GlanceOptions { url, user: has_keystone.then_some(user), folder: std::env::temp_dir() };
+    let options = GlanceOptions { url, user: has_keystone.then_some(user), folder: std::env::temp_dir(), cache };
     Parts { disks: Some(disks), images: Some(Images::new(options).expect("right options")), ..Parts::default() }
 }
 

@@ -10,6 +10,7 @@ pub mod site;
 
 use ashlar_mds_core::state::{ClusterState, Command, Verdict};
 use ashlar_types::control::{AttachMode, ControlError, ControlReply, ControlRequest, PoolSpace, SpaceReport};
+use ashlar_types::daemon::LevelReport;
 use ashlar_types::job::JobState;
 use ashlar_types::{BootId, ClusterId, Level, Name, Revision};
 use ashlar_volume_api::core::{Caller, Fault};
@@ -133,6 +134,9 @@ impl TestCluster {
         let mut node = self.0.lock().expect("nobody panicked");
         if let ControlRequest::SpaceUse { .. } = request {
             return Ok(ControlReply::Space(space(&node.state)));
+        }
+        if request == ControlRequest::LevelStatus {
+            return Ok(ControlReply::Levels(LevelReport { cluster: node.state.level(), daemons: Vec::new() }));
         }
         if let Some(answer) = node.state.query(&request) {
             return answer;
@@ -283,6 +287,16 @@ pub fn request(token: &str, what: &str, body: &Value) -> Request<Body> {
         body => request.header("content-type", "application/json").body(Body::from(body.to_string())),
     };
     request.expect("a request")
+}
+
+/// Waits for a condition that background work brings about.
+pub async fn eventually(goal: &str, mut is_reached: impl FnMut() -> bool) {
+    let reached = async {
+        while !is_reached() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), reached).await.unwrap_or_else(|_| panic!("timed out: {goal}"));
 }
 
 impl TestCluster {

@@ -29,6 +29,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
+/// By the class of a driver clients know what has written a backup. They expect it among Cinder's.
+pub const SERVICE: &str = "cinder.backup.drivers.ashlar.AshlarBackupDriver";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {

@@ -8,6 +8,7 @@ mod pool;
 mod volume;
 
 pub use bin::Binned;
+pub(crate) use volume::{creating_request, fail_creation};
 
 use super::scheduler::Pool;
 use super::{Document, Draft, State, Volume};

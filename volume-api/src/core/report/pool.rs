@@ -1,6 +1,7 @@
 //! Renames a pool in every record that names it. A volume in the bin gets its pool from the report that restores it.
 
 use super::{Full, check_room};
+use crate::core::image_cache::Entry;
 use crate::core::task::{Task, Work};
 use crate::core::volume_type::VolumeType;
 use crate::core::{Draft, Volume, service};
@@ -14,6 +15,10 @@ pub(super) fn rename(draft: &mut Draft<'_>, from: &Name, to: &Name) -> Result<()
     for volume in state.all::<Volume>().filter(|volume| volume.pool == from.as_str()) {
         check_room(draft)?;
         draft.put(&Volume { pool: to.to_string(), ..(**volume).clone() });
+    }
+    for entry in state.all::<Entry>().filter(|entry| entry.pool == from.as_str()) {
+        check_room(draft)?;
+        draft.put(&Entry { pool: to.to_string(), ..(**entry).clone() });
     }
     for volume_type in state.all::<VolumeType>() {
         let renamed = rename_in_specs(volume_type, from, to);

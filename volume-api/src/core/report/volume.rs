@@ -143,7 +143,7 @@ pub(super) fn remove_missing(draft: &mut Draft<'_>, id: &str) -> Result<(), Full
 }
 
 /// If the volume is still being created, returns the id of that request, or an empty id where it is not known.
-fn creating_request<'a>(state: &'a State, volume: &Volume) -> Option<&'a str> {
+pub(crate) fn creating_request<'a>(state: &'a State, volume: &Volume) -> Option<&'a str> {
     let of_task = state.all::<Task>().find_map(|task| match &task.work {
         Work::VolumeSettle { volume: id, request } if *id == volume.id => Some(request.as_str()),
         Work::ImageDownload { volume: id, asker, is_new: true, .. } if *id == volume.id => Some(asker.request.as_str()),
@@ -154,7 +154,7 @@ fn creating_request<'a>(state: &'a State, volume: &Volume) -> Option<&'a str> {
 }
 
 /// The cluster also deletes a new volume whose space it cannot reserve. The client is polling, and expects `error`, not 404.
-fn fail_creation(draft: &mut Draft<'_>, volume: &Volume, request: &str) {
+pub(crate) fn fail_creation(draft: &mut Draft<'_>, volume: &Volume, request: &str) {
     let status = if volume.status == Status::RestoringBackup { Status::ErrorRestoring } else { Status::Error };
     draft.put(&Volume { status, pool: String::new(), updated_at: Some(draft.now()), ..volume.clone() });
     let (id, to) = (Uuid::try_parse(&volume.id).unwrap_or_default(), To { project: &volume.project_id, request });

@@ -23,6 +23,8 @@ pub struct CreateVolume {
     pub source: Option<Source>,
     /// What it is to hold. Then there is no source.
     pub image: Option<Image>,
+    /// Whether the image comes through the image cache.
+    pub uses_cache: bool,
     /// What it gets by other means, where it has neither: of a backup.
     pub beginning: Beginning,
     pub metadata: BTreeMap<String, String>,
@@ -121,7 +123,9 @@ pub fn create(
     };
     quota::admit(draft, &volume.project_id, &volume.uses())?;
     volume.encryption_key_id = give_key(draft, &volume, volume_type, &beginning)?;
-    if let Some(pool) = pool {
+    if let Some(image) = request.image.as_ref().filter(|_| request.uses_cache && pool.is_some()) {
+        draft.begin(id, download(&volume, image, request));
+    } else if let Some(pool) = pool {
         let (command, work) = begin(&volume, bytes, pool, provision, origin, draft.now(), &request.request_id);
         draft.command(command);
         if volume.status == Status::Creating {
@@ -135,7 +139,11 @@ pub fn create(
 fn download(volume: &Volume, image: &Image, request: &CreateVolume) -> Work {
     let (user, project) = (volume.user_id.clone(), volume.project_id.clone());
     let asker = Asker { user, project, request: request.request_id.clone() };
-    Work::ImageDownload { volume: volume.id.clone(), image: image.id.clone(), asker, is_new: true }
+    let (volume, image) = (volume.id.clone(), image.id.clone());
+    match request.uses_cache {
+        true => Work::ImageClone { volume, image, asker },
+        false => Work::ImageDownload { volume, image, asker, is_new: true },
+    }
 }
 
 /// The first command to the cluster, and what is still to be done then.

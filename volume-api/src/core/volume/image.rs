@@ -116,12 +116,7 @@ pub fn end_download(
     match copied {
         Ok(image) => {
             volume.status = by_attachments(draft.state(), id);
-            volume.is_bootable = true;
-            volume.image_metadata = image.metadata();
-            // With all that its user has said of it there may be no room for that.
-            if serde_json::to_vec(&volume).is_ok_and(|record| record.len() > RecordsChange::VALUE_BYTES_MAX) {
-                volume.image_metadata.clear();
-            }
+            volume.set_image(image);
         }
         Err(event) => {
             volume.status = Status::Error;
@@ -133,6 +128,17 @@ pub fn end_download(
         }
     }
     draft.put(&volume);
+}
+
+impl Volume {
+    pub(super) fn set_image(&mut self, image: &Image) {
+        self.is_bootable = true;
+        self.image_metadata = image.metadata();
+        // With all that its user has said of it there may be no room for that.
+        if serde_json::to_vec(self).is_ok_and(|record| record.len() > RecordsChange::VALUE_BYTES_MAX) {
+            self.image_metadata.clear();
+        }
+    }
 }
 
 /// Somebody may have reserved or detached it meanwhile.

@@ -2,6 +2,7 @@
 //! A volume has a transitional status exactly as long as a task works on it (core/task.rs).
 
 mod boot;
+mod cached;
 mod create;
 mod delete;
 mod encryption;
@@ -16,6 +17,7 @@ mod source;
 mod status;
 
 pub use boot::Boot;
+pub use cached::{bypass_cache, clone_cached};
 pub use create::{CreateVolume, create};
 pub use delete::{Delete, InCluster, delete, remove};
 pub(super) use delete::{check as check_delete, forget};
@@ -142,6 +144,11 @@ impl Volume {
     pub fn is_placed(&self) -> bool {
         !self.pool.is_empty()
     }
+
+    /// The backend and pool, as Cinder writes them.
+    pub fn host(&self) -> Option<String> {
+        self.is_placed().then(|| format!("ashlar@{0}#{0}", self.pool))
+    }
 }
 
 impl Listed for Volume {
@@ -160,6 +167,7 @@ impl Listed for Volume {
         "migration_status",
         "group_id",
         "consumes_quota",
+        "encrypted",
     ];
     const ADMIN_FILTERS: &'static [&'static str] = &[
         "user_id",
@@ -190,6 +198,7 @@ impl Listed for Volume {
             "migration_status" => self.migration_status.as_deref().into(),
             "group_id" => self.group_id.as_deref().into(),
             "consumes_quota" => Value::Flag(true),
+            "encrypted" => Value::Flag(self.encryption_key_id.is_some()),
             "user_id" => Value::Text(&self.user_id),
             "display_description" => self.description.as_deref().into(),
             "volume_type_id" => self.volume_type_id.as_deref().into(),

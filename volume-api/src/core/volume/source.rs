@@ -91,7 +91,9 @@ pub fn is_copied(state: &State, id: &str) -> bool {
 /// Whether a task of the API writes to it.
 pub(super) fn is_written(state: &State, id: &str) -> bool {
     state.all::<Task>().any(|task| match &task.work {
-        Work::ImageDownload { volume, .. } | Work::BackupRestore { volume, .. } => volume == id,
+        Work::ImageDownload { volume, .. } | Work::ImageClone { volume, .. } | Work::BackupRestore { volume, .. } => {
+            volume == id
+        }
         _ => false,
     })
 }

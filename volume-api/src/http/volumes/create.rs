@@ -170,6 +170,7 @@ fn request(call: &Call, body: Create) -> Result<CreateVolume, Fault> {
         size: volume.size.map(|size| size.0),
         source,
         image: None,
+        uses_cache: false,
         beginning: Beginning::Nothing,
         metadata: volume.metadata.unwrap_or_default(),
         availability_zone: volume.availability_zone,

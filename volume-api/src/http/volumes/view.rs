@@ -153,7 +153,7 @@ impl<'a> VolumeView<'a> {
             name_id: is_admin.then(|| volume.name_id()),
             volume_image_metadata: &volume.image_metadata,
             tenant_id: Some(&volume.project_id),
-            host: is_admin.then(|| host(volume)),
+            host: is_admin.then(|| volume.host()),
             shared_targets: (call.version >= Microversion(48)).then_some(false),
             service_uuid: (call.version >= Microversion(48)).then_some(None),
             provider_id: (is_admin && call.version >= Microversion(21)).then_some(None),
@@ -170,10 +170,6 @@ impl<'a> WrappedVolume<'a> {
             VolumeView { tenant_id: None, host: None, migration_status_again: None, name_id: None, ..self.volume };
         WrappedVolume { volume: extended }
     }
-}
-
-pub(super) fn host(volume: &Volume) -> Option<String> {
-    volume.is_placed().then(|| format!("ashlar@{0}#{0}", volume.pool))
 }
 
 fn used_by(attachment: &Attachment) -> Value {

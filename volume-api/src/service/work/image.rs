@@ -1,9 +1,11 @@
 //! Copies images to volumes, and volumes to images. What fails for a reason that may pass is tried again from the beginning. After the last try the volume
 //! says that it failed, and nothing is left of an image that was to be made.
 
+mod cached;
 mod download;
 mod upload;
 
+pub(super) use cached::{fail_clone, through_cache};
 pub(super) use download::download;
 pub(super) use upload::upload;
 
@@ -42,6 +44,10 @@ enum CopyError {
     Cut { sent: u64, has: Option<u64> },
     #[error("cannot take a snapshot of the volume: {0}")]
     Snapshot(ChangeError),
+    #[error("{0}")]
+    Uncached(&'static str),
+    #[error(transparent)]
+    Cache(ChangeError),
     #[error("cannot get a token for the service user: {0}")]
     User(#[from] AskError),
     #[error("cannot get a token for the requesting user: {0}")]

@@ -42,6 +42,7 @@ pub(super) async fn run(held: &Held, work: &Work) -> Result<(), StepError> {
         Work::ImageDownload { volume, image, asker, is_new } => {
             image::download(held, volume, image, asker, *is_new).await
         }
+        Work::ImageClone { volume, image, asker } => image::through_cache(held, volume, image, asker).await,
         Work::ImageUpload { volume, image, asker } => image::upload(held, volume, image, asker).await,
         Work::ComputeTell { notice } => compute::tell(held, notice).await,
         Work::SnapshotSettle { snapshot } => snapshot::settle(held, snapshot).await,

@@ -71,6 +71,7 @@ fn subjects<'a>(state: &'a State, work: &'a Work) -> (Vec<&'a String>, Option<&'
         }
         Work::VolumeRemove { .. }
         | Work::VolumeExtend { .. }
+        | Work::ImageClone { .. }
         | Work::GroupFill { .. }
         | Work::GroupDelete { .. }
         | Work::BackupDelete { .. }

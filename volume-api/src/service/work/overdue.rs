@@ -1,7 +1,7 @@
 //! Deadlines (K3 in core/task.rs): what a task's documents say when it has not come to its end in time. Mostly it waits for a cluster that has lost
 //! too many disks, and whatever is left in that goes when the user deletes what has failed.
 
-use super::{backup, clone, extend, group, retype, snapshot};
+use super::{backup, clone, extend, group, image, retype, snapshot};
 use crate::core::backup::Backup;
 use crate::core::compute::{self, Event};
 use crate::core::message::{Action, Detail};
@@ -35,6 +35,7 @@ fn allowed(state: &State, work: &Work, pace: &Pace) -> Option<Duration> {
         Work::VolumeRemove { volume, .. }
         | Work::VolumeMove { volume, .. }
         | Work::ImageDownload { volume, .. }
+        | Work::ImageClone { volume, .. }
         | Work::ImageUpload { volume, .. }
         | Work::BackupRestore { volume, .. } => of_copy(state.get::<Volume>(volume).map(|volume| volume.size)),
         Work::BackupCreate { backup, .. } | Work::BackupDelete { backup } => {
@@ -97,6 +98,10 @@ pub(in crate::service) fn give_up(draft: &mut Draft<'_>, task: &Task, next: Uuid
             volume::end_download(draft, volume, Err((action, Detail::UNKNOWN)), asker, next);
             compute::tell(draft, tells.filter(|_| !is_new), Event::ReimageFailed, volume, &asker.request);
             true
+        }
+        Work::ImageClone { volume, asker, .. } => {
+            image::fail_clone(draft, volume, asker);
+            false
         }
         Work::ImageUpload { volume, asker, .. } => {
             volume::end_upload(draft, volume, Some(Detail::UPLOAD_FAILED), asker, next);

@@ -140,6 +140,19 @@ impl StandIn {
         self.site().images.get(id).map(|image| (Value::Object(image.fields.clone()), image.data.clone()))
     }
 
+    pub fn remove(&self, id: &str) {
+        self.site().images.remove(id);
+    }
+
+    pub fn replace_data(&self, id: &str, data: Vec<u8>) {
+        self.site().images.get_mut(id).expect("there").take_data(data.into());
+    }
+
+    /// The number of downloads and uploads that have started.
+    pub fn transfers(&self) -> usize {
+        self.site().tokens.len()
+    }
+
     pub fn count(&self) -> usize {
         self.site().images.len()
     }

@@ -60,7 +60,7 @@ pub(in crate::service::work) async fn download(
 }
 
 /// Its deletion waits for the end of this task.
-async fn until_deleted(held: &Held, id: &str) {
+pub(super) async fn until_deleted(held: &Held, id: &str) {
     let is_deleted = |state: &State| state.get::<Volume>(id).is_none_or(|volume| volume.status == Status::Deleting);
     while !held.service.look(is_deleted) {
         tokio::time::sleep(POLL).await;

@@ -1,0 +1,146 @@
+//! Deletes entries of the image cache (core/image_cache.rs). Any instance may do so at any time, and so may the command line.
+
+use super::{Cluster, Service};
+use crate::core::image::Image;
+use crate::core::image_cache::{Entry, Status, fingerprint, garbage, snapshot_name};
+use crate::core::state::key;
+use crate::glance::Images;
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::records::{Condition, RecordsChange};
+use ashlar_types::{Level, Name};
+use ashlar_wire_control::ControlClientError;
+use std::sync::Arc;
+
+/// The entries are compared with Glance and the cluster once in so many heartbeats: every ten minutes.
+const HEARTBEATS_PER_CHECK: u32 = 60;
+const TRIES_MAX: usize = 20;
+
+impl Service {
+    /// Whether a new volume gets this image through the cache. Below level 5 there may be instances that cannot resume such a task.
+    pub(crate) async fn caches(&self, image: &Image) -> bool {
+        self.images().is_some_and(|images| images.cache.allow(image))
+            && matches!(
+                self.cluster.request(ControlRequest::LevelStatus).await,
+                Ok(ControlReply::Levels(levels)) if levels.cluster >= Level::FIVE
+            )
+    }
+
+    pub(super) async fn maintain_image_cache(&self) {
+        if let Some(images) = self.images() {
+            tokio::join!(self.collect_garbage(images), self.drop_outdated(images));
+        }
+    }
+
+    async fn collect_garbage(&self, images: &Images) {
+        loop {
+            tokio::time::sleep(self.pace.look_every).await;
+            // A state that is only partly read could lack the task of an entry.
+            let volumes = self.whole_state().map(|state| garbage(&state, images.cache));
+            let mut has_failed = false;
+            for volume in volumes.unwrap_or_default() {
+                has_failed |= !self.drop_cached(&volume).await;
+            }
+            if has_failed {
+                tokio::time::sleep(self.pace.silence_max).await;
+            }
+        }
+    }
+
+    async fn drop_outdated(&self, images: &Images) {
+        loop {
+            tokio::time::sleep(self.pace.sign_every * HEARTBEATS_PER_CHECK).await;
+            let entries: Vec<Arc<Entry>> = self.look(|state| state.all().cloned().collect());
+            for entry in entries.iter().filter(|entry| entry.is_ready()) {
+                if matches!(self.is_intact(entry).await, Ok(false)) || self.is_outdated(images, entry).await {
+                    self.drop_cached(&entry.volume).await;
+                }
+            }
+        }
+    }
+
+    /// Whether the image is known to be deleted, deactivated or changed, or its last user can no longer ask for it.
+    async fn is_outdated(&self, images: &Images, entry: &Entry) -> bool {
+        let token = match &images.user {
+            Some(user) => user.own_token().await.ok(),
+            None => match self.token_for(&entry.used_by.user, &entry.used_by.project).await {
+                Ok(token) => Some(token),
+                Err(fault) => return fault.code < 500,
+            },
+        };
+        let Some(token) = token else { return false };
+        let shown = images.glance.show(&token, &entry.image).await;
+        shown.is_ok_and(|image| image.as_ref().and_then(fingerprint).as_ref() != Some(&entry.fingerprint))
+    }
+
+    /// Whether the entry's snapshot is still the one that was filled. An operator may have deleted or replaced it.
+    pub(super) async fn is_intact(&self, entry: &Entry) -> Result<bool, ControlClientError> {
+        Ok(self.frozen_status(entry).await?.as_ref() == Some(&entry.status))
+    }
+
+    /// Returns the status that names the entry's present snapshot, if it has one.
+    pub(super) async fn frozen_status(&self, entry: &Entry) -> Result<Option<Status>, ControlClientError> {
+        let question = ControlRequest::SnapshotShow { volume: entry.volume.clone(), name: snapshot_name() };
+        Ok(match if_found(self.cluster.request(question).await)? {
+            Some(ControlReply::Snapshot(info)) => Some(Status::Ready { snapshot: info.id }),
+            _ => None,
+        })
+    }
+
+    /// Returns whether the entry is gone, and logs why not.
+    pub(super) async fn drop_cached(&self, volume: &Name) -> bool {
+        let deleted = delete_cached_image(self.cluster(), volume).await;
+        deleted.inspect_err(|error| tracing::warn!(%volume, %error, "cannot delete a cached image")).is_ok()
+    }
+}
+
+/// Deletes an entry in any status together with its volume (I1). The cluster keeps the data for as long as clones read it.
+pub async fn delete_cached_image(cluster: &dyn Cluster, volume: &Name) -> Result<(), ControlClientError> {
+    for _ in 1..TRIES_MAX {
+        match try_delete(cluster, volume).await {
+            Err(ControlClientError::Refused(ControlError::Conflict(_) | ControlError::NotFound { .. })) => {}
+            result => return result,
+        }
+    }
+    try_delete(cluster, volume).await
+}
+
+async fn try_delete(cluster: &dyn Cluster, volume: &Name) -> Result<(), ControlClientError> {
+    let key = key::<Entry>(volume.as_str());
+    let question = ControlRequest::RecordsOf { prefix: key.clone(), after: None };
+    let ControlReply::Records(page) = cluster.request(question).await? else {
+        unreachable!("the control client gives each request its own kind of answer")
+    };
+    let Some(record) = page.records.into_iter().find(|record| record.key.as_str() == key) else { return Ok(()) };
+    let mut change = RecordsChange {
+        conditions: vec![Condition::At { key: record.key.clone(), revision: record.revision }],
+        delete: vec![record.key],
+        ..RecordsChange::default()
+    };
+    let shown = if_found(cluster.request(ControlRequest::VolumeShow { name: volume.clone() }).await)?;
+    // An instance of an older version would let an administrator give the volume to a tenant.
+    if let Some(ControlReply::Volume(info)) = shown
+        && info.owner.is_none()
+    {
+        for attachment in info.attachments {
+            // The worker that fills a volume attaches it under the volume's own name.
+            if attachment.gateway != volume.as_str() {
+                return Err(ControlError::Attached { name: volume.to_string(), holder: attachment.gateway }.into());
+            }
+            let detach = ControlRequest::Detach { name: volume.clone().into(), gateway: Some(attachment.gateway) };
+            match cluster.request(detach).await {
+                // The worker may have detached it meanwhile. If not, the deletion is refused too.
+                Ok(_) | Err(ControlClientError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        change.command = Some(ControlRequest::VolumeDelete { name: volume.clone(), with_snapshots: true });
+    }
+    cluster.request(ControlRequest::RecordsChange(Box::new(change))).await.map(drop)
+}
+
+fn if_found(reply: Result<ControlReply, ControlClientError>) -> Result<Option<ControlReply>, ControlClientError> {
+    match reply {
+        Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Ok(None),
+        reply => reply.map(Some),
+    }
+}
