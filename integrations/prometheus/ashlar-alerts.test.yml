@@ -418,6 +418,30 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_notifications_delay_seconds{cluster="c",instance="api.a"}
+        values: 0+60x12
+      - series: ashlar_notifications_dropped_total{cluster="c",instance="api.a"}
+        values: 5x10 7 7
+    alert_rule_test:
+      - { alertname: AshlarNotificationsDelayed, eval_time: 10m, exp_alerts: [] }
+      - alertname: AshlarNotificationsDelayed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { cluster: c, severity: warning }
+            exp_annotations:
+              summary: "Notifications have waited over ten minutes for RabbitMQ"
+              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnotificationsdelayed
+      - { alertname: AshlarNotificationsDropped, eval_time: 10m, exp_alerts: [] }
+      - alertname: AshlarNotificationsDropped
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { cluster: c, severity: critical }
+            exp_annotations:
+              summary: "Notifications were dropped because their backlog is full"
+              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnotificationsdropped
+
+  - interval: 1m
+    input_series:
       - series: ashlar_project_usage{cluster="c",project="web",resource="volumes"}
         values: 90 91x61
       - series: ashlar_project_quota{cluster="c",project="web",resource="volumes"}

@@ -219,6 +219,20 @@ groups:
           summary: "Over 5% of the requests to {{ $labels.instance }} fail"
           runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarapierrors
 
+      - alert: AshlarNotificationsDelayed
+        expr: max by (cluster) (ashlar_notifications_delay_seconds) > 600
+        labels: { severity: warning }
+        annotations:
+          summary: "Notifications have waited over ten minutes for RabbitMQ"
+          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnotificationsdelayed
+
+      - alert: AshlarNotificationsDropped
+        expr: max by (cluster) (increase(ashlar_notifications_dropped_total[1h])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Notifications were dropped because their backlog is full"
+          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnotificationsdropped
+
       - alert: AshlarQuotaNearlyUsed
         expr: max by (cluster, project, resource) (ashlar_project_usage / (ashlar_project_quota > 0)) > 0.9
         for: 60m
