@@ -1,0 +1,1 @@
+"""Tests of the volume API's notifications and image cache against the real services."""

@@ -1,0 +1,106 @@
+"""Ashlar with Keystone, Glance and RabbitMQ, configured from the manual's examples."""
+
+import json
+import os
+import re
+import select
+import signal
+import time
+import tomllib
+from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
+
+from cloud import ashlar, services
+from cloud.processes import HOST, TIMEOUT_SECONDS, Site
+from manual.pages import FENCE, ROOT
+
+BROKER = f"{HOST}:5672"
+TLS_BROKER = f"{HOST}:5671"
+CLOSED_PORT = f"{HOST}:5670"
+METRICS = f"{HOST}:9776"
+
+site = Site(Path.home(), Path(os.environ["CLOUD_LOGS"]))
+api = services.client(ashlar.VOLUMES, additional_headers=ashlar.VERSION, connect_retries=1)
+CONFIG = site.directory / ".ashlar/api/config.toml"
+PASSWORD = site.directory / "rabbit-password"
+
+
+def documented(page: str, table: str) -> dict[str, Any]:
+    [text] = (body for language, body in FENCE.findall((ROOT / page).read_text()) if language == "toml")
+    return dict(tomllib.loads(text)[table])
+
+
+def as_toml(table: dict[str, Any]) -> str:
+    return "".join(f"{key} = {json.dumps(value)}\n" for key, value in table.items())
+
+
+def certificate(name: str) -> str:
+    """Creates a self-signed certificate, with its key beside it."""
+    path = str(site.directory / name)
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -addext basicConstraints=CA:FALSE"
+    names = ("-subj", f"/CN={name}", "-addext", f"subjectAltName=IP:{HOST}")
+    site.run("openssl", *request.split(), *names, "-out", path, "-keyout", f"{path}.key")
+    return path
+
+
+def start() -> None:
+    PASSWORD.write_text("secret\n")
+    own = certificate("broker")
+    settings = {
+        "default_user": "ashlar",
+        "default_pass": "secret",
+        "listeners.ssl.default": TLS_BROKER,
+        "ssl_options.certfile": own,
+        "ssl_options.keyfile": f"{own}.key",
+    }
+    services.start_broker(site, "".join(f"{key} = {value}\n" for key, value in settings.items()))
+    services.start_database(site)
+    services.start_keystone(site)
+    services.start_glance(site)
+    limits = documented("docs/image-cache.md", "glance")
+    del limits["url"]
+    ashlar.start(site, glance=as_toml(limits))
+    CONFIG.write_text(f'metrics_listen = "{METRICS}"\n{CONFIG.read_text()}')
+
+
+def restart_api(**changes: Any) -> None:
+    """Kills the API, and starts it with the manual's [notifications] and these changes."""
+    local = {"hosts": [CLOSED_PORT, BROKER], "password_file": str(PASSWORD)}
+    table = documented("docs/telemetry.md", "notifications") | local | changes
+    CONFIG.write_text(f"{CONFIG.read_text().partition('[notifications]')[0]}[notifications]\n{as_toml(table)}")
+    process = os.pidfd_open(int((site.directory / ".ashlar/run/api.pid").read_text().split()[0]))
+    signal.pidfd_send_signal(process, signal.SIGKILL)
+    select.select([process], [], [], TIMEOUT_SECONDS)
+    os.close(process)
+    site.run("ashlar", "ashlar", "up")
+    site.wait_for_port(int(METRICS.rpartition(":")[2]))
+
+
+def metric(name: str) -> float:
+    with urlopen(f"http://{METRICS}/metrics") as page:
+        [line] = (line for line in page.read().decode().splitlines() if re.match(rf"ashlar_{name}\b", line))
+    return float(line.split()[1])
+
+
+def wait_for_log(text: str) -> None:
+    site.wait(f"the API to log {text!r}", lambda: text in site.log("ashlar/api"))
+
+
+def begin(kind: str, **fields: Any) -> str:
+    return str(api.post(f"/{kind}s", json={kind: fields}).json()[kind]["id"])
+
+
+def wait_until_available(kind: str, resource: str) -> None:
+    """Polls at a fixed rate, because the measurement times it."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while (status := api.get(f"/{kind}s/{resource}").json()[kind]["status"]) != "available":
+        if status == "error" or time.monotonic() > deadline:
+            raise AssertionError(f"{kind} {resource} is {status}")
+        time.sleep(0.05)
+
+
+def create(kind: str, **fields: Any) -> str:
+    resource = begin(kind, **fields)
+    wait_until_available(kind, resource)
+    return resource
