@@ -5,7 +5,7 @@ use crate::args::AttachArgs;
 use crate::commands::barrier;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::Output;
+use crate::output::{Output, note};
 use ashlar_gateway::chap_secret;
 use ashlar_gateway::documents::{self, Kept};
 use ashlar_gateway::iscsi_only;
@@ -39,7 +39,7 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     let name = target_name(control.view().await?.cluster, volume.first_id);
     let key = format!("{TARGETS}{name}");
     let present: Option<Kept<IscsiTarget>> = documents::one(control.client(), &key).await?;
-    let entry = entry(&args)?;
+    let mut entry = entry(&args)?;
     let is_its = |target: &IscsiTarget, a: &AttachmentInfo| a.name.snapshot.is_none() && target.is_at(&a.gateway);
     let served = present.as_ref().and_then(|kept| volume.attachments.iter().find(|a| is_its(&kept.value, a)));
     // One that differs in what it allows isn't the same attachment: the metadata service says why not.
@@ -63,6 +63,9 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
             return Err(CliError::Conflict { what });
         }
         Some(Kept { revision, value }) if shares => {
+            if let Some(previous) = value.initiators.iter().find(|previous| previous.name == entry.name) {
+                keep_secrets(&mut entry, previous, &args);
+            }
             let target = with_path(with_entry(value, entry.clone()), gateway);
             (documents::put(&key, Some(revision), &target)?, target)
         }
@@ -95,6 +98,20 @@ pub async fn check_open_to_others(control: &Control, name: &Name, gateway: &str)
         return Err(CliError::Conflict { what });
     }
     Ok(())
+}
+
+/// A repeated command must not end the host's sessions, as a newly generated secret would.
+fn keep_secrets(entry: &mut IscsiInitiator, previous: &IscsiInitiator, args: &AttachArgs) {
+    let user = |login: &Option<IscsiLogin>| login.as_ref().map(|login| login.user.clone());
+    if args.chap.is_some() && args.chap == user(&previous.login) && args.chap_secret_file.is_none() {
+        note("keeping the current CHAP secret; use --chap-secret-file to replace it");
+        entry.login.clone_from(&previous.login);
+        if args.chap_mutual == user(&previous.mutual) {
+            entry.mutual.clone_from(&previous.mutual);
+        }
+    } else if entry.login.is_some() && entry.login != previous.login {
+        note("replacing the CHAP credentials; the initiator's sessions will be closed, and must log in again");
+    }
 }
 
 /// Whoever had an entry of this name gets the new one.
