@@ -257,6 +257,22 @@ pub struct AttachArgs {
     /// QoS limit for this attachment (see `ashlar qos set --help`); may be repeated
     #[arg(long, value_name = "SETTING=VALUE", value_parser = super::qos::setting)]
     pub limit: Vec<Setting>,
+    /// Print the disk's XML for a libvirt domain instead of its address
+    ///
+    /// With --json, the XML is the value of libvirt_xml.
+    #[arg(long, conflicts_with = "chap_mutual")]
+    pub libvirt: bool,
+    /// Name of the disk in the libvirt domain
+    #[arg(long, value_name = "DEVICE", default_value = "vdb", requires = "libvirt", value_parser = virtio_device)]
+    pub libvirt_target: String,
+}
+
+fn virtio_device(text: &str) -> Result<String, String> {
+    let is_index = |index: &str| (1..=3).contains(&index.len()) && index.bytes().all(|byte| byte.is_ascii_lowercase());
+    match text.strip_prefix("vd").is_some_and(is_index) {
+        true => Ok(text.to_owned()),
+        false => Err("expected the name of a virtio disk, such as vda or vdb".to_owned()),
+    }
 }
 
 impl AttachArgs {

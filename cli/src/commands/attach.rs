@@ -1,6 +1,7 @@
 //! `ashlar volume attach`: gives a volume to a gateway, waits until it really has it, and says how to reach it.
 
 mod iscsi;
+mod libvirt;
 mod vhost;
 
 pub use iscsi::{dismiss, forget, leave};
@@ -36,6 +37,7 @@ pub async fn run(control: &Control, place: &Place, args: AttachArgs) -> Result<O
 }
 
 async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Output, CliError> {
+    libvirt::check(&args)?;
     let ours: Vec<String> = place.gateways().into_iter().flatten().map(|(entry, _)| entry.name).collect();
     let gateway = match (&args.gateway, &args.host, &ours[..]) {
         (Some(gateway), ..) | (None, None, [gateway]) => gateway.clone(),
@@ -60,13 +62,17 @@ async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Ou
     let ControlReply::Attachment(attachment) = reply else { return Err(CliError::unexpected("attach", &reply)) };
     let is_tls = wait_until_served(control, &attachment, is_ours).await?;
     if args.vhost_user {
-        return vhost::describe(&attachment).await;
+        return vhost::describe(&attachment, &args).await;
     }
     let certificates = match place {
         Place::Folder(folder) if is_tls && is_ours => nbd_tls::folder(&Layout::new(folder)?),
         _ => None,
     };
-    Ok(describe(&attachment, is_tls, certificates))
+    let output = describe(&attachment, is_tls, certificates);
+    if !args.libvirt {
+        return Ok(output);
+    }
+    Ok(libvirt::with_xml(output, libvirt::nbd(&args, control.view().await?.cluster, &attachment, is_tls)))
 }
 
 /// Without a policy it is a request that clusters below level 3 know too.

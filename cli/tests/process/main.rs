@@ -44,6 +44,7 @@ mod iscsi_fight;
 mod iscsi_host;
 mod iscsi_paths;
 mod jobs;
+mod libvirt;
 mod lifecycle;
 mod logs;
 mod maintenance;

@@ -1,6 +1,6 @@
 //! `ashlar volume attach --iscsi`: makes a volume a target. The volume's attachment and the target's record change together, so neither is ever there alone.
 
-use super::{carry_out, request};
+use super::{carry_out, libvirt, request};
 use crate::args::AttachArgs;
 use crate::commands::barrier;
 use crate::control::Control;
@@ -33,10 +33,11 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     }
     let volume = control.volume(args.name.volume.clone()).await?;
     // Before anything changes: without a portal nobody could log in.
-    portal(control, &gateway).await?;
+    let chosen = portal(control, &gateway).await?;
     let known: Vec<Kept<IscsiGateway>> = documents::all(control.client(), GATEWAYS).await?;
     let known: Vec<IscsiGateway> = known.into_iter().map(|kept| kept.value).collect();
-    let name = target_name(control.view().await?.cluster, volume.first_id);
+    let cluster = control.view().await?.cluster;
+    let name = target_name(cluster, volume.first_id);
     let key = format!("{TARGETS}{name}");
     let present: Option<Kept<IscsiTarget>> = documents::one(control.client(), &key).await?;
     let mut entry = entry(&args)?;
@@ -84,7 +85,14 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     };
     carry_out(control, change).await?;
     barrier::wait_until_passed(control, &args.name, volume.id, "attached").await?;
-    Ok(describe(&volume, &target, &known, &entry, args.read_only))
+    let output = describe(&volume, &target, &known, &entry, args.read_only);
+    if !args.libvirt {
+        return Ok(output);
+    }
+    // Hosts that share the volume through different gateways would move it back and forth.
+    let owner = known.iter().find(|gateway| target.is_at(&gateway.name) && !gateway.address.is_empty());
+    let portal = &owner.unwrap_or(&chosen).address;
+    Ok(libvirt::with_xml(output, libvirt::iscsi(&args, cluster, volume.first_id, &target.name, portal)))
 }
 
 /// Who shares a volume at the gateway that has it gets the same attachment.

@@ -1,6 +1,7 @@
 //! `ashlar volume attach --vhost-user`: waits for the socket and prints it.
 
-use super::PATIENCE;
+use super::{PATIENCE, libvirt};
+use crate::args::AttachArgs;
 use crate::commands::volume::attachment_json;
 use crate::error::CliError;
 use crate::output::{Output, note};
@@ -16,7 +17,7 @@ use tokio::net::UnixStream;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Of an attachment whose barrier is passed.
-pub(super) async fn describe(attachment: &AttachmentInfo) -> Result<Output, CliError> {
+pub(super) async fn describe(attachment: &AttachmentInfo, args: &AttachArgs) -> Result<Output, CliError> {
     let (name, nbd_socket) = (&attachment.name, Path::new(&attachment.nbd_socket));
     let failed =
         |reason| CliError::Gateway { address: attachment.nbd_address.clone(), volume: name.to_string(), reason };
@@ -32,7 +33,8 @@ pub(super) async fn describe(attachment: &AttachmentInfo) -> Result<Output, CliE
     }
     let socket = socket.display().to_string();
     let value = VhostAttachmentJson { attachment: attachment_json(attachment), vhost_user_socket: socket.clone() };
-    Ok(Output::new(socket, value))
+    let output = Output::new(&socket, value);
+    Ok(if args.libvirt { libvirt::with_xml(output, libvirt::vhost_user(args, &socket)?) } else { output })
 }
 
 /// Says nothing on it, so that a guest that reconnects finds it free.

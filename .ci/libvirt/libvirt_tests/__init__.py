@@ -1,0 +1,1 @@
+"""Tests the XML of `ashlar volume attach --libvirt` with a real libvirtd."""
