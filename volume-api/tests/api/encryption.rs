@@ -56,6 +56,17 @@ async fn has_no_key(cloud: &Cloud, id: &str) {
 }
 
 #[tokio::test]
+async fn volumes_are_filtered_by_encryption_and_by_a_status_in_any_case() {
+    let cloud = cloud(Arc::new(TestCluster::new()), with_keys(1)).await;
+    volume(&cloud, json!({"size": 1, "volume_type": "luks"})).await;
+    for (query, count) in [("encrypted=True", 1), ("encrypted=False", 0), ("status=Available", 1), ("status=Error", 0)]
+    {
+        let list = cloud.expect(200, READER, &format!("GET /v3/volumes?{query}"), Value::Null).await;
+        assert_eq!(list["volumes"].as_array().map(Vec::len), Some(count), "{query}");
+    }
+}
+
+#[tokio::test]
 async fn a_volume_has_a_key_that_its_project_fetches_and_that_ends_with_it() {
     let cloud = cloud(Arc::new(TestCluster::new()), with_keys(1)).await;
     let (id, key_id) = volume(&cloud, json!({"size": 1, "volume_type": "luks"})).await;
