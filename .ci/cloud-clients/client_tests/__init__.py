@@ -1,0 +1,1 @@
+"""Tests of Horizon and OpenTofu in front of Ashlar's volume API."""
