@@ -30,6 +30,7 @@ class Files:
 
 
 EVERYTHING = Files(paths=("",))
+PRODUCT = Files(("ashlar",), ("dashboard/dist/",))
 
 
 @dataclass(frozen=True)

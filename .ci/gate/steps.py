@@ -4,11 +4,11 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from .model import Files, Step, Tier
+from .model import PRODUCT, Files, Step, Tier
+from .stacks import stack_steps
 
 CARGO = ("--locked", "--profile", "ci")
 
-PRODUCT = Files(("ashlar",), ("dashboard/dist/",))
 SIMULATOR = Files(packages=("ashlar-chaos",))
 SIMULATOR_TESTS = SIMULATOR.plus("chaos/tests/", "chaos/seeds/")
 PROCESS_TESTS = Files(("ashlar", "ashlar-guest", "ashlar-hosts", "ashlar-powerloss"), ("cli/tests/",))
@@ -47,7 +47,6 @@ HEALTH = Files(paths=("health/src/", "metrics/src/", "mds/core/src/node/", "mds/
 MONITORING = Files(paths=("integrations/prometheus/", "integrations/grafana/", ".ci/monitoring/", ".ci/isolation"))
 DASHBOARD = Files(paths=("dashboard/", "admin-api/openapi.json", ".ci/dashboard"))
 CHART = PRODUCT.plus(".ci/chart", ".ci/isolation", "integrations/kubernetes/")
-CINDER = Files(paths=("integrations/cinder/", ".ci/cinder-driver/", ".ci/cloud/", "docs/cinder.md"))
 MANUAL = PRODUCT.plus(".ci/manual/", ".ci/isolation", "README.md", "docs/")
 
 PLANTS = "binary_id(ashlar-chaos::plants)"
@@ -284,25 +283,6 @@ def observability_steps(numbers: Numbers) -> list[Step]:
     ]
 
 
-def cinder_steps() -> list[Step]:
-    return [
-        Step(
-            f"cinder-{suite}",
-            Tier.HEAVY,
-            about,
-            (".ci/cinder-driver/run", suite),
-            inputs=PRODUCT.plus(*CINDER.paths, ".ci/isolation", ".ci/manual/"),
-            watches=watches,
-            seconds=seconds,
-            first_seconds=40,
-        )
-        for suite, about, watches, seconds in (
-            ("driver", "the driver's tests in a real Cinder", CINDER.plus("volume-api/src/"), 145),
-            ("tempest", "tempest through a real Cinder with the driver", CINDER, 290),
-        )
-    ]
-
-
 def heavy_steps(numbers: Numbers) -> list[Step]:
     heavy = Tier.HEAVY
     return [
@@ -350,7 +330,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             seconds=125,
         ),
         *observability_steps(numbers),
-        *cinder_steps(),
+        *stack_steps(),
         *(
             Step(name, heavy, about, (".ci/openstack", "--only", name), {}, None, OPENSTACK, VOLUME_API, seconds)
             for name, about, seconds in (
