@@ -125,9 +125,9 @@ mod tests {
         assert_accepted::<MdsConfig>(&blocks[0]);
         assert_accepted::<GatewayConfig>(&blocks[1]);
         assert_accepted::<ApiConfig>(&blocks[2]);
-        let blocks = toml_blocks(OPENSTACK);
-        assert_eq!(blocks.len(), 1, "of an API with a Keystone: {blocks:?}");
-        assert_accepted::<ApiConfig>(&blocks[0]);
+        let keystone = OPENSTACK.split("```").find_map(|block| block.strip_prefix("toml")).expect("an example");
+        assert!(keystone.contains("[keystone]"), "{keystone}");
+        assert_accepted::<ApiConfig>(&format!("{}{keystone}", blocks[2]));
     }
 
     #[test]
