@@ -4,6 +4,7 @@ from .model import PRODUCT, Files, Step, Tier
 
 CINDER = Files(paths=("integrations/cinder/", ".ci/cinder-driver/", ".ci/cloud/", "docs/cinder.md"))
 CLOUD = Files(paths=(".ci/cloud/", "docs/openstack.md", "volume-api/src/"))
+CSI = Files(paths=("csi/", "cli/src/daemon/csi", "integrations/kubernetes/", "packaging/image"))
 ISCSI_HOSTS = (".ci/machine/", "docs/iscsi.md", "driver-iscsi/src/", "gateway/src/iscsi")
 
 
@@ -67,7 +68,7 @@ def stack_steps() -> list[Step]:
             "kubernetes",
             "the CSI driver in a real Kubernetes with two emulated nodes",
             ".ci/kubernetes/run",
-            Files(paths=(".ci/kubernetes/", "csi/", "integrations/kubernetes/", "docs/kubernetes.md", *ISCSI_HOSTS)),
+            CSI.plus(".ci/kubernetes/", "docs/kubernetes.md", *ISCSI_HOSTS),
             seconds=1200,
             first_seconds=180,
         ),
