@@ -33,6 +33,7 @@ pub mod history;
 pub mod iscsi;
 pub mod job;
 pub mod layout;
+pub mod mirror;
 pub mod monitoring;
 pub mod operations;
 pub mod owner;

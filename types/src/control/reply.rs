@@ -9,6 +9,7 @@ use crate::capability::KeyRing;
 use crate::daemon::{GatewayInfo, LevelReport};
 use crate::job::{JobInfo, JobWork};
 use crate::layout::MovePlan;
+use crate::mirror::MirrorList;
 use crate::monitoring::{DaemonLoad, EventPage, MonitorStatus};
 use crate::perf::OsdPerf;
 use crate::records::RecordsDelta;
@@ -79,4 +80,5 @@ pub enum ControlReply {
     /// The last window of each gateway and OSD that has reported in the last three seconds.
     Load(Vec<DaemonLoad>),
     Events(EventPage),
+    Mirrors(Box<MirrorList>),
 }

@@ -9,6 +9,7 @@ use super::{ControlError, ControlReply};
 use crate::erasure::Code;
 use crate::export::ExportPolicy;
 use crate::layout::{FailureDomain, OsdChange, PoolSpec, Scope, Supposition};
+use crate::mirror::{MirrorChange, MirrorContact, MirrorQuery};
 use crate::monitoring::{DaemonId, DaemonReport, EventCursor};
 use crate::operations::SettingChange;
 use crate::qos::Qos;
@@ -634,6 +635,33 @@ pub enum ControlRequest {
         /// Seconds since 1970. The leader replaces it with its own time.
         at: u64,
     },
+    /// Answered by [`ControlReply::Mirrors`] with the changed mirror, unless it is gone.
+    MirrorChange(Box<MirrorChange>),
+    MirrorContact {
+        peer: Name,
+        contact: Box<MirrorContact>,
+    },
+    /// Read. Answered by [`ControlReply::Mirrors`].
+    MirrorList(Box<MirrorQuery>),
+    /// Read: like `LayersGrant`, for only the layers above the given one. Refused if there are none.
+    ChangesGrant {
+        volume: VolumeId,
+        snapshot: Option<SnapshotId>,
+        above: LayerId,
+    },
+    /// Read: a grant to read an available snapshot without an attachment. Nothing keeps the snapshot from being deleted
+    /// and merged, so data counts only if this request still succeeds after it was read.
+    SnapshotGrant {
+        volume: VolumeId,
+        snapshot: SnapshotId,
+    },
+    /// Takes or renews a duty that one process should perform; refused with `Exists` while another has it. Only the
+    /// leader remembers it, so this avoids duplicate work but does not fence.
+    DutyTake {
+        duty: Name,
+        holder: String,
+        seconds: u32,
+    },
 }
 
 impl ControlRequest {
@@ -662,12 +690,14 @@ impl ControlRequest {
             R::BinRestore { .. } => logged(1, Volumes).with_records(),
             R::BinWipe { .. } => logged(1, Volumes).with_records(),
             R::CapabilityKeys => read(2, ByRule),
+            R::ChangesGrant { .. } => read(5, Volumes),
             R::ClientsOf { .. } => leader(3, Operate).repeatable(),
             R::ClientsReport { .. } => leader(3, ByRule).repeatable(),
             R::DaemonForget { .. } => logged(5, Admin),
             R::DaemonReport(_) => leader(5, ByRule).repeatable(),
             R::DataTlsSet { .. } => logged(2, Admin).repeatable(),
             R::Detach { .. } => logged(1, Volumes).with_records(),
+            R::DutyTake { .. } => leader(5, Monitor).repeatable(),
             R::EventList { .. } => read(5, Monitor),
             R::GatewayHeartbeat { .. } => leader(2, ByRule).repeatable(),
             R::GatewayList => leader(2, Monitor).repeatable(),
@@ -694,6 +724,9 @@ impl ControlRequest {
             R::MdsRemove { .. } => leader(1, Admin),
             R::MediaErrorsClear { .. } => logged(5, Admin),
             R::MergeDone { .. } => logged(1, ByRule).repeatable(),
+            R::MirrorChange(_) => logged(5, Volumes).with_records(),
+            R::MirrorContact { .. } => logged(5, Volumes).repeatable(),
+            R::MirrorList(_) => read(5, Monitor),
             R::MonitorStatus => leader(5, Monitor).repeatable(),
             R::MoveAttachment { .. } => logged(1, Volumes).repeatable().with_records(),
             R::MovePlan { .. } => read(1, Operate),
@@ -748,6 +781,7 @@ impl ControlRequest {
             R::ShrinkStart { .. } => logged(1, Volumes).repeatable().with_records(),
             R::SnapshotCreate { .. } => logged(1, Volumes).with_records(),
             R::SnapshotDelete { .. } => logged(1, Volumes).with_records(),
+            R::SnapshotGrant { .. } => read(5, Volumes),
             R::SnapshotGroupCreate { .. } => logged(1, Volumes).with_records(),
             R::SnapshotGroupDelete { .. } => logged(1, Volumes).with_records(),
             R::SnapshotGroupList => read(1, Volumes),

@@ -932,6 +932,7 @@ fn monitoring_messages_survive_the_wire() {
         ControlReply::Monitor(Box::new(MonitorStatus { media, ..MonitorStatus::default() })),
         ControlReply::Load(vec![DaemonLoad { id, host: "h".into(), load }]),
         ControlReply::Events(EventPage::default()),
+        ControlReply::Mirrors(Box::default()),
     ] {
         assert_eq!(proto::ControlReply::from(reply.clone()).try_into(), Ok(reply));
     }

@@ -12,6 +12,7 @@ mod bin;
 mod config;
 mod detector;
 mod durable;
+mod duties;
 mod group;
 mod keys;
 mod lost_log;
@@ -147,6 +148,7 @@ pub struct MetadataNode {
     wall: bin::Wall,
     rotation: keys::Rotation,
     passes: passes::Passes,
+    duties: duties::Duties,
     recovery: recovery::Recovery,
     balance: balance::Balance,
     group: group::Group,
@@ -194,6 +196,7 @@ impl MetadataNode {
             wall: bin::Wall::default(),
             rotation: keys::Rotation::default(),
             passes: passes::Passes::default(),
+            duties: duties::Duties::default(),
             recovery: recovery::Recovery::default(),
             balance: balance::Balance::default(),
             group: group::Group::new(applied),

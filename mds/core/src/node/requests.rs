@@ -186,6 +186,10 @@ impl MetadataNode {
             R::MonitorStatus => self.monitor_status(now),
             R::LoadStatus { volumes_max, volume } => Ok(ControlReply::Load(self.load_status(*volumes_max, *volume))),
             R::DaemonForget { daemon } => self.on_daemon_forget(daemon)?,
+            R::DutyTake { duty, holder, seconds } => {
+                let revision = self.state.view_revision();
+                self.duties.take(now, duty, holder, *seconds).map(|()| ControlReply::Done { revision })
+            }
             R::LevelStatus => Ok(ControlReply::Levels(self.levels(now))),
             R::LevelRaise { level, .. } if *level <= self.state.level() => {
                 Ok(ControlReply::Done { revision: self.state.view_revision() })

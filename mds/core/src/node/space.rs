@@ -6,6 +6,7 @@ use super::MetadataNode;
 use super::detector::Heard;
 use crate::state::{Command, Demand, Verdict};
 use ashlar_types::control::{ControlError, ControlRequest, Provision, SpaceReport};
+use ashlar_types::mirror::MirrorAction;
 use ashlar_types::view::RESERVED_HEADROOM_BLOCKS;
 use ashlar_types::{BLOCK_BYTES, LayerId, Name, OsdId};
 use std::collections::BTreeMap;
@@ -49,6 +50,12 @@ impl MetadataNode {
             R::SnapshotGroupCreate { volumes, .. } => {
                 let taken = volumes.iter().filter(|volume| state.is_dependent(volume));
                 return self.check_frozen_space("a snapshot", "", taken);
+            }
+            R::MirrorChange(change) => {
+                use MirrorAction::{Commit, Demote, Take};
+                let freezes = matches!(change.action, Take { .. } | Demote { .. } | Commit { .. });
+                let members = state.mirror(change.id).filter(|_| freezes).into_iter().flat_map(|m| &m.members);
+                return self.check_frozen_space("a mirror's point", "", members.map(|member| &member.name));
             }
             R::VolumeSetMode { names, mode } => {
                 let frozen = names.iter().filter(|name| state.is_frozen_by_mode(name, *mode));

@@ -133,6 +133,9 @@ impl ClusterState {
     fn take_over(&mut self, volume: VolumeId, kept: Option<AttachmentId>, read_only: bool) {
         let ended = self.attachment_ids(volume, |a| a.snapshot.is_none() && Some(a.id) != kept);
         self.end_attachments(volume, &ended);
+        if !read_only {
+            self.mark_mirror_writable(volume);
+        }
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         let Some(attachment) = kept.and_then(|id| record.attachments.get_mut(&id)) else {
             return;
@@ -144,7 +147,7 @@ impl ClusterState {
         }
     }
 
-    fn add_attachment(
+    pub(super) fn add_attachment(
         &mut self,
         volume: VolumeId,
         snapshot: Option<SnapshotId>,
@@ -177,6 +180,9 @@ impl ClusterState {
         };
         record.attachments.insert(id, attachment);
         self.census.attached.insert(volume);
+        if !read_only {
+            self.mark_mirror_writable(volume);
+        }
         self.set_policy(volume, id, policy);
         if snapshot.is_none() {
             self.redivide_limits(volume, alike);

@@ -4,10 +4,10 @@
 //! Y2: a key is in the ring for one rotation before it signs, and for one after.
 //! When keys are rotated: node/keys.rs.
 
-use super::{ClusterState, Outcome, not_found};
+use super::{ClusterState, Outcome, not_found, unavailable};
 use ashlar_types::capability::{DataPath, KeyRing};
-use ashlar_types::control::{AttachGrant, ControlReply};
-use ashlar_types::{Revision, SnapshotId, VolumeId};
+use ashlar_types::control::{AttachGrant, ControlReply, SnapshotState};
+use ashlar_types::{LayerId, Revision, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ impl ClusterState {
     }
 
     /// The top layer of a volume changes, and no floor fences who has no attachment: so this grant gives no data.
-    pub(super) fn layers_grant(&self, volume: VolumeId, snapshot: Option<SnapshotId>) -> Outcome {
+    pub(super) fn layers_grant(&self, volume: VolumeId, snapshot: Option<SnapshotId>, above: LayerId) -> Outcome {
         let listed = self.volumes.get(&volume).filter(|record| self.is_listed(record));
         let record = listed.ok_or_else(|| not_found("volume", volume))?;
         let (top, size) = match snapshot {
@@ -65,8 +65,22 @@ impl ClusterState {
                 found.map(|snapshot| (snapshot.layer, snapshot.size)).ok_or_else(|| not_found("snapshot", id))?
             }
         };
-        let grant = AttachGrant { base: None, ..self.unattached_grant(record, top, size) };
+        let mut grant = AttachGrant { base: None, ..self.unattached_grant(record, top, size) };
+        grant.layers.retain(|layer| *layer > above);
+        if grant.layers.is_empty() {
+            return Err(not_found("layer above", above));
+        }
         Ok(ControlReply::Opened(self.with_capability(grant, true)))
+    }
+
+    pub(super) fn snapshot_grant(&self, volume: VolumeId, id: SnapshotId) -> Outcome {
+        let record = self.volumes.get(&volume).ok_or_else(|| not_found("volume", volume))?;
+        let snapshot = record.snapshots.values().find(|snapshot| snapshot.id == id);
+        let snapshot = snapshot.ok_or_else(|| not_found("snapshot", id))?;
+        if record.snapshot_state(snapshot) == SnapshotState::Creating {
+            return Err(unavailable(format!("snapshot {}@{} is still being created", record.name, snapshot.name)));
+        }
+        Ok(ControlReply::Opened(self.signed(self.unattached_grant(record, snapshot.layer, snapshot.size))))
     }
 
     pub(super) fn signed(&self, grant: AttachGrant) -> AttachGrant {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Each has a barrier, and every OSD and gateway is told all of them with each change of the view.
-const VOLUMES_PER_GROUP_MAX: usize = 64;
+pub(super) const VOLUMES_PER_GROUP_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct GroupRecord {
@@ -123,6 +123,20 @@ impl ClusterState {
         self.groups.by_name.remove(name);
         self.end_cuts();
         self.done()
+    }
+
+    pub(super) fn group_volumes(&self, name: &Name) -> impl Iterator<Item = VolumeId> + use<'_> {
+        self.groups.by_name.get(name).into_iter().flat_map(|group| group.members.keys().copied())
+    }
+
+    /// The caller renames the members too (U1).
+    pub(super) fn rename_group(&mut self, from: &Name, to: &Name) {
+        if let Some(group) = self.groups.by_name.remove(from) {
+            self.groups.by_name.insert(to.clone(), group);
+        }
+        if self.groups.cutting.remove(from) {
+            self.groups.cutting.insert(to.clone());
+        }
     }
 
     /// With which others a snapshot was taken.

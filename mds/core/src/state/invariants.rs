@@ -40,6 +40,7 @@ impl ClusterState {
         self.assert_splits();
         self.assert_reserves();
         self.assert_groups();
+        self.assert_mirrors();
         self.assert_jobs();
         self.assert_migrations();
         self.assert_bin();

@@ -52,10 +52,14 @@ impl ClusterState {
 
     /// The caller has checked that nobody has it.
     pub(super) fn drop_snapshot(&mut self, volume: VolumeId, name: &Name) {
+        self.touch_owned(volume);
+        self.drop_snapshot_unreported(volume, name);
+    }
+
+    pub(super) fn drop_snapshot_unreported(&mut self, volume: VolumeId, name: &Name) {
         let used_before = self.layers_in_use(&self.volumes[&volume]);
         let record = self.volumes.get_mut(&volume).expect("the caller looked it up");
         let snapshot = record.snapshots.remove(name).expect("the caller looked it up");
-        self.touch_owned(volume);
         self.leave_groups(volume, [&snapshot]);
         if self.retire_unreached(volume, &used_before) {
             self.raise_floor(volume, |_| {});

@@ -29,6 +29,7 @@ mod layout;
 mod level;
 mod merge;
 mod migrate;
+mod mirror;
 mod mode;
 mod monitoring;
 mod move_job;
@@ -152,6 +153,8 @@ pub struct ClusterState {
     jobs: Jobs,
     wipes: Wipes,
     wiping: Sweeps,
+    #[serde(default, skip_serializing_if = "is_default")]
+    mirrors: mirror::Mirrors,
 
     // Clients and their access.
     gateways: BTreeMap<String, GatewayRecord>,
@@ -206,6 +209,7 @@ impl ClusterState {
             wipes: Wipes::default(),
             records: Records::default(),
             wiping: Sweeps::default(),
+            mirrors: Default::default(),
             places: Places::default(),
             deleted_pools: Default::default(),
             codings: Default::default(),
@@ -264,6 +268,7 @@ impl ClusterState {
 
     fn apply_request(&mut self, request: ControlRequest) -> Outcome {
         use ControlRequest as R;
+        self.check_mirror_rules(&request)?;
         match request {
             R::PoolCreate { spec, code: None } if !spec.has_rule() => self.pool_create(*spec),
             R::PoolRename { name, to } => self.pool_rename(&name, to),
@@ -357,6 +362,8 @@ impl ClusterState {
             R::ScrubStart { target, deep } => self.scrub_start(&target, deep),
             R::ScrubCancel { target } => self.scrub_cancel(&target),
             R::ScrubDone { pg, epoch, from, report } => self.scrub_done(pg, epoch, from, report),
+            R::MirrorChange(change) => self.mirror_change(*change),
+            R::MirrorContact { peer, contact } => self.mirror_contact(&peer, *contact),
             R::RecordsChange(change) => self.records_change(*change),
             _ if request.properties().handling == Handling::Logged => Err(invalid("the request has no handler")),
             _ => self.query(&request).unwrap_or_else(|| self.unchanged()),
@@ -384,7 +391,10 @@ impl ClusterState {
             R::ViewSince { revision } => Ok(ControlReply::View(Box::new(self.view_since(*revision)))),
             R::SessionGrant { name, session } => self.session_grant(name, *session),
             R::BaseGrant { volume, layer } => self.base_grant(*volume, *layer),
-            R::LayersGrant { volume, snapshot } => self.layers_grant(*volume, *snapshot),
+            R::LayersGrant { volume, snapshot } => self.layers_grant(*volume, *snapshot, LayerId(0)),
+            R::ChangesGrant { volume, snapshot, above } => self.layers_grant(*volume, *snapshot, *above),
+            R::SnapshotGrant { volume, snapshot } => self.snapshot_grant(*volume, *snapshot),
+            R::MirrorList(query) => self.mirror_list(query),
             R::CapabilityKeys => self.capability_keys(),
             R::JobList => self.job_list(),
             R::RecoveryStatus => self.recovery_status(),

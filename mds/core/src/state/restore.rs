@@ -104,6 +104,7 @@ impl ClusterState {
         findings.extend(outdated.iter().copied().map(Finding::Outdated));
         findings.extend(self.restore_pgs(surveys, findings.len(), &outdated)?);
         findings.extend(self.restore_volumes(surveys));
+        self.restore_mirrors(surveys, &findings, now);
         self.renew_bin(now);
         self.next.osd += SHORT_IDS_SKIPPED;
         self.next.pool += SHORT_IDS_SKIPPED;

@@ -150,9 +150,15 @@ impl ClusterState {
         }
         self.check_new_top(record)?;
         self.check_reserved_size(record.id, snapshot.size)?;
-        let (id, layer, size) = (record.id, snapshot.layer, snapshot.size);
-        let used_before = self.layers_in_use(record);
-        self.put_top(id, Some(layer));
+        let id = record.id;
+        self.replace_top(id, Some(snapshot.layer), snapshot.size);
+        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+    }
+
+    /// Discards the top layer for an empty one on `parent`, and ends the volume's own attachments.
+    pub(super) fn replace_top(&mut self, id: VolumeId, parent: Option<LayerId>, size: u64) {
+        let used_before = self.layers_in_use(&self.volumes[&id]);
+        self.put_top(id, parent);
         let record = self.volumes.get_mut(&id).expect("looked up above");
         record.size = size;
         self.touch_owned(id);
@@ -165,10 +171,9 @@ impl ClusterState {
         self.raise_floor(id, |_| {});
         self.revise_merges(id);
         self.zero_from(id, 0);
-        Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
     }
 
-    fn check_new_top(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
+    pub(super) fn check_new_top(&self, volume: &VolumeRecord) -> Result<(), ControlError> {
         if volume.stack_revision == StackRevision(u32::MAX) {
             return Err(limit(format!("volume {} has reached the maximum stack revision", volume.name)));
         }

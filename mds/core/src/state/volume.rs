@@ -329,6 +329,7 @@ impl ClusterState {
         if more > 0 {
             self.revise_reserve(id, true);
             self.zero_from(id, before);
+            self.mark_mirror_writable(id);
         }
         let info = self.volume_info(&self.volumes[&id]);
         Ok(ControlReply::Volume(info))

@@ -2,6 +2,7 @@
 
 use crate::state::Command;
 use ashlar_types::control::ControlRequest as R;
+use ashlar_types::mirror::WORKER_PREFIX;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -89,6 +90,9 @@ impl Command {
             Command::Request(
                 R::BarrierPassed { .. } | R::MergeDone { .. } | R::JobProgress { .. } | R::ScrubDone { .. },
             ) => return None,
+            Command::Request(R::MirrorContact { .. }) => return None,
+            Command::Request(R::MirrorChange(change)) if change.action.is_routine() => return None,
+            Command::Request(R::OpenAttachment { gateway, .. }) if gateway.starts_with(WORKER_PREFIX) => return None,
             Command::Request(R::RecordsChange(change)) => {
                 let put: Vec<_> = change.put.iter().map(|(key, _)| key).collect();
                 let request =

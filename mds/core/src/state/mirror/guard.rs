@@ -1,0 +1,83 @@
+//! Refuses the ordinary requests that would break a mirror's history or expose a partial transfer (M1, M3).
+
+use super::Checked;
+use crate::state::{ClusterState, wrong_state};
+use ashlar_types::control::{ControlRequest, DiskMode};
+use ashlar_types::mirror::{Mirror, MirrorRole};
+use ashlar_types::{DiskName, Name, VolumeId};
+
+impl ClusterState {
+    pub(in crate::state) fn check_mirror_rules(&self, request: &ControlRequest) -> Checked {
+        use ControlRequest as R;
+        match request {
+            R::VolumeDelete { name, .. } | R::VolumeToBin { name, .. } | R::VolumeWipe { name, .. } => {
+                self.check_not_mirrored(name, "delete")
+            }
+            R::VolumeShrink { name, .. } | R::ShrinkStart { name, .. } => self.check_not_mirrored(name, "shrink"),
+            R::VolumeRevert { volume, .. } => self.check_not_mirrored(volume, "revert"),
+            R::VolumeRename { name, .. } => self.check_not_mirrored(name, "rename"),
+            R::VolumeMigrate { name, .. } => self.check_not_mirrored(name, "migrate"),
+            R::VolumeSetMode { names, mode } if *mode != DiskMode::Dependent => {
+                names.iter().try_for_each(|name| self.check_not_mirrored(name, "change the disk mode of"))
+            }
+            R::Attach { name: DiskName { volume, snapshot: None }, .. }
+            | R::MoveAttachment { name: DiskName { volume, .. }, .. } => self.check_not_replica(volume, "attach"),
+            R::VolumeExtend { name, .. } => self.check_not_replica(name, "extend"),
+            R::SnapshotCreate { volume, .. } => self.check_not_replica(volume, "snapshot"),
+            R::SnapshotGroupCreate { volumes, .. } => {
+                volumes.iter().try_for_each(|volume| self.check_not_replica(volume, "snapshot"))
+            }
+            R::SnapshotDelete { volume, name } | R::SnapshotRename { volume, name, .. } => {
+                check_not_point(self.mirror_named(volume), name)
+            }
+            R::SnapshotGroupDelete { name } => {
+                self.group_volumes(name).try_for_each(|volume| check_not_point(self.mirror_of(volume), name))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes that a primary may no longer equal its newest point (M5).
+    pub(in crate::state) fn mark_mirror_writable(&mut self, volume: VolumeId) {
+        let primary = self.mirror_of(volume).filter(|mirror| mirror.role == MirrorRole::Primary);
+        if let Some(id) = primary.map(|mirror| mirror.id) {
+            self.mirrors.writable.insert(id);
+        }
+    }
+
+    fn mirror_named(&self, volume: &Name) -> Option<&Mirror> {
+        self.mirror_of(*self.volume_names.get(volume)?)
+    }
+
+    fn check_not_mirrored(&self, volume: &Name, verb: &str) -> Checked {
+        let Some(Mirror { name, peer, .. }) = self.mirror_named(volume) else { return Ok(()) };
+        Err(wrong_state(format!(
+            "cannot {verb} volume {volume}: it is mirrored with {peer}; run `ashlar mirror disable {name}` first"
+        )))
+    }
+
+    fn check_not_replica(&self, volume: &Name, verb: &str) -> Checked {
+        let Some(mirror) = self.mirror_named(volume).filter(|mirror| mirror.role != MirrorRole::Primary) else {
+            return Ok(());
+        };
+        let name = &mirror.name;
+        let way = match mirror.newest() {
+            Some(point) => format!(
+                "read {}, or run `ashlar mirror test-failover {name}` or `ashlar mirror failover {name}`",
+                point.id.disk(volume)
+            ),
+            None => "its first copy is not complete".to_owned(),
+        };
+        Err(wrong_state(format!("cannot {verb} volume {volume}: this side of its mirror is not the primary; {way}")))
+    }
+}
+
+fn check_not_point(mirror: Option<&Mirror>, snapshot: &Name) -> Checked {
+    match mirror.filter(|mirror| mirror.points.iter().any(|point| point.id.snapshot() == *snapshot)) {
+        Some(mirror) => Err(wrong_state(format!(
+            "snapshot {snapshot} is a point of mirror {}, which deletes it when it is no longer needed",
+            mirror.name
+        ))),
+        None => Ok(()),
+    }
+}

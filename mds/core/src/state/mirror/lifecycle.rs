@@ -1,0 +1,181 @@
+//! Creating, configuring and ending a mirror.
+
+use super::{Checked, check_primary, volumes_of};
+use crate::state::group::VOLUMES_PER_GROUP_MAX;
+use crate::state::{ClusterState, exists, invalid, limit, unavailable, wrong_state};
+use ashlar_types::control::ControlError;
+use ashlar_types::mirror::{Member, Mirror, MirrorId, MirrorRole, MirrorSettings, PeerView, Traffic};
+use ashlar_types::{Name, Revision, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+const MIRRORED_VOLUMES_MAX: usize = 5000;
+
+impl ClusterState {
+    /// Returns a replica without volumes.
+    pub(super) fn new_mirror(
+        &self,
+        id: MirrorId,
+        name: Name,
+        peer: Name,
+        volumes: Vec<Name>,
+        settings: MirrorSettings,
+        at: u64,
+    ) -> Result<Mirror, ControlError> {
+        if self.mirror(id).is_some() {
+            return Err(exists("mirror", name));
+        }
+        let count = volumes.len();
+        if !(1..=VOLUMES_PER_GROUP_MAX).contains(&count) {
+            return Err(invalid(format!("a mirror must have 1 to {VOLUMES_PER_GROUP_MAX} volumes, not {count}")));
+        }
+        let mut named = BTreeSet::new();
+        if let Some(volume) = volumes.iter().find(|volume| !named.insert(*volume)) {
+            return Err(invalid(format!("volume {volume} is named twice")));
+        }
+        if self.mirrors().map(|mirror| mirror.members.len()).sum::<usize>() + count > MIRRORED_VOLUMES_MAX {
+            return Err(limit(format!("a cluster can have at most {MIRRORED_VOLUMES_MAX} mirrored volumes")));
+        }
+        check_settings(&settings, count)?;
+        Ok(Mirror {
+            id,
+            name,
+            peer,
+            members: volumes.into_iter().map(|name| Member { name, volume: None, labels: BTreeMap::new() }).collect(),
+            settings,
+            role: MirrorRole::Replica,
+            term: 0,
+            points: Vec::new(),
+            peer_view: PeerView::Unknown,
+            created_at: at,
+            current_at: None,
+            revision: Revision(0),
+            incoming: None,
+            resync: None,
+            claim_until: 0,
+            wants_point: false,
+            holds: Vec::new(),
+            kept: Vec::new(),
+            trouble: None,
+            last_transfer: None,
+            received: Traffic::default(),
+        })
+    }
+
+    pub(super) fn enable_mirror(&mut self, mut mirror: Mirror) -> Result<Mirror, ControlError> {
+        let is_group = mirror.members.len() > 1;
+        for member in &mut mirror.members {
+            let volume = self.usable_volume(&member.name)?;
+            let refusal = format!("cannot mirror volume {}", volume.name);
+            if let Some(other) = self.mirror_of(volume.id) {
+                return Err(wrong_state(format!("{refusal}: it already belongs to mirror {}", other.name)));
+            }
+            self.check_persistent(volume, "mirrored: its writes are discarded on detach")?;
+            self.check_not_shrinking(volume)?;
+            if is_group && self.is_independent(volume.id) {
+                return Err(wrong_state(format!("{refusal} in a group: it is an independent disk")));
+            }
+            if self.is_leaving(volume.id) {
+                return Err(unavailable(format!("{refusal} now: it is moving to another pool; try again in a moment")));
+            }
+            member.volume = Some(volume.id);
+        }
+        self.check_mirror_name(&mirror)?;
+        self.mirrors.writable.insert(mirror.id);
+        Ok(Mirror { role: MirrorRole::Primary, term: 1, ..mirror })
+    }
+
+    /// Commands accept the name of a mirror or of any of its volumes, so none of them may lead to two mirrors.
+    pub(super) fn check_mirror_name(&self, new: &Mirror) -> Checked {
+        let mut others = self.mirrors().filter(|other| other.has_volumes());
+        match others.find(|other| other.answers_to(&new.name) || new.answers_to(&other.name)) {
+            Some(other) => Err(wrong_state(format!(
+                "mirror {} would share a name with the existing mirror {} or one of its volumes",
+                new.name, other.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn disable_mirror(
+        &mut self,
+        mut mirror: Mirror,
+        delete_replica: bool,
+    ) -> Result<Option<Mirror>, ControlError> {
+        if delete_replica {
+            check_primary(&mirror, "delete the replica of")?;
+        }
+        let was_never_complete = mirror.role == MirrorRole::Replica && mirror.points.is_empty();
+        let points = mirror.points.clone();
+        for volume in self.release_volumes(&mut mirror)? {
+            let record = &self.volumes[&volume];
+            if was_never_complete && record.snapshots.is_empty() {
+                self.end(volume);
+            }
+        }
+        // The points show the peer that its replica has nothing that this side never had.
+        Ok(delete_replica.then_some(Mirror { role: MirrorRole::Ended, points, ..mirror }))
+    }
+
+    pub(super) fn delete_replica(&mut self, mut mirror: Mirror, at: u64) -> Checked {
+        let name = &mirror.name;
+        let refuse = |why: &str| {
+            Err(wrong_state(format!(
+                "the replica {name} is not deleted, because {why}; run `ashlar mirror disable {name}`"
+            )))
+        };
+        if mirror.role != MirrorRole::Replica || mirror.peer_state().is_none_or(|peer| peer.role != MirrorRole::Ended) {
+            return refuse("its primary has not asked for that");
+        }
+        if mirror.common_point() != mirror.newest() {
+            return refuse("it has data that the primary lacks");
+        }
+        if volumes_of(&mirror).any(|volume| self.volumes[&volume].snapshots.len() > mirror.points.len()) {
+            return refuse("it has other snapshots");
+        }
+        for volume in self.release_volumes(&mut mirror)? {
+            let name = self.volumes[&volume].name.clone();
+            // The pool's bin retention applies. If the bin refuses the volume, it stays as an ordinary one.
+            let _ = self.volume_to_bin(&name, false, None, at / 1000);
+        }
+        Ok(())
+    }
+
+    /// Turns the members into ordinary volumes without the mirror's snapshots.
+    fn release_volumes(&mut self, mirror: &mut Mirror) -> Result<Vec<VolumeId>, ControlError> {
+        mirror.points.iter().try_for_each(|point| self.check_point_detached(mirror, point.id))?;
+        self.abort_transfer(mirror);
+        for point in std::mem::take(&mut mirror.points) {
+            self.delete_point(mirror, point.id);
+        }
+        let volumes: Vec<VolumeId> = mirror.members.iter_mut().filter_map(|member| member.volume.take()).collect();
+        for volume in &volumes {
+            self.mirrors.of_volume.remove(volume);
+        }
+        self.mirrors.writable.remove(&mirror.id);
+        Ok(volumes)
+    }
+}
+
+pub(super) fn edit_settings(mirror: &mut Mirror, edit: impl FnOnce(&mut MirrorSettings)) -> Checked {
+    check_primary(mirror, "change")?;
+    edit(&mut mirror.settings);
+    check_settings(&mirror.settings, mirror.members.len())
+}
+
+pub(super) fn check_settings(settings: &MirrorSettings, members: usize) -> Checked {
+    use MirrorSettings as S;
+    if !(S::RPO_SECONDS_MIN..=S::RPO_SECONDS_MAX).contains(&settings.rpo_seconds) {
+        return Err(invalid(format!("the RPO must be 5 seconds to 30 days, not {} s", settings.rpo_seconds)));
+    }
+    if !(1..=S::KEEP_MAX).contains(&settings.keep) {
+        return Err(invalid(format!("a mirror can keep 1 to {} points, not {}", S::KEEP_MAX, settings.keep)));
+    }
+    let bytes: usize = settings.notes.iter().map(|(key, value)| key.len() + value.len()).sum();
+    if bytes > S::NOTES_BYTES_MAX * members {
+        return Err(limit(format!(
+            "the schedules and API records that travel with a mirror can have at most {} bytes for each volume",
+            S::NOTES_BYTES_MAX
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,177 @@
+//! Mirrors to other clusters. The rules M1 to M6 are in docs/internals/mirroring.md.
+//!
+//! A handler edits a copy of the mirror, which is stored only if it succeeds. It checks everything before it changes a
+//! volume (S3).
+
+mod guard;
+mod lifecycle;
+mod list;
+mod points;
+mod receive;
+mod restore;
+mod roles;
+
+use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
+use ashlar_types::control::ControlError;
+use ashlar_types::mirror::{Link, Mirror, MirrorAction, MirrorChange, MirrorId, MirrorQuery, MirrorRole};
+use ashlar_types::records::{Condition, RecordKey};
+use ashlar_types::{Name, Revision, VolumeId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+const TROUBLE_BYTES_MAX: usize = 2048;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Mirrors {
+    by_id: BTreeMap<MirrorId, Mirror>,
+    of_volume: BTreeMap<VolumeId, MirrorId>,
+    /// The primaries that have had a writer or a new size since their newest point, or that have no point.
+    writable: BTreeSet<MirrorId>,
+    links: BTreeMap<Name, Link>,
+}
+
+type Checked = Result<(), ControlError>;
+
+impl ClusterState {
+    pub(super) fn mirror_change(&mut self, change: MirrorChange) -> Outcome {
+        let MirrorChange { id, name, expected, at, action } = change;
+        let stored = self.mirrors.by_id.get(&id);
+        if let Some(revision) = expected
+            && stored.map(|mirror| mirror.revision).unwrap_or_default() != revision
+        {
+            let key = RecordKey::new(&format!("mirror/{id}")).expect("short and printable");
+            return Err(ControlError::Conflict(Condition::At { key, revision }));
+        }
+        let changed = match action {
+            MirrorAction::Enable { peer, volumes, settings } => {
+                let mirror = self.new_mirror(id, name, peer, volumes, settings, at)?;
+                Some(self.enable_mirror(mirror)?)
+            }
+            MirrorAction::Adopt { peer, volumes, settings } => {
+                Some(self.new_mirror(id, name, peer, volumes, settings, at)?)
+            }
+            action => {
+                let mirror = stored.cloned().ok_or_else(|| not_found("mirror", name))?;
+                self.act_on_mirror(mirror, at, action)?
+            }
+        };
+        match changed {
+            Some(mirror) => self.store_mirror(mirror),
+            None => self.forget_mirror(id),
+        }
+        self.mirror_list(&MirrorQuery { id: Some(id), ..MirrorQuery::default() })
+    }
+
+    /// Returns `None` if the mirror is gone.
+    fn act_on_mirror(
+        &mut self,
+        mut mirror: Mirror,
+        at: u64,
+        action: MirrorAction,
+    ) -> Result<Option<Mirror>, ControlError> {
+        use MirrorAction as A;
+        match action {
+            A::Enable { .. } | A::Adopt { .. } => unreachable!("these create a mirror"),
+            A::Disable { delete_replica } => return self.disable_mirror(mirror, delete_replica),
+            A::DeleteReplica => return self.delete_replica(mirror, at).map(|()| None),
+            A::Set { rpo_seconds, keep, pool } => lifecycle::edit_settings(&mut mirror, |settings| {
+                settings.rpo_seconds = rpo_seconds.unwrap_or(settings.rpo_seconds);
+                settings.keep = keep.unwrap_or(settings.keep);
+                settings.pool = pool.or(settings.pool.take());
+            })?,
+            A::Note { key, value } => lifecycle::edit_settings(&mut mirror, |settings| {
+                settings.notes.remove(&key);
+                settings.notes.extend(value.map(|value| (key, value)));
+            })?,
+            A::Sync => {
+                check_primary(&mirror, "request a point of")?;
+                mirror.wants_point = true;
+            }
+            A::Demote { point, hand_over, force } => self.demote(&mut mirror, point, at, hand_over, force)?,
+            A::Promote { force, point } => self.promote(&mut mirror, force, point)?,
+            A::Claim { until } => roles::claim(&mut mirror, until)?,
+            A::Resync(how) => roles::resync(&mut mirror, how)?,
+            A::Hold { point, until } => points::hold(&mut mirror, point, at, until)?,
+            A::Observe { view, settings } => self.observe_peer(&mut mirror, view, settings, at)?,
+            A::Take { point } => self.take_point(&mut mirror, point, at)?,
+            A::Begin { new, worker } => self.begin_transfer(&mut mirror, new, worker)?,
+            A::Progress { worker, cursor, traffic } => receive::progress(&mut mirror, &worker, cursor, traffic)?,
+            A::Commit { worker, traffic } => self.commit_transfer(&mut mirror, &worker, traffic, at)?,
+            A::Trouble { text } => {
+                check_trouble(text.as_deref())?;
+                mirror.trouble = text;
+            }
+        }
+        Ok(Some(mirror))
+    }
+
+    fn store_mirror(&mut self, mut mirror: Mirror) {
+        mirror.revision = Revision(self.applied);
+        mirror.kept = self.existing_kept(&mirror);
+        self.mirrors.of_volume.extend(volumes_of(&mirror).map(|volume| (volume, mirror.id)));
+        let link = || Link { peer: mirror.peer.clone(), reached_at: None, trouble: None };
+        self.mirrors.links.entry(mirror.peer.clone()).or_insert_with(link);
+        self.mirrors.by_id.insert(mirror.id, mirror);
+    }
+
+    fn forget_mirror(&mut self, id: MirrorId) {
+        let Some(mirror) = self.mirrors.by_id.remove(&id) else { return };
+        self.mirrors.writable.remove(&id);
+        for volume in volumes_of(&mirror) {
+            self.mirrors.of_volume.remove(&volume);
+        }
+        if !self.mirrors.by_id.values().any(|other| other.peer == mirror.peer) {
+            self.mirrors.links.remove(&mirror.peer);
+        }
+    }
+
+    pub fn mirror(&self, id: MirrorId) -> Option<&Mirror> {
+        self.mirrors.by_id.get(&id)
+    }
+
+    pub fn mirrors(&self) -> impl Iterator<Item = &Mirror> {
+        self.mirrors.by_id.values()
+    }
+
+    fn mirror_of(&self, volume: VolumeId) -> Option<&Mirror> {
+        self.mirror(*self.mirrors.of_volume.get(&volume)?)
+    }
+
+    pub(super) fn assert_mirrors(&self) {
+        let members = self.mirrors().flat_map(|mirror| volumes_of(mirror).map(|volume| (volume, mirror.id)));
+        assert_eq!(members.collect::<BTreeMap<_, _>>(), self.mirrors.of_volume, "the index of mirrored volumes");
+        for mirror in self.mirrors() {
+            let is_primary = mirror.role == MirrorRole::Primary;
+            let worker = mirror.incoming.as_ref().map(|incoming| &incoming.worker);
+            assert!(worker.is_none() || mirror.role == MirrorRole::Replica, "only a replica receives");
+            for volume in volumes_of(mirror).map(|id| &self.volumes[&id]) {
+                assert!(self.is_listed(volume) && !volume.floor.closed, "a mirrored volume is not deleted");
+                assert!(is_primary || volume.own_attachments().all(|a| Some(&a.gateway) == worker), "M1");
+                let has_writer = is_primary && volume.own_attachments().any(|a| !a.read_only);
+                assert!(!has_writer || self.mirrors.writable.contains(&mirror.id), "M5: a writer is noted");
+                let layers: Vec<_> = mirror.points.iter().map(|p| volume.snapshots[&p.id.snapshot()].layer).collect();
+                let descends = layers.windows(2).all(|pair| self.chain(pair[1]).any(|layer| layer == pair[0]));
+                assert!(descends, "M3: each point of {} descends from the one before", mirror.name);
+            }
+        }
+    }
+}
+
+fn volumes_of(mirror: &Mirror) -> impl Iterator<Item = VolumeId> + '_ {
+    mirror.members.iter().filter_map(|member| member.volume)
+}
+
+fn check_primary(mirror: &Mirror, verb: &str) -> Checked {
+    if mirror.role == MirrorRole::Primary {
+        return Ok(());
+    }
+    let (name, role) = (&mirror.name, mirror.role.word());
+    Err(wrong_state(format!("cannot {verb} mirror {name}: this side's role is {role}; do that on the primary")))
+}
+
+fn check_trouble(text: Option<&str>) -> Checked {
+    if text.is_some_and(|text| text.len() > TROUBLE_BYTES_MAX || text.chars().any(char::is_control)) {
+        return Err(invalid(format!("an error text must be one line of at most {TROUBLE_BYTES_MAX} bytes")));
+    }
+    Ok(())
+}

@@ -1,0 +1,118 @@
+//! The snapshots that make up a mirror's points: taking, keeping and deleting them.
+
+use super::{Checked, volumes_of};
+use crate::state::{ClusterState, not_found, wrong_state};
+use ashlar_types::Name;
+use ashlar_types::mirror::{Mirror, Point, PointId};
+
+impl ClusterState {
+    pub(super) fn take_point(&mut self, mirror: &mut Mirror, id: PointId, at: u64) -> Checked {
+        if !mirror.role.is_source() {
+            return Err(wrong_state(format!("this side of mirror {} takes no points", mirror.name)));
+        }
+        self.freeze_members(mirror, id, at)?;
+        let volumes: Vec<_> = volumes_of(mirror).map(|volume| &self.volumes[&volume]).collect();
+        mirror.points.push(Point { id, taken_at: at, sizes: volumes.iter().map(|volume| volume.size).collect() });
+        for (member, volume) in mirror.members.iter_mut().zip(&volumes) {
+            member.labels = volume.properties.labels.clone();
+        }
+        if volumes.iter().flat_map(|volume| volume.own_attachments()).all(|attachment| attachment.read_only) {
+            self.mirrors.writable.remove(&mirror.id);
+        }
+        (mirror.wants_point, mirror.trouble) = (false, None);
+        Ok(())
+    }
+
+    /// Takes the point's snapshots, all or none. A single volume needs no group, which would pause its writer.
+    pub(super) fn freeze_members(&mut self, mirror: &Mirror, point: PointId, at: u64) -> Checked {
+        let outcome = match &mirror.members[..] {
+            [only] => self.snapshot_create(&only.name, point.snapshot(), at / 1000, false),
+            all => {
+                self.snapshot_group_create(point.snapshot(), all.iter().map(|m| m.name.clone()).collect(), at / 1000)
+            }
+        };
+        outcome.map(drop)
+    }
+
+    /// Deletes the points before `delivered` that exceed the number to keep (M4). One that is in use waits for a later call.
+    pub(super) fn prune_points(&mut self, mirror: &mut Mirror, delivered: PointId, at: u64) {
+        let Some(position) = mirror.points.iter().position(|point| point.id == delivered) else { return };
+        mirror.holds.retain(|(_, until)| *until > at);
+        let surplus = (position + 1).saturating_sub(mirror.settings.keep as usize);
+        for id in mirror.points[..surplus].iter().map(|point| point.id).collect::<Vec<_>>() {
+            if mirror.holds.iter().all(|(held, _)| *held != id) && self.check_point_detached(mirror, id).is_ok() {
+                self.delete_point(mirror, id);
+                mirror.points.retain(|point| point.id != id);
+            }
+        }
+    }
+
+    pub(super) fn check_point_detached(&self, mirror: &Mirror, point: PointId) -> Checked {
+        let mut volumes = volumes_of(mirror).map(|volume| &self.volumes[&volume]);
+        volumes.try_for_each(|volume| self.check_detached(volume, volume.snapshot(&point.snapshot())?))
+    }
+
+    pub(super) fn delete_point(&mut self, mirror: &Mirror, point: PointId) {
+        let name = point.snapshot();
+        for volume in volumes_of(mirror) {
+            // A report in every cycle would keep the volume API busy with snapshots that it does not know.
+            if self.volumes[&volume].snapshots[&name].owner.is_some() {
+                self.touch_owned(volume);
+            }
+            self.drop_snapshot_unreported(volume, &name);
+        }
+    }
+
+    /// Turns the points after `base` into ordinary snapshots (M6).
+    pub(super) fn set_points_aside(&mut self, mirror: &mut Mirror, base: Option<PointId>) {
+        let first = mirror.points.iter().position(|point| Some(point.id) == base).map_or(0, |position| position + 1);
+        for point in mirror.points.split_off(first) {
+            let from = point.id.snapshot();
+            // The same point can come back from the peer and be set aside again, hence the revision.
+            let to =
+                Name::new(&format!("diverged-{}-{}", self.applied, point.id)).expect("letters, digits and hyphens");
+            let is_free = self.group_volumes(&to).next().is_none()
+                && volumes_of(mirror).all(|volume| !self.volumes[&volume].snapshots.contains_key(&to));
+            // A gateway knows an attached snapshot by its name.
+            if !is_free || self.check_point_detached(mirror, point.id).is_err() {
+                mirror.kept.push(from);
+                continue;
+            }
+            if mirror.members.len() > 1 {
+                self.rename_group(&from, &to);
+            }
+            for volume in volumes_of(mirror) {
+                let snapshots = &mut self.volume_mut(volume).snapshots;
+                let mut snapshot = snapshots.remove(&from).expect("a point has a snapshot of each member");
+                snapshot.name = to.clone();
+                snapshots.insert(to.clone(), snapshot);
+                self.touch_owned(volume);
+            }
+            mirror.kept.push(to);
+        }
+    }
+
+    /// Gives each member an empty top layer on the point, or on nothing, and fences whoever has it attached.
+    pub(super) fn reset_members(&mut self, mirror: &Mirror, point: Option<PointId>, sizes: Option<&[u64]>) {
+        for (index, id) in volumes_of(mirror).enumerate() {
+            let volume = &self.volumes[&id];
+            let snapshot = point.map(|point| &volume.snapshots[&point.snapshot()]);
+            let size = sizes.map_or(snapshot.map_or(volume.size, |snapshot| snapshot.size), |sizes| sizes[index]);
+            self.replace_top(id, snapshot.map(|snapshot| snapshot.layer), size);
+        }
+    }
+
+    pub(super) fn detach_members(&mut self, mirror: &Mirror) {
+        for volume in volumes_of(mirror) {
+            let ended: Vec<_> = self.volumes[&volume].own_attachments().map(|attachment| attachment.id).collect();
+            self.end_attachments(volume, &ended);
+        }
+    }
+}
+
+pub(super) fn hold(mirror: &mut Mirror, point: PointId, at: u64, until: u64) -> Checked {
+    mirror.point(point).ok_or_else(|| not_found("point", point))?;
+    mirror.holds.retain(|(held, end)| *held != point && *end > at);
+    mirror.holds.push((point, until));
+    Ok(())
+}

@@ -1,0 +1,147 @@
+//! A replica's transfers. The top layers stage a point, and one log entry freezes them all (M2).
+
+use super::{Checked, volumes_of};
+use crate::state::volume::check_size;
+use crate::state::{ClusterState, check_text, invalid, not_found, wrong_state};
+use ashlar_types::control::{ControlError, PropertyChange};
+use ashlar_types::export::ExportPolicy;
+use ashlar_types::mirror::{Cursor, Incoming, Mirror, MirrorRole, NewPoint, Resync, Traffic};
+use std::collections::BTreeMap;
+
+impl ClusterState {
+    pub(super) fn begin_transfer(&mut self, mirror: &mut Mirror, new: NewPoint, worker: String) -> Checked {
+        check_text("the worker's name", &worker, false)?;
+        check_new_point(mirror, &new)?;
+        let resumed = mirror.incoming.clone().filter(|old| (old.base, old.point.id) == (new.base, new.point.id));
+        if !mirror.has_volumes() {
+            self.create_replica_volumes(mirror, &new)?;
+        } else if resumed.is_none() {
+            self.prepare_tops(mirror, &new)?;
+        }
+        self.detach_members(mirror);
+        for volume in volumes_of(mirror) {
+            self.add_attachment(volume, None, worker.clone(), false, false, ExportPolicy::default())
+                .expect("the volume has no other attachment");
+        }
+        self.copy_labels(mirror, new.labels);
+        let NewPoint { base, point, .. } = new;
+        mirror.incoming = Some(match resumed {
+            Some(resumed) => Incoming { worker, ..resumed },
+            None => Incoming { base, point, worker, cursor: Cursor::default(), traffic: Traffic::default() },
+        });
+        Ok(())
+    }
+
+    fn create_replica_volumes(&mut self, mirror: &mut Mirror, new: &NewPoint) -> Checked {
+        if let Some(taken) = mirror.members.iter().find(|member| self.check_new_name(&member.name).is_err()) {
+            return Err(wrong_state(format!(
+                "cannot create the replica of volume {}: the name is taken in the destination cluster; rename or \
+                 delete that volume",
+                taken.name
+            )));
+        }
+        self.check_mirror_name(mirror)?;
+        let pool = self.pool_for_volume(new.pool.as_ref())?;
+        self.check_room_for_volumes(pool, mirror.members.len())?;
+        self.check_promise(pool, new.point.sizes.iter().sum())?;
+        for (member, size) in mirror.members.iter_mut().zip(&new.point.sizes) {
+            member.volume = Some(self.add_volume(member.name.clone(), *size, pool, None));
+        }
+        Ok(())
+    }
+
+    /// Makes the volumes equal to the base, at the sizes of the new point.
+    fn prepare_tops(&mut self, mirror: &Mirror, new: &NewPoint) -> Checked {
+        let is_at_base = |newest| mirror.incoming.is_none() && new.base == Some(newest);
+        if mirror.newest().is_some_and(|newest| is_at_base(newest.id) && newest.sizes == new.point.sizes) {
+            return Ok(());
+        }
+        let mut growth = BTreeMap::new();
+        for (volume, size) in volumes_of(mirror).map(|id| &self.volumes[&id]).zip(&new.point.sizes) {
+            // An empty stack of a clone shows its parent instead of zeroes.
+            if new.base.is_none() && volume.origin.is_some() {
+                let name = &volume.name;
+                return Err(wrong_state(format!(
+                    "cannot copy all data to volume {name}, which is a clone; run `ashlar volume flatten {name}`"
+                )));
+            }
+            self.check_new_top(volume)?;
+            self.check_reserved_size(volume.id, *size)?;
+            if *size > volume.size {
+                *growth.entry(volume.pool).or_insert(0) += size - volume.size;
+            }
+        }
+        growth.into_iter().try_for_each(|(pool, bytes)| self.check_promise(pool, bytes))?;
+        self.reset_members(mirror, new.base, Some(&new.point.sizes));
+        Ok(())
+    }
+
+    /// Replaces the labels that came with the last point, and leaves those that were set in this cluster.
+    fn copy_labels(&mut self, mirror: &mut Mirror, labels: Vec<BTreeMap<String, String>>) {
+        for (member, labels) in mirror.members.iter_mut().zip(labels).filter(|(member, new)| member.labels != *new) {
+            let removed = member.labels.keys().cloned().map(|key| PropertyChange::RemoveLabel { key });
+            let set = labels.clone().into_iter().map(|(key, value)| PropertyChange::SetLabel { key, value });
+            // Too many labels must not keep the data from arriving.
+            if self.volume_update(&member.name, removed.chain(set).collect()).is_ok() {
+                member.labels = labels;
+            }
+        }
+    }
+
+    pub(super) fn commit_transfer(&mut self, mirror: &mut Mirror, worker: &str, traffic: Traffic, at: u64) -> Checked {
+        let Incoming { base, point, .. } = transfer_of(mirror, worker)?.clone();
+        self.freeze_members(mirror, point.id, point.taken_at)?;
+        self.detach_members(mirror);
+        self.set_points_aside(mirror, base);
+        // A full copy that was requested during this transfer is still to come.
+        mirror.resync = mirror.resync.filter(|how| *how == Resync::Full && base.is_some());
+        (mirror.incoming, mirror.trouble) = (None, None);
+        (mirror.current_at, mirror.last_transfer) = (Some(point.taken_at), Some(traffic));
+        mirror.received += traffic;
+        let id = point.id;
+        mirror.points.push(point);
+        self.prune_points(mirror, id, at);
+        Ok(())
+    }
+
+    /// Discards a partial transfer. A failover depends on this, so it may briefly exceed the pool's layer limit.
+    pub(super) fn abort_transfer(&mut self, mirror: &mut Mirror) {
+        if mirror.incoming.take().is_some() {
+            self.reset_members(mirror, mirror.newest().map(|point| point.id), None);
+        }
+    }
+}
+
+/// M3: a replica follows only a source that descends from its newest point, unless an operator has asked for a resync.
+fn check_new_point(mirror: &Mirror, NewPoint { base, point, labels, .. }: &NewPoint) -> Checked {
+    let name = &mirror.name;
+    let Some(peer) = mirror.peer_state().filter(|_| mirror.role == MirrorRole::Replica && mirror.is_flowing()) else {
+        return Err(wrong_state(format!(
+            "mirror {name} cannot receive a point in the state {}",
+            mirror.state().word()
+        )));
+    };
+    let position = |id| peer.points.iter().position(|other| Some(*other) == id);
+    if *base != mirror.next_base() || position(Some(point.id)) <= position(*base) || mirror.point(point.id).is_some() {
+        return Err(wrong_state(format!("point {} does not continue the history of mirror {name}", point.id)));
+    }
+    let old_sizes = base.and_then(|base| mirror.point(base)).map_or(&[][..], |base| &base.sizes);
+    let shrinks = old_sizes.iter().zip(&point.sizes).any(|(old, new)| new < old);
+    if shrinks || point.sizes.len() != mirror.members.len() || labels.len() != mirror.members.len() {
+        return Err(invalid(format!("point {} does not match the volumes of mirror {name}", point.id)));
+    }
+    point.sizes.iter().try_for_each(|size| check_size(*size))
+}
+
+pub(super) fn progress(mirror: &mut Mirror, worker: &str, cursor: Cursor, traffic: Traffic) -> Checked {
+    let incoming = transfer_of(mirror, worker)?;
+    if cursor > incoming.cursor {
+        (incoming.cursor, incoming.traffic) = (cursor, traffic);
+        mirror.trouble = None;
+    }
+    Ok(())
+}
+
+fn transfer_of<'a>(mirror: &'a mut Mirror, worker: &str) -> Result<&'a mut Incoming, ControlError> {
+    mirror.incoming.as_mut().filter(|incoming| incoming.worker == worker).ok_or_else(|| not_found("transfer", worker))
+}

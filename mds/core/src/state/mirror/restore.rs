@@ -1,0 +1,62 @@
+//! Mirrors after a restore of the metadata, when the disks may be newer than the points that it names.
+
+use super::volumes_of;
+use crate::state::{ClusterState, Finding};
+use ashlar_types::mirror::{Mirror, MirrorRole, PeerView};
+use ashlar_types::survey::Survey;
+use ashlar_types::{LayerId, Name};
+use std::collections::BTreeSet;
+
+impl ClusterState {
+    pub(in crate::state) fn restore_mirrors(&mut self, surveys: &[Survey], findings: &[Finding], now: u64) {
+        let copies = surveys.iter().flat_map(|survey| &survey.pgs).map(|(_, copy)| copy);
+        let chunks = copies.flat_map(|copy| copy.committed.keys().chain(copy.prepared.iter().map(|(chunk, _)| chunk)));
+        let written: BTreeSet<LayerId> = chunks.map(|chunk| chunk.layer).collect();
+        for mut mirror in self.mirrors().cloned().collect::<Vec<_>>() {
+            let is_deleted = |id| self.volumes.get(&id).is_none_or(|volume| volume.hidden || volume.floor.closed);
+            if volumes_of(&mirror).any(is_deleted) {
+                self.forget_mirror(mirror.id);
+                continue;
+            }
+            if mirror.role == MirrorRole::Primary {
+                self.mirrors.writable.insert(mirror.id);
+            } else {
+                self.restore_tops(&mut mirror, &written, now);
+            }
+            // A difference from a damaged point would leave the two sides different without anyone noticing.
+            if mirror.has_volumes() && findings.iter().any(|finding| may_damage(finding, &mirror)) {
+                self.set_points_aside(&mut mirror, None);
+                mirror.current_at = None;
+                if mirror.role != MirrorRole::Primary {
+                    mirror.role = MirrorRole::Replica;
+                }
+            }
+            (mirror.peer_view, mirror.resync, mirror.claim_until) = (PeerView::Unknown, None, 0);
+            self.store_mirror(mirror);
+        }
+    }
+
+    /// This side may have been promoted after the backup. Its clients' writes are then in the top layers (M6).
+    fn restore_tops(&mut self, mirror: &mut Mirror, written: &BTreeSet<LayerId>, now: u64) {
+        if mirror.incoming.is_none() && volumes_of(mirror).any(|id| written.contains(&self.volumes[&id].top)) {
+            let name = Name::new(&format!("restored-{}", self.applied)).expect("letters, digits and a hyphen");
+            for volume in volumes_of(mirror) {
+                self.take_snapshot(volume, name.clone(), now);
+            }
+            mirror.kept.push(name);
+            if let Some(newest) = mirror.newest() {
+                self.reset_members(mirror, Some(newest.id), None);
+            }
+        }
+        self.abort_transfer(mirror);
+    }
+}
+
+fn may_damage(finding: &Finding, mirror: &Mirror) -> bool {
+    match finding {
+        Finding::WentBack(name) | Finding::LayersGone(name) => mirror.members.iter().any(|member| member.name == *name),
+        // These belong to volumes that have findings of their own, or that the backup does not know.
+        Finding::UnknownLayers(_) => false,
+        other => other.is_loss(),
+    }
+}
