@@ -1,0 +1,109 @@
+//! The next step of one side of a mirror, as a function of both sides' records.
+
+use crate::catalog::Catalog;
+use ashlar_types::Name;
+use ashlar_types::mirror::{
+    Mirror, MirrorAction, MirrorRole, MirrorState, NewPoint, PeerState, PeerView, Point, PointId, WORKER_PREFIX,
+};
+
+/// Both clusters in one round. The peer was asked after this cluster, so its records are at least as recent.
+pub(crate) struct Round<'a> {
+    pub(crate) local: &'a Catalog,
+    pub(crate) remote: &'a Catalog,
+    /// This cluster's time before it asked, and the peer's time when it answered.
+    pub(crate) now: u64,
+    pub(crate) remote_now: u64,
+    /// Overrides the pool that the peer asks for.
+    pub(crate) pool: Option<&'a Name>,
+}
+
+impl Round<'_> {
+    /// The step that stores the peer's state, if it has changed. All other steps rely on the stored state.
+    pub(crate) fn observation(&self, own: &Mirror) -> Option<MirrorAction> {
+        let other = self.remote.mirrors.get(&own.id);
+        let view = other.map_or(PeerView::Missing, |other| {
+            PeerView::Known(PeerState {
+                role: other.role,
+                term: other.term,
+                points: other.points.iter().map(|point| point.id).collect(),
+                is_resyncing: other.resync.is_some(),
+                incoming_bytes: other.incoming.as_ref().map(|incoming| incoming.traffic.data_bytes),
+                trouble: other.trouble.clone(),
+            })
+        });
+        let source = other.filter(|other| own.role == MirrorRole::Replica && other.role.is_source());
+        let settings = source.map(|source| &source.settings).filter(|settings| **settings != own.settings).cloned();
+        (view != own.peer_view || settings.is_some()).then_some(MirrorAction::Observe { view, settings })
+    }
+
+    pub(crate) fn step(&self, own: &Mirror, random: &mut dyn FnMut() -> u64) -> Option<MirrorAction> {
+        let forget = MirrorAction::Disable { delete_replica: false };
+        let Some(other) = self.remote.mirrors.get(&own.id) else {
+            let has_no_data = own.role == MirrorRole::Replica && own.points.is_empty() && own.kept.is_empty();
+            return (has_no_data || own.role == MirrorRole::Ended).then_some(forget);
+        };
+        match (own.role, other.role) {
+            (MirrorRole::Ended, role) => (role != MirrorRole::Replica).then_some(forget),
+            (MirrorRole::Replica, MirrorRole::Ended) => Some(MirrorAction::DeleteReplica),
+            (MirrorRole::Replica, MirrorRole::Demoted { hand_over: true })
+                if own.state() == MirrorState::HandedOver =>
+            {
+                Some(MirrorAction::Promote { force: false, point: None })
+            }
+            (MirrorRole::Replica, _) => self.replica_step(own, other, random),
+            _ => self.source_step(own, other, random),
+        }
+    }
+
+    fn source_step(&self, own: &Mirror, replica: &Mirror, random: &mut dyn FnMut() -> u64) -> Option<MirrorAction> {
+        use MirrorState::{HandedOver, HandingOver, Mirroring};
+        // At most one point waits for the replica, which bounds the source's space while the peer is down.
+        let is_delivered = own.newest().is_none_or(|newest| replica.point(newest.id).is_some());
+        // Half of the RPO is left for the transfer.
+        let is_due = |newest: &Point| {
+            self.local.is_changed(own.id) && self.now.abs_diff(newest.taken_at) >= own.settings.rpo_seconds * 500
+        };
+        let is_wanted = own.wants_point || replica.resync.is_some() || own.newest().is_none_or(is_due);
+        if own.is_flowing() && is_delivered && is_wanted {
+            return Some(MirrorAction::Take { point: PointId(random()) });
+        }
+        let is_claimed =
+            replica.claim_until > self.remote_now && matches!(own.state(), Mirroring | HandingOver | HandedOver);
+        (is_claimed && own.role != MirrorRole::Demoted { hand_over: true }).then(|| MirrorAction::Demote {
+            point: PointId(random()),
+            hand_over: true,
+            force: false,
+        })
+    }
+
+    fn replica_step(&self, own: &Mirror, source: &Mirror, random: &mut dyn FnMut() -> u64) -> Option<MirrorAction> {
+        if !own.is_flowing() {
+            return None;
+        }
+        let base = own.next_base();
+        let started = own.incoming.as_ref().filter(|incoming| incoming.base == base);
+        let newest =
+            || source.newest().filter(|point| own.point(point.id).is_none() && !self.remote.is_creating(own.id));
+        let point = started.and_then(|incoming| source.point(incoming.point.id)).or_else(newest)?;
+        // Only the point's age crosses over, so the two clocks need not agree.
+        let taken_at = self.now.saturating_sub(self.remote_now.saturating_sub(point.taken_at));
+        let new = NewPoint {
+            base,
+            point: Point { taken_at, ..point.clone() },
+            pool: self.pool.or(source.settings.pool.as_ref()).cloned(),
+            labels: source.members.iter().map(|member| member.labels.clone()).collect(),
+        };
+        Some(MirrorAction::Begin { new, worker: format!("{WORKER_PREFIX}{:016x}", random()) })
+    }
+
+    /// Whether the replica has everything that the source had when it was asked.
+    pub(crate) fn is_current(&self, own: &Mirror) -> bool {
+        let Some(other) = self.remote.mirrors.get(&own.id) else { return false };
+        let source = match (own.role, other.role) {
+            (MirrorRole::Replica, role) if role.is_source() => self.remote,
+            (role, MirrorRole::Replica) if role.is_source() => self.local,
+            _ => return false,
+        };
+        own.newest().zip(other.newest()).is_some_and(|(a, b)| a.id == b.id) && !source.is_changed(own.id)
+    }
+}

@@ -1,0 +1,53 @@
+//! Why a mirror's operation failed.
+
+use ashlar_client::OpenError;
+use ashlar_mirror_core::PageError;
+use ashlar_mirror_link::LinkError;
+use ashlar_types::control::ControlError;
+use ashlar_types::{BlockError, Name};
+use ashlar_wire_control::ControlClientError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum MirrorError {
+    #[error(transparent)]
+    Control(#[from] ControlClientError),
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    #[error(transparent)]
+    Open(Box<OpenError>),
+    #[error(transparent)]
+    Page(#[from] PageError),
+    #[error("cannot read volume {volume}")]
+    Read { volume: Name, source: BlockError },
+    #[error("cannot write to the replica of volume {volume}")]
+    Write { volume: Name, source: BlockError },
+    #[error("the OSDs have not answered for two minutes; see `ashlar health` in that cluster")]
+    Stalled,
+    /// A peer gets this for another peer's mirror too.
+    #[error("the mirror or its point no longer exists")]
+    Gone,
+    #[error("the two sides of mirror {0} have no point in common; see `ashlar mirror status {0}`")]
+    NoCommonPoint(Name),
+    #[error("the peer reports: {0}")]
+    Peer(String),
+    #[error("the peer sent a message that this version does not expect")]
+    UnexpectedMessage,
+    #[error("the metadata service sent an unexpected reply")]
+    UnexpectedReply,
+}
+
+impl From<OpenError> for MirrorError {
+    fn from(error: OpenError) -> MirrorError {
+        MirrorError::Open(Box::new(error))
+    }
+}
+
+impl MirrorError {
+    /// The metadata service's refusal, if that is the cause.
+    pub fn refusal(&self) -> Option<&ControlError> {
+        match self {
+            MirrorError::Control(ControlClientError::Refused(refusal)) => Some(refusal),
+            _ => None,
+        }
+    }
+}

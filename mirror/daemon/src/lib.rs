@@ -1,0 +1,66 @@
+//! The shell of the mirroring protocol (docs/internals/mirroring.md). It serves this cluster's points to its peers,
+//! receives theirs, and gives commands the operations that need both clusters.
+
+#![forbid(unsafe_code)]
+
+mod endpoint;
+mod error;
+mod messages;
+mod metadata;
+mod pages;
+mod receive;
+mod runner;
+mod site;
+mod task;
+mod verify;
+
+pub use error::MirrorError;
+pub use metadata::{change, list, now_ms, random_id};
+pub use verify::{Mismatch, Verification, verify};
+
+use ashlar_mirror_link::Links;
+use ashlar_types::mirror::Mirror;
+use ashlar_wire_control::ControlClient;
+use messages::{Reply, Request};
+use site::Site;
+use std::net::TcpListener;
+
+const THREADS_MAX: usize = 4;
+
+/// Runs mirrors until the process ends, which is safe at any moment. They get their own threads, so that compression
+/// does not delay the caller's work. `instance` must be unique in the cluster, and the same after a restart.
+pub fn start(control: ControlClient, instance: String, listener: Option<TcpListener>) -> std::io::Result<()> {
+    listener.iter().try_for_each(|listener| listener.set_nonblocking(true))?;
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // Dropping a runtime blocks, which the caller's own runtime does not allow.
+    let runtime = Box::leak(Box::new(builder.worker_threads(threads).thread_name("mirror").enable_all().build()?));
+    let _context = runtime.enter();
+    let site = Site::new(control);
+    if let Some(listener) = listener {
+        let (site, listener) = (site.clone(), tokio::net::TcpListener::from_std(listener)?);
+        let links = site.links.clone();
+        runtime.spawn(links.serve(listener, move |peer, connection| endpoint::serve(site.clone(), peer, connection)));
+    }
+    runtime.spawn(runner::supervise(site, instance));
+    Ok(())
+}
+
+/// Asks the peer how many bytes of its volumes have changed since the newest point that both sides have.
+pub async fn unsent_bytes(control: &ControlClient, mirror: &Mirror) -> Result<u64, MirrorError> {
+    let since = mirror.common_point().ok_or_else(|| MirrorError::NoCommonPoint(mirror.name.clone()))?.id;
+    let mut connection = Links::new(control.clone()).connect(&mirror.peer).await?;
+    match messages::ask(&mut connection, &Request::Unsent { mirror: mirror.id, since }).await? {
+        Reply::Unsent { bytes } => Ok(bytes),
+        _ => Err(MirrorError::UnexpectedMessage),
+    }
+}
+
+/// Asks the peer for its side of the mirror as it is now.
+pub async fn peer_side(control: &ControlClient, mirror: &Mirror) -> Result<Option<Mirror>, MirrorError> {
+    let mut connection = Links::new(control.clone()).connect(&mirror.peer).await?;
+    match messages::ask(&mut connection, &Request::List { since: Default::default(), only: Some(mirror.id) }).await? {
+        Reply::Listing(listing) => Ok(listing.list.mirrors.into_iter().find(|other| other.id == mirror.id)),
+        _ => Err(MirrorError::UnexpectedMessage),
+    }
+}

@@ -1,0 +1,35 @@
+//! Requests about mirrors to this cluster's metadata service.
+
+use crate::MirrorError;
+use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::mirror::{Mirror, MirrorChange, MirrorList, MirrorQuery};
+use ashlar_wire_control::ControlClient;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+pub async fn list(control: &ControlClient, query: MirrorQuery) -> Result<MirrorList, MirrorError> {
+    request(control, ControlRequest::MirrorList(Box::new(query))).await
+}
+
+/// Returns the changed mirror, or `None` if the change has removed it.
+pub async fn change(control: &ControlClient, change: MirrorChange) -> Result<Option<Mirror>, MirrorError> {
+    Ok(request(control, change.into()).await?.mirrors.pop())
+}
+
+async fn request(control: &ControlClient, request: ControlRequest) -> Result<MirrorList, MirrorError> {
+    match control.request(request).await? {
+        ControlReply::Mirrors(list) => Ok(*list),
+        _ => Err(MirrorError::UnexpectedReply),
+    }
+}
+
+/// Milliseconds since 1970.
+pub fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+}
+
+/// An id for a mirror or a point. It is never 0.
+pub fn random_id() -> u64 {
+    // Each half of a UUID has a few fixed bits, at different positions.
+    let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+    (high ^ low).max(1)
+}

@@ -1,0 +1,171 @@
+//! Runs a [`Driver`] for each peer, in the one API instance that has this duty.
+
+use crate::messages::{self, Reply, Request};
+use crate::site::Site;
+use crate::task::Task;
+use crate::{MirrorError, change, list, now_ms, random_id, receive};
+use ashlar_mirror_core::{Action, Driver, Listing, Outcome};
+use ashlar_mirror_link::{Connection, Peer, peers};
+use ashlar_types::Name;
+use ashlar_types::control::{ControlError, ControlRequest};
+use ashlar_types::error_text::one_line;
+use ashlar_types::mirror::{MirrorChange, MirrorId};
+use ashlar_wire_control::ControlClientError;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+const DUTY_SECONDS: u32 = 5;
+const DUTY_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_PAUSE: Duration = Duration::from_millis(500);
+/// Lets the steps of a round finish, so that one round serves many of them.
+const ROUND_PAUSE: Duration = Duration::from_millis(20);
+
+pub(crate) async fn supervise(site: Site, instance: String) {
+    let mut runners: BTreeMap<(Name, Option<Name>), Task<()>> = BTreeMap::new();
+    loop {
+        // While the metadata service is unavailable, transfers in progress continue.
+        if let Ok(peers) = assigned_peers(&site, &instance).await {
+            let mut old = std::mem::take(&mut runners);
+            for peer in peers {
+                let key = (peer.name.clone(), peer.pool.clone());
+                let runner = old.remove(&key).unwrap_or_else(|| Task::spawn(Runner::new(site.clone(), peer).run()));
+                runners.insert(key, runner);
+            }
+        }
+        sleep(DUTY_INTERVAL).await;
+    }
+}
+
+async fn assigned_peers(site: &Site, instance: &str) -> Result<Vec<Peer>, MirrorError> {
+    let peers = peers(&site.control).await?;
+    if peers.is_empty() {
+        return Ok(peers);
+    }
+    let duty = Name::new("mirrors").expect("only letters");
+    match site
+        .control
+        .request(ControlRequest::DutyTake { duty, holder: instance.to_owned(), seconds: DUTY_SECONDS })
+        .await
+    {
+        Ok(_) => Ok(peers),
+        Err(ControlClientError::Refused(ControlError::Exists { .. })) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+struct Runner {
+    site: Site,
+    peer: Peer,
+    driver: Driver,
+    connection: Option<Connection>,
+    is_reachable: Option<bool>,
+    work: JoinSet<(MirrorId, Outcome)>,
+    /// Dropping one cancels that mirror's work.
+    cancellers: BTreeMap<MirrorId, oneshot::Sender<()>>,
+    active_at: Instant,
+}
+
+impl Runner {
+    fn new(site: Site, peer: Peer) -> Runner {
+        Runner {
+            site,
+            driver: Driver::new(peer.name.clone()),
+            peer,
+            connection: None,
+            is_reachable: None,
+            work: JoinSet::new(),
+            cancellers: BTreeMap::new(),
+            active_at: Instant::now(),
+        }
+    }
+
+    async fn run(mut self) {
+        loop {
+            if let Err(error) = self.round().await {
+                tracing::debug!(peer = %self.peer.name, error = one_line(&error), "cannot list the mirrors");
+            }
+            sleep(ROUND_PAUSE).await;
+            // The peer often reacts to a step soon, so the pause grows with the time since the last one.
+            let pause = (self.active_at.elapsed() / 2).min(IDLE_PAUSE);
+            let mut ended = None;
+            if self.work.is_empty() {
+                sleep(pause).await;
+            } else {
+                ended = timeout(pause, self.work.join_next()).await.ok().flatten();
+            }
+            while let Some(result) = ended.take().or_else(|| self.work.try_join_next()) {
+                let (id, outcome) = result.expect("work ends only with this set");
+                if outcome == Outcome::Done {
+                    self.active_at = Instant::now();
+                }
+                self.cancellers.remove(&id);
+                self.driver.on_outcome(now_ms(), id, outcome);
+            }
+        }
+    }
+
+    async fn round(&mut self) -> Result<(), MirrorError> {
+        let now = now_ms();
+        let local = list(&self.site.control, self.driver.local_query()).await?;
+        let remote = self.list_remote().await.map_err(|error| one_line(&error));
+        if self.is_reachable.replace(remote.is_ok()) != Some(remote.is_ok()) {
+            match &remote {
+                Ok(_) => tracing::info!(peer = %self.peer.name, "connected to the peer"),
+                Err(error) => tracing::warn!(peer = %self.peer.name, error, "cannot reach the peer"),
+            }
+        }
+        let actions = self.driver.on_round(now, local, remote, self.peer.pool.as_ref(), &mut random_id);
+        for action in actions {
+            match action {
+                Action::Step(step) => self.start(step, false),
+                Action::Receive(begin) => self.start(begin, true),
+                Action::Cancel(id) => drop(self.cancellers.remove(&id)),
+                Action::Record(request) => drop(self.site.control.request(request).await),
+            }
+        }
+        Ok(())
+    }
+
+    async fn list_remote(&mut self) -> Result<Listing, MirrorError> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.site.links.connect(&self.peer.name).await?,
+        };
+        let request = Request::List { since: self.driver.remote_since(), only: None };
+        let Reply::Listing(listing) = messages::ask(&mut connection, &request).await? else {
+            return Err(MirrorError::UnexpectedMessage);
+        };
+        self.connection = Some(connection);
+        Ok(listing)
+    }
+
+    fn start(&mut self, step: MirrorChange, is_transfer: bool) {
+        let (site, id) = (self.site.clone(), step.id);
+        let (canceller, cancelled) = oneshot::channel();
+        self.cancellers.insert(id, canceller);
+        self.work.spawn(async move {
+            tokio::select! {
+                outcome = perform(&site, step, is_transfer) => (id, outcome),
+                _ = cancelled => (id, Outcome::Superseded),
+            }
+        });
+    }
+}
+
+async fn perform(site: &Site, step: MirrorChange, is_transfer: bool) -> Outcome {
+    let name = step.name.clone();
+    let result =
+        if is_transfer { receive::receive(site, step).await } else { change(&site.control, step).await.map(drop) };
+    match result {
+        Ok(()) => Outcome::Done,
+        Err(error) if matches!(error.refusal(), Some(ControlError::Conflict(_))) => Outcome::Superseded,
+        Err(error) => {
+            let error = one_line(&error);
+            tracing::warn!(mirror = %name, error, "a step of the mirror failed and will be retried");
+            Outcome::Failed(error)
+        }
+    }
+}

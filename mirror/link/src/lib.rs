@@ -1,0 +1,1 @@
+//! Pairing of clusters, and the authenticated connections between them.
