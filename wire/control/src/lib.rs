@@ -12,6 +12,7 @@ mod resolver;
 pub use client::{ControlClient, ControlClientError, HeartbeatStream, Joined, claimed_user, on_behalf_of};
 pub use convert::ProtoError;
 pub use dial::{DialError, Security, Untrusted, dial};
+pub use resolver::resolve;
 
 /// The largest message taken, in bytes: a view or a Raft snapshot of a large cluster.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 20;

@@ -14,6 +14,11 @@ use tokio::sync::watch;
 pub(crate) static SYSTEM: LazyLock<Resolver> =
     LazyLock::new(|| Resolver::new(|address| Ok(address.to_socket_addrs()?.collect())));
 
+/// Resolves `HOST:PORT` with the process's resolver. It waits only for a name that has never been resolved.
+pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    SYSTEM.resolve(address).await
+}
+
 /// Far more names than a cluster has nodes. Beyond it, names that are not being looked up are forgotten.
 const NAMES_MAX: usize = 256;
 

@@ -60,7 +60,7 @@ pub fn validity(der: &[u8]) -> x509_cert::der::Result<(u64, u64)> {
 
 /// A SHA-256 hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fingerprint(pub(crate) [u8; 32]);
+pub struct Fingerprint(pub [u8; 32]);
 
 impl Fingerprint {
     pub fn of(bytes: &[u8]) -> Fingerprint {
