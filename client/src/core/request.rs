@@ -149,16 +149,10 @@ impl Request {
             self.len = self.issued;
         }
         let Some(unwritten) = &work.unwritten else { return };
-        let mut passed = 0;
-        while self.issued < self.len {
-            let at = self.offset + self.issued;
-            if !unwritten.contains(chunk_at(at), placement) {
-                break;
-            }
-            let len = (chunk_bytes - at % chunk_bytes).min(self.len - self.issued);
-            self.issued += len;
-            passed += len;
-        }
+        let (at, end) = (self.offset + self.issued, self.offset + self.len);
+        let needed = unwritten.first_outside(at / chunk_bytes..end.div_ceil(chunk_bytes), placement);
+        let passed = (needed * chunk_bytes).clamp(at, end) - at;
+        self.issued += passed;
         if passed == 0 {
             return;
         }
