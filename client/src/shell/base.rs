@@ -12,12 +12,12 @@ mod route;
 
 use self::cache::BlockCache;
 use self::route::Route;
-use super::cluster::{Cluster, wrong_answer};
+use super::cluster::Cluster;
 use super::engine::Command;
 use super::presence::{Map, Maps};
-use super::volume::{OpenError, Volume, random};
+use super::volume::{OpenError, Volume, random, request_unattached};
 use crate::core::{Ahead, ClientLimits, Level, Place, Presence, StackState, zeroes};
-use ashlar_types::control::{AttachGrant, BaseLayer, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachGrant, BaseLayer, ControlRequest};
 use ashlar_types::{
     BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, CHUNK_BYTES,
     Completions, DiskName, LayerId, SessionId, VolumeId,
@@ -98,10 +98,7 @@ impl Bases {
 /// Asks for the layers of a base as they are now.
 pub(super) async fn request_base(cluster: &Cluster, base: BaseLayer) -> Result<AttachGrant, ControlClientError> {
     let BaseLayer { volume, layer, .. } = base;
-    match cluster.control().request(ControlRequest::BaseGrant { volume, layer }).await? {
-        ControlReply::Opened(grant) if !grant.layers.is_empty() => Ok(grant),
-        _ => Err(wrong_answer("a grant")),
-    }
+    request_unattached(cluster, ControlRequest::BaseGrant { volume, layer }).await
 }
 
 /// Where an answer goes.

@@ -1,8 +1,9 @@
 //! A disk as a program uses it that copies: one call for each request. Over any [`BlockDevice`], or over a disk of the cluster, whose gateway this
 //! process is while it works.
 
+use super::cluster::Cluster;
 use super::gateway::{Gateway, GatewayOptions, OpenVolume};
-use super::volume::OpenError;
+use super::volume::{OpenError, Volume};
 use ashlar_types::control::{AttachMode, ControlError, ControlRequest};
 use ashlar_types::{
     BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DiskName, Extent, LayerExtent,
@@ -13,7 +14,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tokio::sync::oneshot;
+
+/// How long to wait until the previous holder of an attachment is fenced.
+const FENCING_PATIENCE: Duration = Duration::from_secs(30);
 
 type Answer = Result<BlockReply, BlockError>;
 
@@ -104,6 +109,19 @@ impl Disk {
         open.volume().lift_limits();
         let attached = Attached { control: control.clone(), gateway, id, name: name.clone(), open: open.clone() };
         Ok(Disk::new(open, Some(attached)))
+    }
+
+    /// Opens a disk that is already attached to `gateway`, without QoS limits, and leaves it attached. The session ends
+    /// with the last clone. `boot` must be new for each call, or OSDs would mistake new writes for retries.
+    pub async fn open_attached(
+        cluster: &Cluster,
+        name: &DiskName,
+        gateway: &str,
+        boot: BootId,
+    ) -> Result<Disk, OpenError> {
+        let volume = Volume::open(cluster, name, gateway, boot, FENCING_PATIENCE).await?;
+        volume.lift_limits();
+        Ok(Disk::over(volume))
     }
 
     /// What a gateway is called that works on this disk: names of gateways are no longer than those of disks may be.

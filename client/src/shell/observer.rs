@@ -2,7 +2,7 @@
 //! read (docs/decisions/030-differences.md). It gives no data and changes nothing, so there is nobody to fence and nothing to give back.
 
 use super::cluster::{Cluster, wrong_answer};
-use super::volume::{GrantedBy, OpenError, Volume, random};
+use super::volume::{GrantedBy, OpenError, Volume, random, request_unattached};
 use crate::core::{ClientLimits, SessionProgress};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlReply, ControlRequest, SnapshotState};
 use ashlar_types::{
@@ -82,12 +82,8 @@ impl DiskState {
             return Ok(self.unsigned_grant(name, session));
         }
         let DiskId { volume, snapshot } = self.id;
-        match cluster.control().request(ControlRequest::LayersGrant { volume, snapshot }).await? {
-            ControlReply::Opened(grant) if !grant.layers.is_empty() => {
-                Ok(AttachGrant { name, session, base: None, ..grant })
-            }
-            _ => Err(wrong_answer("a grant")),
-        }
+        let grant = request_unattached(cluster, ControlRequest::LayersGrant { volume, snapshot }).await?;
+        Ok(AttachGrant { name, session, base: None, ..grant })
     }
 
     /// The newest stack revision, as that of what is frozen under clones: who only looks causes nothing that others could see.
@@ -114,6 +110,14 @@ impl DiskState {
     }
 }
 
+pub(super) async fn request_changes(
+    cluster: &Cluster,
+    id: DiskId,
+    above: LayerId,
+) -> Result<AttachGrant, ControlClientError> {
+    request_unattached(cluster, ControlRequest::ChangesGrant { volume: id.volume, snapshot: id.snapshot, above }).await
+}
+
 /// Ends with the last handle.
 #[derive(Debug)]
 pub struct Observer {
@@ -128,6 +132,18 @@ impl Observer {
         let grant = state.clone().grant(cluster, name.clone(), SessionId::drawn(random())).await.map_err(named)?;
         let (limits, progress) = (ClientLimits::default(), SessionProgress::default());
         let volume = Volume::run(cluster, grant, limits, progress, None, GrantedBy::Looking(state.id));
+        Ok(Observer { volume, state })
+    }
+
+    /// Observes only the layers above `above`, so that a query costs in proportion to the changes since that layer was
+    /// frozen. Other blocks are reported as in no layer. Needs cluster level 5.
+    pub async fn open_above(cluster: &Cluster, name: &DiskName, above: LayerId) -> Result<Observer, OpenError> {
+        let named = |source| OpenError::Control { name: name.clone(), source };
+        let state = DiskState::look(cluster, name).await.map_err(named)?;
+        let grant = request_changes(cluster, state.id, above).await.map_err(named)?;
+        let grant = AttachGrant { name: name.clone(), session: SessionId::drawn(random()), base: None, ..grant };
+        let (limits, progress) = (ClientLimits::default(), SessionProgress::default());
+        let volume = Volume::run(cluster, grant, limits, progress, None, GrantedBy::Changes(state.id, above));
         Ok(Observer { volume, state })
     }
 

@@ -3,14 +3,15 @@
 use super::base::{BaseDisk, Bases, request_base};
 use super::cluster::{Cluster, wrong_answer};
 use super::engine::{Command, Engine};
-use super::observer::{DiskId, DiskState};
+use super::observer::{DiskId, DiskState, request_changes};
+use super::snapshot_reader::request_snapshot;
 use super::worker::request_work;
 use crate::core::{ClientLimits, Delays, KnownSize, SessionProgress, SizeMark, StackState, VolumeClient};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
 use ashlar_types::export::Terms;
 use ashlar_types::{
     AttachmentId, BlockDevice, BlockError, BlockRequest, BootId, Completions, DeviceInfo, DiskName, Generation, JobId,
-    NameError, SessionId, VolumeId, format_bytes,
+    LayerId, NameError, SessionId, VolumeId, format_bytes,
 };
 use ashlar_wire_control::ControlClientError;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -86,6 +87,10 @@ pub(super) enum GrantedBy {
     Clones(BaseLayer),
     /// It is only asked for its layers, without an attachment.
     Looking(DiskId),
+    /// Like `Looking`, for only the layers above this one.
+    Changes(DiskId, LayerId),
+    /// A snapshot is read without an attachment.
+    Snapshot(DiskId),
     /// A worker fills it.
     Job(JobId),
 }
@@ -349,6 +354,8 @@ pub(super) async fn request_stack(
     match shared.granted_by {
         GrantedBy::Attachment(_) => {}
         GrantedBy::Clones(base) => return request_base(cluster, base).await.map(Some),
+        GrantedBy::Changes(id, above) => return request_changes(cluster, id, above).await.map(Some),
+        GrantedBy::Snapshot(id) => return request_snapshot(cluster, id).await.map(Some),
         GrantedBy::Job(job) => return Ok(Some(request_work(cluster, job, session).await?.grant)),
         GrantedBy::Looking(id) => {
             let state = DiskState::look(cluster, name).await?;
@@ -361,6 +368,17 @@ pub(super) async fn request_stack(
     match cluster.control().request(ControlRequest::SessionGrant { name: name.clone(), session }).await? {
         ControlReply::Opened(grant) if !grant.layers.is_empty() && grant.session == session => Ok(Some(grant)),
         _ => Ok(None),
+    }
+}
+
+/// Asks for a grant that needs no attachment, and so names no session.
+pub(super) async fn request_unattached(
+    cluster: &Cluster,
+    request: ControlRequest,
+) -> Result<AttachGrant, ControlClientError> {
+    match cluster.control().request(request).await? {
+        ControlReply::Opened(grant) if !grant.layers.is_empty() => Ok(grant),
+        _ => Err(wrong_answer("a grant")),
     }
 }
 

@@ -71,6 +71,22 @@ fn a_frozen_layer_is_asked_for_itself() {
     assert_eq!(ask(&mut node, chunk(0)), Some(expected));
 }
 
+#[test]
+fn a_stack_without_its_lower_layers_reports_only_the_changes_also_across_merges() {
+    let mut node = stacked(&[7], &[7]);
+    node.raise_stack(4, IdSet::default());
+    node.name_stack(4, &[3, 2]);
+    let changes = |depth| {
+        let (data, zero) = (run(1, Some(depth), true), run(1, Some(depth), false));
+        Some((vec![run(1, None, false), data, zero, run(3, None, false), data, run(1017, None, false)], None))
+    };
+    assert_eq!(ask(&mut node, in_layer(3, 0)), changes(1), "chunk 70 is only in the omitted layer");
+    node.want_merge(1, 2, 3);
+    node.pass(3000);
+    assert!(node.has_merged(1), "{:?}", node.warnings);
+    assert_eq!(ask(&mut node, in_layer(3, 0)), changes(0));
+}
+
 /// Before a merge is decided and after it: never a mixture.
 #[test]
 fn what_a_merge_moves_is_told_as_of_one_layer_or_of_the_other() {
