@@ -75,6 +75,8 @@ pub enum Event {
     ControlAnswer(u64, Result<ControlReply, ControlError>),
     /// The time asked for by `Action::WakeAt` has come. May come early or needlessly.
     Timer,
+    /// The shell is about to send a heartbeat. Other periodic reports use this wake-up instead of timers of their own.
+    Beat,
     /// It is time again to compare the copies of all PGs that this OSD leads, and with `deep` to read their medium.
     Scrub {
         deep: bool,

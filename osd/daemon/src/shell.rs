@@ -498,6 +498,7 @@ impl<C: Core> Shell<C> {
                 self.tell_space();
                 self.shared.alive.store(number, Ordering::Release);
                 self.tell_perf();
+                self.event(Event::Beat);
                 self.measure_host_if_due();
             }
             ToData::Stop => self.stop_at = Some(self.now + STOP_TIME),

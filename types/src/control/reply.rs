@@ -1,5 +1,6 @@
 //! What the metadata service answers to a request that it has not refused.
 
+use super::idle::IdleProbe;
 use super::{
     AttachGrant, AttachmentInfo, BinInfo, MdsNode, ServiceStatus, SnapshotGroupInfo, SnapshotInfo, SpaceReport,
     VolumeInfo,
@@ -81,4 +82,7 @@ pub enum ControlReply {
     Load(Vec<DaemonLoad>),
     Events(EventPage),
     Mirrors(Box<MirrorList>),
+    /// Oldest first.
+    Scheduled(Vec<super::ScheduledSnapshot>),
+    IdleProbe(Box<IdleProbe>),
 }

@@ -3,6 +3,7 @@
 //! The Raft log stores variants and fields by name, so renaming one changes a format; their order does not matter.
 //! [`ControlRequest::properties`] is the table of how each request is handled.
 
+use super::idle::IdleReport;
 use super::{AttachMode, DiskMode, OsdHeartbeat, OverCommit, PgChange, PropertyChange, Provision, RequestProperties};
 #[cfg(doc)]
 use super::{ControlError, ControlReply};
@@ -655,6 +656,26 @@ pub enum ControlRequest {
         volume: VolumeId,
         snapshot: SnapshotId,
     },
+    /// From an OSD. Answered by [`ControlReply::IdleProbe`].
+    IdleReport(Box<IdleReport>),
+    /// Takes a snapshot of one volume, or a snapshot group of several, for a run of a schedule. Does nothing if one of the
+    /// volumes has a snapshot of that run.
+    ScheduledCreate {
+        run: super::RunId,
+        name: Name,
+        volumes: Vec<VolumeId>,
+        taken_at: u64,
+    },
+    /// Deletes those of the snapshots that still belong to the schedule and are not in use.
+    ScheduledExpire {
+        schedule: super::ScheduleId,
+        snapshots: Vec<(VolumeId, SnapshotId)>,
+    },
+    /// Read: a schedule's snapshots of these volumes, or of all. Answered by [`ControlReply::Scheduled`].
+    ScheduledList {
+        schedule: super::ScheduleId,
+        volumes: Option<Vec<VolumeId>>,
+    },
     /// Takes or renews a duty that one process should perform; refused with `Exists` while another has it. Only the
     /// leader remembers it, so this avoids duplicate work but does not fence.
     DutyTake {
@@ -703,6 +724,7 @@ impl ControlRequest {
             R::GatewayList => leader(2, Monitor).repeatable(),
             R::HealthMute { .. } => logged(5, Operate).repeatable(),
             R::HealthUnmute { .. } => logged(5, Operate),
+            R::IdleReport(_) => leader(5, ByRule).repeatable(),
             R::JobCancel { .. } => logged(1, Volumes).with_records(),
             R::JobDone { .. } => logged(1, ByRule),
             R::JobGrant { .. } => read(1, ByRule),
@@ -770,6 +792,9 @@ impl ControlRequest {
             R::RecordsSince { .. } => read(1, ByRule),
             R::RecoveryStatus => read(2, Monitor),
             R::RegisterGateway { .. } => logged(1, ByRule).repeatable(),
+            R::ScheduledCreate { .. } => logged(5, Volumes).with_records(),
+            R::ScheduledExpire { .. } => logged(5, Volumes).repeatable().with_records(),
+            R::ScheduledList { .. } => read(5, Volumes),
             R::ScrubCancel { .. } => logged(1, Admin).repeatable().with_records(),
             R::ScrubDone { .. } => logged(1, ByRule).repeatable(),
             // A repetition replaces the first request.

@@ -933,6 +933,8 @@ fn monitoring_messages_survive_the_wire() {
         ControlReply::Load(vec![DaemonLoad { id, host: "h".into(), load }]),
         ControlReply::Events(EventPage::default()),
         ControlReply::Mirrors(Box::default()),
+        ControlReply::Scheduled(Vec::new()),
+        ControlReply::IdleProbe(Box::default()),
     ] {
         assert_eq!(proto::ControlReply::from(reply.clone()).try_into(), Ok(reply));
     }

@@ -5,6 +5,7 @@
 
 mod clients;
 mod host_space;
+mod idle;
 mod other_osds;
 mod views;
 mod wanted_scrub;
@@ -27,6 +28,7 @@ use crate::{Action, ConnId, Event};
 use ashlar_types::control::{ControlReply, OsdUsage};
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
+use idle::IdleWatch;
 use views::Views;
 use wanted_scrub::WantedScrub;
 
@@ -76,6 +78,7 @@ pub struct Osd<P: Policy = Honest> {
     keeping: Housekeeping,
     key_fetch: KeyFetch,
     views: Views,
+    idle: IdleWatch,
     has_failed: bool,
     store_events: Vec<StoreEvent>,
     wanted_scrub: WantedScrub,
@@ -96,6 +99,7 @@ impl<P: Policy> Osd<P> {
             keeping: Housekeeping::default(),
             key_fetch: KeyFetch::default(),
             views: Views::default(),
+            idle: IdleWatch::default(),
             has_failed: false,
             store_events: Vec::new(),
             wanted_scrub: WantedScrub::default(),
@@ -127,12 +131,14 @@ impl<P: Policy> Osd<P> {
             Event::ControlAnswer(_, Ok(ControlReply::LayerVolumes(volumes))) => {
                 self.splitting.on_volumes(volumes, self.env.now);
             }
+            Event::ControlAnswer(_, Ok(ControlReply::IdleProbe(probe))) => self.on_idle_probe(*probe),
             // A refused request was of an older epoch, which the view tells; a lost one is repeated by its PG.
             Event::ControlAnswer(number, result) => {
                 self.wanted_scrub.on_answer(number, result.is_ok());
                 self.key_fetch.on_answer(number, &result, &mut self.env);
             }
             Event::Timer => {}
+            Event::Beat => self.report_idle_layers(),
             Event::Scrub { deep } => self.wanted_scrub.begin(deep, self.env.now),
         }
         self.handle_store_events();

@@ -22,6 +22,7 @@ mod counts;
 mod delta;
 mod device;
 mod directory;
+mod empty_layers;
 mod evidence;
 mod log;
 mod log_scan;

@@ -25,7 +25,7 @@ use ashlar_types::history::Position;
 use ashlar_types::view::Fences;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, Crc, IdSet, LayerId, OpNumber, PgId, SessionId, Version};
 use ashlar_wire::{Change, JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An index page whose chunk is gone: the next checkpoint reads it to learn which blocks it frees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +99,8 @@ pub(super) struct State {
     /// Plant `SplitForgetsRetryIds`.
     pub split_forgets_ids: bool,
     pub counts: Counts,
+    /// The watched layers that have no chunk in any PG.
+    pub empty_layers: BTreeSet<LayerId>,
     /// Somebody lacks space that a checkpoint may give back.
     pub is_space_wanted: bool,
     /// And what lone changes have replaced, too.
@@ -280,9 +282,12 @@ impl State {
         self.take_back_merge_of(pg, write.chunk);
         self.resolved.forget(pg, write.chunk);
         let (generation, ids_max) = (self.generation, self.retry_ids_max);
-        let mem = self.pg_mut(pg);
+        let mem = self.pgs.get_or_add(pg);
         let known = mem.directory.get(write.chunk).map(|entry| entry.committed);
-        let committed = known.unwrap_or_else(|| mem.directory.entry(write.chunk, generation).committed);
+        let committed = known.unwrap_or_else(|| {
+            self.empty_layers.remove(&write.chunk.layer);
+            mem.directory.entry(write.chunk, generation).committed
+        });
         let newest = mem.last_prepared(write.chunk).unwrap_or(committed);
         assert_eq!(newest, write.prev, "R9: {} of {}", write.version, write.chunk);
         assert!(write.version > write.prev, "R9: versions rise");
@@ -471,6 +476,7 @@ impl State {
         let expected = ChunkVersions { committed: from, newest: from };
         assert_eq!(mem.versions(chunk), expected, "R8: a push to {chunk}");
         assert!(to >= from && to > Version::NONE, "R8: only upward");
+        self.empty_layers.remove(&chunk.layer);
         mem.directory.entry(chunk, generation).committed = to;
         let mut addrs = runs.iter().flat_map(|run| run.blocks());
         for pushed in blocks {
@@ -618,6 +624,7 @@ impl State {
         }
         assert_eq!(pages, self.active_pages, "the number of deltas");
         self.assert_lone();
+        self.assert_empty_layers();
         assert_eq!(prepared_pages, self.prepared_pages, "the quarters of prepared writes");
     }
 }

@@ -10,6 +10,7 @@ mod compares;
 mod discards;
 mod fills;
 mod host_space;
+mod idle;
 mod joins;
 mod layers;
 mod leases;
