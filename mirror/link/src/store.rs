@@ -1,0 +1,109 @@
+//! Keeps the [`Registry`] in records of the metadata service, which only the roles `admin` and `api` can read.
+
+use crate::registry::{Invitation, Registry};
+use crate::{LinkError, Peer};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::records::{Condition, Record, RecordKey, RecordsChange};
+use ashlar_types::{Level, Revision};
+use ashlar_wire_control::{ControlClient, ControlClientError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+
+/// Common to all keys, so that one request reads them and one condition guards them.
+const PREFIX: &str = "mirror-peer";
+const KEY: &str = "mirror-peering/key";
+const ENDPOINT: &str = "mirror-peering/endpoint";
+const TOKENS: &str = "mirror-peering/token/";
+const ATTEMPTS_MAX: usize = 32;
+
+pub(crate) async fn level(control: &ControlClient) -> Result<Level, LinkError> {
+    match control.request(ControlRequest::LevelStatus).await {
+        Ok(ControlReply::Levels(report)) => Ok(report.cluster),
+        Ok(_) => Err(LinkError::UnexpectedReply),
+        Err(ControlClientError::NotUnderstood { .. }) => Ok(Level::ONE),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Lists the peers by name.
+pub async fn peers(control: &ControlClient) -> Result<Vec<Peer>, LinkError> {
+    Ok(read(control, Peer::KEY_PREFIX).await?.0.peers.into_values().collect())
+}
+
+/// Lists the unused tokens by name, including expired ones.
+pub async fn invitations(control: &ControlClient) -> Result<Vec<Invitation>, LinkError> {
+    Ok(read(control, TOKENS).await?.0.invitations.into_values().filter(|invitation| !invitation.is_used).collect())
+}
+
+pub(crate) async fn load(control: &ControlClient) -> Result<Registry, LinkError> {
+    Ok(read(control, PREFIX).await?.0)
+}
+
+/// Applies `change` in one transaction, and writes nothing if it fails or changes nothing.
+pub(crate) async fn update<T>(
+    control: &ControlClient,
+    change: impl Fn(&mut Registry) -> Result<T, LinkError>,
+) -> Result<T, LinkError> {
+    for _ in 0..ATTEMPTS_MAX {
+        let (mut registry, since) = read(control, PREFIX).await?;
+        let mut old = encode(&registry);
+        let result = change(&mut registry)?;
+        let put: Vec<_> =
+            encode(&registry).into_iter().filter(|(key, new)| old.remove(key).as_ref() != Some(new)).collect();
+        if put.is_empty() && old.is_empty() {
+            return Ok(result);
+        }
+        let conditions = vec![Condition::Unchanged { prefix: PREFIX.into(), since }];
+        let records = RecordsChange { conditions, command: None, put, delete: old.into_keys().collect() };
+        match control.request(ControlRequest::RecordsChange(Box::new(records))).await {
+            Ok(_) => return Ok(result),
+            Err(ControlClientError::Refused(ControlError::Conflict(_))) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(LinkError::Changed)
+}
+
+async fn read(control: &ControlClient, prefix: &str) -> Result<(Registry, Revision), LinkError> {
+    let page = match control.request(ControlRequest::RecordsOf { prefix: prefix.into(), after: None }).await? {
+        ControlReply::Records(page) if !page.more => page,
+        _ => return Err(LinkError::UnexpectedReply),
+    };
+    let mut registry = Registry::default();
+    for record in &page.records {
+        match record.key.as_str() {
+            KEY => registry.key = Some(decode(record)?),
+            ENDPOINT => registry.endpoint = Some(decode(record)?),
+            key if key.starts_with(Peer::KEY_PREFIX) => {
+                let peer: Peer = decode(record)?;
+                registry.peers.insert(peer.name.clone(), peer);
+            }
+            key if key.starts_with(TOKENS) => {
+                let invitation: Invitation = decode(record)?;
+                registry.invitations.insert(invitation.name.clone(), invitation);
+            }
+            _ => {}
+        }
+    }
+    Ok((registry, page.revision))
+}
+
+fn decode<T: DeserializeOwned>(record: &Record) -> Result<T, LinkError> {
+    serde_json::from_slice(&record.value).map_err(|source| LinkError::Record { key: record.key.to_string(), source })
+}
+
+fn encode(registry: &Registry) -> BTreeMap<RecordKey, Vec<u8>> {
+    fn record(key: &str, value: &impl Serialize) -> (RecordKey, Vec<u8>) {
+        (
+            RecordKey::new(key).expect("peer names are short"),
+            serde_json::to_vec(value).expect("records have a JSON form"),
+        )
+    }
+    let mut records = BTreeMap::new();
+    records.extend(registry.key.iter().map(|key| record(KEY, key)));
+    records.extend(registry.endpoint.iter().map(|address| record(ENDPOINT, address)));
+    records.extend(registry.peers.iter().map(|(name, peer)| record(&format!("{}{name}", Peer::KEY_PREFIX), peer)));
+    records.extend(registry.invitations.iter().map(|(name, token)| record(&format!("{TOKENS}{name}"), token)));
+    records
+}
