@@ -4,6 +4,7 @@ use super::{TIMEOUT_SECONDS_MAX, size};
 use crate::cluster_file::GATEWAYS_MAX;
 use crate::down::STOP_SECONDS;
 use clap::Args;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -44,6 +45,26 @@ pub struct UpArgs {
     /// Require TLS for NBD over TCP from now on; creates a client certificate in nbd-tls/
     #[arg(long)]
     pub nbd_tls: bool,
+    /// Address on which mirror peers connect from now on, or `off`; a change restarts the API
+    ///
+    /// The default port is the current one, or else the first free one from 7380.
+    #[arg(long, value_name = "IP[:PORT]", value_parser = mirror_listen)]
+    pub mirror_listen: Option<MirrorListen>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum MirrorListen {
+    Off,
+    On { ip: IpAddr, port: Option<u16> },
+}
+
+fn mirror_listen(text: &str) -> Result<MirrorListen, &'static str> {
+    match (text.parse::<SocketAddr>(), text.parse()) {
+        (Ok(address), _) if address.port() > 0 => Ok(MirrorListen::On { ip: address.ip(), port: Some(address.port()) }),
+        (_, Ok(ip)) => Ok(MirrorListen::On { ip, port: None }),
+        _ if text == "off" => Ok(MirrorListen::Off),
+        _ => Err("expected an IP address with an optional port, such as 127.0.0.1 or 10.0.0.1:7380, or `off`"),
+    }
 }
 
 #[derive(Debug, Args)]

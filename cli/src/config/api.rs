@@ -1,8 +1,10 @@
 //! `ashlar api --config FILE`.
 
+mod mirror;
 mod notifications;
 mod tls;
 
+pub use mirror::MirrorConfig;
 pub use notifications::NotificationsConfig;
 pub use tls::TlsConfig;
 
@@ -58,6 +60,9 @@ pub struct ApiConfig {
     /// Turns on HTTPS. Without it the API serves plain HTTP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsConfig>,
+    /// Makes this instance serve the endpoint to which mirror peers connect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<MirrorConfig>,
     /// Backups are kept in a bucket instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_s3: Option<S3Options>,
@@ -210,6 +215,7 @@ impl ApiConfig {
         self.mds.iter().try_for_each(|address| check_address("mds", address))?;
         self.public_endpoint.iter().try_for_each(|url| check_url("public_endpoint", url))?;
         self.check_tls()?;
+        self.mirror.iter().try_for_each(|mirror| mirror.check(self.listen))?;
         ashlar_metrics::check_listen(self.metrics_listen.as_deref())?;
         if self.history_file.as_ref().is_some_and(|path| !path.is_absolute()) {
             return Err("history_file: is not an absolute path".to_owned());

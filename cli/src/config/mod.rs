@@ -3,7 +3,7 @@
 
 mod api;
 
-pub use api::{ApiConfig, KeystoneConfig, NotificationsConfig};
+pub use api::{ApiConfig, KeystoneConfig, MirrorConfig, NotificationsConfig};
 pub use ashlar_gateway::{GatewayConfig, IscsiConfig, NbdTlsConfig, SOCKET_PATH_BYTES_MAX};
 pub use ashlar_mds::{MdsConfig, PeerConfig};
 pub use ashlar_osd::OsdDaemonConfig;
@@ -225,6 +225,7 @@ mod tests {
             notifications: Some(NotificationsConfig::default()),
             nova: Some(api::NovaConfig { url: "http://n".into() }),
             keystone: Some(keystone),
+            mirror: Some(MirrorConfig { listen: ([127, 0, 0, 1], 2).into(), advertise: Some("h:2".into()) }),
             tls: Some(api::TlsConfig {
                 certificate: Some("/c".into()),
                 key: Some("/k".into()),
@@ -250,6 +251,7 @@ mod tests {
             ("api", api_glance),
             ("api", api.to_json()["tls"].clone()),
             ("api", api.to_json()["nova"].clone()),
+            ("api", api.to_json()["mirror"].clone()),
         ];
         for (daemon, config) in daemons {
             let section = page.split(&format!("`ashlar {daemon} --config FILE`")).nth(1).expect(daemon);

@@ -151,6 +151,7 @@ fn write_api(layout: &Layout, cluster: &ClusterFile) -> Result<(), CliError> {
         nova: None,
         notifications: None,
         keystone: None,
+        mirror: None,
         tls: None,
     };
     config::write_decided(&path, fresh, |config, fresh| {

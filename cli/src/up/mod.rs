@@ -7,6 +7,7 @@ pub mod configs;
 mod gateways;
 pub mod inventory;
 mod metadata;
+mod mirror;
 pub mod nbd_tls;
 pub mod origin;
 mod plan;
@@ -67,8 +68,9 @@ pub async fn run(args: UpArgs, place: Option<Place>, as_json: bool) -> Result<Ou
         nbd_tls::make(&layout)?;
     }
     let mut services = Services::new(&layout, cluster);
+    let endpoint = mirror::plan(&services, args.mirror_listen)?;
     tokio::select! {
-        brought_up = bring_everything_up(&mut services, &wish) => failures.extend(brought_up?),
+        brought_up = bring_everything_up(&mut services, &wish, endpoint) => failures.extend(brought_up?),
         () = EndSignals::recv_if(&mut end) => return supervise::stop(&mut services),
     }
     if args.nbd_tls {
@@ -208,7 +210,11 @@ pub fn random_u128() -> Result<u128, CliError> {
 }
 
 /// What failed for good; the rest is up.
-async fn bring_everything_up(services: &mut Services<'_>, wish: &Wish) -> Result<Vec<CliError>, CliError> {
+async fn bring_everything_up(
+    services: &mut Services<'_>,
+    wish: &Wish,
+    endpoint: Option<mirror::Change>,
+) -> Result<Vec<CliError>, CliError> {
     let node_failures = metadata::bring_up(services).await?;
     tls::publish(services.layout, &services.cluster);
     let control = services.control()?;
@@ -224,6 +230,9 @@ async fn bring_everything_up(services: &mut Services<'_>, wish: &Wish) -> Result
     failures.extend(new_failures);
     let taken_away = gateways::take_away(services.layout, &mut services.cluster, &control, wish.gateways).await;
     failures.extend(taken_away.err());
+    if let Some(change) = endpoint {
+        failures.extend(mirror::apply(services, change).await.err());
+    }
     let rest = services
         .cluster
         .services()
@@ -383,6 +392,7 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
     let scheme = if has_tls { "https" } else { "http" };
     let api = cluster.api.as_ref().map(|api| format!("{scheme}://{}/v3", api.address));
     let dashboard = api_config.as_ref().map(ApiConfig::dashboard_url);
+    let mirror_address = api_config.as_ref().and_then(|config| Some(config.mirror.as_ref()?.address()));
     let osds: Vec<_> = cluster
         .osd
         .iter()
@@ -406,6 +416,7 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
         gateways: cluster.gateways().map(|(_, gateway)| gateway_json(gateway)).collect(),
         api: api.clone(),
         dashboard: dashboard.clone(),
+        mirror_address: mirror_address.clone(),
         openrc: layout.openrc(),
         osds,
         pools: pools.iter().map(|pool| PoolJson { name: pool.name.clone(), replicas: pool.replicas }).collect(),
@@ -440,6 +451,9 @@ async fn report(services: &Services<'_>, took: Duration) -> Result<Output, CliEr
     }
     if let Some(api) = &api {
         let _ = writeln!(text, "  API   {api}, for OpenStack clients: `. {}`", shell_word(&layout.openrc()));
+    }
+    if let Some(address) = &mirror_address {
+        let _ = writeln!(text, "  peers {address}, for mirroring: `ashlar mirror peer token NAME`");
     }
     if let Some(dashboard) = &dashboard {
         // The password itself is not printed, because this output often ends up in logs.
@@ -506,6 +520,8 @@ struct ClusterJson {
     gateways: Vec<GatewayJson>,
     api: Option<String>,
     dashboard: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirror_address: Option<String>,
     openrc: PathBuf,
     osds: Vec<OsdJson>,
     pools: Vec<PoolJson>,

@@ -23,8 +23,8 @@ const COPY_PORT_FIRST: u16 = 11_000;
 const BLOCK_PORTS: u16 = 100;
 const BLOCKS: u128 = 80;
 const TWIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Settings that would send the clients of a copy to the original.
-const PUBLISHED_ADDRESSES: [&str; 3] = ["advertise", "nbd_advertise", "public_endpoint"];
+/// Settings that would send the clients of a copy to the original, or the peers of the original to the copy.
+const PUBLISHED_ADDRESSES: [&str; 4] = ["advertise", "mirror", "nbd_advertise", "public_endpoint"];
 
 /// Follows a move or a copy, and refuses to start beside daemons of another copy that this one could reach. The caller holds its lock.
 pub async fn run(layout: &Layout, cluster: &mut ClusterFile) -> Result<(), CliError> {
