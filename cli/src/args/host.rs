@@ -127,7 +127,7 @@ fn node_count(text: &str) -> Result<usize, &'static str> {
     text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("expected 1, 3 or 5")
 }
 
-fn lifetime(text: &str) -> Result<u64, &'static str> {
+pub(super) fn lifetime(text: &str) -> Result<u64, &'static str> {
     let seconds = super::bin::retention(text).ok().filter(|seconds| *seconds > 0);
     seconds.ok_or("expected a duration such as 90s, 30m, 12h or 7d, from 1s to 3650d")
 }

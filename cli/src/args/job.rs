@@ -48,7 +48,7 @@ pub enum JobCommand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate(pub Option<u64>);
 
-fn rate(text: &str) -> Result<Rate, String> {
+pub(super) fn rate(text: &str) -> Result<Rate, String> {
     match text {
         "none" => Ok(Rate(None)),
         _ => super::size(text).map(|rate| Rate(Some(rate))).map_err(|error| format!("{error}; or `none`")),

@@ -210,12 +210,17 @@ pub async fn join(args: JoinArgs) -> Result<Output, CliError> {
     Ok(report(&folder, host, started, next, Vec::new()))
 }
 
-fn read_token(mut text: String) -> Result<JoinToken, CliError> {
+fn read_token(text: String) -> Result<JoinToken, CliError> {
+    Ok(token_text(text)?.parse()?)
+}
+
+/// Returns a token argument, or standard input if the argument is `-`.
+pub(super) fn token_text(mut text: String) -> Result<String, CliError> {
     if text == "-" {
         let read = std::io::read_to_string(std::io::stdin().take(TOKEN_BYTES_MAX));
         text = read.map_err(|source| CliError::System { what: "cannot read the token", source })?;
     }
-    Ok(text.parse()?)
+    Ok(text)
 }
 
 /// Returns the directory, the host that it belongs to so far, and its lock.

@@ -36,6 +36,8 @@ impl Redactor {
             r"-----BEGIN [A-Z ]*PRIVATE KEY-----[A-Za-z0-9+/=\s\\]*(?:-----END [A-Z ]*-----)?",
             // A join token.
             r"ashlar1-[A-Za-z0-9_-]{40,}",
+            // A pairing token.
+            r"ashlar-peer1-[A-Za-z0-9+/]{40,}",
             // The user and password of a URL, and its query, which may be a signature.
             r#"(?<before>://)[^/\s"]+(?<after>@)"#,
             r#"(?<before>https?://[^\s"?]+\?)[^\s"\\]+"#,
@@ -108,6 +110,7 @@ mod tests {
             ("iscsi://{}@host/iqn/0", "user%0123456789ab"),
             ("url=\"https://host/a.img?{}\" n=1", "X-Amz-Signature=abc&b=c"),
             ("ashlar join {} --start", &format!("ashlar1-{}", "a_".repeat(50))),
+            ("peer add east {} --replace", &format!("ashlar-peer1-{}", "a+/".repeat(40))),
             ("Authorization: {}\nnext", "Bearer abc"),
             ("X-Auth-Token: {}", "abc"),
             ("OS_PASSWORD={} n=1", "abc"),

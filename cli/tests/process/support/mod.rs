@@ -5,6 +5,7 @@ pub mod history;
 pub mod nbd;
 pub mod ports;
 pub mod rest;
+pub mod sites;
 pub mod tools;
 
 pub use cluster::Cluster;

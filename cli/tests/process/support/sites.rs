@@ -1,0 +1,45 @@
+//! Two small clusters that are paired for mirroring.
+
+use super::Cluster;
+use super::ports::free_port;
+
+pub const SMALL: &[&str] = &["--osds", "1"];
+
+/// Each cluster knows the other by the name of its field.
+#[derive(Debug)]
+pub struct Sites {
+    pub east: Cluster,
+    pub west: Cluster,
+}
+
+impl Sites {
+    pub fn up() -> Sites {
+        Sites::with(SMALL, SMALL)
+    }
+
+    /// Takes the options of each side's `ashlar up`.
+    pub fn with(east: &[&str], west: &[&str]) -> Sites {
+        let (east, west) = std::thread::scope(|scope| {
+            let west = scope.spawn(|| site(west));
+            (site(east), west.join().expect("west starts"))
+        });
+        pair(&east, &west);
+        Sites { east, west }
+    }
+}
+
+/// Starts a cluster that has a mirror endpoint and no peer.
+pub fn site(options: &[&str]) -> Cluster {
+    Cluster::up(&[options, &["--mirror-listen", &format!("127.0.0.1:{}", free_port())]].concat())
+}
+
+pub fn pair(east: &Cluster, west: &Cluster) {
+    west.ok(&["mirror", "peer", "add", "east", &east.ok(&["mirror", "peer", "token", "west"])]);
+}
+
+/// The address on which a cluster listens for its peers.
+pub fn endpoint(cluster: &Cluster) -> String {
+    let text = std::fs::read_to_string(cluster.dir().join("api/config.toml")).expect("written by up");
+    let config: toml::Table = text.parse().expect("valid TOML");
+    config["mirror"]["listen"].as_str().expect("an address").to_owned()
+}
