@@ -2,7 +2,7 @@
 
 mod attach;
 mod audit;
-mod backup;
+pub mod backup;
 mod bin;
 mod chaos;
 mod daemon;
@@ -21,6 +21,8 @@ mod iscsi;
 mod job;
 mod maintenance;
 mod mds;
+mod mirror;
+mod mirror_peer;
 mod mode;
 mod new_size;
 mod osd;
@@ -29,6 +31,7 @@ mod placement;
 mod pool;
 mod provision;
 mod qos;
+mod schedule;
 mod scrub;
 mod settings;
 mod snapshot;
@@ -43,7 +46,6 @@ mod wipe_freed;
 
 pub use attach::AttachCommand;
 pub use audit::AuditCommand;
-pub use backup::{BackupCommand, VerifyArgs};
 pub use bin::{BinCommand, DeleteArgs, PurgeArgs};
 pub use chaos::{ChaosCommand, SimArgs};
 pub use daemon::{DaemonArgs, LogFormat, log_keep, log_max_size};
@@ -62,6 +64,8 @@ pub use iscsi::IscsiCommand;
 pub use job::{FlattenArgs, JobArgs, JobCommand, MigrateArgs};
 pub use maintenance::MaintenanceCommand;
 pub use mds::{MdsAction, MdsAddArgs, MdsCommand, MdsRestoreArgs};
+pub use mirror_peer::PeerCommand;
+pub use mirror::{MirrorBatch, MirrorCommand, MirrorEnableArgs, MirrorSelection, MirrorSide, TestFailoverArgs};
 pub use mode::DiskModeArg;
 pub use new_size::NewSize;
 pub use osd::{FsckArgs, InspectArgs, InspectKind, OsdAction, OsdCommand, OsdCreateArgs, OsdPlaceArgs};
@@ -70,13 +74,14 @@ pub use placement::{BalanceArgs, BalanceCommand, ExplainCommand, FailureDomainAr
 pub use pool::{PoolCommand, PoolCreateArgs, PoolSetArgs};
 pub use provision::{OverCommitArg, ProvisionArg, ReserveArgs, VolumeSetArgs};
 pub use qos::{QosCommand, QosTarget};
+pub use schedule::{ScheduleCommand, ScheduleOptions};
 pub use scrub::ScrubArgs;
 pub use settings::{ConfigCommand, SettingKey};
 pub use snapshot::{SnapshotArg, SnapshotCommand};
 pub use support_bundle::SupportBundleArgs;
 pub use top::{TopArgs, TopOrder};
 pub use transfer::{ExportArgs, ExportFormat, ImportArgs};
-pub use up::{DownArgs, UpArgs};
+pub use up::{DownArgs, MirrorListen, UpArgs};
 pub use upgrade::UpgradeCommand;
 pub use volume::{AccessArgs, AttachArgs, CloneArgs, VolumeCommand};
 pub use wipe::WipeCommand;
@@ -168,6 +173,9 @@ pub enum Command {
     /// Manage snapshots, which are named VOLUME@SNAPSHOT
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Mirror volumes to another cluster, fail over and fail back
+    #[command(subcommand)]
+    Mirror(MirrorCommand),
     /// Manage quality of service: IOPS limits, bandwidth and weights
     #[command(subcommand)]
     Qos(QosCommand),
@@ -188,9 +196,11 @@ pub enum Command {
     /// Track the secure deletion of volumes
     #[command(subcommand)]
     Wipe(WipeCommand),
-    /// Verify backups that the volume API has created
+    /// Back up volumes to a directory or an S3 bucket, and restore them
+    Backup(backup::BackupArgs),
+    /// Create and expire snapshots and backups on a schedule
     #[command(subcommand)]
-    Backup(BackupCommand),
+    Schedule(ScheduleCommand),
     /// Show or empty the volume API's cache of Glance images
     #[command(subcommand)]
     ImageCache(ImageCacheCommand),

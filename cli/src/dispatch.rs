@@ -1,8 +1,8 @@
 //! Runs a parsed command, and connects to the cluster if the command needs it.
 
 use crate::args::{
-    self, AuditCommand, BackupCommand, ChaosCommand, Command, CommandLine, GatewayAction, GenerateCommand, Global,
-    IdentityCommand, MdsAction, OsdAction,
+    self, AuditCommand, ChaosCommand, Command, CommandLine, GatewayAction, GenerateCommand, Global, IdentityCommand,
+    MdsAction, OsdAction,
 };
 use crate::commands::{self, mds, mds_backup, osd_set};
 use crate::control::Control;
@@ -77,18 +77,20 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
         Command::Snapshot(command) => {
             ask(place, async |control, _| commands::snapshot::run(control, command, json).await)
         }
+        Command::Mirror(command) => ask(place, async |control, _| commands::mirror::run(control, command).await),
         Command::Qos(command) => ask(place, async |control, _| commands::qos::run(control, command).await),
         Command::Iscsi(command) => ask(place, async |control, _| commands::iscsi::run(control, command).await),
         Command::Job(command) => ask(place, async |control, _| commands::job::run(control, command).await),
         Command::Bin(command) => ask(place, async |control, _| commands::bin::run(control, command).await),
         Command::Wipe(command) => ask(place, async |control, _| commands::wipe::run(control, command).await),
-        Command::Backup(BackupCommand::Verify(args)) => block_on(commands::backup::verify(place, &args)),
+        Command::Backup(args) => commands::backup::run(place, args),
         Command::ImageCache(command) => {
             ask(place, async |control, _| commands::image_cache::run(control, command).await)
         }
         Command::Identity(IdentityCommand::RestoreAdmin(args)) => {
             block_on(commands::identity::restore_admin(place, &args))
         }
+        Command::Schedule(command) => ask(place, async |control, _| commands::schedule::run(control, command).await),
         Command::Scrub(args) => ask(place, async |control, _| commands::scrub::run(control, &args).await),
         Command::Top(args) => ask(place, async |control, _| commands::top::run(control, &args, json).await),
         Command::Metrics => ask(place, async |control, _| commands::metrics::run(control).await),

@@ -1,6 +1,6 @@
-//! Fetches the names of volumes, snapshots and pools for completion.
+//! Fetches the names of volumes and other objects for completion.
 
-use crate::commands::snapshot;
+use crate::commands::{mirrored, snapshot};
 use crate::control::Control;
 use crate::dispatch::block_on;
 use crate::error::CliError;
@@ -16,6 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     Pool,
+    Mirror,
+    Peer,
     Volume,
     Snapshot,
     /// Volumes, and a volume's snapshots once `@` has been typed.
@@ -28,11 +30,17 @@ impl Kind {
         let (noun, verb) = path.split_once(' ').unwrap_or((path, ""));
         match (noun, verb, arg.get_id().as_str()) {
             (_, "create" | "clone" | "import", "name") => None,
+            // That pool is in the peer's cluster.
+            ("mirror", "enable" | "set", "pool") | ("mirror", "peer add" | "peer token", "name") => None,
+            ("mirror", _, "peer") | ("mirror", "peer set" | "peer remove", "name") => Some(Kind::Peer),
+            ("mirror", _, "name" | "names") => Some(Kind::Mirror),
+            ("mirror", _, "volume" | "volumes") => Some(Kind::Volume),
             (_, _, "pool") | ("pool", _, "name") => Some(Kind::Pool),
+            ("schedule", _, "volumes") => Some(Kind::Volume),
             ("snapshot", "create", "disk") | ("snapshot", _, "volume" | "volumes") => Some(Kind::Volume),
             ("snapshot", _, "disk" | "snapshot" | "names") | ("volume", _, "source") => Some(Kind::Snapshot),
             ("volume", "attach" | "detach" | "access", "name")
-            | ("volume", _, "disk")
+            | ("volume" | "backup", _, "disk")
             | ("qos", "set" | "clear", "name") => Some(Kind::VolumeOrSnapshot),
             ("volume" | "qos" | "attach" | "iscsi" | "explain", _, "name") => Some(Kind::Volume),
             _ => None,
@@ -54,6 +62,12 @@ async fn fetch(place: &Place, kind: Kind, prefix: &str) -> Result<Vec<String>, C
     let volume = prefix.split_once('@').and_then(|(volume, _)| Name::new(volume).ok());
     Ok(match (kind, volume) {
         (Kind::Pool, _) => control.pools().await?.iter().map(|pool| pool.name.to_string()).collect(),
+        (Kind::Mirror, _) => {
+            mirrored::list(&control, Default::default()).await?.mirrors.iter().map(|one| one.name.to_string()).collect()
+        }
+        (Kind::Peer, _) => {
+            ashlar_mirror_link::peers(control.client()).await?.iter().map(|peer| peer.name.to_string()).collect()
+        }
         (Kind::Volume, _) | (Kind::VolumeOrSnapshot, None) => {
             control.volumes().await?.iter().map(|volume| volume.name.to_string()).collect()
         }

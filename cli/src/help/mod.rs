@@ -10,7 +10,10 @@ use std::fmt::Write as _;
 
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Setup", &["up", "down", "init", "join"]),
-    ("Volumes", &["volume", "snapshot", "pool", "qos", "job", "bin", "wipe", "backup", "image-cache"]),
+    (
+        "Volumes",
+        &["volume", "snapshot", "pool", "qos", "job", "bin", "wipe", "backup", "schedule", "mirror", "image-cache"],
+    ),
     ("Monitoring", &["status", "health", "events", "df", "top", "perf", "metrics", "attach", "iscsi"]),
     ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "csi", "config", "upgrade"]),
     ("Placement and repair", &["balance", "explain", "what-if", "scrub"]),

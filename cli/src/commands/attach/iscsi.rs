@@ -13,7 +13,7 @@ use ashlar_types::control::{AttachmentInfo, ControlRequest, VolumeInfo};
 use ashlar_types::iscsi::{
     GATEWAYS, IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, RESERVATIONS, TARGETS, gateways_for, target_name,
 };
-use ashlar_types::records::RecordsChange;
+use ashlar_types::records::{RecordKey, RecordsChange};
 use ashlar_types::{ClusterId, Name, VolumeId};
 use serde::Serialize;
 use std::time::Duration;
@@ -211,10 +211,14 @@ fn describe(
 
 /// By `command` nobody has the volume over iSCSI any more: its target goes with it, if it is one.
 pub fn forget(cluster: ClusterId, volume: VolumeId, command: ControlRequest) -> Result<RecordsChange, CliError> {
+    Ok(RecordsChange { command: Some(command), delete: target_keys(cluster, volume)?, ..RecordsChange::default() })
+}
+
+/// The records of a volume's target and of its reservations.
+pub fn target_keys(cluster: ClusterId, volume: VolumeId) -> Result<Vec<RecordKey>, CliError> {
     let name = target_name(cluster, volume);
     let keys = [TARGETS, RESERVATIONS].map(|kind| documents::key(&format!("{kind}{name}")));
-    let delete = keys.into_iter().collect::<Result<_, _>>()?;
-    Ok(RecordsChange { command: Some(command), delete, ..RecordsChange::default() })
+    Ok(keys.into_iter().collect::<Result<_, _>>()?)
 }
 
 /// One of the hosts that share a volume gives it up. The gateway that has it for them is fenced until it has asked again who may use it.

@@ -1,0 +1,175 @@
+//! The commands that change roles or wait for the peer. Each picks its mirrors and its first stage.
+
+use super::loss::{self, Loss};
+use super::report::Report;
+use super::runner::Runner;
+use super::select;
+use super::stage::{AfterSync, Failback, Stage, is_peers_own};
+use super::status::MirrorJson;
+use crate::args::{MirrorBatch, MirrorSide};
+use crate::commands::mirrored;
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::Output;
+use ashlar_types::mirror::MirrorRole::{self, Demoted, Ended, Primary, Replica};
+use ashlar_types::mirror::{Mirror, MirrorId, MirrorQuery, PointId, Resync};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+#[derive(Serialize)]
+struct ChangedJson<'a> {
+    /// Absent once the mirror is disabled.
+    #[serde(flatten)]
+    mirror: Option<MirrorJson<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    loss: Option<&'a Loss>,
+}
+
+struct Batch<'a> {
+    runner: Runner<'a>,
+    mirrors: Vec<Mirror>,
+    losses: BTreeMap<MirrorId, Loss>,
+}
+
+pub async fn sync(control: &Control, args: &MirrorBatch) -> Result<Output, CliError> {
+    let batch = Batch::new(control, "sync", args, &MirrorRole::is_source).await?;
+    batch.run(Stage::Sync(AfterSync::Stop), &|mirror| format!("{} has all earlier writes", mirror.peer)).await
+}
+
+pub async fn switchover(
+    control: &Control,
+    args: &MirrorBatch,
+    to: Option<MirrorSide>,
+    force: bool,
+) -> Result<Output, CliError> {
+    let batch = Batch::new(control, "switchover", args, &|role| role != Ended).await?;
+    let replicas = batch.mirrors.iter().filter(|mirror| mirror.role == Replica).count();
+    let side = match to {
+        Some(side) => side,
+        None if replicas == 0 => MirrorSide::Peer,
+        None if replicas == batch.mirrors.len() => MirrorSide::Here,
+        None => {
+            return refuse("this side is the primary of only some of these mirrors; add `--to here` or `--to peer`");
+        }
+    };
+    match side {
+        MirrorSide::Peer => batch.run(Stage::HandOver { force }, &describe_role).await,
+        MirrorSide::Here if force => refuse("--force cannot fence the peer's clients; run the command on the primary"),
+        MirrorSide::Here => batch.run(Stage::Claim { is_sent: false, is_failback: false }, &describe_role).await,
+    }
+}
+
+pub async fn demote(control: &Control, args: &MirrorBatch, force: bool) -> Result<Output, CliError> {
+    Batch::new(control, "demote", args, &|role| role != Ended).await?.run(Stage::Demote { force }, &describe_role).await
+}
+
+pub async fn failover(
+    control: &Control,
+    args: &MirrorBatch,
+    force: bool,
+    point: Option<PointId>,
+) -> Result<Output, CliError> {
+    let mut batch = Batch::new(control, "failover", args, &|role| role != Ended).await?;
+    let promoted: Vec<&Mirror> = batch.mirrors.iter().filter(|mirror| mirror.role != Primary).collect();
+    if args.mirrors.all && promoted.windows(2).any(|pair| pair[0].peer != pair[1].peer) {
+        return refuse("this cluster has replicas of several peers; name the lost one with --peer");
+    }
+    if point.is_some() && batch.mirrors.len() > 1 {
+        return refuse("--point applies to a single mirror");
+    }
+    batch.losses = loss::announce(control, &promoted, point).await?;
+    batch.run(Stage::Promote { force, point }, &describe_role).await
+}
+
+pub async fn resync(control: &Control, args: &MirrorBatch, full: bool) -> Result<Output, CliError> {
+    let batch = Batch::new(control, "resync", args, &|role| !matches!(role, Primary | Ended)).await?;
+    batch.run(Stage::Resync(if full { Resync::Full } else { Resync::Difference }), &describe_role).await
+}
+
+pub async fn failback(
+    control: &Control,
+    args: &MirrorBatch,
+    force: bool,
+    resync_only: bool,
+) -> Result<Output, CliError> {
+    let mut batch = Batch::new(control, "failback", args, &|role| role != Ended).await?;
+    // Two sites can protect each other, and the peer's own volumes stay where they are.
+    if args.mirrors.all && !batch.mirrors.iter().all(is_peers_own) {
+        batch.mirrors.retain(|mirror| !is_peers_own(mirror));
+    }
+    batch.run(Stage::Failback(Failback { force, claim: !resync_only }), &describe_role).await
+}
+
+pub async fn disable(
+    control: &Control,
+    args: &MirrorBatch,
+    delete_replica: bool,
+    force: bool,
+) -> Result<Output, CliError> {
+    let applies = |role| !delete_replica || matches!(role, Primary | Ended);
+    let describe = |Mirror { name, peer, role, points, .. }: &Mirror| match role {
+        _ if delete_replica => format!("disabled, and {peer} no longer holds a replica"),
+        Primary | Ended => {
+            format!("disabled; a complete replica stays until `ashlar mirror disable {name}` runs on {peer}")
+        }
+        _ if points.is_empty() => "disabled before its first copy was complete".to_owned(),
+        _ => "disabled; its volumes are now ordinary ones, with the data of the newest point".to_owned(),
+    };
+    Batch::new(control, "disable", args, &applies).await?.run(Stage::Disable { delete_replica, force }, &describe).await
+}
+
+impl<'a> Batch<'a> {
+    async fn new(
+        control: &'a Control,
+        command: &'static str,
+        args: &MirrorBatch,
+        applies: &dyn Fn(MirrorRole) -> bool,
+    ) -> Result<Batch<'a>, CliError> {
+        let runner = Runner { control, command, timeout: Duration::from_secs(args.stall.timeout) };
+        Ok(Batch { runner, mirrors: select::mirrors(control, &args.mirrors, applies).await?, losses: BTreeMap::new() })
+    }
+
+    async fn run(self, stage: Stage, describe: &dyn Fn(&Mirror) -> String) -> Result<Output, CliError> {
+        let tasks = self.runner.run(self.mirrors, stage).await?;
+        let list = mirrored::list(self.runner.control, MirrorQuery::default()).await?;
+        let mut report = Report::default();
+        for task in tasks {
+            let current = list.mirrors.iter().find(|mirror| mirror.id == task.mirror.id);
+            let (mirror, name) = (current.unwrap_or(&task.mirror), &task.mirror.name);
+            if task.failure.is_none() {
+                report.line(format!("mirror {name}: {}", describe(mirror)));
+            }
+            if matches!(stage, Stage::Failback(_) | Stage::Resync(_) | Stage::Promote { point: Some(_), .. }) {
+                for kept in &mirror.kept {
+                    let disks: Vec<String> =
+                        mirror.members.iter().map(|member| format!("{}@{kept}", member.name)).collect();
+                    report.line(format!("mirror {name}: this side's earlier data is kept in {}", disks.join(", ")));
+                }
+            }
+            let details = ChangedJson {
+                mirror: current.map(|mirror| MirrorJson::new(mirror, &list)),
+                loss: self.losses.get(&mirror.id),
+            };
+            report.result(
+                name,
+                details,
+                task.failure.map(|why| format!("{} of mirror {name} failed: {why}", self.runner.command)),
+            );
+        }
+        Ok(report.finish())
+    }
+}
+
+fn describe_role(mirror: &Mirror) -> String {
+    match mirror.role {
+        Primary => "this side is the primary".to_owned(),
+        Demoted { .. } => "this side is demoted, and accepts no writes".to_owned(),
+        Replica => format!("this side is the replica of {}", mirror.peer),
+        Ended => "disabled".to_owned(),
+    }
+}
+
+fn refuse(what: &str) -> Result<Output, CliError> {
+    Err(CliError::Conflict { what: what.to_owned() })
+}
