@@ -1,5 +1,6 @@
 //! `ashlar volume export`: makes a file of a volume or a snapshot.
 
+use super::mirrored;
 use crate::args::{ExportArgs, ExportFormat};
 use crate::control::Control;
 use crate::error::{CliError, reasons};
@@ -21,6 +22,7 @@ const PROBE_BYTES: u64 = 1 << 30;
 
 pub async fn run(control: &Control, args: ExportArgs) -> Result<Output, CliError> {
     let ExportArgs { disk: name, file, format, force } = args;
+    let name = mirrored::readable(control, name).await?;
     let failed = |error: CopyError| CliError::Export { name: name.to_string(), reason: reasons(&error) };
     let format = export_format(&file, format).map_err(|error| failed(error.into()))?;
     let mut interrupt = interrupts()?;

@@ -1,7 +1,7 @@
 //! `ashlar volume import`: makes a volume of a file.
 
 use super::volume::ask_volume;
-use super::{job, mode, reserve};
+use super::{job, mirrored, mode, reserve};
 use crate::args::{ImportArgs, JobArgs};
 use crate::control::Control;
 use crate::error::{CliError, reasons};
@@ -49,6 +49,8 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
         .map_err(|error| failed(&TransferError::from(error).into(), String::new()))?;
     if resume {
         check_volume(control, &name, size, pool.as_ref()).await?;
+        mirrored::check_disk_mode(control, &name, disk_mode.map(Into::into)).await?;
+        mirrored::check_not_replica(control, &name, "import into").await?;
     } else {
         create(control, &name, size, pool, provision.unwrap_or_default()).await?;
     }

@@ -2,7 +2,7 @@
 //! looks at what lies behind the new end and discards it, so that a volume that grows again reads as zeroes there.
 
 use super::volume::{ask_volume, if_reserved, provision_word, volume_json};
-use super::{job, mode, reserve, shrink, wipe_freed};
+use super::{job, mirrored, mode, reserve, shrink, wipe_freed};
 use crate::args::{SwitchArg, VolumeSetArgs};
 use crate::control::Control;
 use crate::error::CliError;
@@ -23,6 +23,12 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
     job::check(provision.map(Into::into), may_shrink, how)?;
     let patience = Duration::from_secs(reserve.timeout);
     let mut volume = ask_volume(control, "volume show", ControlRequest::VolumeShow { name: name.clone() }).await?;
+    mirrored::check_disk_mode(control, &name, disk_mode.map(Into::into)).await?;
+    match size.map(|size| size.given(volume.size)) {
+        Some(size) if size < volume.size => mirrored::check_not_mirrored(control, &name, "shrink").await?,
+        Some(_) => mirrored::check_not_replica(control, &name, "extend").await?,
+        None => {}
+    }
     let mut shrinking = None;
     // Before anything that frees something.
     if let Some(switch) = wipe_freed.filter(|switch| switch.is_on()) {

@@ -7,9 +7,10 @@ mod list;
 pub use json::{attachment_json, origin_json, volume_json};
 
 use super::merges::{self, Merging};
+use super::mirror::MirrorSummary;
 use super::{
-    access, attach, bin, clone, detach, diff, export, flatten, import, job, migrate, mode, qos, reserve, set, snapshot,
-    space, tree, wipe_freed,
+    access, attach, bin, clone, detach, diff, export, flatten, import, job, migrate, mirrored, mode, qos, reserve, set,
+    snapshot, space, tree, wipe_freed,
 };
 use crate::args::{NewSize, VolumeCommand};
 use crate::control::Control;
@@ -106,12 +107,17 @@ async fn show(control: &Control, name: Name) -> Result<Output, CliError> {
     if let Some(work) = &work {
         let _ = writeln!(text, "job         {}", job::summary(work));
     }
+    let mirror = mirrored::of_volume(control, &volume.name).await?.as_ref().map(MirrorSummary::new);
+    if let Some(mirror) = &mirror {
+        let _ = writeln!(text, "mirror      {mirror}");
+    }
     let details = json::Details {
         volume: (&volume).into(),
         snapshots: snapshots.iter().map(snapshot::snapshot_json).collect(),
         merges: merges.iter().map(merges::merge_json).collect(),
         space: space::space_json(&used),
         job: work.as_ref().map(job::job_json),
+        mirror,
         unwiped: waiting.as_deref().map(wipe_freed::waiting_json),
     };
     Ok(Output::new(text, to_value(details)))

@@ -2,6 +2,7 @@
 
 use super::{provision_word, state_word};
 use crate::commands::access;
+use crate::commands::mirror::MirrorSummary;
 use crate::output::to_value;
 use ashlar_types::control::{AttachmentInfo, OriginInfo, VolumeInfo, VolumeProperties};
 use ashlar_types::owner::Owner;
@@ -137,6 +138,8 @@ pub(super) struct Details<'a, Snapshot, Merge, Space, Job, Unwiped> {
     pub merges: Vec<Merge>,
     pub space: Space,
     pub job: Option<Job>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<MirrorSummary>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unwiped: Option<Unwiped>,
 }
