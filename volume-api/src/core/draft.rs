@@ -79,6 +79,10 @@ impl<'a> Draft<'a> {
         self.command = Some(command);
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.command.is_none()
+    }
+
     pub fn has_command(&self) -> bool {
         self.command.is_some()
     }

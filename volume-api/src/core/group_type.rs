@@ -4,7 +4,7 @@ use super::group::Group;
 use super::listing::{Listed, Value};
 use super::volume::check_text;
 use super::volume_type::Specs;
-use super::{Caller, Document, Draft, Fault, State, Time};
+use super::{Caller, Document, Draft, Fault, State, Time, scheduler};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -55,7 +55,7 @@ impl GroupType {
     /// Its groups are to be replicated to another backend.
     pub fn is_replicated(&self) -> bool {
         let keys = ["group_replication_enabled", "consistent_group_replication_enabled"];
-        keys.iter().any(|key| self.specs.get(*key).and_then(Option::as_deref) == Some("<is> True"))
+        keys.iter().any(|key| scheduler::requires(&self.specs, key))
     }
 }
 

@@ -5,7 +5,9 @@ use super::image_cache::Entry;
 use super::listing::{Listed, Value};
 use super::scheduler::{self, Pool};
 use super::volume::{self, Delete, Status, check_metadata, check_text, is_copied};
-use super::{Caller, Document, Draft, Fault, Snapshot, State, Volume, backup, quota, snapshot, volume_type};
+use super::{
+    Caller, Document, Draft, Fault, Snapshot, State, Volume, backup, quota, replication, snapshot, volume_type,
+};
 use ashlar_types::Name;
 use ashlar_types::control::{SnapshotInfo, SnapshotState, VolumeInfo, VolumeState};
 use ashlar_types::owner::gibibytes;
@@ -46,6 +48,7 @@ fn obstacle_of_volume(state: &State, info: &VolumeInfo, id: Option<&str>) -> Opt
     match info.state {
         _ if id.is_some() => Some("already managed"),
         _ if state.get::<Entry>(info.name.as_str()).is_some() => Some("part of the image cache"),
+        _ if state.mirrors().is_standby(&info.name) => Some("replica of a mirror"),
         VolumeState::Creating => Some("volume is being created"),
         VolumeState::Deleting => Some("volume is being deleted"),
         VolumeState::Attached => Some("volume in use"),
@@ -83,6 +86,7 @@ pub fn snapshots(state: &State, infos: &[SnapshotInfo], pool: &Name) -> Vec<Mana
             obstacle: match info.state {
                 _ if known.is_some() => Some("already managed"),
                 _ if backup::is_taken_for(state, volume, &info.name) => Some("kept for backups"),
+                _ if replication::is_point(state, &info.volume_name, &info.name) => Some("point of a mirror"),
                 SnapshotState::Creating => Some("snapshot is being created"),
                 SnapshotState::Available => None,
             },
@@ -137,6 +141,7 @@ pub fn manage_volume(
     if volume_type.encryption.is_some() {
         return Err(Fault::bad_request("Invalid volume type: Managing to an encrypted volume type is not supported."));
     }
+    replication::check_type(state, volume_type, Some(&info.name))?;
     let is_suitable = volume_type::provision(volume_type) == info.provision
         && scheduler::can_stay(state, pools, info.pool_name.as_str(), volume_type);
     if !is_suitable {
@@ -166,6 +171,7 @@ pub fn manage_volume(
         source_volume_id: None,
         encryption_key_id: None,
         group_id: None,
+        replication_id: None,
         created_at: draft.now(),
         updated_at: None,
     };
@@ -187,6 +193,9 @@ pub fn manage_snapshot(
     let is_known = draft.state().of_parent::<Snapshot>(volume_id).any(|known| known.cluster_name == info.name);
     if backup::is_taken_for(draft.state(), volume_id, &info.name) {
         return Err(refuse(&info.name, "kept for backups"));
+    }
+    if replication::is_point(draft.state(), &info.volume_name, &info.name) {
+        return Err(refuse(&info.name, "point of a mirror"));
     }
     if is_known || info.state == SnapshotState::Creating {
         return Err(refuse(&info.name, if is_known { "already managed" } else { "snapshot is being created" }));
@@ -211,6 +220,7 @@ pub fn unmanage_volume(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Resu
     if volume.encryption_key_id.is_some() {
         return Err(Fault::bad_request("Invalid volume: Unmanaging encrypted volumes is not supported."));
     }
+    replication::check_not_replicated(draft.state(), volume, "unmanaged")?;
     volume::check_delete(draft.state(), caller, volume, Delete::default())?;
     if is_copied(draft.state(), id) {
         return Err(Fault::bad_request(format!("Invalid volume: Volume {id} is being copied.")));

@@ -31,6 +31,8 @@ impl Action {
     pub const DELETE_BACKUP: Action = Action("014", "delete backup");
     pub const RESTORE_BACKUP: Action = Action("015", "restore backup");
     pub const REIMAGE_VOLUME: Action = Action("016", "reimage volume");
+    /// Cinder has no code for this, so it has that of an unknown action.
+    pub const FAIL_OVER: Action = Action("000", "fail over");
 }
 
 /// Why it failed.
@@ -57,6 +59,11 @@ impl Detail {
     pub const REIMAGE_FAILED: Detail = Detail("028", "The volume could not be reimaged.");
     pub const COMPUTE_NOT_TOLD: Detail = Detail("028", "The compute service could not be notified of the result.");
     pub const IMAGE_FORMAT: Detail = Detail("029", "Images of this format can't be written to volumes.");
+
+    /// A reason for which Cinder has no code.
+    pub fn other(text: &'static str) -> Detail {
+        Detail(Detail::UNKNOWN.0, text)
+    }
 }
 
 /// What it happened to.

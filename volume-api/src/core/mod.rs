@@ -26,6 +26,7 @@ pub mod microversion;
 pub mod notification;
 pub mod qos;
 pub mod quota;
+pub mod replication;
 pub mod report;
 pub mod scheduler;
 pub mod secret;
@@ -67,6 +68,7 @@ fn register(state: &mut State) {
     state.knows::<group_type::GroupType>();
     state.knows::<group::Group>();
     state.knows::<group_snapshot::GroupSnapshot>();
+    state.knows::<replication::Replication>();
     state.knows::<service::Setting>();
     state.knows::<qos::QosSpecs>();
     state.knows::<quota::QuotaSet>();

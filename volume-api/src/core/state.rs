@@ -4,6 +4,7 @@
 
 use super::Fault;
 use super::quota::{Counter, Use};
+use super::replication::Mirrors;
 use ashlar_types::Revision;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -150,12 +151,18 @@ pub struct State {
     /// Where the reading of everything began, for the metadata service.
     whole_at: Revision,
     tables: BTreeMap<&'static str, Box<dyn AnyTable>>,
+    mirrors: Mirrors,
 }
 
 impl State {
     /// With nothing in it yet. Knows the kinds that are listed here, and passes over others, which are a newer program's.
     pub fn new() -> State {
-        let mut state = State { revision: Revision(0), whole_at: Revision(0), tables: BTreeMap::new() };
+        let mut state = State {
+            revision: Revision(0),
+            whole_at: Revision(0),
+            tables: BTreeMap::new(),
+            mirrors: Mirrors::default(),
+        };
         super::register(&mut state);
         state
     }
@@ -168,6 +175,15 @@ impl State {
     /// Of the last change that is in it.
     pub fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// T1 does not cover these: they may be older or newer than the records.
+    pub fn mirrors(&self) -> &Mirrors {
+        &self.mirrors
+    }
+
+    pub fn mirrors_mut(&mut self) -> &mut Mirrors {
+        &mut self.mirrors
     }
 
     pub fn whole_at(&self) -> Revision {
@@ -185,11 +201,13 @@ impl State {
     /// Before it is read anew from the beginning.
     pub fn clear(&mut self) {
         self.revision = Revision(0);
+        self.mirrors.on_clear();
         self.tables.values_mut().for_each(|table| table.clear());
     }
 
     /// A record as it is kept. What is not readable is told, and left as it was: one bad document must not hide all others.
     pub fn put(&mut self, key: &str, value: &[u8]) -> Result<(), serde_json::Error> {
+        self.mirrors.on_record(key, true);
         match self.table_of(key) {
             Some((table, id)) => table.put(id, value),
             None => Ok(()),
@@ -197,6 +215,7 @@ impl State {
     }
 
     pub fn remove(&mut self, key: &str) {
+        self.mirrors.on_record(key, false);
         if let Some((table, id)) = self.table_of(key) {
             table.remove(id);
         }

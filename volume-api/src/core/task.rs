@@ -70,7 +70,7 @@ pub enum Work {
         volume: String,
         source: String,
     },
-    /// It is deleted when it is no longer being copied.
+    /// It is deleted when it is no longer being copied or mirrored.
     VolumeRemove {
         volume: String,
         cascade: bool,

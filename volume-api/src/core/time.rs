@@ -15,6 +15,11 @@ impl Time {
         format!("{:.6}", jiff::tz::Offset::UTC.to_datetime(time))
     }
 
+    /// Milliseconds since 1970.
+    pub fn millis(self) -> u64 {
+        u64::try_from(self.0 / 1000).unwrap_or(0)
+    }
+
     /// Seconds since 1970.
     pub fn unix(self) -> u64 {
         u64::try_from(self.0 / 1_000_000).unwrap_or(0)

@@ -6,7 +6,7 @@ use super::{Body, Call};
 use crate::core::scheduler::{Capability, Pool};
 use crate::core::service::backend;
 use crate::core::volume_type::{self, Specs};
-use crate::core::{Fault, Microversion};
+use crate::core::{Fault, Microversion, replication};
 use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -119,6 +119,12 @@ async fn capabilities(call: Call, Path(host): Path<String>) -> Result<Json<Capab
     let one = |key: &str| all.get(key).map_or(Value::Null, told);
     let property =
         |title: &str, description: &str| json!({ "type": "string", "title": title, "description": description });
+    let mut properties = json!({
+        "ashlar:provision": property("Provisioning", "Provisioning mode: thin, lazy (thick, lazy-zeroed) or eager (thick, eager-zeroed)."),
+    });
+    for (key, title, description) in replication::SPECS {
+        properties[key] = property(title, description);
+    }
     Ok(Json(CapabilitiesView {
         namespace: format!("OS::Storage::Capabilities::{}", backend(pool.name.as_str())),
         vendor_name: one("vendor_name"),
@@ -129,10 +135,8 @@ async fn capabilities(call: Call, Path(host): Path<String>) -> Result<Json<Capab
         display_name: format!("Ashlar pool {}", pool.name),
         description: None,
         visibility: None,
-        replication_targets: Vec::new(),
-        properties: json!({
-            "ashlar:provision": property("Provisioning", "Provisioning mode: thin, lazy (thick, lazy-zeroed) or eager (thick, eager-zeroed)."),
-        }),
+        replication_targets: pool.peers.clone(),
+        properties,
     }))
 }
 

@@ -4,7 +4,7 @@ use super::Api;
 use crate::core::draft::Draft;
 use crate::core::listing::Query;
 use crate::core::volume::InCluster;
-use crate::core::{Caller, Fault, Microversion, State};
+use crate::core::{Caller, Fault, Microversion, State, replication};
 use crate::service::{ChangeError, Changed};
 use ashlar_types::control::ControlError;
 use axum::extract::{FromRequestParts, Request, State as With};
@@ -43,9 +43,14 @@ impl Call {
 
     pub async fn change<T>(
         &self,
-        make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>,
+        mut make: impl FnMut(&mut Draft<'_>) -> Result<T, Fault>,
     ) -> Result<Changed<T>, ChangeError> {
-        self.api.service.change(make).await
+        self.api.service.refresh_mirrors().await?;
+        let guarded = self.api.service.change(|draft| {
+            let value = make(draft)?;
+            replication::guard(draft).map(|()| value)
+        });
+        guarded.await
     }
 
     /// The same of a change by which the cluster loses something. Where somebody has taken it there by other means, the API still has its part to do.

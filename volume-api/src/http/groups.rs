@@ -1,12 +1,14 @@
 //! `/groups`.
 
 mod action;
+mod replication;
 
 pub(super) use action::ResetStatus;
 
 use super::{Body, Call, NoContent};
 use crate::core::group::{self, CreateGroup, Group, UpdateGroup};
 use crate::core::listing::{self, Page, Query};
+use crate::core::replication::status_of_group;
 use crate::core::time::as_text;
 use crate::core::{Fault, Microversion, State, Time};
 use axum::Json;
@@ -111,7 +113,7 @@ impl GroupView {
             group_snapshot_id: since(14).then(|| group.group_snapshot_id.clone()),
             source_group_id: since(14).then(|| group.source_group_id.clone()),
             volumes: with_volumes.then(|| group.volumes(state).map(|volume| volume.id.clone()).collect()),
-            replication_status: since(38).then_some("disabled"),
+            replication_status: since(38).then(|| status_of_group(state, group).word()),
             project_id: (since(58) && call.caller.sees_all()).then(|| group.project_id.clone()),
         }
     }

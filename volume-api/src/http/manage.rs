@@ -123,6 +123,7 @@ async fn list_volumes(call: &Call, with_detail: bool) -> Result<ManageableVolume
         ControlReply::Volumes(infos) => infos,
         _ => unreachable!("the control client gives each request its own kind of answer"),
     };
+    call.api.service.refresh_mirrors().await?;
     let all = call.read(|state| Ok(manage::volumes(state, &infos, &pool))).await?;
     Ok(ManageableVolumes { rows: rows(call, all, with_detail)? })
 }
@@ -134,6 +135,7 @@ async fn list_snapshots(call: &Call, with_detail: bool) -> Result<ManageableSnap
         ControlReply::Snapshots(infos) => infos,
         _ => unreachable!("the control client gives each request its own kind of answer"),
     };
+    call.api.service.refresh_mirrors().await?;
     let all = call.read(|state| Ok(manage::snapshots(state, &infos, &pool))).await?;
     Ok(ManageableSnapshots { rows: rows(call, all, with_detail)? })
 }

@@ -1,9 +1,11 @@
 //! `/os-services`.
 
+mod failover;
+
 use super::{Body, Call};
 use crate::core::service::{self, Binary, Change, Running};
 use crate::core::time::as_text;
-use crate::core::{Fault, Microversion, State, Time};
+use crate::core::{Fault, Microversion, State, Time, replication};
 use crate::service::Service;
 use axum::Json;
 use axum::http::StatusCode;
@@ -20,7 +22,8 @@ pub(super) fn routes() -> OpenApiRouter<()> {
         .routes(routes!(disable_log_reason))
         .routes(routes!(freeze))
         .routes(routes!(thaw))
-        .routes(routes!(failover_host))
+        .routes(routes!(failover::failover_host))
+        .routes(routes!(failover::failover))
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -59,6 +62,8 @@ impl ServiceView {
         let setting = service::setting(state, running).map(|setting| (**setting).clone()).unwrap_or_default();
         let up = if running.is_up { "up" } else { "down" };
         let is_backend = running.binary == Binary::Volume;
+        let (status, active_backend_id) =
+            running.pool.as_ref().map(|pool| replication::status_of_backend(state, pool)).unzip();
         ServiceView {
             binary: running.binary.word(),
             host: running.host.clone(),
@@ -68,8 +73,8 @@ impl ServiceView {
             updated_at: Service::now(),
             disabled_reason: setting.disabled_reason,
             cluster: (call.version >= Microversion(7)).then_some(None),
-            replication_status: is_backend.then_some("disabled"),
-            active_backend_id: is_backend.then_some(None),
+            replication_status: status.map(replication::Status::word),
+            active_backend_id,
             frozen: is_backend.then_some(setting.is_frozen),
             backend_state: (is_backend && call.version >= Microversion(49)).then_some(up),
         }
@@ -224,24 +229,4 @@ async fn freeze(call: Call, Body(body): Body<OfHost>) -> Result<StatusCode, Faul
 #[utoipa::path(put, path = "/os-services/thaw", request_body = OfHost, responses((status = 200)))]
 async fn thaw(call: Call, Body(body): Body<OfHost>) -> Result<StatusCode, Fault> {
     freeze_or_thaw(&call, body, Change::Thaw).await
-}
-
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct Failover {
-    host: Option<String>,
-    cluster: Option<String>,
-    /// The failover target. Failover is not supported.
-    #[serde(rename = "backend_id")]
-    _backend_id: Option<String>,
-}
-
-/// Always fails, because backends are not replicated to each other. Each pool has its own redundancy.
-#[utoipa::path(put, path = "/os-services/failover_host", request_body = Failover, responses((status = 400, description = "Backend replication is not supported.")))]
-async fn failover_host(call: Call, Body(body): Body<Failover>) -> Result<StatusCode, Fault> {
-    call.caller.must_be_admin("volume:failover_host")?;
-    backends(&call, body.host, body.cluster).await?;
-    Err(Fault::bad_request(
-        "Invalid input received: No service could be changed: replication_status must be enabled or failed-over to failover.",
-    ))
 }

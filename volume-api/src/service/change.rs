@@ -3,6 +3,7 @@
 use super::{Service, unreachable};
 use crate::core::draft::Changes;
 use crate::core::qos::back_end;
+use crate::core::replication::{self, Replication};
 use crate::core::state::{Document, key};
 use crate::core::task::Task;
 use crate::core::{Draft, Fault, Time, notification, report};
@@ -108,7 +109,7 @@ impl Service {
         // Sent, and not known whether they took effect.
         let mut uncertain: Vec<(u64, T)> = Vec::new();
         let mut number = *last_number;
-        let qos_task = Uuid::new_v4();
+        let (qos_task, mirror_seed) = (Uuid::new_v4(), Uuid::new_v4());
         let mut notifications = self.notifications;
         for _ in 0..TRIES_MAX {
             number += 1;
@@ -119,6 +120,7 @@ impl Service {
                 let mut draft = Draft::new(&state, Service::now(), self.instance).with_sealer(self.sealer()?);
                 let value = make(&mut draft);
                 if value.is_ok() {
+                    replication::follow(&mut draft, mirror_seed);
                     back_end::follow(&mut draft, qos_task);
                     draft.put(&Instance {
                         id: self.instance.to_string(),
@@ -156,6 +158,10 @@ impl Service {
                     return Ok(Some(Changed { value, reply: reply.map(|reply| *reply) }));
                 }
                 Ok(_) => unreachable!("the control client gives each request its own kind of answer"),
+                // Only a mirror's revision is such a condition.
+                Err(ControlClientError::Refused(ControlError::Conflict(Condition::At { .. }))) => {
+                    self.refresh_mirrors().await?
+                }
                 // The other change may have made room.
                 Err(ControlClientError::Refused(ControlError::Conflict { .. })) => notifications = self.notifications,
                 Err(ControlClientError::Refused(ControlError::Undecided) | ControlClientError::Broken { .. }) => {
@@ -205,6 +211,10 @@ impl Service {
         let tasks = key::<Task>("");
         if changes.records.keys().any(|key| key.starts_with(&tasks)) {
             self.tasks_changed.notify_one();
+        }
+        let replications = key::<Replication>("");
+        if changes.records.keys().any(|key| key.starts_with(&replications)) {
+            self.replication_changed.notify_one();
         }
     }
 }

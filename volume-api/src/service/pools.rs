@@ -34,13 +34,17 @@ impl Service {
         let ControlReply::Pools(infos) = ask(ControlRequest::PoolList).await? else {
             unreachable!("the control client gives each request its own kind of answer")
         };
+        let peers = || self.look(|state| state.mirrors().peers().iter().map(ToString::to_string).collect::<Vec<_>>());
         let mut reported = self.pools.lock().await;
         if let Some(Report { at, pools, .. }) = &*reported
             && at.elapsed() < AGE_MAX
+            && pools.first().is_none_or(|pool| pool.peers == peers())
             && pools.iter().map(|pool| &pool.name).eq(infos.iter().map(|info| &info.name))
         {
             return Ok(pools.clone());
         }
+        self.refresh().await?;
+        let peers = peers();
         let ControlReply::Space(space) = ask(ControlRequest::SpaceUse { volume: None }).await? else {
             unreachable!("the control client gives each request its own kind of answer")
         };
@@ -58,7 +62,7 @@ impl Service {
         let pools = infos
             .iter()
             .filter_map(|info| {
-                Some(Pool::new(info, codes.get(&info.id).copied(), spaces.get(&info.id)?, &layout, &hosts))
+                Some(Pool::new(info, codes.get(&info.id).copied(), spaces.get(&info.id)?, &layout, &hosts, &peers))
             })
             .collect::<Arc<[Pool]>>();
         *reported =

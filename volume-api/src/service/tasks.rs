@@ -125,7 +125,7 @@ type Seen = BTreeMap<String, (Uuid, u64, Instant)>;
 impl Service {
     /// Works on tasks for as long as the instance lives.
     pub async fn work(self: &Arc<Service>) {
-        tokio::join!(self.run_tasks(), self.maintain_image_cache());
+        tokio::join!(self.run_tasks(), self.maintain_image_cache(), self.maintain_replication());
     }
 
     async fn run_tasks(self: &Arc<Service>) {

@@ -25,6 +25,7 @@ mod policies;
 mod qos_specs;
 mod quotas;
 mod readings;
+mod replication;
 mod s3;
 mod secrets;
 mod services;

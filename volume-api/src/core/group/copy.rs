@@ -49,6 +49,7 @@ pub fn copy(draft: &mut Draft<'_>, caller: &Caller, id: Uuid, request: &CopyGrou
         status: Status::Creating,
         group_snapshot_id: snapshot.map(|snapshot| snapshot.id.clone()),
         source_group_id: snapshot.is_none().then(|| model.id.clone()),
+        replication_id: None,
         created_at: draft.now(),
         updated_at: None,
         ..(**model).clone()
@@ -87,6 +88,7 @@ fn like(volume: &Volume) -> Volume {
         former_type_id: None,
         snapshot_id: None,
         source_volume_id: None,
+        replication_id: None,
         updated_at: None,
         ..volume.clone()
     }

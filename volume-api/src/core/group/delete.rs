@@ -4,7 +4,7 @@ use super::{Group, Status, visible};
 use crate::core::group_snapshot::GroupSnapshot;
 use crate::core::task::Work;
 use crate::core::volume::{self, Volume};
-use crate::core::{Caller, Draft, Fault, Snapshot, State, attachment, service};
+use crate::core::{Caller, Draft, Fault, Snapshot, State, attachment, replication, service};
 use uuid::Uuid;
 
 fn is_copied(state: &State, id: &str) -> bool {
@@ -53,7 +53,8 @@ pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str, with_volumes: bo
         return refused("Volume in group still has dependent snapshots.".to_owned());
     }
     volumes.iter().try_for_each(|volume| service::must_not_be_frozen(state, &volume.pool))?;
-    for volume in volumes {
+    for &volume in &volumes {
+        replication::check_removable(state, volume, |name| volumes.iter().any(|other| other.cluster_name == *name))?;
         draft.put(&Volume { status: volume::Status::Deleting, updated_at: Some(draft.now()), ..(**volume).clone() });
     }
     draft.put(&Group { status: Status::Deleting, updated_at: Some(draft.now()), ..(**group).clone() });

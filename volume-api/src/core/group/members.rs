@@ -2,7 +2,7 @@
 
 use super::{Group, Status, visible};
 use crate::core::volume::{self, Volume, check_text};
-use crate::core::{Caller, Draft, Fault, State};
+use crate::core::{Caller, Draft, Fault, State, replication};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UpdateGroup {
@@ -22,6 +22,9 @@ pub fn update(draft: &mut Draft<'_>, caller: &Caller, id: &str, update: &UpdateG
     if changes_members && group.status != Status::Available {
         let status = group.status.word();
         return Err(invalid(format!("Group status must be available, but current status is: {status}.")));
+    }
+    if changes_members {
+        replication::check_members(&group)?;
     }
     if let Some(both) = update.add_volumes.iter().find(|id| update.remove_volumes.contains(id)) {
         return Err(invalid(format!("UUID {} is in both add and remove volume list.", cut(both))));
@@ -101,6 +104,7 @@ pub fn admit(state: &State, caller: &Caller, id: &str, volume_type_id: &str) -> 
         let status = group.status.word();
         return Err(invalid(format!("Group status must be available, but current status is: {status}.")));
     }
+    replication::check_members(group)?;
     match group.volume_type_ids.iter().any(|id| id == volume_type_id) {
         true => Ok(()),
         false => Err(Fault::bad_request(format!(

@@ -37,6 +37,9 @@ pub struct Group {
     pub group_snapshot_id: Option<String>,
     #[serde(default)]
     pub source_group_id: Option<String>,
+    /// Set while it is replicated (core/replication).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_id: Option<String>,
     pub created_at: Time,
     #[serde(default)]
     pub updated_at: Option<Time>,
@@ -50,6 +53,9 @@ impl Document for Group {
     }
     fn project(&self) -> Option<&str> {
         Some(&self.project_id)
+    }
+    fn parent(&self) -> Option<&str> {
+        self.replication_id.as_deref()
     }
     fn uses(&self) -> Vec<Use> {
         vec![Use::new(Resource::Groups, 1, None)]
@@ -139,6 +145,7 @@ pub fn create(
         status: if is_possible { Status::Available } else { Status::Error },
         group_snapshot_id: None,
         source_group_id: None,
+        replication_id: None,
         created_at: draft.now(),
         updated_at: None,
     };
@@ -152,21 +159,6 @@ pub fn reset(draft: &mut Draft<'_>, caller: &Caller, id: &str, status: Status) -
     let group = visible(draft.state(), caller, id)?;
     draft.put(&Group { status, updated_at: Some(draft.now()), ..(**group).clone() });
     Ok(())
-}
-
-/// Why nothing of a group can be replicated: there is no second cluster to which it could be.
-pub fn no_replication(state: &State, caller: &Caller, id: &str) -> Result<Fault, Fault> {
-    let group = visible(state, caller, id)?;
-    let group_type = state.get::<group_type::GroupType>(&group.group_type_id);
-    Ok(Fault::bad_request(match group_type.is_some_and(|found| found.is_replicated()) {
-        true => {
-            format!(
-                "Invalid Group: Group {id} is not on a backend with replication. Its status is {}.",
-                group.status.word()
-            )
-        }
-        false => format!("Invalid group type: Group {id} is not a replication group type."),
-    }))
 }
 
 /// The id of what is made for each member of a whole: the same however often the change is computed.

@@ -3,7 +3,7 @@
 use super::Event;
 use crate::core::attachment::{AttachStatus, Attachment};
 use crate::core::backup::{self, Backup};
-use crate::core::{Document, Draft, Snapshot, Time, Volume, service};
+use crate::core::{Document, Draft, Snapshot, Time, Volume, replication, service};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ impl Resource for Volume {
             "status": self.status.word(),
             "snapshot_id": self.snapshot_id,
             "size": self.size,
-            "replication_status": null,
+            "replication_status": replication::status_of_volume(draft.state(), self).map(replication::Status::word),
             "replication_extended_status": null,
             "replication_driver_data": null,
             "metadata": rows(&self.metadata),

@@ -49,17 +49,24 @@ pub(super) fn set_aside(draft: &mut Draft<'_>, id: &str) -> Result<(), Full> {
         _ => Status::Available,
     };
     let migration_status = volume.migration_status.clone().filter(|_| !volume.is_migrating());
-    draft.put(&Binned(Volume { status, migration_status, former_type_id: None, ..(**volume).clone() }));
+    draft.put(&Binned(Volume {
+        status,
+        migration_status,
+        former_type_id: None,
+        replication_id: None,
+        ..(**volume).clone()
+    }));
     volume::forget(draft, &Volume { encryption_key_id: None, ..(**volume).clone() });
     Ok(())
 }
 
-/// Takes a volume out of the bin, for the caller to put. Its group may have been deleted meanwhile.
+/// Takes a volume out of the bin, for the caller to put. Its group may have been deleted or replicated meanwhile.
 pub(super) fn take_volume(draft: &mut Draft<'_>, id: &str) -> Option<Volume> {
     let state = draft.state();
     let mut volume = state.get::<Binned<Volume>>(id)?.0.clone();
     draft.delete::<Binned<Volume>>(id);
-    volume.group_id.take_if(|id| state.get::<Group>(id).is_none_or(|group| group.status == group::Status::Deleting));
+    let is_closed = |group: &Group| group.status == group::Status::Deleting || group.replication_id.is_some();
+    volume.group_id.take_if(|id| state.get::<Group>(id).is_none_or(|group| is_closed(group)));
     Some(volume)
 }
 

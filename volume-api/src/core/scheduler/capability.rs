@@ -12,10 +12,14 @@ pub type Capabilities = BTreeMap<&'static str, Capability>;
 #[serde(untagged)]
 pub enum Capability {
     Flag(bool),
+    /// A feature that a volume need not use, so that `<is> False` matches too.
+    Optional(bool),
     Number(f64),
     Text(String),
     /// Each of them.
     Texts(Vec<String>),
+    /// The same, but clients see all of them.
+    List(Vec<String>),
 }
 
 /// Specs with a scope other than `capabilities:` are not about pools.
@@ -25,6 +29,12 @@ pub(super) fn satisfies(capabilities: &Capabilities, specs: &Specs) -> bool {
         (Some(capability), Some(wanted)) => capability.matches(wanted),
         _ => false,
     })
+}
+
+/// Whether the specs ask for a flag to be true, in any spelling that the scheduler accepts.
+pub fn requires(specs: &Specs, flag: &str) -> bool {
+    let mut wanted = asked(specs).filter(|(key, _)| *key == flag).filter_map(|(_, wanted)| wanted.as_deref());
+    wanted.any(|wanted| matches("True", wanted) && !matches("False", wanted))
 }
 
 fn asked(specs: &Specs) -> impl Iterator<Item = (&str, &Option<String>)> {
@@ -71,9 +81,10 @@ impl Capability {
     fn matches(&self, wanted: &str) -> bool {
         match self {
             Capability::Flag(flag) => matches(if *flag { "True" } else { "False" }, wanted),
+            Capability::Optional(flag) => matches("False", wanted) || (*flag && matches("True", wanted)),
             Capability::Number(number) => matches(&number.to_string(), wanted),
             Capability::Text(text) => matches(text, wanted),
-            Capability::Texts(texts) => texts.iter().any(|text| matches(text, wanted)),
+            Capability::Texts(texts) | Capability::List(texts) => texts.iter().any(|text| matches(text, wanted)),
         }
     }
 }

@@ -4,7 +4,7 @@
 mod capability;
 mod zone;
 
-pub use capability::{Capabilities, Capability, Protocol};
+pub use capability::{Capabilities, Capability, Protocol, requires};
 pub use zone::{ZONE, zone, zones_of_pool};
 
 use super::volume_type::{Specs, VolumeType, provision};
@@ -36,6 +36,8 @@ pub struct Pool {
     pub failure_domain: FailureDomain,
     /// `None`: it is replicated.
     pub code: Option<Code>,
+    /// The clusters to which its volumes can be mirrored.
+    pub peers: Vec<String>,
 }
 
 impl Pool {
@@ -46,6 +48,7 @@ impl Pool {
         space: &PoolSpace,
         layout: &Layout,
         hosts: &BTreeMap<OsdId, String>,
+        peers: &[String],
     ) -> Pool {
         let is_used = |osd: OsdId| layout.place(osd).out != Some(Out::Removed) && layout.admits(info.id, osd);
         let usable = |raw: u64| raw / u64::from(info.replicas).max(1) * u64::from(code.map_or(1, Code::data));
@@ -59,6 +62,7 @@ impl Pool {
             promised: usable(space.provisioned),
             over_commit: space.over_commit,
             code,
+            peers: peers.to_vec(),
             zones: zones_of_pool(layout, info.id),
             hosts: hosts.iter().filter(|(osd, _)| is_used(**osd)).map(|(_, host)| host.clone()).collect(),
             class: layout.scope(info.id).class,
@@ -94,12 +98,18 @@ impl Pool {
             ("multiattach", Capability::Flag(true)),
             ("online_extend_support", Capability::Flag(true)),
             ("consistent_group_snapshot_enabled", Capability::Flag(true)),
-            ("replication_enabled", Capability::Flag(false)),
             ("QoS_support", Capability::Flag(true)),
         ]);
         all.extend(self.class.iter().map(|class| ("device_class", text(class.as_str()))));
         all.insert("erasure_coded", Capability::Flag(self.code.is_some()));
         all.extend(self.code.iter().map(|code| ("erasure_code", text(&code.to_string()))));
+        for key in ["replication_enabled", "group_replication_enabled", "consistent_group_replication_enabled"] {
+            all.insert(key, Capability::Optional(!self.peers.is_empty()));
+        }
+        if !self.peers.is_empty() {
+            all.insert("replication_type", Capability::List(vec!["async".to_owned()]));
+            all.insert("replication_targets", Capability::List(self.peers.clone()));
+        }
         if let Some(ratio) = self.over_commit {
             all.insert("max_over_subscription_ratio", Capability::Number(f64::from(ratio.0) / 100.0));
         }

@@ -14,6 +14,7 @@ fn pool(name: &str, total: u64, free: u64, promised: u64, over_commit: Option<u3
         class: None,
         failure_domain: FailureDomain::Host,
         code: None,
+        peers: Vec::new(),
     }
 }
 

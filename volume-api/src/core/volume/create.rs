@@ -7,7 +7,7 @@ use crate::core::image::{Asker, Image};
 use crate::core::scheduler::{self, Hints, Pool, Wish};
 use crate::core::state::Document;
 use crate::core::task::Work;
-use crate::core::{Caller, Draft, Fault, Time, group, quota, secret, volume_type};
+use crate::core::{Caller, Draft, Fault, Time, group, quota, replication, secret, volume_type};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlRequest, Provision};
 use std::collections::BTreeMap;
@@ -62,6 +62,7 @@ pub fn create(
     let asked_type = asked_type.or_else(|| request.image.as_ref()?.volume_type());
     let volume_type = volume_type::of_new_volume(state, caller, asked_type, source_type)?;
     volume_type::check_volume_size(volume_type, size)?;
+    replication::check_type(state, volume_type, None)?;
     quota::check_volume_size(state, &caller.project_id, size)?;
     request.group_id.as_deref().map_or(Ok(()), |id| group::admit(state, caller, id, &volume_type.id))?;
     // A volume is in the zone of its group or its source, where nothing speaks against that.
@@ -118,6 +119,7 @@ pub fn create(
         source_volume_id: origin.filter(|origin| origin.snapshot.is_none()).map(|origin| origin.volume.id.clone()),
         encryption_key_id: None,
         group_id: request.group_id.clone(),
+        replication_id: None,
         created_at: draft.now(),
         updated_at: None,
     };

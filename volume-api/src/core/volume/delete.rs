@@ -1,12 +1,12 @@
 //! Deleting volumes. One is gone at once, for the API and the cluster, which frees its space in the background; only one that is just
-//! being copied stays until the copy is done.
+//! being copied stays until the copy is done, and a replicated one until its mirror has ended.
 
 use super::{Status, Volume, is_changing_over, is_copied, visible};
 use crate::core::attachment::{self, Attachment};
 use crate::core::secret::Secret;
 use crate::core::task::Work;
 use crate::core::transfer::Transfer;
-use crate::core::{Caller, Draft, Fault, Snapshot, State, service, snapshot};
+use crate::core::{Caller, Draft, Fault, Snapshot, State, replication, service, snapshot};
 use ashlar_types::control::{ControlError, ControlRequest};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -54,8 +54,9 @@ pub fn delete(
 ) -> Result<(), Fault> {
     let volume = visible(draft.state(), caller, id)?;
     service::must_not_be_frozen(draft.state(), &volume.pool)?;
+    replication::check_removable(draft.state(), volume, |_| false)?;
     check(draft.state(), caller, volume, how)?;
-    if is_copied(draft.state(), id) {
+    if is_copied(draft.state(), id) || replication::is_replicated(draft.state(), volume) {
         draft.put(&Volume { status: Status::Deleting, updated_at: Some(draft.now()), ..(**volume).clone() });
         draft.begin(task, Work::VolumeRemove { volume: id.to_owned(), cascade: how.cascade });
     } else {

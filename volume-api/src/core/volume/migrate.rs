@@ -10,7 +10,7 @@ use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::scheduler::{self, Hints, Pool, Wish};
 use crate::core::task::{Task, Work};
 use crate::core::volume_type::{self, VolumeType};
-use crate::core::{Caller, Document, Draft, Fault, Snapshot, State, quota, service};
+use crate::core::{Caller, Document, Draft, Fault, Snapshot, State, quota, replication, service};
 use ashlar_types::Name;
 use ashlar_types::control::ControlRequest;
 use serde::{Deserialize, Serialize};
@@ -56,6 +56,7 @@ pub fn migrate(draft: &mut Draft<'_>, caller: &Caller, id: &str, pool: &Pool, ta
     if service::is_disabled(state, &backend) {
         return Err(Fault::bad_request(format!("Invalid host: No available service named '{backend}'")));
     }
+    replication::check_not_replicated(state, volume, "migrated")?;
     let is_ready = matches!(volume.status, Status::Available | Status::InUse)
         && volume.is_placed()
         && !volume.is_migrating()
@@ -96,6 +97,7 @@ pub(super) fn migrate_for(
             volume.id
         )));
     }
+    replication::check_not_replicated(state, volume, "moved to the pool of its new type")?;
     let retyped = Volume { volume_type_id: Some(new_type.id.clone()), ..volume.clone() };
     quota::admit_type(draft, &volume.project_id, &retyped.uses())?;
     begin(draft, volume, pool, pool.zone_after(new_type, &volume.availability_zone), Some(new_type), task);

@@ -90,6 +90,9 @@ pub struct Volume {
     /// To which it belongs (core/group).
     #[serde(default)]
     pub group_id: Option<String>,
+    /// Set while it is replicated (core/replication).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_id: Option<String>,
     pub created_at: Time,
     #[serde(default)]
     pub updated_at: Option<Time>,
@@ -132,6 +135,9 @@ impl Document for Volume {
     }
     fn project(&self) -> Option<&str> {
         Some(&self.project_id)
+    }
+    fn parent(&self) -> Option<&str> {
+        self.replication_id.as_deref()
     }
     fn uses(&self) -> Vec<Use> {
         let volume_type = self.volume_type_id.as_deref();

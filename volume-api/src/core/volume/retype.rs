@@ -6,7 +6,7 @@ use super::{Status, Volume, visible};
 use crate::core::scheduler::{self, Pool};
 use crate::core::task::Work;
 use crate::core::volume_type::{self, VolumeType};
-use crate::core::{Caller, Document, Draft, Fault, Snapshot, qos, quota};
+use crate::core::{Caller, Document, Draft, Fault, Snapshot, qos, quota, replication};
 use ashlar_types::control::{ControlRequest, Provision};
 use uuid::Uuid;
 
@@ -34,6 +34,7 @@ pub fn retype(
     let new_type = volume_type::of_name_or_id(state, caller, new_type)?;
     let old_type = volume_type::of_volume(state, volume);
     check(volume, old_type.map(|old| &**old), new_type)?;
+    replication::check_type(state, new_type, Some(&volume.cluster_name))?;
     let front_end = |of: &VolumeType| qos::for_hosts(state, of).map(|specs| &specs.id);
     if volume.status == Status::InUse && old_type.and_then(|old| front_end(old)) != front_end(new_type) {
         return Err(Fault::bad_request(

@@ -20,7 +20,7 @@ use super::group::Group;
 use super::listing::{Listed, Value};
 use super::report::Binned;
 use super::volume::check_text;
-use super::{Caller, Document, Draft, Fault, State, Time, Volume, quota};
+use super::{Caller, Document, Draft, Fault, State, Time, Volume, quota, scheduler};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -105,6 +105,10 @@ impl VolumeType {
 
     pub fn is_multiattach(&self) -> bool {
         self.spec(specs::MULTIATTACH) == Some(specs::IS_TRUE)
+    }
+
+    pub fn is_replicated(&self) -> bool {
+        scheduler::requires(&self.extra_specs, "replication_enabled")
     }
 
     /// Whether hosts may keep a local cache of its volumes.

@@ -4,9 +4,10 @@
 //! - `ashlar:provision`: `thin`, `lazy` or `eager`; without it `provisioning:type`: `thick` is as `lazy`
 //! - `provisioning:min_vol_size`, `provisioning:max_vol_size`: GiB
 //! - `RESKEY:availability_zones`: `az1,az2`
+//! - `ashlar:replication_*`: see core/replication/specs.rs
 
 use super::{VolumeType, change};
-use crate::core::{Draft, Fault};
+use crate::core::{Draft, Fault, replication};
 use ashlar_types::control::Provision;
 use std::collections::BTreeMap;
 
@@ -65,7 +66,7 @@ fn check_value(key: &str, value: &str) -> Result<(), Fault> {
     let is_right = match key {
         PROVISION => provision_of(value).is_some(),
         MIN_SIZE | MAX_SIZE => value.is_empty() || value.trim().parse::<u64>().is_ok(),
-        _ => true,
+        _ => return replication::check_spec(key, value),
     };
     let expected = if key == PROVISION { "thin, lazy or eager" } else { "a number of GiB" };
     if is_right { Ok(()) } else { Err(Fault::bad_request(format!("Invalid input: {key} must be {expected}."))) }

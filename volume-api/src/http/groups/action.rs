@@ -1,5 +1,6 @@
 //! `POST /groups/action` and `POST /groups/{id}/action`.
 
+use super::replication::{self, ReplicationTargets};
 use super::{GroupSummary, SINCE, WrappedGroupSummary};
 use crate::core::Fault;
 use crate::core::group::{self, CopyGroup, Source, Status};
@@ -9,6 +10,7 @@ use crate::http::{Body, Call, NoContent};
 use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -52,31 +54,37 @@ pub(super) async fn create_from(
     Ok((StatusCode::ACCEPTED, Json(WrappedGroupSummary { group: GroupSummary::new(&made) })))
 }
 
-/// Runs a group action. The only key of the body names the action, such as `delete`.
+/// Runs a group action. The only key of the body names the action.
+///
+/// The actions are `delete`, `reset_status` and, since microversion 3.38, `enable_replication`, `disable_replication`,
+/// `failover_replication` (with `allow_attached_volume` and `secondary_backend_id`) and `list_replication_targets`.
 #[utoipa::path(
     post, path = "/groups/{id}/action", params(("id" = String, Path)), request_body = std::collections::HashMap<String, Value>,
-    responses((status = 202, description = "The action has completed or started."))
+    responses(
+        (status = 200, body = ReplicationTargets, description = "The result of `list_replication_targets`."),
+        (status = 202, description = "The action has completed or started."),
+    )
 )]
 pub(super) async fn act(
     call: Call,
     Path(id): Path<String>,
     Body(body): Body<Map<String, Value>>,
-) -> Result<NoContent, Fault> {
+) -> Result<Response, Fault> {
     call.since(SINCE)?;
     let (name, content) = single(body)?;
-    match name.as_str() {
+    let accepted = match name.as_str() {
         "delete" => delete(&call, &id, read(content)?).await,
         "reset_status" => {
             call.since(20)?;
             reset_status(&call, &id, read(content)?).await
         }
-        "enable_replication" | "disable_replication" | "failover_replication" | "list_replication_targets" => {
-            call.since(38)?;
-            call.caller.must_be_member(&format!("group:{name}"))?;
-            Err(call.read(|state| group::no_replication(state, &call.caller, &id)).await?)
-        }
+        "enable_replication" => replication::enable(&call, &id, content).await,
+        "disable_replication" => replication::disable(&call, &id, content).await,
+        "failover_replication" => replication::fail_over(&call, &id, content).await,
+        "list_replication_targets" => return replication::targets(&call, &id, content).await,
         _ => Err(no_such_action(&name)),
-    }
+    };
+    Ok(accepted?.into_response())
 }
 
 #[derive(Debug, Deserialize)]

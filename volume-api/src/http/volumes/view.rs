@@ -3,7 +3,7 @@
 use crate::core::attachment::{AttachStatus, Attachment};
 use crate::core::time::{as_text, as_text_or_null};
 use crate::core::volume_type::VolumeType;
-use crate::core::{Microversion, State, Time, Volume};
+use crate::core::{Microversion, State, Time, Volume, replication};
 use crate::http::{Call, Link};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -83,6 +83,7 @@ pub(in crate::http) struct VolumeView<'a> {
     /// Present if the data is encrypted. Available since microversion 3.64.
     #[serde(skip_serializing_if = "Option::is_none")]
     encryption_key_id: Option<&'a str>,
+    /// Null unless the volume or its type is replicated.
     replication_status: Option<&'a str>,
     consistencygroup_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -144,7 +145,7 @@ impl<'a> VolumeView<'a> {
             bootable: if volume.is_bootable { "true" } else { "false" },
             encrypted: volume.encryption_key_id.is_some(),
             encryption_key_id: volume.encryption_key_id.as_deref().filter(|_| call.version >= Microversion(64)),
-            replication_status: None,
+            replication_status: replication::status_of_volume(state, volume).map(replication::Status::word),
             consistencygroup_id: None,
             group_id: (call.version >= Microversion(13)).then_some(volume.group_id.as_deref()),
             multiattach: volume.is_multiattach,

@@ -1,20 +1,34 @@
-//! Volumes that were deleted while a copy of them was being made.
+//! Volumes that were deleted while they were being copied or mirrored.
 
-use crate::core::Volume;
 use crate::core::backup::Release;
 use crate::core::task::Task;
 use crate::core::volume::{self, InCluster, Status, is_copied};
+use crate::core::{Volume, replication};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
 use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(20);
 
+/// Ends a volume's mirror, so that the peer deletes its replica. If that is refused, so is the deletion that follows.
+pub(super) async fn end_mirror(held: &Held, id: &str) -> Result<(), StepError> {
+    held.service.refresh_mirrors().await.map_err(|fault| StepError::Again(fault.message))?;
+    if held
+        .service
+        .look(|state| state.get::<Volume>(id).is_some_and(|volume| replication::is_replicated(state, volume)))
+        && let Err(error) = held.change(|draft| replication::end_for_deletion(draft, id)).await?
+    {
+        tracing::warn!(volume = id, %error, "cannot end the mirror of a volume that is being deleted");
+    }
+    Ok(())
+}
+
 pub(super) async fn remove(held: &Held, id: &str, cascade: bool) -> Result<(), StepError> {
     let copied = || held.service.read(|state| is_copied(state, id));
     while copied().await.map_err(|fault| StepError::Again(fault.message))? {
         tokio::time::sleep(POLL).await;
     }
+    end_mirror(held, id).await?;
     // Where that fails, so does the deletion, and tells why.
     let _ = held.service.release_snapshots(id, Release::All).await;
     let mut there = InCluster::Yes;

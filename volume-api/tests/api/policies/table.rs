@@ -134,6 +134,7 @@ pub const ROUTES: &[Route] = &[
     ("PUT", "/os-services/freeze", 0, 200, Admin),
     ("PUT", "/os-services/thaw", 0, 200, Admin),
     ("PUT", "/os-services/failover_host", 0, 202, Admin),
+    ("PUT", "/os-services/failover", 26, 202, Admin),
     ("PUT", "/os-hosts", 0, 200, Admin),
     ("GET", "/os-hosts", 0, 200, Overseer),
     ("PUT", "/os-hosts/{}", 0, 200, Admin),
