@@ -2,6 +2,7 @@
 //! what recovery costs. Each drill ends like any seed, with all its checks.
 
 mod coded;
+mod idle;
 mod monitoring;
 mod operations;
 mod replica_reads;

@@ -132,7 +132,9 @@ impl World {
             NodeAction::Send { to, bytes } => self.send_raft(id, to, bytes),
             NodeAction::Reply { id: number, mut result } => {
                 let mds = self.mds.get_mut(&id).expect("it has just acted");
-                let Some((to, life, call)) = mds.waiting.remove(&number) else { return };
+                let Some((to, life, call)) = mds.waiting.remove(&number) else {
+                    return self.noted.unclaimed_replies.extend(result.map(|reply| (number, reply)));
+                };
                 if self.plant == Some(Plant::UnfencedMove) {
                     let open = self.process(to).and_then(|process| process.calls.get(&call));
                     let is_move = open.is_some_and(|c| matches!(c.request, ControlRequest::MoveAttachment { .. }));

@@ -1,12 +1,14 @@
 //! What an observer who sees everything checks beside the history: rules of single answers, and equal members when quiet.
 
 use super::World;
+use crate::clock::Instant;
 use crate::run::Reason;
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{ReadKind, ReadOutcome, StoreEvent, Token};
 use ashlar_osd_core::store::fsck::{FsckReport, fsck};
 use ashlar_osd_core::{Action, Honest};
 use ashlar_sim_disk::SimDisk;
+use ashlar_types::control::ControlReply;
 use ashlar_types::history::DiskEvidence;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, LayerId, OpId, OsdId, PgId, Version};
@@ -17,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub struct Noted {
     /// Requests on their way through OSDs: on which connection, for what.
-    requests: BTreeMap<(u64, OpId), (PgId, IoKind)>,
+    requests: BTreeMap<(u64, OpId), (PgId, IoKind, LayerId)>,
     /// Which version an operation was given last.
     versions: BTreeMap<OpId, (ChunkId, Version)>,
     /// The other way round.
@@ -26,12 +28,16 @@ pub struct Noted {
     copies: BTreeMap<(ChunkId, Version), BTreeSet<OsdId>>,
     /// Up to which version of a chunk a member said to have everything.
     reached: BTreeMap<(ChunkId, OsdId), Version>,
+    /// When an OSD first acknowledged a write or discard in each layer.
+    pub(super) first_changes: BTreeMap<LayerId, Instant>,
+    /// The metadata service's replies to the requests that a drill has injected.
+    pub(super) unclaimed_replies: Vec<(u64, ControlReply)>,
 }
 
 impl World {
     pub(super) fn note_request(&mut self, conn: u64, message: &Message) {
         if let Message::IoRequest(request) | Message::OverRequest(OverRequest { request, .. }) = message {
-            self.noted.requests.insert((conn, request.op), (request.pg, request.kind));
+            self.noted.requests.insert((conn, request.op), (request.pg, request.kind, request.chunk.layer));
         }
     }
 
@@ -83,9 +89,13 @@ impl World {
     pub(super) fn check_reply(&mut self, osd: OsdId, conn: u64, message: &Message) {
         self.note_durable(osd, message);
         let Message::IoReply(reply) = message else { return };
-        let Some((pg, kind)) = self.noted.requests.remove(&(conn, reply.op)) else { return };
+        let Some((pg, kind, layer)) = self.noted.requests.remove(&(conn, reply.op)) else { return };
         if reply.status != IoStatus::Ok || !kind.is_write() {
             return;
+        }
+        // A discard of blocks that were never written gets no version, and changes nothing.
+        if kind != IoKind::Zero || self.noted.versions.contains_key(&reply.op) {
+            self.noted.first_changes.entry(layer).or_insert(self.now);
         }
         let Some(config) = self.configs.get(&(pg, reply.epoch)) else { return };
         // A repeated request may be answered in a smaller configuration than the one that did it.

@@ -106,6 +106,10 @@ impl MetadataNode {
                 let result = self.on_daemon_report(now, *report);
                 return self.reply(id, result, actions);
             }
+            ControlRequest::IdleReport(report) => {
+                let probe = Box::new(self.on_idle_report(*report));
+                return self.reply(id, Ok(ControlReply::IdleProbe(probe)), actions);
+            }
             other => other,
         };
         if let Some(result) = self.answer_from_memory(now, &request) {
@@ -384,6 +388,10 @@ impl MetadataNode {
                     Some(Ok(ControlReply::Recovery(status))) => {
                         self.reply(read.id, Ok(ControlReply::Recovery(self.with_estimates(status))), actions);
                     }
+                    Some(Ok(ControlReply::Mirrors(mut list))) => {
+                        self.remove_idle_mirrors(&mut list);
+                        self.reply(read.id, Ok(ControlReply::Mirrors(list)), actions);
+                    }
                     Some(result) => self.reply(read.id, result, actions),
                     None => self.on_confirmed_request(read, actions),
                 }
@@ -413,6 +421,7 @@ impl MetadataNode {
             actions.push(NodeAction::LeaderChanged { leader });
             // N3: nothing that was heard or not heard before counts.
             self.detector = super::Detector::default();
+            self.deferred_merges = super::deferred_merges::DeferredMerges::default();
             self.passes = super::passes::Passes::default();
             self.recovery = super::recovery::Recovery::default();
             self.balance = super::balance::Balance::default();

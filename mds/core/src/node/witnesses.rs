@@ -84,7 +84,13 @@ impl MetadataNode {
     /// R14: a halted leader answers only what helps to find and end the cause.
     pub(super) fn check_not_halted(&self, request: &ControlRequest) -> Result<(), ControlError> {
         use ControlRequest as R;
-        if let R::OpenAttachment { .. } | R::SessionGrant { .. } | R::BaseGrant { .. } | R::JobGrant { .. } = request {
+        if let R::OpenAttachment { .. }
+        | R::SessionGrant { .. }
+        | R::BaseGrant { .. }
+        | R::JobGrant { .. }
+        | R::SnapshotGrant { .. }
+        | R::ChangesGrant { .. } = request
+        {
             // R18: a gateway that is told "not found" by outdated metadata would fail its guests' requests.
             return self.check_current();
         }
