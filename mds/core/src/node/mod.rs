@@ -10,10 +10,12 @@
 mod balance;
 mod bin;
 mod config;
+mod deferred_merges;
 mod detector;
 mod durable;
 mod duties;
 mod group;
+mod idle;
 mod keys;
 mod lost_log;
 mod members;
@@ -149,6 +151,10 @@ pub struct MetadataNode {
     rotation: keys::Rotation,
     passes: passes::Passes,
     duties: duties::Duties,
+    idle: idle::IdleMirrors,
+    deferred_merges: deferred_merges::DeferredMerges,
+    /// The time of the current step.
+    now: Tick,
     recovery: recovery::Recovery,
     balance: balance::Balance,
     group: group::Group,
@@ -197,6 +203,9 @@ impl MetadataNode {
             rotation: keys::Rotation::default(),
             passes: passes::Passes::default(),
             duties: duties::Duties::default(),
+            idle: idle::IdleMirrors::default(),
+            deferred_merges: deferred_merges::DeferredMerges::default(),
+            now: Tick::default(),
             recovery: recovery::Recovery::default(),
             balance: balance::Balance::default(),
             group: group::Group::new(applied),
@@ -219,6 +228,7 @@ impl MetadataNode {
         if self.failed {
             return;
         }
+        self.now = now;
         if self.next_tick.is_none() {
             self.start(now, actions);
         }
@@ -336,6 +346,7 @@ impl MetadataNode {
             commands.extend(self.detector.rebalance(&self.state, &self.config));
             commands.extend(self.silent_shrinks());
             commands.extend(self.balance());
+            commands.extend(self.review_deferred_merges());
             for command in commands {
                 self.propose_own(command);
             }

@@ -7,7 +7,7 @@ use ashlar_types::erasure::Code;
 use ashlar_types::history::{DiskMark, OsdProcess};
 use ashlar_types::layout::{PgMove, PoolSpec};
 use ashlar_types::recovery::Fault;
-use ashlar_types::{BootId, Epoch, JobId, OsdId, PgId, PoolId, Revision, SessionId, VolumeId};
+use ashlar_types::{BootId, Epoch, JobId, LayerId, OsdId, PgId, PoolId, Revision, SessionId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// An entry of the Raft log. Its bytes: [`Command::encode`] in format.rs.
@@ -58,6 +58,8 @@ pub enum Command {
     ClockReached { now: u64 },
     /// Changes of the monitoring data at time `at`. Ignored unless that data still has this version.
     Observed { version: u64, at: u64, observation: Box<Observation> },
+    /// The layers of each mirrored volume that are too large to merge for now.
+    MergesDefer { volumes: Vec<(VolumeId, Vec<LayerId>)> },
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

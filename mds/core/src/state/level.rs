@@ -52,6 +52,7 @@ impl Command {
             | C::MarksRecord { .. }
             | C::OsdStarted { .. }
             | C::ClockReached { .. }
+            | C::MergesDefer { .. }
             | C::Observed { .. } => Level::FIVE,
         }
     }

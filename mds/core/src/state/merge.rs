@@ -119,7 +119,10 @@ impl ClusterState {
         let own = self.merges.pending.values().filter(|merge| merge.volume == volume);
         let mut busy: BTreeSet<LayerId> = own.flat_map(|merge| [merge.from, merge.into]).collect();
         let mut pairs = Vec::new();
-        let may_go = |layer: &&LayerId| !tips.contains(layer) && !self.is_being_filled(volume, **layer);
+        let deferred = self.deferred_layers(volume);
+        let may_go = |layer: &&LayerId| {
+            !tips.contains(layer) && !deferred.contains(layer) && !self.is_being_filled(volume, **layer)
+        };
         for layer in used.iter().rev().filter(may_go) {
             if busy.len() / 2 >= MERGES_PER_VOLUME_MAX {
                 break;
@@ -145,7 +148,7 @@ impl ClusterState {
         let is_tip = self.tips(record).any(|tip| tip == lowest);
         let used = self.layers_in_use(record);
         let children = used.iter().filter(|layer| self.layers[layer].parent == Some(lowest)).count();
-        !is_tip && children == 1 && !self.is_merging(lowest)
+        !is_tip && children == 1 && !self.is_merging(lowest) && !self.deferred_layers(volume).contains(&lowest)
     }
 
     /// A merge that isn't known was done or given up before: the answer to a late or repeated message is the same.
