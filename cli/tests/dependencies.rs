@@ -13,7 +13,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-wire", &["ashlar-types"], &[]),
     ("ashlar-trust", &["ashlar-types"], &[]),
     ("ashlar-wire-control", &["ashlar-trust", "ashlar-types"], &[]),
-    ("ashlar-health", &["ashlar-types", "ashlar-wire-control"], &[]),
+    ("ashlar-health", &["ashlar-schedule-types", "ashlar-types", "ashlar-wire-control"], &[]),
     // Every daemon serves metrics and reports to the metadata service.
     ("ashlar-metrics", &["ashlar-types", "ashlar-wire-control"], &[]),
     // A simulated disk for crash tests drives the store through the same interface as the simulator does.
@@ -39,6 +39,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-host-space",
             "ashlar-mds-core",
             "ashlar-metrics",
+            "ashlar-schedule-types",
             "ashlar-trust",
             "ashlar-types",
             "ashlar-wire-control",
@@ -65,12 +66,21 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         ],
         &["ashlar-mds"],
     ),
+    // Keeps its peers in records. Its tests run metadata nodes in their own process.
+    ("ashlar-mirror-link", &["ashlar-trust", "ashlar-types", "ashlar-wire-control"], &["ashlar-mds"]),
     ("ashlar-images", &["ashlar-client", "ashlar-types"], &[]),
     // Asks the metadata service as any client does; its tests have the service's state machine in their own process.
     (
         "ashlar-volume-api",
-        &["ashlar-client", "ashlar-images", "ashlar-types", "ashlar-wire-control"],
-        &["ashlar-mds-core"],
+        &[
+            "ashlar-backup",
+            "ashlar-client",
+            "ashlar-http-client",
+            "ashlar-images",
+            "ashlar-types",
+            "ashlar-wire-control",
+        ],
+        &["ashlar-mds-core", "ashlar-mirror-core"],
     ),
     // Changes tenants' volumes through the volume API, and reads the gateways' reports of their clients.
     (
@@ -79,8 +89,31 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "ashlar-gateway",
             "ashlar-health",
             "ashlar-metrics",
+            "ashlar-schedule-types",
             "ashlar-types",
             "ashlar-volume-api",
+            "ashlar-wire-control",
+        ],
+        &[],
+    ),
+    ("ashlar-http-client", &[], &[]),
+    // One backup engine serves the volume API, schedules and the command line.
+    (
+        "ashlar-backup",
+        &["ashlar-client", "ashlar-http-client", "ashlar-types", "ashlar-wire-control"],
+        &["ashlar-memory-disk"],
+    ),
+    // Health checks and metadata nodes read schedules, and must not link the client or the backup engine.
+    ("ashlar-schedule-types", &["ashlar-types"], &[]),
+    ("ashlar-schedule-core", &["ashlar-schedule-types", "ashlar-types"], &["ashlar-mds-core"]),
+    (
+        "ashlar-schedule",
+        &[
+            "ashlar-backup",
+            "ashlar-client",
+            "ashlar-schedule-core",
+            "ashlar-schedule-types",
+            "ashlar-types",
             "ashlar-wire-control",
         ],
         &[],
@@ -89,6 +122,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-csi", &["ashlar-types"], &[]),
     ("ashlar-sim-disk", &["ashlar-osd-core", "ashlar-types"], &[]),
     ("ashlar-plants", &["ashlar-osd-core", "ashlar-types"], &[]),
+    ("ashlar-mirror-sim", &["ashlar-mds-core", "ashlar-mirror-core", "ashlar-sim-disk", "ashlar-types"], &[]),
     ("ashlar-memory-disk", &["ashlar-types"], &[]),
     ("ashlar-guest", &[], &[]),
     ("ashlar-hosts", &["ashlar-types"], &[]),

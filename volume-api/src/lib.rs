@@ -9,8 +9,8 @@ pub mod broker;
 pub mod core;
 pub mod glance;
 pub mod http;
-pub mod https;
 pub mod keystone;
 pub mod nova;
-pub mod proxy;
 pub mod service;
+
+pub use ashlar_http_client::{https, proxy};

@@ -15,13 +15,14 @@ mod login;
 mod notifications;
 mod pools;
 mod readings;
+mod replication;
 mod reports;
-mod repository;
 mod snapshots;
 mod tasks;
 mod throttle;
 mod work;
 
+pub use ashlar_backup::{Checked, Repository, RepositoryError, S3Error, S3Options, Wrong};
 pub(crate) use change::Instance;
 pub use change::{ChangeError, Changed};
 pub use cluster::{Cluster, ClusterFuture, NbdProbe, ProbeFuture};
@@ -30,7 +31,6 @@ pub use identity::{Identity, Proof, Wanted, new_id};
 pub use image_cache::delete_cached_image;
 pub use keys::{random_key, random_secret, random_transfer_key};
 pub use notifications::Backlog;
-pub use repository::{Checked, Repository, RepositoryError, S3Error, S3Options, Wrong};
 
 use crate::core::secret::seal::MasterKey;
 use crate::core::task::Pace;
@@ -88,6 +88,9 @@ pub struct Service {
     /// Held while a change is computed and sent: changes of one instance don't compete with each other. Has the number of the last.
     changing: Mutex<u64>,
     tasks_changed: Notify,
+    replication_changed: Notify,
+    /// Held while the mirrors are listed, so that the replies are applied in order.
+    listing_mirrors: Mutex<()>,
     pace: Pace,
     pools: Mutex<pools::Reported>,
 }
@@ -126,6 +129,8 @@ impl Service {
             readings: readings::Readings::default(),
             changing: Mutex::new(0),
             tasks_changed: Notify::new(),
+            replication_changed: Notify::new(),
+            listing_mirrors: Mutex::new(()),
             pace,
             pools: Mutex::new(None),
         })
@@ -174,6 +179,10 @@ impl Service {
     /// An id for a task that tells the compute service, if there is one.
     pub(crate) fn compute_task(&self) -> Option<Uuid> {
         self.nova.is_some().then(Uuid::new_v4)
+    }
+
+    pub(crate) fn pace(&self) -> &Pace {
+        &self.pace
     }
 
     pub fn instance(&self) -> Uuid {

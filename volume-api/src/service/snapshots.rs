@@ -1,10 +1,11 @@
 //! Snapshots that the cluster has for backups alone (core/backup/snapshot_of.rs).
 
 use super::{ChangeError, Service};
-use crate::core::Fault;
 use crate::core::backup::{self, Release};
 use crate::core::volume::InCluster;
-use ashlar_types::control::ControlError;
+use crate::core::{Fault, State, Volume};
+use ashlar_backup::is_base_snapshot;
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 
 impl Service {
     /// Deletes those of a volume that may go. Returns whether there were any.
@@ -25,6 +26,27 @@ impl Service {
                 }
                 Err(error) => return Err(error.into()),
             }
+        }
+        Ok((release == Release::All && self.release_operator_bases(volume_id).await?) || has_released)
+    }
+
+    /// Deletes the snapshots of `ashlar backup create`, which a tenant can neither see nor delete. One that stays is
+    /// reported by the operation that it blocks.
+    async fn release_operator_bases(&self, volume_id: &str) -> Result<bool, Fault> {
+        let name = |state: &State| {
+            state.get::<Volume>(volume_id).filter(|volume| volume.is_placed()).map(|volume| volume.cluster_name.clone())
+        };
+        let Some(volume) = self.read(name).await? else { return Ok(false) };
+        let listed = self.cluster().request(ControlRequest::SnapshotList { volume: Some(volume) }).await;
+        let Ok(ControlReply::Snapshots(snapshots)) = listed else { return Ok(false) };
+        let mut has_released = false;
+        for base in snapshots.into_iter().filter(|snapshot| is_base_snapshot(&snapshot.name)) {
+            let request = ControlRequest::SnapshotDelete { volume: base.volume_name, name: base.name };
+            let deleted = self.change(|draft| {
+                draft.command(request.clone());
+                Ok(())
+            });
+            has_released |= deleted.await.is_ok();
         }
         Ok(has_released)
     }

@@ -516,7 +516,7 @@ async fn is_finished(dies_at: usize, last_arrives: bool) -> bool {
         () = all_done => false,
     };
     let next = Service::with(kept.cloud.cluster.clone(), parts(HASTE));
-    let _next = Cloud::of(next.clone(), kept.cloud.cluster.clone());
+    let successor = Cloud::of(next.clone(), kept.cloud.cluster.clone());
     let context = format!("request {dies_at}, arrives: {last_arrives}");
     let idle = tokio::time::timeout(Duration::from_secs(30), until_idle(&next)).await;
     idle.unwrap_or_else(|_| panic!("a task is left: {context}"));
@@ -532,8 +532,10 @@ async fn is_finished(dies_at: usize, last_arrives: bool) -> bool {
     }
     assert_eq!(kept.snapshots(), 0, "{context}");
     assert!(kept.verify(&volume).await.1.is_empty(), "{context}");
+    // The hasty successor would take a slow deletion from another instance, which would still have its lock file.
     for backup in list("backups").await {
-        kept.delete(&backup).await;
+        successor.expect(202, ADMIN, &format!("DELETE /v3/backups/{backup}"), Value::Null).await;
+        successor.until_gone("backups", &backup).await;
     }
     assert_eq!(kept.files(), 0, "{context}");
     has_died

@@ -1,12 +1,10 @@
 //! Backups: what a volume or a snapshot held, outside of the cluster. Each is whole; an incremental one only says from which it was made, since pieces that
-//! two have in common are kept once anyway (manifest.rs).
+//! two have in common are kept once anyway (`ashlar_backup::manifest`).
 //! B1: what a backup needs is deleted only by the task that deletes the last one which needs it; tasks that make or delete backups of one volume take turns.
 //! B2: a snapshot that the cluster has for a backup alone is known here for as long as it is there: both change in one entry of the cluster's log.
 
-pub mod changes;
 mod describe;
 mod encryption;
-pub mod manifest;
 pub mod record;
 mod snapshot_of;
 

@@ -1,10 +1,10 @@
 //! Records of backups: what another cluster, or this one after a loss, has to know to find the data where they were kept. Clients export and import them;
 //! the repository has one beside the data of each backup.
 
-use super::manifest::Hash;
 use super::{Backup, Status};
 use crate::core::secret::{self, Secret};
 use crate::core::{Document, Draft, Fault, State, quota};
+use ashlar_backup::manifest::Hash;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -13,7 +13,7 @@ const SIZE_MAX: u64 = 1 << 24;
 
 /// Of the form below. Another cluster may be older or newer.
 const VERSION: u32 = 1;
-/// The same with a key.
+/// The same with a key. Version 3 is taken by the records of `ashlar backup create`.
 const VERSION_ENCRYPTED: u32 = 2;
 
 #[derive(Serialize, Deserialize)]
@@ -51,11 +51,7 @@ pub fn write(backup: &Backup, key: Option<&Secret>) -> String {
 }
 
 /// The backup is whole, as far as the record says, and has a root.
-pub fn read(record: &str) -> Result<(Backup, Hash), RecordError> {
-    read_with_key(record).map(|(backup, root, _)| (backup, root))
-}
-
-fn read_with_key(record: &str) -> Result<(Backup, Hash, Option<Secret>), RecordError> {
+fn read_with_key(record: &str) -> Result<(Backup, Option<Secret>), RecordError> {
     let exported: Exported = serde_json::from_str(record)?;
     match exported.version {
         VERSION | VERSION_ENCRYPTED => {}
@@ -73,7 +69,7 @@ fn read_with_key(record: &str) -> Result<(Backup, Hash, Option<Secret>), RecordE
     let is_ours = |id: &str| id.parse::<Uuid>().is_ok_and(|uuid| uuid.to_string() == id);
     let is_named = is_ours(&backup.id) && is_ours(&backup.volume_id);
     match backup.root.as_deref().map(str::parse::<Hash>) {
-        Some(Ok(root)) if is_named => Ok((backup, root, exported.key)),
+        Some(Ok(_)) if is_named => Ok((backup, exported.key)),
         _ => Err(RecordError::Nameless),
     }
 }
@@ -87,7 +83,7 @@ pub fn export(state: &State, backup: &Backup) -> Result<String, Fault> {
 
 /// Belongs to who takes it in.
 pub fn import(draft: &mut Draft<'_>, project_id: &str, user_id: &str, record: &str) -> Result<Backup, Fault> {
-    let (backup, _, key) = read_with_key(record)
+    let (backup, key) = read_with_key(record)
         .map_err(|error| Fault::bad_request(format!("Invalid input: the backup record is not valid: {error}")))?;
     if is_known(draft.state(), &backup.id) {
         return Err(Fault::bad_request(format!("Invalid backup: {} already exists.", backup.id)));

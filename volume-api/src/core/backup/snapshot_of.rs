@@ -16,7 +16,7 @@ pub fn name(backup_id: &str) -> Name {
 /// Whether a snapshot of a volume was taken for a backup of it.
 pub fn is_taken_for(state: &State, volume_id: &str, snapshot: &Name) -> bool {
     let id = snapshot.as_str().strip_prefix("backup-").and_then(|id| state.get::<Backup>(id));
-    id.is_some_and(|backup| backup.volume_id == volume_id)
+    id.is_some_and(|backup| backup.volume_id == volume_id) || ashlar_backup::is_base_snapshot(snapshot)
 }
 
 /// Whether a backup that has just become whole keeps its own snapshot.

@@ -10,13 +10,13 @@ pub(super) use restore::restore;
 
 use super::may_open_later;
 use crate::core::attachment::{self, Attachment};
-use crate::core::backup::manifest::ManifestError;
 use crate::core::backup::{self, Backup, Status};
 use crate::core::task::Task;
 use crate::core::{Draft, Snapshot, State, Volume, snapshot, volume};
 use crate::service::ChangeError;
-use crate::service::repository::RepositoryError;
 use crate::service::tasks::{Held, StepError};
+use ashlar_backup::manifest::ManifestError;
+use ashlar_backup::{RepositoryError, TransferError};
 use ashlar_client::AttachError;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::{BlockError, DiskName};
@@ -25,8 +25,6 @@ use std::time::Duration;
 
 /// How often is looked whether an earlier task of the same volume has ended.
 const TURN_POLL: Duration = Duration::from_millis(200);
-/// Of one read or write.
-const REQUEST_BYTES: usize = 1 << 20;
 
 /// Why a copy can't go on. Each ends the task: what may pass is [`StepError::Again`].
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +57,15 @@ impl From<ManifestError> for CopyError {
     }
 }
 
+impl From<TransferError> for CopyError {
+    fn from(error: TransferError) -> CopyError {
+        match error {
+            TransferError::Repository(error) => error.into(),
+            TransferError::Disk(error) => error.into(),
+        }
+    }
+}
+
 impl CopyError {
     /// For users.
     fn in_short(&self) -> String {
@@ -75,6 +82,7 @@ fn verdict<T>(what: (&str, &'static str), result: Result<T, CopyError>) -> Resul
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(CopyError::Step(error)) => Err(error),
+        Err(error @ CopyError::Repository(RepositoryError::LockLost)) => Err(StepError::Again(error.to_string())),
         Err(CopyError::Attach(error)) if may_open_later(&error) => Err(StepError::Again(error.to_string())),
         Err(error) => {
             tracing::warn!(backup = what.0, reason = %error, "{}", what.1);

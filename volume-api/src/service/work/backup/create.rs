@@ -1,28 +1,20 @@
 //! Makes backups: reads a snapshot of the volume, page by page. Of an incremental one it reads what has changed since an earlier backup, if the cluster
 //! still has what that was read from. A new worker begins from the beginning and finds what is kept already, so it only reads again.
 
-use super::{
-    CopyError, REQUEST_BYTES, ask, find, must_be_held, read, release_source, take_back, verdict, wait_for_turn,
-};
-use crate::core::backup::changes::{Changes, Stack};
-use crate::core::backup::manifest::{
-    Hash, Manifest, PAGE_HASHES, PIECE_BYTES, encode_page, page_len, pages, piece_len,
-};
+use super::{CopyError, ask, find, must_be_held, read, release_source, take_back, verdict, wait_for_turn};
 use crate::core::backup::{self, Backup, Release, Status};
 use crate::core::task::Task;
 use crate::core::volume::{self, InCluster};
 use crate::core::{Draft, Snapshot, Volume};
 use crate::service::ChangeError;
-use crate::service::repository::{Repository, Shelf};
 use crate::service::tasks::{Held, StepError};
 use crate::service::work::snapshot::{is_available, take};
+use ashlar_backup::manifest::Hash;
+use ashlar_backup::{Plan, Upload, Uploaded, Writer};
 use ashlar_client::Disk;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_types::{BlockError, DiskName, Name, SnapshotId};
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use ashlar_types::{DiskName, Name, SnapshotId};
 use std::time::{Duration, Instant};
-use tokio::task::JoinSet;
 
 /// How often is told how far it is.
 const TELL_EVERY: Duration = Duration::from_secs(5);
@@ -94,217 +86,73 @@ async fn copy_out(held: &Held, backup: &Backup) -> Result<Whole, CopyError> {
     if !is_available(held, &volume, &snapshot).await? {
         return Err(CopyError::Gone);
     }
-    let Compared { base, changes, earlier } = compare(held, repository, backup, (&volume, &snapshot)).await?;
-    let disk = disks.open(&DiskName { volume, snapshot: Some(snapshot) }, &gateway(backup)).await?;
-    let copied = Reader { held, backup, repository, disk: &disk, changes, earlier }.read_all().await;
-    disk.detach().await.map_err(|error| StepError::Again(error.to_string()))?;
-    let (root, pieces) = copied?;
-    must_be_held(held).await?;
-    let (status, named) = (Status::Available, Some(root.to_string()));
-    let key = read(held, |state| backup.key(state).cloned()).await?;
-    let whole = Backup { status, root: named, object_count: pieces, ..backup.clone() };
-    repository.put_record(&whole, key.as_ref()).await?;
-    Ok(Whole { root, pieces, base })
+    let name = DiskName { volume, snapshot: Some(snapshot) };
+    let disk = disks.open(&name, &gateway(backup)).await?;
+    let mut writer = repository.writer(&backup.volume_id, &backup.id).await?;
+    let stored = async {
+        let whole = upload(held, backup, &mut writer, &name, &disk).await;
+        disk.detach().await.map_err(|error| StepError::Again(error.to_string()))?;
+        commit(held, backup, &mut writer, whole?).await
+    };
+    let stored = stored.await;
+    writer.end(stored.is_err()).await;
+    stored
 }
 
-/// What is to be read.
-struct Compared {
-    /// Of the snapshot.
-    base: SnapshotId,
-    changes: Changes,
-    /// Since this one. `None`: since there was nothing.
-    earlier: Option<Manifest>,
-}
-
-async fn compare(
+async fn upload(
     held: &Held,
-    repository: &Repository,
     backup: &Backup,
-    (volume, snapshot): (&Name, &Name),
-) -> Result<Compared, CopyError> {
-    let question = ControlRequest::SnapshotList { volume: Some(volume.clone()) };
+    writer: &mut Writer,
+    name: &DiskName,
+    disk: &Disk,
+) -> Result<Whole, CopyError> {
+    let progress = ashlar_backup::Task::default();
+    writer.ready(&progress).await?;
+    let question = ControlRequest::SnapshotList { volume: Some(name.volume.clone()) };
     let ControlReply::Snapshots(snapshots) = ask(held, question).await? else {
         unreachable!("the control client gives each request its own kind of answer")
     };
-    let own = snapshots.iter().find(|found| found.name == *snapshot).ok_or(CopyError::Gone)?;
-    let newer = Stack { size: own.size, layers: &own.layers };
-    let others = match backup.parent_id {
-        Some(_) => read(held, |state| backup::earlier(state, backup)).await?,
-        None => Vec::new(),
-    };
-    for (base, root) in others {
-        let base = snapshots.iter().find(|found| found.id == base);
-        let older = base.map(|base| Stack { size: base.size, layers: &base.layers });
-        let Some(changes) = older.and_then(|older| Changes::between(older, newer)) else { continue };
-        match repository.manifest(&backup.volume_id, root.parse()?).await {
-            Ok(earlier) => return Ok(Compared { base: own.id, changes, earlier: Some(earlier) }),
-            Err(error) if error.is_damage() => {}
-            Err(error) => return Err(error.into()),
+    let own = snapshots.iter().find(|found| Some(&found.name) == name.snapshot.as_ref()).ok_or(CopyError::Gone)?;
+    let mut bases = Vec::new();
+    if backup.parent_id.is_some() {
+        for (base, root) in read(held, |state| backup::earlier(state, backup)).await? {
+            bases.extend(snapshots.iter().find(|found| found.id == base).zip(root.parse().ok()));
         }
     }
-    Ok(Compared { base: own.id, changes: Changes::since_nothing(own.size), earlier: None })
+    let plan = Plan::since(writer, own, &bases).await?;
+    let (mut upload, mut told_at) = (Upload::start(writer, disk, plan, &progress).await?, Instant::now());
+    while let Some(pieces) = upload.step().await? {
+        if told_at.elapsed() > TELL_EVERY {
+            tell(held, &backup.id, pieces).await?;
+            told_at = Instant::now();
+        }
+    }
+    let Uploaded { root, pieces, .. } = upload.finish().await?;
+    Ok(Whole { root, pieces, base: own.id })
 }
 
-struct Reader<'a> {
-    held: &'a Held,
-    backup: &'a Backup,
-    repository: &'a Repository,
-    disk: &'a Disk,
-    changes: Changes,
-    earlier: Option<Manifest>,
+async fn commit(held: &Held, backup: &Backup, writer: &mut Writer, whole: Whole) -> Result<Whole, CopyError> {
+    must_be_held(held).await?;
+    let key = read(held, |state| backup.key(state).cloned()).await?;
+    let (status, root) = (Status::Available, Some(whole.root.to_string()));
+    let complete = Backup { status, root, object_count: whole.pieces, ..backup.clone() };
+    writer.commit(whole.root, &backup::record::write(&complete, key.as_ref())).await?;
+    Ok(whole)
 }
 
-impl Reader<'_> {
-    /// The root, and how many pieces have data.
-    async fn read_all(mut self) -> Result<(Hash, u64), CopyError> {
-        while let Some((offset, len)) = self.changes.unknown() {
-            let extents = self.disk.layers(offset, len, self.changes.with_base()).await?;
-            self.changes.add(&extents);
+/// How far it is. Hears, too, whether somebody has deleted the backup meanwhile.
+async fn tell(held: &Held, id: &str, object_count: u64) -> Result<(), CopyError> {
+    let told = held.change(|draft| {
+        let backup = draft.state().get::<Backup>(id);
+        let backup = backup.filter(|backup| backup.status == Status::Creating);
+        if let Some(backup) = backup {
+            draft.put(&Backup { object_count, ..(**backup).clone() });
         }
-        let mut manifest = Manifest { size: self.disk.size(), pages: Vec::new() };
-        let (mut count, mut told_at) = (0, Instant::now());
-        for at in 0..pages(manifest.size) {
-            let (page, with_data) = self.page(at).await?;
-            manifest.pages.push(page);
-            count += with_data as u64;
-            if told_at.elapsed() > TELL_EVERY {
-                self.tell(count).await?;
-                told_at = Instant::now();
-            }
-        }
-        let content = manifest.encode();
-        let root = Hash::of(&content);
-        self.repository.put(&self.backup.volume_id, Shelf::Manifests, root, content).await?;
-        Ok((root, count))
-    }
-
-    /// How far it is. Hears, too, whether somebody has deleted the backup meanwhile.
-    async fn tell(&self, object_count: u64) -> Result<(), CopyError> {
-        let told = self.held.change(|draft| {
-            let backup = draft.state().get::<Backup>(&self.backup.id);
-            let backup = backup.filter(|backup| backup.status == Status::Creating);
-            if let Some(backup) = backup {
-                draft.put(&Backup { object_count, ..(**backup).clone() });
-            }
-            Ok(backup.is_some())
-        });
-        match told.await?.map_err(|error| StepError::Again(error.to_string()))? {
-            true => Ok(()),
-            false => Err(CopyError::Cancelled),
-        }
-    }
-
-    /// Keeps a page and its pieces. Its hash, and how many of them have data.
-    async fn page(&self, at: usize) -> Result<(Hash, usize), CopyError> {
-        let known = self.known(at).await?;
-        let is_same = !known.contains(&None);
-        let pieces: Vec<Hash> =
-            if is_same { known.into_iter().flatten().collect() } else { self.read(at, known).await? };
-        let with_data = pieces.iter().filter(|piece| **piece != Hash::ZEROES).count();
-        if with_data == 0 {
-            return Ok((Hash::ZEROES, 0));
-        }
-        let content = encode_page(&pieces);
-        let hash = Hash::of(&content);
-        let before = self.earlier.as_ref().and_then(|earlier| earlier.pages.get(at));
-        if !is_same || before != Some(&hash) {
-            self.repository.put(&self.backup.volume_id, Shelf::Page(at), hash, content).await?;
-        }
-        Ok((hash, with_data))
-    }
-
-    /// The pieces of a page, as far as they are what they were. `None`: to be read.
-    async fn known(&self, at: usize) -> Result<Vec<Option<Hash>>, CopyError> {
-        let count = page_len(self.disk.size(), at);
-        let before = match &self.earlier {
-            None => vec![Hash::ZEROES; count],
-            Some(earlier) if at >= earlier.pages.len() => Vec::new(),
-            Some(earlier) => match self.repository.page(&self.backup.volume_id, earlier, at).await {
-                Ok(pieces) => pieces,
-                Err(error) if error.is_damage() => Vec::new(),
-                Err(error) => return Err(error.into()),
-            },
-        };
-        let has_changed = |number: usize| self.changes.has_changed((at * PAGE_HASHES + number) as u64);
-        Ok((0..count).map(|number| before.get(number).copied().filter(|_| !has_changed(number))).collect())
-    }
-
-    async fn read(&self, at: usize, mut known: Vec<Option<Hash>>) -> Result<Vec<Hash>, CopyError> {
-        let there = self.repository.shelf(&self.backup.volume_id, Shelf::Page(at)).await?;
-        let there = Arc::new(Mutex::new(there));
-        let mut reads = JoinSet::new();
-        for (number, known) in known.iter().enumerate() {
-            let number_on_disk = at * PAGE_HASHES + number;
-            let piece = Piece {
-                disk: self.disk.clone(),
-                repository: self.repository.clone(),
-                volume_id: self.backup.volume_id.clone(),
-                page: at,
-                offset: (number_on_disk * PIECE_BYTES) as u64,
-                len: piece_len(self.disk.size(), number_on_disk as u64),
-                there: there.clone(),
-            };
-            // What was lost since the earlier backup is read again, too.
-            if known.is_none_or(|known| known != Hash::ZEROES && !piece.is_there(known)) {
-                reads.spawn(async move { piece.keep().await.map(|hash| (number, hash)) });
-            }
-        }
-        while let Some(read) = reads.join_next().await {
-            let (number, hash) = read.map_err(|_| BlockError::ShuttingDown)??;
-            known[number] = Some(hash);
-        }
-        Ok(known.into_iter().flatten().collect())
-    }
-}
-
-/// A piece of the disk on its way.
-struct Piece {
-    disk: Disk,
-    repository: Repository,
-    volume_id: String,
-    page: usize,
-    /// Bytes, as the next.
-    offset: u64,
-    len: usize,
-    /// What is kept of this page, with its length in bytes.
-    there: Arc<Mutex<BTreeMap<Hash, u64>>>,
-}
-
-impl Piece {
-    fn is_there(&self, hash: Hash) -> bool {
-        let there = self.there.lock().unwrap_or_else(PoisonError::into_inner);
-        there.get(&hash) == Some(&(self.len as u64))
-    }
-
-    async fn keep(self) -> Result<Hash, CopyError> {
-        let _room = self.repository.room().await;
-        let Some(content) = self.read().await? else { return Ok(Hash::ZEROES) };
-        let hash = Hash::of(&content);
-        if !self.is_there(hash) {
-            self.repository.put(&self.volume_id, Shelf::Page(self.page), hash, content).await?;
-            self.there.lock().unwrap_or_else(PoisonError::into_inner).insert(hash, self.len as u64);
-        }
-        Ok(hash)
-    }
-
-    /// `None`: it has nothing but zeroes.
-    async fn read(&self) -> Result<Option<Vec<u8>>, BlockError> {
-        let (mut known, mut has_data) = (0, false);
-        while known < self.len as u64 && !has_data {
-            for extent in self.disk.extents(self.offset + known, self.len as u64 - known).await? {
-                known += extent.len;
-                has_data |= !extent.zero;
-            }
-        }
-        if !has_data {
-            return Ok(None);
-        }
-        let mut content = Vec::with_capacity(self.len);
-        while content.len() < self.len {
-            let len = u32::try_from(REQUEST_BYTES.min(self.len - content.len())).expect("a MiB at most");
-            content.extend_from_slice(&self.disk.read(self.offset + content.len() as u64, len).await?);
-        }
-        Ok(content.iter().any(|byte| *byte != 0).then_some(content))
+        Ok(backup.is_some())
+    });
+    match told.await?.map_err(|error| StepError::Again(error.to_string()))? {
+        true => Ok(()),
+        false => Err(CopyError::Cancelled),
     }
 }
 

@@ -1,10 +1,10 @@
 //! Deletes backups: what the cluster kept for them, then the record in the repository, then what only they have there.
 
 use super::{CopyError, find, must_be_held, read, verdict, wait_for_turn};
-use crate::core::backup::manifest::{Hash, ManifestError};
 use crate::core::backup::{Backup, Release, Status};
 use crate::core::secret::Secret;
 use crate::service::tasks::{Held, StepError};
+use ashlar_backup::manifest::{Hash, ManifestError};
 use std::collections::BTreeMap;
 
 pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
@@ -46,10 +46,20 @@ async fn remove_data(held: &Held, backup: &Backup) -> Result<(), CopyError> {
     });
     let others = others.await??;
     must_be_held(held).await?;
-    if let Some(mut removal) = repository.remove(&backup.volume_id, &backup.id, root, &others).await? {
-        while repository.go_on(&mut removal).await? {
+    let mut removal = repository.remove(&backup.volume_id, &backup.id, root, &others).await?;
+    let steps = async {
+        while removal.step().await? {
             must_be_held(held).await?;
         }
+        Ok::<_, CopyError>(())
+    };
+    let (swept, freed) = (steps.await, removal.end().await);
+    swept?;
+    if freed?.is_deferred {
+        tracing::warn!(
+            volume = backup.volume_id,
+            "keeping the data of a deleted backup, because a damaged or running backup may refer to it"
+        );
     }
     Ok(())
 }

@@ -1,16 +1,11 @@
 //! Writes backups to volumes, each piece after its hash was found right. A new worker writes all of it again.
 
-use super::{
-    CopyError, REQUEST_BYTES, TURN_POLL, find, must_be_held, read, release_restored, take_back, verdict, wait_for_turn,
-};
-use crate::core::backup::manifest::{Hash, Manifest, ManifestError, PAGE_HASHES, PIECE_BYTES, piece_len};
+use super::{CopyError, TURN_POLL, find, must_be_held, read, release_restored, take_back, verdict, wait_for_turn};
 use crate::core::backup::{self, Backup};
 use crate::core::{Draft, State, Volume, volume};
-use crate::service::repository::{Repository, Shelf};
 use crate::service::tasks::{Held, StepError};
-use ashlar_client::Disk;
-use ashlar_types::{BlockError, Name};
-use tokio::task::JoinSet;
+use ashlar_backup::{Target, Task, download};
+use ashlar_types::Name;
 
 pub(in crate::service::work) async fn restore(
     held: &Held,
@@ -89,76 +84,14 @@ async fn copy_in(held: &Held, backup: &Backup, name: &Name, gateway: &str) -> Re
     let manifest = repository.manifest(&backup.volume_id, root).await?;
     held.check_names().await?;
     let disk = disks.open(&name.clone().into(), gateway).await?;
+    let target = Target { disk, is_empty: false };
     let written = match held.check_names().await {
-        Ok(()) => write_all(repository, &backup.volume_id, &manifest, &disk).await,
+        Ok(()) => {
+            download(repository, &backup.volume_id, &manifest, &target, &Task::default()).await.map_err(CopyError::from)
+        }
         Err(error) => Err(error.into()),
     };
-    let detached = disk.detach().await;
+    let detached = target.disk.detach().await;
     written?;
     detached.map_err(|error| StepError::Again(error.to_string()).into())
-}
-
-async fn write_all(
-    repository: &Repository,
-    volume_id: &str,
-    manifest: &Manifest,
-    disk: &Disk,
-) -> Result<(), CopyError> {
-    for at in 0..manifest.pages.len() {
-        let mut number = at * PAGE_HASHES;
-        let mut writes = JoinSet::new();
-        // Neighbouring zeroes are one piece here.
-        for run in repository.page(volume_id, manifest, at).await?.chunk_by(|a, b| [*a, *b] == [Hash::ZEROES; 2]) {
-            let pieces = number..number + run.len();
-            let piece = Piece {
-                repository: repository.clone(),
-                volume_id: volume_id.to_owned(),
-                page: at,
-                hash: run[0],
-                disk: disk.clone(),
-                offset: (number * PIECE_BYTES) as u64,
-                len: pieces.clone().map(|number| piece_len(manifest.size, number as u64)).sum(),
-            };
-            writes.spawn(piece.write());
-            number = pieces.end;
-        }
-        while let Some(written) = writes.join_next().await {
-            written.map_err(|_| BlockError::ShuttingDown)??;
-        }
-    }
-    // A larger volume had something else behind it.
-    if disk.size() > manifest.size {
-        disk.zero(manifest.size, disk.size() - manifest.size).await?;
-    }
-    Ok(disk.flush().await?)
-}
-
-/// A piece of the disk on its way.
-struct Piece {
-    repository: Repository,
-    volume_id: String,
-    page: usize,
-    hash: Hash,
-    disk: Disk,
-    /// Bytes, as the next.
-    offset: u64,
-    len: usize,
-}
-
-impl Piece {
-    async fn write(self) -> Result<(), CopyError> {
-        if self.hash == Hash::ZEROES {
-            return Ok(self.disk.zero(self.offset, self.len as u64).await?);
-        }
-        let _room = self.repository.room().await;
-        let content = self.repository.get(&self.volume_id, Shelf::Page(self.page), self.hash).await?;
-        if content.len() != self.len {
-            return Err(ManifestError::Page(self.hash).into());
-        }
-        for begin in (0..self.len).step_by(REQUEST_BYTES) {
-            let end = self.len.min(begin + REQUEST_BYTES);
-            self.disk.write(self.offset + begin as u64, content.slice(begin..end)).await?;
-        }
-        Ok(())
-    }
 }

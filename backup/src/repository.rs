@@ -3,17 +3,21 @@
 //! kept once, and which of it still is needed can be told page by page, however large a disk is.
 //! P1: what is written names only what is there; what is deleted is named by nothing any more. So a backup with a record is whole.
 
+mod catalog;
+mod lock;
 mod remove;
 mod s3;
 mod verify;
+mod writer;
 
+pub use catalog::{Catalog, Unreadable};
+pub use remove::{Freed, Removal};
 pub use s3::{S3Error, S3Options};
 pub use verify::{Checked, Wrong};
+pub use writer::Writer;
 
-use crate::core::backup::Backup;
-use crate::core::backup::manifest::{Hash, Manifest, ManifestError, PIECE_BYTES, decode_page, page_len};
-use crate::core::backup::record::{self, RecordError};
-use crate::core::secret::Secret;
+use crate::manifest::{Hash, Manifest, ManifestError, PIECE_BYTES, decode_page, page_len};
+use crate::record::RecordError;
 use bytes::Bytes;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -34,6 +38,8 @@ const MANIFEST_BYTES_MAX: usize = 129 << 20;
 pub enum RepositoryError {
     #[error("the backup repository is full")]
     Full,
+    #[error("this process was stalled, and its lock in the backup repository has expired; try again")]
+    LockLost,
     #[error("{path} is missing")]
     Missing { path: String },
     #[error("{path} is damaged: the hash of its content does not match its name")]
@@ -49,7 +55,7 @@ pub enum RepositoryError {
 impl RepositoryError {
     /// What is kept isn't what it was; it isn't that nobody can tell now.
     pub fn is_damage(&self) -> bool {
-        !matches!(self, RepositoryError::Full | RepositoryError::Store(_))
+        !matches!(self, RepositoryError::Full | RepositoryError::LockLost | RepositoryError::Store(_))
     }
 
     /// For users, whom paths and addresses don't concern.
@@ -60,6 +66,7 @@ impl RepositoryError {
             RepositoryError::Damaged { .. } | RepositoryError::Record { .. } | RepositoryError::Manifest(_) => {
                 "some of the backup's data is damaged"
             }
+            RepositoryError::LockLost => "the lock in the backup repository has expired",
             RepositoryError::Store(_) => "the backup repository returned an error",
         }
     }
@@ -109,18 +116,26 @@ pub struct Repository {
     /// Of a repository in files.
     folder: Option<PathBuf>,
     room: Arc<Semaphore>,
+    /// Derived from the location, so that each repository keeps its own base snapshots.
+    pub(crate) tag: u32,
 }
 
 impl Repository {
     /// `path`: a folder that is there. What it has answered for is on stable storage.
     pub fn folder(path: &std::path::Path) -> Result<Repository, RepositoryError> {
         let store = LocalFileSystem::new_with_prefix(path)?.with_fsync(true).with_automatic_cleanup(true);
-        Ok(Repository { folder: Some(path.to_owned()), ..Repository::over(Arc::new(store)) })
+        Ok(Repository { folder: Some(path.to_owned()), ..Repository::over(&store.to_string(), Arc::new(store)) })
     }
 
     /// Anything that keeps objects by their paths.
-    pub fn over(store: Arc<dyn ObjectStore>) -> Repository {
-        Repository { store, folder: None, room: Arc::new(Semaphore::new(PIECES_MAX)) }
+    fn over(location: &str, store: Arc<dyn ObjectStore>) -> Repository {
+        let tag = Hash::of(location.as_bytes()).short() as u32;
+        Repository { store, tag, folder: None, room: Arc::new(Semaphore::new(PIECES_MAX)) }
+    }
+
+    /// The path of a repository that is not in a bucket.
+    pub fn directory(&self) -> Option<&std::path::Path> {
+        self.folder.as_deref()
     }
 
     /// For one piece, as long as it is held.
@@ -133,7 +148,7 @@ impl Repository {
     }
 
     /// `hash`: of the content.
-    pub async fn put(
+    pub(crate) async fn put(
         &self,
         volume_id: &str,
         shelf: Shelf,
@@ -183,46 +198,24 @@ impl Repository {
             hash => Ok(decode_page(hash, &self.get(volume_id, Shelf::Page(at), hash).await?, count)?),
         }
     }
+
+    /// Reads a piece of page `at`, and checks its hash and length.
+    pub(crate) async fn piece(
+        &self,
+        volume_id: &str,
+        at: usize,
+        hash: Hash,
+        len: usize,
+    ) -> Result<Bytes, RepositoryError> {
+        let content = self.get(volume_id, Shelf::Page(at), hash).await?;
+        if content.len() == len { Ok(content) } else { Err(ManifestError::Page(hash).into()) }
+    }
 }
 
-/// Records: a line with the hash of the rest, and the record as clients export it.
-impl Repository {
-    fn records(volume_id: &str) -> Path {
-        Path::from_iter([volume_id, "backups"])
-    }
-
-    /// The last thing that is written of a backup (P1). `key`: of an encrypted one.
-    pub async fn put_record(&self, backup: &Backup, key: Option<&Secret>) -> Result<(), RepositoryError> {
-        let record = record::write(backup, key);
-        let content = format!("{}\n{record}\n", Hash::of(record.as_bytes()));
-        let path = Repository::records(&backup.volume_id).join(backup.id.as_str());
-        self.store.put(&path, PutPayload::from(content.into_bytes())).await?;
-        Ok(())
-    }
-
-    /// With the root.
-    pub async fn record(&self, volume_id: &str, backup_id: &str) -> Result<(Backup, Hash), RepositoryError> {
-        let path = Repository::records(volume_id).join(backup_id);
-        let content = self.read(&path, PIECE_BYTES).await?;
-        let text = std::str::from_utf8(&content).ok().and_then(|text| text.trim_end().split_once('\n'));
-        match text {
-            Some((hash, record)) if hash.parse() == Ok(Hash::of(record.as_bytes())) => {
-                record::read(record).map_err(|source| RepositoryError::Record { path: path.to_string(), source })
-            }
-            _ => Err(RepositoryError::Damaged { path: path.to_string() }),
-        }
-    }
-
-    /// The ids of a volume's backups that have a record.
-    pub async fn backups(&self, volume_id: &str) -> Result<Vec<String>, RepositoryError> {
-        let found = self.store.list_with_delimiter(Some(&Repository::records(volume_id))).await?;
-        Ok(found.objects.iter().filter_map(|object| object.location.filename().map(str::to_owned)).collect())
-    }
-
-    /// The ids of those of which anything is kept.
-    pub async fn volumes(&self) -> Result<Vec<String>, RepositoryError> {
-        let found = self.store.list_with_delimiter(None).await?;
-        let ids = found.common_prefixes.iter().filter_map(|path| path.filename().map(str::to_owned));
-        Ok(ids.filter(|id| id.parse::<uuid::Uuid>().is_ok()).collect())
+/// Turns missing or damaged data into `None`, and passes on the errors that say nothing about the data.
+pub(crate) fn unless_damaged<T>(found: Result<T, RepositoryError>) -> Result<Option<T>, RepositoryError> {
+    match found {
+        Err(error) if error.is_damage() => Ok(None),
+        found => found.map(Some),
     }
 }

@@ -5,6 +5,7 @@
 //! 32 bytes each; a piece of zeroes has the hash of nothing but zeroes and is not kept. The **manifest** has, little-endian: magic `ASHLBKP1`, the
 //! disk's size in bytes (u64), and the hashes of its pages; a page without any data is left out in the same way.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
@@ -14,7 +15,8 @@ const MAGIC: &[u8; 8] = b"ASHLBKP1";
 const HEADER_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct Hash([u8; HASH_BYTES]);
 
 impl Hash {
@@ -24,11 +26,29 @@ impl Hash {
     pub fn of(content: &[u8]) -> Hash {
         Hash(*blake3::hash(content).as_bytes())
     }
+
+    /// The first 128 bits, for ids that are derived from names.
+    pub(crate) fn short(self) -> u128 {
+        u128::from_be_bytes(std::array::from_fn(|at| self.0[at]))
+    }
 }
 
 impl fmt::Display for Hash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+impl From<Hash> for String {
+    fn from(hash: Hash) -> String {
+        hash.to_string()
+    }
+}
+
+impl TryFrom<String> for Hash {
+    type Error = ManifestError;
+    fn try_from(text: String) -> Result<Hash, ManifestError> {
+        text.parse()
     }
 }
 

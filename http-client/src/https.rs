@@ -63,7 +63,7 @@ pub(crate) fn connector_builder(tls: ClientConfig) -> HttpsConnectorBuilder<Want
 }
 
 /// Without `roots` it trusts the machine's authorities, and fails if the machine has none.
-pub(crate) fn tls_config(roots: Option<RootCertStore>) -> io::Result<ClientConfig> {
+pub fn tls_config(roots: Option<RootCertStore>) -> io::Result<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions();
     let builder = builder.map_err(io::Error::other)?;
     let builder = match roots {

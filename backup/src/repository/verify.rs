@@ -1,8 +1,8 @@
 //! Reads all that backups consist of, without a cluster, and says what is missing or damaged. What several of them need is read once.
 
-use super::{Repository, RepositoryError, Shelf};
-use crate::core::backup::Backup;
-use crate::core::backup::manifest::{Hash, Manifest, ManifestError, PAGE_HASHES, PIECE_BYTES, piece_len};
+use super::{Repository, RepositoryError};
+use crate::BackupInfo;
+use crate::manifest::{Hash, Manifest, PAGE_HASHES, PIECE_BYTES, piece_len};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::JoinSet;
 
@@ -24,17 +24,17 @@ pub enum Checked {
 }
 
 /// A backup and what it says of itself.
-type Opened<'a> = (&'a Backup, Manifest);
+type Opened<'a> = (&'a BackupInfo, Manifest);
 
 impl Repository {
-    /// Of the backups of one volume, each with its root.
-    pub async fn verify(&self, volume_id: &str, backups: &[(Backup, Hash)], mut tell: impl FnMut(Checked)) {
+    /// Of the backups of one volume.
+    pub async fn verify(&self, volume_id: &str, backups: &[BackupInfo], mut tell: impl FnMut(Checked)) {
         let mut opened: Vec<Opened<'_>> = Vec::with_capacity(backups.len());
-        for (backup, root) in backups {
-            match self.manifest(volume_id, *root).await {
+        for backup in backups {
+            match self.manifest(volume_id, backup.root).await {
                 Ok(manifest) => opened.push((backup, manifest)),
                 Err(reason) => {
-                    tell(Checked::Wrong(Wrong { reason, backups: vec![backup.id.clone()], offset: None }));
+                    tell(Checked::Wrong(Wrong { reason, backups: vec![backup.id.to_string()], offset: None }));
                 }
             }
         }
@@ -55,7 +55,7 @@ impl Repository {
         // By hash and length: where on the disk it is first, and who has it.
         let mut pieces: BTreeMap<(Hash, usize), (u64, Vec<String>)> = BTreeMap::new();
         for sharers in pages.into_values() {
-            let backups: Vec<String> = sharers.iter().map(|(backup, _)| backup.id.clone()).collect();
+            let backups: Vec<String> = sharers.iter().map(|(backup, _)| backup.id.to_string()).collect();
             let manifest = &sharers[0].1;
             match self.page(volume_id, manifest, at).await {
                 Ok(hashes) => {
@@ -74,7 +74,7 @@ impl Repository {
             reads.spawn(async move {
                 let _room = repository.room().await;
                 match repository.piece(&volume_id, at, hash, len).await {
-                    Ok(()) => Checked::Right(len as u64 * backups.len() as u64),
+                    Ok(_) => Checked::Right(len as u64 * backups.len() as u64),
                     Err(reason) => {
                         // One may have it at several places.
                         let backups = BTreeSet::from_iter(backups).into_iter().collect();
@@ -85,15 +85,6 @@ impl Repository {
         }
         while let Some(read) = reads.join_next().await {
             tell(read.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())));
-        }
-    }
-
-    async fn piece(&self, volume_id: &str, at: usize, hash: Hash, len: usize) -> Result<(), RepositoryError> {
-        let content = self.get(volume_id, Shelf::Page(at), hash).await?;
-        match content.len() == len {
-            true => Ok(()),
-            // Its page says something that no disk has.
-            false => Err(ManifestError::Page(hash).into()),
         }
     }
 }

@@ -3,8 +3,8 @@
 mod credentials;
 
 use super::Repository;
-use crate::https;
-use crate::proxy::{Proxies, ProxyConnector};
+use ashlar_http_client::https;
+use ashlar_http_client::proxy::{Proxies, ProxyConnector};
 use credentials::CredentialsFile;
 use http_body_util::{BodyStream, StreamBody};
 use hyper::header::PROXY_AUTHORIZATION;
@@ -88,11 +88,17 @@ impl Repository {
         if let Some(path) = &options.credentials_file {
             builder = builder.with_credentials(Arc::new(CredentialsFile::open(path)?));
         }
+        let keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
+        let endpoint = keys.iter().find_map(|key| builder.get_config_value(key)).unwrap_or_default();
+        let location = format!("{}/{bucket}/{prefix}", endpoint.trim_end_matches('/'));
         let store = builder.build()?;
-        Ok(Repository::over(match prefix {
-            "" => Arc::new(store),
-            prefix => Arc::new(PrefixStore::new(store, prefix)),
-        }))
+        Ok(Repository::over(
+            &location,
+            match prefix {
+                "" => Arc::new(store),
+                prefix => Arc::new(PrefixStore::new(store, prefix)),
+            },
+        ))
     }
 }
 

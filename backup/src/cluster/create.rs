@@ -1,0 +1,210 @@
+//! Creates a backup. It reads without an attachment, so a killed process never blocks the volume.
+
+use super::bases::{candidates, keeps_base};
+use super::source::Source;
+use super::{Backups, if_found};
+use crate::repository::unless_damaged;
+use crate::{BackupError, BackupId, BackupInfo, Plan, SourceSnapshot, Task, Upload, Uploaded, Writer, now};
+use ashlar_client::{Cluster, SnapshotReader};
+use ashlar_types::control::{SnapshotInfo, VolumeInfo};
+use ashlar_types::{DiskName, Name};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CreateRequest {
+    /// Repeating a request with the same id and volume creates no second backup.
+    pub id: BackupId,
+    /// A snapshot, a volume, or a replica, which stands for its newest point.
+    pub source: DiskName,
+    pub schedule: Option<String>,
+    /// The same for the backups of several volumes at one instant.
+    pub group: Option<String>,
+    pub description: Option<String>,
+    /// Reads and stores all data, instead of trusting earlier backups.
+    pub full: bool,
+    /// Creates nothing if the newest backup with the same `schedule` has the same contents.
+    pub skip_unchanged: bool,
+}
+
+impl CreateRequest {
+    pub fn new(id: BackupId, source: DiskName) -> CreateRequest {
+        CreateRequest { id, source, schedule: None, group: None, description: None, full: false, skip_unchanged: false }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Created {
+    New {
+        backup: BackupInfo,
+        read_bytes: u64,
+        stored_bytes: u64,
+    },
+    /// A backup with the requested id was already complete.
+    Existing(BackupInfo),
+    /// This earlier backup has the same contents.
+    Unchanged(BackupInfo),
+}
+
+impl Created {
+    pub fn backup(&self) -> &BackupInfo {
+        let (Created::New { backup, .. } | Created::Existing(backup) | Created::Unchanged(backup)) = self;
+        backup
+    }
+}
+
+struct Creation<'a> {
+    backups: &'a Backups,
+    request: &'a CreateRequest,
+    task: &'a Task,
+    cluster: Cluster,
+    volume: VolumeInfo,
+    directory: String,
+    /// The snapshot that this attempt has requested.
+    own_snapshot: Option<Name>,
+}
+
+impl Backups {
+    pub async fn create(&self, request: &CreateRequest, task: &Task) -> Result<Created, BackupError> {
+        let cluster = self.connect().await?;
+        let volume = self.volume(&request.source.volume).await?;
+        let directory = self.directory(&volume).await?;
+        let mut creation = Creation { backups: self, request, task, cluster, volume, directory, own_snapshot: None };
+        let result = Box::pin(creation.run()).await;
+        if let Err(error) = creation.clean_up(result.as_ref().ok()).await {
+            tracing::warn!(volume = %request.source.volume, %error, "cannot clean up after a backup; the next one will retry");
+        }
+        result
+    }
+}
+
+impl Creation<'_> {
+    async fn run(&mut self) -> Result<Created, BackupError> {
+        if let Some(existing) = self.existing().await? {
+            return Ok(existing);
+        }
+        let (backups, volume) = (self.backups, self.volume.clone());
+        let source = backups.source(&volume, self.request.source.snapshot.as_ref()).await?;
+        if let Source::Snapshot(name) = &source {
+            // A mistyped name should leave nothing in the repository.
+            self.task.unless_cancelled(backups.available_snapshot(&volume.name, name)).await?;
+        }
+        let mut writer = backups.repository.writer(&self.directory, &self.request.id.to_string()).await?;
+        let result = tokio::select! {
+            result = self.write(&mut writer, &source) => result,
+            never = backups.keep_holding(&volume, &source) => match never {},
+        };
+        writer.end(result.is_err()).await;
+        match result {
+            // Another attempt may have finished first, and deleted this one's snapshot.
+            Err(error @ BackupError::SnapshotGone(_)) => self.existing().await?.ok_or(error),
+            result => result,
+        }
+    }
+
+    async fn existing(&self) -> Result<Option<Created>, BackupError> {
+        let record = self.backups.repository.record(&self.directory, &self.request.id.to_string()).await;
+        Ok(unless_damaged(record)?.map(Created::Existing))
+    }
+
+    async fn write(&mut self, writer: &mut Writer, source: &Source) -> Result<Created, BackupError> {
+        let (backups, request, task) = (self.backups, self.request, self.task);
+        task.unless_cancelled(writer.ready(task)).await?;
+        let name = match source {
+            Source::Snapshot(name) => name.clone(),
+            Source::Point(point) => point.snapshot(),
+            Source::Volume => {
+                // Otherwise a process that is killed every time would pile up snapshots.
+                backups.prune_snapshots_of(&self.volume).await?;
+                let name = backups.base_name(writer.token());
+                self.own_snapshot = Some(name.clone());
+                backups.take_snapshot(&self.volume.name, &name, task).await?;
+                name
+            }
+        };
+        let snapshot = task.unless_cancelled(backups.available_snapshot(&self.volume.name, &name)).await?;
+        let earlier = backups.repository.intact(&self.directory).await?;
+        let uploaded = task.unless_cancelled(self.upload(writer, &snapshot, &earlier)).await?;
+        if let Some(existing) = self.existing().await? {
+            return Ok(existing);
+        }
+        // Only a record makes a snapshot a base. Without one, every later run would read all data again.
+        if request.skip_unchanged && (uploaded.is_incremental || !self.keeps_snapshot()) {
+            // Read again, because a backup may have been deleted during the upload.
+            let current = backups.repository.intact(&self.directory).await?;
+            let newest = current.into_iter().rfind(|backup| backup.schedule == request.schedule);
+            if let Some(same) = newest.filter(|backup| backup.root == uploaded.root) {
+                return Ok(Created::Unchanged(same));
+            }
+        }
+        let backup = self.describe(snapshot, &uploaded).await?;
+        writer.commit(backup.root, &backup.encode()).await?;
+        Ok(Created::New { backup, read_bytes: uploaded.read_bytes, stored_bytes: uploaded.stored_bytes })
+    }
+
+    fn keeps_snapshot(&self) -> bool {
+        self.own_snapshot.is_some() && keeps_base(&self.volume)
+    }
+
+    async fn upload(
+        &self,
+        writer: &Writer,
+        snapshot: &SnapshotInfo,
+        earlier: &[BackupInfo],
+    ) -> Result<Uploaded, BackupError> {
+        let name = DiskName { volume: self.volume.name.clone(), snapshot: Some(snapshot.name.clone()) };
+        // Merges change the stacks, so those that are compared must come from one reply.
+        let snapshots = self.backups.snapshots(&name.volume).await?;
+        let Some(snapshot) = snapshots.iter().find(|listed| listed.id == snapshot.id) else {
+            return Err(BackupError::SnapshotGone(name));
+        };
+        let plan = match self.request.full {
+            true => Plan::full(snapshot.size, true),
+            false => Plan::since(writer, snapshot, &candidates(&snapshots, earlier)).await?,
+        };
+        let reader = SnapshotReader::open(&self.cluster, &name).await.map_err(Box::new)?;
+        if reader.state().id.snapshot != Some(snapshot.id) || snapshot.volume != self.volume.id {
+            return Err(BackupError::Refused("it was replaced or migrated as the backup began; try again".to_owned()));
+        }
+        let uploaded = async { Upload::start(writer, reader.disk(), plan, self.task).await?.finish().await }.await;
+        if_found(reader.confirm().await.map_err(Into::into))?.ok_or(BackupError::SnapshotGone(name))?;
+        Ok(uploaded?)
+    }
+
+    async fn describe(&self, snapshot: SnapshotInfo, uploaded: &Uploaded) -> Result<BackupInfo, BackupError> {
+        let (request, volume) = (self.request, &self.volume);
+        Ok(BackupInfo {
+            encryption_key_id: self.backups.encryption_key_id(volume).await?,
+            id: request.id,
+            directory: self.directory.clone(),
+            volume: volume.name.to_string(),
+            size: snapshot.size,
+            root: uploaded.root,
+            pieces: uploaded.pieces,
+            data_at: snapshot.taken_at,
+            created_at: now(),
+            snapshot: Some(SourceSnapshot { id: snapshot.id, name: snapshot.name, is_kept: self.keeps_snapshot() }),
+            pool: Some(volume.pool_name.clone()),
+            labels: volume.properties.labels.clone(),
+            wipe_freed: volume.wipe_freed,
+            schedule: request.schedule.clone(),
+            group: request.group.clone().or(snapshot.group.map(String::from)),
+            description: request.description.clone(),
+            project: volume.owner.as_ref().map(|owner| owner.project.clone()),
+            display_name: volume.owner.as_ref().and_then(|owner| owner.name.clone()),
+        })
+    }
+
+    async fn clean_up(&self, created: Option<&Created>) -> Result<(), BackupError> {
+        let Backups { repository, .. } = self.backups;
+        // This must work even if the repository has failed.
+        if let Some(own) = self.own_snapshot.as_ref().filter(|_| !matches!(created, Some(Created::New { .. }))) {
+            self.backups.delete_snapshot(&self.volume.name, own).await?;
+        }
+        if created.is_some() {
+            self.backups.prune_snapshots_of(&self.volume).await?;
+            if repository.has_garbage(&self.directory).await? {
+                repository.prune(&self.directory).await?.run(self.task).await?;
+            }
+        }
+        Ok(())
+    }
+}

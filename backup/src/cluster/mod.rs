@@ -1,0 +1,121 @@
+//! An operator's backups of a cluster's volumes. The repository is their only catalog, so they outlive the cluster.
+
+/// Sends a request and unwraps its kind of reply. A function could not take the variant as a pattern.
+macro_rules! ask {
+    ($backups:expr, $request:expr, $kind:ident) => {
+        match $backups.request($request).await {
+            Ok(ashlar_types::control::ControlReply::$kind(reply)) => Ok(reply),
+            Ok(_) => Err(BackupError::UnexpectedReply),
+            Err(error) => Err(error),
+        }
+    };
+}
+
+mod bases;
+mod create;
+mod restore;
+mod source;
+
+pub use bases::is_base_snapshot;
+pub use create::{CreateRequest, Created};
+pub use restore::{RestoreRequest, Restored, is_being_restored};
+
+use crate::{BackupError, BackupInfo, Freed, Repository, Task, is_api_directory, record};
+use ashlar_client::Cluster;
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, SnapshotInfo, VolumeInfo};
+use ashlar_types::{ClusterId, Level, Name, Revision, owner};
+use ashlar_wire_control::{ControlClient, ControlClientError};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+#[derive(Clone, Debug)]
+pub struct Backups {
+    control: ControlClient,
+    repository: Repository,
+    cluster_id: Arc<OnceCell<ClusterId>>,
+}
+
+impl Backups {
+    pub fn new(control: ControlClient, repository: Repository) -> Backups {
+        Backups { control, repository, cluster_id: Arc::default() }
+    }
+
+    /// The backups of an existing volume under any of its names, oldest first. It omits damaged records and the volume
+    /// API's backups.
+    pub async fn list(&self, volume: &Name) -> Result<Vec<BackupInfo>, BackupError> {
+        let directory = self.directory(&self.volume(volume).await?).await?;
+        Ok(self.repository.intact(&directory).await?)
+    }
+
+    /// Deletes a backup, the data that only it needs, and its base snapshot. It may be repeated.
+    pub async fn delete(&self, backup: &BackupInfo) -> Result<(), BackupError> {
+        self.repository.delete_backup(&backup.directory, &backup.id.to_string(), &Task::default()).await?;
+        self.release_base(backup).await
+    }
+
+    async fn request(&self, request: ControlRequest) -> Result<ControlReply, BackupError> {
+        // Boxed, because this large future would be part of every other one.
+        Ok(Box::pin(self.control.request(request)).await?)
+    }
+
+    async fn connect(&self) -> Result<Cluster, BackupError> {
+        let level = ask!(self, ControlRequest::LevelStatus, Levels)?.cluster;
+        if level < Level::FIVE {
+            return Err(BackupError::Refused(format!(
+                "this needs cluster level 5, and the cluster is at level {}; see `ashlar upgrade status`",
+                level.0
+            )));
+        }
+        Ok(Cluster::connect(Arc::new(self.control.clone())).await?)
+    }
+
+    async fn directory(&self, volume: &VolumeInfo) -> Result<String, BackupError> {
+        let request = ControlRequest::ViewSince { revision: Revision(0) };
+        let cluster = self.cluster_id.get_or_try_init(|| async { ask!(self, request, View).map(|view| view.cluster) });
+        Ok(record::directory(*cluster.await?, volume.first_id))
+    }
+
+    async fn volume(&self, name: &Name) -> Result<VolumeInfo, BackupError> {
+        ask!(self, ControlRequest::VolumeShow { name: name.clone() }, Volume)
+    }
+
+    async fn snapshots(&self, volume: &Name) -> Result<Vec<SnapshotInfo>, BackupError> {
+        ask!(self, ControlRequest::SnapshotList { volume: Some(volume.clone()) }, Snapshots)
+    }
+
+    /// The id of the key with which hosts encrypt a tenant's volume.
+    async fn encryption_key_id(&self, volume: &VolumeInfo) -> Result<Option<String>, BackupError> {
+        let Some(tenant) = &volume.owner else { return Ok(None) };
+        let request = ControlRequest::RecordsOf { prefix: format!("{}{}", owner::VOLUMES, tenant.id), after: None };
+        Ok(ask!(self, request, Records)?.records.first().and_then(|record| {
+            let fields: serde_json::Value = serde_json::from_slice(&record.value).ok()?;
+            fields["encryption_key_id"].as_str().map(str::to_owned)
+        }))
+    }
+}
+
+impl Repository {
+    /// Deletes an operator's backup, even one with a damaged record. Refuses the volume API's backups.
+    pub async fn delete_backup(&self, directory: &str, id: &str, task: &Task) -> Result<Freed, BackupError> {
+        if is_api_directory(directory) {
+            return Err(BackupError::Refused(format!(
+                "it belongs to the volume API; run `openstack volume backup delete {id}`, after `cinder backup-import` \
+                 if its cluster is lost"
+            )));
+        }
+        let root = self.record(directory, id).await.ok().map(|backup| backup.root);
+        Ok(self.remove(directory, id, root, &BTreeMap::new()).await?.run(task).await?)
+    }
+}
+
+fn refusal<T>(result: &Result<T, BackupError>) -> Option<&ControlError> {
+    match result {
+        Err(BackupError::Control(ControlClientError::Refused(refusal))) => Some(refusal),
+        _ => None,
+    }
+}
+
+fn if_found<T>(result: Result<T, BackupError>) -> Result<Option<T>, BackupError> {
+    if matches!(refusal(&result), Some(ControlError::NotFound { .. })) { Ok(None) } else { result.map(Some) }
+}

@@ -1,0 +1,208 @@
+//! Restores a backup so that partial contents are never usable under the volume's name.
+//!
+//! A new volume is filled under a temporary name. An existing one stays attached to the restore until it is complete.
+//! Both names are unique to the attempt, so an attempt that was taken over cannot finish its successor's work.
+
+use super::{Backups, if_found};
+use crate::manifest::{Hash, Manifest};
+use crate::{BackupError, BackupInfo, Checked, Phase, Target, Task, download, random};
+use ashlar_client::{Cluster, Disk};
+use ashlar_types::control::{AttachMode, ControlRequest, DiskMode, PropertyChange, Provision, VolumeInfo, VolumeState};
+use ashlar_types::{BootId, DiskName, Name};
+
+/// Starts the names of temporary volumes and of the gateways that write them.
+const UNFINISHED: &str = "unfinished-restore-";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreRequest {
+    pub name: Name,
+    /// For a new volume. The default is the backup's pool if the cluster has it, and else the default pool.
+    pub pool: Option<Name>,
+    /// Replaces the contents of the volume if it exists.
+    pub overwrite: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restored {
+    pub volume: VolumeInfo,
+    pub written_bytes: u64,
+}
+
+/// Whether the volume holds a running or interrupted restore.
+pub fn is_being_restored(volume: &VolumeInfo) -> bool {
+    volume.name.as_str().starts_with(UNFINISHED) || restoring_gateway(volume).is_some()
+}
+
+fn restoring_gateway(volume: &VolumeInfo) -> Option<String> {
+    volume.attachments.iter().map(|attachment| &attachment.gateway).find(|name| name.starts_with(UNFINISHED)).cloned()
+}
+
+struct Restore<'a> {
+    backups: &'a Backups,
+    backup: &'a BackupInfo,
+    request: &'a RestoreRequest,
+    task: &'a Task,
+    cluster: Cluster,
+    manifest: Manifest,
+    /// The name of the gateway, and of the temporary volume.
+    attempt: Name,
+}
+
+impl Backups {
+    pub async fn restore(
+        &self,
+        backup: &BackupInfo,
+        request: &RestoreRequest,
+        task: &Task,
+    ) -> Result<Restored, BackupError> {
+        let name = &request.name;
+        let cluster = self.connect().await?;
+        let manifest = self.repository.manifest(&backup.directory, backup.root).await?;
+        let prefix =
+            format!("{UNFINISHED}{:.100}-{:.8}", name.as_str(), Hash::of(name.as_str().as_bytes()).to_string());
+        let attempt = Name::new(&format!("{prefix}{:08x}", random() as u32)).expect("made of a name and digits");
+        let restore = Restore { backups: self, backup, request, task, cluster, manifest, attempt };
+        match if_found(self.volume(name).await)? {
+            Some(volume) if volume.state == VolumeState::Deleting => {
+                Err(BackupError::Refused(format!("volume {name} is still being deleted; try again in a moment")))
+            }
+            Some(volume) if request.overwrite => Box::pin(restore.overwrite(volume)).await,
+            Some(_) => Err(BackupError::Refused(format!(
+                "volume {name} already exists; give another name, or use --overwrite to replace its contents"
+            ))),
+            None => {
+                self.delete_temporary(&prefix).await?;
+                let result = Box::pin(restore.create()).await;
+                if result.is_err()
+                    && let Err(error) = self.delete_temporary(restore.attempt.as_str()).await
+                {
+                    tracing::warn!(%error, "cannot delete the volume of a failed restore; the next attempt will retry");
+                }
+                result
+            }
+        }
+    }
+
+    async fn delete_temporary(&self, prefix: &str) -> Result<(), BackupError> {
+        let mut volumes = ask!(self, ControlRequest::VolumeList, Volumes)?;
+        volumes.retain(|volume| volume.name.as_str().starts_with(prefix));
+        for volume in volumes {
+            if let Some(gateway) = restoring_gateway(&volume) {
+                if_found(self.detach(&volume.name, gateway).await)?;
+            }
+            // A schedule for the whole pool may have taken snapshots of it.
+            if_found(self.request(ControlRequest::VolumeDelete { name: volume.name, with_snapshots: true }).await)?;
+        }
+        Ok(())
+    }
+
+    async fn detach(&self, volume: &Name, gateway: String) -> Result<(), BackupError> {
+        self.request(ControlRequest::Detach { name: volume.clone().into(), gateway: Some(gateway) }).await.map(drop)
+    }
+}
+
+impl Restore<'_> {
+    async fn create(&self) -> Result<Restored, BackupError> {
+        let (backups, backup, name) = (self.backups, self.backup, &self.attempt);
+        let pools = ask!(backups, ControlRequest::PoolList, Pools)?;
+        let original = backup.pool.clone().filter(|name| pools.iter().any(|pool| pool.name == *name));
+        let create = ControlRequest::VolumeCreate {
+            name: name.clone(),
+            size: self.manifest.size,
+            pool: self.request.pool.clone().or(original),
+            provision: Provision::Thin,
+            wipe_freed: backup.wipe_freed,
+        };
+        self.attach(&ask!(backups, create, Volume)?).await?;
+        let written_bytes = self.fill(name, true).await?;
+        // Labels select volumes for schedules, which a copy beside the original should not join.
+        if self.request.name.as_str() == backup.volume && !backup.labels.is_empty() {
+            let changes =
+                backup.labels.clone().into_iter().map(|(key, value)| PropertyChange::SetLabel { key, value }).collect();
+            backups.request(ControlRequest::VolumeUpdate { name: name.clone(), changes }).await?;
+        }
+        let rename = ControlRequest::VolumeRename { name: name.clone(), to: self.request.name.clone() };
+        Ok(Restored { volume: ask!(backups, rename, Volume)?, written_bytes })
+    }
+
+    async fn overwrite(&self, volume: VolumeInfo) -> Result<Restored, BackupError> {
+        self.check(&volume).await?;
+        self.task.unless_cancelled(self.verify()).await?;
+        // Verifying can take hours.
+        let (first_id, volume) = (volume.first_id, self.backups.volume(&volume.name).await?);
+        if volume.first_id != first_id {
+            return Err(BackupError::Refused(format!("another volume has taken the name {}", volume.name)));
+        }
+        self.check(&volume).await?;
+        self.attach(&volume).await?;
+        match self.fill(&volume.name, false).await {
+            Ok(written_bytes) => Ok(Restored { volume, written_bytes }),
+            Err(error) => Err(BackupError::PartlyOverwritten { name: volume.name, source: Box::new(error) }),
+        }
+    }
+
+    async fn check(&self, volume: &VolumeInfo) -> Result<(), BackupError> {
+        let user =
+            volume.attachments.iter().find(|it| it.name.snapshot.is_none() && !it.gateway.starts_with(UNFINISHED));
+        let why = if let Some(user) = user {
+            format!("is attached to {}; detach it first", user.gateway)
+        } else if volume.size < self.manifest.size {
+            format!("is smaller than the backup; extend it to {} bytes first", self.manifest.size)
+        } else if self.request.pool.as_ref().is_some_and(|pool| *pool != volume.pool_name) {
+            format!("is in pool {}, and a restore does not move it", volume.pool_name)
+        } else if volume.disk_mode == DiskMode::IndependentNonpersistent {
+            "is non-persistent and would discard the data; change its disk mode first".to_owned()
+        } else if volume.owner.is_some()
+            && self.backups.encryption_key_id(volume).await? != self.backup.encryption_key_id
+        {
+            "and the backup differ in their encryption keys, so its tenant could not read the data".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(BackupError::Refused(format!("volume {} {why}", volume.name)))
+    }
+
+    /// Reads the whole backup, so that a damaged one does not destroy the volume's current contents.
+    async fn verify(&self) -> Result<(), BackupError> {
+        self.task.begin(Phase::Verifying, self.backup.data_bytes());
+        let mut damage = None;
+        let report = |checked| match checked {
+            Checked::Right(bytes) => self.task.advance(bytes),
+            Checked::Wrong(wrong) => damage = Some(wrong.reason),
+        };
+        self.backups.repository.verify(&self.backup.directory, std::slice::from_ref(self.backup), report).await;
+        damage.map_or(Ok(()), |reason| Err(reason.into()))
+    }
+
+    async fn attach(&self, volume: &VolumeInfo) -> Result<(), BackupError> {
+        let (name, gateway) = (DiskName::from(volume.name.clone()), self.attempt.to_string());
+        let request = match restoring_gateway(volume) {
+            Some(from) => ControlRequest::MoveAttachment { name, from, to: gateway },
+            None => ControlRequest::Attach {
+                name,
+                gateway,
+                mode: AttachMode::Exclusive,
+                read_only: false,
+                policy: Box::default(),
+            },
+        };
+        self.backups.request(request).await.map(drop)
+    }
+
+    /// Detaches the volume only if all data is written.
+    async fn fill(&self, volume: &Name, is_empty: bool) -> Result<u64, BackupError> {
+        let copy = async {
+            let (name, boot) = (volume.clone().into(), BootId(random().max(1)));
+            let disk =
+                Disk::open_attached(&self.cluster, &name, self.attempt.as_str(), boot).await.map_err(Box::new)?;
+            self.task.begin(Phase::Copying, self.backup.data_bytes());
+            let (repository, target) = (&self.backups.repository, Target { disk, is_empty });
+            download(repository, &self.backup.directory, &self.manifest, &target, self.task)
+                .await
+                .map_err(BackupError::from)
+        };
+        let written = self.task.unless_cancelled(copy).await?;
+        self.backups.detach(volume, self.attempt.to_string()).await?;
+        Ok(written)
+    }
+}

@@ -1,0 +1,105 @@
+//! Chooses, takes and holds the snapshot that a backup reads.
+
+use super::{Backups, is_being_restored, refusal};
+use crate::{BackupError, Task, now};
+use ashlar_types::Name;
+use ashlar_types::control::{ControlError, ControlRequest, DiskMode, SnapshotInfo, SnapshotState, VolumeInfo};
+use ashlar_types::mirror::{Mirror, MirrorAction, MirrorQuery, MirrorRole, PointId};
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+const POLL: Duration = Duration::from_millis(50);
+/// No snapshot can be taken while the cluster replaces a failed OSD.
+const RETRY_FOR: Duration = Duration::from_secs(10);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(120);
+const HOLD_SECONDS: u64 = 120;
+
+pub(super) enum Source {
+    /// The backup takes its own snapshot.
+    Volume,
+    Snapshot(Name),
+    Point(PointId),
+}
+
+impl Backups {
+    /// Holds the source if it is a mirror's point.
+    pub(super) async fn source(&self, volume: &VolumeInfo, snapshot: Option<&Name>) -> Result<Source, BackupError> {
+        let refused = |why: &str| Err(BackupError::Refused(why.to_owned()));
+        let started = Instant::now();
+        while let Some(mirror) = self.mirror(volume).await? {
+            let point = match snapshot {
+                Some(name) => mirror.points.iter().find(|point| point.id.snapshot() == *name),
+                None if mirror.role == MirrorRole::Primary => None,
+                None if mirror.points.is_empty() => return refused("it is a replica whose first copy is not complete"),
+                None => mirror.newest(),
+            };
+            let Some(point) = point else { break };
+            let held = self.hold(&mirror, point.id).await;
+            // A newer point may have just replaced it.
+            if !matches!(refusal(&held), Some(ControlError::NotFound { .. })) || started.elapsed() > RETRY_FOR {
+                return held.map(|()| Source::Point(point.id));
+            }
+        }
+        match snapshot {
+            Some(name) => Ok(Source::Snapshot(name.clone())),
+            None if is_being_restored(volume) => refused("it holds an unfinished restore"),
+            None if volume.disk_mode == DiskMode::IndependentNonpersistent => refused(
+                "a non-persistent disk cannot be snapshotted; back up an existing snapshot, or change its disk mode",
+            ),
+            None => Ok(Source::Volume),
+        }
+    }
+
+    async fn mirror(&self, volume: &VolumeInfo) -> Result<Option<Mirror>, BackupError> {
+        let query = MirrorQuery { name: Some(volume.name.clone()), ..MirrorQuery::default() };
+        let list = ask!(self, ControlRequest::MirrorList(Box::new(query)), Mirrors)?;
+        Ok(list.mirrors.into_iter().find(|mirror| mirror.members.iter().any(|member| member.volume == Some(volume.id))))
+    }
+
+    /// A hold is never shortened or released, because other readers share it.
+    async fn hold(&self, mirror: &Mirror, point: PointId) -> Result<(), BackupError> {
+        let (at, until) = (now() * 1000, (now() + HOLD_SECONDS) * 1000);
+        if !mirror.holds.iter().any(|(held, end)| *held == point && *end >= until) {
+            self.request(mirror.change(at, MirrorAction::Hold { point, until }).into()).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn keep_holding(&self, volume: &VolumeInfo, source: &Source) -> Infallible {
+        let Source::Point(point) = source else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(Duration::from_secs(HOLD_SECONDS / 4)).await;
+            if let Err(error) = self.source(volume, Some(&point.snapshot())).await {
+                tracing::warn!(volume = %volume.name, %error, "cannot renew the hold on the point that a backup reads");
+            }
+        }
+    }
+
+    pub(super) async fn take_snapshot(&self, volume: &Name, name: &Name, task: &Task) -> Result<(), BackupError> {
+        let started = Instant::now();
+        loop {
+            let (volume, name) = (volume.clone(), name.clone());
+            let taken =
+                self.request(ControlRequest::SnapshotCreate { volume, name, taken_at: now(), thin: false }).await;
+            match refusal(&taken) {
+                Some(ControlError::Unavailable(_)) if started.elapsed() < RETRY_FOR && !task.is_cancelled() => {}
+                _ => return taken.map(drop),
+            }
+            tokio::time::sleep(POLL * 10).await;
+        }
+    }
+
+    pub(super) async fn available_snapshot(&self, volume: &Name, name: &Name) -> Result<SnapshotInfo, BackupError> {
+        let started = Instant::now();
+        while started.elapsed() < BARRIER_TIMEOUT {
+            let request = ControlRequest::SnapshotShow { volume: volume.clone(), name: name.clone() };
+            let snapshot = ask!(self, request, Snapshot)?;
+            if snapshot.state == SnapshotState::Available {
+                return Ok(snapshot);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        let seconds = BARRIER_TIMEOUT.as_secs();
+        Err(BackupError::Refused(format!("its snapshot is not available after {seconds} s; see `ashlar status`")))
+    }
+}

@@ -1,0 +1,89 @@
+//! Writes a backup to a disk. Each piece is written only after its hash is verified, and zero blocks become holes.
+
+use crate::manifest::{Hash, Manifest, PAGE_HASHES, PIECE_BYTES, piece_len};
+use crate::{BLOCK_BYTES, REQUEST_BYTES, Repository, Task, TransferError, is_zero};
+use ashlar_client::Disk;
+use ashlar_types::BlockError;
+use bytes::Bytes;
+use tokio::task::JoinSet;
+
+/// Requests in flight for each piece. A fragmented piece needs up to 1,024.
+const REQUESTS_MAX: usize = 8;
+
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// At least as large as the backup. The rest is zeroed.
+    pub disk: Disk,
+    /// The disk is new, so holes need no discards.
+    pub is_empty: bool,
+}
+
+/// Returns the bytes of data that were written, once they are durable.
+pub async fn download(
+    repository: &Repository,
+    volume_id: &str,
+    manifest: &Manifest,
+    target: &Target,
+    task: &Task,
+) -> Result<u64, TransferError> {
+    let mut written = 0;
+    for at in 0..manifest.pages.len() {
+        let mut number = at * PAGE_HASHES;
+        let mut writes = JoinSet::<Result<_, TransferError>>::new();
+        // Adjacent zero pieces take one discard.
+        for run in repository.page(volume_id, manifest, at).await?.chunk_by(|a, b| [*a, *b] == [Hash::ZEROES; 2]) {
+            let (hash, offset) = (run[0], (number * PIECE_BYTES) as u64);
+            let len: usize = (number..number + run.len()).map(|number| piece_len(manifest.size, number as u64)).sum();
+            let (repository, volume_id, target) = (repository.clone(), volume_id.to_owned(), target.clone());
+            writes.spawn(async move {
+                if hash == Hash::ZEROES {
+                    target.zero(offset, len as u64).await?;
+                    return Ok((0, 0));
+                }
+                let _room = repository.room().await;
+                let content = repository.piece(&volume_id, at, hash, len).await?;
+                Ok((len as u64, target.write(offset, content).await?))
+            });
+            number += run.len();
+        }
+        while let Some(result) = writes.join_next().await {
+            let (read, data) = result.map_err(|_| BlockError::ShuttingDown)??;
+            task.advance(read);
+            written += data;
+        }
+    }
+    target.zero(manifest.size, target.disk.size().saturating_sub(manifest.size)).await?;
+    target.disk.flush().await?;
+    Ok(written)
+}
+
+impl Target {
+    async fn zero(&self, offset: u64, len: u64) -> Result<(), BlockError> {
+        if self.is_empty || len == 0 { Ok(()) } else { self.disk.zero(offset, len).await }
+    }
+
+    async fn write(&self, mut offset: u64, mut content: Bytes) -> Result<u64, BlockError> {
+        let (mut requests, mut written) = (JoinSet::new(), 0);
+        loop {
+            while !content.is_empty() && requests.len() < REQUESTS_MAX {
+                let (run, is_hole) = split_run(&mut content);
+                let (target, len) = (self.clone(), run.len() as u64);
+                requests.spawn(async move {
+                    if is_hole { target.zero(offset, len).await } else { target.disk.write(offset, run).await }
+                });
+                offset += len;
+                written += if is_hole { 0 } else { len };
+            }
+            let Some(result) = requests.join_next().await else { return Ok(written) };
+            result.map_err(|_| BlockError::ShuttingDown)??;
+        }
+    }
+}
+
+/// Splits off one request's worth of blocks that are all data or all zero, and returns whether they are zero.
+fn split_run(content: &mut Bytes) -> (Bytes, bool) {
+    let blocks = content.chunks(BLOCK_BYTES).take(REQUEST_BYTES / BLOCK_BYTES);
+    let is_hole = blocks.clone().next().is_some_and(is_zero);
+    let len = blocks.take_while(|block| is_zero(block) == is_hole).map(<[u8]>::len).sum();
+    (content.split_to(len), is_hole)
+}

@@ -1,0 +1,44 @@
+//! Backups of volumes in a directory or an S3 bucket (docs/decisions/044-incremental-backups.md).
+//!
+//! [`Repository`], [`Upload`] and [`download`] are the engine. The volume API drives it from its tasks, and
+//! [`Backups`] does so for the command line and for schedules.
+
+mod changes;
+mod cluster;
+mod download;
+mod error;
+pub mod manifest;
+mod record;
+mod repository;
+mod task;
+mod upload;
+
+pub use cluster::{Backups, CreateRequest, Created, RestoreRequest, Restored, is_base_snapshot, is_being_restored};
+pub use download::{Target, download};
+pub use error::{BackupError, TransferError};
+pub use record::{BackupId, BackupInfo, RecordError, SourceSnapshot, is_api_directory};
+pub use repository::{
+    Catalog, Checked, Freed, Removal, Repository, RepositoryError, S3Error, S3Options, Unreadable, Writer, Wrong,
+};
+pub use task::{Phase, Progress, Task};
+pub use upload::{Plan, Upload, Uploaded};
+
+/// The size of one read or write of a volume.
+const REQUEST_BYTES: usize = 1 << 20;
+/// The size of the smallest hole.
+const BLOCK_BYTES: usize = 4096;
+
+fn is_zero(data: &[u8]) -> bool {
+    static ZEROES: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
+    data.chunks(BLOCK_BYTES).all(|block| *block == ZEROES[..block.len()])
+}
+
+/// Seconds since 1970.
+fn now() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
+fn random() -> u64 {
+    let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+    high ^ low
+}

@@ -1,0 +1,216 @@
+//! The record that describes a backup: one line of JSON. Versions 1 and 2 are the volume API's exported records.
+
+use crate::manifest::{Hash, PIECE_BYTES};
+use ashlar_types::control::SnapshotInfo;
+use ashlar_types::{ClusterId, Name, SnapshotId, VolumeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use uuid::Uuid;
+
+const VERSION: u32 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct BackupId(Uuid);
+
+impl BackupId {
+    pub fn random() -> BackupId {
+        BackupId(Uuid::new_v4())
+    }
+
+    /// The same seed always gives the same id.
+    pub fn derived(seed: &str) -> BackupId {
+        BackupId(uuid::Builder::from_custom_bytes(Hash::of(seed.as_bytes()).short().to_be_bytes()).into_uuid())
+    }
+}
+
+impl fmt::Display for BackupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl FromStr for BackupId {
+    type Err = uuid::Error;
+    fn from_str(text: &str) -> Result<BackupId, uuid::Error> {
+        text.parse().map(BackupId)
+    }
+}
+
+/// The field names are the stored format of version 3.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupInfo {
+    pub id: BackupId,
+    /// The volume's directory in the repository.
+    #[serde(skip)]
+    pub directory: String,
+    /// The volume's name at the time of the backup.
+    pub volume: String,
+    /// Bytes. The volume API rounds them up to whole GiB; the manifest has the exact size.
+    pub size: u64,
+    pub root: Hash,
+    /// The number of pieces that hold data.
+    pub pieces: u64,
+    /// When the volume had these contents, in seconds since 1970.
+    pub data_at: u64,
+    pub created_at: u64,
+    pub snapshot: Option<SourceSnapshot>,
+    pub pool: Option<Name>,
+    pub labels: BTreeMap<String, String>,
+    pub wipe_freed: bool,
+    pub schedule: Option<String>,
+    pub group: Option<String>,
+    pub description: Option<String>,
+    pub project: Option<String>,
+    /// The name that a tenant gave the volume.
+    pub display_name: Option<String>,
+    /// Set if the data is encrypted with a key of the volume API.
+    pub encryption_key_id: Option<String>,
+}
+
+/// Identifies the snapshot that was read. Its id alone could be reused by a cluster that was restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceSnapshot {
+    pub id: SnapshotId,
+    pub name: Name,
+    /// Whether the snapshot was meant to stay as the next backup's base.
+    pub is_kept: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum RecordError {
+    #[error(transparent)]
+    Form(#[from] serde_json::Error),
+    #[error("version {0} is not supported")]
+    Version(u32),
+    #[error("it describes another backup, {0}")]
+    Misplaced(BackupId),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Versioned<T> {
+    version: u32,
+    #[serde(flatten)]
+    fields: T,
+}
+
+#[derive(Deserialize)]
+struct ApiRecord {
+    id: BackupId,
+    volume_id: Uuid,
+    project_id: String,
+    name: Option<String>,
+    volume_name: Option<String>,
+    /// GiB.
+    size: u32,
+    root: Hash,
+    #[serde(default)]
+    object_count: u64,
+    encryption_key_id: Option<String>,
+    /// Microseconds.
+    data_at: u64,
+    created_at: u64,
+}
+
+impl From<ApiRecord> for BackupInfo {
+    fn from(record: ApiRecord) -> BackupInfo {
+        BackupInfo {
+            id: record.id,
+            directory: record.volume_id.to_string(),
+            volume: format!("volume-{}", record.volume_id),
+            size: u64::from(record.size) << 30,
+            root: record.root,
+            pieces: record.object_count,
+            data_at: record.data_at / 1_000_000,
+            created_at: record.created_at / 1_000_000,
+            snapshot: None,
+            pool: None,
+            labels: BTreeMap::new(),
+            wipe_freed: false,
+            schedule: None,
+            group: None,
+            description: record.name,
+            project: Some(record.project_id),
+            display_name: record.volume_name,
+            encryption_key_id: record.encryption_key_id,
+        }
+    }
+}
+
+impl BackupInfo {
+    pub(crate) fn encode(&self) -> String {
+        serde_json::to_string(&Versioned { version: VERSION, fields: self }).expect("all keys are strings")
+    }
+
+    pub(crate) fn decode(directory: &str, file: &str, record: &str) -> Result<BackupInfo, RecordError> {
+        let Versioned { version, fields } = serde_json::from_str(record)?;
+        let backup: BackupInfo = match version {
+            1 | 2 => serde_json::from_value::<ApiRecord>(fields)?.into(),
+            VERSION => serde_json::from_value(fields)?,
+            other => return Err(RecordError::Version(other)),
+        };
+        if version == VERSION && backup.id.to_string() != file {
+            return Err(RecordError::Misplaced(backup.id));
+        }
+        Ok(BackupInfo { directory: directory.to_owned(), ..backup })
+    }
+
+    /// The size of the pieces that hold data, including those shared with other backups.
+    pub fn data_bytes(&self) -> u64 {
+        self.pieces.saturating_mul(PIECE_BYTES as u64).min(self.size)
+    }
+
+    /// The id of the cluster that made the backup. The volume API does not record it.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        parse_directory(&self.directory)
+    }
+
+    pub(crate) fn was_read_from(&self, snapshot: &SnapshotInfo) -> bool {
+        self.snapshot.as_ref().is_some_and(|source| source.id == snapshot.id && source.name == snapshot.name)
+            && (self.data_at, self.size) == (snapshot.taken_at, snapshot.size)
+    }
+}
+
+/// Whether the backups in this directory belong to the volume API.
+pub fn is_api_directory(directory: &str) -> bool {
+    directory.parse::<Uuid>().is_ok()
+}
+
+/// It is not a UUID, so older versions ignore it.
+pub(crate) fn directory(cluster: ClusterId, first_id: VolumeId) -> String {
+    format!("{cluster}-{}", first_id.0)
+}
+
+pub(crate) fn parse_directory(name: &str) -> Option<ClusterId> {
+    let (cluster, volume) = name.split_once('-')?;
+    let cluster = ClusterId(u128::from_str_radix(cluster, 16).ok()?);
+    (directory(cluster, VolumeId(volume.parse().ok()?)) == name).then_some(cluster)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: &str = "0a000000-0000-4000-8000-000000000000";
+    const GOLDEN: &str = include_str!("../tests/record-3.json");
+
+    #[test]
+    fn version_3_keeps_its_format() {
+        assert_eq!(BackupInfo::decode("d", ID, GOLDEN).unwrap().encode(), GOLDEN.trim_end());
+    }
+
+    #[test]
+    fn a_newer_or_renamed_record_is_refused() {
+        assert!(matches!(BackupInfo::decode("d", "copy", GOLDEN), Err(RecordError::Misplaced(_))));
+        assert!(matches!(BackupInfo::decode("d", ID, r#"{"version":4}"#), Err(RecordError::Version(4))));
+    }
+
+    #[test]
+    fn foreign_directories_are_not_taken_for_volumes() {
+        let own = directory(ClusterId(7), VolumeId(100));
+        assert_eq!((parse_directory(&own), is_api_directory(&own)), (Some(ClusterId(7)), false));
+        assert_eq!(["2026-12", "lost+found", ID].map(parse_directory), [None; 3]);
+    }
+}

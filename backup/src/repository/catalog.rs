@@ -1,0 +1,112 @@
+//! Finds the backups in a repository. A record's file has two lines: the hash of the record, and the record.
+
+use super::{Repository, RepositoryError};
+use crate::manifest::{Hash, PIECE_BYTES};
+use crate::record::{BackupInfo, is_api_directory, parse_directory};
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
+use tokio::task::JoinSet;
+
+/// Records that are read at a time, because each takes a round trip to a bucket.
+const READS_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub struct Catalog {
+    /// Oldest first.
+    pub backups: Vec<BackupInfo>,
+    pub unreadable: Vec<Unreadable>,
+}
+
+#[derive(Debug)]
+pub struct Unreadable {
+    pub directory: String,
+    /// `None` if the directory cannot be listed.
+    pub id: Option<String>,
+    pub reason: RepositoryError,
+}
+
+impl Repository {
+    pub(super) fn records(volume_id: &str) -> Path {
+        Path::from_iter([volume_id, "backups"])
+    }
+
+    pub(super) async fn put_record(&self, path: &Path, record: &str) -> Result<(), RepositoryError> {
+        self.store.put(path, format!("{}\n{record}\n", Hash::of(record.as_bytes())).into()).await?;
+        Ok(())
+    }
+
+    pub async fn record(&self, volume_id: &str, backup_id: &str) -> Result<BackupInfo, RepositoryError> {
+        let path = Repository::records(volume_id).join(backup_id);
+        let content = self.read(&path, PIECE_BYTES).await?;
+        let text = std::str::from_utf8(&content).ok().and_then(|text| text.trim_end().split_once('\n'));
+        match text {
+            Some((hash, record)) if hash.parse() == Ok(Hash::of(record.as_bytes())) => {
+                BackupInfo::decode(volume_id, backup_id, record)
+                    .map_err(|source| RepositoryError::Record { path: path.to_string(), source })
+            }
+            _ => Err(RepositoryError::Damaged { path: path.to_string() }),
+        }
+    }
+
+    /// The ids of a volume's backups that have a record.
+    pub async fn backups(&self, volume_id: &str) -> Result<Vec<String>, RepositoryError> {
+        let found = self.store.list_with_delimiter(Some(&Repository::records(volume_id))).await?;
+        Ok(found.objects.iter().filter_map(|object| object.location.filename().map(str::to_owned)).collect())
+    }
+
+    /// The directories of all volumes that have any data here.
+    pub async fn volumes(&self) -> Result<Vec<String>, RepositoryError> {
+        let found = self.store.list_with_delimiter(None).await?;
+        let ids = found.common_prefixes.iter().filter_map(|path| path.filename().map(str::to_owned));
+        Ok(ids.filter(|id| is_api_directory(id) || parse_directory(id).is_some()).collect())
+    }
+
+    /// Reads the records whose ids start with `prefix`.
+    pub async fn catalog(&self, prefix: &str) -> Result<Catalog, RepositoryError> {
+        Ok(self.catalog_of(self.volumes().await?, prefix).await)
+    }
+
+    /// One volume's backups, oldest first, without those whose records are damaged.
+    pub(crate) async fn intact(&self, volume_id: &str) -> Result<Vec<BackupInfo>, RepositoryError> {
+        let catalog = self.catalog_of(vec![volume_id.to_owned()], "").await;
+        let failure = catalog.unreadable.into_iter().find(|entry| !entry.reason.is_damage());
+        failure.map_or(Ok(catalog.backups), |entry| Err(entry.reason))
+    }
+
+    async fn catalog_of(&self, directories: Vec<String>, prefix: &str) -> Catalog {
+        let (mut catalog, mut files) = (Catalog::default(), Vec::new());
+        for directory in directories {
+            match self.backups(&directory).await {
+                Ok(ids) => {
+                    files.extend(ids.into_iter().filter(|id| id.starts_with(prefix)).map(|id| (directory.clone(), id)))
+                }
+                Err(reason) => catalog.unreadable.push(Unreadable { directory, id: None, reason }),
+            }
+        }
+        for batch in files.chunks(READS_MAX) {
+            let mut reads = JoinSet::new();
+            for (directory, id) in batch.iter().cloned() {
+                let repository = self.clone();
+                reads.spawn(async move {
+                    repository.record(&directory, &id).await.map_err(|reason| Unreadable {
+                        directory,
+                        id: Some(id),
+                        reason,
+                    })
+                });
+            }
+            for read in reads.join_all().await {
+                match read {
+                    Ok(backup) => catalog.backups.push(backup),
+                    // It was deleted after the listing.
+                    Err(Unreadable { reason: RepositoryError::Missing { .. }, .. }) => {}
+                    Err(entry) => catalog.unreadable.push(entry),
+                }
+            }
+        }
+        let snapshot = |backup: &BackupInfo| backup.snapshot.as_ref().map(|snapshot| snapshot.id);
+        catalog.backups.sort_by_key(|backup| (backup.data_at, snapshot(backup), backup.created_at, backup.id));
+        catalog.unreadable.sort_by_key(|entry| (entry.directory.clone(), entry.id.clone()));
+        catalog
+    }
+}

@@ -1,0 +1,268 @@
+//! Keeps sweeps and writers of one volume's directory apart, also across clusters.
+//!
+//! Each process creates its lock file and then lists the others, so of any two at least one sees the other. The files
+//! are empty, so that backups can be deleted from a full file system. A heartbeat is a separate file, because rewriting
+//! the lock would hide from its holder that it had been broken.
+
+use super::{Repository, RepositoryError};
+use crate::manifest::Hash;
+use crate::{now, random};
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
+use rustix::process::{Pid, test_kill_process};
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+const HEARTBEAT: Duration = Duration::from_secs(30);
+/// Longer than a request to S3 with all its retries.
+const EXPIRY_SECONDS: u64 = 300;
+
+/// Equal for processes that see the same process ids.
+static PID_SPACE: LazyLock<u64> = LazyLock::new(|| {
+    match (std::fs::read_to_string("/proc/sys/kernel/random/boot_id"), std::fs::read_link("/proc/self/ns/pid")) {
+        (Ok(boot), Ok(namespace)) => digest(&format!("{boot}{}", namespace.display())),
+        _ => random(),
+    }
+});
+
+fn digest(text: &str) -> u64 {
+    Hash::of(text.as_bytes()).short() as u64
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Write,
+    Sweep,
+}
+
+impl Kind {
+    fn word(self) -> &'static str {
+        match self {
+            Kind::Write => "write",
+            Kind::Sweep => "sweep",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Holder {
+    kind: Kind,
+    /// A digest of the backup's id.
+    owner: u64,
+    pid_space: u64,
+    pid: u64,
+    token: u64,
+}
+
+impl Holder {
+    fn file(&self, prefix: &str) -> String {
+        let Holder { kind, owner, pid_space, pid, token } = self;
+        format!("{prefix}.{}.{owner:x}.{pid_space:x}.{pid:x}.{token:x}", kind.word())
+    }
+
+    fn parse(text: &str) -> Option<Holder> {
+        let mut parts = text.split('.');
+        let word = parts.next()?;
+        let kind = [Kind::Write, Kind::Sweep].into_iter().find(|kind| kind.word() == word)?;
+        let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
+        Some(Holder { kind, owner: next()?, pid_space: next()?, pid: next()?, token: next()? })
+    }
+
+    fn has_exited(&self) -> bool {
+        let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw);
+        self.pid_space == *PID_SPACE && pid.is_some_and(|pid| test_kill_process(pid) == Err(rustix::io::Errno::SRCH))
+    }
+}
+
+#[derive(Debug, Default)]
+struct Files {
+    has_lock: bool,
+    /// Seconds since 1970, by the repository's clock.
+    touched_at: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Locks {
+    holders: BTreeMap<Holder, Files>,
+    /// Each says that the directory may hold data that no backup needs.
+    pub marks: Vec<Path>,
+}
+
+impl Locks {
+    pub fn has(&self, kind: Kind) -> bool {
+        self.holders.keys().any(|holder| holder.kind == kind)
+    }
+}
+
+impl Repository {
+    async fn locks(&self, volume_id: &str) -> Result<Locks, RepositoryError> {
+        let mut locks = Locks::default();
+        for object in self.store.list_with_delimiter(Some(&Path::from_iter([volume_id]))).await?.objects {
+            let name = object.location.filename().unwrap_or_default();
+            match name.split_once('.') {
+                Some(("garbage", _)) => locks.marks.push(object.location),
+                Some((prefix @ ("lock" | "beat"), rest)) => {
+                    let Some(holder) = Holder::parse(rest).filter(|holder| holder.file(prefix) == name) else {
+                        continue;
+                    };
+                    let files = locks.holders.entry(holder).or_default();
+                    files.has_lock |= prefix == "lock";
+                    files.touched_at = files.touched_at.max(object.last_modified.timestamp().try_into().unwrap_or(0));
+                }
+                _ => {}
+            }
+        }
+        Ok(locks)
+    }
+
+    fn is_stale(&self, holder: &Holder, files: &Files, now: u64) -> bool {
+        // A bucket may still carry out the last deletion of a process that has exited.
+        let ends_with_process = holder.kind == Kind::Write || self.folder.is_some();
+        now > files.touched_at + EXPIRY_SECONDS || (ends_with_process && holder.has_exited())
+    }
+
+    /// The tokens of the running writers. This uses the local clock, so no stored data may depend on it.
+    pub(crate) async fn writers(&self, volume_id: &str) -> Result<Vec<u64>, RepositoryError> {
+        let mut holders = self.locks(volume_id).await?.holders;
+        holders.retain(|holder, files| holder.kind == Kind::Write && !self.is_stale(holder, files, now()));
+        Ok(holders.keys().map(|holder| holder.token).collect())
+    }
+
+    pub(crate) async fn has_garbage(&self, volume_id: &str) -> Result<bool, RepositoryError> {
+        Ok(!self.locks(volume_id).await?.marks.is_empty())
+    }
+
+    async fn is_held(&self, volume_id: &str, holder: &Holder) -> Result<bool, RepositoryError> {
+        Ok(self.locks(volume_id).await?.holders.get(holder).is_some_and(|files| files.has_lock))
+    }
+
+    /// A broken lock gets no heartbeat, or a process that hangs would block the others again.
+    async fn renew(&self, volume_id: &str, holder: &Holder) -> Result<(), RepositoryError> {
+        if self.is_held(volume_id, holder).await? {
+            self.touch(&Path::from_iter([volume_id, &holder.file("beat")])).await?;
+        }
+        Ok(())
+    }
+
+    async fn touch(&self, path: &Path) -> Result<(), RepositoryError> {
+        self.store.put(path, PutPayload::new()).await?;
+        Ok(())
+    }
+}
+
+/// Dropping it stops the heartbeat, so that the lock expires.
+#[derive(Debug)]
+pub(super) struct Lock {
+    pub repository: Repository,
+    pub volume_id: String,
+    holder: Holder,
+    announced_at: u64,
+    heartbeat: JoinSet<()>,
+}
+
+impl Lock {
+    /// Creates the lock file. The caller must then look at [`Lock::others`].
+    pub async fn announce(
+        repository: &Repository,
+        volume_id: &str,
+        kind: Kind,
+        backup_id: &str,
+    ) -> Result<Lock, RepositoryError> {
+        let holder = Holder {
+            kind,
+            owner: digest(backup_id),
+            pid_space: *PID_SPACE,
+            pid: std::process::id().into(),
+            token: random(),
+        };
+        let mut lock = Lock {
+            repository: repository.clone(),
+            volume_id: volume_id.to_owned(),
+            holder,
+            announced_at: now(),
+            heartbeat: JoinSet::new(),
+        };
+        lock.announce_again().await?;
+        let (repository, volume_id) = (repository.clone(), volume_id.to_owned());
+        lock.heartbeat.spawn(async move {
+            loop {
+                tokio::time::sleep(HEARTBEAT).await;
+                if let Err(error) = repository.renew(&volume_id, &holder).await {
+                    tracing::warn!(%error, "cannot renew a lock in the backup repository");
+                }
+            }
+        });
+        Ok(lock)
+    }
+
+    pub async fn announce_again(&self) -> Result<(), RepositoryError> {
+        let path = self.path(&self.holder.file("lock"));
+        match self.repository.touch(&path).await {
+            // Another process may have removed the empty directory while this one was creating it.
+            Err(_) if self.repository.folder.is_some() => self.repository.touch(&path).await,
+            result => result,
+        }
+    }
+
+    pub fn token(&self) -> u64 {
+        self.holder.token
+    }
+
+    fn path(&self, file: &str) -> Path {
+        Path::from_iter([&self.volume_id, file])
+    }
+
+    /// Renews the lock unless it is new, and fails with `LockLost` if it has been broken.
+    pub async fn confirm(&self) -> Result<(), RepositoryError> {
+        if now().abs_diff(self.announced_at) >= HEARTBEAT.as_secs() {
+            self.repository.renew(&self.volume_id, &self.holder).await?;
+        }
+        if self.is_held().await? { Ok(()) } else { Err(RepositoryError::LockLost) }
+    }
+
+    pub async fn is_held(&self) -> Result<bool, RepositoryError> {
+        self.repository.is_held(&self.volume_id, &self.holder).await
+    }
+
+    /// Breaks stale locks, and returns the rest. Ages are measured against this lock's own files, so that the clocks of
+    /// hosts do not matter.
+    pub async fn others(&self) -> Result<Locks, RepositoryError> {
+        loop {
+            let mut locks = self.repository.locks(&self.volume_id).await?;
+            let now = locks.holders.remove(&self.holder).map_or(0, |own| own.touched_at);
+            let stale = locks.holders.iter().find(|(holder, files)| self.repository.is_stale(holder, files, now));
+            let Some((holder, files)) = stale else { return Ok(locks) };
+            // The heartbeat goes only after another listing, which shows whether its holder has just woken up.
+            self.remove(holder, if files.has_lock { &["lock"] } else { &["beat"] }, true).await?;
+        }
+    }
+
+    /// Breaks the locks of earlier attempts to create or delete the same backup.
+    pub async fn break_predecessors(&self, leave_garbage: bool) -> Result<(), RepositoryError> {
+        for holder in self.repository.locks(&self.volume_id).await?.holders.keys() {
+            // Only the volume API makes sure that a single process deletes a backup.
+            let is_replaced = holder.kind == Kind::Write || crate::is_api_directory(&self.volume_id);
+            if *holder != self.holder && holder.owner == self.holder.owner && is_replaced {
+                self.remove(holder, &["lock", "beat"], leave_garbage).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, holder: &Holder, prefixes: &[&str], leaves_garbage: bool) -> Result<(), RepositoryError> {
+        if leaves_garbage
+            && let Err(error) = self.repository.touch(&self.path(&format!("garbage.{:x}", random()))).await
+        {
+            tracing::warn!(%error, "cannot mark unused data in the backup repository");
+        }
+        self.repository.delete(prefixes.iter().map(|prefix| self.path(&holder.file(prefix))).collect()).await
+    }
+
+    pub async fn release(mut self, leaves_garbage: bool) -> Result<(), RepositoryError> {
+        self.heartbeat.shutdown().await;
+        self.remove(&self.holder, &["beat"], leaves_garbage).await?;
+        self.remove(&self.holder, &["lock"], false).await
+    }
+}

@@ -1,0 +1,243 @@
+//! Deleting backups, whole ones and what was begun and never became one: the record first, the manifest last. So whoever goes on after a death finds the
+//! rest, and nobody finds a backup that lacks a part.
+
+use super::lock::{Kind, Lock};
+use super::{Repository, RepositoryError, Shelf, unless_damaged};
+use crate::manifest::{Hash, Manifest};
+use crate::{BackupId, Task};
+use object_store::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use tokio_stream::StreamExt;
+
+/// The lock is confirmed before each batch of so many deletions.
+const BATCH: usize = 256;
+
+/// The result of freeing the data that no backup needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Freed {
+    pub bytes: u64,
+    /// Some data was kept, because a running or damaged backup may need it. A later removal frees it.
+    pub is_deferred: bool,
+}
+
+/// What is left to be deleted of a backup that nobody finds any more.
+#[derive(Debug)]
+pub struct Removal {
+    repository: Repository,
+    volume_id: String,
+    lock: Lock,
+    others: Others,
+    /// Where there may be what none of the others needs. They are swept from the end.
+    shelves: Vec<Shelf>,
+    /// The garbage marks that this removal settles.
+    marks: Vec<Path>,
+    freed: Freed,
+}
+
+impl Removal {
+    async fn plan(&mut self, root: Option<Hash>, known: &BTreeMap<String, Hash>) -> Result<(), RepositoryError> {
+        self.lock.break_predecessors(true).await?;
+        let locks = self.lock.others().await?;
+        let others = match locks.has(Kind::Write) {
+            true => None,
+            false => unless_damaged(self.repository.others(&self.volume_id, known).await)?,
+        };
+        self.marks = locks.marks;
+        let Some(others) = others else {
+            self.freed.is_deferred = true;
+            return Ok(());
+        };
+        // Garbage from earlier work can be on any page.
+        let root = root.filter(|_| self.marks.is_empty() && !others.roots.is_empty());
+        let pages = self.repository.doubtful(&self.volume_id, root, &others.manifests).await?;
+        self.shelves = [Shelf::Manifests].into_iter().chain(pages.into_iter().map(Shelf::Page)).collect();
+        self.others = others;
+        Ok(())
+    }
+
+    /// Sweeps one directory. Returns whether there are more.
+    pub async fn step(&mut self) -> Result<bool, RepositoryError> {
+        let Some(&shelf) = self.shelves.last() else { return Ok(false) };
+        let kept = match shelf {
+            Shelf::Manifests => Some(self.others.roots.clone()),
+            Shelf::Page(at) => {
+                unless_damaged(self.repository.on_page(&self.volume_id, at, &self.others.manifests).await)?
+            }
+        };
+        match kept {
+            Some(kept) => self.sweep(shelf, &kept).await?,
+            None => self.freed.is_deferred = true,
+        }
+        self.shelves.pop();
+        Ok(!self.shelves.is_empty())
+    }
+
+    async fn sweep(&mut self, shelf: Shelf, kept: &BTreeSet<Hash>) -> Result<(), RepositoryError> {
+        let (repository, volume_id) = (&self.repository, &self.volume_id);
+        let mut unused = Vec::from_iter(repository.shelf(volume_id, shelf).await?);
+        unused.retain(|(hash, _)| !kept.contains(hash));
+        for batch in unused.chunks(BATCH) {
+            self.lock.confirm().await?;
+            repository
+                .delete(batch.iter().map(|(hash, _)| Repository::path(volume_id, shelf, *hash)).collect())
+                .await?;
+            self.freed.bytes += batch.iter().map(|(_, bytes)| bytes).sum::<u64>();
+        }
+        if shelf == Shelf::Manifests {
+            repository.delete_unfinished(&Repository::records(volume_id)).await?;
+        }
+        repository.delete_unfinished(&shelf.path(volume_id)).await
+    }
+
+    /// Releases the lock. Call it after an error too: it leaves the remaining steps to the next removal.
+    pub async fn end(mut self) -> Result<Freed, RepositoryError> {
+        self.freed.is_deferred |= !self.shelves.is_empty();
+        if self.shelves.is_empty() {
+            // A replaced worker may have taken its lock only after this removal began.
+            self.lock.break_predecessors(false).await?;
+        }
+        self.lock.release(self.freed.is_deferred).await?;
+        // A deferred removal has just left a newer mark.
+        self.repository.delete(self.marks).await?;
+        Ok(self.freed)
+    }
+
+    /// Runs the steps until they are done or the task is cancelled, and ends the removal.
+    pub async fn run(mut self, task: &Task) -> Result<Freed, RepositoryError> {
+        let mut more = Ok(true);
+        while matches!(more, Ok(true)) && !task.is_cancelled() {
+            more = self.step().await;
+        }
+        more.and(self.end().await)
+    }
+}
+
+/// What the volume's other backups need.
+#[derive(Debug, Default)]
+struct Others {
+    roots: BTreeSet<Hash>,
+    manifests: Vec<Manifest>,
+}
+
+impl Repository {
+    /// Deletes the record. `root`: of a whole backup. `known`: the volume's other backups, with their roots; what has a record here is kept too.
+    pub async fn remove(
+        &self,
+        volume_id: &str,
+        backup_id: &str,
+        root: Option<Hash>,
+        known: &BTreeMap<String, Hash>,
+    ) -> Result<Removal, RepositoryError> {
+        self.delete(vec![Repository::records(volume_id).join(backup_id)]).await?;
+        self.removal(volume_id, backup_id, root, known).await
+    }
+
+    /// Starts to free all of a volume's data that no record needs. Not for the volume API's directories, because an
+    /// imported backup may have no record there.
+    pub async fn prune(&self, volume_id: &str) -> Result<Removal, RepositoryError> {
+        self.removal(volume_id, &BackupId::random().to_string(), None, &BTreeMap::new()).await
+    }
+
+    async fn removal(
+        &self,
+        volume_id: &str,
+        owner: &str,
+        root: Option<Hash>,
+        known: &BTreeMap<String, Hash>,
+    ) -> Result<Removal, RepositoryError> {
+        let mut removal = Removal {
+            repository: self.clone(),
+            volume_id: volume_id.to_owned(),
+            lock: Lock::announce(self, volume_id, Kind::Sweep, owner).await?,
+            others: Others::default(),
+            shelves: Vec::new(),
+            marks: Vec::new(),
+            freed: Freed::default(),
+        };
+        match removal.plan(root, known).await {
+            Ok(()) => Ok(removal),
+            Err(error) => removal.lock.release(true).await.and(Err(error)),
+        }
+    }
+
+    async fn others(&self, volume_id: &str, known: &BTreeMap<String, Hash>) -> Result<Others, RepositoryError> {
+        let mut others = Others { roots: known.values().copied().collect(), manifests: Vec::new() };
+        for id in self.backups(volume_id).await?.iter().filter(|id| !known.contains_key(*id)) {
+            others.roots.insert(self.record(volume_id, id).await?.root);
+        }
+        for root in &others.roots {
+            others.manifests.push(self.manifest(volume_id, *root).await?);
+        }
+        Ok(others)
+    }
+
+    /// Where the backup has something else than all others, or all pages that there are if it doesn't say.
+    async fn doubtful(
+        &self,
+        volume_id: &str,
+        root: Option<Hash>,
+        others: &[Manifest],
+    ) -> Result<Vec<usize>, RepositoryError> {
+        if let Some(root) = root {
+            match self.manifest(volume_id, root).await {
+                Ok(own) => {
+                    let is_shared = |at: usize, page| others.iter().any(|other| other.pages.get(at) == Some(page));
+                    let own = own.pages.iter().enumerate().filter(|(_, page)| **page != Hash::ZEROES);
+                    return Ok(own.filter(|(at, page)| !is_shared(*at, *page)).map(|(at, _)| at).collect());
+                }
+                Err(error) if error.is_damage() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let found = self.store.list_with_delimiter(Some(&Path::from_iter([volume_id]))).await?;
+        Ok(found.common_prefixes.iter().filter_map(|path| path.filename()?.parse().ok()).collect())
+    }
+
+    /// What these have on a page, and the pages themselves.
+    async fn on_page(
+        &self,
+        volume_id: &str,
+        at: usize,
+        manifests: &[Manifest],
+    ) -> Result<BTreeSet<Hash>, RepositoryError> {
+        // Separate sets, because a short piece can have the same bytes as a page.
+        let (mut pages, mut found) = (BTreeSet::new(), BTreeSet::new());
+        for manifest in manifests {
+            if manifest.pages.get(at).is_some_and(|page| *page != Hash::ZEROES && pages.insert(*page)) {
+                found.extend(self.page(volume_id, manifest, at).await?);
+            }
+        }
+        found.extend(pages);
+        Ok(found)
+    }
+
+    /// What isn't there was deleted before.
+    pub(super) async fn delete(&self, paths: Vec<Path>) -> Result<(), RepositoryError> {
+        let mut deleted = self.store.delete_stream(Box::pin(tokio_stream::iter(paths.into_iter().map(Ok))));
+        while let Some(deleted) = deleted.next().await {
+            match deleted {
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// In a folder, who dies while he writes leaves a file `NAME#NUMBER`, which nobody is shown.
+    async fn delete_unfinished(&self, path: &Path) -> Result<(), RepositoryError> {
+        let Some(folder) = self.folder.as_ref().map(|folder| folder.join(path.to_string())) else { return Ok(()) };
+        let deleted = tokio::task::spawn_blocking(move || {
+            // It went with the last thing that was in it.
+            let Ok(entries) = std::fs::read_dir(&folder) else { return };
+            for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().contains('#')) {
+                let path = entry.path();
+                if let Err(error) = std::fs::remove_file(&path) {
+                    tracing::warn!(path = %path.display(), %error, "cannot delete an unfinished file in the backup repository");
+                }
+            }
+            // The folder, and that of the volume. Each stays where something is left.
+            let _ = folder.ancestors().take(2).try_for_each(std::fs::remove_dir);
+        });
+        deleted.await.map_err(|source| object_store::Error::JoinError { source }.into())
+    }
+}

@@ -1,0 +1,98 @@
+//! Protects the data of a new backup from deletions until its record is written.
+
+use super::lock::{Kind, Lock};
+use super::{Repository, RepositoryError, Shelf, unless_damaged};
+use crate::manifest::Hash;
+use crate::{Phase, Task};
+use object_store::path::Path;
+use std::time::Duration;
+
+const POLL: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub struct Writer {
+    lock: Lock,
+    record: Path,
+    is_ready: bool,
+}
+
+impl Repository {
+    /// Keeps new deletions from freeing any of the volume's data. Any number of writers may run at a time.
+    pub async fn writer(&self, volume_id: &str, backup_id: &str) -> Result<Writer, RepositoryError> {
+        let lock = Lock::announce(self, volume_id, Kind::Write, backup_id).await?;
+        Ok(Writer { lock, record: Repository::records(volume_id).join(backup_id), is_ready: false })
+    }
+}
+
+impl Writer {
+    /// Waits for the deletions that are already running. It must succeed before the writer is used.
+    pub async fn ready(&mut self, task: &Task) -> Result<(), RepositoryError> {
+        while self.lock.others().await?.has(Kind::Sweep) {
+            task.begin(Phase::WaitingForLock, 0);
+            tokio::time::sleep(POLL).await;
+            // Without a lock of its own, this writer could not tell when the deletion's has expired.
+            if !self.lock.is_held().await? {
+                self.lock.announce_again().await?;
+            }
+        }
+        self.is_ready = true;
+        Ok(())
+    }
+
+    pub(crate) fn place(&self) -> (&Repository, &str) {
+        assert!(self.is_ready, "a deletion may still be running");
+        (&self.lock.repository, &self.lock.volume_id)
+    }
+
+    /// Identifies this attempt among [`Repository::writers`].
+    pub(crate) fn token(&self) -> u64 {
+        self.lock.token()
+    }
+
+    /// Publishes the backup (P1). Fails with `LockLost` if the lock had expired and some of the data is gone.
+    pub async fn commit(&mut self, root: Hash, record: &str) -> Result<(), RepositoryError> {
+        self.secure(root).await?;
+        self.lock.repository.put_record(&self.record, record).await?;
+        // The process may have stalled just before it wrote the record.
+        let secured = self.secure(root).await;
+        if matches!(secured, Err(RepositoryError::LockLost)) {
+            self.lock.repository.delete(vec![self.record.clone()]).await?;
+        }
+        secured?;
+        self.lock.break_predecessors(true).await
+    }
+
+    async fn secure(&mut self, root: Hash) -> Result<(), RepositoryError> {
+        match self.lock.confirm().await {
+            Err(RepositoryError::LockLost) => {}
+            result => return result,
+        }
+        self.lock.announce_again().await?;
+        self.ready(&Task::default()).await?;
+        if unless_damaged(self.is_complete(root).await)? == Some(true) {
+            Ok(())
+        } else {
+            Err(RepositoryError::LockLost)
+        }
+    }
+
+    async fn is_complete(&self, root: Hash) -> Result<bool, RepositoryError> {
+        let (repository, volume_id) = self.place();
+        let manifest = repository.manifest(volume_id, root).await?;
+        for at in (0..manifest.pages.len()).filter(|at| manifest.pages[*at] != Hash::ZEROES) {
+            let stored = repository.shelf(volume_id, Shelf::Page(at)).await?;
+            let pieces = repository.page(volume_id, &manifest, at).await?;
+            if !pieces.iter().all(|piece| *piece == Hash::ZEROES || stored.contains_key(piece)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Releases the lock. A retry can reuse the data of a failed backup until the next removal frees it.
+    pub async fn end(self, has_failed: bool) {
+        if let Err(error) = self.lock.release(has_failed).await {
+            tracing::warn!(%error, "cannot release a lock in the backup repository; it will expire");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! The engine on disks in memory and a repository in a directory.
+
+use ashlar_backup::manifest::{Hash, PIECE_BYTES};
+use ashlar_backup::{
+    BackupId, Freed, Phase, Plan, Removal, Repository, RepositoryError, Target, Task, TransferError, Upload, Uploaded,
+    Writer, download,
+};
+use ashlar_client::Disk;
+use ashlar_memory_disk::{Completing, MemoryDevice};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+use tempfile::TempDir;
+
+const VOLUME: &str = "00000000000000000000000000000001-1";
+
+struct Store {
+    repository: Repository,
+    directory: TempDir,
+}
+
+fn id(name: &str) -> String {
+    BackupId::derived(name).to_string()
+}
+
+fn record(name: &str, root: Hash) -> String {
+    let mut record: Value = serde_json::from_str(include_str!("record-3.json")).unwrap();
+    (record["id"], record["root"]) = (json!(id(name)), json!(root));
+    record.to_string()
+}
+
+fn disk(size: u64) -> Disk {
+    Disk::over(MemoryDevice::new(size, false, Completing::AtOnce))
+}
+
+async fn sector(byte: u8) -> Disk {
+    let disk = disk(512);
+    disk.write(0, vec![byte; 512].into()).await.unwrap();
+    disk
+}
+
+impl Store {
+    fn new() -> Store {
+        let directory = tempfile::tempdir().unwrap();
+        Store { repository: Repository::folder(directory.path()).unwrap(), directory }
+    }
+
+    async fn upload(&self, name: &str, disk: &Disk, rewrites: bool) -> (Writer, Uploaded) {
+        let (mut writer, task) = (self.repository.writer(VOLUME, &id(name)).await.unwrap(), Task::default());
+        writer.ready(&task).await.unwrap();
+        let upload = Upload::start(&writer, disk, Plan::full(disk.size(), rewrites), &task).await.unwrap();
+        let uploaded = upload.finish().await.unwrap();
+        (writer, uploaded)
+    }
+
+    async fn back_up(&self, name: &str, disk: &Disk) {
+        commit(name, self.upload(name, disk, false).await).await.unwrap();
+    }
+
+    async fn restore(&self, name: &str, disk: &Disk) -> Result<u64, TransferError> {
+        let manifest = self.repository.manifest(VOLUME, self.repository.record(VOLUME, &id(name)).await?.root).await?;
+        let target = Target { disk: disk.clone(), is_empty: false };
+        download(&self.repository, VOLUME, &manifest, &target, &Task::default()).await
+    }
+
+    async fn assert_holds(&self, name: &str, byte: u8) {
+        let disk = disk(512);
+        self.restore(name, &disk).await.unwrap();
+        assert_eq!(disk.read(0, 512).await.unwrap(), vec![byte; 512]);
+    }
+
+    async fn delete(&self, name: &str) -> Freed {
+        self.repository.delete_backup(VOLUME, &id(name), &Task::default()).await.unwrap()
+    }
+
+    async fn begin_deletion(&self, name: &str) -> Removal {
+        self.repository.remove(VOLUME, &id(name), None, &BTreeMap::new()).await.unwrap()
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        self.directory.path().join(VOLUME).join(file)
+    }
+
+    fn expire_locks(&self) {
+        for entry in fs::read_dir(self.path("")).unwrap() {
+            fs::File::open(entry.unwrap().path()).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        }
+    }
+}
+
+async fn commit(name: &str, (mut writer, uploaded): (Writer, Uploaded)) -> Result<(), RepositoryError> {
+    let result = writer.commit(uploaded.root, &record(name, uploaded.root)).await;
+    writer.end(result.is_err()).await;
+    result
+}
+
+#[tokio::test]
+async fn a_restore_writes_only_data_and_clears_everything_else() {
+    let (store, piece) = (Store::new(), PIECE_BYTES as u64);
+    let (source, target) = (disk(2 * piece + 512), disk(3 * piece));
+    let (data, stale) = ([8192, 2 * piece], [0, 8704, piece, 2 * piece + 512]);
+    for offset in data {
+        source.write(offset, vec![1; 512].into()).await.unwrap();
+    }
+    for offset in stale {
+        target.write(offset, vec![9; 512].into()).await.unwrap();
+    }
+    store.back_up("a", &source).await;
+    assert_eq!(store.restore("a", &target).await.unwrap(), 4096 + 512);
+    for offset in data.into_iter().chain(stale) {
+        assert_eq!(target.read(offset, 512).await.unwrap(), vec![u8::from(data.contains(&offset)); 512], "{offset}");
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_piece_is_not_restored_and_a_full_backup_repairs_it() {
+    let (store, target) = (Store::new(), sector(9).await);
+    store.back_up("a", &sector(1).await).await;
+    fs::write(store.path(&format!("0/{}", Hash::of(&[1; 512]))), [2; 512]).unwrap();
+    let result = store.restore("a", &target).await;
+    assert!(matches!(result, Err(TransferError::Repository(RepositoryError::Damaged { .. }))), "{result:?}");
+    assert_eq!(target.read(0, 512).await.unwrap(), vec![9; 512]);
+    commit("b", store.upload("b", &sector(1).await, true).await).await.unwrap();
+    store.assert_holds("a", 1).await;
+}
+
+#[tokio::test]
+async fn a_deletion_spares_the_data_that_a_running_backup_reuses() {
+    let store = Store::new();
+    store.back_up("old", &sector(1).await).await;
+    let running = store.upload("new", &sector(1).await, false).await;
+    assert_eq!(running.1.stored_bytes, 0);
+    assert_eq!(store.delete("old").await, Freed { bytes: 0, is_deferred: true });
+    commit("new", running).await.unwrap();
+    store.assert_holds("new", 1).await;
+    store.delete("new").await;
+    assert!(!store.path("").exists());
+}
+
+#[tokio::test]
+async fn a_backup_waits_for_a_running_deletion() {
+    let (store, task) = (Store::new(), Task::default());
+    store.back_up("old", &sector(1).await).await;
+    let removal = store.begin_deletion("old").await;
+    let (mut writer, mut progress) = (store.repository.writer(VOLUME, "new").await.unwrap(), task.progress());
+    tokio::select! {
+        _ = writer.ready(&task) => panic!("the deletion is still running"),
+        _ = progress.wait_for(|progress| progress.phase == Phase::WaitingForLock) => {}
+    }
+    assert!(!removal.run(&task).await.unwrap().is_deferred);
+    writer.ready(&task).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_stalled_backup_is_published_only_if_its_data_has_survived() {
+    let store = Store::new();
+    store.back_up("old", &sector(1).await).await;
+    let shared = store.upload("shared", &sector(1).await, false).await;
+    let swept = store.upload("swept", &sector(2).await, false).await;
+    store.expire_locks();
+    assert!(store.delete("none").await.bytes > 512);
+    assert!(matches!(commit("swept", swept).await, Err(RepositoryError::LockLost)));
+    commit("shared", shared).await.unwrap();
+    store.delete("old").await;
+    assert_eq!(store.repository.backups(VOLUME).await.unwrap(), [id("shared")]);
+    store.assert_holds("shared", 1).await;
+}
+
+#[tokio::test]
+async fn a_stalled_deletion_stops_at_any_step() {
+    for steps in 0..2 {
+        let store = Store::new();
+        store.back_up("old", &sector(1).await).await;
+        let mut removal = store.begin_deletion("old").await;
+        for _ in 0..steps {
+            assert!(removal.step().await.unwrap());
+        }
+        store.expire_locks();
+        store.back_up("new", &sector(1).await).await;
+        assert!(matches!(removal.run(&Task::default()).await, Err(RepositoryError::LockLost)));
+        store.assert_holds("new", 1).await;
+    }
+}
+
+#[tokio::test]
+async fn concurrent_backups_and_deletions_of_the_same_data_damage_nothing() {
+    let store = Store::new();
+    let work = async |worker: u8| {
+        for round in 0..12 {
+            let (name, byte) = (format!("{worker}/{round}"), 1 + (worker + round) % 2);
+            store.back_up(&name, &sector(byte).await).await;
+            store.assert_holds(&name, byte).await;
+            store.delete(&name).await;
+        }
+    };
+    tokio::join!(work(0), work(1), work(2));
+    store.repository.prune(VOLUME).await.unwrap().run(&Task::default()).await.unwrap();
+    assert!(!store.path("").exists());
+}
+
+#[tokio::test]
+async fn a_damaged_record_hides_no_other_and_keeps_its_data_until_it_is_deleted() {
+    let store = Store::new();
+    store.back_up("good", &sector(1).await).await;
+    store.back_up("bad", &sector(2).await).await;
+    fs::write(store.path(&format!("backups/{}", id("bad"))), "torn").unwrap();
+    let catalog = store.repository.catalog("").await.unwrap();
+    assert_eq!(Vec::from_iter(catalog.backups.iter().map(|backup| backup.id.to_string())), [id("good")]);
+    assert_eq!(catalog.unreadable[0].id, Some(id("bad")));
+    assert_eq!(store.delete("good").await, Freed { bytes: 0, is_deferred: true });
+    store.delete("bad").await;
+    assert!(!store.path("").exists());
+}
+
+#[tokio::test]
+async fn a_replaced_worker_of_the_api_leaves_no_lock() {
+    let (store, volume, known) = (Store::new(), id("volume"), BTreeMap::new());
+    let remove = async || store.repository.remove(&volume, "backup", None, &known).await.unwrap();
+    let (_creating, _early) = (store.repository.writer(&volume, "backup").await.unwrap(), remove().await);
+    let (successor, _late) = (remove().await, remove().await);
+    successor.run(&Task::default()).await.unwrap();
+    let files = fs::read_dir(store.directory.path().join(&volume)).into_iter().flatten();
+    assert_eq!(files.flatten().filter(|file| file.file_name().to_string_lossy().starts_with("lock.")).count(), 0);
+}
