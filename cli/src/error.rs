@@ -5,6 +5,7 @@ pub use ashlar_types::error_text::reasons;
 use crate::layout::Service;
 use ashlar_client::{AttachError, OpenError};
 use ashlar_gateway::GatewayError;
+use ashlar_mirror_link::LinkError;
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::{BlockError, JobId, Name, NameError, OsdId, WipeId};
 use ashlar_wire_control::ControlClientError;
@@ -162,6 +163,8 @@ pub enum CliError {
     Import { name: Name, reason: String, what_now: String },
     #[error("cannot export {name}: {reason}")]
     Export { name: String, reason: String },
+    #[error("cannot {action}")]
+    Backup { action: String, source: Box<ashlar_backup::BackupError> },
     #[error("cannot use {place} as a backup repository")]
     Repository { place: String, source: Box<dyn Error + Send + Sync> },
     #[error("cannot compare {name} at byte {offset}")]
@@ -183,6 +186,8 @@ pub enum CliError {
     DiskInUse { path: PathBuf },
     #[error("{what}")]
     System { what: &'static str, source: io::Error },
+    #[error(transparent)]
+    Link(LinkError),
 }
 
 /// The exit status of a daemon whose address is taken, so that `up` knows to choose another.
@@ -204,6 +209,15 @@ impl From<ashlar_health::GatherError> for CliError {
             ashlar_health::GatherError::UnexpectedReply(request) => {
                 CliError::Unexpected { request, reply: "a reply of another kind".into() }
             }
+        }
+    }
+}
+
+impl From<LinkError> for CliError {
+    fn from(error: LinkError) -> CliError {
+        match error {
+            LinkError::Control(error) => CliError::Control(error),
+            error => CliError::Link(error),
         }
     }
 }

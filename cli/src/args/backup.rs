@@ -1,37 +1,127 @@
 //! What `ashlar backup` takes.
 
+use ashlar_backup::BackupId;
+use ashlar_types::{DiskName, Name};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
+const DESCRIPTION_BYTES_MAX: usize = 255;
+
+#[derive(Debug, Args)]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    pub command: BackupCommand,
+    #[command(flatten)]
+    pub location: RepositoryArgs,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
+    /// Back up a volume or a snapshot
+    ///
+    /// The volume may be in use. A thin volume keeps one snapshot, named backup-base-*, so that the next backup reads
+    /// only the changes. A mirror's replica is backed up at its newest point.
+    Create(CreateArgs),
+    /// List the backups in a repository, oldest first
+    ///
+    /// The command does not need a cluster.
+    List {
+        /// Name of the volume whose backups are listed [default: all]
+        volume: Option<String>,
+    },
+    /// Show a backup's details
+    ///
+    /// The command does not need a cluster.
+    Show {
+        /// ID of the backup, or its first 8 or more characters
+        #[arg(value_parser = id)]
+        id: String,
+    },
+    /// Restore a backup of any cluster to a volume
+    ///
+    /// A new volume gets its name only when it is complete. After an interruption, repeat the command.
+    Restore(RestoreArgs),
+    /// Delete a backup and the data that no other backup needs
+    ///
+    /// Backups can be deleted in any order. Those of the volume API must be deleted through that API.
+    Delete {
+        /// ID of the backup, or its first 8 or more characters
+        #[arg(value_parser = id)]
+        id: String,
+    },
+    /// Free the data and snapshots that interrupted backups and deletions have left
+    ///
+    /// The command deletes no backup.
+    Prune,
     /// Read backups and report missing or damaged data
     ///
     /// The command changes nothing and does not need a running cluster.
-    Verify(VerifyArgs),
+    Verify {
+        /// ID of the backup to verify, or its first 8 or more characters [default: all]
+        #[arg(value_name = "ID", value_parser = id)]
+        backup: Option<String>,
+    },
 }
 
 #[derive(Debug, Args)]
-pub struct VerifyArgs {
-    /// ID of the backup to verify [default: all]
-    #[arg(value_name = "ID", value_parser = id)]
-    pub backup: Option<String>,
+pub struct CreateArgs {
+    /// Volume or snapshot to back up
+    #[arg(value_name = "VOLUME[@SNAPSHOT]")]
+    pub disk: DiskName,
+    /// Note to store with the backup
+    #[arg(long, value_name = "TEXT", value_parser = description)]
+    pub description: Option<String>,
+    /// Read and store all data again, which also repairs damaged copies of it
+    #[arg(long)]
+    pub full: bool,
+    /// Create no backup if the newest manual one has the same contents
+    #[arg(long, conflicts_with = "full")]
+    pub skip_unchanged: bool,
+    /// ID of the backup; a repeated command then creates no second one [default: random]
+    #[arg(long, value_name = "UUID")]
+    pub id: Option<BackupId>,
+}
+
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// ID of the backup, or its first 8 or more characters
+    #[arg(value_parser = id)]
+    pub id: String,
+    /// Name of the restored volume [default: the original name]
+    pub name: Option<Name>,
+    /// Pool of a new volume [default: the original pool if it exists, or else the default pool]
+    #[arg(long)]
+    pub pool: Option<Name>,
+    /// Replace the contents of the named volume if it exists; it must be detached
+    #[arg(long, requires = "name")]
+    pub overwrite: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct RepositoryArgs {
     /// Backup repository: a directory or s3://BUCKET/PREFIX
     ///
     /// S3 uses the AWS environment variables, such as AWS_ENDPOINT_URL and AWS_ACCESS_KEY_ID.
-    #[arg(long, value_name = "DIR|s3://BUCKET", conflicts_with = "config", value_hint = clap::ValueHint::DirPath)]
+    #[arg(long, global = true, value_name = "DIR|s3://BUCKET", conflicts_with = "config", value_hint = clap::ValueHint::DirPath)]
     pub repository: Option<String>,
     /// Volume API configuration that names the repository [default: the cluster directory's]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
 
 fn id(text: &str) -> Result<String, &'static str> {
-    let is_id = text.len() == 36 && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
+    let is_id = (8..=36).contains(&text.len()) && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
     if is_id {
         Ok(text.to_lowercase())
     } else {
-        Err("specify a backup by its id, as shown by `openstack volume backup list`")
+        Err("specify a backup by its id from `ashlar backup list`, or by its first 8 or more characters")
+    }
+}
+
+fn description(text: &str) -> Result<String, String> {
+    match text.len() <= DESCRIPTION_BYTES_MAX && !text.contains(char::is_control) {
+        true => Ok(text.to_owned()),
+        false => Err(format!("use at most {DESCRIPTION_BYTES_MAX} bytes, without control characters")),
     }
 }
 

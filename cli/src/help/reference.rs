@@ -27,6 +27,12 @@ pub fn render() -> String {
         let _ = writeln!(text, "\n## {title}");
         for top in names.iter().filter_map(|name| root.find_subcommand(name)) {
             let _ = writeln!(text, "\n### {}", top.get_name());
+            let is_shared =
+                |arg: &&Arg| arg.is_global_set() && root.get_arguments().all(|of| of.get_id() != arg.get_id());
+            let shared: String = top.get_arguments().filter(is_shared).map(argument).collect();
+            if !shared.is_empty() {
+                let _ = write!(text, "\nOptions of all these commands:\n\n{shared}");
+            }
             text.extend(visible(top).into_iter().filter(|command| !command.is_subcommand_required_set()).map(entry));
         }
     }

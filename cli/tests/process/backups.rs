@@ -1,5 +1,7 @@
 //! Backups of volumes of a real cluster, and `ashlar backup verify` when that is down.
 
+mod commands;
+
 use crate::support::Cluster;
 use crate::support::nbd::{CMD_TRIM, Nbd};
 use crate::support::rest::Project;

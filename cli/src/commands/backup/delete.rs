@@ -1,0 +1,78 @@
+//! `ashlar backup delete` and `prune`. They also work without a cluster, and then leave its snapshots alone.
+
+use super::repository::Opened;
+use super::{failed, watched};
+use crate::error::CliError;
+use crate::output::{self, Output};
+use ashlar_backup::{BackupError, Backups, Freed, is_api_directory};
+use ashlar_types::format_bytes;
+use serde::Serialize;
+
+pub async fn delete(opened: &Opened, cluster: Result<Backups, CliError>, prefix: &str) -> Result<Output, CliError> {
+    let (directory, id, backup) = match opened.entry(prefix).await? {
+        Ok(backup) => (backup.directory.clone(), backup.id.to_string(), Some(backup)),
+        Err(entry) => (entry.directory, entry.id.expect("it is a record"), None),
+    };
+    let freed = watched(format!("delete backup {id}"), async |task| {
+        opened.repository.delete_backup(&directory, &id, task).await
+    })
+    .await?;
+    if let Some(backup) = backup.filter(|backup| backup.snapshot.as_ref().is_some_and(|source| source.is_kept)) {
+        in_cluster(cluster, async |backups| backups.release_base(&backup).await).await;
+    }
+    let text = format!("backup {id} deleted, {}", describe(freed));
+    Ok(Output::new(text, DeletedJson { id, freed_bytes: freed.bytes, deferred: freed.is_deferred }))
+}
+
+pub async fn prune(opened: &Opened, cluster: Result<Backups, CliError>) -> Result<Output, CliError> {
+    let repository = &opened.repository;
+    let pruned = watched("prune the repository".to_owned(), async |task| {
+        let mut sum = Freed::default();
+        for directory in repository.volumes().await?.iter().filter(|directory| !is_api_directory(directory)) {
+            let freed = repository.prune(directory).await?.run(task).await?;
+            sum = Freed { bytes: sum.bytes + freed.bytes, is_deferred: sum.is_deferred || freed.is_deferred };
+            if task.is_cancelled() {
+                return Err(BackupError::Cancelled);
+            }
+        }
+        Ok(sum)
+    });
+    let freed = pruned.await?;
+    let snapshots = in_cluster(cluster, async |backups| backups.prune_snapshots().await).await.unwrap_or(0);
+    let text = format!("{snapshots} snapshot{} deleted, {}", if snapshots == 1 { "" } else { "s" }, describe(freed));
+    Ok(Output::new(
+        text,
+        PrunedJson { deleted_snapshots: snapshots, freed_bytes: freed.bytes, deferred: freed.is_deferred },
+    ))
+}
+
+async fn in_cluster<T>(
+    cluster: Result<Backups, CliError>,
+    work: impl AsyncFnOnce(Backups) -> Result<T, BackupError>,
+) -> Option<T> {
+    let result = match cluster {
+        Ok(backups) => work(backups).await.map_err(|error| failed("delete unneeded base snapshots".to_owned(), error)),
+        Err(CliError::NoCluster { .. }) => return None,
+        Err(error) => Err(error),
+    };
+    result.inspect_err(|error| output::note(&format!("warning: {}", error.one_line()))).ok()
+}
+
+fn describe(freed: Freed) -> String {
+    let rest = "; to free the rest, run `ashlar backup prune` when no backup is running or damaged";
+    format!("{} freed{}", format_bytes(freed.bytes), if freed.is_deferred { rest } else { "" })
+}
+
+#[derive(Serialize)]
+struct DeletedJson {
+    id: String,
+    freed_bytes: u64,
+    deferred: bool,
+}
+
+#[derive(Serialize)]
+struct PrunedJson {
+    deleted_snapshots: usize,
+    freed_bytes: u64,
+    deferred: bool,
+}

@@ -1,0 +1,154 @@
+//! `ashlar backup list` and `show`, which read only the repository.
+
+use super::repository::Opened;
+use crate::commands::time::utc;
+use crate::error::{CliError, reasons};
+use crate::output::{Output, Table};
+use ashlar_backup::{BackupId, BackupInfo, Catalog, is_api_directory, is_base_snapshot};
+use ashlar_types::{Name, format_bytes};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub async fn list(opened: &Opened, volume: Option<&str>) -> Result<Output, CliError> {
+    let Catalog { mut backups, unreadable } = opened.catalog("").await?;
+    if let Some(name) = volume {
+        // By directory, to include the backups from before a rename.
+        let named =
+            backups.iter().filter(|backup| backup.volume == name || backup.display_name.as_deref() == Some(name));
+        let directories: BTreeSet<String> = named.map(|backup| backup.directory.clone()).collect();
+        backups.retain(|backup| directories.contains(&backup.directory));
+    }
+    let mut table = Table::new(&["ID", "VOLUME", "TAKEN", "SIZE", "DATA", "ORIGIN", "GROUP", "DESCRIPTION"]);
+    for backup in &backups {
+        let cells = [
+            backup.id.to_string(),
+            backup.volume.clone(),
+            utc(backup.data_at),
+            format_bytes(backup.size),
+            format_bytes(backup.data_bytes()),
+            backup.schedule.as_ref().map_or_else(|| origin(backup).to_owned(), |name| format!("schedule {name}")),
+            backup.group.clone().unwrap_or_else(|| "-".to_owned()),
+            backup.description.clone().unwrap_or_else(|| "-".to_owned()),
+        ];
+        table.row(cells.map(|cell| printable(&cell)));
+    }
+    let mut lines = vec![if backups.is_empty() { "no backups".to_owned() } else { table.render() }];
+    let unreadable: Vec<_> = unreadable
+        .into_iter()
+        .map(|entry| UnreadableJson { reason: reasons(&entry.reason), directory: entry.directory, id: entry.id })
+        .collect();
+    lines.extend(unreadable.iter().map(|entry| format!("unreadable: {}", printable(&entry.reason))));
+    let failure = (!unreadable.is_empty()).then(|| "some backup records cannot be read".to_owned());
+    let json = ListJson { backups: backups.iter().map(BackupJson::of).collect(), unreadable };
+    Ok(Output::new(lines.join("\n"), json).failed(failure))
+}
+
+pub async fn show(opened: &Opened, id: &str) -> Result<Output, CliError> {
+    let backup = opened.backup(id).await?;
+    let json = BackupJson::of(&backup);
+    let labels = backup.labels.iter().map(|(key, value)| format!("{key}={value}"));
+    let fields = [
+        ("id", Some(backup.id.to_string())),
+        ("volume", Some(backup.volume.clone())),
+        ("snapshot", json.snapshot.map(Name::to_string)),
+        ("taken", Some(utc(backup.data_at))),
+        ("created", Some(utc(backup.created_at))),
+        ("size", Some(format_bytes(backup.size))),
+        ("data", Some(format_bytes(backup.data_bytes()))),
+        ("origin", Some(json.origin.to_owned())),
+        ("schedule", backup.schedule.clone()),
+        ("group", backup.group.clone()),
+        ("description", backup.description.clone()),
+        ("cluster", json.cluster.clone()),
+        ("pool", json.pool.map(Name::to_string)),
+        ("labels", labels.reduce(|all, label| format!("{all}, {label}"))),
+        ("project", backup.project.clone()),
+        ("display name", backup.display_name.clone()),
+        ("encrypted", encryption(&backup)),
+        ("directory", Some(backup.directory.clone())),
+    ];
+    let lines = fields.into_iter().filter_map(|(name, value)| Some(format!("{name:14}{}", printable(&value?))));
+    Ok(Output::new(Vec::from_iter(lines).join("\n"), json))
+}
+
+/// Says what it takes to read an encrypted backup.
+pub fn encryption(backup: &BackupInfo) -> Option<String> {
+    let key = backup.encryption_key_id.as_ref()?;
+    Some(match is_api_directory(&backup.directory) {
+        true => "its key is sealed in its record; to get it, run `cinder backup-import` on a cluster with the original master key".to_owned(),
+        false => format!("its key is not in the repository; it is secret {key} of the original cluster, and is deleted with the volume"),
+    })
+}
+
+fn origin(backup: &BackupInfo) -> &'static str {
+    match backup.schedule {
+        _ if is_api_directory(&backup.directory) => "api",
+        Some(_) => "schedule",
+        None => "manual",
+    }
+}
+
+/// Tenants choose some of these texts, and must not send escape sequences to an operator's terminal.
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+#[derive(Serialize)]
+pub struct BackupJson<'a> {
+    id: BackupId,
+    volume: &'a str,
+    snapshot: Option<&'a Name>,
+    taken_at: u64,
+    created_at: u64,
+    size: u64,
+    data_bytes: u64,
+    origin: &'static str,
+    schedule: Option<&'a str>,
+    group: Option<&'a str>,
+    description: Option<&'a str>,
+    cluster: Option<String>,
+    pool: Option<&'a Name>,
+    labels: &'a BTreeMap<String, String>,
+    project: Option<&'a str>,
+    display_name: Option<&'a str>,
+    encryption_key_id: Option<&'a str>,
+    directory: &'a str,
+}
+
+impl BackupJson<'_> {
+    pub fn of(backup: &BackupInfo) -> BackupJson<'_> {
+        BackupJson {
+            id: backup.id,
+            volume: &backup.volume,
+            snapshot: backup.snapshot.as_ref().map(|source| &source.name).filter(|name| !is_base_snapshot(name)),
+            taken_at: backup.data_at,
+            created_at: backup.created_at,
+            size: backup.size,
+            data_bytes: backup.data_bytes(),
+            origin: origin(backup),
+            schedule: backup.schedule.as_deref(),
+            group: backup.group.as_deref(),
+            description: backup.description.as_deref(),
+            cluster: backup.cluster().map(|id| id.to_string()),
+            pool: backup.pool.as_ref(),
+            labels: &backup.labels,
+            project: backup.project.as_deref(),
+            display_name: backup.display_name.as_deref(),
+            encryption_key_id: backup.encryption_key_id.as_deref(),
+            directory: &backup.directory,
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct UnreadableJson {
+    directory: String,
+    id: Option<String>,
+    reason: String,
+}
+
+#[derive(Serialize)]
+struct ListJson<'a> {
+    backups: Vec<BackupJson<'a>>,
+    unreadable: Vec<UnreadableJson>,
+}
