@@ -53,7 +53,8 @@ PLANTS = "binary_id(ashlar-chaos::plants)"
 PARTITIONS = "binary_id(ashlar::partitions)"
 UPGRADE = "(binary_id(ashlar::process) & test(/^upgrade::/))"
 HEALTH_FAULTS = "(binary_id(ashlar::process) & test(/^health_faults::/))"
-OWN_STEPS = f"{PLANTS} | {PARTITIONS} | {UPGRADE} | {HEALTH_FAULTS}"
+TWO_SITES = "(binary_id(ashlar::process) & test(/^mirrors::flapping_link::/))"
+OWN_STEPS = f"{PLANTS} | {TWO_SITES} | {PARTITIONS} | {UPGRADE} | {HEALTH_FAULTS}"
 """The tests that are too slow for the gate's queue and have a heavy step each."""
 
 # Whole modules, so that a new test runs on erasure-coded pools unless it is named below.
@@ -140,6 +141,20 @@ def simulation(name: str, tier: Tier, group: str | None, seeds: range, *options:
     return [step] if seeds else []
 
 
+def mirror_simulation(name: str, tier: Tier, about: str, numbers: Numbers, seeds: int, *options: str) -> Step:
+    return Step(
+        name,
+        tier,
+        f"the simulator of two clusters, {about}",
+        ("ashlar-mirror-sim", *options, "--first-seed", str(numbers.first_seed), "--seeds", str(seeds)),
+        group="mirror-simulator",
+        inputs=Files(packages=("ashlar-mirror-sim",)),
+        seconds=seeds // 30,
+        is_deterministic=True,
+        is_background=True,
+    )
+
+
 def seed_ranges(numbers: Numbers) -> tuple[range, range]:
     """The seeds of the full tier, for replicated and for erasure-coded pools. The gate runs the first of each."""
     first = numbers.first_seed
@@ -208,6 +223,8 @@ def gate_steps(numbers: Numbers) -> list[Step]:
         ),
         *simulation("simulator-0", gate, "simulator", seeds[:GATE_SEEDS]),
         *simulation("simulator-ec-0", gate, "simulator", coded_seeds[: GATE_SEEDS // 20], "--ec"),
+        mirror_simulation("mirror-sample", gate, "500 seeds", numbers, 500),
+        mirror_simulation("mirror-plants", gate, "with each planted bug", numbers, 5000, "--find-plants"),
         Step(
             "instructions",
             gate,
@@ -319,6 +336,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             is_urgent=True,
         ),
         *simulator_slices(numbers),
+        mirror_simulation("mirror-seeds", heavy, "5,000 seeds or more", numbers, max(5000, numbers.seeds)),
         *coded_slices(numbers),
         Step(
             "partitions",
@@ -328,6 +346,15 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             inputs=PROCESS_TESTS,
             watches=REPLICATION,
             seconds=125,
+        ),
+        Step(
+            "two-sites",
+            heavy,
+            "a mirror between network namespaces, over a flapping link",
+            nextest(numbers, TWO_SITES),
+            inputs=PROCESS_TESTS,
+            watches=Files(paths=("mirror/", "mds/core/src/state/mirror/", "cli/tests/process/mirrors/flapping")),
+            seconds=240,
         ),
         *observability_steps(numbers),
         *stack_steps(),

@@ -72,6 +72,12 @@ impl Namespace {
         command
     }
 
+    fn enter(&self) -> Result<()> {
+        let path = format!("/proc/{}/ns/net", self.pid());
+        let file = std::fs::File::open(&path).map_err(system(&path))?;
+        rustix::thread::move_into_link_name_space(file.as_fd(), None).map_err(system(&path))
+    }
+
     fn script(&self, lines: &str) -> Result<()> {
         run(self.command("sh").args(["-ec", lines])).map(drop)
     }
@@ -111,9 +117,12 @@ impl Network {
 
     /// From now on the sockets of the calling thread are at the switch.
     pub fn enter(&self) -> Result<()> {
-        let path = format!("/proc/{}/ns/net", self.switch.pid());
-        let file = std::fs::File::open(&path).map_err(system(&path))?;
-        rustix::thread::move_into_link_name_space(file.as_fd(), None).map_err(system(&path))
+        self.switch.enter()
+    }
+
+    /// Puts the calling thread's new sockets and child processes on a host.
+    pub fn enter_host(&self, host: Host) -> Result<()> {
+        self.hosts[&host].enter()
     }
 
     /// Packets from the first to the second vanish. At the receiver, so that the sender's kernel knows nothing of it.

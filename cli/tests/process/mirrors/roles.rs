@@ -1,0 +1,74 @@
+//! Switchover, failover and failback.
+
+use super::*;
+use crate::support::cluster::kill;
+use crate::support::sites::Sites;
+
+#[test]
+fn a_switchover_loses_nothing_and_never_demotes_for_a_missing_peer() {
+    let Sites { east, west } = &Sites::up();
+    let [mut a, mut b] = ["a", "b"].map(|name| Model::create(east, name, MIB));
+    for volume in [&mut a, &mut b] {
+        ok(east, &format!("mirror enable {} --peer west --rpo 1h --wait", volume.name));
+        volume.write(east, 0, 8 * KIB);
+    }
+    refused(west, "mirror failback --all", "2 of 2 mirrors failed");
+    ok(east, "volume attach b --iscsi");
+    refused(east, "mirror switchover --all", "`ashlar mirror switchover --force`");
+    assert_eq!([&status(west, "a")["role"], &status(west, "b")["role"]], ["primary", "replica"]);
+    refused(east, "mirror switchover a b", "--to peer");
+    assert!(ok(east, "iscsi targets").contains("iqn."));
+    ok(east, "mirror switchover --all --to peer --force");
+    assert!(!ok(east, "iscsi targets").contains("iqn."));
+    a.check(west);
+    b.check(west);
+
+    b.write(west, 4 * KIB, 8 * KIB);
+    let mut client = connect(west, "b");
+    refused(west, "mirror demote b", "`ashlar mirror demote --force`");
+    ok(west, "mirror demote b --force");
+    assert!(!matches!(client.write(0, &[1; 512]), Ok(Ok(()))), "the client is fenced");
+    ok(west, "mirror sync b");
+    wait_for_state(east, "b", "handed-over");
+    assert!(json(east, "mirror promote b")[0]["loss"].is_null());
+    b.check(east);
+
+    kill(east.pid("api").expect("it runs"));
+    refused(west, "mirror switchover a --timeout 1", "this side is still the primary");
+    a.write(west, 0, 512);
+}
+
+#[test]
+fn a_failback_after_a_split_brain_sends_differences_and_keeps_the_losing_writes() {
+    let Sites { east, west } = &Sites::up();
+    let mut db = Model::create(east, "db", 8 * MIB);
+    db.write(east, 0, 4 * MIB);
+    ok(east, "mirror enable db --peer west --rpo 1h --wait");
+    let mut lost = db.clone();
+    lost.write(east, MIB, 64 * KIB);
+    let warning = refused(west, "mirror failover db --timeout 1", "--force");
+    assert!(warning.contains("east is up, and counts 64KiB"), "{warning}");
+    ok(west, "mirror failover db --force");
+    db.write(west, 2 * MIB, MIB);
+    lost.write(east, 6 * MIB, 4 * KIB);
+    [east, west].into_iter().for_each(|site| wait_for_state(site, "db", "split-brain"));
+    assert!(text(&status(west, "db")["next_step"]).ends_with("`ashlar mirror failback db` on east"));
+    refused(west, "mirror failback db --force --timeout 1", "run the failback on east");
+    refused(east, "mirror switchover db --timeout 1", "split-brain");
+    refused(east, "mirror resync db", "mirror demote db");
+
+    west.attach(&["db"]);
+    let output = refused(east, "mirror failback db", "west cannot hand over");
+    let resynced = status(east, "db");
+    let kept = format!("db@{}", text(&resynced["kept_snapshots"][0]));
+    assert!(output.contains(&kept), "{output}");
+    assert!((MIB..MIB * 105 / 100).contains(&number(&resynced["received"]["link_bytes"])), "{resynced}");
+    ok(west, "volume detach db");
+    for _ in 0..2 {
+        assert_eq!(json(east, "mirror failback db")[0]["role"], "primary");
+    }
+    refused(west, "mirror failback --all", "east has not taken over");
+    db.check(east);
+    db.check(west);
+    lost.check_disk(east, &kept);
+}
