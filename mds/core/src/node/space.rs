@@ -57,6 +57,9 @@ impl MetadataNode {
                 let members = state.mirror(change.id).filter(|_| freezes).into_iter().flat_map(|m| &m.members);
                 return self.check_frozen_space("a mirror's point", "", members.map(|member| &member.name));
             }
+            R::ScheduledCreate { volumes, .. } => {
+                return self.check_frozen_space("a snapshot", "", &state.names_of(volumes).unwrap_or_default());
+            }
             R::VolumeSetMode { names, mode } => {
                 let frozen = names.iter().filter(|name| state.is_frozen_by_mode(name, *mode));
                 return self.check_frozen_space("it becomes non-persistent", "", frozen);

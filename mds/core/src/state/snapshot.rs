@@ -5,7 +5,7 @@
 
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, exists, limit, not_found, unavailable, wrong_state};
-use ashlar_types::control::{ControlError, ControlReply, SnapshotInfo, SnapshotState};
+use ashlar_types::control::{ControlError, ControlReply, RunId, SnapshotInfo, SnapshotState};
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{DiskName, LayerId, Name, PoolId, STACK_LAYERS_MAX, SnapshotId, StackRevision, VolumeId};
@@ -31,6 +31,9 @@ pub(super) struct SnapshotRecord {
     /// The id of the volume API's snapshot that this is, if any.
     #[serde(rename = "ow", default, skip_serializing_if = "is_default")]
     pub(super) owner: Option<String>,
+    /// The run of a schedule that took it. A rename clears this, so that the snapshot no longer expires.
+    #[serde(rename = "ru", default, skip_serializing_if = "is_default")]
+    pub(super) run: Option<RunId>,
 }
 
 impl VolumeRecord {
@@ -79,7 +82,7 @@ impl ClusterState {
             return Err(unavailable(format!("{refusal}: it is still being created; try again in a moment")));
         }
         self.check_detached(record, snapshot)?;
-        let (id, renamed) = (record.id, SnapshotRecord { name: to.clone(), ..snapshot.clone() });
+        let (id, renamed) = (record.id, SnapshotRecord { name: to.clone(), run: None, ..snapshot.clone() });
         let info = self.snapshot_info(record, &renamed);
         let snapshots = &mut self.volume_mut(id).snapshots;
         snapshots.remove(name);
@@ -120,7 +123,8 @@ impl ClusterState {
         let (layer, revision) = self.freeze_top(volume);
         let id = SnapshotId(self.next.snapshot);
         self.next.snapshot += 1;
-        let snapshot = SnapshotRecord { id, name: name.clone(), layer, size, taken_at, revision, owner: None };
+        let snapshot =
+            SnapshotRecord { id, name: name.clone(), layer, size, taken_at, revision, owner: None, run: None };
         let record = self.volumes.get_mut(&volume).expect("looked up above");
         record.snapshots.insert(name, snapshot);
         id

@@ -108,7 +108,7 @@ impl Reader<'_> {
         if self.version >= 2 {
             volume.snapshots = self.map(|reader| {
                 let (id, name, layer, size, taken_at, revision) = reader.take()?;
-                Ok(SnapshotRecord { id, name, layer, size, taken_at, revision, owner: None })
+                Ok(SnapshotRecord { id, name, layer, size, taken_at, revision, owner: None, run: None })
             })?;
             (volume.retiring, volume.settled) = self.take()?;
         }
