@@ -1,0 +1,73 @@
+//! What the scheduler needs from the process that runs it.
+
+#![allow(async_fn_in_trait, reason = "the scheduler runs on one thread, so its futures need not be Send")]
+
+use ashlar_schedule_types::Schedule;
+use ashlar_types::Name;
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, ScheduledSnapshot, VolumeInfo};
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RequestError {
+    /// The schedule has changed since it was read. Read it again.
+    #[error("the schedule has just been changed; try again")]
+    Outdated,
+    /// The request had no effect, and other requests may still succeed.
+    #[error(transparent)]
+    Refused(ControlError),
+    /// The service did not answer, so the request may still take effect.
+    #[error("{0}")]
+    Unanswered(String),
+}
+
+impl From<ControlError> for RequestError {
+    fn from(error: ControlError) -> RequestError {
+        use ControlError as E;
+        match error {
+            E::Conflict(_) => RequestError::Outdated,
+            E::NotLeader { .. } | E::Undecided | E::Busy | E::Rollback(_) => {
+                RequestError::Unanswered(error.to_string())
+            }
+            refusal => RequestError::Refused(refusal),
+        }
+    }
+}
+
+pub trait Metadata {
+    async fn request(&self, request: ControlRequest) -> Result<ControlReply, RequestError>;
+
+    /// Whether the backup engine has marked the volume as partly restored.
+    fn is_being_restored(&self, volume: &VolumeInfo) -> bool;
+}
+
+pub trait Host: Metadata {
+    /// Seconds since 1970. The clock may jump in either direction.
+    fn now(&self) -> u64;
+
+    async fn sleep(&self, millis: u64);
+
+    /// For each snapshot, whether its volume is known to have no write or discard in the layers above it. `None` if the
+    /// OSDs did not answer in time.
+    async fn unwritten_since(&self, snapshots: &[&ScheduledSnapshot]) -> Option<Vec<bool>>;
+
+    fn repository(&self) -> Option<&impl Repository>;
+}
+
+/// Errors are messages for the operator.
+pub trait Repository {
+    type Handle;
+
+    /// Backs the snapshot up unless that has been done, and returns whether the backup is new.
+    async fn save(&self, schedule: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, String>;
+
+    /// The complete backups that this schedule has made of the volume.
+    async fn list(&self, schedule: &Schedule, volume: &Name) -> Result<Vec<Backup<Self::Handle>>, String>;
+
+    async fn delete(&self, backup: &Self::Handle) -> Result<(), String>;
+}
+
+#[derive(Clone, Debug)]
+pub struct Backup<Handle> {
+    pub handle: Handle,
+    /// The time of the backup's snapshot, which is the same for all volumes of a group.
+    pub taken_at: u64,
+}

@@ -1,0 +1,22 @@
+//! The scheduler's decisions: which volumes a run covers, what it creates and deletes, and which schedules travel with
+//! mirrors (docs/schedules.md).
+//!
+//! All effects and the clock are behind [`Host`], so the tests run the same code as the daemon. The functions keep no
+//! state between calls: each may be dropped at any `await`, repeated, or run by several processes at once.
+
+#![forbid(unsafe_code)]
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+mod backups;
+mod carry;
+mod expiry;
+mod host;
+pub mod reads;
+mod run;
+mod selection;
+mod snapshots;
+
+pub use carry::{Exchange, exchange, local_id};
+pub use host::{Backup, Host, Metadata, Repository, RequestError};
+pub use run::run;
+pub use selection::{Selection, select};

@@ -1,0 +1,123 @@
+//! One attempt at a run, from claiming it to storing its outcome.
+
+use crate::{Host, RequestError, reads, select};
+use ashlar_schedule_types::{Action, Invalid, Outcome, Schedule, Stored, Zone};
+use ashlar_types::VolumeId;
+use ashlar_types::control::{ControlError, ControlReply, RunId, VolumeInfo};
+use std::collections::BTreeMap;
+
+/// Every pending snapshot enlarges each update of the cluster view, so only this many are taken at a time.
+const BATCH_UNITS: usize = 32;
+
+/// Volumes that are frozen together: one volume, or all of a group.
+pub(crate) type Unit<'a> = &'a [VolumeInfo];
+
+#[derive(Clone)]
+pub(crate) enum Status {
+    Created,
+    Unchanged,
+    Failed(String),
+}
+
+impl Status {
+    pub(crate) fn snapshot_lost() -> Status {
+        Status::Failed("its snapshot was deleted or renamed, or its group was changed, during the run".into())
+    }
+}
+
+pub(crate) struct Attempt<'a, H> {
+    pub(crate) host: &'a H,
+    pub(crate) stored: &'a Stored,
+    pub(crate) run: RunId,
+    pub(crate) zone: Zone,
+    pub(crate) statuses: BTreeMap<VolumeId, Status>,
+    pub(crate) expired: u64,
+    /// Cleared after a timeout, so that unreachable OSDs delay the other volumes only once.
+    pub(crate) detects_changes: bool,
+}
+
+/// Does the work that is due, if any. After an error, read the schedule again and repeat the call to resume the run.
+pub async fn run(host: &impl Host, mut stored: Stored) -> Result<Option<Outcome>, RequestError> {
+    let invalid = |Invalid(why)| RequestError::Refused(ControlError::Invalid(why));
+    let mut schedule = stored.schedule.clone();
+    let Some(started_at) = schedule.begin(host.now()).map_err(invalid)? else { return Ok(None) };
+    if schedule != stored.schedule {
+        let ControlReply::RecordsChanged { revision, .. } = host.request(stored.replace(&schedule)).await? else {
+            return Err(reads::unexpected());
+        };
+        stored = Stored { schedule: schedule.clone(), revision };
+    }
+    let attempt = Attempt {
+        host,
+        stored: &stored,
+        run: RunId { schedule: schedule.id, started_at },
+        zone: Zone::named(&schedule.policy.zone).map_err(invalid)?,
+        statuses: BTreeMap::new(),
+        expired: 0,
+        detects_changes: true,
+    };
+    let outcome = attempt.perform(&mut schedule).await?;
+    schedule.finish(outcome, host.now());
+    host.request(stored.replace(&schedule)).await?;
+    Ok(schedule.progress.last)
+}
+
+impl<H: Host> Attempt<'_, H> {
+    async fn perform(mut self, schedule: &mut Schedule) -> Result<Outcome, RequestError> {
+        let mut selection = select(self.host, &mut schedule.target).await?;
+        let unit_size = if schedule.target.group().is_some() { usize::MAX } else { 1 };
+        self.protect(&selection.volumes.chunks(unit_size).collect::<Vec<_>>()).await?;
+        if self.statuses.values().any(|status| matches!(status, Status::Failed(_))) {
+            // A volume that was deleted or demoted during the run has not failed.
+            selection = select(self.host, &mut schedule.target).await?;
+        }
+        let mut outcome =
+            Outcome { expired: self.expired, skipped: selection.skipped.len() as u64, ..Outcome::default() };
+        selection.missing.into_iter().for_each(|missing| outcome.fail(missing.subject, &missing.reason));
+        for volume in selection.volumes {
+            match self.statuses.get(&volume.first_id) {
+                Some(Status::Created) => outcome.created += 1,
+                Some(Status::Unchanged) => outcome.unchanged += 1,
+                Some(Status::Failed(reason)) => outcome.fail(format!("volume {}", volume.name), reason),
+                None => outcome.skipped += 1,
+            }
+        }
+        Ok(outcome)
+    }
+
+    async fn protect(&mut self, units: &[Unit<'_>]) -> Result<(), RequestError> {
+        match (self.stored.schedule.policy.action, self.host.repository()) {
+            (Action::Snapshot, _) => {
+                for batch in units.chunks(BATCH_UNITS) {
+                    let snapshots = self.take_snapshots(batch).await?;
+                    self.apply_retention(batch, &snapshots).await?;
+                }
+            }
+            (Action::Backup, Some(repository)) => {
+                // All snapshots come first, so that each backup has the data of the scheduled time.
+                for batch in units.chunks(BATCH_UNITS) {
+                    self.take_snapshots(batch).await?;
+                }
+                for unit in units {
+                    if !self.has_failed(unit) {
+                        self.back_up(repository, unit).await?;
+                    }
+                }
+            }
+            (Action::Backup, None) => {
+                let reason =
+                    "the API has no backup repository; set `backup_folder` or `backup_s3` in its configuration";
+                units.iter().for_each(|unit| self.set(unit, Status::Failed(reason.into())));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set(&mut self, unit: Unit<'_>, status: Status) {
+        self.statuses.extend(unit.iter().map(|volume| (volume.first_id, status.clone())));
+    }
+
+    pub(crate) fn has_failed(&self, unit: Unit<'_>) -> bool {
+        unit.iter().any(|volume| matches!(self.statuses.get(&volume.first_id), Some(Status::Failed(_))))
+    }
+}

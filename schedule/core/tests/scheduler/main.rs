@@ -1,0 +1,8 @@
+//! Tests of the scheduler against the real state machine of the metadata service.
+
+mod calendar;
+mod faults;
+mod formats;
+mod mirrors;
+mod runs;
+mod world;

@@ -1,0 +1,95 @@
+//! Starts a task for each schedule that is due, while this instance has the duty.
+
+use crate::host::Site;
+use ashlar_schedule_core::{Host, Metadata, RequestError, exchange, reads};
+use ashlar_schedule_types::{Failure, Outcome, ScheduleId, Stored};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::{ClusterId, Level, Name};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::sleep;
+
+const PERIOD: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+/// Another instance takes over after this long.
+const DUTY_SECONDS: u32 = 15;
+
+/// Ends when it is dropped.
+struct Worker(JoinHandle<()>);
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+pub(crate) async fn run(site: Rc<Site>, cluster: ClusterId, instance: String) {
+    let is_supported = |reply| matches!(reply, ControlReply::Levels(levels) if levels.cluster >= Level::FIVE);
+    while !site.request(ControlRequest::LevelStatus).await.is_ok_and(is_supported) {
+        sleep(RETRY_PAUSE).await;
+    }
+    let duty = Name::new("schedules").expect("only letters");
+    let take = ControlRequest::DutyTake { duty, holder: instance, seconds: DUTY_SECONDS };
+    let mut runs: BTreeMap<ScheduleId, Worker> = BTreeMap::new();
+    let mut carrier = None;
+    loop {
+        let schedules = async {
+            site.request(take.clone()).await?;
+            reads::schedules(&*site).await
+        };
+        match schedules.await {
+            Ok(mut schedules) => {
+                carrier.get_or_insert_with(|| Worker(spawn_local(carry(site.clone(), cluster))));
+                schedules
+                    .retain(|Stored { schedule, .. }| !schedule.is_of_metadata() && schedule.next_run_at().is_some());
+                runs.retain(|id, run| !run.0.is_finished() && schedules.iter().any(|stored| stored.schedule.id == *id));
+                for stored in schedules.into_iter().filter(|stored| stored.schedule.has_work(site.now())) {
+                    runs.entry(stored.schedule.id)
+                        .or_insert_with(|| Worker(spawn_local(attempt(site.clone(), stored))));
+                }
+            }
+            Err(RequestError::Refused(ControlError::Exists { .. })) => {
+                runs.clear();
+                carrier = None;
+            }
+            // The rest of the API reports an outage of the metadata service.
+            Err(error) => tracing::debug!(%error, "cannot read the schedules"),
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+async fn attempt(site: Rc<Site>, stored: Stored) {
+    let schedule = stored.schedule.name.clone();
+    match ashlar_schedule_core::run(&*site, stored).await {
+        Ok(Some(Outcome { created, unchanged, skipped, failed, expired, failures, .. })) => {
+            for Failure { subject, reason } in failures {
+                tracing::warn!(%schedule, subject, reason, "a scheduled snapshot or backup failed");
+            }
+            tracing::info!(%schedule, created, unchanged, skipped, failed, expired, "finished a scheduled run");
+        }
+        Ok(None) | Err(RequestError::Outdated) => {}
+        Err(error) => {
+            tracing::warn!(%schedule, %error, "a scheduled run was interrupted, and will be resumed");
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+async fn carry(site: Rc<Site>, cluster: ClusterId) {
+    let mut known = BTreeSet::new();
+    loop {
+        let Ok(report) = exchange(&*site, cluster).await else {
+            sleep(RETRY_PAUSE).await;
+            continue;
+        };
+        for problem in report.problems.difference(&known) {
+            tracing::warn!(problem, "cannot exchange a schedule with a mirror's peer");
+        }
+        known = report.problems;
+        // Each round lists all mirrors and volumes, so large clusters have fewer rounds.
+        sleep(Duration::from_secs((report.cost as u64 / 50).clamp(2, 60))).await;
+    }
+}
