@@ -24,6 +24,8 @@ pub(crate) enum Caller {
     Enrolment,
     /// The node itself, which carries out the plan of `ashlar init`.
     Init,
+    /// The node itself, which backs up the metadata on a schedule.
+    Schedule,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -93,7 +95,7 @@ impl Caller {
     /// `None`: somebody to whom no rule applies.
     pub(crate) fn admit(&self, revocations: &Revocations) -> Result<Option<&Identity>, Denial> {
         let certificate = match self {
-            Caller::Plaintext(_) | Caller::Enrolment | Caller::Init => return Ok(None),
+            Caller::Plaintext(_) | Caller::Enrolment | Caller::Init | Caller::Schedule => return Ok(None),
             Caller::Newcomer | Caller::Stranger => return Err(Denial::NoCertificate),
             Caller::Certified(certificate) => certificate,
         };
@@ -114,6 +116,7 @@ impl fmt::Display for Caller {
             Caller::Newcomer | Caller::Stranger => f.write_str("anonymous"),
             Caller::Enrolment => f.write_str("join"),
             Caller::Init => f.write_str("init"),
+            Caller::Schedule => f.write_str("schedule"),
         }
     }
 }

@@ -15,6 +15,7 @@ mod listener;
 mod metrics;
 mod node_thread;
 mod rotation;
+mod scheduled_backup;
 mod server;
 mod store;
 mod transport;
@@ -159,6 +160,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(door.serve(incoming, accepted));
     tasks.spawn(client.clone().keep_renewed());
+    tasks.spawn(scheduled_backup::run(handle.clone()));
     let address = settings.peers[&settings.id].clone();
     tasks.spawn(metrics::run(settings.id, address, config.metrics_listen.clone(), client, handle.clone()));
     if let Some(credentials) = &config.credentials {

@@ -98,6 +98,7 @@ impl Asker<'_> {
             R::OsdStart { process, .. } => self.is_osd_host(&process.host).and_then(|()| self.runs(process.osd)),
             R::CapabilityKeys => self.is(&[Osd], "read the capability keys"),
             R::LayerVolumes { .. } => self.is(&[Osd], "act as an OSD"),
+            R::IdleReport(report) => self.runs(report.osd),
             R::OsdHeartbeat(heartbeat) => self.runs(heartbeat.osd),
             R::OsdStopping { osd, .. }
             | R::WipeDone { osd, .. }

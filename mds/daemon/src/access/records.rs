@@ -1,7 +1,8 @@
 //! Who may read and change which records. Gateways keep iSCSI's state in some of them; the others hold the volume API's users and keys.
 
 use super::{Asker, Refusal, Verdict, allow};
-use ashlar_trust::Role::{Admin, Api, Gateway};
+use ashlar_schedule_types as schedules;
+use ashlar_trust::Role::{Admin, Api, Gateway, Mds};
 use ashlar_trust::{Identity, hosts, plan};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiSessions, IscsiTarget, RESERVATIONS, SESSIONS, TARGETS};
@@ -14,7 +15,8 @@ impl Asker<'_> {
     }
 
     pub(super) fn may_read(&self, prefix: &str) -> Verdict {
-        if prefix == plan::PLAN {
+        // The leader checks the health of schedules for its metrics.
+        if prefix == plan::PLAN || (self.role == Mds && prefix.starts_with(schedules::KEY_PREFIX)) {
             return Ok(());
         }
         let is_of_iscsi = [TARGETS, GATEWAYS, RESERVATIONS].iter().any(|kind| prefix.starts_with(kind));
@@ -27,6 +29,9 @@ impl Asker<'_> {
         }
         self.is(&[Admin, Api], "change records")?;
         let mut keys = change.put.iter().map(|(key, _)| key).chain(&change.delete);
+        if keys.clone().any(|key| key.as_str().starts_with(schedules::METADATA_PREFIX)) {
+            self.is(&[Admin], "change the schedule of a metadata backup")?;
+        }
         if keys.any(|key| key.as_str().starts_with(hosts::PREFIX)) {
             self.is(&[Admin], "add or revoke hosts")?;
         }

@@ -289,3 +289,14 @@ fn the_api_monitors_and_drains_but_cannot_remove_an_osd_or_erase_evidence() {
         assert_eq!(world.allowed(&request), "admin:h1", "{request:?}");
     }
 }
+
+#[test]
+fn only_an_administrator_says_where_the_metadata_is_backed_up() {
+    let world = World::new();
+    assert_eq!(world.allowed(&change(put("schedule/volumes/hourly", &0))), "admin:h1 api:h1");
+    assert_eq!(world.allowed(&change(put("schedule/metadata/hourly", &0))), "admin:h1");
+    let delete = RecordsChange { delete: vec![of("schedule/metadata/hourly")], ..RecordsChange::default() };
+    assert_eq!(world.allowed(&change(delete)), "admin:h1");
+    let read = |prefix: &str| world.allowed(&R::RecordsOf { prefix: prefix.into(), after: None });
+    assert_eq!([read("schedule/"), read("s")], ["admin:h1 api:h1 mds:h1", "admin:h1 api:h1"]);
+}

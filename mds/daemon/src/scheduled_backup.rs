@@ -1,0 +1,164 @@
+//! Runs the schedules that back up the metadata. The leader does this itself, because the state holds secrets that no
+//! other daemon may read.
+
+use crate::caller::Caller;
+use crate::node_thread::NodeHandle;
+use ashlar_mds_core::state::ClusterState;
+use ashlar_schedule_types::{METADATA_PREFIX, Outcome, Schedule, ScheduleId, Stored, Target, Zone};
+use ashlar_trust::unix_now;
+use ashlar_types::Level;
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+use tokio::task::{AbortHandle, JoinSet};
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// Encoding the state is expensive, so an interrupted run is not repeated at once.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// Runs until it is dropped.
+pub(crate) async fn run(node: NodeHandle) {
+    let mut tasks = JoinSet::new();
+    let mut running: BTreeMap<ScheduleId, AbortHandle> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        while tasks.try_join_next().is_some() {}
+        running.retain(|_, task| !task.is_finished());
+        let published = node.published().borrow().clone();
+        if !published.is_leader || published.level < Level::FIVE {
+            continue;
+        }
+        // The read fails only while this node is overloaded or losing the leadership.
+        for stored in schedules(&node).await.unwrap_or_default() {
+            if stored.schedule.has_work(unix_now()) {
+                running.entry(stored.schedule.id).or_insert_with(|| tasks.spawn(attempt(node.clone(), stored)));
+            }
+        }
+    }
+}
+
+async fn schedules(node: &NodeHandle) -> Fallible<Vec<Stored>> {
+    let (mut all, mut after) = (Vec::new(), None);
+    loop {
+        let request = ControlRequest::RecordsOf { prefix: METADATA_PREFIX.to_owned(), after };
+        let ControlReply::Records(page) = ask(node, request).await? else { unreachable!("the reply of this node") };
+        all.extend(page.records.iter().filter_map(Stored::from_record));
+        after = page.records.last().filter(|_| page.more).map(|record| record.key.clone());
+        if after.is_none() {
+            return Ok(all);
+        }
+    }
+}
+
+async fn attempt(node: NodeHandle, stored: Stored) {
+    let schedule = stored.schedule.name.clone();
+    if let Err(error) = back_up(&node, stored).await
+        && !matches!(error.downcast_ref(), Some(ControlError::Conflict(_)))
+    {
+        tracing::warn!(%schedule, %error, "a scheduled metadata backup was interrupted; the leader will resume it");
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn back_up(node: &NodeHandle, stored: Stored) -> Fallible<()> {
+    let mut schedule = stored.schedule.clone();
+    let Target::Metadata { directory } = &stored.schedule.target else { return Ok(()) };
+    let Some(started_at) = schedule.begin(unix_now())? else { return Ok(()) };
+    let ControlReply::RecordsChanged { revision, .. } = ask(node, stored.replace(&schedule)).await? else {
+        unreachable!("the reply of this node")
+    };
+    let claimed = Stored { schedule: schedule.clone(), revision };
+    let ControlReply::MdsBackup(state) = ask(node, ControlRequest::MdsBackup).await? else {
+        unreachable!("the reply of this node")
+    };
+
+    let host = ashlar_trust::hosts::host_name();
+    let files = Files { schedule: schedule.clone(), directory: directory.into(), started_at };
+    let mut outcome = Outcome::default();
+    let mut result = files.on_thread(move |files| files.save(&state)).await;
+    if result.is_ok() {
+        (outcome.created, outcome.file) = (1, Some(format!("{host}:{}", files.path(started_at).display())));
+        ask(node, ControlRequest::MdsBackupDone { at: unix_now() }).await?;
+        result = expire(node, &claimed, &files).await.map(|count| outcome.expired = count);
+    }
+    if let Err(error) = result {
+        tracing::warn!(schedule = %schedule.name, %error, "a scheduled metadata backup failed");
+        outcome.fail(format!("directory {host}:{directory}"), &error.to_string());
+    }
+    schedule.finish(outcome, unix_now());
+    ask(node, claimed.replace(&schedule)).await.map(drop)
+}
+
+async fn expire(node: &NodeHandle, claimed: &Stored, files: &Files) -> Fallible<u64> {
+    let expired = files.on_thread(Files::expired).await?;
+    // Otherwise the retention may have changed, or the list may include the files of a later run.
+    if !schedules(node).await?.contains(claimed) {
+        return Ok(0);
+    }
+    files.on_thread(move |_| expired.iter().try_for_each(|path| remove(path)).map(|()| expired.len() as u64)).await
+}
+
+async fn ask(node: &NodeHandle, request: ControlRequest) -> Fallible<ControlReply> {
+    Ok(node.request(Caller::Schedule, request).await??)
+}
+
+/// The backup directory, as one run sees it.
+#[derive(Clone)]
+struct Files {
+    schedule: Schedule,
+    directory: PathBuf,
+    started_at: u64,
+}
+
+impl Files {
+    /// Uses a plain thread, because the runtime's shutdown would wait for a blocking task on a dead network mount.
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Files) -> Fallible<T> + Send + 'static,
+    ) -> Fallible<T> {
+        let (files, (sender, result)) = (self.clone(), tokio::sync::oneshot::channel());
+        std::thread::Builder::new().name("mds-backup".into()).spawn(move || drop(sender.send(work(&files))))?;
+        result.await?
+    }
+
+    fn path(&self, started_at: u64) -> PathBuf {
+        self.directory.join(self.schedule.file_name(started_at))
+    }
+
+    /// Only a backup that can be read makes older ones expire. A resumed run keeps the file that it has written.
+    fn save(&self, state: &[u8]) -> Fallible<()> {
+        let path = self.path(self.started_at);
+        if fs::read(&path).is_ok_and(|present| ClusterState::decode(&present).is_ok()) {
+            return Ok(());
+        }
+        ClusterState::decode(state)?;
+        Ok(ashlar_trust::write_private(&path, state)?)
+    }
+
+    fn expired(&self) -> Fallible<Vec<PathBuf>> {
+        let entries = fs::read_dir(&self.directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let entries = entries.map_err(|error| format!("cannot list old backups: {error}"))?;
+        let runs = entries.iter().filter_map(|entry| self.schedule.run_of_file(entry.file_name().to_str()?));
+        let mut runs: Vec<u64> = runs.collect();
+        // This run comes first even if a wrong clock has dated others later.
+        runs.sort_by_key(|at| Reverse((*at == self.started_at, *at)));
+        let policy = &self.schedule.policy;
+        let keeps = policy.keep.keeps(&Zone::named(&policy.zone)?, runs.iter().copied());
+        Ok(runs.into_iter().zip(keeps).filter(|(_, is_kept)| !is_kept).map(|(at, _)| self.path(at)).collect())
+    }
+}
+
+fn remove(path: &Path) -> Fallible<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(format!("cannot delete the expired backup {}: {error}", path.display()).into())
+        }
+        _ => Ok(()),
+    }
+}
