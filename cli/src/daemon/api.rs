@@ -3,6 +3,7 @@
 mod certificate_files;
 mod cluster_certificate;
 mod metrics;
+mod mirror;
 mod tls;
 
 use super::{asked_to_end, main_runtime};
@@ -94,9 +95,13 @@ async fn serve_api(config: ApiConfig) -> Result<(), CliError> {
         place: Some(format!("{}/{}", host_name(), config.listen)),
         ..Parts::default()
     };
+    let repository = parts.repository.clone();
     let service = Service::with(client, parts);
     // Before the identity begins: who finds the port taken leaves nothing behind.
     let listener = TcpListener::bind(config.listen).await.map_err(daemon("cannot listen on the `listen` address"))?;
+    mirror::start(&config, &control, cluster).await?;
+    ashlar_schedule::start(control.client().clone(), cluster, format!("{}/{}", host_name(), config.listen), repository)
+        .map_err(daemon("cannot start the scheduler"))?;
     check_master_key(&service).await?;
     let (logins, identity): (Arc<dyn Logins>, _) = match &config.keystone {
         Some(keystone) => (Arc::new(ask_keystone(keystone)?), None),

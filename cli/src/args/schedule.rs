@@ -1,0 +1,117 @@
+//! Scheduled snapshots and backups.
+
+use super::{bin, name};
+use ashlar_types::Name;
+use clap::{ArgGroup, Args, Subcommand, ValueHint};
+
+#[derive(Debug, Subcommand)]
+pub enum ScheduleCommand {
+    /// Create a schedule of snapshots, backups or metadata backups
+    ///
+    /// A copy stays while any --keep option covers it. Volumes that have not changed are skipped.
+    #[command(
+        group(ArgGroup::new("target").args(["volumes", "group", "pool", "label", "metadata"]).required(true).multiple(true)),
+        group(ArgGroup::new("timing").args(["every", "cron"]).required(true)),
+        group(ArgGroup::new("keep").args(["keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly"]).required(true).multiple(true)),
+    )]
+    Create {
+        /// Schedule name, with which the names of its snapshots begin
+        #[arg(value_parser = new_name)]
+        name: Name,
+        /// Back the volumes up to the API's repository, instead of keeping snapshots
+        #[arg(long)]
+        backup: bool,
+        #[command(flatten)]
+        options: Box<ScheduleOptions>,
+    },
+    /// List the schedules
+    List,
+    /// Show a schedule, its volumes and its last run
+    Show {
+        /// Schedule name
+        #[arg(value_parser = name)]
+        name: Name,
+    },
+    /// Change a schedule's volumes, times or retention
+    ///
+    /// Omitted options keep their values; 0 turns a --keep option off. The next run applies the new retention.
+    Set {
+        /// Schedule name
+        #[arg(value_parser = name)]
+        name: Name,
+        #[command(flatten)]
+        options: Box<ScheduleOptions>,
+    },
+    /// Stop creating and deleting copies until the schedule is resumed
+    Pause {
+        /// Schedule name
+        #[arg(value_parser = name)]
+        name: Name,
+    },
+    /// Resume a schedule, which runs once if it has missed any runs
+    Resume {
+        /// Schedule name
+        #[arg(value_parser = name)]
+        name: Name,
+    },
+    /// Delete a schedule, and keep its snapshots and backups
+    Delete {
+        /// Schedule name
+        #[arg(value_parser = name)]
+        name: Name,
+        /// Also delete its snapshots, except those in use
+        #[arg(long)]
+        snapshots: bool,
+    },
+}
+
+#[derive(Debug, Default, PartialEq, Args)]
+pub struct ScheduleOptions {
+    /// Comma-separated volume names
+    #[arg(long, alias = "volume", value_name = "A,B,...", value_delimiter = ',', value_parser = name)]
+    pub volumes: Vec<Name>,
+    /// Group to freeze at one instant: --volumes, or else a mirror, snapshot group or tenant's group
+    #[arg(long, value_parser = name)]
+    pub group: Option<Name>,
+    /// Pool whose present and future volumes are covered
+    #[arg(long, value_parser = name, conflicts_with_all = ["volumes", "group"])]
+    pub pool: Option<Name>,
+    /// Label that selects the volumes of each run
+    #[arg(long, value_name = "KEY[=VALUE]", conflicts_with_all = ["volumes", "group", "pool"])]
+    pub label: Option<String>,
+    /// Back up the metadata to this directory on the metadata leader's host
+    #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, conflicts_with_all = ["volumes", "group", "pool", "label"])]
+    pub metadata: Option<String>,
+    /// Interval, such as 15m, 6h or 1d; a new schedule runs at once
+    #[arg(long, value_name = "TIME", value_parser = bin::retention, allow_hyphen_values = true)]
+    pub every: Option<u64>,
+    /// Cron expression with five fields, such as '30 2 * * MON-FRI', or a name such as @daily
+    #[arg(long, value_name = "EXPRESSION", conflicts_with = "every")]
+    pub cron: Option<String>,
+    /// IANA time zone of --cron and of the --keep options; UTC for a new schedule
+    #[arg(long, alias = "time-zone", value_name = "ZONE")]
+    pub timezone: Option<String>,
+    /// Keep the newest N copies of each volume
+    #[arg(long, alias = "keep", value_name = "N", allow_negative_numbers = true)]
+    pub keep_last: Option<u32>,
+    /// Keep the newest copy of each of the last N hours that have one
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub keep_hourly: Option<u32>,
+    /// Keep the newest copy of each of the last N days that have one
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub keep_daily: Option<u32>,
+    /// Keep the newest copy of each of the last N weeks that have one
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub keep_weekly: Option<u32>,
+    /// Keep the newest copy of each of the last N months that have one
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub keep_monthly: Option<u32>,
+}
+
+/// A peer appends a dot and this site's name.
+fn new_name(text: &str) -> Result<Name, String> {
+    if text.len() > 64 || text.contains('.') {
+        return Err("a schedule's name has up to 64 letters, digits, '_' and '-'".into());
+    }
+    name(text).map_err(|error| error.to_string())
+}

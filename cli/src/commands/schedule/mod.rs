@@ -1,0 +1,186 @@
+//! `ashlar schedule`: creates, changes and deletes the records that the daemons run.
+
+mod options;
+mod show;
+
+use super::scrub::unix_now;
+use super::upgrade;
+use crate::args::{ScheduleCommand, ScheduleOptions};
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::Output;
+use ashlar_schedule::Service;
+use ashlar_schedule_core::{Metadata, RequestError, local_id, reads};
+use ashlar_schedule_types::{Action, Invalid, Policy, Retention, Schedule, Stored, Target};
+use ashlar_types::control::{ControlError, ControlRequest};
+use ashlar_types::{Level, Name};
+use serde::Serialize;
+
+/// A run changes its schedule's record only twice, so few attempts can collide with it.
+const ATTEMPTS_MAX: usize = 10;
+const DELETE_BATCH: usize = 64;
+
+pub async fn run(control: &Control, command: ScheduleCommand) -> Result<Output, CliError> {
+    if !matches!(command, ScheduleCommand::List) && upgrade::level(control).await? < Level::FIVE {
+        return Err(refuse("schedules require level 5; upgrade all daemons, and run `ashlar upgrade finish`"));
+    }
+    let service = &Service(control.client().clone());
+    match command {
+        ScheduleCommand::Create { name, backup, options } => create(control, service, name, backup, &options).await,
+        ScheduleCommand::List => Ok(show::list(&reads::schedules(service).await?)),
+        ScheduleCommand::Show { name } => show::one(service, find(service, &name).await?.schedule).await,
+        ScheduleCommand::Set { name, options } => set(control, service, &name, &options).await,
+        ScheduleCommand::Pause { name } => Ok(show::changed(&set_paused(service, &name, true).await?, "paused")),
+        ScheduleCommand::Resume { name } => Ok(show::changed(&set_paused(service, &name, false).await?, "resumed")),
+        ScheduleCommand::Delete { name, snapshots } => delete(service, name, snapshots).await,
+    }
+}
+
+async fn create(
+    control: &Control,
+    service: &Service,
+    name: Name,
+    backup: bool,
+    given: &ScheduleOptions,
+) -> Result<Output, CliError> {
+    let target = options::target(control, given).await?.expect("the parser requires a target");
+    let defaults = Policy {
+        action: if backup || given.metadata.is_some() { Action::Backup } else { Action::Snapshot },
+        timing: options::timing(given).expect("the parser requires a timing"),
+        zone: "UTC".into(),
+        keep: Retention::default(),
+        paused: false,
+    };
+    let mut random = [0; 8];
+    crate::random::fill(&mut random)?;
+    let id = local_id(u64::from_le_bytes(random));
+    let schedule = Schedule::new(id, name.clone(), target, options::policy(defaults, given), unix_now())?;
+    let others = reads::schedules(service).await?;
+    if others.iter().filter(|other| other.schedule.origin.is_none()).count() >= Schedule::COUNT_MAX {
+        let max = Schedule::COUNT_MAX;
+        return Err(refuse(format!("a cluster can have at most {max} schedules; use --label or --pool to share one")));
+    }
+    let notes = show::coverage_notes(service, schedule.target.clone()).await?;
+    match service.request(schedule.create()).await {
+        Err(RequestError::Outdated) => {
+            return Err(refuse(format!("schedule {name} exists already; change it with `ashlar schedule set`")));
+        }
+        result => result?,
+    };
+    notes.iter().for_each(|note| crate::output::note(note));
+    Ok(show::changed(&schedule, "created"))
+}
+
+async fn set(control: &Control, service: &Service, name: &Name, given: &ScheduleOptions) -> Result<Output, CliError> {
+    if *given == ScheduleOptions::default() {
+        return Err(refuse("nothing to change; see `ashlar schedule set --help`"));
+    }
+    let target = options::target(control, given).await?;
+    let change = update(service, name, |stored, schedule| {
+        if let Some(mut target) = target.clone() {
+            check_local(schedule, "change the volumes of")?;
+            if given.metadata.is_some() != schedule.is_of_metadata() {
+                return Err(refuse("a schedule cannot change between volumes and the metadata; create another one"));
+            }
+            // New members must not silently cost a group its consistency.
+            if let Target::Volumes { group: group @ None, .. } = &mut target {
+                *group = schedule.target.group().cloned();
+            }
+            (schedule.target, schedule.origin) = (target, None);
+        }
+        schedule.set_policy(options::policy(schedule.policy.clone(), given), unix_now())?;
+        Ok(stored.replace(schedule))
+    });
+    Ok(show::changed(&change.await?, "changed"))
+}
+
+async fn set_paused(service: &Service, name: &Name, paused: bool) -> Result<Schedule, CliError> {
+    let change = update(service, name, |stored, schedule| {
+        schedule.set_policy(Policy { paused, ..schedule.policy.clone() }, unix_now())?;
+        Ok(stored.replace(schedule))
+    });
+    change.await
+}
+
+async fn delete(service: &Service, name: Name, with_snapshots: bool) -> Result<Output, CliError> {
+    let mut before = 0;
+    if with_snapshots {
+        check_local(&find(service, &name).await?.schedule, "delete")?;
+        // The record goes last, so that an interrupted command can be repeated.
+        let schedule = set_paused(service, &name, true).await?.id;
+        let all = reads::snapshots(service, schedule, None).await?;
+        before = all.len();
+        for batch in all.chunks(DELETE_BATCH) {
+            let snapshots = batch.iter().map(|snapshot| (snapshot.volume, snapshot.id)).collect();
+            service.request(ControlRequest::ScheduledExpire { schedule, snapshots }).await?;
+        }
+    }
+    let deleted = update(service, &name, |stored, schedule| check_local(schedule, "delete").map(|()| stored.delete()));
+    let snapshots_kept = reads::snapshots(service, deleted.await?.id, None).await?.len();
+    let snapshots_deleted = before.saturating_sub(snapshots_kept);
+    let detail = match (with_snapshots, snapshots_kept) {
+        (true, _) => format!("; snapshots: {snapshots_deleted} deleted, {snapshots_kept} in use and kept"),
+        (false, 0) => String::new(),
+        (false, _) => format!("; snapshots: {snapshots_kept} kept"),
+    };
+    let text = format!("schedule {name} deleted{detail}");
+    Ok(Output::new(text, DeletedJson { name, deleted: true, snapshots_deleted, snapshots_kept }))
+}
+
+/// Sends the request that `change` makes of the current record, and returns the schedule as `change` left it.
+async fn update(
+    service: &Service,
+    name: &Name,
+    change: impl Fn(&Stored, &mut Schedule) -> Result<ControlRequest, CliError>,
+) -> Result<Schedule, CliError> {
+    for _ in 0..ATTEMPTS_MAX {
+        let stored = find(service, name).await?;
+        let mut schedule = stored.schedule.clone();
+        match service.request(change(&stored, &mut schedule)?).await {
+            Err(RequestError::Outdated) => {}
+            result => return Ok(result.map(|_| schedule)?),
+        }
+    }
+    Err(RequestError::Outdated.into())
+}
+
+async fn find(service: &Service, name: &Name) -> Result<Stored, CliError> {
+    let found = reads::schedules(service).await?.into_iter().find(|stored| stored.schedule.name == *name);
+    found.ok_or_else(|| not_found("schedule", name))
+}
+
+fn check_local(schedule: &Schedule, verb: &str) -> Result<(), CliError> {
+    let Some(peer) = schedule.carried_from() else { return Ok(()) };
+    Err(refuse(format!(
+        "cannot {verb} schedule {}: it comes from {peer} with a mirror; do that at {peer}, or pause it here",
+        schedule.name
+    )))
+}
+
+fn not_found(what: &str, name: &Name) -> CliError {
+    CliError::Control(ControlError::NotFound { what: what.into(), name: name.to_string() }.into())
+}
+
+fn refuse(what: impl ToString) -> CliError {
+    CliError::Conflict { what: what.to_string() }
+}
+
+impl From<Invalid> for CliError {
+    fn from(error: Invalid) -> CliError {
+        refuse(error)
+    }
+}
+
+impl From<RequestError> for CliError {
+    fn from(error: RequestError) -> CliError {
+        refuse(error)
+    }
+}
+
+#[derive(Serialize)]
+struct DeletedJson {
+    name: Name,
+    deleted: bool,
+    snapshots_deleted: usize,
+    snapshots_kept: usize,
+}

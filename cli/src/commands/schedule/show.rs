@@ -1,0 +1,201 @@
+//! Prints schedules.
+
+use crate::commands::scrub::unix_now;
+use crate::error::CliError;
+use crate::output::{Output, Table};
+use crate::style;
+use ashlar_schedule::Service;
+use ashlar_schedule_core::{reads, select};
+use ashlar_schedule_types::{Outcome, Policy, Retention, Schedule, State, Stored, Target, Timing, Zone};
+use ashlar_types::Name;
+use serde::Serialize;
+
+/// Longer lists are complete only in JSON.
+const ITEMS_SHOWN: usize = 10;
+
+pub fn list(all: &[Stored]) -> Output {
+    let mut table = Table::new(&["NAME", "ACTION", "TARGET", "WHEN", "KEEP", "STATE", "NEXT RUN"]);
+    for Stored { schedule, .. } in all {
+        let Policy { action, timing, keep, .. } = &schedule.policy;
+        let definition = [action.word().into(), schedule.target.to_string(), timing.to_string(), keep.to_string()];
+        let status = [state(schedule), time(schedule, schedule.next_run_at())];
+        table.row([schedule.name.to_string()].into_iter().chain(definition).chain(status));
+    }
+    Output::new(table.render(), all.iter().map(|stored| json(&stored.schedule)).collect::<Vec<_>>())
+}
+
+pub fn changed(schedule: &Schedule, verb: &str) -> Output {
+    let next = match schedule.next_run_at() {
+        None => String::new(),
+        Some(at) if at <= unix_now() => "; it is due now".into(),
+        at => format!("; the next run is at {}", time(schedule, at)),
+    };
+    Output::new(format!("schedule {} {verb}{next}", schedule.name), json(schedule))
+}
+
+/// Warns of a target that protects less than the operator may think.
+pub async fn coverage_notes(service: &Service, mut target: Target) -> Result<Vec<String>, CliError> {
+    let selection = select(service, &mut target).await?;
+    let skipped = selection.skipped.iter().take(ITEMS_SHOWN);
+    let mut notes: Vec<_> = skipped.map(|(volume, why)| format!("ashlar: volume {volume} is skipped: {why}")).collect();
+    if notes.is_empty() && selection.volumes.is_empty() && !matches!(target, Target::Metadata { .. }) {
+        notes.push(format!("ashlar: {target} has no volumes yet"));
+    }
+    Ok(notes)
+}
+
+pub async fn one(service: &Service, mut schedule: Schedule) -> Result<Output, CliError> {
+    let selection = select(service, &mut schedule.target).await?;
+    let snapshots = reads::snapshots(service, schedule.id, None).await?.into_iter().map(|snapshot| SnapshotJson {
+        volume: snapshot.volume_name,
+        name: snapshot.name,
+        taken_at: snapshot.taken_at,
+        in_use: snapshot.is_in_use,
+    });
+    let details = DetailsJson {
+        schedule: json(&schedule),
+        volumes: selection.volumes.into_iter().map(|volume| volume.name).collect(),
+        skipped: selection.skipped.into_iter().map(|(volume, reason)| SkippedJson { volume, reason }).collect(),
+        snapshots: snapshots.collect(),
+    };
+    Ok(Output::new(describe(&schedule, &details), details))
+}
+
+fn describe(schedule: &Schedule, details: &DetailsJson<'_>) -> String {
+    let Policy { action, timing, zone, keep, .. } = &schedule.policy;
+    let mut lines = vec![("name", schedule.name.to_string()), ("action", action.word().into())];
+    lines.extend(schedule.carried_from().map(|peer| ("from peer", peer.to_string())));
+    lines.push(("target", schedule.target.to_string()));
+    if !schedule.is_of_metadata() {
+        lines.push(("volumes", shorten(details.volumes.iter().map(Name::to_string))));
+        let skipped = details.skipped.iter().take(ITEMS_SHOWN);
+        lines.extend(skipped.map(|skipped| ("skipped", format!("{}: {}", skipped.volume, skipped.reason))));
+        lines.push(("snapshots", details.snapshots.len().to_string()));
+    }
+    let in_use: Vec<_> = details.snapshots.iter().filter(|snapshot| snapshot.in_use).collect();
+    if !in_use.is_empty() {
+        lines.push(("in use", shorten(in_use.iter().map(|snapshot| format!("{}@{}", snapshot.volume, snapshot.name)))));
+    }
+    lines.extend([("when", format!("{timing} ({zone})")), ("keep", keep.to_string()), ("state", state(schedule))]);
+    if schedule.state(unix_now()) == State::Overdue {
+        lines.extend(details.schedule.problem.clone().map(|problem| ("problem", problem)));
+    }
+    lines.push(("next run", time(schedule, schedule.next_run_at())));
+    lines.push(("last success", time(schedule, schedule.progress.succeeded_at)));
+    if let Some(last) = &schedule.progress.last {
+        let Outcome { created, unchanged, skipped, failed, expired, .. } = last;
+        let counts = format!("{created} created, {unchanged} unchanged, {skipped} skipped, {failed} failed");
+        lines.push(("last run", format!("{}: {counts}, {expired} expired", time(schedule, Some(last.started_at)))));
+        lines.extend(last.file.clone().map(|file| ("file", file)));
+        lines
+            .extend(last.failures.iter().map(|failure| ("failed", format!("{}: {}", failure.subject, failure.reason))));
+    }
+    lines.iter().map(|(key, value)| format!("{key:14}{value}\n")).collect()
+}
+
+fn shorten(items: impl ExactSizeIterator<Item = String>) -> String {
+    let count = items.len();
+    let shown = items.take(ITEMS_SHOWN).collect::<Vec<_>>().join(", ");
+    match count {
+        0 => "none".into(),
+        1..=ITEMS_SHOWN => shown,
+        _ => format!("{shown} and {} more", count - ITEMS_SHOWN),
+    }
+}
+
+fn time(schedule: &Schedule, at: Option<u64>) -> String {
+    at.map_or_else(|| "-".into(), |at| Zone::named(&schedule.policy.zone).unwrap_or_default().format(at))
+}
+
+fn state(schedule: &Schedule) -> String {
+    match schedule.state(unix_now()) {
+        state @ (State::Failing | State::Overdue) => style::bad(state.word()),
+        state => state.word().into(),
+    }
+}
+
+fn json(schedule: &Schedule) -> ScheduleJson<'_> {
+    let (policy, now) = (&schedule.policy, unix_now());
+    let (every_seconds, cron) = match &policy.timing {
+        Timing::Every(seconds) => (Some(*seconds), None),
+        Timing::Cron(text) => (None, Some(text.as_str())),
+    };
+    let target = match &schedule.target {
+        Target::Volumes { group, members } => {
+            TargetJson::Volumes { group, volumes: members.iter().map(|member| &member.name).collect() }
+        }
+        Target::Pool { name, .. } => TargetJson::Pool { pool: name },
+        Target::Label { key, value } => TargetJson::Label { key, value },
+        Target::Mirrored { group, .. } => TargetJson::Mirrored { group },
+        Target::Metadata { directory } => TargetJson::Metadata { directory },
+    };
+    ScheduleJson {
+        id: schedule.id.to_string(),
+        name: &schedule.name,
+        action: policy.action.word(),
+        target,
+        peer: schedule.carried_from(),
+        every_seconds,
+        cron,
+        timezone: &policy.zone,
+        keep: policy.keep,
+        paused: policy.paused,
+        state: schedule.state(now).word(),
+        problem: schedule.problem(now),
+        next_run_at: schedule.next_run_at(),
+        last_success_at: schedule.progress.succeeded_at,
+        last_run: &schedule.progress.last,
+    }
+}
+
+#[derive(Serialize)]
+struct ScheduleJson<'a> {
+    id: String,
+    name: &'a Name,
+    action: &'static str,
+    target: TargetJson<'a>,
+    peer: Option<&'a Name>,
+    every_seconds: Option<u64>,
+    cron: Option<&'a str>,
+    timezone: &'a str,
+    keep: Retention,
+    paused: bool,
+    state: &'static str,
+    problem: Option<String>,
+    next_run_at: Option<u64>,
+    last_success_at: Option<u64>,
+    last_run: &'a Option<Outcome>,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+enum TargetJson<'a> {
+    Volumes { group: &'a Option<Name>, volumes: Vec<&'a Name> },
+    Pool { pool: &'a Name },
+    Label { key: &'a str, value: &'a Option<String> },
+    Mirrored { group: &'a Option<Name> },
+    Metadata { directory: &'a str },
+}
+
+#[derive(Serialize)]
+struct DetailsJson<'a> {
+    #[serde(flatten)]
+    schedule: ScheduleJson<'a>,
+    volumes: Vec<Name>,
+    skipped: Vec<SkippedJson>,
+    snapshots: Vec<SnapshotJson>,
+}
+
+#[derive(Serialize)]
+struct SkippedJson {
+    volume: Name,
+    reason: &'static str,
+}
+
+#[derive(Serialize)]
+struct SnapshotJson {
+    volume: Name,
+    name: Name,
+    taken_at: u64,
+    in_use: bool,
+}
