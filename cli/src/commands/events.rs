@@ -112,7 +112,7 @@ fn is_selected(args: &EventsArgs, event: &Event) -> bool {
 
 /// The columns have fixed widths, so that later lines align with earlier ones.
 fn line(event: &Event) -> String {
-    format!("{}  {:7}  {:19}  {}", utc(event.at), event.severity.word(), event.kind, event.message)
+    format!("{}  {:7}  {:24}  {}", utc(event.at), event.severity.word(), event.kind, event.message)
 }
 
 /// Returns whether standard output still has a reader.

@@ -2,6 +2,7 @@
 //! time of the last backup. Nothing else in the state depends on it, and it is empty below level 5.
 
 mod conditions;
+mod mirrors;
 mod observation;
 mod samples;
 

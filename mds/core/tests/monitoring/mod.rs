@@ -233,3 +233,38 @@ fn bad_reports_are_refused_and_api_instances_are_bounded() {
     assert_eq!(daemons.len(), 3 + 1024);
     assert!(daemons.iter().all(|daemon| daemon.since.is_some()), "several log entries store them all");
 }
+
+#[test]
+fn a_mirror_has_events_for_roles_conflicts_and_lasting_outages() {
+    use ashlar_types::mirror::{MirrorAction as A, *};
+    let (mut cluster, osd) = (Monitored::new(), [report("osd.1", 1)]);
+    cluster.ask(register(1, 1));
+    cluster.ask(R::pool_create(name("default"), 1, None, None));
+    let provision = Provision::Thin;
+    cluster.ask(R::VolumeCreate { name: name("db"), size: 1 << 20, pool: None, provision, wipe_freed: false });
+    let change = |cluster: &mut Monitored, action| {
+        cluster.ask(MirrorChange { id: MirrorId(1), name: name("db"), expected: None, at: 0, action }.into());
+        cluster.pass(2, &osd);
+    };
+    let settings = MirrorSettings { rpo_seconds: 5, keep: 1, pool: None, notes: Default::default() };
+    change(&mut cluster, A::Enable { peer: name("west"), volumes: vec![name("db")], settings });
+
+    let contact = |contact| R::MirrorContact { peer: name("west"), contact: Box::new(contact) };
+    for outage_seconds in [3, 20, 3] {
+        let (at, revision) = (cluster.status().now * 1000, Default::default());
+        cluster.ask(contact(MirrorContact::Reached { at, current_at: at, revision, behind: vec![] }));
+        cluster.ask(contact(MirrorContact::Failed { trouble: "connection refused".into() }));
+        cluster.pass(outage_seconds, &osd);
+    }
+    assert_eq!(cluster.events("west"), ["mirror_peer_reachable", "mirror_peer_unreachable", "mirror_peer_reachable"]);
+
+    let role = MirrorRole::Primary;
+    let peer = PeerState { role, term: 2, points: vec![], is_resyncing: false, incoming_bytes: None, trouble: None };
+    let observe = A::Observe { view: PeerView::Known(peer), settings: None };
+    let demote = A::Demote { point: PointId(1), hand_over: false, force: false };
+    for action in [observe.clone(), demote, observe, A::Resync(Resync::Full), A::Disable { delete_replica: false }] {
+        change(&mut cluster, action);
+    }
+    let kinds = "primary split_brain split_brain_ended demoted replica diverged divergence_ended disabled";
+    assert_eq!(cluster.events("db").join(" ").replace("mirror_", ""), kinds);
+}

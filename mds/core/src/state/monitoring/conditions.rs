@@ -20,7 +20,13 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
-    fn add(&mut self, key: impl ToString, value: impl ToString, notice: Notice, ending: Option<(&str, String)>) {
+    pub(super) fn add(
+        &mut self,
+        key: impl ToString,
+        value: impl ToString,
+        notice: Notice,
+        ending: Option<(&str, String)>,
+    ) {
         let ending = ending.map(|(kind, message)| Notice::new(Info, kind, &notice.subject, message));
         self.current.insert(key.to_string(), Condition { value: value.to_string(), ending });
         self.announcements.insert(key.to_string(), notice);
@@ -37,6 +43,7 @@ impl ClusterState {
         self.media_conditions(&mut all);
         self.pools.values().for_each(|pool| self.pool_conditions(&pool.value.info, &mut all));
         self.job_conditions(&mut all);
+        self.mirror_conditions(now, &mut all);
         all
     }
 
