@@ -1,12 +1,12 @@
 //! Collects a snapshot from the metadata service, and probes the daemons that it does not hear.
 
 use crate::roster::{self, Condition};
-use crate::{Leaderless, Report, Snapshot, checks, placement, probe};
+use crate::{Leaderless, ProtectionCache, Report, Snapshot, checks, placement, probe};
 use ashlar_types::Revision;
 use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request};
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// For about this long, a new leader refuses to list the gateways unless it has heard all of them.
 const NEW_LEADER_MS: u64 = 6000;
@@ -22,19 +22,23 @@ pub enum GatherError {
 
 /// Gathers and evaluates. A missing leader and outdated metadata are problems in the report, not errors.
 pub async fn check(client: &ControlClient, timeout: Duration) -> Result<Report, GatherError> {
-    match gather(client, timeout).await {
+    match gather(client, timeout, &ProtectionCache::default()).await {
         Ok(snapshot) => Ok(checks::evaluate(&snapshot)),
         Err(error) => explain_failure(client, timeout, error).await,
     }
 }
 
 /// `timeout` applies to each request.
-pub async fn gather(client: &ControlClient, timeout: Duration) -> Result<Snapshot, GatherError> {
-    gather_with(|request| client.request_within(request, timeout)).await
+pub async fn gather(
+    client: &ControlClient,
+    timeout: Duration,
+    cache: &ProtectionCache,
+) -> Result<Snapshot, GatherError> {
+    gather_with(|request| client.request_within(request, timeout), cache).await
 }
 
 /// Like [`gather`], for a caller that has its own way to the leader.
-pub async fn gather_with<F>(ask: impl Fn(Request) -> F) -> Result<Snapshot, GatherError>
+pub async fn gather_with<F>(ask: impl Fn(Request) -> F, cache: &ProtectionCache) -> Result<Snapshot, GatherError>
 where
     F: Future<Output = Result<Reply, ControlClientError>>,
 {
@@ -42,8 +46,11 @@ where
     let Reply::View(view) = ask(Request::ViewSince { revision: Revision(0) }).await? else {
         return unexpected("the cluster view");
     };
-    let monitor = match if_understood(ask(Request::MonitorStatus).await)? {
-        Some(Reply::Monitor(monitor)) => *monitor,
+    let (monitor, protection) = match if_understood(ask(Request::MonitorStatus).await)? {
+        Some(Reply::Monitor(monitor)) => {
+            let protection = cache.get(&ask, monitor.now, Instant::now()).await?;
+            (*monitor, protection)
+        }
         Some(_) => return unexpected("the daemons' reports"),
         None => Default::default(),
     };
@@ -81,6 +88,7 @@ where
         wipes,
         gateways,
         monitor,
+        protection,
         ..Snapshot::default()
     };
     snapshot.probes = probe::all(unheard(&snapshot)).await;
@@ -90,7 +98,7 @@ where
 }
 
 /// Returns `None` if the leader runs a version that lacks the request.
-fn if_understood(reply: Result<Reply, ControlClientError>) -> Result<Option<Reply>, ControlClientError> {
+pub(crate) fn if_understood(reply: Result<Reply, ControlClientError>) -> Result<Option<Reply>, ControlClientError> {
     match reply {
         Err(ControlClientError::NotUnderstood { .. }) => Ok(None),
         other => other.map(Some),

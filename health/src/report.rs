@@ -53,7 +53,7 @@ pub struct Problem {
     pub code: Code,
     /// At least that of the worst symptom.
     pub severity: Severity,
-    /// The name of the host, daemon, pool or job; empty if the problem concerns the whole cluster.
+    /// The name of the host, daemon, pool, job, peer or schedule; empty if the problem concerns the whole cluster.
     pub subject: String,
     pub what: String,
     pub means: String,

@@ -1,15 +1,17 @@
 //! The evidence that the health checks work from.
 
+use crate::Protection;
 use ashlar_types::OsdId;
 use ashlar_types::control::{HostSpace, MdsNode, OsdUsage, SpaceReport};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::history::Rollback;
 use ashlar_types::job::JobInfo;
-use ashlar_types::monitoring::MonitorStatus;
+use ashlar_types::monitoring::{DaemonKind, DaemonState, MonitorStatus};
 use ashlar_types::recovery::RecoveryStatus;
 use ashlar_types::view::ClusterView;
 use ashlar_types::wipe::WipeInfo;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The parts come from separate requests, so they may be moments apart.
 #[derive(Clone, Debug, Default)]
@@ -28,10 +30,19 @@ pub struct Snapshot {
     pub gateways: Vec<GatewayInfo>,
     /// Empty if the leader runs an older version.
     pub monitor: MonitorStatus,
+    /// May be older than the rest. Empty if the leader runs an older version.
+    pub protection: Arc<Protection>,
     /// By address.
     pub probes: BTreeMap<String, Probe>,
     /// The log directory of `ashlar up`, which only a caller on that machine can measure.
     pub local_logs: Option<LocalDirectory>,
+}
+
+impl Snapshot {
+    /// Whether an API instance is up to run mirrors and schedules.
+    pub(crate) fn has_api(&self) -> bool {
+        self.monitor.daemons.iter().any(|daemon| daemon.id.kind == DaemonKind::Api && daemon.state == DaemonState::Up)
+    }
 }
 
 /// The evidence that is left when no metadata leader answers.

@@ -26,7 +26,7 @@ pub(crate) fn count(number: u64, noun: &str) -> String {
 }
 
 /// Rounds a duration down to the largest unit of which it has at least two.
-pub(crate) fn span(seconds: u64) -> String {
+pub fn span(seconds: u64) -> String {
     let unit = [(DAY, "day"), (HOUR, "hour"), (60, "minute")].into_iter().find(|(length, _)| seconds >= 2 * length);
     let (length, name) = unit.unwrap_or((1, "second"));
     count(seconds / length, name)

@@ -13,6 +13,7 @@ mod trigrams;
 
 use crate::error::{Error, Result};
 use crate::unix_now;
+use ashlar_health::ProtectionCache;
 use ashlar_types::control::SpaceUse;
 use ashlar_types::{ClusterId, VolumeId};
 use ashlar_volume_api::service::Service;
@@ -37,6 +38,7 @@ pub struct Monitor {
     control: ControlClient,
     service: Arc<Service>,
     cluster: Feed<ClusterState>,
+    protection: ProtectionCache,
     catalog: Feed<Catalog>,
     space: Feed<HashMap<VolumeId, SpaceUse>>,
     stages: Feed<OsdStages>,
@@ -62,6 +64,7 @@ impl Monitor {
             control,
             service,
             cluster: Feed::new(),
+            protection: ProtectionCache::default(),
             catalog: Feed::new(),
             space: Feed::new(),
             stages: Feed::new(),
@@ -120,6 +123,11 @@ impl Monitor {
     pub fn invalidate(&self) {
         self.cluster.invalidate();
         self.catalog.invalidate();
+    }
+
+    /// Makes the next refresh list the schedules again, however recent the last list is.
+    pub fn invalidate_schedules(&self) {
+        self.protection.invalidate();
     }
 
     pub fn stale_since(&self) -> Option<u64> {

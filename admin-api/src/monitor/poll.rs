@@ -57,7 +57,7 @@ impl Monitor {
     async fn fetch_cluster(&self) -> Result<Arc<ClusterState>> {
         // A leader that is only slow must not count as down for good.
         let timeout = if self.stale_since().is_some() { SLOW_TIMEOUT } else { TIMEOUT };
-        match ashlar_health::gather(&self.control, timeout).await {
+        match ashlar_health::gather(&self.control, timeout, &self.protection).await {
             Ok(snapshot) => {
                 if self.stale_since.send_replace(None).is_some() {
                     self.catalog.invalidate();

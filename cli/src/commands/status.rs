@@ -1,5 +1,7 @@
 //! `ashlar status`: the state of the cluster, followed by its problems.
 
+mod protection;
+
 use super::maintenance::Maintenance;
 use super::osd::{osd_table, osds_json};
 use super::pool::pool_json;
@@ -43,6 +45,7 @@ struct Facts {
     jobs: Vec<JobInfo>,
     moves: Vec<MoveJob>,
     wipes: Vec<WipeInfo>,
+    protection: protection::Summary,
     /// Of this machine's folder, and whether they run; `None` where the cluster is known by its addresses only.
     gateways: Option<Vec<(GatewayEntry, bool)>>,
 }
@@ -62,6 +65,7 @@ pub async fn run(control: &Control, place: &Place) -> Result<Output, CliError> {
 async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let snapshot = health::snapshot(control, place).await?;
     let report = ashlar_health::evaluate(&snapshot);
+    let protection = protection::Summary::of(&snapshot);
     let Snapshot { view, usage, mut jobs, recovery, wipes, .. } = snapshot;
     let volumes = control.volumes().await?;
     let service = ServiceStatus { usage, ..control.status().await? };
@@ -70,7 +74,8 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let gateways = place.gateways();
     let (pgs, moving) = (summarize(&view), placement::moving(&view));
     let level = upgrade::level(control).await?;
-    Ok(Facts { level, pgs, moving, report, service, view, volumes, jobs, moves: recovery.jobs, wipes, gateways })
+    let moves = recovery.jobs;
+    Ok(Facts { level, pgs, moving, report, service, view, volumes, jobs, moves, wipes, protection, gateways })
 }
 
 fn attachments(volumes: &[VolumeInfo]) -> impl Iterator<Item = &AttachmentInfo> {
@@ -137,6 +142,7 @@ fn for_people(facts: &Facts) -> String {
     for attachment in attachments(&facts.volumes) {
         let _ = writeln!(text, "         {}: {}", attachment.name, describe_attachment(attachment));
     }
+    let _ = write!(text, "{}", facts.protection);
     if !facts.jobs.is_empty() || !facts.moves.is_empty() {
         let _ = writeln!(text, "jobs     {}", facts.jobs.len() + facts.moves.len());
     }
@@ -245,6 +251,7 @@ fn for_programs(facts: &Facts) -> StatusJson {
         wipes: facts.wipes.iter().map(wipe::wipe_json).collect(),
         scrub: scrub::scrubs_json(view),
         maintenance: Maintenance::all(view),
+        protection: facts.protection.clone(),
         problems: facts.report.problems.clone(),
         muted: facts.report.muted.clone(),
     }
@@ -292,6 +299,8 @@ struct StatusJson {
     wipes: Vec<wipe::WipeJson>,
     scrub: scrub::ScrubsJson,
     maintenance: Vec<Maintenance>,
+    #[serde(flatten)]
+    protection: protection::Summary,
     problems: Vec<Problem>,
     muted: Vec<Problem>,
 }

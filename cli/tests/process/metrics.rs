@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+pub fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
     let mut found = None;
     wait_until(what, PATIENCE, || attempt().map(|value| found = Some(value)));
     found.expect("the wait has succeeded")
@@ -33,7 +33,7 @@ fn listed_address(listed: &Value, prefix: &str) -> Option<String> {
     Some(listed["daemons"].as_array()?.iter().find(is_wanted)?["url"].as_str()?.split('/').nth(2)?.to_owned())
 }
 
-fn address_of(cluster: &Cluster, prefix: &str) -> String {
+pub fn address_of(cluster: &Cluster, prefix: &str) -> String {
     eventually(prefix, || listed_address(&cluster.json(&["metrics"]), prefix).ok_or("no endpoint is listed".into()))
 }
 
@@ -48,7 +48,7 @@ fn scrape(address: &str) -> Result<BTreeMap<String, f64>, String> {
 }
 
 /// Waits until the first series that begins with `ashlar_` and `prefix` has such a value.
-fn wait_for(address: &str, prefix: &str, holds: impl Fn(f64) -> bool) {
+pub fn wait_for(address: &str, prefix: &str, holds: impl Fn(f64) -> bool) {
     eventually(prefix, || {
         let values = scrape(address)?;
         let found = values.iter().find(|(series, _)| series.starts_with(&format!("ashlar_{prefix}")));

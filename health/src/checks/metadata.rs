@@ -42,7 +42,8 @@ pub(super) fn stale_backup(monitor: &MonitorStatus) -> Option<Problem> {
         };
         Problem::new(Code::MetadataBackupStale, "", what)
             .means("if all metadata nodes are lost, so is the record of every volume and snapshot that no backup has")
-            .advice(format!("run `{BACK_UP}` regularly, and keep the file outside the cluster"))
+            .advice(format!("run `{BACK_UP}` now and `ashlar schedule create metadata --metadata DIR --every 1h --keep-last 24` for \
+                 the future, and keep the files outside the cluster"))
             .command(BACK_UP)
     })
 }

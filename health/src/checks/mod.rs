@@ -12,9 +12,11 @@ mod disks;
 mod host_space;
 mod hosts;
 mod metadata;
+mod mirrors;
 mod peers;
 mod redundancy;
 mod rollbacks;
+mod schedules;
 mod work;
 
 pub use work::unverified_wipe;
@@ -51,6 +53,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     problems.extend(redundancy::empty_cluster(cx.view));
     problems.extend(cx.view.pools.values().filter_map(|pool| redundancy::too_few_domains(&cx, pool)));
     problems.extend(work::check(&cx));
+    add_protection(snapshot, &mut problems);
     problems.extend(clocks::check(&snapshot.monitor));
     problems.extend(metadata::stale_backup(&snapshot.monitor));
 
@@ -75,6 +78,21 @@ pub fn evaluate_leaderless(evidence: &Leaderless) -> Report {
 /// The report for a leader that refuses requests because its state is outdated.
 pub(crate) fn evaluate_refusal(found: &[Rollback]) -> Report {
     Report::new(found.iter().map(rollbacks::problem).collect(), Vec::new())
+}
+
+/// Adds the problems of mirrors and schedules. Those that do not run are symptoms if the last API instance has failed.
+fn add_protection(snapshot: &Snapshot, problems: &mut Vec<Problem>) {
+    // Maintenance raises no alert, so it must not hide that volumes are unprotected.
+    let stops_api = |cause: &Problem| {
+        cause.code == Code::ApiDown
+            || cause.code != Code::HostMaintenance && cause.symptoms.iter().any(|it| it.code == Code::ApiDown)
+    };
+    for problem in mirrors::check(snapshot).into_iter().chain(schedules::overdue(&snapshot.protection, false)) {
+        let lacks_api = matches!(problem.code, Code::MirrorNotRunning | Code::ScheduleOverdue) && !snapshot.has_api();
+        file_under(problems, problem, |cause, _| lacks_api && stops_api(cause));
+    }
+    problems.extend(schedules::overdue(&snapshot.protection, true));
+    problems.extend(schedules::failing(&snapshot.protection));
 }
 
 /// Whether the daemons of `outage` are missing because the cluster refuses them for `cause`.

@@ -1,20 +1,24 @@
 //! Barriers, jobs and wipes that do not finish.
 
 use super::{Context, file_under, share_an_osd};
-use crate::pgs::is_serving;
+use crate::pgs::{PgState, is_serving, pg_state};
 use crate::text::{doing, join, name_some};
 use crate::{Code, Problem, Severity};
+use ashlar_schedule_types::Schedule;
 use ashlar_types::job::{JobInfo, JobState};
 use ashlar_types::view::Barrier;
 use ashlar_types::wipe::WipeInfo;
 use ashlar_types::{OsdId, format_bytes};
+use std::collections::BTreeSet;
 
 /// There can be a barrier, a job and a wipe for every volume, and a report must not grow with those.
 const LISTED_MAX: usize = 10;
+/// How long the barriers of a schedule's run may outlast it.
+const RUN_SETTLE_SECONDS: u64 = 30;
 
 /// Adds the work that waits for OSDs, as a symptom wherever one of `causes` explains it.
 pub(super) fn add_waiting(cx: &Context, causes: &mut Vec<Problem>) {
-    for barrier in first_few(cx.view.barriers.iter(), |barrier| pending(cx, barrier)) {
+    for barrier in first_few(notable_barriers(cx), |barrier| pending(cx, barrier)) {
         file_under(causes, barrier, |cause, barrier| cause.severity == Severity::Error && share_an_osd(cause, barrier));
     }
     for wipe in first_few(cx.snapshot.wipes.iter().filter_map(waiting_wipe), |problem| problem) {
@@ -37,13 +41,30 @@ pub(super) fn check(cx: &Context) -> Vec<Problem> {
 }
 
 /// Describes the first items. The last problem counts the rest, and has no subject if there are any.
-fn first_few<T>(mut items: impl Iterator<Item = T>, describe: impl Fn(T) -> Problem) -> Vec<Problem> {
+pub(super) fn first_few<T>(mut items: impl Iterator<Item = T>, describe: impl Fn(T) -> Problem) -> Vec<Problem> {
     let mut problems: Vec<Problem> = items.by_ref().take(LISTED_MAX).map(describe).collect();
     if let (Some(last), more @ 1..) = (problems.last_mut(), items.count()) {
         last.what += &format!(", and {more} more like it");
         last.subject.clear();
     }
     problems
+}
+
+/// Mirrors and schedules cause barriers all the time. Theirs are a problem only if a PG cannot pass them.
+fn notable_barriers<'a>(cx: &'a Context) -> impl Iterator<Item = &'a Barrier> {
+    let (protection, view, now) = (&cx.snapshot.protection, cx.view, cx.snapshot.monitor.now);
+    let members = protection.mirrors.iter().flat_map(|mirror| &mirror.members);
+    let mirrored: BTreeSet<_> = members.filter_map(|member| member.volume).collect();
+    let has_just_run = |schedule: &Schedule| {
+        schedule.progress.last.as_ref().is_some_and(|last| now.abs_diff(last.finished_at) < RUN_SETTLE_SECONDS)
+    };
+    // The volumes of a pool or a label are not known here.
+    let mut of_volumes = protection.schedules.iter().filter(|schedule| !schedule.is_of_metadata());
+    let is_scheduled = of_volumes.any(|schedule| schedule.has_work(now) || has_just_run(schedule));
+    view.barriers.iter().filter(move |barrier| {
+        let mut pgs = barrier.pgs.iter().filter_map(|pg| view.pgs.get(pg));
+        !(is_scheduled || mirrored.contains(&barrier.volume)) || pgs.any(|pg| pg_state(pg, view) > PgState::Degraded)
+    })
 }
 
 fn pending(cx: &Context, barrier: &Barrier) -> Problem {

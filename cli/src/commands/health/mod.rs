@@ -10,7 +10,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::place::Place;
-use ashlar_health::{GatherError, Leaderless, Report, Snapshot};
+use ashlar_health::{GatherError, Leaderless, ProtectionCache, Report, Snapshot};
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
 use ashlar_wire_control::ControlClientError;
@@ -42,7 +42,7 @@ pub async fn run(control: &Control, place: &Place, args: HealthArgs) -> Result<O
 
 /// Adds what only this machine shows to the cluster's evidence.
 pub async fn snapshot(control: &Control, place: &Place) -> Result<Snapshot, GatherError> {
-    let snapshot = ashlar_health::gather(control.client(), control.timeout()).await?;
+    let snapshot = ashlar_health::gather(control.client(), control.timeout(), &ProtectionCache::default()).await?;
     Ok(Snapshot { local_logs: local::measure(place).logs, ..snapshot })
 }
 

@@ -19,11 +19,11 @@ pub(super) fn collect(page: &mut Page, report: &Report, snapshot: Option<&Snapsh
     }
 }
 
-fn gauge(page: &mut Page, name: &str, help: &'static str, labels: &Labels<'_>, value: u64) {
+pub(super) fn gauge(page: &mut Page, name: &str, help: &'static str, labels: &Labels<'_>, value: u64) {
     page.gauge(name, help).add(labels, value as f64);
 }
 
-fn count<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeMap<K, u64> {
+pub(super) fn count<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeMap<K, u64> {
     let mut counts = BTreeMap::new();
     keys.for_each(|key| *counts.entry(key).or_default() += 1);
     counts

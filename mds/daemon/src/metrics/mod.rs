@@ -2,9 +2,10 @@
 //! each of those series exists once.
 
 mod cluster;
+mod protection;
 
 use crate::node_thread::{NodeHandle, RaftStatus};
-use ashlar_health::{Report, Snapshot};
+use ashlar_health::{ProtectionCache, Report, Snapshot};
 use ashlar_metrics::{Daemon, Monitor, Page, Source};
 use ashlar_types::MdsId;
 use ashlar_wire_control::ControlClient;
@@ -23,6 +24,7 @@ struct MdsMetrics {
     node: NodeHandle,
     control: ControlClient,
     cache: Mutex<Cache>,
+    protection: ProtectionCache,
 }
 
 #[derive(Default)]
@@ -43,7 +45,8 @@ struct ClusterState {
 pub(crate) async fn run(id: MdsId, address: String, listen: Option<String>, control: ControlClient, node: NodeHandle) {
     let certified = control.credentials().map(|credentials| credentials.identity().name.to_string());
     let host = certified.unwrap_or_else(ashlar_trust::hosts::host_name);
-    let metrics = Arc::new(MdsMetrics { node, control: control.clone(), cache: Mutex::default() });
+    let (cache, protection) = Default::default();
+    let metrics = Arc::new(MdsMetrics { node, control: control.clone(), cache, protection });
     let _monitor = Monitor::start(Daemon { id: id.into(), host, address, listen, control }, metrics.clone()).await;
     loop {
         tokio::time::sleep(REFRESH_PERIOD).await;
@@ -63,7 +66,7 @@ impl MdsMetrics {
     }
 
     async fn refresh(&self) {
-        let (report, snapshot) = match ashlar_health::gather(&self.control, TIMEOUT).await {
+        let (report, snapshot) = match ashlar_health::gather(&self.control, TIMEOUT, &self.protection).await {
             Ok(snapshot) => (Ok(ashlar_health::evaluate(&snapshot)), Some(snapshot)),
             Err(error) => (ashlar_health::explain_failure(&self.control, TIMEOUT, error).await, None),
         };
@@ -90,6 +93,7 @@ impl Source for MdsMetrics {
         }
         if let Some(state) = self.recent_state() {
             cluster::collect(page, &state.report, state.snapshot.as_ref());
+            state.snapshot.iter().for_each(|snapshot| protection::collect(page, snapshot));
         }
     }
 }
