@@ -285,7 +285,7 @@ def observability_steps(numbers: Numbers) -> list[Step]:
             (".ci/monitoring/run", "live"),
             inputs=PRODUCT.plus(*MONITORING.paths),
             watches=HEALTH.plus(*MONITORING.paths),
-            seconds=220,
+            seconds=310,
         ),
         Step(
             "browser",

@@ -44,6 +44,8 @@ class Hosts:
             self.start(host, f"osd-{host}")
         until(self.require_started)
         self.ashlar("pool create default --replicas 3")
+        with (self.directory(1) / "api.toml").open("a") as config:
+            config.write('\n[mirror]\nlisten = "127.0.0.1:7380"\n')
         self.start(1, "gateway", "api")
         until(lambda: self.ashlar("health"))
 

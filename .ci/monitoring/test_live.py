@@ -26,6 +26,7 @@ class Live(unittest.TestCase):
         self.hosts = Hosts(self.servers)
         try:
             self.start()
+            self.lose_a_peer()
             self.rot_a_disk()
             self.kill_a_host()
             self.fill_the_pool()
@@ -58,6 +59,21 @@ class Live(unittest.TestCase):
         until(lambda: self.assertEqual(len(prometheus.history("up == 1")), DAEMONS))
         self.hosts.tenant("volume list")
         run("qemu-io", "-f", "raw", "-c", "write 4M 1M", "-c", "read 4M 1M", self.volume)
+        self.expect_alerts()
+
+    def lose_a_peer(self) -> None:
+        """Removes the mirror and the schedule afterwards, since the later faults would raise their alerts too."""
+        west = self.servers.directory / "west"
+        run("ashlar", "up", "--cluster", west, "--osds=1", "--mirror-listen=127.0.0.1:7381")
+        token = self.hosts.ashlar("mirror peer token west")["token"]
+        run("ashlar", "mirror", "peer", "add", "east", token, "--cluster", west)
+        self.hosts.ashlar("volume create mail --size 8MiB")
+        self.hosts.ashlar("schedule create hourly --volumes mail --every 1h --keep-last 1")
+        self.hosts.ashlar("mirror enable mail --peer west --wait")
+        run("ashlar", "down", "--cluster", west)
+        self.expect_alerts("AshlarMirrorInterrupted MIRROR_PEER_UNREACHABLE west")
+        self.hosts.ashlar("schedule delete hourly")
+        self.hosts.ashlar("mirror disable mail")
         self.expect_alerts()
 
     def rot_a_disk(self) -> None:
@@ -106,7 +122,8 @@ class Live(unittest.TestCase):
             {rule["health"] for group in prometheus.api("rules")["groups"] for rule in group["rules"]}, {"ok"}
         )
         fired = {series["metric"]["alertname"] for series in prometheus.history('ALERTS{alertstate="firing"}')}
-        self.assertEqual(fired, {"AshlarDiskFailing", "AshlarHostDown", "AshlarStorageFull", "AshlarVolumeErrors"})
+        expected = ("MirrorInterrupted", "DiskFailing", "HostDown", "StorageFull", "VolumeErrors")
+        self.assertEqual(fired, {f"Ashlar{name}" for name in expected})
 
     def check_boards(self) -> None:
         for board in boards():

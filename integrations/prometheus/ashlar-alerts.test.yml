@@ -460,6 +460,78 @@ tests:
               summary: "Project web uses over 90% of its quota of volumes"
               runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarquotanearlyused
 
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="MIRROR_RPO_MISSED",subject="west",severity="warning",muted="false"}
+        values: _ 1x2
+    alert_rule_test:
+      - { alertname: AshlarMirrorRpoMissed, eval_time: 1m, exp_alerts: [] }
+      - alertname: AshlarMirrorRpoMissed
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: MIRROR_RPO_MISSED, subject: west, severity: warning }
+            exp_annotations:
+              summary: "Mirrors with a peer miss their RPO: west"
+              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#mirror_rpo_missed
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="MIRROR_PEER_UNREACHABLE",subject="west",severity="warning",muted="false"}
+        values: _ 1x2
+    alert_rule_test:
+      - { alertname: AshlarMirrorInterrupted, eval_time: 1m, exp_alerts: [] }
+      - alertname: AshlarMirrorInterrupted
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: MIRROR_PEER_UNREACHABLE, subject: west, severity: warning }
+            exp_annotations:
+              summary: "Mirroring with a peer is interrupted: west"
+              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#mirror_peer_unreachable
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="MIRROR_SPLIT_BRAIN",subject="west",severity="error",muted="false"}
+        values: _ 1x2
+    alert_rule_test:
+      - { alertname: AshlarMirrorConflict, eval_time: 1m, exp_alerts: [] }
+      - alertname: AshlarMirrorConflict
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: MIRROR_SPLIT_BRAIN, subject: west, severity: critical }
+            exp_annotations:
+              summary: "Mirrors with a peer need an operator's decision: west"
+              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#mirror_split_brain
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="SCHEDULE_FAILING",subject="nightly",severity="warning",muted="false"}
+        values: _ 1x16
+    alert_rule_test:
+      - { alertname: AshlarScheduleFailing, eval_time: 15m, exp_alerts: [] }
+      - alertname: AshlarScheduleFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: SCHEDULE_FAILING, subject: nightly, severity: warning }
+            exp_annotations:
+              summary: "A schedule fails or is overdue: nightly"
+              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#schedule_failing
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_mirror_peer_rpo_missed{cluster="c",peer="west"}
+        values: 0 1 0 2 0 1 0
+      - series: ashlar_mirror_peer_rpo_missed{cluster="c",peer="one-outage"}
+        values: 0 9 7 5 3 0 0
+    alert_rule_test:
+      - { alertname: AshlarMirrorRpoUnstable, eval_time: 5m, exp_alerts: [] }
+      - alertname: AshlarMirrorRpoUnstable
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { cluster: c, peer: west, severity: warning }
+            exp_annotations:
+              summary: "Mirrors with peer west have missed their RPO three times in 30 minutes"
+              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarmirrorrpounstable
+
   - name: a problem outlasts an election, and ends when it is muted
     interval: 1m
     input_series:

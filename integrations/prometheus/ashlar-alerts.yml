@@ -142,6 +142,34 @@ groups:
           summary: "The metadata has no recent backup"
           runbook_url: *runbook
 
+      - alert: AshlarMirrorRpoMissed
+        expr: ashlar:problems{code="MIRROR_RPO_MISSED"}
+        for: 1m
+        annotations:
+          summary: "Mirrors with a peer miss their RPO{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
+      - alert: AshlarMirrorInterrupted
+        expr: ashlar:problems{code=~"MIRROR_PEER_UNREACHABLE|MIRROR_NOT_RUNNING|MIRROR_FAILING"}
+        for: 1m
+        annotations:
+          summary: "Mirroring with a peer is interrupted{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
+      - alert: AshlarMirrorConflict
+        expr: ashlar:problems{code=~"MIRROR_SPLIT_BRAIN|MIRROR_NO_PRIMARY|MIRROR_DIVERGED|MIRROR_ORPHANED"}
+        for: 1m
+        annotations:
+          summary: "Mirrors with a peer need an operator's decision{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
+      - alert: AshlarScheduleFailing
+        expr: ashlar:problems{code=~"SCHEDULE_FAILING|SCHEDULE_OVERDUE"}
+        for: 15m
+        annotations:
+          summary: "A schedule fails or is overdue{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
   # These cover what a health check cannot see.
   - name: ashlar-metrics
     rules:
@@ -208,6 +236,14 @@ groups:
         annotations:
           summary: "Over 1% of the requests to volume {{ $labels.volume }} take more than a second"
           runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarvolumeslow
+
+      # The lag drops with each delivered point, so a slow link may never miss the RPO for a whole minute.
+      - alert: AshlarMirrorRpoUnstable
+        expr: resets((max by (cluster, peer) (ashlar_mirror_peer_rpo_missed) > bool 0)[30m:15s]) >= 3
+        labels: { severity: warning }
+        annotations:
+          summary: "Mirrors with peer {{ $labels.peer }} have missed their RPO three times in 30 minutes"
+          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarmirrorrpounstable
 
       - alert: AshlarApiErrors
         expr: |
