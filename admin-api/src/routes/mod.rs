@@ -11,10 +11,12 @@ mod jobs;
 mod latency;
 mod logs;
 mod maintenance;
+mod mirrors;
 pub mod openapi;
 mod overview;
 mod paging;
 mod pools;
+mod schedules;
 mod session;
 mod snapshots;
 mod topology;
@@ -63,6 +65,10 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(pools::list_pools))
         .routes(routes!(latency::show_latency))
         .routes(routes!(bin::list_bin))
+        .routes(routes!(mirrors::list_mirrors))
+        .routes(routes!(mirrors::show_mirror))
+        .routes(routes!(mirrors::list_mirror_peers))
+        .routes(routes!(schedules::list_schedules))
         .routes(routes!(logs::list_events))
         .routes(routes!(logs::list_audit));
     let change_cluster = OpenApiRouter::new()
@@ -73,6 +79,8 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(volume_changes::set_qos))
         .routes(routes!(bin::restore_volume))
         .routes(routes!(bin::purge_volume))
+        .routes(routes!(schedules::pause_schedule))
+        .routes(routes!(schedules::resume_schedule))
         .routes(routes!(jobs::pause_job))
         .routes(routes!(jobs::resume_job))
         .routes(routes!(jobs::cancel_job));

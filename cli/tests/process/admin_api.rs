@@ -3,5 +3,6 @@
 mod client;
 mod cluster;
 mod roles;
+mod schedules;
 mod sessions;
 mod volumes;
