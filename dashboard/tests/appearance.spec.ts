@@ -5,6 +5,8 @@ const PAGES = {
   "Hosts and disks": "Rack r3",
   Pools: "2 OSDs",
   Backups: "No backups",
+  Mirrors: "No mirrors",
+  Schedules: "No schedules",
   Bin: "The bin is empty",
   Jobs: "No jobs",
   Events: "osd.",

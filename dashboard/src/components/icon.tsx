@@ -11,6 +11,8 @@ const PATHS = {
   bin: "M4 7h16M9 7V4h6v3M6 7l1 13h10l1-13",
   job: `${CIRCLE}M12 7v5l3 2`,
   backup: "M3 4h18v5H3zM5 9v11h14V9M10 13h4",
+  mirror: "M4 8h16M16 4l4 4-4 4M20 16H4M8 12l-4 4 4 4",
+  schedule: "M4 5h16v15H4zM4 10h16M8 3v4M16 3v4",
   event: "M3 12h4l3-7 4 14 3-7h4",
   audit: "M6 3h9l4 4v14H6zM10 12h5M10 16h5",
   ok: `${CIRCLE}M8 12l3 3 5-6`,

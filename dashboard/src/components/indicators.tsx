@@ -15,12 +15,12 @@ export function Badge({ tone, children }: { tone?: Tone; children: ComponentChil
 
 function toneOf(state: string): Tone | undefined {
   if (/^(error|failed|unavailable|read_only|down)/.test(state)) return "error";
-  if (["warning", "degraded", "paused"].includes(state)) return "warning";
+  if (["warning", "degraded", "paused", "failing", "overdue"].includes(state)) return "warning";
   if (["ok", "up", "available"].includes(state)) return "ok";
   return state === "attached" || state.endsWith("ing") ? "info" : undefined;
 }
 
-/** Shows the state of a volume, snapshot, pool, job, backup or daemon. */
+/** Shows the state of a volume, snapshot, pool, job, backup, schedule or daemon. */
 export function StateBadge({ state }: { state: string }) {
   return <Badge tone={toneOf(state)}>{state === "ok" ? "Healthy" : words(state)}</Badge>;
 }

@@ -9,8 +9,11 @@ import { BinPage } from "../pages/bin";
 import { EventsPage } from "../pages/events";
 import { HostsPage } from "../pages/hosts";
 import { JobsPage } from "../pages/jobs";
+import { MirrorPage } from "../pages/mirror";
+import { MirrorsPage } from "../pages/mirrors";
 import { OverviewPage } from "../pages/overview";
 import { PoolsPage } from "../pages/pools";
+import { SchedulesPage } from "../pages/schedules";
 import { VolumePage } from "../pages/volume";
 import { VolumesPage } from "../pages/volumes";
 import type { Route } from "../state/route";
@@ -41,6 +44,13 @@ const SECTIONS: Section[] = [
     page: ({ id, query }) => (id ? <VolumePage encodedId={id} /> : <VolumesPage pool={query.get("pool")} />),
   },
   { id: "backups", label: "Backups", icon: "backup", forTenants: true, page: () => <BackupsPage /> },
+  {
+    id: "mirrors",
+    label: "Mirrors",
+    icon: "mirror",
+    page: ({ id }) => (id ? <MirrorPage encodedId={id} /> : <MirrorsPage />),
+  },
+  { id: "schedules", label: "Schedules", icon: "schedule", page: () => <SchedulesPage /> },
   { id: "bin", label: "Bin", icon: "bin", page: () => <BinPage /> },
   { id: "jobs", label: "Jobs", icon: "job", forTenants: true, page: () => <JobsPage /> },
   { id: "events", label: "Events", icon: "event", page: () => <EventsPage /> },
