@@ -172,6 +172,7 @@ pub fn manage_volume(
         encryption_key_id: None,
         group_id: None,
         replication_id: None,
+        peer_keys: None,
         created_at: draft.now(),
         updated_at: None,
     };

@@ -45,6 +45,7 @@ pub(super) fn bind(
     }
     for mut volume in volumes {
         volume.replication_id = Some(own.id.clone());
+        volume.peer_keys.take_if(|_| !own.is_standby);
         if own.is_standby {
             stand_by(draft, &mut volume);
         } else if was_standby {

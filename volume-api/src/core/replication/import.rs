@@ -85,6 +85,7 @@ fn new_volume(mirror: &Mirror, name: &Name, described: &VolumeNote, facts: &Fact
         encryption_key_id: None,
         group_id: None,
         replication_id: None,
+        peer_keys: None,
         // `describe` sets the rest.
         project_id: String::new(),
         user_id: String::new(),
@@ -107,8 +108,11 @@ fn describe(state: &State, old: Volume, described: &VolumeNote, is_group_mirrore
     let volume_type_id = namesake.map(|found| found.id.clone()).or(old.volume_type_id.clone());
     // G1: a group that only this site has cannot keep a volume of another project or type.
     let stays = is_group_mirrored || (project_id == old.project_id && volume_type_id == old.volume_type_id);
-    // The peer never saw the entries that did not fit into this site's note.
-    let merge = |own: &Metadata, theirs: &Metadata| note::split(own).1.into_iter().chain(theirs.clone()).collect();
+    let known = old.peer_keys.as_deref();
+    let metadata = merge(&old.metadata, known.map(|[keys, _]| &keys[..]), &described.metadata);
+    let image_metadata = merge(&old.image_metadata, known.map(|[_, keys]| &keys[..]), &described.image_metadata);
+    let theirs = [&described.metadata, &described.image_metadata];
+    let has_more = [&metadata, &image_metadata] != theirs;
     Volume {
         project_id,
         volume_type_id,
@@ -116,13 +120,24 @@ fn describe(state: &State, old: Volume, described: &VolumeNote, is_group_mirrore
         user_id: resource.user_id.clone(),
         name: resource.name.clone(),
         description: resource.description.clone(),
-        metadata: merge(&old.metadata, &described.metadata),
-        image_metadata: merge(&old.image_metadata, &described.image_metadata),
+        metadata,
+        image_metadata,
+        peer_keys: has_more.then(|| Box::new(theirs.map(|map| map.keys().cloned().collect()))),
         is_bootable: described.is_bootable,
         is_multiattach: described.is_multiattach,
         is_read_only: described.is_read_only,
         ..old
     }
+}
+
+/// Keeps the entries that the peer never saw. Sizes identify those only until the first merge has changed the map.
+fn merge(own: &Metadata, peer_keys: Option<&[String]>, theirs: &Metadata) -> Metadata {
+    let mut merged = match peer_keys {
+        Some(keys) => own.clone().into_iter().filter(|(key, _)| !keys.contains(key)).collect(),
+        None => note::split(own).1,
+    };
+    merged.extend(theirs.clone());
+    merged
 }
 
 fn group(state: &State, mirror: &Mirror, described: &GroupNote, volumes: &[Volume]) -> Result<Group, Fault> {

@@ -120,6 +120,7 @@ pub fn create(
         encryption_key_id: None,
         group_id: request.group_id.clone(),
         replication_id: None,
+        peer_keys: None,
         created_at: draft.now(),
         updated_at: None,
     };

@@ -93,6 +93,9 @@ pub struct Volume {
     /// Set while it is replicated (core/replication).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_id: Option<String>,
+    /// The keys of `metadata` and `image_metadata` in the peer's last note, on a standby that has other keys too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer_keys: Option<Box<[Vec<String>; 2]>>,
     pub created_at: Time,
     #[serde(default)]
     pub updated_at: Option<Time>,

@@ -65,4 +65,16 @@ async fn metadata_that_does_not_fit_stays_at_its_site() {
     sites.settled(west, &id, "failed-over").await;
     west.expect(200, MEMBER, &format!("PUT /v3/volumes/{id}"), json!({"volume": {"name": "moved"}})).await;
     sites.shows(east, "volume", &id, json!({"name": "moved", "metadata": metadata})).await;
+
+    // Each deletion makes room for an entry that west has never seen.
+    let mut metadata = metadata;
+    for key in ["40", "41", "42"] {
+        west.expect(200, MEMBER, &format!("DELETE /v3/volumes/{id}/metadata/{key}"), Value::Null).await;
+        metadata.remove(key);
+        sites.shows(east, "volume", &id, json!({"metadata": metadata})).await;
+    }
+    let failback = json!({"host": "ashlar", "backend_id": "default"});
+    east.expect(202, ADMIN, "PUT /v3/os-services/failover_host", failback).await;
+    sites.settled(east, &id, "enabled").await;
+    assert_eq!(east.shown("volume", &id).await["metadata"], json!(metadata));
 }
