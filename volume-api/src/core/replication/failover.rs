@@ -18,6 +18,8 @@ pub(super) const LOCAL: &str = "local";
 const UNREACHABLE: &str = "The other site does not answer. Send a new request to the site that is to take over.";
 const NO_REPLICA: &str = "The first copy to the other site is not complete.";
 const PEER_DIVERGED: &str = "The other site has diverged. Send the request to that site, so that it resynchronizes.";
+const OUTDATED: &str = "The other site does not answer, and this site has not resynchronized. Repeat the request when it \
+                        answers. Only `ashlar mirror failover --force` promotes this site's older data.";
 const NEEDS_OPERATOR: &str = "The sites disagree about the primary. An operator must check `ashlar mirror status`.";
 const NOT_HANDED_OVER: &str =
     "The primary site did not hand over. Detach the volumes there, or send the request there.";
@@ -116,6 +118,13 @@ fn is_superseded(mirror: &Mirror) -> bool {
     mirror.state() == MirrorState::SplitBrain && mirror.peer_state().is_some_and(|peer| peer.term > mirror.term)
 }
 
+/// Whether this side may lack all that the peer wrote since it took over, as during a failback. A promotion would make
+/// the old data current, and the next resync would set the peer's aside.
+fn is_outdated(mirror: &Mirror) -> bool {
+    mirror.role == MirrorRole::Demoted { hand_over: false }
+        || matches!(mirror.state(), MirrorState::Diverged | MirrorState::Resyncing)
+}
+
 /// Starts a failover. If it cannot succeed, the draft still gets it, so that a caller who starts many can ignore the
 /// error and have it reported as `failover-error`.
 pub fn request_failover(
@@ -198,6 +207,7 @@ impl Failover {
             // A planned failover never turns into a forced one, and a brief outage of the link forces nothing.
             return match self.is_inbound && mirror.role != Primary && !has_answered {
                 _ if age(reached_at) < pace.sign_every => Ok(Next::Wait),
+                true if is_outdated(mirror) => Err(OUTDATED),
                 true => Ok(Next::ForcePromotion),
                 false => Err(UNREACHABLE),
             };

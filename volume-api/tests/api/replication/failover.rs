@@ -93,6 +93,36 @@ async fn a_planned_failover_never_becomes_a_forced_one() {
 }
 
 #[tokio::test]
+async fn repeating_an_interrupted_failback_does_not_promote_the_old_data() {
+    let sites @ Sites { east, west, .. } = &Sites::new().await;
+    let id = sites.replicated_volume(east).await;
+    east.connect_host(&id).await;
+    west.cluster.change_mirror(&id, MirrorAction::Promote { force: true, point: None });
+    // The link breaks after each of a failback's first steps.
+    let demote = MirrorAction::Demote { point: PointId(1), hand_over: false, force: true };
+    for (step, state) in [
+        (Some(demote), MirrorState::WaitingForPeer),
+        (None, MirrorState::Diverged),
+        (Some(MirrorAction::Resync(Resync::Difference)), MirrorState::Resyncing),
+    ] {
+        match step {
+            Some(action) => east.cluster.change_mirror(&id, action),
+            None => sites.round(),
+        }
+        sites.cut();
+        assert_eq!(east.cluster.mirror_of(&id).state(), state);
+        let long_outage = Service::now().millis() + pace().sign_every.as_millis() as u64;
+        sites.until("a long outage", async || Service::now().millis() > long_outage).await;
+        east.refuses(ADMIN, FAILOVER, to(Some("default")), "has not resynchronized").await;
+        sites.is_linked.set(true);
+    }
+    sites.round();
+    east.expect(202, ADMIN, FAILOVER, to(Some("default"))).await;
+    sites.settled(east, &id, "enabled").await;
+    assert!(west.cluster.mirror_of(&id).kept.is_empty());
+}
+
+#[tokio::test]
 async fn only_the_primary_site_takes_a_volume_from_its_host() {
     let sites @ Sites { east, west, .. } =
         &Sites::with_pace(Pace { silence_max: Duration::from_millis(50), ..pace() }).await;
