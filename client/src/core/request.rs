@@ -52,6 +52,9 @@ struct LayersWork {
     unwritten: Option<Unwritten>,
     /// The slot of what was passed over last, while it is the last one.
     passed: Option<usize>,
+    /// How far the window is below [`PARTS_MAX`]. It shrinks with each query that an earlier answer made unnecessary, and
+    /// grows with every other. Otherwise each isolated chunk would cost a whole window of queries for its empty neighbours.
+    restraint: u8,
 }
 
 impl Work {
@@ -175,7 +178,7 @@ impl Request {
                 let goes_on = is_left && !sweep.awaits(chunk_at(self.offset + self.issued), placement);
                 (goes_on || sweep.has_found()) && self.outstanding < PARTS_MAX
             }
-            Work::Layers(_) => is_left && self.outstanding < PARTS_MAX,
+            Work::Layers(work) => is_left && self.outstanding + usize::from(work.restraint) < PARTS_MAX,
             Work::WriteZeroes => is_left && self.outstanding < ZEROES_PARTS_MAX,
             Work::Read { .. } | Work::Write { .. } | Work::CompareAndWrite { .. } | Work::Extents { .. } => is_left,
         };
@@ -199,6 +202,10 @@ impl Request {
             (Ok(PartOutput::Data(data)), Work::Read { later, .. }) => put(later, slot - 1, data),
             (Ok(PartOutput::Extents(extents)), Work::Extents { found }) => put(found, slot, extents),
             (Ok(PartOutput::Layers { extents, next }), Work::Layers(work)) => {
+                let was_needless = extents.iter().all(|extent| extent.layer.is_none())
+                    && work.unwritten.as_ref().is_some_and(|unwritten| unwritten.contains(part.chunk, placement));
+                let step = if was_needless { 1 } else { -1 };
+                work.restraint = work.restraint.saturating_add_signed(step).min(PARTS_MAX as u8 - 1);
                 work.extents += extents.len();
                 put(&mut work.found, slot, extents);
                 if let (Some(next), Some(unwritten)) = (next, &mut work.unwritten) {

@@ -141,7 +141,8 @@ impl Requests {
             BlockOp::Extents { offset, len } => (Work::Extents { found: Vec::new() }, offset, len),
             BlockOp::Layers { offset, len, with_base } => {
                 let unwritten = (!with_base || self.base.is_none()).then(Unwritten::default);
-                let work = LayersWork { with_base, found: Vec::new(), extents: 0, unwritten, passed: None };
+                let work =
+                    LayersWork { with_base, found: Vec::new(), extents: 0, unwritten, passed: None, restraint: 0 };
                 (Work::Layers(work), offset, len)
             }
         };

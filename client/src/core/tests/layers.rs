@@ -68,6 +68,28 @@ fn what_a_pg_says_it_does_not_have_is_not_asked_for() {
 }
 
 #[test]
+fn isolated_chunks_cost_two_queries_each_and_dense_ones_fill_the_window_again() {
+    let written: Vec<u32> = (0..200).map(|nth| nth * 1000).chain(250_000..250_500).collect();
+    let mut rig = Rig::connected(TIB);
+    ask(&mut rig, TIB);
+    let mut batches = Vec::new();
+    while rig.completed.is_empty() {
+        let requests = asked(&mut rig);
+        assert!(!requests.is_empty());
+        batches.push(requests.len());
+        for request in requests {
+            let chunk = request.chunk.index.0;
+            let runs = if written.contains(&chunk) { vec![run(1024, Some(0), true)] } else { nothing() };
+            answer(&mut rig, &request, runs, written.iter().copied().find(|next| *next > chunk));
+        }
+    }
+    let found: u64 = answered(&mut rig).iter().filter(|extent| extent.has_data).map(|extent| extent.len).sum();
+    assert_eq!(found, 700 * CHUNK);
+    assert!(batches.iter().sum::<usize>() <= 2 * 200 + 500 + 2 * 64, "{batches:?}");
+    assert!(batches[100..].contains(&64), "{batches:?}");
+}
+
+#[test]
 fn an_answer_ends_early_rather_than_to_grow_without_bound() {
     let mut rig = Rig::connected(TIB);
     ask(&mut rig, TIB);
