@@ -140,6 +140,31 @@ async fn a_deletion_spares_the_data_that_a_running_backup_reuses() {
 }
 
 #[tokio::test]
+async fn a_deletion_spares_the_data_of_a_running_restore() {
+    let (store, task) = (Store::new(), Task::default());
+    let (repository, target) = (&store.repository, Target { disk: sector(9).await, is_empty: false });
+    store.back_up("old", &sector(1).await).await;
+    let root = repository.record(VOLUME, &id("old")).await.unwrap().root;
+    let restore = async {
+        assert_eq!(store.delete("old").await, Freed { bytes: 0, is_deferred: true });
+        Ok(download(repository, VOLUME, &repository.manifest(VOLUME, root).await?, &target, &task).await?)
+    };
+    repository.protecting(VOLUME, &task, restore).await.unwrap();
+    assert_eq!(target.disk.read(0, 512).await.unwrap(), vec![1; 512]);
+    repository.prune(VOLUME).await.unwrap().run(&task).await.unwrap();
+    assert!(!store.path("").exists());
+}
+
+#[tokio::test]
+async fn a_restore_runs_even_if_no_lock_can_be_created() {
+    let store = Store::new();
+    // Unlike permissions, a file in place of the directory also stops root.
+    fs::write(store.directory.path().join(VOLUME), "").unwrap();
+    assert!(store.repository.writer(VOLUME, "new").await.is_err());
+    assert_eq!(store.repository.protecting(VOLUME, &Task::default(), async { Ok(7) }).await.unwrap(), 7);
+}
+
+#[tokio::test]
 async fn a_backup_waits_for_a_running_deletion() {
     let (store, task) = (Store::new(), Task::default());
     store.back_up("old", &sector(1).await).await;

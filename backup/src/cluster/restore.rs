@@ -8,6 +8,7 @@ use crate::manifest::{Hash, Manifest};
 use crate::{BackupError, BackupInfo, Checked, Phase, Target, Task, download, random};
 use ashlar_client::{Cluster, Disk};
 use ashlar_types::control::{AttachMode, ControlRequest, DiskMode, PropertyChange, Provision, VolumeInfo, VolumeState};
+use ashlar_types::mirror::Mirror;
 use ashlar_types::{BootId, DiskName, Name};
 
 /// Starts the names of temporary volumes and of the gateways that write them.
@@ -50,6 +51,16 @@ struct Restore<'a> {
 
 impl Backups {
     pub async fn restore(
+        &self,
+        backup: &BackupInfo,
+        request: &RestoreRequest,
+        task: &Task,
+    ) -> Result<Restored, BackupError> {
+        // The oldest backup is often both the one that is needed and the next to expire.
+        self.repository.protecting(&backup.directory, task, Box::pin(self.run_restore(backup, request, task))).await
+    }
+
+    async fn run_restore(
         &self,
         backup: &BackupInfo,
         request: &RestoreRequest,
@@ -144,7 +155,10 @@ impl Restore<'_> {
     async fn check(&self, volume: &VolumeInfo) -> Result<(), BackupError> {
         let user =
             volume.attachments.iter().find(|it| it.name.snapshot.is_none() && !it.gateway.starts_with(UNFINISHED));
-        let why = if let Some(user) = user {
+        let why = if let Some(Mirror { name, peer, .. }) = self.backups.mirror(volume).await? {
+            // Half a restore would replace the replica's last good point.
+            format!("is mirrored with {peer}; restore to another name, or run `ashlar mirror disable {name}` first")
+        } else if let Some(user) = user {
             format!("is attached to {}; detach it first", user.gateway)
         } else if volume.size < self.manifest.size {
             format!("is smaller than the backup; extend it to {} bytes first", self.manifest.size)

@@ -50,7 +50,7 @@ impl Backups {
         }
     }
 
-    async fn mirror(&self, volume: &VolumeInfo) -> Result<Option<Mirror>, BackupError> {
+    pub(super) async fn mirror(&self, volume: &VolumeInfo) -> Result<Option<Mirror>, BackupError> {
         let query = MirrorQuery { name: Some(volume.name.clone()), ..MirrorQuery::default() };
         let list = ask!(self, ControlRequest::MirrorList(Box::new(query)), Mirrors)?;
         Ok(list.mirrors.into_iter().find(|mirror| mirror.members.iter().any(|member| member.volume == Some(volume.id))))

@@ -1,9 +1,9 @@
-//! Protects the data of a new backup from deletions until its record is written.
+//! Protects the data of a new backup from deletions until its record is written, and that of a restore.
 
 use super::lock::{Kind, Lock};
 use super::{Repository, RepositoryError, Shelf, unless_damaged};
 use crate::manifest::Hash;
-use crate::{Phase, Task};
+use crate::{BackupError, BackupId, Phase, Task};
 use object_store::path::Path;
 use std::time::Duration;
 
@@ -21,6 +21,31 @@ impl Repository {
     pub async fn writer(&self, volume_id: &str, backup_id: &str) -> Result<Writer, RepositoryError> {
         let lock = Lock::announce(self, volume_id, Kind::Write, backup_id).await?;
         Ok(Writer { lock, record: Repository::records(volume_id).join(backup_id), is_ready: false })
+    }
+
+    /// Runs `work` while deletions free none of the volume's data. If no lock can be created, `work` runs without one,
+    /// because a read-only or full repository must still be restorable.
+    pub async fn protecting<T>(
+        &self,
+        volume_id: &str,
+        task: &Task,
+        work: impl Future<Output = Result<T, BackupError>>,
+    ) -> Result<T, BackupError> {
+        let lock = async { Ok::<_, BackupError>(self.writer(volume_id, &BackupId::random().to_string()).await) };
+        let mut writer = match task.unless_cancelled(lock).await? {
+            Ok(writer) => writer,
+            Err(error) => {
+                tracing::warn!(%error, "cannot lock the backup repository; reading it without a lock");
+                return work.await;
+            }
+        };
+        let result = match task.unless_cancelled(writer.ready(task)).await {
+            Err(BackupError::Cancelled) => Err(BackupError::Cancelled),
+            // An append-only repository refuses the removal of stale locks.
+            Ok(()) | Err(_) => work.await,
+        };
+        writer.end(false).await;
+        result
     }
 }
 

@@ -49,8 +49,8 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
         .map_err(|error| failed(&TransferError::from(error).into(), String::new()))?;
     if resume {
         check_volume(control, &name, size, pool.as_ref()).await?;
-        mirrored::check_disk_mode(control, &name, disk_mode.map(Into::into)).await?;
-        mirrored::check_not_replica(control, &name, "import into").await?;
+        // Half an import would replace the replica's last good point.
+        mirrored::check_not_mirrored(control, &name, "import into").await?;
     } else {
         create(control, &name, size, pool, provision.unwrap_or_default()).await?;
     }

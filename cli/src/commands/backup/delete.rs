@@ -59,7 +59,7 @@ async fn in_cluster<T>(
 }
 
 fn describe(freed: Freed) -> String {
-    let rest = "; to free the rest, run `ashlar backup prune` when no backup is running or damaged";
+    let rest = "; to free the rest, run `ashlar backup prune` when no backup is running, damaged or being restored";
     format!("{} freed{}", format_bytes(freed.bytes), if freed.is_deferred { rest } else { "" })
 }
 

@@ -36,6 +36,13 @@ pub async fn run(control: &Control, args: MirrorEnableArgs) -> Result<Output, Cl
         Some(group) => volume_group::members(control, group, &volumes).await?,
         None => volume.iter().cloned().collect(),
     };
+    for volume in &volumes {
+        // Nothing would mark the replica as incomplete.
+        if ashlar_backup::is_being_restored(&control.volume(volume.clone()).await?) {
+            let what = format!("cannot mirror volume {volume}: it holds an unfinished restore");
+            return Err(CliError::Conflict { what });
+        }
+    }
     let name = group.or(volume).expect("the parser requires one of them");
     let others = mirrored::list(control, MirrorQuery { peer: Some(peer.clone()), ..MirrorQuery::default() }).await?;
     let may_queue = others.mirrors.iter().any(|other| other.state() == MirrorState::FirstCopy);

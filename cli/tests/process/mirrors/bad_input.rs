@@ -52,6 +52,7 @@ fn refused_volume_commands_change_nothing_on_either_side() {
             "volume delete db --snapshots --now",
             "volume delete db --snapshots --secure",
             "volume rename db other",
+            &format!("{import} --provision lazy"),
             "snapshot revert db@empty --force",
         ] {
             refused(site, command, "run `ashlar mirror disable db` first");
@@ -65,7 +66,6 @@ fn refused_volume_commands_change_nothing_on_either_side() {
     client.write(0, &db.bytes[..512]).expect("still connected").expect("not fenced");
     ok(east, "volume detach db");
     for command in [
-        &format!("{import} --provision lazy"),
         "volume attach db --force",
         "volume attach db --iscsi",
         "volume set db --size 4MiB --wipe-freed on",
