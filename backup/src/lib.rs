@@ -5,6 +5,7 @@
 
 mod changes;
 mod cluster;
+mod cutoff;
 mod download;
 mod error;
 pub mod manifest;
@@ -14,6 +15,7 @@ mod task;
 mod upload;
 
 pub use cluster::{Backups, CreateRequest, Created, RestoreRequest, Restored, is_base_snapshot, is_being_restored};
+pub use cutoff::BaseCutoff;
 pub use download::{Target, download};
 pub use error::{BackupError, TransferError};
 pub use record::{BackupId, BackupInfo, RecordError, SourceSnapshot, is_api_directory};

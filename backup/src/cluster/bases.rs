@@ -4,7 +4,7 @@
 
 use super::{Backups, if_found};
 use crate::manifest::Hash;
-use crate::{BackupError, BackupInfo};
+use crate::{BackupError, BackupInfo, BaseCutoff};
 use ashlar_types::Name;
 use ashlar_types::control::{ControlRequest, Provision, SnapshotInfo, VolumeInfo};
 use std::cmp::Reverse;
@@ -29,19 +29,15 @@ pub(super) fn keeps_base(volume: &VolumeInfo) -> bool {
 }
 
 /// The snapshots that still equal a backup, newest first, each with that backup's root.
-pub(super) fn candidates<'a>(snapshots: &'a [SnapshotInfo], backups: &[BackupInfo]) -> Vec<(&'a SnapshotInfo, Hash)> {
+pub(super) fn candidates<'a>(
+    snapshots: &'a [SnapshotInfo],
+    backups: &[BackupInfo],
+    cutoff: BaseCutoff,
+) -> Vec<(&'a SnapshotInfo, Hash)> {
     let mut sources: Vec<_> = backups.iter().filter_map(|backup| Some((backup.snapshot.as_ref()?, backup))).collect();
     sources.sort_by_key(|(source, backup)| Reverse((backup.data_at, source.id)));
-    let mut found = Vec::new();
-    for (source, backup) in sources {
-        match snapshots.iter().find(|snapshot| backup.was_read_from(snapshot)) {
-            Some(snapshot) => found.push((snapshot, backup.root)),
-            // Restored metadata lacks the newer bases, and may list an older one whose data is no longer intact.
-            None if source.is_kept => break,
-            None => {}
-        }
-    }
-    found
+    let base = |backup: &BackupInfo| snapshots.iter().find(|it| backup.was_read_from(it) && cutoff.trusts(it));
+    sources.into_iter().filter_map(|(_, backup)| Some((base(backup)?, backup.root))).collect()
 }
 
 /// The base snapshots that neither a running backup nor the next one needs.
@@ -162,10 +158,13 @@ mod tests {
 
     #[test]
     fn the_snapshots_of_a_restored_cluster_are_not_trusted_as_bases() {
-        let old = [base(1, 1)];
-        assert_eq!(candidates(&old, &[backup(&old[0]), backup(&snapshot(2, "deleted"))]).len(), 1);
-        assert_eq!(candidates(&old, &[backup(&old[0]), backup(&base(2, 1))]), []);
+        let all = [base(1, 1), snapshot(2, "nightly"), base(3, 1)];
+        let backups = all.each_ref().map(backup);
+        let trusted = |cutoff| Vec::from_iter(candidates(&all, &backups, cutoff).iter().map(|(base, _)| base.id.0));
+        assert_eq!(trusted(BaseCutoff::default()), [3, 2, 1]);
+        assert_eq!(trusted(BaseCutoff::new(&all[..2], 0)), [3], "the restoring host's clock is behind");
+        assert_eq!(trusted(BaseCutoff::new(&[], 3)), [3], "the volume was in the bin");
         let reused = SnapshotInfo { taken_at: 9, ..snapshot(1, "daily") };
-        assert_eq!(candidates(&[reused], &[backup(&snapshot(1, "daily"))]), []);
+        assert_eq!(candidates(&[reused], &[backup(&snapshot(1, "daily"))], BaseCutoff::default()), []);
     }
 }

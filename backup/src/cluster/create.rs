@@ -4,7 +4,7 @@ use super::bases::{candidates, keeps_base};
 use super::source::Source;
 use super::{Backups, if_found};
 use crate::repository::unless_damaged;
-use crate::{BackupError, BackupId, BackupInfo, Plan, SourceSnapshot, Task, Upload, Uploaded, Writer, now};
+use crate::{BackupError, BackupId, BackupInfo, BaseCutoff, Plan, SourceSnapshot, Task, Upload, Uploaded, Writer, now};
 use ashlar_client::{Cluster, SnapshotReader};
 use ashlar_types::control::{SnapshotInfo, VolumeInfo};
 use ashlar_types::{DiskName, Name};
@@ -156,9 +156,10 @@ impl Creation<'_> {
         let Some(snapshot) = snapshots.iter().find(|listed| listed.id == snapshot.id) else {
             return Err(BackupError::SnapshotGone(name));
         };
+        let cutoff = BaseCutoff::from_records(&ask!(self.backups, BaseCutoff::query(), Records)?.records);
         let plan = match self.request.full {
             true => Plan::full(snapshot.size, true),
-            false => Plan::since(writer, snapshot, &candidates(&snapshots, earlier)).await?,
+            false => Plan::since(writer, snapshot, &candidates(&snapshots, earlier, cutoff)).await?,
         };
         let reader = SnapshotReader::open(&self.cluster, &name).await.map_err(Box::new)?;
         if reader.state().id.snapshot != Some(snapshot.id) || snapshot.volume != self.volume.id {

@@ -1,6 +1,7 @@
 //! `ashlar mds backup|restore` and `ashlar osd survey`: the way back when the metadata service has lost its majority.
 
 mod tasks;
+mod volume_backups;
 
 use super::inspect;
 use crate::args::MdsRestoreArgs;
@@ -15,7 +16,7 @@ use crate::setup::account::as_owner_of;
 use crate::up::site::Site;
 use crate::up::{configs, inventory};
 use crate::{private_file, process};
-use ashlar_mds::backup::{self, ClusterState, Finding, FormatError};
+use ashlar_mds::backup::{self, ClusterState, Command, Finding, FormatError};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::survey::Survey;
 use ashlar_wire_control::ControlClientError;
@@ -100,6 +101,8 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
     let is_restored = args.accept_data_loss || !findings.iter().any(Finding::is_loss);
     let mut lines: Vec<String> = findings.iter().map(ToString::to_string).collect();
     lines.extend(tasks::cancel_overwrites(&mut state)?);
+    lines.extend(volume_backups::pause_schedules(&mut state)?);
+    volume_backups::invalidate_bases(&mut state, now)?;
     let value = RestoreJson { restored: is_restored, findings: lines.clone() };
     if is_restored {
         as_owner_of(&config.data_dir, || backup::restore(&config, &state))??;
@@ -120,6 +123,11 @@ pub fn restore(place: Option<Place>, args: &MdsRestoreArgs) -> Result<Output, Cl
     let refusal = "nothing was restored because data would be lost; use a newer backup and the surveys of all OSDs, or pass \
          --accept-data-loss";
     Ok(Output::new(lines.join("\n"), value).failed((!is_restored).then(|| refusal.to_owned())))
+}
+
+fn apply(state: &mut ClusterState, request: ControlRequest) -> Result<(), CliError> {
+    let applied = state.apply(state.applied() + 1, Command::Request(request));
+    applied.map(drop).map_err(|error| CliError::Control(error.into()))
 }
 
 /// The configuration of its metadata node, and what its disks hold.

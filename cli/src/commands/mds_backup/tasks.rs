@@ -2,7 +2,7 @@
 //! A task that was running at the time of the backup may have finished since. Repeating it would destroy all later writes.
 
 use crate::error::CliError;
-use ashlar_mds::backup::{ClusterState, Command};
+use ashlar_mds::backup::ClusterState;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::records::RecordsChange;
 use ashlar_volume_api::core::Document;
@@ -23,8 +23,7 @@ pub fn cancel_overwrites(state: &mut ClusterState) -> Result<Vec<String>, CliErr
     let mut lines = Vec::new();
     for (key, volume, source) in overwrites.collect::<Vec<_>>() {
         let change = Box::new(RecordsChange { delete: vec![key], ..RecordsChange::default() });
-        let deleted = state.apply(state.applied() + 1, Command::Request(ControlRequest::RecordsChange(change)));
-        deleted.map_err(|error| CliError::Control(error.into()))?;
+        super::apply(state, ControlRequest::RecordsChange(change))?;
         lines.push(format!(
             "{source} was being written to volume {volume}, and the task was cancelled; check the volume's \
              contents, detach it, and reset the statuses in the volume API"

@@ -230,7 +230,7 @@ fn an_operator_and_a_tenant_do_not_disturb_each_other() {
 }
 
 #[test]
-fn a_replica_is_backed_up_at_its_newest_point() {
+fn a_replica_is_backed_up_and_no_partial_restore_is_mirrored() {
     let Sites { east, west } = &Sites::up();
     run(east, &format!("volume create db --size {SIZE}"));
     write(&mut connect(east, "db"), 8 * MIB, 1);
@@ -242,4 +242,38 @@ fn a_replica_is_backed_up_at_its_newest_point() {
     let backup = run(west, "backup create db");
     run(west, &format!("backup restore {} copy", id(&backup)));
     assert_holds(west, "copy", &[(8 * MIB, 1)]);
+
+    let restore = format!("backup restore {} --repository {}", id(&backup), west.dir().join("backups").display());
+    for site in [east, west] {
+        refused(site, &format!("{restore} db --overwrite"), "`ashlar mirror disable db`");
+    }
+    stalling(&largest_file(west, &backup, "0"), || {
+        let _running = Running::start(west, &format!("{restore} partial"));
+        until_lines(west, "volume list", "unfinished-restore-", 1);
+        let list = west.ok(&words("volume list"));
+        let partial = list.split_whitespace().find(|word| word.starts_with("unfinished-restore-")).unwrap();
+        refused(west, &format!("mirror enable {partial} --peer east"), "unfinished restore");
+        assert_eq!(run(west, &format!("backup delete {}", id(&backup)))["deferred"], true);
+    });
+}
+
+#[test]
+fn a_metadata_restore_pauses_schedules_and_invalidates_all_bases() {
+    let cluster = &Cluster::up(SMALL);
+    run(cluster, &format!("volume create db --size {SIZE}"));
+    write(&mut connect(cluster, "db"), 8 * MIB, 1);
+    run(cluster, "volume detach db");
+    run(cluster, "schedule create vault --backup --volumes db --every 1d --keep-last 1");
+    until_lines(cluster, "backup list --json", "vault", 1);
+    let read_bytes = || run(cluster, "backup create db")["read_bytes"].take();
+    assert_eq!(read_bytes(), 0);
+    let file = cluster.dir().join("metadata.bak");
+    run(cluster, &format!("mds backup {}", file.display()));
+    cluster.ok(&["down"]);
+    fs::remove_dir_all(cluster.dir().join("mds.1/data")).unwrap();
+    let restored = run(cluster, &format!("mds restore {}", file.display())).to_string();
+    assert!(restored.contains("`ashlar schedule resume vault`"), "{restored}");
+    cluster.up_again(&[]);
+    assert_eq!(run(cluster, "schedule show vault")["state"], "paused");
+    assert_eq!([read_bytes(), read_bytes()], [512, 0]);
 }

@@ -10,7 +10,7 @@ use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
 use crate::service::work::snapshot::{is_available, take};
 use ashlar_backup::manifest::Hash;
-use ashlar_backup::{Plan, Upload, Uploaded, Writer};
+use ashlar_backup::{BaseCutoff, Plan, Upload, Uploaded, Writer};
 use ashlar_client::Disk;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::{DiskName, Name, SnapshotId};
@@ -115,8 +115,13 @@ async fn upload(
     let own = snapshots.iter().find(|found| Some(&found.name) == name.snapshot.as_ref()).ok_or(CopyError::Gone)?;
     let mut bases = Vec::new();
     if backup.parent_id.is_some() {
+        let ControlReply::Records(page) = ask(held, BaseCutoff::query()).await? else {
+            unreachable!("the control client gives each request its own kind of answer")
+        };
+        let cutoff = BaseCutoff::from_records(&page.records);
         for (base, root) in read(held, |state| backup::earlier(state, backup)).await? {
-            bases.extend(snapshots.iter().find(|found| found.id == base).zip(root.parse().ok()));
+            bases
+                .extend(snapshots.iter().find(|found| found.id == base && cutoff.trusts(found)).zip(root.parse().ok()));
         }
     }
     let plan = Plan::since(writer, own, &bases).await?;
