@@ -181,13 +181,20 @@ impl Site {
         match offer {
             None if volumes.is_empty() => return Ok(Some(stored.delete())),
             None => origin.received = None,
+            // Any change of the policy or the id could cost the copies of a volume that the peer no longer shares.
+            Some(offer) if !volumes.is_empty() && self.volumes.values().any(|it| volumes.contains(&it.first_id)) => {
+                *origin = offer.origin();
+                volumes.extend(offer.primaries);
+            }
             Some(offer) => {
+                let is_paused_here = schedule.policy.paused && origin.received.as_ref().is_none_or(|old| !old.paused);
                 let has_changed = origin.received.as_ref() != Some(&offer.entry.policy);
                 (schedule.id, *origin) = (offer.id(), offer.origin());
                 *group = offer.entry.group;
                 volumes.extend(offer.primaries);
                 if has_changed {
-                    schedule.set_policy(offer.entry.policy, now)?;
+                    let paused = is_paused_here || offer.entry.policy.paused;
+                    schedule.set_policy(Policy { paused, ..offer.entry.policy }, now)?;
                 }
             }
         }

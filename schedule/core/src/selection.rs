@@ -24,6 +24,8 @@ pub async fn select(service: &impl Metadata, target: &mut Target) -> Result<Sele
     let mirrors = reads::mirrors(service).await?;
     let replicas = mirrors.iter().filter(|mirror| mirror.role != MirrorRole::Primary);
     let replicas: BTreeSet<VolumeId> = replicas.flat_map(|mirror| &mirror.members).filter_map(|m| m.volume).collect();
+    let has_tenants = covered.iter().any(|volume| volume.owner.is_some());
+    let partly_written = if has_tenants { reads::partly_written(service).await? } else { Vec::new() };
 
     let mut selection = Selection { missing: missing(service, target, &covered).await?, ..Selection::default() };
     for volume in covered {
@@ -31,6 +33,9 @@ pub async fn select(service: &impl Metadata, target: &mut Target) -> Result<Sele
             _ if replicas.contains(&volume.id) => "this side of its mirror is not the primary",
             // A copy of half a restore would push out a good one.
             _ if service.is_being_restored(&volume) => "it is being restored from a backup",
+            _ if volume.owner.as_ref().is_some_and(|owner| partly_written.contains(&owner.id)) => {
+                "the volume API has not finished writing a backup or an image to it"
+            }
             (VolumeState::Creating, _) => "it is being created",
             (VolumeState::Deleting, _) => "it is being deleted",
             (_, DiskMode::IndependentNonpersistent) => "it is a non-persistent disk",

@@ -103,3 +103,34 @@ fn a_note_cannot_reach_other_volumes_snapshots_or_paths() {
     assert_eq!(counts(world.run_at(1, &["a", "other"])), [1, 0, 0, 0]);
     assert_eq!((world.hours("a"), world.hours("other")), (vec![0, 1], vec![0]));
 }
+
+#[test]
+fn a_peer_cannot_change_the_schedule_of_a_volume_that_it_no_longer_shares() {
+    let (east, west) = after_failover();
+    mirror(&west, A::Disable { delete_replica: false });
+    settle(&west);
+    let before = west.stored().schedule;
+    east.edit(&east.stored(), |policy| (policy.keep.last, policy.paused) = (1, true));
+    settle(&east);
+    let settings = MirrorSettings { rpo_seconds: 30, keep: 1, pool: None, notes: notes(&east) };
+    mirror(&west, A::Enable { peer: of("east"), volumes: vec![of("a"), of("other")], settings });
+    settle(&west);
+    assert_eq!(west.stored().schedule.policy, before.policy);
+    assert_eq!(counts(west.run_at(0, &[])), [2, 0, 0, 0]);
+}
+
+#[test]
+fn a_local_pause_outlasts_an_edit_of_the_original() {
+    let (east, west) = after_failover();
+    let send = |last, paused| {
+        east.edit(&east.stored(), |policy| (policy.keep.last, policy.paused) = (last, paused));
+        settle(&east);
+        notes(&east).into_iter().for_each(|(key, value)| mirror(&west, A::Note { key, value: Some(value) }));
+        settle(&west);
+        let policy = west.stored().schedule.policy;
+        (policy.keep.last, policy.paused)
+    };
+    assert_eq!([send(3, true), send(3, false)], [(3, true), (3, false)]);
+    west.edit(&west.stored(), |policy| policy.paused = true);
+    assert_eq!(send(4, false), (4, true));
+}

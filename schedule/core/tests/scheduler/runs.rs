@@ -4,7 +4,7 @@ use crate::world::{HOUR, START, World, complete, of, policy, pool, step};
 use ashlar_schedule_core::run;
 use ashlar_schedule_types::{Action, Outcome, State, Target};
 use ashlar_types::control::{AttachMode, ControlRequest as R, DiskMode, PropertyChange};
-use ashlar_types::records::RecordsChange;
+use ashlar_types::records::{RecordKey, RecordsChange};
 use ashlar_types::{DiskName, Revision};
 use serde_json::json;
 
@@ -194,4 +194,22 @@ fn a_large_pool_costs_few_pending_barriers_and_two_record_changes() {
     let before = world.state.borrow().applied();
     assert_eq!(counts(world.run_at(1, &[])), [0, 2000, 0, 0]);
     assert_eq!(world.state.borrow().applied() - before, 2);
+}
+
+#[test]
+fn a_volume_that_the_api_is_overwriting_keeps_its_copies() {
+    let world = World::new(1, &["a"]);
+    world.create("s", pool(), policy(Action::Backup, 1));
+    let run_as = |hour, status: &str| {
+        let claim =
+            json!({"id": "v", "project_id": "p", "cluster_name": "a", "pool": "p", "size": 1, "status": status});
+        let put = vec![(RecordKey::new("volume/v").unwrap(), claim.to_string().into_bytes())];
+        world.ok(R::RecordsChange(Box::new(RecordsChange { put, ..RecordsChange::default() })));
+        counts(world.run_at(hour, &["a"]))
+    };
+    assert_eq!(run_as(0, "available"), [1, 0, 0, 0]);
+    for (hour, status) in (1..).zip(["restoring-backup", "error_restoring", "downloading"]) {
+        assert_eq!((run_as(hour, status), world.hours("a")), ([0, 0, 1, 0], vec![0]), "{status}");
+    }
+    assert_eq!(run_as(4, "in-use"), [1, 0, 0, 0]);
 }
