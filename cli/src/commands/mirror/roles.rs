@@ -97,6 +97,16 @@ pub async fn failback(
     // Two sites can protect each other, and the peer's own volumes stay where they are.
     if args.mirrors.all && !batch.mirrors.iter().all(is_peers_own) {
         batch.mirrors.retain(|mirror| !is_peers_own(mirror));
+        // Each promotion adds one to the term, so an odd one suggests that the primary is back where it began.
+        let doubtful = batch.mirrors.iter().filter(|mirror| mirror.role == Replica && mirror.term % 2 == 1);
+        let doubtful: Vec<&str> = doubtful.map(|mirror| mirror.name.as_str()).collect();
+        if !resync_only && (1..batch.mirrors.len()).contains(&doubtful.len()) {
+            return refuse(&format!(
+                "these mirrors have moved back to the peer, and may belong there: {}; name the mirrors to fail back \
+                 instead of --all",
+                doubtful.join(", ")
+            ));
+        }
     }
     batch.run(Stage::Failback(Failback { force, claim: !resync_only }), &describe_role).await
 }

@@ -102,7 +102,7 @@ async fn clean_up(control: &Control, mirror: &Mirror, suffix: &Name) -> Result<T
         } else if volume.origin.is_none() || volume.owner.is_some() {
             "has been flattened or given to a tenant; delete or rename it yourself"
         } else if !snapshot::list(control, Some(name.clone())).await?.is_empty() {
-            "has snapshots; delete them first"
+            &format!("has snapshots; delete it with `ashlar volume delete {name} --snapshots`, and repeat the clean-up")
         } else {
             deleted.push(name);
             continue;

@@ -65,6 +65,12 @@ fn a_group_keeps_its_last_points_for_tests_and_failovers() {
     ok(west, "volume detach b-drill");
     let cleaned = json(west, "mirror test-failover --all --suffix drill --clean-up");
     assert_eq!(cleaned[0]["deleted"], serde_json::json!(["a-drill", "b-drill"]));
+    ok(west, "mirror test-failover shop --suffix again");
+    ok(west, "snapshot create a-again@hourly");
+    let clean_up = "mirror test-failover shop --suffix again --clean-up";
+    refused(west, clean_up, "`ashlar volume delete a-again --snapshots`");
+    ok(west, "volume delete a-again --snapshots");
+    assert_eq!(json(west, clean_up)[0]["deleted"], serde_json::json!(["b-again"]));
 
     let promoted = &json(west, &format!("mirror failover shop --force --point {point}"))[0];
     assert_eq!(promoted["loss"]["bytes"], 16 * KIB);

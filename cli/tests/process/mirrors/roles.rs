@@ -32,6 +32,8 @@ fn a_switchover_loses_nothing_and_never_demotes_for_a_missing_peer() {
     wait_for_state(east, "b", "handed-over");
     assert!(json(east, "mirror promote b")[0]["loss"].is_null());
     b.check(east);
+    ok(east, "mirror sync b");
+    refused(west, "mirror failback --all", "may belong there: b;");
 
     kill(east.pid("api").expect("it runs"));
     refused(west, "mirror switchover a --timeout 1", "this side is still the primary");
