@@ -5,7 +5,7 @@ use crate::snapshots::snapshot;
 use crate::support::disks::MemoryDisks;
 use crate::support::s3::{Bucket, KEY};
 use crate::support::{ADMIN, Cloud, MEMBER, STRANGER, TestCluster};
-use ashlar_types::control::ControlRequest;
+use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_volume_api::core::task::Pace;
 use ashlar_volume_api::proxy::Proxies;
 use ashlar_volume_api::service::{Checked, Parts, Repository, RepositoryError, S3Options, Service, Wrong};
@@ -473,34 +473,44 @@ async fn who_makes_no_backups_is_told_to_administrators() {
 
 /// An instance dies at each of the requests that it sends to the cluster while it makes a backup, restores it and deletes another one; the next one at its
 /// place goes on.
-#[tokio::test]
-async fn backups_are_finished_by_another_instance() {
+#[test]
+fn backups_are_finished_by_another_instance() {
     for last_arrives in [false, true] {
         for dies_at in 0.. {
             assert!(dies_at < 300, "it comes to no end");
-            if !is_finished(dies_at, last_arrives).await {
+            let (kept, volume, has_died) = in_own_runtime(work_until_death(dies_at, last_arrives));
+            in_own_runtime(take_over(&kept, &volume, &format!("request {dies_at}, arrives: {last_arrives}")));
+            if !has_died {
                 break;
             }
         }
     }
 }
 
-/// Whether it died before all was done.
-async fn is_finished(dies_at: usize, last_arrives: bool) -> bool {
-    let kept = Kept::new();
-    let volume = kept.volume(&[(0, 1)]).await;
-    let old = kept.backup(json!({"volume_id": volume}), "available").await;
-    kept.disks.write(&volume, 100, 2);
-    // One that looks often asks often, and so dies at more requests.
-    let parts = |pace: Pace| Parts {
+/// Dropping the runtime ends its tasks and waits for their file I/O, so a dead instance cannot write to the repository.
+fn in_own_runtime<T>(work: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(work)
+}
+
+fn parts(kept: &Kept, pace: Pace) -> Parts {
+    Parts {
         pace,
         disks: Some(kept.disks.clone()),
         repository: Some(kept.repository.clone()),
         place: Some(PLACE.to_owned()),
         ..Parts::default()
-    };
+    }
+}
+
+/// Also returns the volume, and whether the instance died before all was done.
+async fn work_until_death(dies_at: usize, last_arrives: bool) -> (Kept, String, bool) {
+    let kept = Kept::new();
+    let volume = kept.volume(&[(0, 1)]).await;
+    let old = kept.backup(json!({"volume_id": volume}), "available").await;
+    kept.disks.write(&volume, 100, 2);
+    // One that looks often asks often, and so dies at more requests.
     let way = Mortal::new(&kept.cloud.cluster, dies_at, last_arrives);
-    let mortal = Cloud::of(Service::with(way.clone(), parts(Pace::default())), kept.cloud.cluster.clone());
+    let mortal = Cloud::of(Service::with(way.clone(), parts(&kept, Pace::default())), kept.cloud.cluster.clone());
     let watcher = Service::new(kept.cloud.cluster.clone());
     let all_done = async {
         let backup = json!({"backup": {"volume_id": volume}});
@@ -515,14 +525,17 @@ async fn is_finished(dies_at: usize, last_arrives: bool) -> bool {
         () = way.died() => true,
         () = all_done => false,
     };
-    let next = Service::with(kept.cloud.cluster.clone(), parts(HASTE));
+    (kept, volume, has_died)
+}
+
+async fn take_over(kept: &Kept, volume: &str, context: &str) {
+    let next = Service::with(kept.cloud.cluster.clone(), parts(kept, HASTE));
     let successor = Cloud::of(next.clone(), kept.cloud.cluster.clone());
-    let context = format!("request {dies_at}, arrives: {last_arrives}");
     let idle = tokio::time::timeout(Duration::from_secs(30), until_idle(&next)).await;
     idle.unwrap_or_else(|_| panic!("a task is left: {context}"));
 
     let list = async |kind: &str| {
-        let list = kept.cloud.expect(200, ADMIN, &format!("GET /v3/{kind}/detail?all_tenants=1"), Value::Null).await;
+        let list = successor.expect(200, ADMIN, &format!("GET /v3/{kind}/detail?all_tenants=1"), Value::Null).await;
         let list = list[kind].as_array().expect("a list").clone();
         assert!(list.iter().all(|one| one["status"] == "available"), "{context}: {list:?}");
         list.iter().map(|one| one["id"].as_str().expect("an id").to_owned()).collect::<Vec<_>>()
@@ -531,14 +544,30 @@ async fn is_finished(dies_at: usize, last_arrives: bool) -> bool {
         assert_eq!(kept.disks.content(restored), [(0, 1), (100, 2)], "{context}");
     }
     assert_eq!(kept.snapshots(), 0, "{context}");
-    assert!(kept.verify(&volume).await.1.is_empty(), "{context}");
-    // The hasty successor would take a slow deletion from another instance, which would still have its lock file.
+    assert!(kept.verify(volume).await.1.is_empty(), "{context}");
     for backup in list("backups").await {
         successor.expect(202, ADMIN, &format!("DELETE /v3/backups/{backup}"), Value::Null).await;
         successor.until_gone("backups", &backup).await;
     }
     assert_eq!(kept.files(), 0, "{context}");
-    has_died
+}
+
+#[tokio::test]
+async fn an_incremental_backup_reads_all_data_after_a_metadata_restore() {
+    let kept = Kept::new();
+    let volume = kept.volume(&[(0, 1)]).await;
+    kept.backup(json!({"volume_id": volume}), "available").await;
+    let reads_data = async || {
+        kept.disks.reads();
+        kept.incremental(&volume).await;
+        kept.disks.reads() > 0
+    };
+    assert_eq!([reads_data().await, reads_data().await], [true, false]);
+    let Ok(ControlReply::Snapshots(all)) = kept.cloud.cluster.ask(ControlRequest::SnapshotList { volume: None }) else {
+        panic!("no list of snapshots")
+    };
+    kept.cloud.cluster.ask(ashlar_backup::BaseCutoff::new(&all, 0).store()).expect("stored");
+    assert_eq!([reads_data().await, reads_data().await], [true, false]);
 }
 
 #[tokio::test]
