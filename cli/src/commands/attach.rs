@@ -4,7 +4,7 @@ mod iscsi;
 mod libvirt;
 mod vhost;
 
-pub use iscsi::{dismiss, forget, leave, target_keys};
+pub use iscsi::{dismiss, forget, leave, remove_unattached_target, target_keys};
 
 use super::barrier;
 use super::volume::attachment_json;

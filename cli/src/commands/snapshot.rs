@@ -3,7 +3,7 @@
 use super::scrub::unix_now;
 use super::time::utc;
 use super::volume::{ask_volume, volume_json};
-use super::{barrier, diff, group, reserve};
+use super::{attach, barrier, diff, group, reserve};
 use crate::args::{SnapshotArg, SnapshotCommand};
 use crate::control::Control;
 use crate::error::CliError;
@@ -97,6 +97,9 @@ async fn revert(control: &Control, snapshot: &SnapshotArg, force: bool) -> Resul
         Ok(reply) => return Err(CliError::unexpected("snapshot revert", &reply)),
         Err(error) => return Err(error.suggest_force("snapshot revert")),
     };
+    if force {
+        attach::remove_unattached_target(control, &info).await?;
+    }
     barrier::wait_until_passed(control, &volume.into(), info.id, "reverted").await?;
     let text = format!("volume {} reverted to {disk}: {}", info.name, format_bytes(info.size));
     Ok(Output::new(text, volume_json(&info)))

@@ -117,6 +117,10 @@ fn reverting_brings_back_what_was_there_and_keeps_newer_snapshots() {
     assert!(nbd.write(0, &content(5)).map_or(true, |answer| answer.is_err()), "who had it is fenced");
     let volume = cluster.attach(&["v"]);
     assert_holds(&volume, "v", 2);
+    cluster.ok(&["volume", "attach", "v", "--iscsi", "--force"]);
+    assert!(cluster.ok(&["iscsi", "targets"]).contains("iqn."));
+    cluster.ok(&["snapshot", "revert", "v@one", "--force"]);
+    assert!(!cluster.ok(&["iscsi", "targets"]).contains("iqn."), "the target goes with the attachment");
 }
 
 #[test]

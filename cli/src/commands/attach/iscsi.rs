@@ -9,11 +9,11 @@ use crate::output::{Output, note};
 use ashlar_gateway::chap_secret;
 use ashlar_gateway::documents::{self, Kept};
 use ashlar_gateway::iscsi_only;
-use ashlar_types::control::{AttachmentInfo, ControlRequest, VolumeInfo};
+use ashlar_types::control::{AttachmentInfo, ControlRequest, VolumeInfo, VolumeState};
 use ashlar_types::iscsi::{
     GATEWAYS, IscsiGateway, IscsiInitiator, IscsiLogin, IscsiTarget, RESERVATIONS, TARGETS, gateways_for, target_name,
 };
-use ashlar_types::records::{RecordKey, RecordsChange};
+use ashlar_types::records::{Condition, RecordKey, RecordsChange};
 use ashlar_types::{ClusterId, Name, VolumeId};
 use serde::Serialize;
 use std::time::Duration;
@@ -212,6 +212,21 @@ fn describe(
 /// By `command` nobody has the volume over iSCSI any more: its target goes with it, if it is one.
 pub fn forget(cluster: ClusterId, volume: VolumeId, command: ControlRequest) -> Result<RecordsChange, CliError> {
     Ok(RecordsChange { command: Some(command), delete: target_keys(cluster, volume)?, ..RecordsChange::default() })
+}
+
+/// Deletes the target of a volume whose attachments a forced revert has ended. The revert itself cannot be part of this
+/// transaction, because the volume API would not learn of its new size.
+pub async fn remove_unattached_target(control: &Control, volume: &VolumeInfo) -> Result<(), CliError> {
+    let delete = target_keys(control.view().await?.cluster, volume.first_id)?;
+    let key = delete[0].clone();
+    let target: Option<Kept<IscsiTarget>> = documents::one(control.client(), key.as_str()).await?;
+    if let Some(Kept { revision, .. }) = target
+        && control.volume(volume.name.clone()).await?.state == VolumeState::Available
+    {
+        let conditions = vec![Condition::At { key, revision }];
+        documents::change(control.client(), RecordsChange { conditions, delete, ..RecordsChange::default() }).await?;
+    }
+    Ok(())
 }
 
 /// The records of a volume's target and of its reservations.
