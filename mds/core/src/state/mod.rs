@@ -46,6 +46,7 @@ mod records;
 mod recovery;
 mod reserve;
 mod restore;
+mod scheduled;
 mod scope;
 mod scrub;
 mod shrink;
@@ -63,6 +64,7 @@ pub use audit::AuditChange;
 pub use command::{Command, Verdict};
 pub use format::FormatError;
 pub(crate) use job::NO_GATEWAY;
+pub(crate) use mirror::UnsentLayers;
 pub(crate) use monitoring::check_monitoring_texts;
 pub use monitoring::{Condition, DaemonRecord, MediaRecord, Monitoring, Notice, Observation};
 pub(crate) use recovery::FAULTS_MAX;
@@ -260,6 +262,7 @@ impl ClusterState {
             Command::OsdSilent { osd, boot } => self.osd_silent(osd, boot),
             Command::ClockReached { now } => self.clock_reached(now),
             Command::Observed { version, at, observation } => self.observed(version, at, *observation),
+            Command::MergesDefer { volumes } => self.merges_defer(volumes),
             Command::EraBegin { id } => self.era_begin(id),
             Command::MarksRecord { marks } => self.marks_record(&marks),
             Command::OsdStarted { process, mark, reached } => self.osd_started(*process, mark, reached),
@@ -310,6 +313,8 @@ impl ClusterState {
             R::SnapshotDelete { volume, name } => self.snapshot_delete(&volume, &name),
             R::SnapshotGroupCreate { name, volumes, taken_at } => self.snapshot_group_create(name, volumes, taken_at),
             R::SnapshotGroupDelete { name } => self.snapshot_group_delete(&name),
+            R::ScheduledCreate { run, name, volumes, taken_at } => self.scheduled_create(run, name, &volumes, taken_at),
+            R::ScheduledExpire { schedule, snapshots } => self.scheduled_expire(schedule, &snapshots),
             R::PoolKeepDeleted { name, retention } => self.pool_keep_deleted(&name, retention),
             R::VolumeToBin { name, with_snapshots, retention, at } => {
                 self.volume_to_bin(&name, with_snapshots, retention, at)
@@ -382,6 +387,7 @@ impl ClusterState {
             R::SnapshotShow { volume, name } => self.snapshot_show(volume, name),
             R::SnapshotGroupList => self.snapshot_group_list(),
             R::SnapshotGroupShow { name } => self.snapshot_group_show(name),
+            R::ScheduledList { schedule, volumes } => self.scheduled_list(*schedule, volumes.as_deref()),
             R::BinList => self.bin_list(),
             R::AuditList { after } => self.audit_list(*after),
             R::EventList { cursor, limit } => self.event_list(*cursor, *limit),

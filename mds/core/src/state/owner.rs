@@ -35,6 +35,14 @@ impl ClusterState {
         }
     }
 
+    /// Takes a volume from its tenant, to whom it counts as deleted. Its API id is then free for another volume.
+    pub(super) fn disown(&mut self, volume: VolumeId) {
+        if let Some(owner) = self.volume_mut(volume).owner.take() {
+            self.touched.0.remove(&owner.id);
+            self.report_to_api(owner.id, Event::VolumeDeleted);
+        }
+    }
+
     /// Writes the reports of the current command (W2).
     pub(super) fn report_touched(&mut self) {
         for (id, volume) in std::mem::take(&mut self.touched.0) {

@@ -2,7 +2,7 @@
 
 use crate::state::Command;
 use ashlar_types::control::ControlRequest as R;
-use ashlar_types::mirror::WORKER_PREFIX;
+use ashlar_types::mirror::{MirrorAction, WORKER_PREFIX};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -77,6 +77,20 @@ pub(in crate::state) fn restore_text(backup_revision: u64, losses: usize) -> Str
     AuditChange::named("MdsRestore").with("backup_revision", backup_revision).with("losses", losses).into_text()
 }
 
+/// A mirror's notes contain tenants' data, so their values stay out of the trail like those of records.
+fn describe_request(request: &R) -> AuditChange {
+    let R::MirrorChange(change) = request else { return AuditChange::of(request) };
+    let mut change = change.clone();
+    match &mut change.action {
+        MirrorAction::Note { value: Some(value), .. } => value.clear(),
+        MirrorAction::Enable { settings, .. } | MirrorAction::Adopt { settings, .. } => {
+            settings.notes.values_mut().for_each(String::clear)
+        }
+        _ => {}
+    }
+    AuditChange::of(&R::MirrorChange(change))
+}
+
 impl Command {
     /// With its entry for the trail, unless it only tells how far work has come that the trail knows of.
     pub fn audited(self, at: u64, by: &str) -> Command {
@@ -93,20 +107,31 @@ impl Command {
             Command::Request(R::MirrorContact { .. }) => return None,
             Command::Request(R::MirrorChange(change)) if change.action.is_routine() => return None,
             Command::Request(R::OpenAttachment { gateway, .. }) if gateway.starts_with(WORKER_PREFIX) => return None,
+            // The start and end of the run are recorded. An entry for each volume of a pool would flood the trail.
+            Command::Request(R::RecordsChange(change))
+                if matches!(change.command, Some(R::ScheduledCreate { .. }))
+                    && change.put.is_empty()
+                    && change.delete.is_empty() =>
+            {
+                return None;
+            }
             Command::Request(R::RecordsChange(change)) => {
                 let put: Vec<_> = change.put.iter().map(|(key, _)| key).collect();
                 let request =
-                    change.command.as_ref().map_or_else(|| AuditChange::named("RecordsChange"), AuditChange::of);
+                    change.command.as_ref().map_or_else(|| AuditChange::named("RecordsChange"), describe_request);
                 request.with("records_put", put).with("records_deleted", &change.delete)
             }
-            Command::Request(request) => AuditChange::of(request),
+            Command::Request(request) => describe_request(request),
             Command::PoolPlaced { spec, code, .. } => {
                 AuditChange::of(&R::PoolCreate { spec: spec.clone(), code: *code })
             }
             Command::KeysRotate(keys) => AuditChange::named("KeysRotate").with("number", keys.number),
             // Repeated for as long as a fault lasts; its end is recorded.
             Command::FaultsReported { .. } => return None,
-            Command::EraBegin { .. } | Command::MarksRecord { .. } | Command::Observed { .. } => return None,
+            Command::EraBegin { .. }
+            | Command::MarksRecord { .. }
+            | Command::MergesDefer { .. }
+            | Command::Observed { .. } => return None,
             Command::OsdStarted { process, mark, reached } => {
                 let change = AuditChange::of(&R::from((**process).clone()));
                 if mark < reached { change.with("finding", "outdated disk") } else { change }

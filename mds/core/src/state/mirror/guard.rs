@@ -14,6 +14,10 @@ impl ClusterState {
                 self.check_not_mirrored(name, "delete")
             }
             R::VolumeShrink { name, .. } | R::ShrinkStart { name, .. } => self.check_not_mirrored(name, "shrink"),
+            // The CLI of 0.1.0 attaches a detached volume under this name, and discards its end before it asks to shrink it.
+            R::Attach { name, gateway, .. } if *gateway == format!("shrink-{:.200}", name.volume.as_str()) => {
+                self.check_not_mirrored(&name.volume, "shrink")
+            }
             R::VolumeRevert { volume, .. } => self.check_not_mirrored(volume, "revert"),
             R::VolumeRename { name, .. } => self.check_not_mirrored(name, "rename"),
             R::VolumeMigrate { name, .. } => self.check_not_mirrored(name, "migrate"),

@@ -134,6 +134,7 @@ impl ClusterState {
         }
         for volume in self.release_volumes(&mut mirror)? {
             let name = self.volumes[&volume].name.clone();
+            self.disown(volume);
             // The pool's bin retention applies. If the bin refuses the volume, it stays as an ordinary one.
             let _ = self.volume_to_bin(&name, false, None, at / 1000);
         }

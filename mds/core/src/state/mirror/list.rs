@@ -2,7 +2,7 @@
 
 use super::{check_trouble, volumes_of};
 use crate::state::{ClusterState, Outcome};
-use ashlar_types::control::{ControlReply, SnapshotState};
+use ashlar_types::control::ControlReply;
 use ashlar_types::mirror::{Mirror, MirrorContact, MirrorId, MirrorList, MirrorQuery};
 use ashlar_types::{Name, Revision};
 use std::collections::BTreeSet;
@@ -27,10 +27,7 @@ impl ClusterState {
     }
 
     fn is_creating_point(&self, mirror: &Mirror) -> bool {
-        let Some(point) = mirror.newest() else { return false };
-        let mut unsettled = volumes_of(mirror).map(|id| &self.volumes[&id]).filter(|volume| volume.barrier.is_some());
-        unsettled
-            .any(|volume| volume.snapshot_state(&volume.snapshots[&point.id.snapshot()]) == SnapshotState::Creating)
+        mirror.newest().is_some_and(|point| self.is_unsettled(mirror, point.id))
     }
 
     /// The kept snapshots that no operator has deleted or renamed.

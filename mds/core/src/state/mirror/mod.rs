@@ -1,9 +1,12 @@
-//! Mirrors to other clusters. The rules M1 to M6 are in docs/internals/mirroring.md.
+//! Mirrors to other clusters. The rules M1 to M7 are in docs/internals/mirroring.md.
 //!
 //! A handler edits a copy of the mirror, which is stored only if it succeeds. It checks everything before it changes a
 //! volume (S3).
 
+mod backlog;
+mod deferred;
 mod guard;
+mod idle;
 mod lifecycle;
 mod list;
 mod points;
@@ -11,11 +14,13 @@ mod receive;
 mod restore;
 mod roles;
 
+pub(crate) use idle::UnsentLayers;
+
 use super::{ClusterState, Outcome, invalid, not_found, wrong_state};
 use ashlar_types::control::ControlError;
-use ashlar_types::mirror::{Link, Mirror, MirrorAction, MirrorChange, MirrorId, MirrorQuery, MirrorRole};
+use ashlar_types::mirror::{Link, Mirror, MirrorAction, MirrorChange, MirrorId, MirrorQuery, MirrorRole, PointId};
 use ashlar_types::records::{Condition, RecordKey};
-use ashlar_types::{Name, Revision, VolumeId};
+use ashlar_types::{LayerId, Name, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +32,12 @@ pub(super) struct Mirrors {
     of_volume: BTreeMap<VolumeId, MirrorId>,
     /// The primaries that have had a writer or a new size since their newest point, or that have no point.
     writable: BTreeSet<MirrorId>,
+    /// The points that this side took and that late writes may still enter. Complete ones are removed lazily.
+    unsettled: BTreeMap<MirrorId, Vec<PointId>>,
     links: BTreeMap<Name, Link>,
+    /// The layers that are not merged yet when their points are deleted, in ascending order.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    deferred: BTreeMap<VolumeId, Vec<LayerId>>,
 }
 
 type Checked = Result<(), ControlError>;
@@ -93,8 +103,13 @@ impl ClusterState {
             A::Resync(how) => roles::resync(&mut mirror, how)?,
             A::Hold { point, until } => points::hold(&mut mirror, point, at, until)?,
             A::Observe { view, settings } => self.observe_peer(&mut mirror, view, settings, at)?,
-            A::Take { point } => self.take_point(&mut mirror, point, at)?,
-            A::Begin { new, worker } => self.begin_transfer(&mut mirror, new, worker)?,
+            A::Take { point } => {
+                if !mirror.wants_point {
+                    self.check_merge_backlog(&mirror, at)?;
+                }
+                self.take_point(&mut mirror, point, at)?;
+            }
+            A::Begin { new, worker } => self.begin_transfer(&mut mirror, new, worker, at)?,
             A::Progress { worker, cursor, traffic } => receive::progress(&mut mirror, &worker, cursor, traffic)?,
             A::Commit { worker, traffic } => self.commit_transfer(&mut mirror, &worker, traffic, at)?,
             A::Trouble { text } => {
@@ -117,6 +132,7 @@ impl ClusterState {
     fn forget_mirror(&mut self, id: MirrorId) {
         let Some(mirror) = self.mirrors.by_id.remove(&id) else { return };
         self.mirrors.writable.remove(&id);
+        self.mirrors.unsettled.remove(&id);
         for volume in volumes_of(&mirror) {
             self.mirrors.of_volume.remove(&volume);
         }

@@ -1,8 +1,9 @@
 //! The snapshots that make up a mirror's points: taking, keeping and deleting them.
 
 use super::{Checked, volumes_of};
-use crate::state::{ClusterState, not_found, wrong_state};
+use crate::state::{ClusterState, mix, not_found, wrong_state};
 use ashlar_types::Name;
+use ashlar_types::control::SnapshotState;
 use ashlar_types::mirror::{Mirror, Point, PointId};
 
 impl ClusterState {
@@ -11,6 +12,10 @@ impl ClusterState {
             return Err(wrong_state(format!("this side of mirror {} takes no points", mirror.name)));
         }
         self.freeze_members(mirror, id, at)?;
+        let mut unsettled = self.mirrors.unsettled.remove(&mirror.id).unwrap_or_default();
+        unsettled.retain(|earlier| self.is_unsettled(mirror, *earlier));
+        unsettled.push(id);
+        self.mirrors.unsettled.insert(mirror.id, unsettled);
         let volumes: Vec<_> = volumes_of(mirror).map(|volume| &self.volumes[&volume]).collect();
         mirror.points.push(Point { id, taken_at: at, sizes: volumes.iter().map(|volume| volume.size).collect() });
         for (member, volume) in mirror.members.iter_mut().zip(&volumes) {
@@ -21,6 +26,38 @@ impl ClusterState {
         }
         (mirror.wants_point, mirror.trouble) = (false, None);
         Ok(())
+    }
+
+    /// Whether some PG has yet to pass the barrier that freezes the point.
+    pub(super) fn is_unsettled(&self, mirror: &Mirror, point: PointId) -> bool {
+        let mut waiting = volumes_of(mirror).map(|id| &self.volumes[&id]).filter(|volume| volume.barrier.is_some());
+        waiting.any(|volume| {
+            let snapshot = volume.snapshots.get(&point.snapshot());
+            snapshot.is_some_and(|snapshot| volume.snapshot_state(snapshot) == SnapshotState::Creating)
+        })
+    }
+
+    /// M7: the whole site may have been rolled back to this state. The peer could then have an unsettled point from
+    /// the lost future, with late writes that will not happen again.
+    pub(in crate::state) fn renew_unsettled_points(&mut self, era: u64) {
+        for (id, mut points) in std::mem::take(&mut self.mirrors.unsettled) {
+            let mirror = &self.mirrors.by_id[&id];
+            points.retain(|point| mirror.point(*point).is_some() && self.is_unsettled(mirror, *point));
+            if points.is_empty() {
+                continue;
+            }
+            let mut mirror = mirror.clone();
+            for old in &mut points {
+                let new = PointId(mix(old.0 ^ era));
+                if self.is_snapshot_name_free(&mirror, &new.snapshot()) {
+                    self.rename_snapshots(&mirror, &old.snapshot(), &new.snapshot());
+                    mirror.points.iter_mut().filter(|point| point.id == *old).for_each(|point| point.id = new);
+                    *old = new;
+                }
+            }
+            self.mirrors.unsettled.insert(id, points);
+            self.store_mirror(mirror);
+        }
     }
 
     /// Takes the point's snapshots, all or none. A single volume needs no group, which would pause its writer.
@@ -71,24 +108,31 @@ impl ClusterState {
             // The same point can come back from the peer and be set aside again, hence the revision.
             let to =
                 Name::new(&format!("diverged-{}-{}", self.applied, point.id)).expect("letters, digits and hyphens");
-            let is_free = self.group_volumes(&to).next().is_none()
-                && volumes_of(mirror).all(|volume| !self.volumes[&volume].snapshots.contains_key(&to));
             // A gateway knows an attached snapshot by its name.
-            if !is_free || self.check_point_detached(mirror, point.id).is_err() {
+            if self.is_snapshot_name_free(mirror, &to) && self.check_point_detached(mirror, point.id).is_ok() {
+                self.rename_snapshots(mirror, &from, &to);
+                mirror.kept.push(to);
+            } else {
                 mirror.kept.push(from);
-                continue;
             }
-            if mirror.members.len() > 1 {
-                self.rename_group(&from, &to);
-            }
-            for volume in volumes_of(mirror) {
-                let snapshots = &mut self.volume_mut(volume).snapshots;
-                let mut snapshot = snapshots.remove(&from).expect("a point has a snapshot of each member");
-                snapshot.name = to.clone();
-                snapshots.insert(to.clone(), snapshot);
-                self.touch_owned(volume);
-            }
-            mirror.kept.push(to);
+        }
+    }
+
+    pub(super) fn is_snapshot_name_free(&self, mirror: &Mirror, name: &Name) -> bool {
+        (mirror.members.len() == 1 || self.group_volumes(name).next().is_none())
+            && volumes_of(mirror).all(|volume| !self.volumes[&volume].snapshots.contains_key(name))
+    }
+
+    fn rename_snapshots(&mut self, mirror: &Mirror, from: &Name, to: &Name) {
+        if mirror.members.len() > 1 {
+            self.rename_group(from, to);
+        }
+        for volume in volumes_of(mirror) {
+            let snapshots = &mut self.volume_mut(volume).snapshots;
+            let mut snapshot = snapshots.remove(from).expect("a point has a snapshot of each member");
+            snapshot.name = to.clone();
+            snapshots.insert(to.clone(), snapshot);
+            self.touch_owned(volume);
         }
     }
 

@@ -9,13 +9,23 @@ use ashlar_types::mirror::{Cursor, Incoming, Mirror, MirrorRole, NewPoint, Resyn
 use std::collections::BTreeMap;
 
 impl ClusterState {
-    pub(super) fn begin_transfer(&mut self, mirror: &mut Mirror, new: NewPoint, worker: String) -> Checked {
+    pub(super) fn begin_transfer(&mut self, mirror: &mut Mirror, new: NewPoint, worker: String, at: u64) -> Checked {
         check_text("the worker's name", &worker, false)?;
         check_new_point(mirror, &new)?;
+        let snapshot = new.point.id.snapshot();
+        if !self.is_snapshot_name_free(mirror, &snapshot) {
+            return Err(wrong_state(format!(
+                "mirror {} needs the snapshot name {snapshot} for its next point; rename or delete that snapshot",
+                mirror.name
+            )));
+        }
         let resumed = mirror.incoming.clone().filter(|old| (old.base, old.point.id) == (new.base, new.point.id));
         if !mirror.has_volumes() {
             self.create_replica_volumes(mirror, &new)?;
         } else if resumed.is_none() {
+            if mirror.peer_state().is_some_and(|source| source.role == MirrorRole::Primary) {
+                self.check_merge_backlog(mirror, at)?;
+            }
             self.prepare_tops(mirror, &new)?;
         }
         self.detach_members(mirror);
@@ -52,7 +62,9 @@ impl ClusterState {
 
     /// Makes the volumes equal to the base, at the sizes of the new point.
     fn prepare_tops(&mut self, mirror: &Mirror, new: &NewPoint) -> Checked {
-        let is_at_base = |newest| mirror.incoming.is_none() && new.base == Some(newest);
+        // A top layer that was a primary's is never reused. A metadata backup from that time would show the transfer.
+        let is_at_base =
+            |newest| mirror.incoming.is_none() && mirror.last_transfer.is_some() && new.base == Some(newest);
         if mirror.newest().is_some_and(|newest| is_at_base(newest.id) && newest.sizes == new.point.sizes) {
             return Ok(());
         }
@@ -93,6 +105,8 @@ impl ClusterState {
         self.freeze_members(mirror, point.id, point.taken_at)?;
         self.detach_members(mirror);
         self.set_points_aside(mirror, base);
+        // This point may be one that this side once took and set aside. It must keep its id now (M7).
+        self.mirrors.unsettled.remove(&mirror.id);
         // A full copy that was requested during this transfer is still to come.
         mirror.resync = mirror.resync.filter(|how| *how == Resync::Full && base.is_some());
         (mirror.incoming, mirror.trouble) = (None, None);
@@ -135,6 +149,10 @@ fn check_new_point(mirror: &Mirror, NewPoint { base, point, labels, .. }: &NewPo
 
 pub(super) fn progress(mirror: &mut Mirror, worker: &str, cursor: Cursor, traffic: Traffic) -> Checked {
     let incoming = transfer_of(mirror, worker)?;
+    let is_inside = incoming.point.sizes.get(cursor.member as usize).is_some_and(|size| cursor.offset < *size);
+    if !is_inside && cursor != Cursor::end_of(&incoming.point) {
+        return Err(invalid(format!("the position of transfer {worker} is outside its volumes")));
+    }
     if cursor > incoming.cursor {
         (incoming.cursor, incoming.traffic) = (cursor, traffic);
         mirror.trouble = None;

@@ -12,9 +12,14 @@ impl ClusterState {
         let copies = surveys.iter().flat_map(|survey| &survey.pgs).map(|(_, copy)| copy);
         let chunks = copies.flat_map(|copy| copy.committed.keys().chain(copy.prepared.iter().map(|(chunk, _)| chunk)));
         let written: BTreeSet<LayerId> = chunks.map(|chunk| chunk.layer).collect();
+        // The disks have the late writes of these points, or else a finding sets the points aside.
+        self.mirrors.unsettled.clear();
         for mut mirror in self.mirrors().cloned().collect::<Vec<_>>() {
             let is_deleted = |id| self.volumes.get(&id).is_none_or(|volume| volume.hidden || volume.floor.closed);
             if volumes_of(&mirror).any(is_deleted) {
+                mirror.members.retain(|member| !member.volume.is_some_and(is_deleted));
+                // The other members become ordinary volumes, which must not show a partial transfer (M2).
+                self.abort_transfer(&mut mirror);
                 self.forget_mirror(mirror.id);
                 continue;
             }

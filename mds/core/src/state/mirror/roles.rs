@@ -32,6 +32,7 @@ impl ClusterState {
         }
         self.detach_members(mirror);
         self.mirrors.writable.remove(&mirror.id);
+        mirror.last_transfer = None;
         set_role(mirror, MirrorRole::Demoted { hand_over });
         Ok(())
     }
@@ -69,6 +70,7 @@ impl ClusterState {
         settings: Option<MirrorSettings>,
         at: u64,
     ) -> Checked {
+        let seen_before = mirror.peer_state().map(|peer| peer.points.last().copied());
         mirror.peer_view = view;
         let Some(peer) = mirror.peer_state().cloned() else {
             mirror.current_at = mirror.current_at.filter(|_| !mirror.role.is_source());
@@ -78,8 +80,15 @@ impl ClusterState {
         if peer.points.len() > STACK_LAYERS_MAX {
             return Err(invalid(format!("the peer reports {} points of mirror {}", peer.points.len(), mirror.name)));
         }
-        if matches!(mirror.role, MirrorRole::Demoted { .. }) && peer.role.is_source() && peer.term > mirror.term {
+        if matches!(mirror.role, MirrorRole::Demoted { .. })
+            && peer.role != MirrorRole::Replica
+            && peer.term > mirror.term
+        {
             mirror.role = MirrorRole::Replica;
+        }
+        let delivered = peer.points.last().copied();
+        if mirror.role.is_source() {
+            mirror.current_at = peer_current_at(mirror, seen_before == Some(delivered), at);
         }
         if mirror.role == MirrorRole::Replica && peer.role.is_source() {
             mirror.term = mirror.term.max(peer.term);
@@ -87,25 +96,30 @@ impl ClusterState {
                 check_settings(&settings, mirror.members.len())?;
                 mirror.settings = settings;
             }
+            // The source has gone back. If it stays idle, no other transfer will replace this one.
+            if mirror.incoming.as_ref().is_some_and(|incoming| !peer.points.contains(&incoming.point.id)) {
+                self.abort_transfer(mirror);
+            }
         } else if mirror.role.is_source() && peer.role == MirrorRole::Replica {
             // After forced promotions or a restore, the replica can be ahead. It would never accept a handover then.
             if peer.term > mirror.term {
                 mirror.term = peer.term.saturating_add(1);
             }
-            match peer.points.last().map(|id| mirror.point(*id).map(|point| (point.id, point.taken_at))) {
-                Some(Some((delivered, taken_at))) => {
-                    // The replica may have been restored to an earlier point, which ends where the next one was taken.
-                    let next = mirror.points.iter().skip_while(|point| point.id != delivered).nth(1);
-                    let known = mirror.current_at.filter(|at| next.is_none_or(|next| *at < next.taken_at));
-                    mirror.current_at = known.max(Some(taken_at));
-                    self.prune_points(mirror, delivered, at);
-                }
-                Some(None) => {}
-                None => mirror.current_at = None,
+            if let Some(delivered) = delivered {
+                self.prune_points(mirror, delivered, at);
             }
         }
         Ok(())
     }
+}
+
+/// A source's `current_at` after it has observed its peer. The stored time holds only for the point for which it was
+/// confirmed, because a restore or a forced promotion can take the peer back to an earlier one.
+fn peer_current_at(mirror: &Mirror, is_at_same_point: bool, now: u64) -> Option<u64> {
+    let common = mirror.common_point()?;
+    let confirmed = mirror.current_at.filter(|_| is_at_same_point || mirror.newest() == Some(common));
+    // A time in the future comes from another host's clock, or from one that has been set back.
+    [confirmed, Some(common.taken_at)].into_iter().flatten().filter(|time| *time <= now).max()
 }
 
 fn set_role(mirror: &mut Mirror, role: MirrorRole) {
@@ -130,6 +144,10 @@ pub(super) fn resync(mirror: &mut Mirror, how: Resync) -> Checked {
         MirrorRole::Ended => refuse("it has been disabled".to_owned()),
         _ if mirror.peer_view == PeerView::Unknown => refuse(format!("{peer} has not answered yet")),
         _ if mirror.peer_state().is_none_or(|peer| !peer.role.is_source()) => {
+            refuse(format!("{peer} is not the primary"))
+        }
+        // That side is about to become a replica too, which would leave the mirror without a source.
+        MirrorRole::Demoted { .. } if mirror.state() == MirrorState::WaitingForPeer => {
             refuse(format!("{peer} is not the primary"))
         }
         MirrorRole::Demoted { .. } | MirrorRole::Replica => {
