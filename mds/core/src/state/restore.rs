@@ -104,11 +104,11 @@ impl ClusterState {
         findings.extend(outdated.iter().copied().map(Finding::Outdated));
         findings.extend(self.restore_pgs(surveys, findings.len(), &outdated)?);
         findings.extend(self.restore_volumes(surveys));
-        self.restore_mirrors(surveys, &findings, now);
         self.renew_bin(now);
         self.next.osd += SHORT_IDS_SKIPPED;
         self.next.pool += SHORT_IDS_SKIPPED;
         self.next.snapshot += IDS_SKIPPED;
+        self.restore_mirrors(surveys, &findings, now);
         if !outdated.is_empty() {
             self.repeat_barriers(&self.pools.keys().copied().collect());
         }
@@ -156,9 +156,29 @@ impl ClusterState {
         for id in self.volumes.keys().copied().collect::<Vec<_>>() {
             if let Some(fences) = fences.get(&self.volumes[&id].pool) {
                 findings.extend(self.restore_volume(id, fences, &ends));
+                self.bypass_retired_layers(id, fences);
             }
         }
         findings
+    }
+
+    /// Takes the layers that the OSDs have retired out from under the others. A merge or a flatten job would otherwise
+    /// move intact blocks into them, and lose those long after the restore.
+    fn bypass_retired_layers(&mut self, id: VolumeId, fences: &Fences) {
+        let is_live = |layer: &LayerId| !fences.retired.contains(*layer);
+        let used = self.layers_in_use(&self.volumes[&id]);
+        if self.volumes[&id].floor.closed || used.iter().all(is_live) {
+            return;
+        }
+        for layer in used.iter().copied().filter(is_live) {
+            let parent = self.chain(layer).skip(1).find(|below| is_live(below) || self.mode_base(id) == Some(*below));
+            self.layers.get_mut(&layer).expect("it is in use").parent = parent;
+        }
+        self.merges.pending.retain(|_, merge| merge.volume != id || is_live(&merge.from) && is_live(&merge.into));
+        if self.retire_unreached(id, &used) {
+            self.raise_floor(id, |_| {});
+        }
+        self.revise_merges(id);
     }
 
     /// `ends`: up to which byte each layer has chunks.
