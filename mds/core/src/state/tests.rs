@@ -28,6 +28,7 @@ mod level_3;
 mod level_5;
 mod merges;
 mod migrations;
+mod mirrors;
 mod modes;
 mod monitoring;
 mod operations;

@@ -105,3 +105,16 @@ fn below_level_5_reports_are_served_from_memory_and_nothing_is_stored() {
     }
     assert_eq!(*old.node.state(), before);
 }
+
+#[test]
+fn mirrors_need_level_5() {
+    use ashlar_types::mirror::{MirrorAction, MirrorChange, MirrorId, MirrorSettings};
+    let (mut old, name) = (Old::new(), ashlar_types::Name::new("m").expect("a name"));
+    let settings = MirrorSettings { rpo_seconds: 30, keep: 1, pool: None, notes: [].into() };
+    let action = MirrorAction::Adopt { peer: name.clone(), volumes: vec![name.clone()], settings };
+    let adopt = ControlRequest::from(MirrorChange { id: MirrorId(1), name, expected: None, at: 1, action });
+    old.ask(ControlRequest::LevelRaise { level: Level::FOUR, force: true }).expect("raised");
+    assert!(old.ask(adopt).expect_err("too early").contains("needs level 5"));
+    let listed = old.ask(ControlRequest::MirrorList(Box::default()));
+    assert!(matches!(&listed, Ok(ControlReply::Mirrors(list)) if list.mirrors.is_empty()), "{listed:?}");
+}

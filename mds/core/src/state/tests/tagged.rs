@@ -3,7 +3,8 @@
 use super::level_2::hex;
 use super::*;
 use ashlar_types::control::PropertyChange;
-use ashlar_types::tagged::TaggedError;
+use ashlar_types::mirror::{Mirror, Resync};
+use ashlar_types::tagged::{self, TaggedError};
 
 fn level_5_requests() -> Vec<Command> {
     use ControlRequest as R;
@@ -67,6 +68,31 @@ fn golden_bytes_of_raised_states() {
     assert!(golden.lines().eq(&encoded), "snapshots are not the golden ones:\n{}", encoded.join("\n"));
     for (line, state) in golden.lines().zip(raised_states()) {
         assert_eq!(ClusterState::decode(&bytes_of(line)), Ok(state));
+    }
+}
+
+#[test]
+fn golden_bytes_of_mirrors() {
+    let commands: Vec<_> = mirrors::requests().into_iter().map(Command::Request).collect();
+    let (mut cluster, mut states) = (Cluster::with_pool(1, 1), Vec::new());
+    for command in &commands {
+        assert_eq!(command.level(), Level::FIVE);
+        cluster.command(command.clone()).expect("accepted");
+        // Together, these states have every optional field.
+        let is_rich =
+            |mirror: &Mirror| mirror.wants_point || mirror.trouble.is_some() || mirror.resync == Some(Resync::Full);
+        states.extend(cluster.state.mirrors().any(is_rich).then(|| cluster.state.mirrors.clone()));
+    }
+    let entries = commands.iter().map(Command::encode);
+    let encoded: Vec<_> =
+        entries.chain(states.iter().map(|state| tagged::append(Vec::new(), state))).map(|bytes| hex(&bytes)).collect();
+    let mut golden = include_str!("../../../golden/mirrors.hex").lines();
+    assert!(golden.clone().eq(&encoded), "mirrors are not the golden ones:\n{}", encoded.join("\n"));
+    for (command, line) in commands.into_iter().zip(&mut golden) {
+        assert_eq!(Command::decode(&bytes_of(line)), Ok(command));
+    }
+    for (state, line) in states.into_iter().zip(golden) {
+        assert_eq!(tagged::decode(&bytes_of(line)), Ok(state));
     }
 }
 

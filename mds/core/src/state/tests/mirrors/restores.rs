@@ -1,0 +1,73 @@
+//! Mirrors in a metadata backup that is older than the disks.
+
+use super::*;
+use ashlar_types::survey::{PgSurvey, Survey};
+use ashlar_types::view::Floor;
+use ashlar_types::{ChunkId, ChunkIndex, Seq, Version};
+
+impl Side {
+    /// `since` enters what has happened on the disks to the volume `v`.
+    fn restore(&mut self, since: impl FnOnce(&mut PgSurvey, &VolumeRecord)) {
+        let mut copy = PgSurvey::default();
+        since(&mut copy, self.volume());
+        let pgs = [(self.0.pg(0).pg, copy)].into();
+        let survey = Survey { cluster: ClusterId(7), osd: OsdId(1), pgs, ..Survey::default() };
+        self.0.state = self.0.state.clone().restored(&[survey], 1_800_000_000).expect("restored").0;
+        self.0.register(1, 99).expect("started");
+    }
+}
+
+fn write_to_top(copy: &mut PgSurvey, volume: &VolumeRecord) {
+    copy.committed.insert(ChunkId { layer: volume.top, index: ChunkIndex(0) }, Version::new(Epoch(1), Seq(1)));
+}
+
+#[test]
+fn an_intact_primary_keeps_its_points_and_counts_as_written() {
+    let mut side = Side::primary(1);
+    side.restore(write_to_top);
+    side.run([demote(false)]);
+    assert_eq!(side.points(), [1, 50]);
+}
+
+#[test]
+fn a_primary_that_went_back_does_not_overwrite_its_replica() {
+    let mut side = Side::primary(1);
+    let floor = Floor { stack_revision: StackRevision(9), ..Floor::default() };
+    side.restore(|copy, volume| copy.fences.floors.extend([(volume.id, floor)]));
+    side.run([observe(Replica, 1, &[1])]);
+    let mirror = side.mirror();
+    assert_eq!((mirror.state(), mirror.current_at, mirror.kept.len()), (MirrorState::Diverged, None, 1));
+}
+
+#[test]
+fn writes_to_a_replica_that_was_promoted_after_the_backup_are_kept() {
+    let mut side = Side::replica();
+    let (top, next_id) = (side.volume().top, side.0.state.next.snapshot);
+    side.restore(write_to_top);
+    let kept = &side.volume().snapshots[&side.mirror().kept[0]];
+    assert!(kept.layer == top && kept.id.0 > next_id + 1000, "X1: {kept:?}");
+    assert!(side.points() == [1] && !side.0.layers().contains(&top.0));
+}
+
+#[test]
+fn a_partial_transfer_is_discarded_even_if_another_member_is_gone() {
+    for is_gone in [false, true] {
+        let mut side = Side::replica();
+        side.run([begin(Some(1), 2)]);
+        let (staged, other) = (side.volume().top, side.0.show("w").expect("it exists").id);
+        side.restore(|copy, _| copy.fences.floors.extend([(other, Floor { closed: is_gone, ..Floor::default() })]));
+        assert!(side.volume().retiring.contains(&staged) && side.volume().attachments.is_empty());
+        assert_eq!(side.0.state.mirror(ID).is_none(), is_gone);
+    }
+}
+
+#[test]
+fn no_intact_layer_is_merged_into_one_that_the_disks_have_retired() {
+    let mut side = Side::primary(4);
+    side.run([observe(Replica, 1, &[3])]);
+    let mut layers = side.0.layers();
+    let retired = LayerId(layers.remove(3));
+    side.restore(|copy, _| copy.fences.retired.insert(retired, retired));
+    assert_eq!(side.0.layers(), layers);
+    assert!(side.0.pairs().iter().all(|(_, into)| *into != retired.0));
+}
