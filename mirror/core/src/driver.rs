@@ -5,7 +5,7 @@
 //! stores nothing, and a second or a paused driver can only cause extra work.
 
 use crate::catalog::Catalog;
-use crate::plan::Round;
+use crate::plan::{Round, one_line};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::mirror::{
     Mirror, MirrorAction, MirrorChange, MirrorContact, MirrorId, MirrorList, MirrorQuery, MirrorRole,
@@ -21,7 +21,6 @@ const FULL_COPIES_MAX: usize = 4;
 const DIFFERENCES_MAX: usize = 8;
 const RETRY_MS_MIN: u64 = 500;
 const RETRY_MS_MAX: u64 = 8000;
-const TROUBLE_CHARS_MAX: usize = 500;
 
 /// The peer's answer: the mirrors that it shares with this cluster, and its time after it listed them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -227,8 +226,4 @@ impl Driver {
             local.mirrors.values().filter(|mirror| !round.is_current(mirror)).map(|mirror| mirror.id).collect();
         Some(self.record(MirrorContact::Reached { at: now, current_at, revision: local.since(), behind }))
     }
-}
-
-fn one_line(text: &str) -> String {
-    text.chars().take(TROUBLE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -14,6 +14,9 @@ mod pager;
 mod plan;
 mod transfer;
 
+#[cfg(test)]
+mod tests;
+
 pub use digest::{DIGEST_RANGE_BYTES, Digester, RangeDigest};
 pub use driver::{Action, Driver, Listing, Outcome};
 pub use page::{Difference, PAGE_BYTES_MAX, Page, PageError, Run};

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The data of one page, before compression.
 pub const PAGE_BYTES_MAX: u64 = 1 << 20;
+/// Bounds the memory for the runs of a page that a peer sends.
+const HEADER_BYTES_MAX: u64 = 64 << 10;
 const ZSTD_LEVEL: i32 = 1;
 
 /// The blocks that turn one point into another.
@@ -69,6 +71,9 @@ impl Page {
     }
 
     pub fn decode(of: Difference, message: &Bytes) -> Result<Page, PageError> {
+        if message.len() as u64 > HEADER_BYTES_MAX + PAGE_BYTES_MAX {
+            return Err(PageError::Malformed);
+        }
         let (header, rest): (Header, _) = postcard::take_from_bytes(message).map_err(|_| PageError::Malformed)?;
         let len = header.runs.iter().filter(|run| !run.is_zero).map(|run| run.len).fold(0, u64::saturating_add);
         if len > PAGE_BYTES_MAX {

@@ -45,13 +45,17 @@ impl Pager {
 
     /// Takes the layers of the start of that range. For a full copy they must include those of a clone's parent.
     pub fn on_layers(&mut self, extents: &[LayerExtent]) {
+        let mut reached = self.known;
         for extent in extents {
+            reached += extent.len;
+            // The data of a clone's parent can end inside a block. Whole blocks keep the digests of both sides equal.
+            let end = reached.next_multiple_of(BLOCK_BYTES.into()).min(self.size);
             let is_changed =
                 self.base.map_or(extent.has_data, |base| extent.layer.is_some_and(|layer| layer.id > base));
-            if is_changed {
-                append(&mut self.changes, Run { offset: self.known, len: extent.len, is_zero: !extent.has_data });
+            if is_changed && end > self.known {
+                append(&mut self.changes, Run { offset: self.known, len: end - self.known, is_zero: !extent.has_data });
             }
-            self.known += extent.len;
+            self.known = end;
         }
     }
 

@@ -6,6 +6,13 @@ use ashlar_types::mirror::{
     Mirror, MirrorAction, MirrorRole, MirrorState, NewPoint, PeerState, PeerView, Point, PointId, WORKER_PREFIX,
 };
 
+const TROUBLE_CHARS_MAX: usize = 500;
+
+/// Makes any error text acceptable to the metadata service.
+pub(crate) fn one_line(text: &str) -> String {
+    text.chars().take(TROUBLE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
 /// Both clusters in one round. The peer was asked after this cluster, so its records are at least as recent.
 pub(crate) struct Round<'a> {
     pub(crate) local: &'a Catalog,
@@ -28,7 +35,7 @@ impl Round<'_> {
                 points: other.points.iter().map(|point| point.id).collect(),
                 is_resyncing: other.resync.is_some(),
                 incoming_bytes: other.incoming.as_ref().map(|incoming| incoming.traffic.data_bytes),
-                trouble: other.trouble.clone(),
+                trouble: other.trouble.as_deref().map(one_line),
             })
         });
         let source = other.filter(|other| own.role == MirrorRole::Replica && other.role.is_source());
@@ -43,6 +50,8 @@ impl Round<'_> {
             return (has_no_data || own.role == MirrorRole::Ended).then_some(forget);
         };
         match (own.role, other.role) {
+            // That side has handed over, and becomes a replica when it sees this one.
+            (MirrorRole::Ended, MirrorRole::Demoted { .. }) if other.term < own.term => None,
             (MirrorRole::Ended, role) => (role != MirrorRole::Replica).then_some(forget),
             (MirrorRole::Replica, MirrorRole::Ended) => Some(MirrorAction::DeleteReplica),
             (MirrorRole::Replica, MirrorRole::Demoted { hand_over: true })
@@ -64,16 +73,14 @@ impl Round<'_> {
             self.local.is_changed(own.id) && self.now.abs_diff(newest.taken_at) >= own.settings.rpo_seconds * 500
         };
         let is_wanted = own.wants_point || replica.resync.is_some() || own.newest().is_none_or(is_due);
-        if own.is_flowing() && is_delivered && is_wanted {
+        let is_claimed = replica.claim_until > self.remote_now
+            && matches!(own.state(), Mirroring | HandingOver | HandedOver)
+            && own.role != MirrorRole::Demoted { hand_over: true };
+        // Either step may be refused for a long time, so neither always comes first.
+        if own.is_flowing() && is_delivered && is_wanted && (!is_claimed || random().is_multiple_of(2)) {
             return Some(MirrorAction::Take { point: PointId(random()) });
         }
-        let is_claimed =
-            replica.claim_until > self.remote_now && matches!(own.state(), Mirroring | HandingOver | HandedOver);
-        (is_claimed && own.role != MirrorRole::Demoted { hand_over: true }).then(|| MirrorAction::Demote {
-            point: PointId(random()),
-            hand_over: true,
-            force: false,
-        })
+        is_claimed.then(|| MirrorAction::Demote { point: PointId(random()), hand_over: true, force: false })
     }
 
     fn replica_step(&self, own: &Mirror, source: &Mirror, random: &mut dyn FnMut() -> u64) -> Option<MirrorAction> {
@@ -104,6 +111,9 @@ impl Round<'_> {
             (role, MirrorRole::Replica) if role.is_source() => self.local,
             _ => return false,
         };
-        own.newest().zip(other.newest()).is_some_and(|(a, b)| a.id == b.id) && !source.is_changed(own.id)
+        // The stored view tells a later `Observe` which point was confirmed.
+        let seen = own.peer_state().and_then(|peer| peer.points.last().copied());
+        let is_at_seen = |side: &Mirror| side.newest().is_some_and(|newest| Some(newest.id) == seen);
+        is_at_seen(own) && is_at_seen(other) && !source.is_changed(own.id)
     }
 }

@@ -2,6 +2,7 @@
 //! the writes that are durable.
 
 use crate::page::{Difference, Page, PageError};
+use ashlar_types::BLOCK_BYTES;
 use ashlar_types::mirror::{Cursor, Incoming, Mirror, MirrorAction, Traffic};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -83,7 +84,10 @@ impl Transfer {
     fn check_place(&self, Page { start, end, runs, .. }: &Page) -> Option<()> {
         let size = *self.incoming.point.sizes.get(start.member as usize)?;
         let is_last = *end == Cursor { member: start.member + 1, offset: 0 };
-        let is_inside = end.member == start.member && end > start && end.offset < size;
+        let is_inside = end.member == start.member
+            && end > start
+            && end.offset < size
+            && end.offset.is_multiple_of(BLOCK_BYTES.into());
         let reached = runs.iter().try_fold(start.offset, |reached, run| {
             run.offset.checked_add(run.len).filter(|_| run.offset >= reached && run.len > 0)
         })?;
