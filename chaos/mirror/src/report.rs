@@ -1,0 +1,110 @@
+//! The checks that can fail, and the scenarios that a range of seeds must cover.
+
+use ashlar_types::mirror::MirrorAction;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Check {
+    Contents,
+    LostWrite,
+    CurrentAt,
+    TwoPrimaries,
+    Bounded,
+    OnlyDifferences,
+    Guard,
+    Convergence,
+    Panic,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub check: Check,
+    pub text: String,
+}
+
+pub type Checked = Result<(), Failure>;
+
+impl Check {
+    pub fn require(self, holds: bool, text: impl FnOnce() -> String) -> Checked {
+        if holds { Ok(()) } else { Err(Failure { check: self, text: text() }) }
+    }
+}
+
+const STEPS: [&str; 10] =
+    ["Adopt", "Observe", "Take", "Begin", "Progress", "Commit", "Demote", "Promote", "Resync", "Disable"];
+pub const VICTIMS: [&str; 3] = ["daemon", "site", "peer"];
+
+pub fn step_of(action: &MirrorAction) -> Option<&'static str> {
+    let text = format!("{action:?}");
+    STEPS.into_iter().find(|step| text.starts_with(step))
+}
+
+pub fn crash_scenario(victim: &str, step: &str) -> String {
+    format!("crash: {victim} after {step}")
+}
+
+const SCENARIOS: &[&str] = &[
+    "check: current_at",
+    "check: idle with a writer",
+    "check: test clone",
+    "check: verify",
+    "fault: clock step",
+    "fault: corrupt page",
+    "fault: cut link",
+    "fault: deferred merge",
+    "fault: delayed request",
+    "fault: duplicate driver",
+    "fault: full destination",
+    "fault: lost reply",
+    "fault: one-way link",
+    "fault: over-commit limit",
+    "fault: paused driver",
+    "operator: delete replica",
+    "operator: disable a replica",
+    "operator: extend",
+    "operator: flatten",
+    "operator: own snapshot",
+    "operator: refused request",
+    "race: fenced client",
+    "race: fenced worker",
+    "race: late write in a point",
+    "race: superseded step",
+    "restore: metadata with loss",
+    "restore: metadata without loss",
+    "restore: whole site",
+    "restore: whole site with an unsettled point",
+    "role: both primary",
+    "role: claim",
+    "role: diverged writes kept",
+    "role: forced failover",
+    "role: forced failover during a transfer",
+    "role: forced failover to an older point",
+    "role: switchover",
+    "transfer: clone",
+    "transfer: difference",
+    "transfer: discards",
+    "transfer: failback as a difference",
+    "transfer: full resync",
+    "transfer: group",
+    "transfer: resumed",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Coverage(pub BTreeMap<String, u64>);
+
+impl Default for Coverage {
+    fn default() -> Coverage {
+        let crashes = VICTIMS.iter().flat_map(|victim| STEPS.map(|step| crash_scenario(victim, step)));
+        Coverage(SCENARIOS.iter().map(ToString::to_string).chain(crashes).map(|scenario| (scenario, 0)).collect())
+    }
+}
+
+impl Coverage {
+    pub fn add(&mut self, scenario: &str, count: u64) {
+        *self.0.get_mut(scenario).expect("a listed scenario") += count;
+    }
+
+    pub fn missing(&self) -> Vec<&str> {
+        self.0.iter().filter(|(_, count)| **count == 0).map(|(scenario, _)| scenario.as_str()).collect()
+    }
+}

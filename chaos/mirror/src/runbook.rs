@@ -1,0 +1,86 @@
+//! What an operator does about the states that need one. It leaves all others alone, so a stuck mirror stays stuck.
+
+use crate::cluster::Group;
+use crate::world::Site;
+use ashlar_types::control::ControlRequest as R;
+use ashlar_types::mirror::{
+    Mirror, MirrorAction as A, MirrorChange, MirrorId, MirrorRole, MirrorSettings, MirrorState, PointId, Resync,
+};
+
+impl Site {
+    /// Takes at most one step at this site.
+    pub fn follow_runbook(&self, group: &Group) {
+        let troubles: Vec<String> =
+            self.cluster().state.mirrors().filter_map(|mirror| mirror.trouble.clone()).collect();
+        let is_told = |advice: &str| troubles.iter().any(|trouble| trouble.contains(advice));
+        if is_told("--over-commit") {
+            return self.limit_pool(None);
+        }
+        let Some(mirror) = self.mirror(group) else { return self.start_over(group) };
+        if let Some(action) = self.remedy(group, &mirror) {
+            let _ = self.order(mirror.change(self.clock(), action));
+        } else if is_told("ashlar volume flatten") {
+            group.volumes.iter().for_each(|volume| self.flatten(volume));
+        } else if let Some(kept) = mirror.kept.iter().find(|kept| is_told(kept.as_str())) {
+            self.delete_kept(group, kept);
+        }
+    }
+
+    fn remedy(&self, group: &Group, mirror: &Mirror) -> Option<A> {
+        use MirrorState as S;
+        let (peer, disable) = (self.peer(), A::Disable { delete_replica: false });
+        let (has_data, peer_has_data) = (self.expect(group).line.is_some(), peer.expect(group).line.is_some());
+        let other = peer.mirror(group);
+        // A restore can make a primary unreadable. Its replica then takes over.
+        let is_peer_lost = !peer_has_data && other.as_ref().is_some_and(|other| other.role.is_source());
+        let is_primary = mirror.role == MirrorRole::Primary;
+        let demote = A::Demote { point: PointId(self.random()), hand_over: false, force: true };
+        self.count_if(mirror.state() == S::SplitBrain, "role: both primary");
+        Some(match mirror.state() {
+            _ if other.as_ref().is_some_and(|other| other.id != mirror.id) => disable,
+            _ if !has_data && mirror.role.is_source() && (!peer_has_data || other.is_none()) => disable,
+            _ if is_peer_lost && has_data && !is_primary => A::Promote { force: true, point: None },
+            S::Orphaned => disable,
+            S::Ending if mirror.trouble.is_some() => disable,
+            S::SplitBrain if peer_has_data && other?.role == MirrorRole::Primary => demote,
+            S::Diverged if !is_primary => A::Resync(Resync::Difference),
+            S::NoPrimary if has_data => A::Promote { force: true, point: None },
+            S::NoPrimary if !peer_has_data => disable,
+            S::HandedOver if mirror.peer_state()?.role == (MirrorRole::Demoted { hand_over: false }) => {
+                A::Promote { force: false, point: None }
+            }
+            _ => return None,
+        })
+    }
+
+    /// This site's volumes are not mirrored. They either make room for a replica or become the primary.
+    fn start_over(&self, group: &Group) {
+        let (peer, has_data) = (self.peer(), self.expect(group).line.is_some());
+        let other = peer.mirror(group);
+        if !has_data || other.as_ref().is_some_and(|other| other.role.is_source()) {
+            self.expect(group).forget_volumes();
+            self.detach_all(group);
+            for name in group.volumes.iter().filter(|name| self.cluster().volume(name).is_some()) {
+                self.order(R::VolumeDelete { name: name.clone(), with_snapshots: true }).expect("it is detached");
+            }
+            if other.is_none() && peer.expect(group).line.is_none() {
+                self.limit_pool(None);
+                self.create_volumes(group);
+            }
+        } else if other.is_none() {
+            let settings =
+                MirrorSettings { rpo_seconds: 5, keep: self.pick(&[1, 1, 2, 3]), pool: None, notes: [].into() };
+            let action = A::Enable { peer: peer.name.clone(), volumes: group.volumes.clone(), settings };
+            let (id, name) = (MirrorId(self.random()), group.name.clone());
+            self.order(MirrorChange { id, name, expected: None, at: self.clock(), action })
+                .expect("the volumes are free");
+        }
+    }
+
+    pub fn detach_all(&self, group: &Group) {
+        let volumes: Vec<_> = group.volumes.iter().filter_map(|name| self.cluster().volume(name)).collect();
+        for attachment in volumes.into_iter().flat_map(|volume| volume.attachments) {
+            let _ = self.order(R::Detach { name: attachment.name, gateway: None });
+        }
+    }
+}
