@@ -4,7 +4,7 @@
 //! - [`scaling`], [`size`] and [`store_core`] say how cost grows with a cluster; [`layers`] measures snapshots and clones; [`smoke`] is the short run for CI.
 //! - [`api`] measures requests to the volume API, [`scale`] the metadata service of a simulated cluster of 10,000 OSDs.
 //! - [`tls`] measures what TLS on the data path costs, [`coded`] erasure-coded pools, [`attachments`] what guests see of failures and of QoS.
-//! - [`failures`] measures what failures cost on several hosts, [`monitoring`] scrapes and dashboard requests.
+//! - [`failures`] measures what failures cost on several hosts, [`monitoring`] scrapes and dashboard requests, [`mirror`] two sites.
 //! - [`compare`] measures beside Vitastor and other builds, [`local_reads`] reads from a copy on the same host; both through a [`client`].
 //! - [`figures`] says what is wanted of each figure, and judges.
 //! - [`load`] makes the load over the library, [`contents`] knows what a volume should hold; [`load_command`] does so on others' clusters.
@@ -37,6 +37,7 @@ mod load;
 mod load_command;
 mod local_reads;
 mod measure;
+mod mirror;
 mod monitoring;
 mod noise;
 mod process;
@@ -164,6 +165,7 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
         Command::Attachments { rounds } => take("attachments", attachments::run(sandbox, &settings, rounds as usize)?),
         Command::Api => take("api", api::run(sandbox, &settings, &api::Shape::whole(&settings))?),
         Command::Monitoring { volumes } => take("monitoring", monitoring::run(sandbox, &settings, volumes as usize)?),
+        Command::Mirror(args) => take("mirror", mirror::run(sandbox, &settings, &args)?),
         Command::Scale { hosts, volumes } => report["scale"] = scale::run(hosts, volumes)?,
         Command::Store(args) => take("store", store_core::run(&args.into())?),
         Command::Load(_) => unreachable!("done above"),

@@ -142,6 +142,8 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=40_000))]
         volumes: u32,
     },
+    /// Mirroring between two clusters: link bytes, cycles, the first copy, a writer, an outage and idle volumes
+    Mirror(crate::mirror::MirrorArgs),
     /// Device bytes for each byte written at random, of the store core on a simulated disk far larger than its index cache
     Store(StoreArgs),
     /// The metadata service's core with a simulated cluster: state, placement, heartbeats, a host's death
