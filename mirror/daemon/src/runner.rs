@@ -20,6 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 const DUTY_SECONDS: u32 = 5;
 const DUTY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_PAUSE: Duration = Duration::from_millis(500);
+/// A round visits every mirror in both clusters, so the pause doubles once nothing has happened for this long.
+const DORMANT_AFTER: Duration = Duration::from_secs(8);
 /// Lets the steps of a round finish, so that one round serves many of them.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
 
@@ -89,7 +91,8 @@ impl Runner {
             }
             sleep(ROUND_PAUSE).await;
             // The peer often reacts to a step soon, so the pause grows with the time since the last one.
-            let pause = (self.active_at.elapsed() / 2).min(IDLE_PAUSE);
+            let idle = self.active_at.elapsed();
+            let pause = if idle < DORMANT_AFTER { (idle / 2).min(IDLE_PAUSE) } else { 2 * IDLE_PAUSE };
             let mut ended = None;
             if self.work.is_empty() {
                 sleep(pause).await;
