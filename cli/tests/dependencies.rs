@@ -68,6 +68,13 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ),
     // Keeps its peers in records. Its tests run metadata nodes in their own process.
     ("ashlar-mirror-link", &["ashlar-trust", "ashlar-types", "ashlar-wire-control"], &["ashlar-mds"]),
+    ("ashlar-mirror-core", &["ashlar-types"], &[]),
+    // The shell of the mirroring protocol reads and writes volumes as any client does.
+    (
+        "ashlar-mirror",
+        &["ashlar-client", "ashlar-mirror-core", "ashlar-mirror-link", "ashlar-types", "ashlar-wire-control"],
+        &[],
+    ),
     ("ashlar-images", &["ashlar-client", "ashlar-types"], &[]),
     // Asks the metadata service as any client does; its tests have the service's state machine in their own process.
     (
