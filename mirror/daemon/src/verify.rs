@@ -4,7 +4,7 @@ use crate::messages::{self, Reply, Request};
 use crate::pages::Pages;
 use crate::site::Site;
 use crate::task::{Stream, unless_stalled};
-use crate::{MirrorError, change, list, now_ms};
+use crate::{MirrorError, change, list, now_ms, peer_side};
 use ashlar_mirror_core::{DIGEST_RANGE_BYTES, Difference, Digester, RangeDigest};
 use ashlar_types::Name;
 use ashlar_types::control::ControlError;
@@ -20,6 +20,7 @@ const PEER_DIGESTS_AHEAD: usize = 1 << 24;
 const MISMATCHES_LISTED: usize = 1000;
 /// A busy mirror can replace its point before both sides hold it.
 const ATTEMPTS: usize = 5;
+const RETRY_PAUSE: Duration = Duration::from_millis(700);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verification {
@@ -49,11 +50,20 @@ pub async fn verify(
     for _ in 0..ATTEMPTS {
         let query = MirrorQuery { id: Some(mirror.id), ..MirrorQuery::default() };
         let mirror = list(control, query).await?.mirrors.pop().ok_or(MirrorError::Gone)?;
-        let point = mirror.common_point().ok_or_else(|| MirrorError::NoCommonPoint(mirror.name.clone()))?;
+        // The stored view of the peer can be a round behind.
+        let other = peer_side(control, &mirror).await?;
+        let common = other.and_then(|other| mirror.points.iter().rfind(|point| other.point(point.id).is_some()));
+        let Some(point) = common else {
+            if mirror.common_point().is_some() {
+                tokio::time::sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            return Err(MirrorError::NoCommonPoint(mirror.name));
+        };
         let sides = (digests(site.clone(), mirror.clone(), point.id), peer_digests(&site, &mirror, point.id));
         let volumes: Vec<Name> = mirror.members.iter().map(|member| member.name.clone()).collect();
         match compare(&volumes, point, sides, &mut progress).await {
-            Err(MirrorError::Gone) => tokio::time::sleep(Duration::from_millis(700)).await,
+            Err(MirrorError::Gone) => tokio::time::sleep(RETRY_PAUSE).await,
             result => return result,
         }
     }
