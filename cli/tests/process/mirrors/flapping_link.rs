@@ -4,6 +4,7 @@ use super::*;
 use crate::support::history::{BLOCK, content};
 use crate::support::tools::{Stop, rounds, skipped};
 use ashlar_hosts::{Host, Network};
+use std::cell::RefCell;
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::sleep;
@@ -17,12 +18,14 @@ struct Site<'a> {
     network: &'a Network,
     host: Host,
     cluster: Cluster,
+    /// The snapshots that test failovers have cloned here. They are held for a while, even after a switchover.
+    held: RefCell<Vec<String>>,
 }
 
 impl Site<'_> {
     fn up(network: &Network, host: Host) -> Site<'_> {
         network.enter_host(host).expect("our own namespace");
-        Site { network, host, cluster: Cluster::up(&["--mirror-listen", &host.ip()]) }
+        Site { network, host, cluster: Cluster::up(&["--mirror-listen", &host.ip()]), held: RefCell::default() }
     }
 
     /// Moves the calling thread to this site.
@@ -66,8 +69,10 @@ fn prefix(site: &Cluster, suffix: &str) -> u64 {
     last
 }
 
-fn replicated(site: &Cluster, suffix: &str) -> u64 {
-    ok(site, &format!("mirror test-failover shop --suffix {suffix}"));
+fn replicated(replica: &Site, suffix: &str) -> u64 {
+    let site = replica.enter();
+    let tested = json(site, &format!("mirror test-failover shop --suffix {suffix}"));
+    replica.held.borrow_mut().push(format!("mirror-{}", text(&tested[0]["point"])));
     let writes = prefix(site, &format!("-{suffix}"));
     ok(site, &format!("mirror test-failover shop --suffix {suffix} --clean-up"));
     writes
@@ -93,9 +98,12 @@ fn flap(primary: &Site, replica: &Site, acknowledged: &AtomicU64) {
             wait_for(primary.enter(), "mirror status shop", |shop| {
                 shop["link_error"].is_string() && shop["rpo_missed"] == true
             });
-            assert!(names(&json(primary.enter(), "snapshot list a")).len() <= 2, "points pile up");
+            let snapshots = json(primary.enter(), "snapshot list a");
+            let mut points = names(&snapshots);
+            points.retain(|point| primary.held.borrow().iter().all(|held| held != point));
+            assert!(points.len() <= 2, "points pile up: {points:?}");
         }
-        let during = replicated(replica.enter(), &format!("r{round}"));
+        let during = replicated(replica, &format!("r{round}"));
         assert!(during >= last, "the replica has {during} writes, but had or confirmed {last}");
         last = during;
         network.heal().and_then(|()| network.set_link(WEST, true)).expect("our own network");
