@@ -186,7 +186,7 @@ impl Mounted {
         // Not by the session, which would be used up by a failed attempt.
         unmount(&self.mount_point, UnmountFlags::empty()).map_err(failed)?;
         let session = self.session.take().expect("just seen");
-        session.join().map_err(failed)
+        after_unmount(session.join()).map_err(failed)
     }
 }
 
@@ -198,6 +198,12 @@ impl Drop for Mounted {
             eprintln!("powerloss: {} stays mounted: {error}", self.mount_point.display());
         }
     }
+}
+
+/// An unmount ends the session's threads with ENODEV, which `fuser` accepts. A thread that was just taking a request off
+/// the queue, such as the asynchronous release of a closed file, gets ECONNABORTED instead.
+fn after_unmount(session_result: io::Result<()>) -> io::Result<()> {
+    session_result.or_else(|error| if error.kind() == io::ErrorKind::ConnectionAborted { Ok(()) } else { Err(error) })
 }
 
 fn unmount(mount_point: &Path, flags: UnmountFlags) -> io::Result<()> {
@@ -213,5 +219,17 @@ fn unmount(mount_point: &Path, flags: UnmountFlags) -> io::Result<()> {
             }
         }
         outcome => Ok(outcome?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::after_unmount;
+    use rustix::io::Errno;
+
+    #[test]
+    fn only_an_aborted_connection_counts_as_a_clean_end() {
+        assert!(after_unmount(Err(Errno::CONNABORTED.into())).is_ok());
+        assert!(after_unmount(Err(Errno::IO.into())).is_err());
     }
 }
