@@ -4,6 +4,7 @@
 //! P1: what is written names only what is there; what is deleted is named by nothing any more. So a backup with a record is whole.
 
 mod catalog;
+mod fence;
 mod lock;
 mod remove;
 mod s3;

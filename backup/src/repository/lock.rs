@@ -4,6 +4,7 @@
 //! are empty, so that backups can be deleted from a full file system. A heartbeat is a separate file, because rewriting
 //! the lock would hide from its holder that it had been broken.
 
+use super::fence::Fence;
 use super::{Repository, RepositoryError};
 use crate::manifest::Hash;
 use crate::{now, random};
@@ -99,7 +100,14 @@ impl Locks {
 impl Repository {
     async fn locks(&self, volume_id: &str) -> Result<Locks, RepositoryError> {
         let mut locks = Locks::default();
-        for object in self.store.list_with_delimiter(Some(&Path::from_iter([volume_id]))).await?.objects {
+        let listing = self.store.list_with_delimiter(Some(&Path::from_iter([volume_id]))).await?;
+        // A fence without its lock counts as stale, so nobody goes on before it has been removed.
+        for name in listing.common_prefixes.iter().filter_map(Path::filename).filter(|_| self.folder.is_some()) {
+            let holder =
+                name.strip_prefix("fence.").and_then(Holder::parse).filter(|holder| holder.file("fence") == name);
+            locks.holders.extend(holder.map(|holder| (holder, Files::default())));
+        }
+        for object in listing.objects {
             let name = object.location.filename().unwrap_or_default();
             match name.split_once('.') {
                 Some(("garbage", _)) => locks.marks.push(object.location),
@@ -222,6 +230,37 @@ impl Lock {
         if self.is_held().await? { Ok(()) } else { Err(RepositoryError::LockLost) }
     }
 
+    fn fence(&self, holder: &Holder) -> Option<Fence> {
+        Some(Fence(self.repository.folder.as_ref()?.join(self.path(&holder.file("fence")).as_ref())))
+    }
+
+    /// Creates the fence before it confirms the lock, so that whoever breaks the lock afterwards finds the fence.
+    pub async fn confirm_fenced(&self) -> Result<Option<Fence>, RepositoryError> {
+        let Some(fence) = self.fence(&self.holder) else { return self.confirm().await.map(|()| None) };
+        let created = fence.create().await;
+        self.confirm().await?;
+        match created {
+            // Backups must be deletable from a full file system. The first deletions make room for a fence.
+            Err(RepositoryError::Full) => Ok(None),
+            created => created.map(|()| Some(fence)),
+        }
+    }
+
+    /// Deletes files of the volume, unless the lock has been broken.
+    pub async fn delete(&self, paths: Vec<Path>) -> Result<(), RepositoryError> {
+        let asked_at = now();
+        let Some(fence) = self.confirm_fenced().await? else {
+            // After a stall, the listing that confirmed the lock is outdated.
+            if now().abs_diff(asked_at) >= EXPIRY_SECONDS / 2 {
+                return Err(RepositoryError::LockLost);
+            }
+            return self.repository.delete(paths).await;
+        };
+        let relative = |path: &Path| path.as_ref().split('/').skip(1).collect();
+        fence.delete(paths.iter().map(relative).collect()).await?;
+        self.confirm().await
+    }
+
     pub async fn is_held(&self) -> Result<bool, RepositoryError> {
         self.repository.is_held(&self.volume_id, &self.holder).await
     }
@@ -256,6 +295,9 @@ impl Lock {
             && let Err(error) = self.repository.touch(&self.path(&format!("garbage.{:x}", random()))).await
         {
             tracing::warn!(%error, "cannot mark unused data in the backup repository");
+        }
+        if let Some(fence) = self.fence(holder) {
+            fence.remove().await?;
         }
         self.repository.delete(prefixes.iter().map(|prefix| self.path(&holder.file(prefix))).collect()).await
     }

@@ -77,10 +77,7 @@ impl Removal {
         let mut unused = Vec::from_iter(repository.shelf(volume_id, shelf).await?);
         unused.retain(|(hash, _)| !kept.contains(hash));
         for batch in unused.chunks(BATCH) {
-            self.lock.confirm().await?;
-            repository
-                .delete(batch.iter().map(|(hash, _)| Repository::path(volume_id, shelf, *hash)).collect())
-                .await?;
+            self.lock.delete(batch.iter().map(|(hash, _)| Repository::path(volume_id, shelf, *hash)).collect()).await?;
             self.freed.bytes += batch.iter().map(|(_, bytes)| bytes).sum::<u64>();
         }
         if shelf == Shelf::Manifests {

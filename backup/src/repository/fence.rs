@@ -1,0 +1,74 @@
+//! Keeps a stalled sweep from deleting files after its lock has been broken.
+//!
+//! The sweep names each file by a path through an empty directory of its own. Breaking the lock removes that directory,
+//! and the kernel then fails every later deletion.
+
+use super::RepositoryError;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+
+/// A subdirectory of a volume's directory.
+#[derive(Clone, Debug)]
+pub(super) struct Fence(pub PathBuf);
+
+impl Fence {
+    pub async fn create(&self) -> Result<(), RepositoryError> {
+        let directory = self.0.clone();
+        blocking(move || ignoring(ErrorKind::AlreadyExists, std::fs::create_dir(directory))).await
+    }
+
+    pub async fn remove(&self) -> Result<(), RepositoryError> {
+        let directory = self.0.clone();
+        blocking(move || ignoring(ErrorKind::NotFound, std::fs::remove_dir(directory))).await
+    }
+
+    /// The paths are relative to the volume's directory. This does nothing once the fence has been removed.
+    pub async fn delete(&self, files: Vec<PathBuf>) -> Result<(), RepositoryError> {
+        let volume = self.0.join("..");
+        let delete = move |file| ignoring(ErrorKind::NotFound, std::fs::remove_file(volume.join(file)));
+        blocking(move || files.into_iter().try_for_each(delete)).await
+    }
+}
+
+fn ignoring(kind: ErrorKind, result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
+}
+
+async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), RepositoryError> {
+    let result = tokio::task::spawn_blocking(work).await.map_err(|source| object_store::Error::JoinError { source })?;
+    Ok(result.map_err(|error| object_store::Error::Generic { store: "LocalFileSystem", source: error.into() })?)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Task;
+    use crate::repository::lock::{Kind, Lock};
+    use crate::repository::{Repository, RepositoryError};
+    use std::fs::{self, File};
+    use std::time::{Duration, SystemTime};
+
+    #[tokio::test]
+    async fn a_sweep_that_wakes_up_after_its_lock_was_broken_deletes_nothing() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let (repository, volume) = (Repository::folder(root.path()).expect("it exists"), root.path().join("v"));
+        fs::create_dir_all(volume.join("0")).expect("created");
+        ["0/first", "0/reused"].iter().for_each(|file| fs::write(volume.join(file), "piece").expect("written"));
+        let sweep = Lock::announce(&repository, "v", Kind::Sweep, "old").await.expect("locked");
+        let fence = sweep.confirm_fenced().await.expect("held").expect("a directory has fences");
+        fence.delete(vec!["0/first".into()]).await.expect("deleted");
+        assert!(!volume.join("0/first").exists());
+
+        for entry in fs::read_dir(&volume).expect("listed").flatten() {
+            let long_ago = SystemTime::now() - Duration::from_secs(600);
+            File::open(entry.path()).and_then(|file| file.set_modified(long_ago)).expect("aged");
+        }
+        let mut writer = repository.writer("v", "new").await.expect("locked");
+        writer.ready(&Task::default()).await.expect("the sweep has expired");
+
+        fence.delete(vec!["0/reused".into()]).await.expect("it does nothing");
+        assert!(matches!(sweep.delete(vec!["v/0/reused".into()]).await, Err(RepositoryError::LockLost)));
+        assert!(volume.join("0/reused").exists());
+        sweep.release(true).await.expect("released");
+        assert!(!fence.0.exists());
+    }
+}
