@@ -25,6 +25,9 @@ pub struct PgSurvey {
     pub prepared: BTreeSet<(ChunkId, Version)>,
     pub rolled_back: BTreeSet<(ChunkId, Version)>,
     pub ruled_out: RuledOut,
+    /// The lower chunk of each prepared merge, with that write. Released surveys have no room for it.
+    #[serde(skip)]
+    pub merging: BTreeMap<ChunkId, (ChunkId, Version)>,
 }
 
 /// The positions of data that a member of an erasure-coded PG can't have: one of its shards is not the block there. For each `k` from 2 to

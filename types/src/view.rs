@@ -13,6 +13,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Everything that the data path needs to know of the cluster. Also a difference: [`ClusterView::apply`] takes a view that holds
 /// only what changed since an earlier revision.
@@ -249,10 +250,21 @@ pub struct Floor {
     pub generations: BTreeMap<AttachmentId, Generation>,
     /// The volume is being deleted: everything is refused.
     pub closed: bool,
+    /// Describes the stack of `stack_revision`, from level 5. Released positional formats have no room for it.
+    #[serde(skip)]
+    pub lineage: Option<Lineage>,
 }
+
+/// The layers of a volume, as the metadata service encodes them. OSDs only store it, for a restore of the metadata
+/// (docs/decisions/061-restoring-metadata.md#lineage). Of two for one stack revision, the newer one sorts last.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Lineage(pub Arc<[u8]>);
 
 impl Floor {
     pub fn raise(&mut self, other: &Floor) {
+        if (other.stack_revision, &other.lineage) > (self.stack_revision, &self.lineage) {
+            self.lineage.clone_from(&other.lineage);
+        }
         self.stack_revision = self.stack_revision.max(other.stack_revision);
         self.oldest_attachment = self.oldest_attachment.max(other.oldest_attachment);
         for (attachment, generation) in &other.generations {
@@ -315,8 +327,15 @@ impl Fences {
         self.floors.is_empty() && self.gone.is_empty() && self.retired.is_empty()
     }
 
+    /// Refuses the same requests, and takes less room.
+    pub fn without_lineages(mut self) -> Fences {
+        self.floors.values_mut().for_each(|floor| floor.lineage = None);
+        self
+    }
+
     /// The same in parts of at most `entries_max` floors, ranges and generations each (one floor is never parted).
     pub fn into_parts(self, entries_max: usize) -> Vec<Fences> {
+        const RANGE_BYTES: usize = 16;
         let mut parts = vec![Fences::default()];
         let mut entries = 0;
         let mut part = |parts: &mut Vec<Fences>, count: usize| {
@@ -336,7 +355,8 @@ impl Fences {
             parts[at].retired.insert(first, last);
         }
         for (volume, floor) in self.floors {
-            let at = part(&mut parts, 1 + floor.generations.len());
+            let lineage_bytes = floor.lineage.as_ref().map_or(0, |lineage| lineage.0.len());
+            let at = part(&mut parts, 1 + floor.generations.len() + lineage_bytes.div_ceil(RANGE_BYTES));
             parts[at].floors.insert(volume, floor);
         }
         parts
@@ -388,6 +408,27 @@ impl Barrier {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn floor_with(revision: u32, lineage: Option<&[u8]>) -> Floor {
+        let lineage = lineage.map(|bytes| Lineage(bytes.into()));
+        Floor { stack_revision: StackRevision(revision), lineage, ..Floor::default() }
+    }
+
+    #[test]
+    fn a_floor_keeps_only_the_newest_lineage_of_its_own_stack_revision() {
+        let rising = [floor_with(2, None), floor_with(2, Some(&[1])), floor_with(2, Some(&[2])), floor_with(3, None)];
+        for (first, second) in (0..4).flat_map(|first| (0..4).map(move |second| (first, second))) {
+            let mut floor = rising[first].clone();
+            floor.raise(&rising[second]);
+            assert_eq!(floor, rising[first.max(second)]);
+        }
+    }
+
+    #[test]
+    fn long_lineages_count_towards_the_size_of_a_part() {
+        let floors = (0..10).map(|id| (VolumeId(id), floor_with(2, Some(&[1; 8000])))).collect();
+        assert_eq!(Fences { floors, ..Fences::default() }.into_parts(1024).len(), 5);
+    }
 
     #[test]
     fn growing_a_pool_by_one_splits_one_pg() {

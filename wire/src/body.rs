@@ -15,14 +15,13 @@ use crate::message::{
     Scope, SignedHello, SignedStack, Stack, WriteMeta,
 };
 use ashlar_types::capability::{Secret, Signature};
-use ashlar_types::view::{Fences, Floor, PgConfig};
+use ashlar_types::view::{Fences, PgConfig};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, BootId, ChunkId, ChunkIndex, ClusterId, Crc,
-    Epoch, Generation, IdSet, KeyNumber, LayerId, OpId, OpNumber, OsdId, PgId, PoolId, STACK_LAYERS_MAX, SessionId,
+    Epoch, Generation, KeyNumber, LayerId, OpId, OpNumber, OsdId, PgId, PoolId, STACK_LAYERS_MAX, SessionId,
     StackRevision, Tick, Version, VolumeId,
 };
 use bytes::{Bytes, BytesMut};
-use std::collections::BTreeMap;
 
 /// Appends the body of a message; gives back its payload.
 pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
@@ -365,11 +364,6 @@ layout! {
     PgId { pool: PoolId, index: u32 }
     ChunkId { layer: LayerId, index: ChunkIndex }
     OpId { session: SessionId, number: OpNumber }
-    Floor {
-        stack_revision: StackRevision, oldest_attachment: AttachmentId,
-        generations: BTreeMap<AttachmentId, Generation>, closed: bool,
-    }
-    Fences { floors: BTreeMap<VolumeId, Floor>, gone: IdSet<VolumeId>, retired: IdSet<LayerId> }
     PgConfig {
         pg: PgId, epoch: Epoch, members: Vec<OsdId>, in_sync: Vec<OsdId>, primary: Option<OsdId>, primary_boot: BootId,
         min_size: u8,

@@ -10,6 +10,7 @@ mod claim;
 mod coded;
 mod decoder;
 mod error;
+mod fences;
 mod field;
 mod frame;
 mod message;

@@ -71,6 +71,8 @@ const SCENARIOS: &[&str] = &[
     "race: superseded step",
     "restore: metadata with loss",
     "restore: metadata without loss",
+    "restore: replica rebuilt",
+    "restore: volume rebuilt",
     "restore: whole site",
     "restore: whole site with an unsettled point",
     "role: both primary",

@@ -4,7 +4,9 @@ use crate::cluster::Group;
 use crate::report::{Check, Checked};
 use crate::world::Site;
 use ashlar_mds_core::state::Finding;
+use ashlar_types::Name;
 use ashlar_types::mirror::MirrorRole;
+use std::slice::from_ref;
 
 impl Site {
     pub async fn restore_once(self) {
@@ -51,18 +53,48 @@ impl Site {
         let survey = self.cluster().disks.survey(backup.cluster());
         let (state, findings) = backup.restored(&[survey], self.clock() / 1000).expect("the survey is complete");
         self.log(format_args!("restores its metadata: {findings:?}"));
+        let rebuilt = findings.iter().filter_map(|finding| match finding {
+            Finding::Rebuilt(name) => {
+                Some((name, self.cluster().read(from_ref(name), self.staged_on(name).as_ref())?.0))
+            }
+            _ => None,
+        });
+        let rebuilt: Vec<_> = rebuilt.collect();
+        let is_replica = |group: &Group| self.mirror(group).is_some_and(|mirror| mirror.role == MirrorRole::Replica);
+        let were_replicas: Vec<bool> = self.world.groups.iter().map(|group| is_replica(group)).collect();
         self.stored.borrow_mut().state = state;
         self.stored.borrow_mut().start_osd();
-        for group in &self.world.groups {
+        for (group, was_replica) in self.world.groups.iter().zip(were_replicas) {
+            let went_back = group.volumes.iter().any(|name| findings.contains(&Finding::WentBack(name.clone())));
+            self.report(
+                Check::LostWrite.require(was_replica || !went_back, || format!("{} was not rebuilt", group.name)),
+            );
+            let standby = self.mirror(group).filter(|mirror| mirror.role != MirrorRole::Primary);
+            let snapshot = standby.iter().flat_map(|m| &m.kept).rfind(|name| name.as_str().starts_with("restored-"));
+            for (name, image) in rebuilt.iter().filter(|(name, _)| group.volumes.contains(name)) {
+                self.count(if standby.is_some() { "restore: replica rebuilt" } else { "restore: volume rebuilt" });
+                let is_whole = self.cluster().read(from_ref(name), snapshot).is_some_and(|found| found.0 == *image);
+                self.report(
+                    Check::LostWrite.require(is_whole, || format!("the restore has changed the data of {name}")),
+                );
+            }
             let has_loss = findings.iter().any(|finding| match finding {
                 Finding::WentBack(name) | Finding::LayersGone(name) | Finding::Deleted(name) => {
                     group.volumes.contains(name)
                 }
+                // A write from before a later resync was only in a snapshot.
+                Finding::Rebuilt(name) => (was_replica || standby.is_some()) && group.volumes.contains(name),
                 _ => false,
             });
             self.count(if has_loss { "restore: metadata with loss" } else { "restore: metadata without loss" });
             self.report(self.check_restored(group, has_loss, saved_at));
         }
+    }
+
+    /// The snapshot below a partial transfer to this volume.
+    fn staged_on(&self, volume: &Name) -> Option<Name> {
+        let group = self.world.groups.iter().find(|group| group.volumes.contains(volume))?;
+        Some(self.mirror(group)?.incoming?.base?.snapshot())
     }
 
     fn stop_for_restore(&self) {

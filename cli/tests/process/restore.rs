@@ -66,14 +66,52 @@ fn what_the_backup_does_not_know_is_lost_only_by_consent_and_never_shows_in_new_
     fill(&address, "v", 2);
     lose_metadata(&cluster);
     let refused = cluster.run(&["mds", "restore", &backup]);
-    for said in ["2 layers", "volume v was snapshotted", "volume doomed was deleted"] {
+    for said in ["1 layers", "its current data is kept", "volume doomed was deleted"] {
         assert!(!refused.ok && refused.stdout.contains(said), "{refused:?}");
     }
     cluster.ok(&["mds", "restore", &backup, "--accept-data-loss"]);
     cluster.up_again(&[]);
-    assert_holds(&address, "v", 1);
+    assert_holds(&address, "v", 2);
     fill(&address, "v", 3);
     assert_holds(&cluster.volume("new", "256MiB").address, "new", 0);
+}
+
+#[test]
+fn a_volume_survives_snapshots_that_came_and_went_after_the_backup() {
+    let cluster = Cluster::up(&[]);
+    let (address, backup) = (cluster.volume("v", "256MiB").address, path(&cluster, "backup"));
+    let connect = || Nbd::connect(&address, "v").expect("served");
+    let wait_for_layers = |count: usize| {
+        wait_until("the layers are not merged", PATIENCE, || match cluster.json(&["volume", "show", "v"]) {
+            volume if volume["layers"].as_array().expect("a list").len() == count => Ok(()),
+            volume => Err(volume.to_string()),
+        });
+    };
+    fill(&address, "v", 1);
+    cluster.ok(&["snapshot", "create", "v@s0"]);
+    cluster.ok(&["mds", "backup", &backup]);
+    for run in 1..=4_u8 {
+        connect().write(u64::from(run) * 4096, &[run; 4096]).expect("connected").expect("written");
+        cluster.ok(&["snapshot", "create", &format!("v@s{run}")]);
+        wait_for_layers(3);
+        cluster.ok(&["snapshot", "delete", &format!("v@s{}", run - 1)]);
+    }
+    // The last merge may be unfinished, and one member misses the last write.
+    cluster.ok(&["osd", "kill", "1"]);
+    connect().write(5 * 4096, &[5; 4096]).expect("connected").expect("written");
+    lose_metadata(&cluster);
+    assert!(cluster.ok(&["mds", "restore", &backup, "--accept-data-loss"]).contains("its current data is kept"));
+    cluster.up_again(&[]);
+    let assert_whole = || {
+        assert_holds(&address, "v", 1);
+        let expected: Vec<u8> = (1..=5).flat_map(|run| [run; 4096]).collect();
+        assert!(connect().read(4096, 5 * 4096).expect("connected").expect("read") == expected);
+    };
+    assert_whole();
+    cluster.wait_in_sync(PATIENCE);
+    wait_for_layers(1);
+    assert_whole();
+    cluster.ok(&["scrub", "--deep", "--wait"]);
 }
 
 #[test]

@@ -60,6 +60,7 @@ fn floor() -> Floor {
         oldest_attachment: AttachmentId(5),
         generations: BTreeMap::from([(AttachmentId(6), Generation(7)), (AttachmentId(8), Generation(9))]),
         closed: true,
+        lineage: Some(ashlar_types::view::Lineage([1, 2, 3].into())),
     }
 }
 

@@ -74,3 +74,28 @@ fn a_failback_after_a_split_brain_sends_differences_and_keeps_the_losing_writes(
     db.check(west);
     lost.check_disk(east, &kept);
 }
+
+#[test]
+fn a_primary_keeps_its_unsent_writes_when_old_metadata_is_restored() {
+    let Sites { east, west } = &Sites::up();
+    let mut db = Model::create(east, "db", 8 * MIB);
+    db.write(east, 0, MIB);
+    ok(east, "mirror enable db --peer west --rpo 1h --wait");
+    let backup = east.dir().join("backup").display().to_string();
+    east.ok(&["mds", "backup", &backup]);
+    for cycle in 1..=4 {
+        db.write(east, cycle * MIB, MIB);
+        ok(east, "mirror sync db");
+    }
+    db.write(east, 7 * MIB, 4 * KIB);
+    east.kill_everything();
+    std::fs::remove_dir_all(east.dir().join("mds.1/data")).expect("ours");
+    east.ok(&["mds", "restore", &backup, "--accept-data-loss"]);
+    east.up_again(&[]);
+    db.check(east);
+
+    wait_for_state(west, "db", "diverged");
+    ok(west, "mirror resync db");
+    ok(east, "mirror sync db");
+    db.check(west);
+}

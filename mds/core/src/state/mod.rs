@@ -27,6 +27,7 @@ mod job;
 mod layer;
 mod layout;
 mod level;
+mod lineage;
 mod merge;
 mod migrate;
 mod mirror;
@@ -425,7 +426,7 @@ impl ClusterState {
             osds: changed(&self.osds, revision, |o| o.info.clone()),
             pools: changed(&self.pools, revision, |p| p.info.clone()),
             pgs: self.pgs.since(revision),
-            barriers: self.barriers.values().cloned().collect(),
+            barriers: self.barriers.values().map(|barrier| self.with_lineage(barrier)).collect(),
             merges: self.merges.pending.values().cloned().collect(),
             scrubs: self.scrubs.since(revision),
             reservations: self.reservations_since(revision),

@@ -104,6 +104,9 @@ impl ClusterState {
             self.volume_mut(volume).mode = Some(ModeRecord { mode, base });
             return;
         }
+        if self.is_nonpersistent(volume) {
+            self.renew_lineage(volume);
+        }
         if mode == DiskMode::Dependent {
             self.volume_mut(volume).mode = None;
         } else {
@@ -186,8 +189,12 @@ impl ClusterState {
     pub(super) fn give_base(&mut self, volume: VolumeId) {
         if self.wants_base(volume) {
             let base = Some(self.freeze_top(volume).0);
-            self.volume_mut(volume).mode = Some(ModeRecord { mode: DiskMode::IndependentNonpersistent, base });
+            self.set_base(volume, base);
         }
+    }
+
+    pub(super) fn set_base(&mut self, volume: VolumeId, base: Option<LayerId>) {
+        self.volume_mut(volume).mode = Some(ModeRecord { mode: DiskMode::IndependentNonpersistent, base });
     }
 
     fn wants_base(&self, volume: VolumeId) -> bool {

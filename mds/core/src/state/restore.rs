@@ -5,17 +5,20 @@
 
 mod copies;
 mod marks;
+mod merged;
 mod positions;
+mod stacks;
+mod survey_file;
 
-use super::format::{contents, open, seal};
-use super::{ClusterState, FormatError};
+pub use survey_file::{decode_survey, encode_survey};
+
+use super::ClusterState;
 use ashlar_types::survey::Survey;
 use ashlar_types::view::Fences;
-use ashlar_types::{CHUNK_BYTES, ClusterId, LayerId, Name, OsdId, PgId, VolumeId};
+use ashlar_types::{CHUNK_BYTES, ClusterId, LayerId, Name, OsdId, PgId, PoolId, VolumeId};
+use stacks::Adopted;
 use std::collections::{BTreeMap, BTreeSet};
 
-const SURVEY_MAGIC: [u8; 2] = *b"AV";
-const SURVEY_VERSION: u16 = 3;
 /// X1: ids of volumes and layers that were given out and have left no trace on any disk.
 const IDS_SKIPPED: u64 = 1_000_000;
 /// X1: ids of OSDs and pools that no survey shows. People type them, so the gap is small.
@@ -38,6 +41,11 @@ pub enum Finding {
     Unplaced(PgId),
     #[error("{0} layers on the disks were created after the backup: the volumes and the writes in them are lost")]
     UnknownLayers(usize),
+    #[error(
+        "volume {0} was snapshotted, reverted or flattened after the backup: its current data is kept, but any newer \
+         snapshots are lost"
+    )]
+    Rebuilt(Name),
     #[error("volume {0} was snapshotted or reverted after the backup: it goes back to that moment")]
     WentBack(Name),
     #[error("layers of volume {0} were dropped or merged after the backup: it and its snapshots may be incomplete")]
@@ -71,21 +79,8 @@ pub enum RestoreError {
     Undecodable(PgId),
 }
 
-pub fn encode_survey(survey: &Survey) -> Vec<u8> {
-    seal(SURVEY_MAGIC, SURVEY_VERSION, survey)
-}
-
-pub fn decode_survey(bytes: &[u8]) -> Result<Survey, FormatError> {
-    match open("survey", SURVEY_MAGIC, SURVEY_VERSION, bytes)? {
-        (SURVEY_VERSION, payload) => contents("survey", payload),
-        (2, payload) => {
-            let (cluster, osd, is_damaged, pgs) = contents("survey", payload)?;
-            Ok(Survey { cluster, osd, is_damaged, pgs, mark: Default::default() })
-        }
-        // X3: version 1 rules no position out.
-        _ => Err(FormatError::Outdated { what: "survey" }),
-    }
-}
+/// By pool: what a PG is told of ids that are gone takes in those of other pools.
+type PoolFences = BTreeMap<PoolId, Fences>;
 
 impl ClusterState {
     /// The state to begin again with, as if a command had made it. `now`: seconds since 1970.
@@ -100,15 +95,24 @@ impl ClusterState {
         self.layout_changes();
         let mut findings = self.restore_osds(surveys)?;
         let mut outdated = self.restore_marks(surveys);
+        let mut fences = PoolFences::new();
+        for (pg, copy) in surveys.iter().flat_map(|survey| &survey.pgs) {
+            fences.entry(pg.pool).or_default().raise(&copy.fences);
+        }
+        // Members are compared by the chunks of known layers, which must include the adopted ones.
+        let adopted = self.adopt_stacks(&fences);
         outdated.extend(self.behind_other_members(surveys));
         findings.extend(outdated.iter().copied().map(Finding::Outdated));
         findings.extend(self.restore_pgs(surveys, findings.len(), &outdated)?);
-        findings.extend(self.restore_volumes(surveys));
+        findings.extend(self.restore_volumes(surveys, &fences, &adopted));
         self.renew_bin(now);
         self.next.osd += SHORT_IDS_SKIPPED;
         self.next.pool += SHORT_IDS_SKIPPED;
         self.next.snapshot += IDS_SKIPPED;
-        self.restore_mirrors(surveys, &findings, now);
+        self.restore_mirrors(surveys, &findings, &adopted.keys().copied().collect(), now);
+        for id in adopted.into_keys() {
+            self.drop_deleted_snapshots(id, &fences[&self.volumes[&id].pool]);
+        }
         if !outdated.is_empty() {
             self.repeat_barriers(&self.pools.keys().copied().collect());
         }
@@ -134,28 +138,32 @@ impl ClusterState {
         Ok(all.into_iter().filter(|osd| is_whole.get(osd) != Some(&true)).map(Finding::Unread).collect())
     }
 
-    fn restore_volumes(&mut self, surveys: &[Survey]) -> Vec<Finding> {
-        // By pool: what a PG is told of ids that are gone takes in those of other pools.
-        let mut fences: BTreeMap<_, Fences> = BTreeMap::new();
+    fn restore_volumes(
+        &mut self,
+        surveys: &[Survey],
+        fences: &PoolFences,
+        adopted: &BTreeMap<VolumeId, Adopted>,
+    ) -> Vec<Finding> {
         let mut ends: BTreeMap<LayerId, u64> = BTreeMap::new();
         for (pg, copy) in surveys.iter().flat_map(|survey| &survey.pgs) {
-            fences.entry(pg.pool).or_default().raise(&copy.fences);
             self.next.pool = self.next.pool.max(pg.pool.0 + 1);
             for chunk in copy.committed.keys().chain(copy.prepared.iter().map(|(chunk, _)| chunk)) {
                 let end = ends.entry(chunk.layer).or_default();
                 *end = (*end).max((u64::from(chunk.index.0) + 1) * u64::from(CHUNK_BYTES));
             }
         }
-        let unknown = ends.range(LayerId(self.next.layer)..).count();
+        let unknown = ends.range(LayerId(self.next.layer)..).filter(|(id, _)| !self.layers.contains_key(id)).count();
         let mut findings: Vec<Finding> = (unknown > 0).then_some(Finding::UnknownLayers(unknown)).into_iter().collect();
         let volumes =
             fences.values().flat_map(|f| f.gone.ranges().map(|(_, last)| last).chain(f.floors.keys().copied()));
         self.next.volume = volumes.map(|id| id.0).fold(self.next.volume, u64::max) + IDS_SKIPPED;
         let layers = fences.values().flat_map(|f| f.retired.ranges().map(|(_, last)| last)).chain(ends.keys().copied());
+        let layers = layers.chain(self.layers.keys().next_back().copied());
         self.next.layer = layers.map(|id| id.0).fold(self.next.layer, u64::max) + IDS_SKIPPED;
+        adopted.iter().for_each(|(id, stack)| self.settle_adopted(*id, stack));
         for id in self.volumes.keys().copied().collect::<Vec<_>>() {
             if let Some(fences) = fences.get(&self.volumes[&id].pool) {
-                findings.extend(self.restore_volume(id, fences, &ends));
+                findings.extend(self.restore_volume(id, fences, &ends, adopted.contains_key(&id)));
                 self.bypass_retired_layers(id, fences);
             }
         }
@@ -182,7 +190,13 @@ impl ClusterState {
     }
 
     /// `ends`: up to which byte each layer has chunks.
-    fn restore_volume(&mut self, id: VolumeId, fences: &Fences, ends: &BTreeMap<LayerId, u64>) -> Vec<Finding> {
+    fn restore_volume(
+        &mut self,
+        id: VolumeId,
+        fences: &Fences,
+        ends: &BTreeMap<LayerId, u64>,
+        is_adopted: bool,
+    ) -> Vec<Finding> {
         let volume = &self.volumes[&id];
         let (name, seen) = (volume.name.clone(), fences.floors.get(&id).cloned().unwrap_or_default());
         let is_gone = fences.gone.contains(id) || seen.closed;
@@ -211,7 +225,9 @@ impl ClusterState {
         }
         let went_back = seen.stack_revision > volume.stack_revision;
         let is_top_gone = fences.retired.contains(volume.top);
-        if self.layers_in_use(volume).iter().any(|layer| fences.retired.contains(*layer)) {
+        if is_adopted {
+            findings.push(Finding::Rebuilt(name.clone()));
+        } else if self.layers_in_use(volume).iter().any(|layer| fences.retired.contains(*layer)) {
             findings.push(Finding::LayersGone(name.clone()));
         } else if went_back {
             findings.push(Finding::WentBack(name.clone()));

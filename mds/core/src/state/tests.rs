@@ -38,6 +38,7 @@ mod records;
 mod recovery;
 mod renames;
 mod reserves;
+mod restored_stacks;
 mod restores;
 mod scrubs;
 mod shrinks;

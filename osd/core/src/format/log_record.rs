@@ -5,7 +5,7 @@ use super::moved::{self, MovedBlock};
 use super::{BlockAddr, FormatError, Run};
 use ashlar_types::history::Position;
 use ashlar_types::split::Split;
-use ashlar_types::view::{Fences, Floor};
+use ashlar_types::view::{Fences, Floor, Lineage};
 use ashlar_types::{
     AttachmentId, BlockIndex, ChunkId, Crc, Epoch, Generation, IdSet, Numbered, PgId, Revision, StackRevision, Version,
     VolumeId,
@@ -108,6 +108,8 @@ const SPLIT: u8 = 13;
 const PUSH_CODED: u8 = 14;
 const SEEN: u8 = 15;
 
+const FLOOR_CLOSED: u32 = 1;
+const FLOOR_HAS_LINEAGE: u32 = 2;
 const SPLIT_FIRST: u32 = 1;
 const SPLIT_LAST: u32 = 2;
 const CHUNK_ID_BYTES: usize = 12;
@@ -420,26 +422,31 @@ pub(super) fn check_blocks(runs: &[Run], expected: usize) -> Result<(), FormatEr
 fn put_floor(out: &mut impl BufMut, volume: VolumeId, floor: &Floor) {
     out.put_u64_le(volume.0);
     out.put_u32_le(floor.stack_revision.0);
-    out.put_u32_le(u32::from(floor.closed));
+    out.put_u32_le(u32::from(floor.closed) * FLOOR_CLOSED + u32::from(floor.lineage.is_some()) * FLOOR_HAS_LINEAGE);
     out.put_u64_le(floor.oldest_attachment.0);
     out.put_count(floor.generations.len());
     for (attachment, generation) in &floor.generations {
         out.put_u64_le(attachment.0);
         out.put_u32_le(generation.0);
     }
+    if let Some(lineage) = &floor.lineage {
+        out.put_count(lineage.0.len());
+        out.put_slice(&lineage.0);
+    }
 }
 
 fn floor(r: &mut Reader<'_>) -> Result<(VolumeId, Floor), FormatError> {
     let volume = VolumeId(r.u64()?);
     let stack_revision = StackRevision(r.u32()?);
-    let closed = match r.u32()? {
-        0 => false,
-        1 => true,
-        _ => return Err(FormatError::Reserved),
-    };
+    let flags = r.u32()?;
+    if flags & !(FLOOR_CLOSED | FLOOR_HAS_LINEAGE) != 0 {
+        return Err(FormatError::Reserved);
+    }
     let oldest_attachment = AttachmentId(r.u64()?);
     let generations = r.counted(12, |r| Ok((AttachmentId(r.u64()?), Generation(r.u32()?))))?;
-    Ok((volume, Floor { stack_revision, oldest_attachment, generations: generations.into_iter().collect(), closed }))
+    let (generations, closed) = (generations.into_iter().collect(), flags & FLOOR_CLOSED != 0);
+    let lineage = if flags & FLOOR_HAS_LINEAGE == 0 { None } else { Some(Lineage(r.counted(1, Reader::u8)?.into())) };
+    Ok((volume, Floor { stack_revision, oldest_attachment, generations, closed, lineage }))
 }
 
 pub(super) fn put_fences(out: &mut impl BufMut, fences: &Fences) {

@@ -11,7 +11,7 @@ use super::superblock::Superblock;
 use super::{BlockAddr, FormatError, Identity, PAGE_BYTES, Run, layout};
 use crate::store::api::{PgState, SessionState};
 use ashlar_types::history::Position;
-use ashlar_types::view::{Fences, Floor};
+use ashlar_types::view::{Fences, Floor, Lineage};
 use ashlar_types::{
     AttachmentId, BlockIndex, BlockRange, ChunkId, ChunkIndex, ClusterId, Crc, Epoch, Generation, IdSet, LayerId, OpId,
     OpNumber, OsdId, PgId, PoolId, Revision, Seq, SessionId, StackRevision, Version, VolumeId,
@@ -82,7 +82,21 @@ fn floor() -> Floor {
         oldest_attachment: AttachmentId(8),
         generations: BTreeMap::from([(AttachmentId(9), Generation(10))]),
         closed: true,
+        lineage: None,
     }
+}
+
+#[test]
+fn a_lineage_sets_a_flag_and_follows_the_generations() {
+    let floor = Floor { lineage: Some(Lineage([7, 8, 9].into())), ..Floor::default() };
+    let fences = Fences { floors: [(VolumeId(31), floor)].into(), ..Fences::default() };
+    let (record, mut bytes) = (Record::RaiseFloor { pg: PG, fences }, bytes::BytesMut::new());
+    record.encode(&mut bytes);
+    assert_eq!(bytes[32..36], [2, 0, 0, 0]);
+    assert_eq!(bytes[48..55], [3, 0, 0, 0, 7, 8, 9]);
+    assert_eq!(Record::decode(&mut &bytes[..]), Ok(record));
+    bytes[32] = 6;
+    assert_eq!(Record::decode(&mut &bytes[..]), Err(FormatError::Reserved));
 }
 
 fn records() -> Vec<Record> {

@@ -29,6 +29,11 @@ pub fn survey(read: ReadAt<'_>) -> Option<Survey> {
             prepared: mem.prepared.keys().copied().collect(),
             rolled_back: mem.state.rolled_back.clone(),
             ruled_out: ruled_out(&offline, read, *pg, mem),
+            merging: mem
+                .prepared
+                .iter()
+                .filter_map(|(write, p)| Some((p.public.write.merged_chunk()?, *write)))
+                .collect(),
         };
         (*pg, survey)
     });

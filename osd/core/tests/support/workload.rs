@@ -6,7 +6,7 @@ use super::model::{Block, Model, Op, Tag, contents, crc_of};
 use ashlar_osd_core::store::api::StoreOp;
 use ashlar_sim_disk::Rng;
 use ashlar_types::split::Split;
-use ashlar_types::view::{Fences, Floor};
+use ashlar_types::view::{Fences, Floor, Lineage};
 use ashlar_types::{
     AttachmentId, BlockIndex, BlockRange, ChunkId, ChunkIndex, Epoch, Generation, LayerId, OpId, OpNumber, PgId,
     PoolId, SessionId, StackRevision, Version, VolumeId,
@@ -214,6 +214,7 @@ impl Workload {
             oldest_attachment: AttachmentId(0),
             generations: BTreeMap::from([(attachment, generation)]),
             closed: false,
+            lineage: (attachment.0 > 1).then(|| Lineage(self.next_number.to_string().as_bytes().into())),
         };
         (VolumeId(1 + attachment.0 % 2), floor)
     }

@@ -10,7 +10,7 @@ use super::{pg_to_proto, required};
 use crate::proto;
 use ashlar_types::capability::DataPath;
 use ashlar_types::history::Era;
-use ashlar_types::view::{Barrier, ClusterView, Floor, Merge, OsdInfo, PgConfig, PoolInfo};
+use ashlar_types::view::{Barrier, ClusterView, Floor, Lineage, Merge, OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{
     AttachmentId, BootId, Epoch, Generation, IdSet, KeyNumber, LayerId, Numbered, OsdId, PoolId, Revision,
     StackRevision, VolumeId,
@@ -173,6 +173,7 @@ impl From<Floor> for proto::Floor {
             oldest_attachment: f.oldest_attachment.0,
             generations: f.generations.into_iter().map(lowest).collect(),
             closed: f.closed,
+            lineage: f.lineage.map(|lineage| lineage.0.iter().copied().collect()),
         }
     }
 }
@@ -188,6 +189,7 @@ impl From<proto::Floor> for Floor {
                 .map(|l| (AttachmentId(l.attachment), Generation(l.generation)))
                 .collect(),
             closed: f.closed,
+            lineage: f.lineage.map(|bytes| Lineage(bytes[..].into())),
         }
     }
 }

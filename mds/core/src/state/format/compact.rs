@@ -3,7 +3,7 @@
 
 use ashlar_types::qos::{Limits, Rate, Share};
 use ashlar_types::tagged::is_default;
-use ashlar_types::view::Floor;
+use ashlar_types::view::{Floor, Lineage};
 use ashlar_types::{AttachmentId, Generation, StackRevision};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,6 +19,8 @@ pub(in crate::state) struct FloorFields {
     generations: BTreeMap<AttachmentId, Generation>,
     #[serde(rename = "c", default, skip_serializing_if = "is_default")]
     closed: bool,
+    #[serde(skip)]
+    lineage: Option<Lineage>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -121,6 +121,9 @@ impl ClusterState {
     }
 
     fn store_mirror(&mut self, mut mirror: Mirror) {
+        if mirror.role != MirrorRole::Replica {
+            self.stop_staging(mirror.id);
+        }
         mirror.revision = Revision(self.applied);
         mirror.kept = self.existing_kept(&mirror);
         self.mirrors.of_volume.extend(volumes_of(&mirror).map(|volume| (volume, mirror.id)));
@@ -130,6 +133,7 @@ impl ClusterState {
     }
 
     fn forget_mirror(&mut self, id: MirrorId) {
+        self.stop_staging(id);
         let Some(mirror) = self.mirrors.by_id.remove(&id) else { return };
         self.mirrors.writable.remove(&id);
         self.mirrors.unsettled.remove(&id);
@@ -151,6 +155,18 @@ impl ClusterState {
 
     fn mirror_of(&self, volume: VolumeId) -> Option<&Mirror> {
         self.mirror(*self.mirrors.of_volume.get(&volume)?)
+    }
+
+    pub(super) fn is_mirror_replica(&self, volume: VolumeId) -> bool {
+        self.mirror_of(volume).is_some_and(|mirror| mirror.role == MirrorRole::Replica)
+    }
+
+    /// Call this before the stored mirror is removed, or replaced by one that is not a replica.
+    fn stop_staging(&mut self, id: MirrorId) {
+        let replica = self.mirror(id).filter(|mirror| mirror.role == MirrorRole::Replica);
+        for volume in replica.into_iter().flat_map(volumes_of).collect::<Vec<_>>() {
+            self.renew_lineage(volume);
+        }
     }
 
     pub(super) fn assert_mirrors(&self) {

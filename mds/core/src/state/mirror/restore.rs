@@ -4,11 +4,17 @@ use super::volumes_of;
 use crate::state::{ClusterState, Finding};
 use ashlar_types::mirror::{Mirror, MirrorRole, PeerView};
 use ashlar_types::survey::Survey;
-use ashlar_types::{LayerId, Name};
+use ashlar_types::{LayerId, Name, STACK_LAYERS_MAX, VolumeId};
 use std::collections::BTreeSet;
 
 impl ClusterState {
-    pub(in crate::state) fn restore_mirrors(&mut self, surveys: &[Survey], findings: &[Finding], now: u64) {
+    pub(in crate::state) fn restore_mirrors(
+        &mut self,
+        surveys: &[Survey],
+        findings: &[Finding],
+        rebuilt: &BTreeSet<VolumeId>,
+        now: u64,
+    ) {
         let copies = surveys.iter().flat_map(|survey| &survey.pgs).map(|(_, copy)| copy);
         let chunks = copies.flat_map(|copy| copy.committed.keys().chain(copy.prepared.iter().map(|(chunk, _)| chunk)));
         let written: BTreeSet<LayerId> = chunks.map(|chunk| chunk.layer).collect();
@@ -16,8 +22,16 @@ impl ClusterState {
         self.mirrors.unsettled.clear();
         for mut mirror in self.mirrors().cloned().collect::<Vec<_>>() {
             let is_deleted = |id| self.volumes.get(&id).is_none_or(|volume| volume.hidden || volume.floor.closed);
-            if volumes_of(&mirror).any(is_deleted) {
-                mirror.members.retain(|member| !member.volume.is_some_and(is_deleted));
+            let has_lost_member = volumes_of(&mirror).any(is_deleted);
+            mirror.members.retain(|member| !member.volume.is_some_and(is_deleted));
+            if mirror.role != MirrorRole::Primary {
+                if volumes_of(&mirror).any(|id| rebuilt.contains(&id)) {
+                    self.keep_rebuilt(&mut mirror, rebuilt, now);
+                } else if !has_lost_member {
+                    self.restore_tops(&mut mirror, &written, now);
+                }
+            }
+            if has_lost_member {
                 // The other members become ordinary volumes, which must not show a partial transfer (M2).
                 self.abort_transfer(&mut mirror);
                 self.forget_mirror(mirror.id);
@@ -25,8 +39,6 @@ impl ClusterState {
             }
             if mirror.role == MirrorRole::Primary {
                 self.mirrors.writable.insert(mirror.id);
-            } else {
-                self.restore_tops(&mut mirror, &written, now);
             }
             // A difference from a damaged point would leave the two sides different without anyone noticing.
             if mirror.has_volumes() && findings.iter().any(|finding| may_damage(finding, &mirror)) {
@@ -44,22 +56,44 @@ impl ClusterState {
     /// This side may have been promoted after the backup. Its clients' writes are then in the top layers (M6).
     fn restore_tops(&mut self, mirror: &mut Mirror, written: &BTreeSet<LayerId>, now: u64) {
         if mirror.incoming.is_none() && volumes_of(mirror).any(|id| written.contains(&self.volumes[&id].top)) {
-            let name = Name::new(&format!("restored-{}", self.applied)).expect("letters, digits and a hyphen");
-            for volume in volumes_of(mirror) {
-                self.take_snapshot(volume, name.clone(), now);
-            }
-            mirror.kept.push(name);
+            self.keep_contents(mirror, now);
             if let Some(newest) = mirror.newest() {
                 self.reset_members(mirror, Some(newest.id), None);
             }
         }
         self.abort_transfer(mirror);
     }
+
+    /// A rebuilt member holds a newer point or its clients' writes, which must outlast the coming full copy (M6).
+    fn keep_rebuilt(&mut self, mirror: &mut Mirror, rebuilt: &BTreeSet<VolumeId>, now: u64) {
+        let mut others = Mirror { incoming: mirror.incoming.take(), ..mirror.clone() };
+        others.members.retain(|member| member.volume.is_none_or(|id| !rebuilt.contains(&id)));
+        self.abort_transfer(&mut others);
+        self.detach_members(mirror);
+        self.keep_contents(mirror, now);
+        for id in volumes_of(mirror) {
+            let (stack, size) = (self.stack(self.volumes[&id].top), self.volumes[&id].size);
+            if stack.len() > STACK_LAYERS_MAX {
+                // There is no room above the snapshot.
+                self.replace_top(id, Some(stack[2]), size);
+            }
+        }
+    }
+
+    fn keep_contents(&mut self, mirror: &mut Mirror, now: u64) {
+        let name = Name::new(&format!("restored-{}", self.applied)).expect("letters, digits and a hyphen");
+        for volume in volumes_of(mirror) {
+            self.take_snapshot(volume, name.clone(), now);
+        }
+        mirror.kept.push(name);
+    }
 }
 
 fn may_damage(finding: &Finding, mirror: &Mirror) -> bool {
     match finding {
-        Finding::WentBack(name) | Finding::LayersGone(name) => mirror.members.iter().any(|member| member.name == *name),
+        Finding::Rebuilt(name) | Finding::WentBack(name) | Finding::LayersGone(name) => {
+            mirror.members.iter().any(|member| member.name == *name)
+        }
         // These belong to volumes that have findings of their own, or that the backup does not know.
         Finding::UnknownLayers(_) => false,
         other => other.is_loss(),

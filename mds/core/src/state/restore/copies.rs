@@ -35,7 +35,8 @@ impl ClusterState {
             let is_in_doubt = split.contains(&pg) || before.in_sync.iter().any(|osd| outdated.contains(osd));
             if promised > before.epoch || (is_in_doubt && !copies.is_empty()) {
                 let quorum = usize::from(before.min_size).saturating_sub(unread);
-                let (mut holders, is_complete) = self.holders(pg, copies.clone(), quorum);
+                let merged = self.merged_chunks(&copies, unread == 0);
+                let (mut holders, is_complete) = self.holders(pg, copies.clone(), quorum, &merged);
                 findings.extend((!is_complete).then_some(Finding::Incomplete(pg)));
                 findings.extend(self.restore_positions(pg, &copies, &mut holders)?);
                 let replicas = usize::from(self.pools[&pg.pool].value.info.replicas);
@@ -158,7 +159,13 @@ impl ClusterState {
 
     /// The best copy and those that agree with it, and whether it has every write that may have been acknowledged: one that is committed
     /// anywhere, or prepared at `quorum` OSDs (R12) and rolled back nowhere.
-    fn holders(&self, pg: PgId, mut copies: Vec<Copy<'_>>, quorum: usize) -> (Vec<OsdId>, bool) {
+    fn holders(
+        &self,
+        pg: PgId,
+        mut copies: Vec<Copy<'_>>,
+        quorum: usize,
+        merged: &BTreeSet<ChunkId>,
+    ) -> (Vec<OsdId>, bool) {
         let rolled_back: BTreeSet<_> = copies.iter().flat_map(|(_, copy)| &copy.rolled_back).collect();
         // Who has not promised an epoch in which something was committed was not in sync then.
         let newest = copies
@@ -166,7 +173,9 @@ impl ClusterState {
             .flat_map(|(_, copy)| copy.committed.values().map(|version| version.epoch().min(copy.promised)))
             .max();
         copies.retain(|(_, copy)| Some(copy.promised) >= newest);
-        let is_live = |chunk: ChunkId| copies.iter().all(|(_, copy)| !copy.fences.retired.contains(chunk.layer));
+        let is_live = |chunk: ChunkId| {
+            !merged.contains(&chunk) && copies.iter().all(|(_, copy)| !copy.fences.retired.contains(chunk.layer))
+        };
         let counts = |(chunk, _): &(ChunkId, Version)| self.pg_of(*chunk) == Some(pg) && is_live(*chunk);
         let is_widespread = |(chunk, version): &(ChunkId, Version)| {
             copies.iter().filter(|(_, copy)| copy.has(*chunk, *version)).count() >= quorum

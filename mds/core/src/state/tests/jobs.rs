@@ -66,7 +66,7 @@ impl Cluster {
         }
     }
 
-    fn progress(&mut self, job: JobId, session: SessionId, position: u64) -> Outcome {
+    pub(super) fn progress(&mut self, job: JobId, session: SessionId, position: u64) -> Outcome {
         self.ask(ControlRequest::JobProgress { job, session, position, filled: position, trouble: None })
     }
 

@@ -24,7 +24,7 @@ impl Cluster {
     }
 
     /// Gateway `g` has had it for a while.
-    fn use_once(&mut self) {
+    pub(super) fn use_once(&mut self) {
         self.attach("g", AttachMode::Exclusive).expect("free");
         self.open("g", 1).expect("nobody is before him");
         self.detach(None).expect("attached");

@@ -1,0 +1,109 @@
+//! Gives volumes the stacks that the OSDs have recorded, where those are newer than the backup's.
+
+use super::PoolFences;
+use crate::state::ClusterState;
+use crate::state::layer::LayerRecord;
+use crate::state::lineage::StackRecord;
+use crate::state::volume::VolumeRecord;
+use ashlar_types::control::DiskMode;
+use ashlar_types::view::Fences;
+use ashlar_types::{LayerId, VolumeId};
+use std::collections::BTreeMap;
+
+pub(super) struct Adopted {
+    record: StackRecord,
+    has_new_top: bool,
+}
+
+impl ClusterState {
+    /// Links the layers, and starts no barrier: one would retire the layers of other volumes that are still unknown.
+    pub(super) fn adopt_stacks(&mut self, fences: &PoolFences) -> BTreeMap<VolumeId, Adopted> {
+        let mut adopted = BTreeMap::new();
+        for id in self.volumes.keys().copied().collect::<Vec<_>>() {
+            let volume = &self.volumes[&id];
+            let Some(fences) = fences.get(&volume.pool) else { continue };
+            let Some((record, layers)) = self.newer_stack(volume, fences) else { continue };
+            let (pool, used_before) = (volume.pool, self.layers_in_use(volume));
+            adopted.insert(id, Adopted { record, has_new_top: layers[0] != volume.top });
+            for (depth, layer) in layers.iter().enumerate() {
+                let parent = layers.get(depth + 1).copied();
+                if self.layers.insert(*layer, LayerRecord { volume: id, parent }).is_none() {
+                    self.census.layers.add(pool);
+                }
+            }
+            let volume = self.volume_mut(id);
+            (volume.top, volume.stack_revision) = (layers[0], fences.floors[&id].stack_revision);
+            self.retire_unreached(id, &used_before);
+            self.merges.pending.retain(|_, merge| merge.volume != id);
+            self.layer_made();
+        }
+        adopted
+    }
+
+    /// The recorded stack without the layers that have been merged since, if it can replace the volume's.
+    fn newer_stack(&self, volume: &VolumeRecord, fences: &Fences) -> Option<(StackRecord, Vec<LayerId>)> {
+        let floor = fences.floors.get(&volume.id)?;
+        if floor.stack_revision <= volume.stack_revision || floor.closed || volume.floor.closed || volume.hidden {
+            return None;
+        }
+        let record = StackRecord::decode(floor.lineage.as_ref()?)?;
+        let mut layers = record.layers()?;
+        let top = layers[0];
+        layers.retain(|layer| !fences.retired.contains(*layer));
+        let is_own = |layer: &LayerId| match self.layers.get(layer) {
+            Some(known) => known.volume == volume.id && !volume.retiring.contains(layer),
+            None => layer.0 >= self.next.layer,
+        };
+        let is_consistent = layers.first() == Some(&top) && top >= volume.top && layers.iter().all(is_own);
+        let is_unfinished_copy = record.is_replica && layers.len() == 1;
+        (is_consistent && !is_unfinished_copy).then_some((record, layers))
+    }
+
+    /// Brings the rest of the volume's record in line with its adopted stack, and tells the PGs.
+    pub(super) fn settle_adopted(&mut self, id: VolumeId, Adopted { record, has_new_top }: &Adopted) {
+        let volume = self.volume_mut(id);
+        volume.stack_revision.0 = volume.stack_revision.0.saturating_add(1);
+        // Resizing starts no barrier, so either size may be outdated. The larger one hides no data.
+        volume.size = volume.size.max(record.size);
+        self.revise_reserve(id, true);
+        self.discard_temporary_writes(id, record, *has_new_top);
+        if let Some(origin) = self.base_of(&self.volumes[&id]).filter(|_| !record.is_clone) {
+            self.drop_job(id);
+            self.volume_mut(id).origin = None;
+            self.clone_gone(id, origin);
+            self.zero_from(id, 0);
+        }
+        self.touch_owned(id);
+        self.raise_floor(id, |_| {});
+        self.revise_merges(id);
+    }
+
+    /// The top layer of a replica or a non-persistent volume must not be merged with the data below it.
+    fn discard_temporary_writes(&mut self, id: VolumeId, record: &StackRecord, has_new_top: bool) {
+        let (below, size) = (self.layers[&self.volumes[&id].top].parent, self.volumes[&id].size);
+        if self.is_nonpersistent(id) {
+            let used_before = self.layers_in_use(&self.volumes[&id]);
+            if record.is_nonpersistent {
+                self.set_base(id, below);
+            } else {
+                // The next detach must not discard what was written since the mode changed.
+                self.set_mode(id, DiskMode::IndependentPersistent);
+            }
+            self.retire_unreached(id, &used_before);
+        }
+        if record.is_replica || record.is_nonpersistent && has_new_top {
+            self.replace_top(id, below, size);
+        }
+    }
+
+    /// Removes the snapshots whose layers the OSDs have retired.
+    pub(super) fn drop_deleted_snapshots(&mut self, id: VolumeId, fences: &Fences) {
+        let volume = &self.volumes[&id];
+        let deleted = volume.snapshots.values().filter(|snapshot| fences.retired.contains(snapshot.layer));
+        let deleted: BTreeMap<_, _> = deleted.map(|snapshot| (snapshot.id, snapshot.name.clone())).collect();
+        let ended = volume.attachments.values().filter(|a| a.snapshot.is_some_and(|id| deleted.contains_key(&id)));
+        let ended: Vec<_> = ended.map(|attachment| attachment.id).collect();
+        self.end_attachments(id, &ended);
+        deleted.values().rev().for_each(|name| self.drop_snapshot(id, name));
+    }
+}
