@@ -27,6 +27,7 @@ mod placement;
 mod planted;
 mod process;
 pub mod racks;
+mod rehearsal;
 mod replica_reads;
 mod rollbacks;
 mod scrub;
@@ -156,6 +157,7 @@ pub struct World {
     is_freed: bool,
     loss: lost_shards::Loss,
     moved_aside: rollbacks::MovedAside,
+    metadata_backups: Vec<ashlar_mds_core::state::ClusterState>,
     steps: steps::Steps,
     /// The next parity that is sent is wrong, with a checksum that fits it.
     spoils_parity: bool,
@@ -178,6 +180,8 @@ pub struct Stats {
     pub salvaged: u64,
     /// Disks and metadata directories that were replaced.
     pub rollbacks: u64,
+    /// Volumes whose layers a rehearsed restore has taken from the disks.
+    pub rebuilt_stacks: u64,
     /// A bit for each kind of blow at each step that has come (`steps`).
     pub ambushes: u64,
     pub shard_requests: u64,
@@ -261,6 +265,7 @@ impl World {
             is_freed: false,
             loss: lost_shards::Loss::default(),
             moved_aside: Default::default(),
+            metadata_backups: Vec::new(),
             steps: steps::Steps::default(),
             spoils_parity: false,
             scrubs: scrub::Scrubs::new(rng.fork(3), aim),
@@ -322,7 +327,10 @@ impl World {
             }
             Happening::Input { to, life, input } => self.on_input(to, life, input),
             Happening::Resume(process) => self.on_resume(process),
-            Happening::Fault => self.on_fault_tick(),
+            Happening::Fault => {
+                self.back_up_metadata_if_due();
+                self.on_fault_tick();
+            }
             Happening::Heal { from, to } => {
                 self.trace(|| format!("cut {from:?} -> {to:?} heals"));
                 self.net.heal(self.now, from, to);

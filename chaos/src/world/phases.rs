@@ -71,6 +71,9 @@ impl World {
             Phase::Scrub => {
                 if self.unscrubbed().is_none() {
                     self.judge_last_scrub();
+                    if let Err(reason) = self.rehearse_restores() {
+                        self.fail(reason);
+                    }
                     self.phase = Phase::Settle;
                     self.settled_at = self.now + SETTLE_TIME;
                     self.stores_until = self.settled_at + STORES_TIME;
@@ -121,6 +124,7 @@ impl World {
             Phase::Load => {
                 self.check_positions()?;
                 self.check_state_encoding()?;
+                self.rehearse_restores()?;
                 self.begin_heal();
                 Ok(())
             }

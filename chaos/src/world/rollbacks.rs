@@ -10,7 +10,6 @@ use crate::rng::Rng;
 use crate::run::Reason;
 use ashlar_mds_core::node::DurableState;
 use ashlar_mds_core::state::{ClusterState, Finding};
-use ashlar_osd_core::store::survey::survey;
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::history::Rollback;
@@ -140,8 +139,7 @@ impl World {
     /// `ashlar mds restore`, while all daemons are stopped. It falls back to the newest directory where the backup
     /// would lose something, which the checkers could not tell from a bug.
     pub fn restore_metadata(&mut self, backup: Option<ClusterState>) {
-        let read = |disk: &SimDisk| survey(&mut |at, len| disk.read_now(at, len));
-        let surveys: Vec<_> = self.osds.values().filter_map(|osd| read(&osd.disk)).collect();
+        let surveys = self.survey_disks();
         let salvaged = self.mds.values().filter_map(|mds| mds.durable.newest_state(&mds.config).ok());
         let newest = salvaged.max_by_key(ClusterState::applied).expect("there is a node");
         let reads =

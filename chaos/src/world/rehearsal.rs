@@ -1,0 +1,102 @@
+//! Restores old metadata backups against the current disks, on the side, and compares the result with the real metadata.
+
+use super::World;
+use crate::clock::SECOND;
+use crate::run::Reason;
+use ashlar_mds_core::state::{ClusterState, Finding};
+use ashlar_osd_core::store::survey::survey;
+use ashlar_types::control::{ControlReply, ControlRequest, DiskMode, VolumeInfo};
+use ashlar_types::survey::{PgSurvey, Survey};
+use ashlar_types::view::PgConfig;
+use ashlar_types::{Level, Revision, Version};
+use std::collections::BTreeSet;
+
+/// Spread evenly over the time of the faults.
+const BACKUPS: u64 = 4;
+
+impl World {
+    pub(super) fn back_up_metadata_if_due(&mut self) {
+        let missing = BACKUPS - self.metadata_backups.len() as u64;
+        if missing > 0 && self.now + self.shape.load_time * missing / BACKUPS >= self.phase_until {
+            let backup = self.newest_state().filter(|state| state.level() >= Level::FIVE).cloned();
+            self.metadata_backups.extend(backup);
+        }
+    }
+
+    pub(super) fn survey_disks(&self) -> Vec<Survey> {
+        self.osds.values().filter_map(|osd| survey(&mut |at, len| osd.disk.read_now(at, len))).collect()
+    }
+
+    /// Each volume that a backup knows must come back with its current layers, unless its barrier is still pending.
+    pub(super) fn rehearse_restores(&mut self) -> Result<(), Reason> {
+        // A rolled-back disk may have forgotten a stack.
+        let Some(newest) = self.newest_state().filter(|_| self.stats.rollbacks == 0) else { return Ok(()) };
+        let (surveys, barriers) = (self.survey_disks(), newest.view_since(Revision(0)).barriers);
+        let mut current = volumes(newest);
+        current.retain(|volume| barriers.iter().all(|barrier| barrier.volume != volume.id));
+        let mut rebuilt = 0;
+        for backup in &self.metadata_backups {
+            // A restore is refused if too many shards have moved.
+            let Ok((restored, findings)) = backup.clone().restored(&surveys, self.now / SECOND) else { continue };
+            rebuilt += findings.iter().filter(|finding| matches!(finding, Finding::Rebuilt(_))).count() as u64;
+            check_members(&restored, newest, &surveys)?;
+            for found in volumes(&restored) {
+                let Some(real) = current.iter().find(|real| real.id == found.id) else { continue };
+                let discarded = usize::from(real.disk_mode == DiskMode::IndependentNonpersistent);
+                let would_discard = found.disk_mode == DiskMode::IndependentNonpersistent && discarded == 0;
+                let lacks_parent = found.origin.is_none() && real.origin.is_some();
+                if found.layers[discarded..] != real.layers[discarded..] || would_discard || lacks_parent {
+                    let taken_at = backup.applied();
+                    let text =
+                        format!("the backup of revision {taken_at} restores {real:?} as {found:?}: {findings:?}");
+                    return Err(Reason::Stores(text));
+                }
+            }
+        }
+        self.stats.rebuilt_stacks += rebuilt;
+        Ok(())
+    }
+}
+
+/// A member that the restore takes for in sync must have every write that all the real in-sync members have committed.
+fn check_members(restored: &ClusterState, newest: &ClusterState, surveys: &[Survey]) -> Result<(), Reason> {
+    let layers: BTreeSet<_> = volumes(restored).into_iter().flat_map(|volume| volume.layers).collect();
+    let real_pgs = newest.view_since(Revision(0)).pgs;
+    let copies = |config: &PgConfig| -> Option<Vec<&PgSurvey>> {
+        let of = |osd| surveys.iter().find(|survey| survey.osd == osd && !survey.is_damaged)?.pgs.get(&config.pg);
+        config.in_sync.iter().copied().map(of).collect()
+    };
+    for (pg, config) in restored.view_since(Revision(0)).pgs {
+        let real = real_pgs.get(&pg).and_then(copies);
+        let Some((real, chosen)) = real.zip(copies(&config)) else { continue };
+        for chunk in real[0].committed.keys().filter(|chunk| layers.contains(&chunk.layer)) {
+            let oldest = real.iter().map(|copy| copy.committed.get(chunk).copied()).min().flatten();
+            if let Some(version) = oldest.filter(|version| *version != Version::NONE)
+                && chosen.iter().any(|copy| !copy.has(*chunk, version))
+            {
+                return Err(Reason::Stores(format!("a restore gives {config:?}, where {chunk} lacks {version:?}")));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn volumes(state: &ClusterState) -> Vec<VolumeInfo> {
+    match state.query(&ControlRequest::VolumeList) {
+        Some(Ok(ControlReply::Volumes(volumes))) => volumes,
+        other => panic!("listing volumes is never refused: {other:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::aim::Aim;
+    use crate::run::{Options, run_seed};
+
+    #[test]
+    fn restores_rebuild_stacks_after_faults() {
+        let reports = (0..4).map(|seed| run_seed(seed, Options { aim: Some(Aim::Clones), ..Options::default() }));
+        let passed = reports.inspect(|report| assert!(report.failure.is_none(), "{report}"));
+        assert!(passed.map(|report| report.stats.rebuilt_stacks).sum::<u64>() >= 4);
+    }
+}
