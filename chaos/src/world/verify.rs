@@ -166,8 +166,6 @@ impl World {
     /// Every in-sync member refuses what every other does, and all that was deleted, in a few ranges.
     fn check_fences(&self, config: &PgConfig) -> Result<(), Reason> {
         let of = |osd: &OsdId| self.osds[osd].machine.as_ref().map(|m| m.fences(config.pg)).unwrap_or_default();
-        // Two primaries can record different sizes for one barrier. `rehearse_restores` checks the lineages.
-        let of = |osd: &OsdId| of(osd).without_lineages();
         let first = of(&config.in_sync[0]);
         let has_scratch = self.truth.pools[&config.pg.pool].name == super::operator::pool_name();
         for osd in &config.in_sync {

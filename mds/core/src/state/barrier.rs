@@ -86,6 +86,7 @@ impl ClusterState {
     /// All PGs refuse what lies below the floor: attachments that waited for it may start; layers that were given up are dropped, and a
     /// deleted volume is gone.
     fn floor_holds(&mut self, volume: VolumeId) {
+        self.lineages.remove(&volume);
         let record = self.volumes.get_mut(&volume).expect("S2: a barrier's volume exists");
         record.barrier = None;
         record.settled = record.floor.stack_revision;

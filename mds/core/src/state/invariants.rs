@@ -50,6 +50,7 @@ impl ClusterState {
         self.assert_wipe_freed();
         self.assert_layout();
         self.assert_history();
+        assert!(self.lineages.keys().all(|id| self.volumes[id].barrier.is_some()), "a lineage goes with its barrier");
         for barrier in self.barriers.values() {
             let volume = self.volumes.get(&barrier.volume).expect("S2: a barrier's volume exists");
             assert!(volume.barrier == Some(barrier.id), "S2: a volume has at most one barrier, its last");

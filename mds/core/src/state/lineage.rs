@@ -47,13 +47,28 @@ impl ClusterState {
         }
     }
 
-    /// Every change of a stack replaces its barrier, so the current stack is the barrier's and need not be stored.
+    /// Describes the volumes of the barriers that a command has started, once it has made all its changes.
+    pub(super) fn record_lineages(&mut self, first_barrier: u64) {
+        for (_, barrier) in self.barriers.range(first_barrier..) {
+            match self.encode_lineage(barrier) {
+                Some(bytes) => self.lineages.insert(barrier.volume, bytes),
+                None => self.lineages.remove(&barrier.volume),
+            };
+        }
+    }
+
     pub(super) fn with_lineage(&self, barrier: &Barrier) -> Barrier {
-        let (volume, mut barrier) = (&self.volumes[&barrier.volume], barrier.clone());
+        let mut barrier = barrier.clone();
+        barrier.floor.lineage = self.lineages.get(&barrier.volume).map(|bytes| Lineage(bytes[..].into()));
+        barrier
+    }
+
+    fn encode_lineage(&self, barrier: &Barrier) -> Option<Vec<u8>> {
+        let volume = &self.volumes[&barrier.volume];
         // The stack of a deleted or migrated volume does not hold its data.
         let is_gone = volume.hidden || volume.floor.closed;
         if self.level() < Level::FIVE || is_gone || volume.stack_revision == StackRevision::FIRST {
-            return barrier;
+            return None;
         }
         let record = StackRecord {
             barrier: barrier.id.to_be_bytes(),
@@ -64,8 +79,7 @@ impl ClusterState {
             top: volume.top,
             steps: self.stack(volume.top).windows(2).map(|pair| pair[0].0 - pair[1].0).collect(),
         };
-        barrier.floor.lineage = Some(Lineage(postcard::to_stdvec(&record).expect("numbers always encode").into()));
-        barrier
+        Some(postcard::to_stdvec(&record).expect("numbers always encode"))
     }
 }
 

@@ -152,6 +152,9 @@ pub struct ClusterState {
     groups: Groups,
     reserves: Reserves,
     barriers: BTreeMap<u64, Barrier>,
+    /// For the volumes with a pending barrier. They are kept apart because a stored floor has no room for one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    lineages: BTreeMap<VolumeId, Vec<u8>>,
     merges: Merges,
     jobs: Jobs,
     wipes: Wipes,
@@ -203,6 +206,7 @@ impl ClusterState {
             layers: BTreeMap::new(),
             gateways: BTreeMap::new(),
             barriers: BTreeMap::new(),
+            lineages: BTreeMap::new(),
             next: NextIds { osd: 1, pool: 1, volume: 1, layer: 1, snapshot: 1, attachment: 1, session: 1, barrier: 1 },
             scrubs: Scrubs::default(),
             merges: Merges::default(),
@@ -237,7 +241,9 @@ impl ClusterState {
         if publishes {
             self.touch_view();
         }
+        let first_barrier = self.next.barrier;
         let outcome = self.execute(command);
+        self.record_lineages(first_barrier);
         self.report_touched();
         outcome
     }

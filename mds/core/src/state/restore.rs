@@ -93,6 +93,7 @@ impl ClusterState {
             *counter = fresh.max(*counter + COUNTS_PER_SECOND);
         }
         self.layout_changes();
+        let first_barrier = self.next.barrier;
         let mut findings = self.restore_osds(surveys)?;
         let mut outdated = self.restore_marks(surveys);
         let mut fences = PoolFences::new();
@@ -117,6 +118,7 @@ impl ClusterState {
             self.repeat_barriers(&self.pools.keys().copied().collect());
         }
         let losses = findings.iter().filter(|finding| finding.is_loss()).count();
+        self.record_lineages(first_barrier);
         self.report_touched();
         self.note(now, "restore".into(), super::audit::restore_text(taken_at, losses));
         self.assert_invariants();

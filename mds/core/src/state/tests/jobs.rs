@@ -66,7 +66,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn progress(&mut self, job: JobId, session: SessionId, position: u64) -> Outcome {
+    fn progress(&mut self, job: JobId, session: SessionId, position: u64) -> Outcome {
         self.ask(ControlRequest::JobProgress { job, session, position, filled: position, trouble: None })
     }
 

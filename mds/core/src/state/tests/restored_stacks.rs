@@ -14,7 +14,7 @@ struct Site {
 impl Site {
     fn new(osds: u8, level: Level) -> Site {
         let mut cluster = Cluster::with_volume(osds.into(), osds);
-        cluster.state.level_raise(level).expect("raised");
+        cluster.state.level = level;
         cluster.volume("w", 1 << 30).expect("created");
         Site { cluster, copy: PgSurvey::default() }
     }
@@ -101,7 +101,7 @@ fn a_flattened_clone_no_longer_needs_its_deleted_parent() {
     let job = site.cluster.flatten("c").expect("started").id;
     let backup = site.cluster.state.clone();
     let session = site.cluster.take(job, None).expect("taken");
-    site.cluster.progress(job, session, 1 << 30).expect("done");
+    site.cluster.ask(ControlRequest::JobDone { job, session }).expect("done");
     site.settle();
     site.cluster.delete_all_of("v").expect("deleted");
     assert_eq!(site.restore(&backup), [Finding::Deleted(name("v")), Finding::Rebuilt(name("c"))]);
