@@ -9,7 +9,7 @@ use std::time::Duration;
 
 #[test]
 fn a_new_secret_ends_sessions_and_a_repeated_command_keeps_the_secret() {
-    let cluster = Cluster::up(&["--osds", "1", "--gateways", "2"]);
+    let cluster = Cluster::up(&["--gateways", "2"]);
     cluster.ok(&["volume", "create", "v", "--size", "8MiB"]);
     attach_to_both(&cluster);
     cluster.ok(&["volume", "detach", "v"]);
