@@ -6,10 +6,11 @@ use crate::run::Reason;
 use ashlar_mds_core::state::{ClusterState, Finding};
 use ashlar_osd_core::store::survey::survey;
 use ashlar_types::control::{ControlReply, ControlRequest, DiskMode, VolumeInfo};
+use ashlar_types::split::parent_of;
 use ashlar_types::survey::{PgSurvey, Survey};
-use ashlar_types::view::PgConfig;
-use ashlar_types::{Level, Revision, Version};
-use std::collections::BTreeSet;
+use ashlar_types::view::{ClusterView, place_chunk};
+use ashlar_types::{ChunkId, Level, OsdId, PgId, Revision, Version};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Spread evenly over the time of the faults.
 const BACKUPS: u64 = 4;
@@ -60,25 +61,33 @@ impl World {
 
 /// A member that the restore takes for in sync must have every write that all the real in-sync members have committed.
 fn check_members(restored: &ClusterState, newest: &ClusterState, surveys: &[Survey]) -> Result<(), Reason> {
-    let layers: BTreeSet<_> = volumes(restored).into_iter().flat_map(|volume| volume.layers).collect();
-    let real_pgs = newest.view_since(Revision(0)).pgs;
-    let copies = |config: &PgConfig| -> Option<Vec<&PgSurvey>> {
-        let of = |osd| surveys.iter().find(|survey| survey.osd == osd && !survey.is_damaged)?.pgs.get(&config.pg);
-        config.in_sync.iter().copied().map(of).collect()
-    };
-    for (pg, config) in restored.view_since(Revision(0)).pgs {
-        let real = real_pgs.get(&pg).and_then(copies);
-        let Some((real, chosen)) = real.zip(copies(&config)) else { continue };
-        for chunk in real[0].committed.keys().filter(|chunk| layers.contains(&chunk.layer)) {
-            let oldest = real.iter().map(|copy| copy.committed.get(chunk).copied()).min().flatten();
-            if let Some(version) = oldest.filter(|version| *version != Version::NONE)
-                && chosen.iter().any(|copy| !copy.has(*chunk, version))
-            {
-                return Err(Reason::Stores(format!("a restore gives {config:?}, where {chunk} lacks {version:?}")));
-            }
+    let volumes = volumes(restored);
+    let owners: BTreeMap<_, _> = volumes.iter().flat_map(|v| v.layers.iter().map(move |layer| (*layer, v))).collect();
+    let (real_view, restored_view) = (newest.view_since(Revision(0)), restored.view_since(Revision(0)));
+    let copies = surveys.iter().flat_map(|survey| survey.pgs.values());
+    let chunks: BTreeSet<ChunkId> = copies.flat_map(|copy| copy.committed.keys().copied()).collect();
+    for chunk in chunks {
+        let Some(volume) = owners.get(&chunk.layer) else { continue };
+        let in_sync = |view: &ClusterView| -> Option<Vec<&PgSurvey>> {
+            let index = place_chunk(volume.placement_key, chunk.index, view.pools.get(&volume.pool)?.pg_count);
+            let pg = PgId { pool: volume.pool, index };
+            view.pgs.get(&pg)?.in_sync.iter().map(|osd| copy_of(surveys, *osd, pg)).collect()
+        };
+        let Some((real, chosen)) = in_sync(&real_view).zip(in_sync(&restored_view)) else { continue };
+        let oldest = real.iter().map(|copy| copy.committed.get(&chunk).copied()).min().flatten();
+        if let Some(version) = oldest.filter(|version| *version != Version::NONE)
+            && chosen.iter().any(|copy| !copy.has(chunk, version))
+        {
+            return Err(Reason::Stores(format!("a restore takes a member without {version:?} of {chunk} for in sync")));
         }
     }
     Ok(())
+}
+
+/// An OSD that has yet to carry out a split holds the child within the parent.
+fn copy_of(surveys: &[Survey], osd: OsdId, pg: PgId) -> Option<&PgSurvey> {
+    let survey = surveys.iter().find(|survey| survey.osd == osd && !survey.is_damaged)?;
+    std::iter::successors(Some(pg), |pg| (pg.index > 0).then(|| parent_of(*pg))).find_map(|pg| survey.pgs.get(&pg))
 }
 
 fn volumes(state: &ClusterState) -> Vec<VolumeInfo> {
