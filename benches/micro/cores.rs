@@ -197,6 +197,7 @@ impl Process {
             index_cache_bytes: 48 * MIB,
             volatile_cache: true,
             write_through: true,
+            is_rotational: false,
         };
         let mut disk = MemoryDisk::new(capacity);
         for op in Store::<Honest>::format(&store).expect("the configuration is good") {

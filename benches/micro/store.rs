@@ -82,6 +82,7 @@ impl Rig {
             index_cache_bytes: 4 * MIB,
             volatile_cache: true,
             write_through: true,
+            is_rotational: false,
         };
         let mut disk = MemoryDisk::new(CAPACITY);
         for op in Store::<Honest>::format(&config).expect("the configuration is good") {

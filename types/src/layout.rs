@@ -91,6 +91,9 @@ pub struct Layout {
     /// Tombstones: a view that takes one over forgets the pool and its PGs.
     pub deleted_pools: BTreeSet<PoolId>,
     pub operations: Operations,
+    /// The cluster's level; `None` below level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<crate::Level>,
 }
 
 impl Layout {

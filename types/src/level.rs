@@ -19,8 +19,10 @@ impl Level {
     pub const FOUR: Level = Level(4);
     /// Metadata log 13 and state 12; superblock 3 on the disks of OSDs.
     pub const FIVE: Level = Level(5);
+    /// Disk format 2 on the disks of OSDs. The metadata has the versions of level 5, with more fields.
+    pub const SIX: Level = Level(6);
     /// The highest that this program supports; new clusters begin there.
-    pub const NEWEST: Level = Level::FIVE;
+    pub const NEWEST: Level = Level::SIX;
 }
 
 impl fmt::Display for Level {

@@ -94,6 +94,11 @@ impl ClusterView {
         true
     }
 
+    /// Whether the cluster has reached `level`. Views carry only levels from 6 on.
+    pub fn has_level(&self, level: crate::Level) -> bool {
+        self.layout.as_ref().and_then(|layout| layout.level).is_some_and(|reached| reached >= level)
+    }
+
     pub fn is_deleted(&self, pool: PoolId) -> bool {
         self.layout.as_ref().is_some_and(|layout| layout.deleted_pools.contains(&pool))
     }

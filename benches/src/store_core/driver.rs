@@ -71,6 +71,7 @@ impl Driver {
             index_cache_bytes: shape.index_cache_bytes,
             volatile_cache: true,
             write_through: true,
+            is_rotational: false,
         };
         let bytes = usize::from(CHUNK_BLOCKS) * BLOCK_BYTES as usize;
         let mut payload = aligned_payload(bytes);

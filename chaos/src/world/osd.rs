@@ -55,6 +55,7 @@ impl World {
             index_cache_bytes: self.shape.index_cache_bytes,
             volatile_cache: true,
             write_through: self.shape.write_through,
+            is_rotational: false,
         }
     }
 

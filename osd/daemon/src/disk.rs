@@ -40,6 +40,8 @@ pub(crate) struct Disk {
     /// Whether it may lose writes that were not flushed. Otherwise it gets no flushes, and every write asks for FUA instead. The kernel
     /// drops that flag for free while the device is write-through, and honours it as soon as the cache is turned on.
     pub has_volatile_cache: bool,
+    /// Whether it is a block device that the kernel calls rotational.
+    pub is_rotational: bool,
     /// What addresses in memory must be multiples of.
     memory_align: usize,
     /// What the length of each piece must be a multiple of.
@@ -70,6 +72,8 @@ impl Disk {
         }
         let sysfs = format!("/sys/dev/block/{}:{}", fs::major(status.st_rdev), fs::minor(status.st_rdev));
         let has_volatile_cache = !(is_block_device && is_direct && is_write_through(Path::new(&sysfs)));
+        let is_rotational =
+            is_block_device && queue_setting(Path::new(&sysfs), "rotational").is_some_and(|it| it == "1");
         if !has_volatile_cache {
             // The store will not flush what it finds at mount.
             fs::fdatasync(&file).map_err(|e| failed("flushed", e))?;
@@ -84,6 +88,7 @@ impl Disk {
             is_sparse,
             is_direct,
             has_volatile_cache,
+            is_rotational,
             memory_align,
             piece_align,
         })
@@ -190,11 +195,13 @@ fn direct_alignment(file: impl std::os::fd::AsFd) -> (usize, usize) {
 
 /// Whether the block device with this sysfs directory is known to have no volatile cache. The kernel sends such a device no flushes.
 fn is_write_through(base: &Path) -> bool {
+    queue_setting(base, "write_cache").is_some_and(|setting| setting == "write through")
+}
+
+fn queue_setting(base: &Path, name: &str) -> Option<String> {
     // A partition has no queue of its own.
-    let setting = ["queue/write_cache", "../queue/write_cache"]
-        .iter()
-        .find_map(|name| std::fs::read_to_string(base.join(name)).ok());
-    setting.is_some_and(|text| text.trim() == "write through")
+    let text = ["queue", "../queue"].iter().find_map(|queue| std::fs::read_to_string(base.join(queue).join(name)).ok());
+    text.map(|text| text.trim().to_owned())
 }
 
 #[cfg(test)]

@@ -30,6 +30,7 @@ pub(crate) fn store_config(config: &OsdDaemonConfig, disk: &Disk) -> Result<Stor
         index_cache_bytes: config.index_cache_bytes(),
         volatile_cache: disk.has_volatile_cache,
         write_through: disk.has_volatile_cache && disk.is_block_device && disk.is_direct,
+        is_rotational: disk.is_rotational,
     })
 }
 
@@ -81,6 +82,7 @@ pub fn check_size(config: &OsdDaemonConfig, bytes: u64) -> Result<(), OsdError> 
         index_cache_bytes: config.index_cache_bytes(),
         volatile_cache: true,
         write_through: false,
+        is_rotational: false,
     };
     format(config, &store).map(drop)
 }

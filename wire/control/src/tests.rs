@@ -108,6 +108,7 @@ fn view() -> ClusterView {
         layout: Some(Layout {
             deleted_pools: [PoolId(9)].into(),
             operations: Default::default(),
+            level: Some(ashlar_types::Level::SIX),
             classes: [(OsdId(1), Name::new("ssd").expect("a name"))].into(),
             scopes: [(PoolId(1), scope())].into(),
             osds: BTreeMap::from([

@@ -37,6 +37,7 @@ impl ClusterState {
             scopes: self.scopes(),
             deleted_pools: self.deleted_pools.keys().copied().collect(),
             operations: self.operations.value.clone(),
+            level: Some(self.level()).filter(|level| *level >= ashlar_types::Level::SIX),
         })
     }
 

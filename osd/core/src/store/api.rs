@@ -30,6 +30,8 @@ pub struct StoreConfig {
     pub volatile_cache: bool,
     /// Whether few writes are better made durable each by itself than by a flush after them (docs/decisions/010-store-log.md).
     pub write_through: bool,
+    /// Whether the disk seeks.
+    pub is_rotational: bool,
 }
 
 /// An operation that changes state. Its effect on what the store's queries answer is immediate and in the order of submission;

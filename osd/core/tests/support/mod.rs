@@ -19,7 +19,16 @@ pub const MIB: u64 = 1 << 20;
 
 pub fn config(capacity: u64, log_bytes: u64, volatile_cache: bool) -> StoreConfig {
     let (cluster, osd) = (ClusterId(0xc1), OsdId(7));
-    StoreConfig { cluster, osd, capacity, log_bytes, index_cache_bytes: MIB, volatile_cache, write_through: false }
+    StoreConfig {
+        cluster,
+        osd,
+        capacity,
+        log_bytes,
+        index_cache_bytes: MIB,
+        volatile_cache,
+        write_through: false,
+        is_rotational: false,
+    }
 }
 
 pub fn formatted(config: &StoreConfig) -> SimDisk {

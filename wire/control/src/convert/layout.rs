@@ -61,6 +61,7 @@ impl From<Layout> for proto::Layout {
             pg_targets: layout.pg_targets.into_iter().map(target_to_proto).collect(),
             deleted_pools: layout.deleted_pools.into_iter().map(|pool| pool.0).collect(),
             operations: part_to_proto(&layout.operations),
+            level: layout.level.map_or(0, |level| level.0),
             pools: layout.domains.into_iter().map(pool).collect(),
             classes: layout.classes.into_iter().map(|(osd, class)| (osd.0, class.into())).collect(),
             scopes: layout.scopes.into_iter().map(|(pool, scope)| (pool.0, scope.into())).collect(),
@@ -94,6 +95,7 @@ impl TryFrom<proto::Layout> for Layout {
             pg_targets: layout.pg_targets.into_iter().map(target_from_proto).collect(),
             deleted_pools: layout.deleted_pools.into_iter().map(PoolId).collect(),
             operations: part_from_proto("Layout.operations", &layout.operations)?,
+            level: (layout.level > 0).then_some(ashlar_types::Level(layout.level)),
             domains: layout.pools.into_iter().map(pool).collect::<Result<_, ProtoError>>()?,
             is_paused: layout.is_paused,
         })
