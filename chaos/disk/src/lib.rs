@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod hdd;
 pub mod rng;
 
 pub use rng::Rng;
