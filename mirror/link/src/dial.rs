@@ -4,7 +4,6 @@ use crate::Failure;
 use crate::frames::{self, Frames};
 use crate::hello::{self, Reply, Request, Welcome};
 use crate::tls::Identity;
-use ashlar_types::Level;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -23,7 +22,6 @@ const STAGGER: Duration = Duration::from_millis(250);
 
 pub(crate) struct Dialer {
     pub(crate) tls: TlsConnector,
-    pub(crate) level: Level,
 }
 
 impl Dialer {
@@ -36,8 +34,8 @@ impl Dialer {
         let limit = if matches!(request, Request::Pair { .. }) { PAIR_TIMEOUT } else { TIMEOUT };
         let call = async {
             let mut frames = self.open(address, pinned).await?;
-            hello::send(&mut frames, self.level, request).await?;
-            let welcome = hello::receive::<Reply>(&mut frames, self.level).await??;
+            hello::send(&mut frames, request).await?;
+            let welcome = hello::receive::<Reply>(&mut frames).await??;
             frames.remote_bandwidth = welcome.bandwidth;
             Ok::<_, Failure>((frames, welcome))
         };

@@ -88,7 +88,7 @@ impl Links {
             }),
         };
         let reply: Reply = peer.clone().map(|Peer { name, bandwidth, .. }| Welcome { name, bandwidth });
-        hello::send(&mut frames, snapshot.level, reply).await?;
+        hello::send(&mut frames, reply).await?;
         if let (peer, Some((_slot, budget))) = (peer?, admitted) {
             let name = peer.name.clone();
             handler(name, Connection::new(frames, peer, Side::Server { _slot }, budget, self.latest.subscribe()));
@@ -107,10 +107,10 @@ impl Links {
         let stream = acceptor.accept(frames::socket(stream)?).await?;
         let identity = Identity::of_other_side(stream.get_ref().1).ok_or(Failure::Handshake)?;
         let mut frames = Frames::new(stream.into());
-        let request = match hello::receive(&mut frames, snapshot.level).await {
+        let request = match hello::receive(&mut frames).await {
             Ok(request) if is_current => Ok(request),
             Ok(_) => Err(Refusal::Unavailable),
-            Err(Failure::Version { .. } | Failure::Level { .. } | Failure::Malformed) => Err(Refusal::Incompatible),
+            Err(Failure::Version { .. } | Failure::Malformed) => Err(Refusal::Incompatible),
             Err(failure) => return Err(failure),
         };
         Ok(Caller { frames, identity, request, snapshot })

@@ -76,10 +76,6 @@ pub enum Failure {
         "that cluster uses mirror protocol version {theirs}, and this one version {ours}; upgrade the older cluster"
     )]
     Version { ours: u32, theirs: u32 },
-    #[error(
-        "that cluster is at {theirs}, and this one at {ours}; upgrade the older cluster and run `ashlar upgrade finish` there"
-    )]
-    Level { ours: Level, theirs: Level },
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error("the other side closed the connection")]

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 /// Covers the frames and all messages in them.
 const VERSION: u32 = 1;
+/// Sent whatever the cluster's level is, and ignored on receipt. Levels are internal to a cluster, but 0.2.0 refuses any
+/// peer that states another level than its own.
+const STATED_LEVEL: Level = Level::FIVE;
 const BYTES_MAX: usize = 4 << 10;
 
 #[derive(Serialize, Deserialize)]
@@ -38,13 +41,14 @@ pub(crate) struct Welcome {
 
 pub(crate) type Reply = Result<Welcome, Refusal>;
 
-pub(crate) async fn send(frames: &mut Frames, level: Level, body: impl Serialize) -> Result<(), Failure> {
-    let message = serde_json::to_vec(&Hello { version: VERSION, level, body }).expect("a hello has a JSON form");
+pub(crate) async fn send(frames: &mut Frames, body: impl Serialize) -> Result<(), Failure> {
+    let message =
+        serde_json::to_vec(&Hello { version: VERSION, level: STATED_LEVEL, body }).expect("a hello has a JSON form");
     frames.write(Frames::frame(&message)).await
 }
 
-/// Fails unless the other side has this protocol version and `level`. The caller sets the timeout.
-pub(crate) async fn receive<T: DeserializeOwned>(frames: &mut Frames, level: Level) -> Result<T, Failure> {
+/// Fails unless the other side has this protocol version. The caller sets the timeout.
+pub(crate) async fn receive<T: DeserializeOwned>(frames: &mut Frames) -> Result<T, Failure> {
     let (length, mut message) = (frames.read_length(BYTES_MAX).await?, Vec::new());
     while message.len() < length {
         frames.read_more(&mut message, length).await?;
@@ -52,9 +56,6 @@ pub(crate) async fn receive<T: DeserializeOwned>(frames: &mut Frames, level: Lev
     let hello: Hello<serde_json::Value> = serde_json::from_slice(&message).map_err(|_| Failure::Malformed)?;
     if hello.version != VERSION {
         return Err(Failure::Version { ours: VERSION, theirs: hello.version });
-    }
-    if hello.level != level {
-        return Err(Failure::Level { ours: level, theirs: hello.level });
     }
     serde_json::from_value(hello.body).map_err(|_| Failure::Malformed)
 }

@@ -7,7 +7,7 @@ use crate::hello::Request;
 use crate::pacer::Pacer;
 use crate::registry::Registry;
 use crate::{Connection, LinkError, Peer, store};
-use ashlar_types::{Level, Name};
+use ashlar_types::Name;
 use ashlar_wire_control::ControlClient;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -27,12 +27,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     pub(crate) registry: Registry,
-    pub(crate) level: Level,
 }
 
 impl Snapshot {
     pub(crate) fn dialer(&self) -> Result<Dialer, LinkError> {
-        Ok(Dialer { tls: self.registry.key()?.connector()?, level: self.level })
+        Ok(Dialer { tls: self.registry.key()?.connector()? })
     }
 }
 
@@ -54,7 +53,7 @@ pub struct Links {
 
 impl Links {
     pub fn new(control: ControlClient) -> Links {
-        let latest = watch::Sender::new(Arc::new(Snapshot { registry: Registry::default(), level: Level::ONE }));
+        let latest = watch::Sender::new(Arc::new(Snapshot { registry: Registry::default() }));
         Links { control, latest, read_at: Arc::default(), budgets: Arc::default() }
     }
 
@@ -89,8 +88,7 @@ impl Links {
                 _ => {}
             }
             let began = Instant::now();
-            let level = if known.level < Level::NEWEST { store::level(&self.control).await? } else { known.level };
-            let snapshot = Arc::new(Snapshot { registry: store::load(&self.control).await?, level });
+            let snapshot = Arc::new(Snapshot { registry: store::load(&self.control).await? });
             self.latest.send_replace(snapshot.clone());
             *read_at = Some(began);
             Ok(snapshot)

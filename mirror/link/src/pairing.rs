@@ -172,7 +172,7 @@ async fn prepare(control: &ControlClient, name: &Name, options: &PairOptions) ->
     if !options.replace && !registry.peers.contains_key(name) && !mirrors_of(control, name).await?.is_empty() {
         return Err(LinkError::NameHasMirrors(name.clone()));
     }
-    Ok((Snapshot { registry, level }, address))
+    Ok((Snapshot { registry }, address))
 }
 
 async fn mirrors_of(control: &ControlClient, peer: &Name) -> Result<Vec<String>, LinkError> {

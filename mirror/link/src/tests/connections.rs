@@ -4,10 +4,9 @@ use super::*;
 use crate::dial::Dialer;
 use crate::endpoint::HANDSHAKES_MAX;
 use crate::frames::Frames;
-use crate::hello::{self, Reply, Request};
+use crate::hello::{Reply, Request};
 use crate::links::CONNECTIONS_MAX;
 use crate::tls::ClusterKey;
-use ashlar_types::Level;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -79,22 +78,25 @@ async fn either_side_can_lift_its_limit_during_a_message() {
 }
 
 #[tokio::test]
-async fn another_level_version_or_key_is_refused() {
+async fn any_level_is_accepted_but_no_other_version_or_key() {
     with_sites(async |[east, west]| {
-        let (pinned, level) = (pair(east, west).await.inviter, Level::NEWEST);
-        let newer = Dialer { level: Level(99), ..dialer(west).await };
-        let refused = newer.call(&east.address, pinned, OPEN).await;
-        assert!(matches!(refused, Err(Failure::Level { ours: Level(99), theirs: Level::NEWEST })));
-
-        for (version, expected) in [(1, None), (2, Some(Refusal::Incompatible))] {
-            let mut frames = newer.open(&east.address, pinned).await.expect("connected");
+        let pinned = pair(east, west).await.inviter;
+        for (version, level, expected) in [(1, 5, None), (1, 99, None), (2, 5, Some(Refusal::Incompatible))] {
+            let mut frames = dialer(west).await.open(&east.address, pinned).await.expect("connected");
             let hello = json!({ "version": version, "level": level, "body": "Check" }).to_string();
             frames.write(Frames::frame(hello.as_bytes())).await.expect("sent");
-            assert_eq!(hello::receive::<Reply>(&mut frames, level).await.expect("a reply").err(), expected);
+
+            let (length, mut reply) = (frames.read_length(4096).await.expect("a reply"), Vec::new());
+            while reply.len() < length {
+                frames.read_more(&mut reply, length).await.expect("a reply");
+            }
+            let reply: serde_json::Value = serde_json::from_slice(&reply).expect("JSON");
+            assert_eq!(reply["level"], 5, "0.2.0 accepts no other level");
+            assert_eq!(serde_json::from_value::<Reply>(reply["body"].clone()).expect("a reply").err(), expected);
         }
 
         let tls = ClusterKey::generate(east.peers().await[0].cluster).and_then(|key| key.connector()).expect("a key");
-        let refused = Dialer { tls, level }.call(&east.address, pinned, OPEN).await;
+        let refused = Dialer { tls }.call(&east.address, pinned, OPEN).await;
         assert!(matches!(refused, Err(Failure::Refused(Refusal::NotPaired))));
         assert!(east.accepted.lock().await.is_empty());
     })
