@@ -65,7 +65,7 @@ async fn send_reports(endpoint: Arc<Endpoint<impl Source>>, stop: Arc<Notify>) {
             host: daemon.host.replace(char::is_control, "?"),
             address: daemon.address.clone(),
             metrics_address: address.get().cloned(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: ashlar_types::VERSION.to_owned(),
             certificates: daemon.certificates(&**source),
         };
         let mut report = DaemonReport::new(daemon.id.clone(), boot, info, 0);

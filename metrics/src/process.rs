@@ -4,7 +4,7 @@ use crate::Page;
 use rustix::time::{ClockId, clock_gettime};
 
 pub(crate) fn collect(page: &mut Page, started_at: u64) {
-    page.gauge("build_info", "The daemon's version.").add(&[("version", env!("CARGO_PKG_VERSION"))], 1.0);
+    page.gauge("build_info", "The daemon's version.").add(&[("version", ashlar_types::VERSION)], 1.0);
     page.gauge("process_start_time_seconds", "When the daemon started.").add(&[], started_at as f64);
     let cpu = clock_gettime(ClockId::ProcessCPUTime);
     page.counter("process_cpu_seconds", "User and system CPU time.")

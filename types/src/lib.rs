@@ -77,4 +77,4 @@ pub use wake_gate::WakeGate;
 pub use window::{DailyWindow, WindowError};
 
 /// The version of the product, as `ashlar --version` prints it.
-pub const VERSION: &str = "0.2.0";
+pub const VERSION: &str = "0.3.0";
