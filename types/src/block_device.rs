@@ -195,6 +195,12 @@ pub trait BlockDevice: Send + Sync {
     /// Never blocks. The caller bounds how much it has in flight.
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>);
 
+    /// Submits a [`BlockOp::Layers`] whose caller needs only the layers with a higher id than `above`. The device may
+    /// report all other blocks as in no layer, so that the cost follows the changes since that layer was frozen.
+    fn submit_changes(&self, _above: LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        self.submit(request, completions);
+    }
+
     /// Has [`Completions::waits`] called soon for each request under way, if the device knows. Never blocks. Requests pay nothing for
     /// this until somebody asks.
     fn tell_waits(&self) {}

@@ -395,8 +395,25 @@ pub struct Merge {
     pub from: LayerId,
     /// Its child.
     pub into: LayerId,
-    /// Those that are not done yet.
+    /// Those that are not done yet, in order.
     pub pgs: Vec<PgId>,
+    /// Whether PGs merge while a member is out of sync, which then has to copy the moved blocks. From level 6.
+    // Released metadata snapshots store this struct by position, so the flags are stored beside it.
+    #[serde(skip)]
+    pub runs_degraded: bool,
+    /// Whether the leader has seen no progress for a long time. From level 6.
+    #[serde(skip)]
+    pub is_stalled: bool,
+}
+
+impl Merge {
+    pub fn new(id: u64, volume: VolumeId, from: LayerId, into: LayerId, pgs: Vec<PgId>) -> Merge {
+        Merge { id, volume, from, into, pgs, runs_degraded: false, is_stalled: false }
+    }
+
+    pub fn waits_for(&self, pg: PgId) -> bool {
+        self.pgs.binary_search(&pg).is_ok()
+    }
 }
 
 impl Barrier {

@@ -469,7 +469,7 @@ mod tests {
     fn what_is_being_merged_is_said_with_its_progress() {
         let (pool, pg_count) = (PoolId(1), 32);
         let pgs = (3..pg_count).map(|index| PgId { pool, index }).collect();
-        let merge = Merge { id: 1, volume: VolumeId(1), from: LayerId(1), into: LayerId(2), pgs };
+        let merge = Merge::new(1, VolumeId(1), LayerId(1), LayerId(2), pgs);
         let info = PoolInfo { id: pool, name: name("p"), replicas: 3, min_size: 2, pg_count };
         let pools = BTreeMap::from([(pool, info)]);
         let facts =

@@ -90,7 +90,7 @@ fn view() -> ClusterView {
         pools: BTreeMap::from([(PoolId(3), pool)]),
         pgs: BTreeMap::from([(PG, config(Some(OsdId(1)))), (other, PgConfig { pg: other, ..config(None) })]),
         barriers: vec![barrier],
-        merges: vec![Merge { id: 10, volume: VolumeId(1), from: LayerId(2), into: LayerId(3), pgs: vec![PG] }],
+        merges: vec![Merge::new(10, VolumeId(1), LayerId(2), LayerId(3), vec![PG])],
         scrubs: BTreeMap::from([
             (PG, scrub),
             (other, PgScrub { last_deep: Some(scrub_report()), ..PgScrub::default() }),

@@ -102,7 +102,7 @@ impl ClusterState {
         let pgs = (0..pg_count).map(|index| PgId { pool, index }).collect();
         let id = self.merges.next;
         self.merges.next += 1;
-        self.merges.pending.insert(id, Merge { id, volume, from, into, pgs });
+        self.merges.pending.insert(id, Merge::new(id, volume, from, into, pgs));
     }
 
     /// Pairs of parent and child to be merged now, the newest first: of neighbouring layers that go, each block is moved once then.

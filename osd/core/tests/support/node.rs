@@ -275,7 +275,7 @@ impl Node {
     /// The view wants a layer merged into another.
     pub fn want_merge(&mut self, id: u64, from: u64, into: u64) {
         let (volume, pgs) = (VolumeId(1), vec![PG]);
-        self.view.merges = vec![Merge { id, volume, from: LayerId(from), into: LayerId(into), pgs }];
+        self.view.merges = vec![Merge::new(id, volume, LayerId(from), LayerId(into), pgs)];
         self.view.revision = Revision(self.view.revision.0 + 1);
         self.step(Event::View(self.view.clone()));
         self.settle();

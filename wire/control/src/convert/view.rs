@@ -224,14 +224,16 @@ impl TryFrom<proto::Barrier> for Barrier {
 impl From<Merge> for proto::Merge {
     fn from(m: Merge) -> Self {
         let pgs = m.pgs.into_iter().map(pg_to_proto).collect();
-        proto::Merge { id: m.id, volume: m.volume.0, from: m.from.0, into: m.into.0, pgs }
+        let (runs_degraded, is_stalled) = (m.runs_degraded, m.is_stalled);
+        proto::Merge { id: m.id, volume: m.volume.0, from: m.from.0, into: m.into.0, pgs, runs_degraded, is_stalled }
     }
 }
 
 impl From<proto::Merge> for Merge {
     fn from(m: proto::Merge) -> Self {
         let pgs = m.pgs.into_iter().map(pg_from_proto).collect();
-        Merge { id: m.id, volume: VolumeId(m.volume), from: LayerId(m.from), into: LayerId(m.into), pgs }
+        let merge = Merge::new(m.id, VolumeId(m.volume), LayerId(m.from), LayerId(m.into), pgs);
+        Merge { runs_degraded: m.runs_degraded, is_stalled: m.is_stalled, ..merge }
     }
 }
 
