@@ -10,9 +10,9 @@ use crate::message::{
     BlockState, Change, ClientHello, Commit, CreditGrant, CreditRequest, Decide, Decided, Decision, DigestEntry,
     DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Hello, HelloReply, HelloStatus, IoKind, IoReply,
     IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun, LayersReply, LayersRequest, LeaseGrant,
-    LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare, Prepared, Promise, PromiseReply, Push,
-    Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk, ReportedWrite, ReservedGrant, ReservedRequest, RetryId,
-    Scope, SignedHello, SignedStack, Stack, WriteMeta,
+    LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare, Prepared, Progress, Promise,
+    PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk, ReportedWrite, ReservedGrant,
+    ReservedRequest, RetryId, Scope, SignedHello, SignedStack, Stack, WriteMeta,
 };
 use ashlar_types::capability::{Secret, Signature};
 use ashlar_types::view::{Fences, PgConfig};
@@ -94,6 +94,7 @@ pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
         }
         Message::DestageRequest(m) => m.put(out),
         Message::DestageGrant(m) => m.put(out),
+        Message::Progress(m) => m.put(out),
     }
     &NO_PAYLOAD
 }
@@ -151,6 +152,7 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
         Kind::ShardReply => Message::ShardReply(ShardReply { payload, ..ShardReply::get(from)? }),
         Kind::DestageRequest => Message::DestageRequest(Field::get(from)?),
         Kind::DestageGrant => Message::DestageGrant(Field::get(from)?),
+        Kind::Progress => Message::Progress(Field::get(from)?),
     };
     match contradiction(&message) {
         Some(what) => Err(from.contradiction(what)),
@@ -417,6 +419,7 @@ layout! {
     Decided { pg: PgId, epoch: Epoch, outcome: Outcome }
     RaiseFloor { pg: PgId, epoch: Epoch, barrier: u64, fences: Fences }
     FloorRaised { pg: PgId, epoch: Epoch, barrier: u64, outcome: Outcome }
+    Progress { oldest_micros: u64, ops_per_second: u32, is_catching_up: bool, storing: Vec<PgId>, reading: Vec<PgId> }
 
     JoinStart { pg: PgId, epoch: Epoch, join: u32, after: Option<ChunkId>, meta: Option<JoinMeta> }
     JoinMeta { fences: Fences, rolled_back: Vec<(ChunkId, Version)> }

@@ -29,10 +29,12 @@ pub enum DataVersion {
     V5 = 5,
     /// `CodedPush`, `ShardRequest`, `ShardReply`, `DestageRequest`, `DestageGrant`: erasure-coded pools.
     V6 = 6,
+    /// Sent only from level 6. `Progress`: a busy disk is working.
+    V7 = 7,
 }
 
 impl DataVersion {
-    pub const NEWEST: DataVersion = DataVersion::V6;
+    pub const NEWEST: DataVersion = DataVersion::V7;
 }
 
 /// Every part of a frame is filled up to this, in bytes.
@@ -98,10 +100,11 @@ pub enum Kind {
     ShardReply = 38,
     DestageRequest = 39,
     DestageGrant = 40,
+    Progress = 41,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 40] = [
+    pub const ALL: [Kind; 41] = [
         Kind::Hello,
         Kind::HelloReply,
         Kind::IoRequest,
@@ -142,6 +145,7 @@ impl Kind {
         Kind::ShardReply,
         Kind::DestageRequest,
         Kind::DestageGrant,
+        Kind::Progress,
     ];
 
     #[inline]
@@ -194,6 +198,7 @@ impl Kind {
             Message::ShardReply(_) => Kind::ShardReply,
             Message::DestageRequest(_) => Kind::DestageRequest,
             Message::DestageGrant(_) => Kind::DestageGrant,
+            Message::Progress(_) => Kind::Progress,
         }
     }
 
@@ -207,6 +212,7 @@ impl Kind {
             Kind::CodedPush | Kind::ShardRequest | Kind::ShardReply | Kind::DestageRequest | Kind::DestageGrant => {
                 DataVersion::V6
             }
+            Kind::Progress => DataVersion::V7,
             _ => DataVersion::V1,
         }
     }

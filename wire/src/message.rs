@@ -8,6 +8,7 @@ mod grant;
 mod hello;
 mod io;
 mod join;
+mod progress;
 mod repair;
 mod write;
 
@@ -17,6 +18,7 @@ pub use grant::*;
 pub use hello::*;
 pub use io::*;
 pub use join::*;
+pub use progress::*;
 pub use repair::*;
 pub use write::*;
 
@@ -73,6 +75,8 @@ pub enum Message {
     /// Credit for a destage. That frees more than it takes, so it may come out of the part of the reserve that recovery has.
     DestageRequest(ReservedRequest),
     DestageGrant(ReservedGrant),
+
+    Progress(Progress),
 }
 
 impl Message {
@@ -118,6 +122,7 @@ impl Message {
             | Message::FetchReply(_)
             | Message::ShardReply(_)
             | Message::DestageGrant(_)
+            | Message::Progress(_)
             | Message::DigestReply(_) => false,
         }
     }
