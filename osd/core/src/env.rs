@@ -10,6 +10,7 @@ use crate::peers::Peers;
 use crate::perf::Perf;
 use crate::pg::{Pending, UnsentCommits};
 use crate::policy::{Bug, Policy};
+use crate::progress::Tracker;
 use crate::renewals::Renewals;
 use crate::store::Store;
 use crate::store::api::{ReadKind, StoreOp, Token};
@@ -40,7 +41,8 @@ const OVERLAY_BLOCKS_MIN: u64 = 16;
 
 /// PGs that one OSD scrubs as their primary at a time.
 const SCRUBS_MAX: usize = 1;
-/// Chunks that one OSD reads for scrubs at a time, its own and those of others; each takes up to 4 MiB while it is read.
+/// Chunks that one OSD reads for deep scrubs at a time, its own and those of others; each takes up to 4 MiB while it is read. As many
+/// more have only their index read: writes may be held for such a digest, so it must not wait for the others.
 const DIGESTS_MAX: usize = 4;
 const DIGESTS_WAITING_MAX: usize = 1024;
 
@@ -85,6 +87,7 @@ pub(crate) struct Env<P: Policy> {
     merge_waiters: BTreeSet<PgId>,
     pub pace: Pace,
     pub peers: Peers,
+    pub progress: Tracker,
     scrubs: usize,
     scrub_waiters: BTreeSet<PgId>,
     pub codecs: BTreeMap<Code, Arc<Codec>>,
@@ -105,11 +108,18 @@ pub(crate) struct DigestRead {
     pub next: Option<ChunkId>,
 }
 
+impl DigestRead {
+    /// Whether both answer the same request. The next chunk may have changed between a request and its repetition.
+    pub(crate) fn is_same(&self, other: &DigestRead) -> bool {
+        DigestRead { next: other.next, ..self.clone() } == *other
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Digests {
     /// Numbers the questions of all scrubs of this process.
     pub last_question: u64,
-    reading: usize,
+    reading: Vec<DigestRead>,
     waiting: VecDeque<DigestRead>,
 }
 
@@ -163,6 +173,7 @@ impl<P: Policy> Env<P> {
             merge_waiters: BTreeSet::new(),
             pace: Pace::default(),
             peers: Peers::default(),
+            progress: Tracker::default(),
             scrubs: 0,
             scrub_waiters: BTreeSet::new(),
             codecs: BTreeMap::new(),
@@ -222,6 +233,19 @@ impl<P: Policy> Env<P> {
         Token(self.last_token)
     }
 
+    pub(crate) fn last_token(&self) -> Token {
+        Token(self.last_token)
+    }
+
+    /// The operations in the store whose tokens are not newer than `last`.
+    pub(crate) fn pending_up_to(&self, last: Token) -> impl Iterator<Item = &(PgId, Pending)> {
+        self.tokens.iter().take_while(move |(token, _)| **token <= last).map(|(_, pending)| pending)
+    }
+
+    pub(crate) fn is_pending(&self, test: impl Fn(&Pending) -> bool) -> bool {
+        self.tokens.any(|(_, pending)| test(pending))
+    }
+
     #[inline]
     fn token(&mut self, pg: PgId, pending: Pending) -> Token {
         let token = self.new_token();
@@ -254,8 +278,9 @@ impl<P: Policy> Env<P> {
         kind: ReadKind,
         pending: Pending,
     ) -> Token {
+        let class = pending.io_class(self.config.store.is_rotational);
         let token = self.token(pg, pending);
-        self.store.read(token, pg, chunk, range, kind);
+        self.store.read_as(class, token, pg, chunk, range, kind);
         token
     }
 
@@ -269,16 +294,18 @@ impl<P: Policy> Env<P> {
         kind: ReadKind,
         pending: Pending,
     ) {
+        let class = pending.io_class(self.config.store.is_rotational);
         let older = self.tokens.insert(token, (pg, pending));
         assert!(older.is_none(), "a read goes on when its last part has ended");
-        self.store.read(token, pg, chunk, range, kind);
+        self.store.read_as(class, token, pg, chunk, range, kind);
     }
 
     /// The data of several runs of a chunk. `token` is a new one, or that of a read that has ended.
     pub(crate) fn read_runs(&mut self, token: Token, pg: PgId, chunk: ChunkId, runs: &[BlockRange], pending: Pending) {
+        let class = pending.io_class(self.config.store.is_rotational);
         let older = self.tokens.insert(token, (pg, pending));
         assert!(older.is_none(), "a token is of one read at a time");
-        self.store.read_runs(token, pg, chunk, runs);
+        self.store.read_runs(class, token, pg, chunk, runs);
     }
 
     #[inline]
@@ -457,25 +484,30 @@ impl<P: Policy> Env<P> {
         }
     }
 
-    /// Reads the digest of a chunk, or keeps it until others are read. One that finds no room is asked for again.
+    /// Reads the digest of a chunk, or keeps it until others are read. A repeated request joins the first. One that finds no room
+    /// is asked for again.
     pub(crate) fn read_digest(&mut self, digest: DigestRead) {
-        if self.digests.reading < DIGESTS_MAX {
+        if self.digests.reading.iter().chain(&self.digests.waiting).any(|other| other.is_same(&digest)) {
+            return;
+        }
+        if self.digests.reading.iter().filter(|other| other.deep == digest.deep).count() < DIGESTS_MAX {
             self.start_digest(digest);
-        } else if self.digests.waiting.len() < DIGESTS_WAITING_MAX && !self.digests.waiting.contains(&digest) {
+        } else if self.digests.waiting.len() < DIGESTS_WAITING_MAX {
             self.digests.waiting.push_back(digest);
         }
     }
 
     fn start_digest(&mut self, digest: DigestRead) {
-        self.digests.reading += 1;
+        self.digests.reading.push(digest.clone());
         let DigestRead { pg, chunk, deep, .. } = digest;
         let kind = if deep { ReadKind::Verify } else { ReadKind::States };
         self.read(pg, chunk, BlockRange::WHOLE, kind, Pending::Digest(digest));
     }
 
-    pub(crate) fn digest_is_read(&mut self) {
-        self.digests.reading -= 1;
-        if let Some(next) = self.digests.waiting.pop_front() {
+    pub(crate) fn digest_is_read(&mut self, done: &DigestRead) {
+        let Digests { reading, waiting, .. } = &mut self.digests;
+        reading.retain(|other| other != done);
+        if let Some(next) = waiting.iter().position(|next| next.deep == done.deep).and_then(|nth| waiting.remove(nth)) {
             self.start_digest(next);
         }
     }

@@ -19,6 +19,7 @@ mod peers;
 mod perf;
 mod pg;
 mod policy;
+mod progress;
 mod renewals;
 mod shares;
 mod splitting;

@@ -25,8 +25,7 @@ use std::sync::Arc;
 const LINK_RETRY: Duration = Duration::from_millis(30);
 /// How long a link may take to be ready before it is opened anew.
 const LINK_PATIENCE: Duration = Duration::from_millis(1000);
-/// How long a ready link may be silent after something was asked. Members grant leases whatever their disks do; only a joiner with a slow
-/// disk may have nothing to say, and its join is begun anew after that time too.
+/// How long a ready link may be silent after something was asked. Members answer pings whatever their disks do (`peers.rs`).
 const LINK_SILENCE: Duration = Duration::from_millis(5000);
 /// Sessions without a connection that are remembered, the last ones to end. What an older connection of a forgotten session still brings
 /// is met by the retry ids and by `lowest_unanswered`, which are durable.
@@ -175,6 +174,11 @@ impl Net {
     #[inline]
     pub(crate) fn peer(&self, conn: ConnId) -> Option<&Peer> {
         self.conns.get(&conn)
+    }
+
+    /// The connection that another OSD has opened to this one.
+    pub(crate) fn conn_of(&self, osd: OsdId) -> Option<ConnId> {
+        self.osds.get(&osd).map(|(_, _, conn)| *conn)
     }
 
     /// Handles the first message of a connection. One that says hello again would be two peers, of which only the last is forgotten when it

@@ -16,7 +16,7 @@ use crate::keys::KeyFetch;
 use crate::leaving::Leaving;
 use crate::net::Peer;
 use crate::perf::Perf;
-use crate::pg::{Form, Pg};
+use crate::pg::{Form, Pending, Pg};
 use crate::policy::{Honest, Policy};
 use crate::shares::Shares;
 use crate::splitting::Splitting;
@@ -159,6 +159,7 @@ impl<P: Policy> Osd<P> {
         if self.env.look_at_peers() {
             self.pgs.values_mut().for_each(|pg| pg.leave_unfit_members(&mut self.env));
         }
+        self.env.watch_progress();
         self.env.resume_pushes();
         if self.env.next_timer().is_some_and(|at| at <= self.env.now) {
             for pg in self.env.due() {
@@ -277,10 +278,11 @@ impl<P: Policy> Osd<P> {
                 }
             }
             StoreEvent::Read(token, outcome) => {
-                if let Some((pg, pending)) = self.env.take_pending(token)
-                    && let Some(pg) = self.pgs.get_mut(&pg)
-                {
+                let Some((pg, pending)) = self.env.take_pending(token) else { return };
+                if let Some(pg) = self.pgs.get_mut(&pg) {
                     pg.on_read(token, pending, outcome, &mut self.env);
+                } else if let Pending::Digest(digest) = pending {
+                    self.env.digest_is_read(&digest);
                 }
             }
             StoreEvent::MergeRefused(token, why) => {

@@ -101,6 +101,9 @@ impl<P: Policy> Osd<P> {
             return self.env.dropped.count(DropReason::UnknownSender);
         }
         self.env.net.on_heard(from);
+        if let Message::Progress(report) = &message {
+            return self.env.on_progress(from, report);
+        }
         if let Message::LeaseGrant(grant) = &message {
             for (pg, epoch) in &grant.pgs {
                 if let Some(pg) = self.pgs.get_mut(pg) {

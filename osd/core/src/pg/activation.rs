@@ -21,6 +21,7 @@ use super::torn::Torn;
 use super::{Pending, Pg, Role, outdated, promised};
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
+use crate::progress::Work;
 use crate::store::api::StoreOp;
 use ashlar_types::control::PgChange;
 use ashlar_types::view::Fences;
@@ -158,9 +159,9 @@ impl Pg {
         for member in &missing {
             env.want_link(self.id, *member);
         }
-        if since + PATIENCE <= env.now
-            && let Some(change) = self.without(&missing, env)
-        {
+        let deadline = |m: &OsdId| env.progress.deadline(self.id, Work::StoringForClients, *m, since, PATIENCE);
+        let late: Vec<OsdId> = missing.into_iter().filter(|member| deadline(member) <= env.now).collect();
+        if let Some(change) = self.without(&late, env) {
             env.ask(self.id, epoch, change);
             return;
         }

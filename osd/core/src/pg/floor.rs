@@ -11,7 +11,7 @@
 //! stack only when its barrier is passed here, and from the moment that the barrier is known nothing by an older one: so all clients of a
 //! volume see the same stack, whoever has heard of it first.
 
-use super::primary::{MEMBER_PATIENCE, Queued, judge_floor, refusal};
+use super::primary::{Queued, judge_floor, refusal};
 use super::{Pending, Pg};
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
@@ -88,10 +88,10 @@ impl FloorOp {
         write.volume == self.barrier.volume && is_outdated()
     }
 
-    /// Members that have left the floor unanswered for too long.
-    pub(super) fn late(&self, now: Tick) -> Vec<OsdId> {
+    /// Members that have not stored the floor yet, each with the time of the request.
+    pub(super) fn awaited(&self) -> Vec<(OsdId, Tick)> {
         match &self.stage {
-            Stage::Raising { missing, since } if *since + MEMBER_PATIENCE <= now => missing.iter().copied().collect(),
+            Stage::Raising { missing, since } => missing.iter().map(|member| (*member, *since)).collect(),
             _ => vec![],
         }
     }

@@ -8,6 +8,7 @@
 //! J4: a merge that is undecided here reaches the member undecided too, behind the chunk below. One that had committed it already would
 //!     be pushed the chunk below, and keep it for good.
 
+mod prefetch;
 mod push;
 
 use super::Pg;
@@ -15,19 +16,21 @@ use super::primary::{ChunkOps, InFlight};
 use super::unreadable::Unreadable;
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
+use crate::progress::Work;
 use ashlar_types::control::{ControlRequest, PgChange};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::scrub::ScrubTarget;
 use ashlar_types::{BootId, ChunkId, Duration, Epoch, FlatMap, OsdId, PgId, Tick, Version};
 use ashlar_wire::{JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed};
 use bytes::Bytes;
+use prefetch::Prefetch;
 use push::Reading;
 use std::collections::BTreeMap;
 
 /// Chunks on the way to one member at a time.
 const WINDOW: usize = 2;
 const BACK_OFF: Duration = Duration::from_millis(200);
-/// A member that answers nothing for so long begins again: it may not have known this PG yet.
+/// A join that makes no progress for so long begins again: the member may not have known this PG yet.
 const PATIENCE: Duration = Duration::from_millis(5000);
 const BACK_OFF_SPACE: Duration = Duration::from_millis(1000);
 
@@ -36,7 +39,7 @@ pub(super) struct Join {
     number: u32,
     boot: BootId,
     stage: Stage,
-    /// When the member last answered.
+    /// When the member last answered, or the wait for it began.
     heard: Tick,
     /// Chunks that differ, with the version that the member has.
     todo: BTreeMap<ChunkId, Version>,
@@ -44,6 +47,7 @@ pub(super) struct Join {
     unreadable: Unreadable,
     /// The credit that undecided writes need before their chunk can be pushed, if the member has not given it.
     lacks: u64,
+    prefetching: BTreeMap<ChunkId, Prefetch>,
     reading: BTreeMap<ChunkId, Reading>,
     /// Sent and not answered.
     sent: BTreeMap<ChunkId, Sent>,
@@ -65,8 +69,8 @@ struct Sent {
 
 impl Join {
     fn new(number: u32, boot: BootId, stage: Stage, heard: Tick) -> Join {
-        let (todo, unreadable, lacks, reading, sent) = Default::default();
-        Join { number, boot, stage, heard, todo, unreadable, lacks, reading, sent }
+        let (todo, unreadable, lacks, prefetching, reading, sent) = Default::default();
+        Join { number, boot, stage, heard, todo, unreadable, lacks, prefetching, reading, sent }
     }
 
     /// Whether writes to this chunk go to the member: it has what came before, or that is on the way in the same stream.
@@ -96,12 +100,35 @@ impl Join {
         self.is_beginning() || !self.todo.keys().chain(self.reading.keys()).all(is_held_up)
     }
 
+    fn on_sent(&mut self, chunk: ChunkId, sent: Sent, now: Tick) {
+        if self.sent.is_empty() {
+            self.heard = now;
+        }
+        self.sent.insert(chunk, sent);
+    }
+
     pub(super) fn is_reading(&self, chunk: ChunkId) -> bool {
         self.reading.contains_key(&chunk)
     }
 
     pub(super) fn slots(&self) -> usize {
-        self.reading.len() + self.sent.len()
+        self.prefetching.len() + self.reading.len() + self.sent.len()
+    }
+
+    /// J4: whether the chunk's undecided writes can follow its push.
+    fn is_ready(&self, chunk: ChunkId, chunks: &FlatMap<ChunkId, ChunkOps>) -> bool {
+        let can_follow = |w: &InFlight| w.is_loaded && w.write.merged_chunk().is_none_or(|below| self.covers(below));
+        chunks.get(&chunk).is_none_or(|ops| ops.chain.iter().all(can_follow))
+    }
+
+    /// Whether the join waits for the member's disk, or for the disks that read for it, and sees no progress there.
+    fn is_stalled<P: Policy>(&self, pg: PgId, member: OsdId, env: &Env<P>) -> bool {
+        let progress = match self.is_beginning() || !self.sent.is_empty() {
+            true => env.progress.last(pg, Work::Storing, member),
+            false if self.slots() > 0 => env.progress.last_read(pg),
+            false => return false,
+        };
+        self.heard.max(progress) + PATIENCE <= env.now
     }
 }
 
@@ -118,11 +145,7 @@ impl Pg {
             if let Some(join) = primary.joins.get(&member) {
                 let is_over = match join.stage {
                     Stage::BackOff { until } => until <= now,
-                    _ => {
-                        join.boot != boot
-                            || (join.slots() > 0 || matches!(join.stage, Stage::Listing { .. }))
-                                && join.heard + PATIENCE <= now
-                    }
+                    _ => join.boot != boot || join.is_stalled(pg, member, env),
                 };
                 if !is_over {
                     continue;
@@ -286,7 +309,9 @@ impl Pg {
         let members: Vec<OsdId> = self.primary().map(|p| p.joins.keys().copied().collect()).unwrap_or_default();
         for member in members {
             while let Some((chunk, from)) = self.next_push(member, env) {
-                if !self.start_push(member, chunk, from, env) {
+                if env.config.store.is_rotational && from < env.store.versions(pg, chunk).committed {
+                    self.start_prefetch(member, chunk, env);
+                } else if !self.start_push(member, chunk, from, Prefetch::default(), env) {
                     break;
                 }
             }
@@ -324,7 +349,7 @@ impl Pg {
     fn send_drop<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, from: Version, env: &mut Env<P>) {
         let (pg, epoch, to) = (self.id, self.config.epoch, Version::NONE);
         let Some(join) = self.primary().and_then(|p| p.joins.get_mut(&member)) else { return };
-        join.sent.insert(chunk, Sent { from, to });
+        join.on_sent(chunk, Sent { from, to }, env.now);
         let (join, blocks, ids) = (join.number, vec![], vec![]);
         let push = Push { pg, epoch, join, chunk, from, to, blocks, ids, payload: Bytes::new() };
         env.send(pg, member, Message::Push(push));
@@ -347,9 +372,8 @@ impl Pg {
         if join.slots() >= WINDOW {
             return None;
         }
-        // J4
-        let can_follow = |w: &InFlight| w.is_loaded && w.write.merged_chunk().is_none_or(|below| join.covers(below));
-        let is_ready = |chunk: &ChunkId| primary.chunks.get(chunk).is_none_or(|c| c.chain.iter().all(can_follow));
+        let is_ready =
+            |chunk: &ChunkId| !join.prefetching.contains_key(chunk) && join.is_ready(*chunk, &primary.chunks);
         let chunk = join.todo.keys().copied().find(|chunk| !join.unreadable.contains(*chunk) && is_ready(chunk));
         let chunk = chunk.or_else(|| join.unreadable.due(now, |c| join.todo.contains_key(&c) && is_ready(&c)))?;
         let from = *join.todo.get(&chunk)?;

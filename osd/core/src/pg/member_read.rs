@@ -31,6 +31,8 @@ use std::collections::BTreeMap;
 
 /// Reads that one PG holds at a time as a member.
 const READS_MAX: usize = 1024;
+/// On a seeking disk, a read of more blocks may outlast the client's timeout for members, and would be read again by the primary.
+const SEEKING_BLOCKS_MAX: u16 = 16;
 /// Reads wait so long for a lease.
 const LEASE_PATIENCE: Duration = Duration::from_millis(100);
 
@@ -122,7 +124,10 @@ impl Pg {
     pub(super) fn begin_member_read<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
         let (chunk, range) = (queued.request.chunk, queued.range);
         let is_full = self.member_reads.reading.len() + self.member_reads.unleased.len() >= READS_MAX;
-        if is_full || self.may_be_outdated(&queued, env) {
+        let is_long = range.count() > SEEKING_BLOCKS_MAX
+            && env.config.store.is_rotational
+            && env.progress.has_slow_reads(env.now);
+        if is_full || is_long || self.may_be_outdated(&queued, env) {
             return self.fail_read(&queued, IoStatus::Retry, env);
         }
         self.renew_leases(env);

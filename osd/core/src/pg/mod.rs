@@ -36,7 +36,9 @@ use crate::env::{DigestRead, Env};
 use crate::pace::{Need, Receipt};
 use crate::perf::Stopwatch;
 use crate::policy::{Bug, Policy};
+use crate::progress::Work;
 use crate::splitting;
+use crate::store::IoClass;
 use crate::store::api::{ReadOutcome, Token};
 use activation::Activation;
 use ashlar_types::control::PgChange;
@@ -120,6 +122,12 @@ pub(crate) enum Pending {
         chunk: ChunkId,
         version: Version,
     },
+    /// A primary reads a chunk for a joining member, before it pins the chunk.
+    Prefetch {
+        epoch: Epoch,
+        member: OsdId,
+        join: u32,
+    },
     /// A primary collects what a joining member lacks of a chunk.
     PushStates {
         epoch: Epoch,
@@ -153,6 +161,7 @@ pub(crate) enum Pending {
     /// This member's part of what it gathers itself.
     OwnShards {
         gather: Token,
+        class: IoClass,
     },
     /// The index of a chunk whose overlay a new primary counts.
     Census {
@@ -165,11 +174,47 @@ pub(crate) enum Pending {
 }
 
 impl Pending {
+    /// The priority of a read at the device.
+    #[inline]
+    pub(crate) fn io_class(&self, is_rotational: bool) -> IoClass {
+        match self {
+            // Clients' writes wait for what has changed since the prefetch.
+            Pending::PushStates { .. } | Pending::PushData { .. } if is_rotational => IoClass::Client,
+            Pending::PushStates { .. } | Pending::PushData { .. } => IoClass::Recovery,
+            Pending::Prefetch { .. } | Pending::Census { .. } => IoClass::Recovery,
+            Pending::Digest(_) => IoClass::Scrub,
+            Pending::Shards { request, .. } => coded::class_of(request),
+            Pending::OwnShards { class, .. } => *class,
+            _ => IoClass::Client,
+        }
+    }
+
+    /// What a timeout, here or at another OSD, waits for with this operation.
+    pub(crate) fn awaited_work(&self) -> Option<Work> {
+        match self {
+            Pending::MemberPrepare { .. }
+            | Pending::Answer { .. }
+            | Pending::Pushed(_)
+            | Pending::MemberPromise { .. }
+            | Pending::JoinBegun { .. } => Some(Work::Storing),
+            Pending::Prefetch { .. }
+            | Pending::PushStates { .. }
+            | Pending::PushData { .. }
+            | Pending::Fetch { .. }
+            | Pending::Digest(_)
+            | Pending::Shards { .. }
+            | Pending::OwnShards { .. }
+            | Pending::Destage { .. } => Some(Work::Reading),
+            _ => None,
+        }
+    }
+
     /// Of a read by a primary that needs the blocks wherever they are.
     fn epoch_of_data_read(&self) -> Option<Epoch> {
         match self {
             Pending::ClientRead { epoch }
             | Pending::Merge { epoch, .. }
+            | Pending::Prefetch { epoch, .. }
             | Pending::PushData { epoch, .. }
             | Pending::Destage { epoch } => Some(*epoch),
             _ => None,
@@ -440,6 +485,7 @@ impl Pg {
             | Pending::MemberRead
             | Pending::Merge { .. }
             | Pending::AdoptedData { .. }
+            | Pending::Prefetch { .. }
             | Pending::PushStates { .. }
             | Pending::PushData { .. }
             | Pending::Check
@@ -475,6 +521,9 @@ impl Pg {
             Pending::MemberRead => self.on_member_read(token, outcome, env),
             Pending::Merge { epoch, chunk, op } => self.on_merge_read(token, epoch, chunk, op, outcome, env),
             Pending::AdoptedData { epoch, chunk, version } => self.on_adopted_data(epoch, chunk, version, outcome, env),
+            Pending::Prefetch { epoch, member, join } => {
+                self.on_prefetch_read(token, epoch, member, join, outcome, env)
+            }
             Pending::PushStates { epoch, member, join } => {
                 self.on_push_states(token, epoch, member, join, outcome, env)
             }
@@ -484,7 +533,7 @@ impl Pg {
             Pending::Fetch { conn, request } => self.answer_fetch(conn, request, outcome, env),
             Pending::Digest(digest) => self.on_digest_read(&digest, outcome, env),
             Pending::Shards { conn, request } => self.on_shards_read(conn, request, outcome, env),
-            Pending::OwnShards { gather } => self.on_own_shards_read(gather, outcome, env),
+            Pending::OwnShards { gather, .. } => self.on_own_shards_read(gather, outcome, env),
             Pending::Census { epoch } => self.on_counted(epoch, &outcome, env),
             Pending::Destage { epoch } => self.on_destage_read(token, epoch, outcome, env),
             _ => unreachable!("only reads end here"),

@@ -12,7 +12,6 @@ mod patience;
 
 pub(super) use admission::judge_floor;
 pub(crate) use commits::UnsentCommits;
-pub(super) use patience::MEMBER_PATIENCE;
 
 use super::coded::{Destage, Shards, Spread};
 use super::credit::CreditLine;
@@ -56,8 +55,8 @@ pub(super) struct Primary {
     pub idle_zeroes: Vec<Proposal>,
     /// The same for writes that found something else than they expected.
     pub unleased_differing: Vec<Queued>,
-    /// And for what `reads` of an erasure-coded PG have gathered.
-    pub unleased_gathered: Vec<(Token, ReadOutcome)>,
+    /// And for `reads` that have their data.
+    pub unleased_data: Vec<(Token, ReadOutcome)>,
     /// Until when each member's lease runs, by this OSD's clock.
     pub leases: BTreeMap<OsdId, Tick>,
     pub lease_asked: BTreeMap<OsdId, Tick>,
@@ -252,7 +251,7 @@ impl Primary {
             unleased_since: Tick(0),
             idle_zeroes: Vec::new(),
             unleased_differing: Vec::new(),
-            unleased_gathered: Vec::new(),
+            unleased_data: Vec::new(),
             leases: BTreeMap::new(),
             lease_asked: BTreeMap::new(),
             joins: BTreeMap::new(),
@@ -283,7 +282,7 @@ impl Primary {
         !self.unleased.is_empty()
             || !self.idle_zeroes.is_empty()
             || !self.unleased_differing.is_empty()
-            || !self.unleased_gathered.is_empty()
+            || !self.unleased_data.is_empty()
     }
 
     /// P2: nobody is left without an answer; the clients ask the next primary.

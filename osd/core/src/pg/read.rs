@@ -139,8 +139,8 @@ impl Pg {
         for queued in differing {
             self.begin_write(queued, env);
         }
-        let gathered = self.primary().map(|p| std::mem::take(&mut p.unleased_gathered)).unwrap_or_default();
-        for (token, outcome) in gathered {
+        let read = self.primary().map(|p| std::mem::take(&mut p.unleased_data)).unwrap_or_default();
+        for (token, outcome) in read {
             self.on_client_read(token, self.config.epoch, outcome, env);
         }
     }
@@ -172,25 +172,20 @@ impl Pg {
         outcome: ReadOutcome,
         env: &mut Env<P>,
     ) {
-        // Gathering may take longer than a lease lasts, each time. A lease that comes later shows as well that nobody else led when it was read.
-        let keeps_data = self.scheme.is_some() && outcome.bad.is_empty() && !self.has_leases::<P>(env.me(), env.now);
+        // R5. A read may take longer than a lease lasts, each time. A later lease shows as well that no other primary served meanwhile.
+        let keeps_data = outcome.bad.is_empty() && !self.has_leases::<P>(env.me(), env.now);
         let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return };
         if keeps_data {
             if !primary.awaits_leases() {
                 primary.unleased_since = env.now;
             }
-            primary.unleased_gathered.push((token, outcome));
+            primary.unleased_data.push((token, outcome));
             self.ask_leases(env);
             return self.keep_timer(env);
         }
         let Some(read) = primary.reads.remove(&token) else { return };
         if !outcome.bad.is_empty() {
             self.repair_for(Waiting::Read(read.queued), &outcome, env);
-            return;
-        }
-        if !self.has_leases::<P>(env.me(), env.now) {
-            // R5: the data is in hand, but it may be old by now.
-            self.begin_read(read.queued, env);
             return;
         }
         let ReadOp { mut queued, depths } = *read;

@@ -8,6 +8,7 @@ use crate::ConnId;
 use crate::env::Env;
 use crate::format::placeholder::CRC_UNKNOWN;
 use crate::policy::Policy;
+use crate::progress::Work;
 use crate::store::api::{ReadKind, ReadOutcome, StoreOp};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Crc, Duration, OsdId, Tick, Version};
@@ -140,7 +141,8 @@ impl Pg {
         let (pg, epoch, now) = (self.id, self.config.epoch, env.now);
         let (mut lost, mut to_rebuild, myself) = (Vec::new(), Vec::new(), [env.me()]);
         for ((chunk, block), repair) in &mut self.repairs.blocks {
-            if repair.is_writing || repair.asked.is_some_and(|(_, at)| now < at + FETCH_PATIENCE) {
+            let deadline = |(member, at)| env.progress.deadline(pg, Work::Reading, member, at, FETCH_PATIENCE);
+            if repair.is_writing || repair.asked.is_some_and(|asked| now < deadline(asked)) {
                 continue;
             }
             let has_hope = |m: &OsdId| repair.in_vain.get(m).is_none_or(|times| *times < ROUNDS);
@@ -234,12 +236,14 @@ impl Pg {
         let Some(repair) = self.repairs.blocks.get_mut(&(chunk, block)) else {
             return env.dropped.count(DropReason::NotAwaited);
         };
-        if repair.stamp != stamp || repair.is_writing || repair.asked.is_none_or(|(member, _)| member != from) {
-            return env.dropped.count(DropReason::NotAwaited);
-        }
         let crc = Crc::of(&payload);
         let is_same = crc == repair.crc || (chunk.is_shards() && repair.crc == CRC_UNKNOWN);
         let is_good = outcome == Outcome::Ok && payload.len() == BLOCK_BYTES as usize && is_same;
+        // A good copy is welcome also from a member that has timed out: on busy disks, all of them may.
+        let is_awaited = repair.asked.is_some_and(|(member, _)| member == from || is_good);
+        if repair.stamp != stamp || repair.is_writing || !is_awaited {
+            return env.dropped.count(DropReason::NotAwaited);
+        }
         if !is_good || env.credit.available(env.store.space().recovery) == 0 {
             repair.asked = None;
             repair.is_found |= is_good;

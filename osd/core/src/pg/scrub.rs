@@ -13,6 +13,7 @@ use super::{Pg, Role, outdated, promised};
 use crate::ConnId;
 use crate::env::{DigestRead, Env};
 use crate::policy::Policy;
+use crate::progress::stretched;
 use crate::store::api::ReadOutcome;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::dropped::DropReason;
@@ -26,7 +27,7 @@ const BATCH: usize = 8;
 const BATCH_DEEP: usize = 2;
 /// Chunks that wait for another look; beyond that no new ones are taken up.
 const KEPT_MAX: usize = 16;
-/// A member that does not answer in this time is asked again.
+/// Members that have not answered are asked again after this time without progress.
 const PATIENCE: Duration = Duration::from_millis(2000);
 /// How soon a chunk is looked at again that was seen at different versions.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
@@ -168,7 +169,7 @@ impl Round {
             let of = self.asked.iter().filter(|chunk| {
                 self.checks
                     .get(chunk)
-                    .is_some_and(|c| !c.answers.contains_key(&member) && (self.report.deep && !c.is_held) == deep)
+                    .is_some_and(|c| !c.answers.contains_key(&member) && (self.report.deep && c.needs_medium()) == deep)
             });
             (deep, of.copied().collect())
         };
@@ -182,10 +183,16 @@ impl Round {
 }
 
 impl Check {
+    /// Whether a deep scrub reads the data with the next look. A chunk that was intact, but at different versions, is only compared again.
+    fn needs_medium(&self) -> bool {
+        !self.is_held && (self.looks == 0 || !self.bad.is_empty())
+    }
+
     /// All in-sync members have answered.
     fn judge(&mut self, chunk: ChunkId, me: OsdId, deep: bool, repair_looks_max: u32, now: Tick) -> Verdict {
         let answers = std::mem::take(&mut self.answers);
         let Some(mine) = answers.get(&me).copied() else { return Verdict::Again };
+        let was_read = deep && self.needs_medium();
         let mut left_bad = 0;
         for (member, entry) in &answers {
             let bad = u64::from(entry.bad);
@@ -195,8 +202,6 @@ impl Check {
                 *most = bad.max(*most);
             }
         }
-        // A held chunk was only compared: of its medium this look says nothing.
-        let was_read = deep && !self.is_held;
         let may_be_repaired = left_bad > 0 && self.repair_looks < repair_looks_max;
         if !self.is_compared {
             let differs = |e: &&DigestEntry| e.committed != mine.committed || e.next != mine.next;
@@ -263,7 +268,9 @@ impl Pg {
                     self.end_scrub(env);
                 } else if round.ask_at.is_some_and(|at| at <= now) {
                     self.ask_digests(env);
-                } else if round.ask_at.is_none() && round.asked_at + PATIENCE <= now {
+                } else if round.ask_at.is_none()
+                    && stretched(round.asked_at, env.progress.last_read(pg), PATIENCE) <= now
+                {
                     self.ask_missing_digests(env);
                 }
             }
@@ -330,7 +337,7 @@ impl Pg {
                 }
                 let request = DigestRequest { pg, epoch, round: number, chunks, deep };
                 if member == me {
-                    read_digests(None, request, env);
+                    self.read_digests(None, request, env);
                 } else {
                     env.send(pg, member, Message::DigestRequest(request));
                 }
@@ -351,11 +358,21 @@ impl Pg {
 
     /// Any member: reads the digests of some chunks.
     pub(crate) fn on_digest_request<P: Policy>(&mut self, conn: ConnId, request: DigestRequest, env: &mut Env<P>) {
-        read_digests(Some(conn), request, env);
+        self.read_digests(Some(conn), request, env);
+    }
+
+    fn read_digests<P: Policy>(&self, conn: Option<ConnId>, request: DigestRequest, env: &mut Env<P>) {
+        let DigestRequest { pg, epoch, round, chunks, deep } = request;
+        for chunk in chunks.into_iter().take(BATCH) {
+            let read = DigestRead { pg, conn, epoch, round, chunk, deep, next: next_committed(pg, chunk, env) };
+            if !self.is_auditing(&read) {
+                env.read_digest(read);
+            }
+        }
     }
 
     pub(super) fn on_digest_read<P: Policy>(&mut self, read: &DigestRead, outcome: ReadOutcome, env: &mut Env<P>) {
-        env.digest_is_read();
+        env.digest_is_read(read);
         let entry = DigestEntry { next: read.next, ..digest(&outcome) };
         if !outcome.bad.is_empty() {
             self.repair_for(super::repair::Waiting::Nobody, &outcome, env);
@@ -488,14 +505,6 @@ fn rest_after<P: Policy>(took: Duration, env: &Env<P>) -> Duration {
     let do_clients_work = env.client_at > Tick(0) && env.now < env.client_at + CLIENTS_LATELY;
     let rest = if do_clients_work { Duration::from_micros(took.as_micros() * REST_FACTOR) } else { REST_MIN };
     rest.clamp(REST_MIN, REST_MAX)
-}
-
-fn read_digests<P: Policy>(conn: Option<ConnId>, request: DigestRequest, env: &mut Env<P>) {
-    let DigestRequest { pg, epoch, round, chunks, deep } = request;
-    for chunk in chunks.into_iter().take(BATCH) {
-        let next = next_committed(pg, chunk, env);
-        env.read_digest(DigestRead { pg, conn, epoch, round, chunk, deep, next });
-    }
 }
 
 /// Not those of which something is only prepared: who has them is being decided.

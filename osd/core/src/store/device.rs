@@ -1,10 +1,17 @@
-//! Disk operations under way: their numbers, what each is for, and what has gone to the disk.
+//! Disk operations that are queued or in flight: their numbers, what each is for, and what has gone to the disk.
 
+mod queue;
+
+pub use queue::IoClass;
+
+use super::Store;
 use super::api::{StoreError, Token};
 use super::stats::StoreStats;
 use crate::format::{BlockAddr, Run, directory_page::PageRef, index_page::PagePlace};
+use crate::policy::Policy;
 use crate::{Action, DiskError, DiskOp, IoId};
 use ashlar_types::{FlatMap, PgId};
+use queue::Queue;
 
 /// What an operation was for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +51,32 @@ pub(super) enum Purpose {
     WipeFlush,
 }
 
+impl Purpose {
+    /// The class of an operation whose caller names none.
+    #[inline]
+    fn class(self) -> IoClass {
+        match self {
+            Purpose::Batch(_) | Purpose::Flush | Purpose::WipeFlush => IoClass::Log,
+            Purpose::Mount(_) | Purpose::Page { .. } | Purpose::Data { .. } => IoClass::Client,
+            Purpose::RepairPage(_) | Purpose::MergePage { .. } => IoClass::Client,
+            _ => IoClass::Checkpoint,
+        }
+    }
+}
+
+/// How far the disk has got. Operations are numbered in the order in which they were started.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DiskProgress {
+    pub started: u64,
+    pub completed: u64,
+    /// The number of the oldest operation in flight, or `started`. Discards do not count: some drives take seconds for one.
+    pub oldest: u64,
+}
+
 #[derive(Debug)]
 struct UnderWay {
     purpose: Purpose,
+    class: u8,
     name: &'static str,
     at: u64,
     len: u64,
@@ -56,13 +86,48 @@ struct UnderWay {
 pub(super) struct Device {
     next: u64,
     under_way: FlatMap<IoId, UnderWay>,
+    queue: Queue<(Purpose, DiskOp)>,
     actions: Vec<Action>,
     pub stats: StoreStats,
 }
 
 impl Device {
-    /// Queues an operation; it leaves with the next [`Device::drain`].
-    pub(super) fn start(&mut self, purpose: Purpose, op: DiskOp) -> IoId {
+    pub(super) fn new(is_rotational: bool) -> Device {
+        Device { queue: Queue::new(is_rotational), ..Device::default() }
+    }
+
+    /// Queues an operation in the class of its purpose. It leaves with a later [`Device::drain`].
+    #[inline]
+    pub(super) fn start(&mut self, purpose: Purpose, op: DiskOp) {
+        self.start_as(purpose.class(), purpose, op);
+    }
+
+    #[inline]
+    pub(super) fn start_as(&mut self, class: IoClass, purpose: Purpose, op: DiskOp) {
+        if self.queue.try_bypass(class) {
+            self.issue(class as u8, purpose, op);
+        } else {
+            self.enqueue(class, purpose, op);
+        }
+    }
+
+    #[cold]
+    fn enqueue(&mut self, class: IoClass, purpose: Purpose, op: DiskOp) {
+        let (at, is_urgent) = match op {
+            DiskOp::Flush => (0, true),
+            DiskOp::Write { at, .. } | DiskOp::Read { at, .. } | DiskOp::Discard { at, .. } => {
+                (at, matches!(purpose, Purpose::Page { .. }))
+            }
+        };
+        self.queue.push(class, at, is_urgent, (purpose, op));
+    }
+
+    /// A read of `class` now waits for an index page that another read has asked for.
+    pub(super) fn promote_page(&mut self, addr: BlockAddr, class: IoClass) {
+        self.queue.promote(addr.byte_offset(), class);
+    }
+
+    fn issue(&mut self, class: u8, purpose: Purpose, op: DiskOp) {
         let io = IoId(self.next);
         self.next += 1;
         let (name, at, len) = match &op {
@@ -87,13 +152,22 @@ impl Device {
                 stats.discarded_bytes += len;
             }
         }
-        self.under_way.insert(io, UnderWay { purpose, name, at, len });
+        self.under_way.insert(io, UnderWay { purpose, class, name, at, len });
         self.actions.push(Action::Disk(io, op));
-        io
+    }
+
+    #[cold]
+    fn issue_queued(&mut self) {
+        while let Some((class, (purpose, op))) = self.queue.pop() {
+            self.issue(class, purpose, op);
+        }
     }
 
     #[inline]
     pub(super) fn drain(&mut self, actions: &mut Vec<Action>) {
+        if !self.queue.is_empty() {
+            self.issue_queued();
+        }
         if !self.actions.is_empty() {
             actions.append(&mut self.actions);
         }
@@ -102,11 +176,21 @@ impl Device {
     /// What a finished operation was for, and the error it would be; `None` for a number that is not under way.
     #[inline]
     pub(super) fn finish(&mut self, io: IoId) -> Option<(Purpose, impl FnOnce(DiskError) -> StoreError + use<>)> {
-        let UnderWay { purpose, name, at, len } = self.under_way.remove(&io)?;
+        let UnderWay { purpose, class, name, at, len } = self.under_way.remove(&io)?;
+        self.queue.on_completed(class);
         Some((purpose, move |source| StoreError::Device { op: name, at, len, source }))
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.under_way.is_empty()
+        self.under_way.is_empty() && self.queue.is_empty()
+    }
+}
+
+impl<P: Policy> Store<P> {
+    pub(crate) fn disk_progress(&self) -> DiskProgress {
+        let Device { next, under_way, .. } = &self.device;
+        let oldest = under_way.iter().find(|(_, op)| !matches!(op.purpose, Purpose::Discard(_)));
+        let completed = next - under_way.len() as u64;
+        DiskProgress { started: *next, completed, oldest: oldest.map_or(*next, |(io, _)| io.0) }
     }
 }

@@ -51,6 +51,8 @@ mod wipe;
 mod wipe_api;
 mod wiped_layers;
 
+pub(crate) use device::DiskProgress;
+pub use device::IoClass;
 pub use offline::ReadAt;
 pub use resolved::NextBelow;
 pub use stats::StoreStats;
@@ -143,6 +145,7 @@ impl<P: Policy> Store<P> {
         let wiped_layers = WipedLayers::new(P::has(Bug::ReplacedNotWiped));
         let index_memory = IndexMemory { bytes: config.index_cache_bytes };
         let retry_ids_max = if P::has(Bug::ForgottenRetryId) { Some(4) } else { None };
+        let device = Device::new(config.is_rotational);
         Store {
             config,
             phase: Phase::New,
@@ -155,7 +158,7 @@ impl<P: Policy> Store<P> {
                 ..State::default()
             },
             cache,
-            device: Device::default(),
+            device,
             events: Vec::new(),
             policy: PhantomData,
         }
@@ -251,18 +254,32 @@ impl<P: Policy> Store<P> {
 
     /// Reads committed state; answered by [`StoreEvent::Read`]. A chunk that is missing is read as never written.
     pub fn read(&mut self, token: Token, pg: PgId, chunk: ChunkId, range: BlockRange, kind: ReadKind) {
-        self.start_read(token, pg, ReadOutcome::empty(chunk, range), kind);
+        self.read_as(IoClass::Client, token, pg, chunk, range, kind);
+    }
+
+    /// Like [`Store::read`], with the priority of `class` at the device.
+    pub fn read_as(
+        &mut self,
+        class: IoClass,
+        token: Token,
+        pg: PgId,
+        chunk: ChunkId,
+        range: BlockRange,
+        kind: ReadKind,
+    ) {
+        self.start_read(class, token, pg, ReadOutcome::empty(chunk, range), kind);
     }
 
     /// The data of several runs of a chunk, as one read from the first to the last.
     ///
     /// # Panics
     /// If there are none, or they overlap or don't rise.
-    pub fn read_runs(&mut self, token: Token, pg: PgId, chunk: ChunkId, runs: &[BlockRange]) {
+    pub fn read_runs(&mut self, class: IoClass, token: Token, pg: PgId, chunk: ChunkId, runs: &[BlockRange]) {
         assert!(runs.is_sorted_by(|a, b| a.end() <= b.first().0), "the runs of a read rise");
         let (first, last) = runs.first().zip(runs.last()).expect("something is read");
         let range = BlockRange::new(first.first(), last.end() - first.first().0).expect("runs of one chunk");
         self.start_read(
+            class,
             token,
             pg,
             ReadOutcome { runs: runs.into(), ..ReadOutcome::empty(chunk, range) },
@@ -270,7 +287,7 @@ impl<P: Policy> Store<P> {
         );
     }
 
-    fn start_read(&mut self, token: Token, pg: PgId, outcome: ReadOutcome, kind: ReadKind) {
+    fn start_read(&mut self, class: IoClass, token: Token, pg: PgId, outcome: ReadOutcome, kind: ReadKind) {
         let identity = self.identity();
         if let Phase::Running(running) = &mut self.phase {
             let mut cx = ReadContext {
@@ -281,7 +298,7 @@ impl<P: Policy> Store<P> {
                 events: &mut self.events,
                 log: &running.log,
             };
-            running.reads.start(&mut cx, token, pg, outcome, kind);
+            running.reads.start(&mut cx, class, token, pg, outcome, kind);
         }
     }
 

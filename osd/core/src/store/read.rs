@@ -3,7 +3,7 @@
 
 use super::api::{ReadKind, ReadOutcome, StoreEvent, Token};
 use super::cache::{CachedPage, PageCache};
-use super::device::{Device, Purpose};
+use super::device::{Device, IoClass, Purpose};
 use super::log::Log;
 use super::state::{State, quarters};
 use crate::format::index_page::{IndexPage, PagePlace, Slot, slot_of};
@@ -16,9 +16,12 @@ use bytes::Bytes;
 
 /// Neighbouring blocks are read together up to this many.
 const BLOCKS_PER_READ_MAX: u16 = 256;
+/// A client's read goes on as a large one after this many device reads.
+const SMALL_READ_RUNS: u32 = 8;
 
 #[derive(Debug)]
 struct ReadOp {
+    class: IoClass,
     token: Token,
     pg: PgId,
     kind: ReadKind,
@@ -58,7 +61,8 @@ impl ReadOp {
     fn start_run(&mut self, device: &mut Device, number: u64, run: DataRun) {
         self.outstanding += 1;
         let read = DiskOp::Read { at: run.at.byte_offset(), len: u32::from(run.count) * BLOCK_BYTES };
-        device.start(Purpose::Data { read: number, run }, read);
+        let class = if self.outstanding > SMALL_READ_RUNS { self.class.max(IoClass::LargeRead) } else { self.class };
+        device.start_as(class, Purpose::Data { read: number, run }, read);
     }
 }
 
@@ -123,6 +127,7 @@ impl Reads {
     pub(super) fn start(
         &mut self,
         cx: &mut ReadContext<'_>,
+        class: IoClass,
         token: Token,
         pg: PgId,
         outcome: ReadOutcome,
@@ -130,7 +135,11 @@ impl Reads {
     ) {
         let number = self.next;
         self.next += 1;
-        self.advance(cx, number, Box::new(ReadOp { token, pg, kind, outcome, pages: Vec::new(), outstanding: 0 }));
+        self.advance(
+            cx,
+            number,
+            Box::new(ReadOp { class, token, pg, kind, outcome, pages: Vec::new(), outstanding: 0 }),
+        );
     }
 
     /// Takes the states and places of all blocks at this moment and starts reading, or else asks for the missing index pages.
@@ -174,7 +183,9 @@ impl Reads {
             if waiting.len() == 1 {
                 let place = PagePlace { chunk, quarter, checkpoint: page.checkpoint() };
                 let read = DiskOp::Read { at: page.addr().byte_offset(), len: PAGE_BYTES as u32 };
-                cx.device.start(Purpose::Page { pg, addr: page.addr(), place }, read);
+                cx.device.start_as(op.class, Purpose::Page { pg, addr: page.addr(), place }, read);
+            } else {
+                cx.device.promote_page(page.addr(), op.class);
             }
         }
         assert!(op.outstanding > 0, "a page was missing");

@@ -204,7 +204,7 @@ impl<P: Policy> Rig<P> {
 
     pub fn read_runs(&mut self, pg: PgId, chunk: ChunkId, runs: &[BlockRange]) -> ReadOutcome {
         let token = self.token();
-        self.store.read_runs(token, pg, chunk, runs);
+        self.store.read_runs(ashlar_osd_core::store::IoClass::Client, token, pg, chunk, runs);
         self.outcome_of(token, chunk)
     }
 

@@ -18,6 +18,7 @@ use crate::pg::merge::NO_OP;
 use crate::pg::primary::{ChunkOps, Queued};
 use crate::pg::{Pending, Pg};
 use crate::policy::{Bug, Policy};
+use crate::progress::stretched;
 use crate::store::Store;
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::control::PgChange;
@@ -33,7 +34,7 @@ const BUSY_AGAIN: Duration = Duration::from_millis(50);
 const CREDIT_PATIENCE: Duration = Duration::from_millis(500);
 /// Under pressure one of so many rounds is for a chunk that is due: one that failed, was inherited, or is to be merged is never the fullest.
 const DUE_EVERY: u64 = 4;
-/// A round that takes longer waits for a member that is away. It gives its turn back, or a few such PGs would stop all others of the OSD.
+/// A round without progress for this long waits for a member that is away. It gives its turn back, or a few such PGs would stop all others of the OSD.
 const TURN_MAX: Duration = Duration::from_millis(3000);
 /// At the bound writes wait and go on many times in a second, which heartbeats would sample at random.
 const LATELY: Duration = Duration::from_millis(2000);
@@ -155,7 +156,9 @@ impl Pg {
             return;
         }
         if let Some(round) = self.destage().and_then(|destage| destage.round.as_mut()) {
-            if round.since + TURN_MAX <= now && std::mem::take(&mut round.has_turn) {
+            if stretched(round.since, env.progress.last_read(pg), TURN_MAX) <= now
+                && std::mem::take(&mut round.has_turn)
+            {
                 env.destage_turns.release().into_iter().for_each(|next| env.wake(next, now));
             }
             return match round.stage {

@@ -15,6 +15,8 @@ use crate::pg::read::join_blocks;
 use crate::pg::repair::Waiting;
 use crate::pg::{Pending, Pg, promised};
 use crate::policy::Policy;
+use crate::progress::{Work, stretched};
+use crate::store::IoClass;
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::erasure::Row;
@@ -24,10 +26,28 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// After this time all members are asked,
+/// All members are asked after this time without progress.
 const PATIENCE: Duration = Duration::from_millis(200);
-/// and after this those again who have not answered: they may not have known the PG yet. Each time later, since they may only be busy.
+/// On seeking disks, a gather of more rows than this, or one of low priority, waits long enough for a first progress report.
+const FEW_ROWS: usize = 8;
+const PATIENCE_SEEKING: Duration = Duration::from_millis(1000);
+/// Members that have not answered are asked again, since they may not have known the PG yet. The time doubles with each repetition.
 const ASK_AGAIN: Duration = Duration::from_millis(2000);
+
+/// Hints in the top bits of `ShardRequest::question`. A member of an older version ignores them, and hands them back.
+const FOR_RECOVERY: u64 = 1 << 63;
+const FOR_SCRUB: u64 = 1 << 62;
+const REPEATED: u64 = 1 << 61;
+
+/// The priority with which a member reads for a request.
+#[inline]
+pub(in crate::pg) fn class_of(request: &ShardRequest) -> IoClass {
+    match request.question & (FOR_RECOVERY | FOR_SCRUB) {
+        FOR_RECOVERY => IoClass::Recovery,
+        FOR_SCRUB => IoClass::Scrub,
+        _ => IoClass::Client,
+    }
+}
 
 /// Who is asked for a run of a chunk or of its shards.
 type Ask = (OsdId, ChunkId, BlockRange);
@@ -57,6 +77,7 @@ pub(super) enum Goal {
 #[derive(Debug)]
 pub(super) struct Gather {
     pub goal: Goal,
+    class: IoClass,
     pub scheme: Arc<Scheme>,
     pub chunk: ChunkId,
     pub stripes: BTreeMap<Row, Stripe>,
@@ -125,10 +146,10 @@ impl Stripe {
 }
 
 impl Gather {
-    pub(super) fn new(goal: Goal, scheme: Arc<Scheme>, chunk: ChunkId) -> Gather {
+    pub(super) fn new(goal: Goal, class: IoClass, scheme: Arc<Scheme>, chunk: ChunkId) -> Gather {
         let (stripes, copies, awaited) = Default::default();
         let is_wide = matches!(goal, Goal::Audit(_));
-        Gather { goal, scheme, chunk, stripes, copies, awaited, is_wide, asked_at: Tick(0), repeats: 0 }
+        Gather { goal, class, scheme, chunk, stripes, copies, awaited, is_wide, asked_at: Tick(0), repeats: 0 }
     }
 
     pub(super) fn stripe(&mut self, row: Row, generation: Version) -> &mut Stripe {
@@ -242,21 +263,34 @@ impl Pg {
         let own: Vec<BlockRange> = asks.extract_if(.., |ask| ask.0 == me).map(|(.., run)| run).collect();
         if !own.is_empty() {
             let read = env.new_token();
-            env.read_runs(read, self.id, gather.chunk.shards(), &own, Pending::OwnShards { gather: token });
+            env.read_runs(
+                read,
+                self.id,
+                gather.chunk.shards(),
+                &own,
+                Pending::OwnShards { gather: token, class: gather.class },
+            );
         }
-        self.send_asks(token, &asks, env);
+        self.send_asks(token, &asks, false, env);
         self.go_on_gathering(token, env);
     }
 
-    fn send_asks<P: Policy>(&mut self, token: Token, asks: &[Ask], env: &mut Env<P>) {
+    fn send_asks<P: Policy>(&mut self, token: Token, asks: &[Ask], is_repeated: bool, env: &mut Env<P>) {
         let (pg, epoch) = (self.id, self.config.epoch);
         if !asks.is_empty() {
             // G2
             self.tell_commits_now(env);
         }
-        let is_for_repair = self.gathers.active.get(&token).is_some_and(|gather| matches!(gather.goal, Goal::Repair));
+        let Some(gather) = self.gathers.active.get(&token) else { return };
+        let is_for_repair = matches!(gather.goal, Goal::Repair);
+        let class = match gather.class {
+            IoClass::Recovery => FOR_RECOVERY,
+            IoClass::Scrub => FOR_SCRUB,
+            _ => 0,
+        };
+        let question = token.0 | class | if is_repeated { REPEATED } else { 0 };
         for (member, chunk, range) in asks.iter().copied() {
-            let request = ShardRequest { pg, epoch, question: token.0, chunk, range, is_for_repair };
+            let request = ShardRequest { pg, epoch, question, chunk, range, is_for_repair };
             env.send(pg, member, Message::ShardRequest(request));
         }
     }
@@ -280,8 +314,14 @@ impl Pg {
         }
     }
 
-    /// Any member: another one wants what is kept here.
+    /// Any member: another one wants what is kept here. A repeated request joins the running one.
     pub(crate) fn on_shard_request<P: Policy>(&mut self, conn: ConnId, request: ShardRequest, env: &mut Env<P>) {
+        let key = |conn: ConnId, r: &ShardRequest| (conn, r.question | REPEATED, r.chunk, r.range);
+        let is_same =
+            |p: &Pending| matches!(p, Pending::Shards { conn: c, request: r } if key(*c, r) == key(conn, &request));
+        if request.question & REPEATED != 0 && env.is_pending(is_same) {
+            return;
+        }
         env.read(self.id, request.chunk, request.range, ReadKind::Data, Pending::Shards { conn, request });
     }
 
@@ -337,10 +377,14 @@ impl Pg {
             env.net.reset(from, env.now);
             return env.want_link(self.id, from);
         }
-        let token = Token(request.question);
+        let token = Token(request.question & !(FOR_RECOVERY | FOR_SCRUB | REPEATED));
         let Some(gather) = self.gathers.active.get_mut(&token) else {
             return env.dropped.count(DropReason::NotAwaited);
         };
+        if gather.class > IoClass::Client {
+            // Below level 6 this is the only sign of progress.
+            env.progress.note(self.id, Work::Reading, from, env.now);
+        }
         gather.on_answer((from, request.chunk, request.range), blocks.into_iter(), &bad);
         self.go_on_gathering(token, env);
     }
@@ -355,7 +399,7 @@ impl Pg {
     fn ask_again<P: Policy>(&mut self, token: Token, is_meant: impl Fn(OsdId) -> bool, env: &mut Env<P>) {
         let awaited = self.gathers.active.get(&token).into_iter().flat_map(|gather| &gather.awaited);
         let asks: Vec<_> = awaited.copied().filter(|(member, ..)| is_meant(*member)).collect();
-        self.send_asks(token, &asks, env);
+        self.send_asks(token, &asks, true, env);
     }
 
     /// G3
@@ -364,10 +408,18 @@ impl Pg {
         for token in self.gathers.active.keys().copied().collect::<Vec<_>>() {
             let Some(gather) = self.gathers.active.get_mut(&token) else { continue };
             gather.awaited.iter().filter(|ask| ask.0 != me).for_each(|ask| env.want_link(self.id, ask.0));
-            if gather.asked_at + Duration(ASK_AGAIN.0 << gather.repeats.min(3)) <= now {
+            let reported = gather.awaited.iter().map(|ask| env.progress.last(self.id, Work::Reading, ask.0));
+            let (since, progress) = (gather.asked_at, reported.min().unwrap_or_default());
+            let is_long = gather.stripes.len() > FEW_ROWS || gather.class > IoClass::Client;
+            // Otherwise another member is likely to be faster than a busy one.
+            let widen_at = match env.config.store.is_rotational && is_long {
+                true => since.max(progress) + PATIENCE_SEEKING,
+                false => since + PATIENCE,
+            };
+            if stretched(since, progress, Duration(ASK_AGAIN.0 << gather.repeats.min(3))) <= now {
                 (gather.asked_at, gather.repeats) = (now, gather.repeats + 1);
                 self.ask_again(token, |member| member != me, env);
-            } else if gather.asked_at + PATIENCE <= now && !std::mem::replace(&mut gather.is_wide, true) {
+            } else if widen_at <= now && !std::mem::replace(&mut gather.is_wide, true) {
                 self.ask_keepers(token, Vec::new(), env);
             }
         }

@@ -24,7 +24,7 @@ mod rebuild;
 mod spread;
 
 pub(super) use destage::Destage;
-pub(super) use gather::Gathers;
+pub(super) use gather::{Gathers, class_of};
 pub(super) use member_read::BlockSearch;
 pub(super) use spread::{Shards, Spread, cost_of};
 

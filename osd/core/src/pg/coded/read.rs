@@ -54,7 +54,8 @@ impl Pg {
         if !is_current || outcome.data.is_empty() || (outcome.remote.is_empty() && outcome.bad.is_empty()) {
             return Some((pending, outcome));
         }
-        let mut gather = Gather::new(Goal::Repair, scheme, outcome.chunk);
+        let class = pending.io_class(env.config.store.is_rotational);
+        let mut gather = Gather::new(Goal::Repair, class, scheme, outcome.chunk);
         let stack_read = self.primary().and_then(|primary| primary.stack_reads.get(&token));
         for ((block, stamp, content), data) in outcome.contents().zip(&outcome.data) {
             let is_needed = data.is_empty() && stack_read.is_none_or(|read| read.needs(&outcome, block));

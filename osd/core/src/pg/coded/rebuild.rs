@@ -7,6 +7,7 @@ use crate::erasure::ZERO_SHARD;
 use crate::format::placeholder::{CRC_UNKNOWN, placeholder};
 use crate::pg::Pg;
 use crate::policy::Policy;
+use crate::store::IoClass;
 use crate::store::api::{ReadOutcome, Token};
 use ashlar_types::erasure::Row;
 use ashlar_types::{BlockIndex, ChunkId, Crc, OsdId, Version};
@@ -21,11 +22,12 @@ impl Pg {
         (member, join): (OsdId, u32),
         chunk: ChunkId,
         striped: &[(Version, Entry)],
+        class: IoClass,
         env: &mut Env<P>,
     ) {
         let scheme = self.scheme.clone().expect("only such a PG has striped blocks");
         let position = scheme.position(member).expect("the view gives each member a position");
-        let mut gather = Gather::new(Goal::Push { member, join }, scheme, chunk);
+        let mut gather = Gather::new(Goal::Push { member, join }, class, scheme, chunk);
         for (stamp, entry) in striped {
             gather.expect(entry.at, *stamp, entry.content.crc().unwrap_or_default());
         }
@@ -77,7 +79,7 @@ impl Pg {
         let is_it = |g: &Gather| matches!(g.goal, Goal::Repair) && g.chunk == chunk && g.stripes.contains_key(&row);
         let Some(scheme) = self.scheme.clone().filter(|_| !self.gathers.active.values().any(is_it)) else { return };
         let Some(position) = scheme.position(env.me()) else { return };
-        let mut gather = Gather::new(Goal::Repair, scheme, chunk);
+        let mut gather = Gather::new(Goal::Repair, IoClass::Client, scheme, chunk);
         gather.stripe(row, generation).shards[position].is_wanted = true;
         let token = env.new_token();
         self.begin_gather(token, gather, env);
@@ -99,6 +101,10 @@ impl Pg {
         }
     }
 
+    pub(in crate::pg) fn is_auditing(&self, read: &DigestRead) -> bool {
+        self.gathers.active.values().any(|gather| matches!(&gather.goal, Goal::Audit(audit) if audit.0.is_same(read)))
+    }
+
     /// The primary's own part of a deep scrub ends when all shards of the chunk are checked, those of all members. Returns whether there are any.
     pub(in crate::pg) fn begin_audit<P: Policy>(
         &mut self,
@@ -109,10 +115,10 @@ impl Pg {
     ) -> bool {
         let is_own = read.deep && read.conn.is_none() && self.is_active() && read.epoch == self.config.epoch;
         let Some(scheme) = self.scheme.clone().filter(|_| is_own) else { return false };
-        if self.gathers.active.values().any(|gather| matches!(&gather.goal, Goal::Audit(audit) if audit.0 == *read)) {
+        if self.is_auditing(read) {
             return true;
         }
-        let mut gather = Gather::new(Goal::Audit(Box::new((read.clone(), entry))), scheme, index.chunk);
+        let mut gather = Gather::new(Goal::Audit(Box::new((read.clone(), entry))), IoClass::Scrub, scheme, index.chunk);
         for (block, stamp, content) in index.contents() {
             if let Content::Striped(crc) = content {
                 gather.expect(block, stamp, crc);

@@ -1,5 +1,6 @@
 //! One chunk for one joining member: what it lacks is read, or made of other members' shards, and sent as one push (J1, J2).
 
+use super::prefetch::Prefetch;
 use super::{Join, Sent, is_deep_scrub_wished};
 use crate::env::Env;
 use crate::format::placeholder::placeholder;
@@ -32,6 +33,7 @@ pub(super) struct Reading {
     is_sought: bool,
     /// Reads of this attempt that have not ended; those of an earlier one are passed over.
     awaited: BTreeSet<Token>,
+    prefetched: Prefetch,
 }
 
 impl Pg {
@@ -41,6 +43,7 @@ impl Pg {
         member: OsdId,
         chunk: ChunkId,
         from: Version,
+        prefetched: Prefetch,
         env: &mut Env<P>,
     ) -> bool {
         let (pg, epoch) = (self.id, self.config.epoch);
@@ -58,7 +61,7 @@ impl Pg {
             self.send_drop(member, chunk, from, env);
             return true;
         }
-        join.reading.insert(chunk, Reading { from, to: committed, ..Reading::default() });
+        join.reading.insert(chunk, Reading { from, to: committed, prefetched, ..Reading::default() });
         primary.chunks.entry(chunk).or_default().pinned += 1;
         if from == committed {
             return self.finish_push(member, chunk, env);
@@ -81,7 +84,7 @@ impl Pg {
         outcome: ReadOutcome,
         env: &mut Env<P>,
     ) {
-        let (pg, chunk, is_coded) = (self.id, outcome.chunk.owner(), self.scheme.is_some());
+        let (pg, chunk, code) = (self.id, outcome.chunk.owner(), self.scheme.as_ref().map(|scheme| scheme.code()));
         let Some(join) = self.join_of(member, epoch, number) else { return };
         let Some(reading) = join.reading.get_mut(&chunk).filter(|r| r.awaited.contains(&token)) else { return };
         reading.awaited.remove(&token);
@@ -108,17 +111,27 @@ impl Pg {
                 _ => reading.blocks.push(PushedBlock { block, state: outcome.state(block) }),
             }
         }
-        for run in runs_of(reading.blocks.iter().filter(|b| b.state.crc.is_some()).map(|b| b.block)) {
+        let present = reading.blocks.iter().filter(|b| b.state.crc.is_some());
+        reading
+            .data
+            .extend(present.clone().filter_map(|b| Some((b.block, reading.prefetched.block(b.block, b.state)?))));
+        for run in runs_of(present.map(|b| b.block).filter(|block| !reading.data.contains_key(block))) {
             let pending = Pending::PushData { epoch, member, join: number };
             reading.awaited.insert(env.read(pg, chunk, run, ReadKind::Data, pending));
         }
-        if !is_coded {
-            return self.finish_push_when_read(member, chunk, env);
+        let Some(code) = code else { return self.finish_push_when_read(member, chunk, env) };
+        let mut striped = Vec::new();
+        for (generation, entry) in &reading.striped {
+            let row = code.locate(entry.at).0.slot();
+            match reading.prefetched.shard(row, *generation) {
+                Some(shard) => _ = reading.shards.insert(row, shard),
+                None => striped.push((*generation, *entry)),
+            }
         }
         let pending = Pending::PushStates { epoch, member, join: number };
-        let (striped, rebuilt) = (reading.striped.clone(), env.new_token());
+        let (class, rebuilt) = (pending.io_class(env.config.store.is_rotational), env.new_token());
         reading.awaited.extend([rebuilt, env.read(pg, chunk.shards(), BlockRange::WHOLE, ReadKind::States, pending)]);
-        self.rebuild_for_join(rebuilt, (member, number), chunk, &striped, env);
+        self.rebuild_for_join(rebuilt, (member, number), chunk, &striped, class, env);
     }
 
     /// The member's shards are made; `lacking` of them are placeholders, since too few of the others are good.
@@ -132,6 +145,11 @@ impl Pg {
         env: &mut Env<P>,
     ) {
         let Some(join) = self.join_of(member, self.config.epoch, number) else { return };
+        if let Some(prefetch) = join.prefetching.get_mut(&chunk).filter(|p| p.awaited.contains(&token)) {
+            prefetch.awaited.remove(&token);
+            prefetch.add_shards(shards);
+            return self.push_when_prefetched(member, chunk, env);
+        }
         let Some(reading) = join.reading.get_mut(&chunk).filter(|r| r.awaited.contains(&token)) else { return };
         reading.awaited.remove(&token);
         reading.shards.extend(shards.into_iter().map(|(stamp, e, data)| (e.at, (stamp, e.content, data))));
@@ -282,7 +300,7 @@ impl Pg {
         if from == to {
             env.release_push_slots(1);
         } else {
-            join.sent.insert(chunk, Sent { from, to });
+            join.on_sent(chunk, Sent { from, to }, env.now);
             let entries = shards.iter().map(|(at, (stamp, content, _))| (*stamp, Entry { at: *at, content: *content }));
             let stripes = PushedStripes { blocks: striped, shards: entries.collect() };
             let pieces = data.into_values().chain(shards.into_values().map(|(.., data)| data));

@@ -2,7 +2,7 @@
 //!
 //! W3: at most one entry of `ops` for a retry id, from admission to the answer; a repeated request only moves the answer (R10).
 
-use super::{AnswerTo, Primary, Queued, refusal};
+use super::{AnswerTo, Primary, Queued, ReadOp, refusal};
 use crate::ConnId;
 use crate::env::Env;
 use crate::net::{Below, Peer};
@@ -62,6 +62,11 @@ impl Pg {
         let Some(primary) = self.primary() else { return };
         let waiting = primary.chunks.get(&queued.request.chunk).map_or(0, |c| c.queue.len());
         if waiting + primary.unleased.len() > 0 && primary.moves_answer(&queued) {
+            return;
+        }
+        // A client repeats a read only after a long wait, so a fast disk is spared the search.
+        let may_be_running = env.config.store.is_rotational || env.progress.has_slow_reads(env.now);
+        if may_be_running && !queued.is_write() && primary.joins_running_read(&queued) {
             return;
         }
         if primary.ops.len() >= OPS_MAX || primary.reads.len() + primary.unleased.len() + waiting >= OPS_MAX {
@@ -204,6 +209,17 @@ impl Primary {
         let in_chunk = self.chunks.get_mut(&repeated.request.chunk).into_iter().flat_map(|c| &mut c.queue);
         let waiting = in_chunk.chain(&mut self.unleased).find(|q| q.request.op == repeated.request.op);
         waiting.map(|q| q.conn = repeated.conn).is_some()
+    }
+
+    /// The same for a read that is at the disk already.
+    fn joins_running_read(&mut self, repeated: &Queued) -> bool {
+        let is_it = |read: &ReadOp| read.queued.request.op == repeated.request.op;
+        // `values_mut` sorts, and `any` does not.
+        if !self.reads.any(|read| is_it(read)) {
+            return false;
+        }
+        self.reads.values_mut().filter(|read| is_it(read)).for_each(|read| read.queued.conn = repeated.conn);
+        true
     }
 }
 

@@ -6,17 +6,21 @@ use crate::env::Env;
 use crate::pg::Pg;
 use crate::pg::merge::MERGE_PATIENCE;
 use crate::policy::Policy;
+use crate::progress::Work;
 use ashlar_types::control::PgChange;
 use ashlar_types::{Duration, OsdId};
 use std::collections::BTreeSet;
 
-/// How long a write may wait for a member before the member's removal is asked for.
-pub(in crate::pg) const MEMBER_PATIENCE: Duration = Duration::from_millis(1500);
+/// How long a write may wait for a member that reports no progress, before the member's removal is asked for.
+const MEMBER_PATIENCE: Duration = Duration::from_millis(1500);
 
 impl Pg {
     /// R2: a member that leaves writes unanswered is taken out by the metadata service, and awaited until then.
     pub(super) fn lose_patience_with_members<P: Policy>(&mut self, env: &mut Env<P>) {
-        let (now, me) = (env.now, env.me());
+        let (pg, now, me) = (self.id, env.now, env.me());
+        let is_late = |member: OsdId, since, timeout| {
+            member != me && env.progress.deadline(pg, Work::StoringForClients, member, since, timeout) <= now
+        };
         let in_sync = self.config.in_sync.clone();
         let first = self.primary().and_then(|p| p.uncredited.front()).map(|p| (p.request.chunk, p.change.clone()));
         let first_cost = first.map_or(0, |(chunk, change)| self.cost_of(chunk, &change, env));
@@ -25,7 +29,9 @@ impl Pg {
         for ops in primary.chunks.values() {
             let patience = |w: &InFlight| if w.write.change.is_merge() { MERGE_PATIENCE } else { MEMBER_PATIENCE };
             for in_flight in ops.chain.iter().filter(|w| w.since + patience(w) <= now) {
-                late.extend(in_flight.waiting.iter().copied().filter(|m| *m != me));
+                late.extend(
+                    in_flight.waiting.iter().copied().filter(|m| is_late(*m, in_flight.since, patience(in_flight))),
+                );
             }
         }
         if primary.awaits_leases() && primary.unleased_since + MEMBER_PATIENCE <= now {
@@ -42,8 +48,10 @@ impl Pg {
             let is_short = |m: &OsdId| primary.credit.get(m).is_none_or(|l| l.granted - l.used < blocks);
             late.extend(in_sync.iter().chain(joining).copied().filter(|m| *m != me && is_short(m)));
         }
-        let late_floor = primary.floors.values().flat_map(|f| f.late(now)).filter(|m| *m != me);
-        late.extend(late_floor);
+        let raising = primary.floors.values().flat_map(|floor| floor.awaited());
+        late.extend(
+            raising.filter(|(member, since)| is_late(*member, *since, MEMBER_PATIENCE)).map(|(member, _)| member),
+        );
         if !late.is_empty() {
             self.give_up_on(late, env);
         }
