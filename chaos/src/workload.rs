@@ -23,6 +23,8 @@ pub struct WorkloadProfile {
     pub wide_permille: u64,
     /// Writes of whole fresh blocks all over the volume: they fill disks.
     pub filling_permille: u64,
+    /// The kind and the blocks of those requests, which go through the volume in order.
+    pub sweep: (OpKind, u64),
     pub compares: Option<Compares>,
 }
 
@@ -84,6 +86,7 @@ impl WorkloadProfile {
             zero_permille: if rng.permille(500) { rng.between(10, 100) } else { 0 },
             wide_permille: rng.between(0, 400),
             filling_permille: 0,
+            sweep: (OpKind::Write, 16),
             compares: Compares::draw(rng.clone().fork(COMPARE_STREAM), chunks),
         }
     }
@@ -184,9 +187,10 @@ impl Workload {
 
     fn fill(&mut self) -> Request {
         let all = self.profile.chunks * BLOCKS;
-        let blocks = 16.min(all - self.next_fill % all);
+        let (kind, blocks) = self.profile.sweep;
+        let blocks = blocks.min(all - self.next_fill % all);
         let first = self.next_fill % all;
         self.next_fill += blocks;
-        Request { kind: OpKind::Write, first_sector: first * SECTORS_PER_BLOCK, sectors: blocks * SECTORS_PER_BLOCK }
+        Request { kind, first_sector: first * SECTORS_PER_BLOCK, sectors: blocks * SECTORS_PER_BLOCK }
     }
 }

@@ -107,6 +107,11 @@ impl<T> Hdd<T> {
         Hdd { drive, capacity: capacity.max(1), head: 0, is_dirty: false, serving: None, queue: VecDeque::new() }
     }
 
+    /// Changes the timing of the requests that have not started yet.
+    pub fn set_drive(&mut self, drive: Drive) {
+        self.drive = drive;
+    }
+
     /// Queues a request. An idle drive starts it at once.
     pub fn submit(&mut self, now: Tick, id: T, access: Access) {
         self.queue.push_back((now, access, id));

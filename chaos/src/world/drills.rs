@@ -6,13 +6,15 @@ mod idle;
 mod monitoring;
 mod operations;
 mod replica_reads;
+mod seeking;
 mod torn;
 
-use super::{Happening, Phase, World};
+use super::{Happening, Phase, Shape, World};
 use crate::aim::Aim;
 use crate::clock::{Instant, MS, SECOND};
 use crate::net::ProcId;
 use crate::run::Options;
+use crate::workload::WorkloadProfile;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::recovery::Fault;
 use ashlar_types::{BLOCKS_PER_CHUNK, CHUNK_BYTES, MdsId, OsdId};
@@ -34,6 +36,10 @@ struct Drill {
 impl Drill {
     /// Each OSD has a copy of everything.
     fn new(seed: u64, osds: u8) -> Drill {
+        Drill::shaped(seed, osds, |_, _| {})
+    }
+
+    fn shaped(seed: u64, osds: u8, change: impl FnOnce(&mut Shape, &mut WorkloadProfile)) -> Drill {
         let options = Options { aim: Some(Aim::Gentle), ..Options::default() };
         let world = World::shaped(seed, options, |shape, load| {
             (shape.mds_nodes, shape.osds, shape.replicas, shape.volumes, shape.sharers) = (3, osds.into(), osds, 1, 1);
@@ -43,6 +49,8 @@ impl Drill {
             (load.chunks, load.in_flight_max, load.pause, load.compares) = (CHUNKS, 1, 10 * MS, None);
             (load.read_permille, load.partial_permille, load.zero_permille, load.wide_permille) = (0, 0, 0, 0);
             load.places = (0..CHUNKS).map(|chunk| chunk * u64::from(BLOCKS_PER_CHUNK)).collect();
+            shape.drive = None;
+            change(shape, load);
         });
         let mut drill = Drill { world, asked_at: 0, is_working: true };
         drill.world.net.profile.delay = 30;

@@ -31,6 +31,7 @@ mod rehearsal;
 mod replica_reads;
 mod rollbacks;
 mod scrub;
+mod seeking;
 mod shape;
 mod shares;
 mod shrink;
@@ -85,6 +86,8 @@ enum Happening {
         from: ProcId,
         to: ProcId,
     },
+    /// A rotating disk has served a request.
+    Served(OsdId),
     StartOsd(OsdId),
     StartMds(MdsId),
     /// A gateway process starts again, or for the first time.
@@ -191,6 +194,7 @@ pub struct Stats {
     /// The data that gateways have received, and the part of it that came from other hosts.
     pub read_bytes: u64,
     pub remote_read_bytes: u64,
+    pub disk_read_bytes: u64,
     pub registers: u64,
     pub unknown: u64,
     /// Two runs of one seed give the same number.
@@ -222,6 +226,7 @@ impl World {
             coded::draw(&mut rng, aim, &mut shape, &mut workload);
         }
         shape.reader_host = replica_reads::draw_host(&rng, options, &shape);
+        shape.drive = seeking::drive_of(seed, options);
         change(&mut shape, &mut workload);
         let profile = NetProfile {
             delay: *rng.choose(&[30, 100, 100, 400]).expect("not empty"),
@@ -336,6 +341,7 @@ impl World {
                 self.net.heal(self.now, from, to);
                 self.schedule_net();
             }
+            Happening::Served(osd) => self.on_served(osd),
             Happening::StartOsd(osd) => self.start_osd(osd),
             Happening::StartMds(node) => self.start_mds(node),
             Happening::StartClient(client) => self.start_client(client),

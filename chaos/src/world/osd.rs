@@ -42,6 +42,7 @@ pub struct OsdProcess {
     slow_reads_until: Instant,
     /// Until when the disk transfers what was submitted so far.
     busy_until: Instant,
+    pub(super) hdd: Option<super::seeking::SeekingDisk>,
     pub(super) trouble: Trouble,
 }
 
@@ -55,7 +56,7 @@ impl World {
             index_cache_bytes: self.shape.index_cache_bytes,
             volatile_cache: true,
             write_through: self.shape.write_through,
-            is_rotational: false,
+            is_rotational: self.shape.drive.is_some(),
         }
     }
 
@@ -82,6 +83,7 @@ impl World {
             slow_factor: 1,
             slow_reads_until: 0,
             busy_until: 0,
+            hdd: None,
             trouble: Trouble::default(),
         };
         self.osds.insert(osd, new);
@@ -134,7 +136,7 @@ impl World {
         let disk_seed = self.rng.next_u64();
         let Some(o) = self.osds.get_mut(&osd).filter(|o| o.process.is_up) else { return false };
         o.process.end();
-        o.machine = None;
+        (o.machine, o.hdd) = (None, None);
         let mut disk_rng = Rng::new(disk_seed);
         if power {
             o.disk.crash(&mut disk_rng)
@@ -399,7 +401,8 @@ impl World {
             DiskOp::Discard { .. } => 50,
         };
         let mut delay = self.rng.delay(typical);
-        if matches!(op, DiskOp::Read { .. }) {
+        if let DiskOp::Read { len, .. } = op {
+            self.stats.disk_read_bytes += u64::from(len);
             delay += self.busy_read_delay(osd);
         }
         self.trouble_for(osd, io, &op);
@@ -419,8 +422,8 @@ impl World {
             o.busy_until = o.busy_until.max(self.now) + bytes / rate;
             delay += o.busy_until - self.now;
         }
-        o.disk.submit(io, op);
-        self.put(self.now + delay, ProcId::Osd(osd), Input::Disk(io));
+        self.schedule_disk(osd, io, &op, delay);
+        self.osds.get_mut(&osd).expect("it has just acted").disk.submit(io, op);
     }
 
     pub fn slow_disk(&mut self, osd: OsdId, factor: u64, span: Instant) {

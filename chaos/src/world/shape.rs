@@ -29,6 +29,8 @@ pub struct Shape {
     pub disk_flush: u64,
     /// Where it is given, the bytes of operations pass one after the other, at this rate.
     pub disk_bytes_per_micro: Option<u64>,
+    /// The disks rotate. The times above are added to the drive's.
+    pub drive: Option<ashlar_sim_disk::hdd::Drive>,
     /// Whether OSDs write few blocks through the disk's cache.
     pub write_through: bool,
     /// Chances in a thousand that a timer comes some milliseconds late; all come some microseconds late.
@@ -83,6 +85,7 @@ impl Shape {
             disk_write: *rng.choose(&[20, 60, 400]).expect("not empty"),
             disk_flush: *rng.choose(&[40, 300, 3000]).expect("not empty"),
             disk_bytes_per_micro: None,
+            drive: None,
             write_through: rng.below(2) == 0,
             late_timer_permille: *rng.choose(&[0, 5, 50]).expect("not empty"),
             deletes: rng.permille(250),

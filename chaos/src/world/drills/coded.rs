@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::run::Reason;
-use crate::workload::WorkloadProfile;
 use ashlar_types::BLOCK_BYTES;
 use ashlar_types::erasure::Code;
 use ashlar_types::view::PgConfig;
