@@ -14,6 +14,7 @@ const DISK_WARNING_PERIOD: Duration = Duration::from_secs(60);
 
 pub fn run(args: &DaemonArgs, waits_for_disk: bool) -> Result<Output, CliError> {
     super::run("osd", args, |config: OsdDaemonConfig| {
+        let config = OsdDaemonConfig { file: Some(args.config.clone()), ..config };
         if waits_for_disk {
             wait_for_disk(&config);
         }

@@ -46,7 +46,8 @@ pub struct OsdDaemonConfig {
     /// capacity, at least 16 MiB, at most 128 MiB (a mount holds it in memory).
     #[serde(default, skip_serializing_if = "Option::is_none", with = "ashlar_types::size_text")]
     pub log_bytes: Option<u64>,
-    /// Bytes of index pages kept in memory, 1 MiB to 1 TiB. Default 48 MiB.
+    /// Bytes of index pages kept in memory, 1 MiB to 1 TiB. Default: 1/4096 of the capacity as far as the host's memory
+    /// allows, and at least 48 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "ashlar_types::size_text")]
     pub index_cache_bytes: Option<u64>,
     /// Requests of clients that are served at a time while volumes with shares compete, 1 to 1024. Default 16.
@@ -55,6 +56,9 @@ pub struct OsdDaemonConfig {
     /// Where to serve Prometheus metrics: `IP:PORT`, `IP:FIRST-LAST` or `off`. Default: a free port on loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics_listen: Option<String>,
+    /// The file that this was read from. The configurations beside it tell how many OSDs share the host's memory.
+    #[serde(skip)]
+    pub file: Option<PathBuf>,
 }
 
 impl OsdDaemonConfig {
@@ -75,6 +79,7 @@ impl OsdDaemonConfig {
             index_cache_bytes: None,
             share_depth: None,
             metrics_listen: None,
+            file: None,
         }
     }
 
@@ -154,8 +159,8 @@ impl OsdDaemonConfig {
         self.log_bytes.unwrap_or(default)
     }
 
-    pub(crate) fn index_cache_bytes(&self) -> u64 {
-        self.index_cache_bytes.unwrap_or(48 * MIB)
+    pub(crate) fn index_cache_bytes(&self, capacity: u64) -> u64 {
+        self.index_cache_bytes.unwrap_or_else(|| crate::cache_size::default(capacity, self.file.as_deref()))
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! [`run`] is the daemon, [`mkfs`] prepares a disk for it. Nothing here knows the replication protocol or the disk's layout.
 
+mod cache_size;
 mod clock;
 mod config;
 mod connection;
@@ -115,6 +116,7 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
         %boot,
         address = identity.address,
         disk = %config.disk.display(),
+        index_cache_bytes = store.index_cache_bytes,
         "starting the OSD"
     );
 
