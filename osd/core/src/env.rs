@@ -94,6 +94,8 @@ pub(crate) struct Env<P: Policy> {
     pub destage_turns: Turns,
     /// Of each erasure-coded PG that this OSD leads.
     pub overlay_blocks_max: u64,
+    /// What the store was last told to reserve; `None` if the reserved volumes have changed since.
+    pub reserved_blocks: Option<u64>,
 }
 
 /// The digest of a chunk for a scrub: for this OSD as primary, or for whoever asked on a connection.
@@ -179,6 +181,7 @@ impl<P: Policy> Env<P> {
             codecs: BTreeMap::new(),
             destage_turns: Turns::new(DESTAGES_MAX),
             overlay_blocks_max: OVERLAY_BLOCKS_MIN,
+            reserved_blocks: None,
             config,
         }
     }
@@ -211,6 +214,10 @@ impl<P: Policy> Env<P> {
         let overlay = 2 * self.overlay_blocks_max;
         let of = |(pg, chunks): (&PgId, &u64)| reserved_blocks(*chunks, self.view.code_of(pg.pool), overlay);
         let blocks: u64 = reserved.chunks.iter().filter(|(pg, _)| is_here(pg)).map(of).sum();
+        // The rest takes time for each volume, and most views change none.
+        if self.reserved_blocks.replace(blocks) == Some(blocks) {
+            return;
+        }
         let layers = reserved.volumes.values().copied().collect();
         let headroom = if blocks > 0 { RESERVED_HEADROOM_BLOCKS } else { 0 };
         self.store.set_reserved(blocks + headroom, layers);

@@ -15,6 +15,8 @@ pub(crate) struct SpaceOutbox {
     /// Those that have something.
     layers: BTreeMap<LayerId, u64>,
     unsent: BTreeSet<LayerId>,
+    /// The layers from this one on are to be sent again. Listing them would stall heartbeats on a disk with millions.
+    resend_from: Option<LayerId>,
     /// What went with the last heartbeat.
     sent: Vec<LayerId>,
 }
@@ -40,6 +42,11 @@ impl SpaceOutbox {
     pub(crate) fn take(&mut self) -> SpaceNews {
         let mut news = self.newest.clone();
         self.sent.clear();
+        if let Some(from) = self.resend_from.filter(|_| self.unsent.len() < LAYERS_MAX) {
+            let mut rest = self.layers.range(from..).map(|(layer, _)| *layer);
+            self.unsent.extend(rest.by_ref().take(LAYERS_MAX));
+            self.resend_from = rest.next();
+        }
         while news.layers.len() < LAYERS_MAX
             && let Some(layer) = self.unsent.pop_first()
         {
@@ -52,7 +59,7 @@ impl SpaceOutbox {
     /// The last heartbeat was lost, or whoever hears the next one may have heard none.
     pub(crate) fn send_all(&mut self) {
         self.unsent.extend(self.sent.drain(..));
-        self.unsent.extend(self.layers.keys());
+        self.resend_from = Some(LayerId(0));
     }
 }
 
@@ -63,6 +70,17 @@ mod tests {
     fn news(layers: &[(u64, u64)]) -> SpaceNews {
         let layers = layers.iter().map(|(layer, blocks)| (LayerId(*layer), *blocks)).collect();
         SpaceNews { layers, ..SpaceNews::default() }
+    }
+
+    #[test]
+    fn after_a_loss_many_layers_are_sent_in_portions() {
+        let all = news(&(1..=5000).map(|layer| (layer, 1)).collect::<Vec<_>>());
+        let mut outbox = SpaceOutbox::default();
+        outbox.add(all.clone());
+        while !outbox.take().layers.is_empty() {}
+        outbox.send_all();
+        assert!(outbox.unsent.is_empty());
+        assert_eq!([(); 4].map(|()| outbox.take().layers).concat(), all.layers);
     }
 
     #[test]

@@ -45,9 +45,14 @@ impl<P: Policy> Osd<P> {
     pub(super) fn on_view(&mut self, view: ClusterView) {
         if !self.views.is_admitted {
             self.views.early.apply(view);
-            self.admit_early_view();
-        } else if self.env.view.apply(view) {
-            self.follow_view();
+            return self.admit_early_view();
+        }
+        if view.reservations.is_some() {
+            self.env.reserved_blocks = None;
+        }
+        let changes_shares = view.shares.is_some() || !view.pgs.is_empty() || !view.pools.is_empty();
+        if self.env.view.apply(view) {
+            self.follow_view(changes_shares);
         }
     }
 
@@ -69,10 +74,10 @@ impl<P: Policy> Osd<P> {
         }
         self.views.is_admitted = true;
         self.env.view = std::mem::take(&mut self.views.early);
-        self.follow_view();
+        self.follow_view(true);
     }
 
-    fn follow_view(&mut self) {
+    fn follow_view(&mut self, changes_shares: bool) {
         let position = self.env.view.position();
         if position > self.env.store.seen() && !P::has(Bug::OldMetadataTrusted) {
             let token = self.env.new_token();
@@ -85,7 +90,9 @@ impl<P: Policy> Osd<P> {
             self.env.net.pose_as(info.boot);
         }
         self.key_fetch.on_view(&mut self.env);
-        self.shares.on_view(&self.env.view, self.env.me());
+        if changes_shares {
+            self.shares.on_view(&self.env.view, self.env.me());
+        }
         self.wiping.on_view(self.env.me(), &self.env.view.wipes, self.env.now);
         self.refresh_pgs();
     }

@@ -12,7 +12,7 @@
 //! volume see the same stack, whoever has heard of it first.
 
 use super::primary::{Queued, judge_floor, refusal};
-use super::{Pending, Pg};
+use super::{Pending, Pg, Role};
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
 use crate::store::api::StoreOp;
@@ -102,21 +102,38 @@ impl FloorOp {
 }
 
 impl Pg {
-    /// Takes up new barriers, goes on with those under way, forgets those that the view has forgotten.
+    /// Goes on with the barriers of the view. Every commit calls this, so only a new view is searched for them.
     pub(super) fn drive_floors<P: Policy>(&mut self, env: &mut Env<P>) {
-        let pg = self.id;
-        if env.view.barriers.is_empty() && self.primary().is_none_or(|p| p.floors.is_empty()) {
+        let Some(primary) = self.primary() else { return };
+        if env.view.barriers.is_empty() && primary.floors.is_empty() {
             return;
         }
-        let wanted: Vec<Barrier> = env.view.barriers.iter().filter(|b| b.pgs.contains(&pg)).cloned().collect();
+        if std::mem::replace(&mut primary.floors_view, env.view.revision) != env.view.revision
+            || P::has(Bug::FloorSkipped)
+        {
+            self.take_up_barriers(env);
+        }
+        let ids: Vec<u64> = self.primary().map(|p| p.floors.keys().copied().collect()).unwrap_or_default();
+        for id in ids {
+            self.drive_floor(id, env);
+        }
+        self.keep_timer(env);
+    }
+
+    /// Takes up new barriers, and forgets those that the view has forgotten.
+    fn take_up_barriers<P: Policy>(&mut self, env: &mut Env<P>) {
+        let pg = self.id;
         let Some(primary) = self.primary() else { return };
+        let waiting = env.view.barriers.iter().filter(|barrier| barrier.pgs.binary_search(&pg).is_ok());
+        let wanted: BTreeSet<u64> = waiting.clone().map(|barrier| barrier.id).collect();
+        let new: Vec<Barrier> = waiting.filter(|barrier| !primary.floors.contains_key(&barrier.id)).cloned().collect();
         // Another barrier may take the place of one that was under way here.
         let is_raising = |f: &FloorOp| f.is_raising(StackRevision::FIRST);
         let raising: BTreeSet<VolumeId> =
             primary.floors.values().filter(|f| is_raising(f)).map(FloorOp::volume).collect();
-        primary.floors.retain(|id, _| wanted.iter().any(|b| b.id == *id));
+        primary.floors.retain(|id, _| wanted.contains(id));
         let mut fresh = Vec::new();
-        for barrier in wanted {
+        for barrier in new {
             let known = env.store.pg(pg).and_then(|s| s.fences.floors.get(&barrier.volume)).map(|f| f.stack_revision);
             let is_new = barrier.floor.stack_revision > known.unwrap_or_default().max(StackRevision::FIRST);
             let raises_stack = is_new || raising.contains(&barrier.volume);
@@ -124,20 +141,12 @@ impl Pg {
                 env.barrier_passed(barrier.id, pg);
                 continue;
             }
-            let Some(primary) = self.primary() else { return };
-            primary.floors.entry(barrier.id).or_insert_with(|| {
-                fresh.push((barrier.volume, barrier.floor.clone()));
-                FloorOp { barrier, raises_stack, stage: Stage::Draining }
-            });
+            fresh.push((barrier.volume, barrier.floor.clone()));
+            primary.floors.insert(barrier.id, FloorOp { barrier, raises_stack, stage: Stage::Draining });
         }
         for (volume, floor) in fresh {
             self.refuse_below(volume, &floor, env);
         }
-        let ids: Vec<u64> = self.primary().map(|p| p.floors.keys().copied().collect()).unwrap_or_default();
-        for id in ids {
-            self.drive_floor(id, env);
-        }
-        self.keep_timer(env);
     }
 
     /// Queued requests below the floor will never start.
@@ -166,8 +175,7 @@ impl Pg {
     fn drive_floor<P: Policy>(&mut self, id: u64, env: &mut Env<P>) {
         let (pg, now, me, epoch) = (self.id, env.now, env.me(), self.config.epoch);
         let has_min_size = self.has_min_size::<P>(false);
-        let in_sync = self.config.in_sync.clone();
-        let Some(primary) = self.primary() else { return };
+        let Role::Active(primary) = &mut self.role else { return };
         let Some(op) = primary.floors.get(&id) else { return };
         match &op.stage {
             Stage::Draining => {
@@ -177,7 +185,7 @@ impl Pg {
                 if must_drain && is_undecided {
                     return;
                 }
-                let message = op.message(pg, epoch);
+                let (message, in_sync) = (op.message(pg, epoch), self.config.in_sync.clone());
                 let joining: Vec<OsdId> = primary.joins.keys().copied().collect();
                 let missing: BTreeSet<OsdId> = in_sync.iter().chain(&primary.pending_add).copied().collect();
                 let barrier = op.barrier.clone();

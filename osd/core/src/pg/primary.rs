@@ -64,6 +64,8 @@ pub(super) struct Primary {
     /// Proposed for `in_sync`; awaited like an in-sync member until the epoch ends (R1).
     pub pending_add: BTreeSet<OsdId>,
     pub floors: BTreeMap<u64, FloorOp>,
+    /// The view whose barriers `floors` has.
+    pub floors_view: ashlar_types::Revision,
     pub credit: BTreeMap<OsdId, CreditLine>,
     pub credit_used_at: Tick,
     /// Writes that wait for space credit, in order.
@@ -257,6 +259,7 @@ impl Primary {
             joins: BTreeMap::new(),
             pending_add: BTreeSet::new(),
             floors: BTreeMap::new(),
+            floors_view: Default::default(),
             credit: BTreeMap::new(),
             credit_used_at: Tick(0),
             uncredited: VecDeque::new(),

@@ -45,11 +45,13 @@ impl<P: Policy> Store<P> {
     /// retry ids those of one session.
     pub fn recent_chunks(&self, pg: PgId) -> BTreeSet<ChunkId> {
         let Some(mem) = self.state.pgs.get(&pg) else { return BTreeSet::new() };
-        let mut highest = BinaryHeap::with_capacity(RECENT_MAX + 1);
+        let mut highest = BinaryHeap::with_capacity(RECENT_MAX);
         for entry in mem.directory.iter().take_while(|entry| !entry.chunk().is_shards()) {
-            highest.push(Reverse((entry.committed, entry.chunk())));
-            if highest.len() > RECENT_MAX {
-                highest.pop();
+            let entry = Reverse((entry.committed, entry.chunk()));
+            if highest.len() < RECENT_MAX {
+                highest.push(entry);
+            } else if let Some(mut lowest) = highest.peek_mut().filter(|lowest| entry < **lowest) {
+                *lowest = entry;
             }
         }
         let sessions = mem.state.sessions.values().rev().take(RECENT_MAX);
