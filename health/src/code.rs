@@ -39,6 +39,7 @@ codes! {
     OsdCutOff = "OSD_CUT_OFF",
     OsdDown = "OSD_DOWN",
     OsdStopped = "OSD_STOPPED",
+    OsdStarting = "OSD_STARTING",
     MdsHung = "MDS_HUNG",
     MdsCutOff = "MDS_CUT_OFF",
     MdsDown = "MDS_DOWN",
@@ -82,6 +83,7 @@ codes! {
     JobStalled = "JOB_STALLED",
     BarrierPending = "BARRIER_PENDING",
     MetadataBackupStale = "METADATA_BACKUP_STALE",
+    ScrubOverdue = "SCRUB_OVERDUE",
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

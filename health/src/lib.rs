@@ -20,7 +20,7 @@ pub mod schedules;
 mod snapshot;
 pub mod text;
 
-pub use checks::{evaluate, evaluate_leaderless, unverified_wipe};
+pub use checks::{evaluate, evaluate_leaderless, is_scrub_overdue, unverified_wipe};
 pub use code::{Code, UnknownCode};
 pub use gather::{GatherError, check, explain_failure, gather, gather_leaderless, gather_with};
 pub use protection::{Protection, ProtectionCache};

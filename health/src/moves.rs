@@ -7,7 +7,7 @@ use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, PgId};
 use std::collections::BTreeMap;
 
-/// Bytes a second that an OSD gives recovery however busy its clients are (docs/internals/osd.md#pacing-recovery).
+/// Bytes a second that even a small OSD gives recovery by default, however busy its clients are (docs/internals/osd.md#pacing-recovery).
 pub const OSD_RATE_MIN: u64 = 8 << 20;
 
 /// The bytes of copies, about: OSDs tell only what all of theirs have together.

@@ -14,6 +14,8 @@ pub(crate) enum Condition {
     /// It has missed a report. That is no problem yet, but neither is it evidence that its host is alive.
     Late,
     Stopped,
+    /// An OSD that is mounting its store.
+    Starting,
     Dead,
     Hung,
     /// It runs, but the leader does not hear it.
@@ -84,10 +86,13 @@ fn as_reported<'a>(snapshot: &'a Snapshot) -> Vec<Daemon<'a>> {
         Daemon { id, host, address, can_be_probed, condition, attachments: 0 }
     };
     let mut daemons = Vec::new();
-    for osd in snapshot.view.osds.values().filter(|osd| osd.boot.0 != 0) {
+    for osd in
+        snapshot.view.osds.values().filter(|osd| osd.boot.0 != 0 || snapshot.monitor.starting.contains_key(&osd.id))
+    {
         let id = DaemonId::from(osd.id);
         let condition = match reports.get(&id).map(|status| status.state) {
             _ if osd.up => Condition::Up,
+            _ if snapshot.monitor.starting.contains_key(&osd.id) => Condition::Starting,
             Some(DaemonState::Stopped) => Condition::Stopped,
             _ => Condition::Silent,
         };

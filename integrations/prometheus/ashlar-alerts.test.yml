@@ -270,6 +270,34 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="SCRUB_OVERDUE",subject="default",severity="warning",muted="false"}
+        values: _ 1x61
+    alert_rule_test:
+      - { alertname: AshlarScrubOverdue, eval_time: 60m, exp_alerts: [] }
+      - alertname: AshlarScrubOverdue
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: SCRUB_OVERDUE, subject: default, severity: warning }
+            exp_annotations:
+              summary: "Scrubs are overdue in a pool: default"
+              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#scrub_overdue
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="OSD_STARTING",subject="osd.1",severity="warning",muted="false"}
+        values: _ 1x16
+    alert_rule_test:
+      - { alertname: AshlarOsdStartingSlowly, eval_time: 15m, exp_alerts: [] }
+      - alertname: AshlarOsdStartingSlowly
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: OSD_STARTING, subject: osd.1, severity: warning }
+            exp_annotations:
+              summary: "An OSD takes long to start: osd.1"
+              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#osd_starting
+
+  - interval: 1m
+    input_series:
       - series: up{job="ashlar",cluster="c"}
         values: 1x5
       - series: ashlar_health_status{cluster="c"}

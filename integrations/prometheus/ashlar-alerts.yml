@@ -142,6 +142,20 @@ groups:
           summary: "The metadata has no recent backup"
           runbook_url: *runbook
 
+      - alert: AshlarScrubOverdue
+        expr: ashlar:problems{code="SCRUB_OVERDUE"}
+        for: 60m
+        annotations:
+          summary: "Scrubs are overdue in a pool{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
+      - alert: AshlarOsdStartingSlowly
+        expr: ashlar:problems{code="OSD_STARTING"}
+        for: 15m
+        annotations:
+          summary: "An OSD takes long to start{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarMirrorRpoMissed
         expr: ashlar:problems{code="MIRROR_RPO_MISSED"}
         for: 1m

@@ -1,6 +1,7 @@
 //! What operators change for the whole cluster while it runs: its settings, and which hosts are in maintenance.
 
 use crate::DailyWindow;
+use crate::tagged::is_default;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -8,6 +9,8 @@ use std::collections::BTreeMap;
 pub const OSD_OUT_AFTER_MAX: u64 = 366 * 24 * 60 * 60;
 /// The longest maintenance, in seconds: a week. Data has less redundancy for as long as the host is down.
 pub const MAINTENANCE_MAX: u64 = 7 * 24 * 60 * 60;
+/// The values of `recovery_rate_min` other than 0, in bytes per second.
+pub const RECOVERY_RATES: std::ops::RangeInclusive<u64> = 1 << 20..=16 << 30;
 
 /// Part of the cluster view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +41,9 @@ pub struct Settings {
     pub scrub_window: Option<DailyWindow>,
     /// Defaults to `scrub_window`.
     pub deep_scrub_window: Option<DailyWindow>,
+    /// Bytes per second that each OSD recovers however clients fare; 0 derives the rate from the disk.
+    #[serde(skip_serializing_if = "is_default")]
+    pub recovery_rate_min: Option<u64>,
 }
 
 impl Settings {
@@ -52,6 +58,7 @@ impl Settings {
             SettingChange::BinWindow(value) => self.bin_window = value,
             SettingChange::ScrubWindow(value) => self.scrub_window = value,
             SettingChange::DeepScrubWindow(value) => self.deep_scrub_window = value,
+            SettingChange::RecoveryRateMin(value) => self.recovery_rate_min = value,
         }
     }
 }
@@ -63,4 +70,5 @@ pub enum SettingChange {
     BinWindow(Option<DailyWindow>),
     ScrubWindow(Option<DailyWindow>),
     DeepScrubWindow(Option<DailyWindow>),
+    RecoveryRateMin(Option<u64>),
 }

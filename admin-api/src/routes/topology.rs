@@ -35,10 +35,16 @@ struct Host {
 struct Osd {
     id: u32,
     up: bool,
+    /// Whether it is mounting its store.
+    starting: bool,
     placement: Placement,
     class: Option<String>,
     size: u64,
     used: Option<u64>,
+    /// Device reads for each MiB of a sequential read: 1 if the data is contiguous, and 256 at worst.
+    extents_per_mib: Option<f64>,
+    /// The percentage of the free space that is in extents below 256 KiB.
+    free_fragmented_percent: Option<f64>,
     pgs: usize,
     media_errors: u64,
     /// The code of the worst health problem that involves the OSD.
@@ -89,9 +95,11 @@ fn hosts(state: &ClusterState, loads: &Loads) -> Vec<Host> {
         let (place, pgs) = (layout.place(*id), copies.get(id).copied().unwrap_or(0));
         // An OSD that is down leaves its PGs at once, before its copies have been rebuilt.
         let is_moving = pgs > 0 || recovery.jobs.iter().any(|job| job.goal.osd() == Some(*id) && job.left > 0);
+        let fragmentation = usage.get(id).map(|usage| usage.fragmentation).unwrap_or_default();
         let osd = Osd {
             id: id.0,
             up: info.up,
+            starting: state.snapshot.monitor.starting.contains_key(id),
             placement: match place.out {
                 None => Placement::In,
                 Some(_) if is_moving => Placement::Draining,
@@ -100,6 +108,8 @@ fn hosts(state: &ClusterState, loads: &Loads) -> Vec<Host> {
             class: layout.classes.get(id).map(ToString::to_string),
             size: info.capacity,
             used: usage.get(id).map(|usage| usage.used),
+            extents_per_mib: fragmentation.extents_per_mib(),
+            free_fragmented_percent: fragmentation.free_fragmented_percent(),
             pgs,
             media_errors: state.snapshot.monitor.media.get(id).map_or(0, |media| media.counts.total()),
             problem: state.health.problems.iter().find(|problem| problem.osds.contains(id)).map(|it| it.code.name()),

@@ -26,6 +26,7 @@ pub trait OsdMachine: std::fmt::Debug {
     /// The undecided writes of all PGs, or `None` until the store is mounted.
     fn undecided(&self) -> Option<Vec<&PreparedWrite>>;
     fn outdated_copies(&self) -> u64;
+    fn device_reads(&self) -> u64;
     fn assert_invariants(&self);
 }
 
@@ -74,6 +75,10 @@ impl<P: Policy> OsdMachine for Osd<P> {
     fn undecided(&self) -> Option<Vec<&PreparedWrite>> {
         let store = self.store();
         self.is_mounted().then(|| store.pgs().flat_map(|pg| store.prepared(pg)).collect())
+    }
+
+    fn device_reads(&self) -> u64 {
+        self.store().stats().device_reads
     }
 
     fn outdated_copies(&self) -> u64 {

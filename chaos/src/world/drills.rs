@@ -6,7 +6,9 @@ mod idle;
 mod monitoring;
 mod operations;
 mod replica_reads;
+mod scrubs;
 mod seeking;
+mod starting;
 mod torn;
 
 use super::{Happening, Phase, Shape, World};

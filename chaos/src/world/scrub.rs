@@ -4,10 +4,8 @@
 use super::{Phase, World};
 use crate::aim::Aim;
 use crate::clock::{Instant, SECOND};
-use crate::net::ProcId;
 use crate::rng::Rng;
 use crate::run::Reason;
-use ashlar_osd_core::Event;
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::scrub::ScrubTarget;
@@ -39,7 +37,7 @@ impl Scrubs {
 }
 
 impl World {
-    /// An operator asks for one, or it is time at an OSD.
+    /// An operator asks for a scrub of everything, or of the PGs that one OSD leads.
     pub(super) fn scrub_at_random(&mut self) {
         let permille = self.scrubs.permille;
         if !self.scrubs.rng.permille(permille) {
@@ -51,10 +49,11 @@ impl World {
         }
         let osds: Vec<OsdId> = self.osds.keys().copied().collect();
         let Some(osd) = self.scrubs.rng.choose(&osds).copied() else { return };
-        let now = self.now;
-        if self.process(ProcId::Osd(osd)).is_some_and(|p| p.is_up && p.paused_until <= now) {
-            self.trace(|| format!("{osd}: time for a scrub"));
-            self.step_osd(osd, Event::Scrub { deep });
+        let pgs =
+            self.truth.pgs.values().filter(|config| config.primary == Some(osd)).map(|config| config.pg).collect();
+        if self.is_operator_idle() {
+            self.trace(|| format!("{osd}: a scrub is asked for, deep: {deep}"));
+            self.ask_as_operator(ControlRequest::ScrubStart { target: ScrubTarget::Pgs(pgs), deep });
         }
     }
 

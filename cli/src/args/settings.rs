@@ -1,8 +1,8 @@
 //! The arguments of `ashlar config`.
 
 use super::bin::retention;
-use ashlar_types::DailyWindow;
 use ashlar_types::operations::SettingChange;
+use ashlar_types::{DailyWindow, parse_bytes};
 use clap::{Subcommand, ValueEnum};
 
 #[derive(Debug, Subcommand)]
@@ -16,7 +16,7 @@ pub enum ConfigCommand {
     Set {
         /// The setting
         key: SettingKey,
-        /// A duration such as 600, 30m or 2h, or a daily window in UTC such as 22:00-04:00
+        /// A duration such as 600, 30m or 2h, a daily window in UTC such as 22:00-04:00, or a rate such as 64MiB
         #[arg(allow_negative_numbers = true)]
         value: String,
     },
@@ -38,6 +38,8 @@ pub enum SettingKey {
     ScrubWindow,
     /// Daily window (UTC) for deep scrubs; follows scrub_window unless it is set
     DeepScrubWindow,
+    /// Bytes per second that each OSD recovers even if clients suffer; 0 derives it from the disk
+    RecoveryRateMin,
 }
 
 impl SettingKey {
@@ -51,11 +53,16 @@ impl SettingKey {
             let parsed = text.parse().ok().or_else(|| retention(text).ok());
             parsed.ok_or("a number of seconds, or a duration such as 30m, 2h or 1d")
         };
+        let rate = |text: &str| match text {
+            "0" => Ok(0),
+            _ => parse_bytes(text.trim_end_matches("/s")).map_err(|_| "bytes per second, such as 64MiB, or 0"),
+        };
         Ok(match self {
             SettingKey::OsdOutAfter => SettingChange::OsdOutAfter(value.map(seconds).transpose()?),
             SettingKey::BinWindow => SettingChange::BinWindow(window()?),
             SettingKey::ScrubWindow => SettingChange::ScrubWindow(window()?),
             SettingKey::DeepScrubWindow => SettingChange::DeepScrubWindow(window()?),
+            SettingKey::RecoveryRateMin => SettingChange::RecoveryRateMin(value.map(rate).transpose()?),
         })
     }
 }

@@ -9,38 +9,84 @@ use crate::output::{Output, Table};
 use crate::place::Place;
 use crate::up::Services;
 use crate::{placement, process};
+use ashlar_types::control::Fragmentation;
 use ashlar_types::layout::{OsdPlace, Out};
+use ashlar_types::monitoring::Startup;
 use ashlar_types::view::{ClusterView, OsdInfo};
 use ashlar_types::{OsdId, format_bytes};
 use rustix::process::Signal;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const FOLDER_PATIENCE: Duration = Duration::from_secs(90);
 const KILL_PATIENCE: Duration = Duration::from_secs(10);
 
+pub type Starting = BTreeMap<OsdId, Startup>;
+
 pub async fn list(control: &Control) -> Result<Output, CliError> {
     let view = control.view().await?;
     let service = control.status().await?;
-    Ok(Output::new(osd_table(&view, &service).render(), osds_json(&view, &service)))
+    let starting = if view.osds.values().all(|osd| osd.up) { Starting::new() } else { control.starting_osds().await };
+    Ok(Output::new(osd_table(&view, &service, &starting).render(), osds_json(&view, &service, &starting)))
 }
 
-pub fn osd_table(view: &ClusterView, service: &ServiceStatus) -> Table {
-    let mut table =
-        Table::new(&["OSD", "STATE", "IN", "USED", "SIZE", "COPIES", "HOST", "RACK", "ZONE", "CLASS", "ADDRESS"]);
+pub fn osd_table(view: &ClusterView, service: &ServiceStatus, starting: &Starting) -> Table {
+    let mut table = Table::new(&[
+        "OSD",
+        "STATE",
+        "IN",
+        "USED",
+        "SIZE",
+        "COPIES",
+        "HOST",
+        "RACK",
+        "ZONE",
+        "CLASS",
+        "ADDRESS",
+        "EXTENTS/MIB",
+        "FREE FRAG",
+    ]);
     for osd in view.osds.values() {
         let usage = service.usage.get(&osd.id);
         let used = usage.map_or("-".to_owned(), |usage| format_bytes(usage.used));
-        let state = if osd.up { "up" } else { "down" };
         let place = placement::place(view, osd.id);
         let copies = placement::copies_on(view, osd.id).to_string();
-        let cells =
-            [osd.id.to_string(), state.to_owned(), describe_in(&place), used, format_bytes(osd.capacity), copies];
+        let cells = [
+            osd.id.to_string(),
+            state(osd, starting).to_owned(),
+            describe_in(&place),
+            used,
+            format_bytes(osd.capacity),
+            copies,
+        ];
         let stands = [&osd.host, &place.rack, &place.zone, &placement::class(view, osd.id), &osd.address]
             .map(|text| or_dash(text));
-        table.row(cells.into_iter().chain(stands));
+        let fragmentation = usage.map(|usage| usage.fragmentation).unwrap_or_default();
+        let scattering = [
+            fragmentation.extents_per_mib().map(|extents| format!("{extents:.1}")),
+            fragmentation.free_fragmented_percent().map(|percent| format!("{percent:.0} %")),
+        ];
+        table.row(cells.into_iter().chain(stands).chain(scattering.map(|cell| or_dash(&cell.unwrap_or_default()))));
     }
     table
+}
+
+fn state(osd: &OsdInfo, starting: &Starting) -> &'static str {
+    match starting.get(&osd.id) {
+        _ if osd.up => "up",
+        Some(startup) if startup.is_stuck() => "stuck",
+        Some(_) => "starting",
+        None => "down",
+    }
+}
+
+fn fragmentation_json(of: Fragmentation) -> FragmentationJson {
+    FragmentationJson {
+        extents_per_mib: of.extents_per_mib(),
+        free_fragmented_percent: of.free_fragmented_percent(),
+        counts: of,
+    }
 }
 
 /// How much it takes, or why nothing.
@@ -71,13 +117,15 @@ pub fn out_reason(out: Out) -> &'static str {
     }
 }
 
-pub fn osds_json(view: &ClusterView, service: &ServiceStatus) -> Vec<OsdJson> {
+pub fn osds_json(view: &ClusterView, service: &ServiceStatus, starting: &Starting) -> Vec<OsdJson> {
     let describe = |osd: &OsdInfo| {
         let usage = service.usage.get(&osd.id);
         let place = placement::place(view, osd.id);
         OsdJson {
             id: osd.id.0,
             up: osd.up,
+            state: state(osd, starting),
+            starting: starting.get(&osd.id).copied(),
             address: osd.address.clone(),
             host: osd.host.clone(),
             rack: place.rack.clone(),
@@ -91,6 +139,7 @@ pub fn osds_json(view: &ClusterView, service: &ServiceStatus) -> Vec<OsdJson> {
             space: usage.map(space::osd_json),
             lost_blocks: usage.map(|usage| usage.lost_blocks),
             pgs: placement::copies_on(view, osd.id),
+            fragmentation: usage.map(|usage| fragmentation_json(usage.fragmentation)),
         }
     };
     view.osds.values().map(describe).collect()
@@ -142,6 +191,8 @@ pub fn load(layout: &Layout) -> Result<ClusterFile, CliError> {
 pub struct OsdJson {
     id: u32,
     up: bool,
+    state: &'static str,
+    starting: Option<Startup>,
     address: String,
     host: String,
     rack: String,
@@ -155,6 +206,15 @@ pub struct OsdJson {
     space: Option<space::OsdSpaceJson>,
     lost_blocks: Option<u64>,
     pgs: usize,
+    fragmentation: Option<FragmentationJson>,
+}
+
+#[derive(Serialize)]
+struct FragmentationJson {
+    extents_per_mib: Option<f64>,
+    free_fragmented_percent: Option<f64>,
+    #[serde(flatten)]
+    counts: Fragmentation,
 }
 
 #[derive(Serialize)]

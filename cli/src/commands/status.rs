@@ -3,7 +3,7 @@
 mod protection;
 
 use super::maintenance::Maintenance;
-use super::osd::{osd_table, osds_json};
+use super::osd::{Starting, osd_table, osds_json};
 use super::pool::pool_json;
 use super::volume::{attachment_json, describe_attachment};
 use super::{balance, health, job, move_job, scrub, upgrade, wipe, wipe_freed};
@@ -37,6 +37,7 @@ const FORECAST_DAYS_MAX: f64 = 365.0;
 struct Facts {
     level: Level,
     service: ServiceStatus,
+    starting: Starting,
     view: ClusterView,
     volumes: Vec<VolumeInfo>,
     pgs: PgSummary,
@@ -66,7 +67,7 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let snapshot = health::snapshot(control, place).await?;
     let report = ashlar_health::evaluate(&snapshot);
     let protection = protection::Summary::of(&snapshot);
-    let Snapshot { view, usage, mut jobs, recovery, wipes, .. } = snapshot;
+    let Snapshot { view, usage, mut jobs, recovery, wipes, monitor, .. } = snapshot;
     let volumes = control.volumes().await?;
     let service = ServiceStatus { usage, ..control.status().await? };
     // Who asked for it was told, and nothing is to be done.
@@ -74,8 +75,8 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let gateways = place.gateways();
     let (pgs, moving) = (summarize(&view), placement::moving(&view));
     let level = upgrade::level(control).await?;
-    let moves = recovery.jobs;
-    Ok(Facts { level, pgs, moving, report, service, view, volumes, jobs, moves, wipes, protection, gateways })
+    let (moves, starting) = (recovery.jobs, monitor.starting);
+    Ok(Facts { level, pgs, moving, report, service, starting, view, volumes, jobs, moves, wipes, protection, gateways })
 }
 
 fn attachments(volumes: &[VolumeInfo]) -> impl Iterator<Item = &AttachmentInfo> {
@@ -92,8 +93,12 @@ fn for_people(facts: &Facts) -> String {
         let _ = writeln!(text, "upgrade  {}", upgrade::describe(facts.level));
     }
     let up = view.osds.values().filter(|osd| osd.up).count();
-    let _ = writeln!(text, "osds     {} of {} up", up, view.osds.len());
-    text.push_str(&indent(&osd_table(view, &facts.service).render()));
+    let starting = match facts.starting.len() {
+        0 => String::new(),
+        count => format!(", {count} starting"),
+    };
+    let _ = writeln!(text, "osds     {up} of {} up{starting}", view.osds.len());
+    text.push_str(&indent(&osd_table(view, &facts.service, &facts.starting).render()));
     for host in Maintenance::all(view) {
         let _ = writeln!(text, "host     {}", style::warning(host.sentence()));
     }
@@ -229,7 +234,7 @@ fn for_programs(facts: &Facts) -> StatusJson {
         severity: facts.report.severity,
         level: facts.level,
         mds_leader: facts.service.leader.clone(),
-        osds: osds_json(view, &facts.service),
+        osds: osds_json(view, &facts.service, &facts.starting),
         gateways: facts.gateways.as_ref().map(|all| all.iter().map(gateway_json).collect::<Vec<_>>()),
         pools: view.pools.values().map(|pool| pool_json(pool, view)).collect(),
         pgs: facts.pgs,

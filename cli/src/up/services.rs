@@ -14,8 +14,9 @@ use crate::process;
 use ashlar_trust::Role;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::history::Rollback;
+use ashlar_types::monitoring::Startup;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, OsdId};
+use ashlar_types::{BootId, OsdId, format_bytes};
 use ashlar_volume_api::http::CLUSTER_HEADER;
 use std::collections::BTreeMap;
 use std::process::Child;
@@ -23,9 +24,12 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
-/// Replaying a log may take a while; everything else is done in a second.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a daemon may take to serve. For an OSD this counts from the last progress of its mount.
+const PATIENCE: Duration = Duration::from_secs(Startup::STUCK_AFTER);
 const POLL: Duration = Duration::from_millis(10);
+/// Once daemons have taken this long, they are polled less often, and mounts are reported at this interval.
+const SLOW_AFTER: Duration = Duration::from_secs(5);
+const SLOW_POLL: Duration = Duration::from_millis(200);
 const PORTS_TRIED: u32 = 50;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// An outdated disk is refused for about 3 s while the other copies take over.
@@ -50,9 +54,27 @@ struct Waiting {
     restarts: u32,
     /// Since when the metadata service has been refusing the OSD's disk.
     refused_since: Option<Instant>,
+    deadline: Instant,
+    noted_at: Option<Instant>,
 }
 
 impl Waiting {
+    fn new(service: Service, is_new: bool, boot_before: Option<BootId>) -> Waiting {
+        let deadline = Instant::now() + PATIENCE;
+        Waiting { service, is_new, boot_before, restarts: 0, refused_since: None, deadline, noted_at: None }
+    }
+
+    /// Extends the deadline of an OSD whose mount makes progress.
+    fn follow_mount(&mut self, starting: &BTreeMap<OsdId, Startup>) {
+        let Service::Osd(osd) = self.service else { return };
+        let Some(startup) = starting.get(&osd).filter(|it| !it.is_stuck()) else { return };
+        self.deadline = self.deadline.max(Instant::now() + PATIENCE - Duration::from_secs(startup.idle_seconds));
+        if self.noted_at.is_none_or(|at| at.elapsed() >= SLOW_AFTER) {
+            self.noted_at = Some(Instant::now());
+            note(&format!("{osd} is starting: its mount has done {} of I/O", format_bytes(startup.io_bytes)));
+        }
+    }
+
     /// Fails once the disk has been refused for longer than [`REFUSAL_TIMEOUT`].
     fn check_refusal(&mut self, rollbacks: &[Rollback]) -> Result<(), CliError> {
         let is_own = |found: &&Rollback| matches!(found, Rollback::DiskRefused { osd, .. } if Service::Osd(*osd) == self.service);
@@ -97,7 +119,7 @@ impl<'a> Services<'a> {
             match self.start_if_down(*service) {
                 Ok(is_new) => {
                     let boot_before = boot_of(&before, *service).filter(|_| is_new);
-                    waiting.push(Waiting { service: *service, is_new, boot_before, restarts: 0, refused_since: None });
+                    waiting.push(Waiting::new(*service, is_new, boot_before));
                 }
                 Err(error) => failures.push((*service, error)),
             }
@@ -106,11 +128,16 @@ impl<'a> Services<'a> {
         while !waiting.is_empty() {
             let view = self.view_if_needed(&waiting).await?;
             let rollbacks = self.rollbacks_if_needed(&waiting, begin).await?;
+            let is_slow = begin.elapsed() > SLOW_AFTER;
+            if is_slow && waiting.iter().any(|one| matches!(one.service, Service::Osd(_))) {
+                let starting = self.control()?.with_patience(PROBE_TIMEOUT).starting_osds().await;
+                waiting.iter_mut().for_each(|one| one.follow_mount(&starting));
+            }
             let mut still = Vec::new();
             for mut one in waiting {
                 match self.check(&mut one, view.as_ref()).await {
                     Ok(true) => {}
-                    Ok(false) if begin.elapsed() > PATIENCE => {
+                    Ok(false) if Instant::now() > one.deadline => {
                         failures.push((one.service, self.not_ready(one.service, begin)))
                     }
                     Ok(false) => match rollbacks.as_deref().map_or(Ok(()), |found| one.check_refusal(found)) {
@@ -122,7 +149,7 @@ impl<'a> Services<'a> {
             }
             waiting = still;
             if !waiting.is_empty() {
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(if is_slow { SLOW_POLL } else { POLL }).await;
             }
         }
         Ok(failures)

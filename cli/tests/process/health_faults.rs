@@ -8,6 +8,7 @@ use crate::support::tools::{skipped, wait_until};
 use crate::support::{Cluster, missing, run_ok};
 use ashlar_hosts::{Daemon, Guest, Host, Load, Network};
 use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::monitoring::MonitorStatus;
 use ashlar_wire_control::ControlClient;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -142,14 +143,16 @@ fn a_pool_that_refuses_writes_is_full() {
 }
 
 fn wait_for_capacity_samples(cluster: &Cluster, count: u64) {
+    wait_for_monitor(cluster, "a capacity sample is missing", |status| status.samples.len() as u64 == count);
+}
+
+fn wait_for_monitor(cluster: &Cluster, what: &str, holds: impl Fn(&MonitorStatus) -> bool) {
     let leader = cluster.status()["mds_leader"].as_str().expect("an address").to_owned();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let client = ControlClient::of_user([leader]).expect("credentials");
-    wait_until("a capacity sample is missing", TIMEOUT, || {
-        match runtime.block_on(client.request(ControlRequest::MonitorStatus)) {
-            Ok(ControlReply::Monitor(status)) if status.samples.len() as u64 == count => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
+    wait_until(what, TIMEOUT, || match runtime.block_on(client.request(ControlRequest::MonitorStatus)) {
+        Ok(ControlReply::Monitor(status)) if holds(&status) => Ok(()),
+        other => Err(format!("{other:?}")),
     });
 }
 
@@ -192,6 +195,23 @@ fn a_wrong_clock_and_an_old_metadata_backup_are_named() {
     with_clock(&cluster, "+9d", &["up"]);
     assert_says(&first_problem(&cluster, "METADATA_BACKUP_STALE", ""), "9 days old");
     back_up();
+    cluster.wait_healthy();
+}
+
+#[test]
+fn overdue_scrubs_are_named_and_catch_up_when_their_window_opens() {
+    if missing("overdue_scrubs_are_named", &["faketime"]) {
+        return;
+    }
+    let cluster = healthy(&[]);
+    let hour = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() / 3600;
+    cluster.ok(&["config", "set", "scrub_window", &format!("{0:02}:00-{0:02}:30", (hour + 12) % 24)]);
+    wait_for_monitor(&cluster, "the scrub schedule has not begun", |status| !status.scrubs_since.is_empty());
+    cluster.ok(&["down"]);
+    with_clock(&cluster, "+22d", &["up"]);
+    cluster.ok(&["mds", "backup", &cluster.dir().join("backup").to_string_lossy()]);
+    assert_says(&first_problem(&cluster, "SCRUB_OVERDUE", "default"), "no deep scrub");
+    cluster.ok(&["config", "unset", "scrub_window"]);
     cluster.wait_healthy();
 }
 

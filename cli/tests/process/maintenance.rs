@@ -15,11 +15,15 @@ fn settings_change_live_survive_a_restart_and_refuse_bad_values() {
     assert_eq!(get("osd_out_after"), "600");
     cluster.ok(&["config", "set", "osd_out_after", "30m"]);
     cluster.ok(&["config", "set", "scrub_window", "22:00-04:00"]);
+    assert_eq!(get("recovery_rate_min"), "0");
+    cluster.ok(&["config", "set", "recovery_rate_min", "64MiB"]);
     for (key, value, cause) in [
         ("osd_out_after", "soon", "number of seconds"),
         ("osd_out_after", "-1", "number of seconds"),
         ("osd_out_after", "18446744073709551615", "at most a year"),
         ("bin_window", "25:00-26:00", "daily window"),
+        ("recovery_rate_min", "fast", "bytes per second"),
+        ("recovery_rate_min", "4KiB", "1MiB to 16GiB"),
         ("colour", "red", "osd_out_after"),
     ] {
         let error = cluster.fails(&["config", "set", key, value]);
@@ -30,6 +34,7 @@ fn settings_change_live_survive_a_restart_and_refuse_bad_values() {
     let all = cluster.json(&["config", "get"]);
     assert_eq!((&all[0]["value"], &all[0]["source"]), (&json!(1800), &json!("cluster")));
     assert_eq!([get("deep_scrub_window"), get("bin_window")], ["22:00-04:00", "00:00-24:00"]);
+    assert_eq!(get("recovery_rate_min"), "67108864");
     cluster.ok(&["config", "unset", "osd_out_after"]);
     assert_eq!(get("osd_out_after"), "600");
 }

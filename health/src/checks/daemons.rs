@@ -2,11 +2,11 @@
 
 use super::Context;
 use crate::roster::{Condition, Daemon, is_one_machine};
-use crate::text::count;
+use crate::text::{count, span};
 use crate::{Code, Problem, placement};
-use ashlar_types::OsdId;
 use ashlar_types::layout::Out;
-use ashlar_types::monitoring::{DaemonId, DaemonKind};
+use ashlar_types::monitoring::{DaemonId, DaemonKind, Startup};
+use ashlar_types::{OsdId, format_bytes};
 
 pub(super) fn title(id: &DaemonId) -> String {
     match id.kind {
@@ -50,6 +50,9 @@ pub(super) fn outage(cx: &Context, daemon: &Daemon) -> Problem {
 fn diagnosis(cx: &Context, daemon: &Daemon) -> Problem {
     let Daemon { id, address, .. } = daemon;
     let host = if daemon.host.is_empty() { "its host".to_owned() } else { format!("host {}", daemon.host) };
+    if let Some(startup) = id.osd().and_then(|osd| cx.snapshot.monitor.starting.get(&osd)) {
+        return starting(id, &host, startup).command("ashlar osd list").on_host(daemon.host);
+    }
     let start = format!("run `{}` on {host}", start_command(cx, id));
     let (state, advice) = match daemon.condition {
         Condition::Stopped => (
@@ -78,6 +81,25 @@ fn diagnosis(cx: &Context, daemon: &Daemon) -> Problem {
     let problem = Problem::new(code(id.kind, daemon.condition), id, format!("{} {state}", title(id)));
     let command = if daemon.condition == Condition::Dead { start_command(cx, id) } else { "ashlar events".into() };
     problem.advice(advice).command(command).on_host(daemon.host)
+}
+
+fn starting(id: &DaemonId, host: &str, startup: &Startup) -> Problem {
+    if startup.keeps_failing() {
+        let what =
+            format!("{id} is down: its process on {host} has ended {} times while starting", startup.failed_starts);
+        return Problem::new(Code::OsdDown, id, what).advice("check its log to see why it ends");
+    }
+    if startup.is_stuck() {
+        let what = format!("{id} is hung: its mount on {host} has made no progress for {}", span(startup.idle_seconds));
+        return Problem::new(Code::OsdHung, id, what).advice("check its disk in `dmesg`, then restart it");
+    }
+    let (bytes, time) = (format_bytes(startup.io_bytes), span(startup.seconds));
+    Problem::new(
+        Code::OsdStarting,
+        id,
+        format!("{id} is starting on {host}: its mount has done {bytes} of I/O in {time}"),
+    )
+    .advice("wait; it is not marked out while its mount makes progress")
 }
 
 fn code(kind: DaemonKind, condition: Condition) -> Code {
@@ -133,14 +155,15 @@ fn of_osd(cx: &Context, osd: OsdId, problem: Problem) -> Problem {
 
 pub(super) fn never_started(cx: &Context) -> Vec<Problem> {
     let osds = cx.view.osds.values().filter(|osd| osd.boot.0 == 0 && !osd.up).map(|osd| osd.id);
-    osds.map(|osd| {
-        let start = start_command(cx, &osd.into());
-        cx.of_osd(Code::OsdNeverStarted, osd, format!("{osd} was never started"))
-            .means(missing_copies(cx, osd))
-            .advice(format!("run `{start}` on its host; if it is not needed, run `ashlar osd remove {}`", osd.0))
-            .command(start)
-    })
-    .collect()
+    osds.filter(|osd| !cx.snapshot.monitor.starting.contains_key(osd))
+        .map(|osd| {
+            let start = start_command(cx, &osd.into());
+            cx.of_osd(Code::OsdNeverStarted, osd, format!("{osd} was never started"))
+                .means(missing_copies(cx, osd))
+                .advice(format!("run `{start}` on its host; if it is not needed, run `ashlar osd remove {}`", osd.0))
+                .command(start)
+        })
+        .collect()
 }
 
 fn without_node(cx: &Context, node: &Daemon) -> String {

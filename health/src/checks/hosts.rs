@@ -44,9 +44,9 @@ fn in_maintenance(cx: &Context, host: &str) -> Option<Problem> {
 }
 
 fn whole_host(host: &str, all: &[Daemon], out: &[&Daemon]) -> Option<Problem> {
-    use Condition::{CutOff, Dead, Hung, Silent, Stopped, Unreachable, Up};
+    use Condition::{CutOff, Dead, Hung, Silent, Starting, Stopped, Unreachable, Up};
     const IF_LOST: &str = "if it is lost, `ashlar osd out ID` rebuilds the data of each of its OSDs elsewhere";
-    if host.is_empty() || all.iter().any(|daemon| daemon.condition == Up) {
+    if host.is_empty() || all.iter().any(|daemon| matches!(daemon.condition, Up | Starting)) {
         return None;
     }
     let any = |condition| out.iter().any(|daemon| daemon.condition == condition);

@@ -17,8 +17,10 @@ mod peers;
 mod redundancy;
 mod rollbacks;
 mod schedules;
+mod scrubs;
 mod work;
 
+pub use scrubs::is_scrub_overdue;
 pub use work::unverified_wipe;
 
 use crate::{Code, Leaderless, Muted, Probe, Problem, Report, Severity, Snapshot};
@@ -56,6 +58,7 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     add_protection(snapshot, &mut problems);
     problems.extend(clocks::check(&snapshot.monitor));
     problems.extend(metadata::stale_backup(&snapshot.monitor));
+    problems.extend(scrubs::overdue(&cx));
 
     rollbacks::withhold_advice(&snapshot.rollbacks, &mut problems);
     problems.sort_by_key(|problem| (Reverse(problem.severity), problem.code));

@@ -129,3 +129,17 @@ fn a_refused_disk_comes_first_and_withholds_all_other_advice() {
     assert_eq!(cluster.codes(), [Code::StateOutdated, Code::OsdDown]);
     assert!(!format!("{:?}", cluster.problems()).contains("ashlar osd"));
 }
+
+#[test]
+fn a_mounting_osd_is_starting_until_it_is_stuck_or_keeps_crashing() {
+    use ashlar_types::monitoring::Startup;
+    for (idle_seconds, failed_starts, code) in
+        [(59, 2, Code::OsdStarting), (60, 0, Code::OsdHung), (0, 3, Code::OsdDown)]
+    {
+        let mut cluster = Cluster::of_three();
+        cluster.fail(3, Probe::Hangs);
+        let startup = Startup { seconds: 600, io_bytes: 1 << 30, idle_seconds, failed_starts };
+        cluster.0.monitor.starting.insert(ashlar_types::OsdId(3), startup);
+        assert_eq!(symptoms(&cluster.only(code)), [Code::PgDegraded]);
+    }
+}

@@ -1,8 +1,9 @@
 //! Clocks, certificates, backups and mutes.
 
-use crate::fixture::{Cluster, DAY, NOW, symptoms};
+use crate::fixture::{Cluster, DAY, NOW, PG, POOL, symptoms};
 use ashlar_health::{Code, Probe, evaluate};
 use ashlar_types::monitoring::{CertificateInfo, Mute};
+use ashlar_types::scrub::{PgScrub, ScrubReport};
 
 #[test]
 fn the_clock_that_disagrees_with_most_hosts_is_wrong_even_on_the_leader() {
@@ -47,6 +48,33 @@ fn a_new_cluster_has_eight_days_for_its_first_backup() {
     };
     assert_eq!([with(None, None), with(Some(8), None), with(Some(99), Some(8))].concat(), []);
     assert_eq!([with(Some(9), None), with(Some(99), Some(9))].concat(), [Code::MetadataBackupStale; 2]);
+}
+
+#[test]
+fn a_scrub_is_overdue_only_for_time_since_its_schedule_began() {
+    let with = |schedule_days: Option<u64>, shallow_days: u64, deep_days: u64| {
+        let report = |days: u64| {
+            let (ended_at, deep) = (NOW - days * DAY, days == deep_days);
+            let (chunks, mismatches, bad_blocks, repaired_blocks) = (0, 0, 0, 0);
+            Some(ScrubReport { number: 1, deep, ended_at, copies: 3, chunks, mismatches, bad_blocks, repaired_blocks })
+        };
+        let mut cluster = Cluster::of_three();
+        cluster.0.monitor.scrubs_since.extend(schedule_days.map(|days| (POOL, NOW - days * DAY)));
+        cluster
+            .0
+            .view
+            .scrubs
+            .insert(PG, PgScrub { wish: None, last: report(shallow_days), last_deep: report(deep_days) });
+        cluster
+    };
+    for healthy in [with(None, 99, 99), with(Some(7), 99, 99), with(Some(99), 7, 21)] {
+        assert_eq!(healthy.codes(), []);
+    }
+    assert!(with(Some(99), 8, 9).only(Code::ScrubOverdue).what.contains("no scrub of pg.1.0 for more than 7 days"));
+    assert!(with(Some(99), 1, 22).only(Code::ScrubOverdue).what.contains("no deep scrub"));
+    let mut never = with(Some(8), 0, 0);
+    never.0.view.scrubs.clear();
+    assert_eq!(never.only(Code::ScrubOverdue).subject, "default");
 }
 
 #[test]

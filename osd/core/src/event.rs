@@ -77,10 +77,6 @@ pub enum Event {
     Timer,
     /// The shell is about to send a heartbeat. Other periodic reports use this wake-up instead of timers of their own.
     Beat,
-    /// It is time again to compare the copies of all PGs that this OSD leads, and with `deep` to read their medium.
-    Scrub {
-        deep: bool,
-    },
 }
 
 /// Everything that an OSD core wants done. The order within a step means nothing for durability, but messages to one

@@ -1,11 +1,12 @@
 //! When recovery may push the next chunk: as fast as it goes while no client is at work, otherwise as far as clients' latency allows (`perf/slack.rs`).
 //! C1: PGs with fewer copies go first. C2: a PG below `min_size` is not paced, since its clients wait for the recovery itself.
-//! C3: however clients fare, recovery gets [`BYTES_PER_SECOND_MIN`] in each direction, so it ends.
+//! C3: however clients fare, recovery gets a least rate in each direction, so it ends. The rate rises with the disk's size, and as redundancy falls.
 //! C4: cold chunks are destaged out of the same slack, and no slower than one round in [`DESTAGE_EVERY`], which the PGs get in the order of their asking.
 //! A receiver paces its senders by answering late, since each has only so many pushes under way. Why: docs/internals/osd.md#pacing-recovery.
 
 use crate::ConnId;
 use crate::perf::Slack;
+use crate::store::api::StoreConfig;
 use ashlar_types::view::{ClusterView, PgConfig};
 use ashlar_types::{Duration, PgId, Tick};
 use ashlar_wire::Message;
@@ -18,7 +19,9 @@ const PUSHES_BESIDE_CLIENTS: usize = 2;
 const PUSHES_URGENT: usize = 2;
 /// Clients are at work for this long after a request.
 const IDLE_AFTER: Duration = Duration::from_millis(200);
+/// C3: the least rate of a small disk.
 const BYTES_PER_SECOND_MIN: u64 = 8 << 20;
+const DAY_SECONDS: u64 = 24 * 60 * 60;
 /// What a push costs beside its data.
 const PUSH_BYTES_MIN: u64 = 16 << 10;
 /// How much of the least rate can be saved up, and how much of it can be spent ahead.
@@ -35,13 +38,45 @@ const DESTAGE_EVERY: Duration = Duration::from_millis(50);
 pub(crate) struct Need {
     takes_writes: bool,
     copies: usize,
+    /// The PG has all its copies, and only moves one.
+    is_redundant: bool,
 }
 
 impl Need {
     /// `k` shards of an erasure-coded PG count as one copy, and each further one as another.
     pub(crate) fn of(config: &PgConfig, view: &ClusterView) -> Need {
         let (members, k) = (config.in_sync.len(), view.code_of(config.pg.pool).map_or(1, |code| code.data().into()));
-        Need { takes_writes: members >= usize::from(config.min_size), copies: (members + 1).saturating_sub(k) }
+        Need {
+            takes_writes: members >= usize::from(config.min_size),
+            copies: (members + 1).saturating_sub(k),
+            is_redundant: view.pools.get(&config.pg.pool).is_some_and(|pool| members >= usize::from(pool.replicas)),
+        }
+    }
+}
+
+/// C3: the least rate for a degraded PG that can still lose a member, in bytes per second.
+#[derive(Clone, Copy, Debug)]
+struct BaseRate(u64);
+
+impl Default for BaseRate {
+    fn default() -> BaseRate {
+        BaseRate(BYTES_PER_SECOND_MIN)
+    }
+}
+
+impl BaseRate {
+    /// Refills the whole disk within a fixed time, unless that would take too much of what such a device can do.
+    fn of_disk(capacity: u64, is_rotational: bool) -> BaseRate {
+        let (days, most) = if is_rotational { (6, 48 << 20) } else { (2, 256 << 20) };
+        BaseRate((capacity / (days * DAY_SECONDS)).clamp(BYTES_PER_SECOND_MIN, most))
+    }
+
+    fn for_need(self, need: Need) -> u64 {
+        match need {
+            Need { is_redundant: true, .. } => (self.0 / 4).max(self.0.min(BYTES_PER_SECOND_MIN)),
+            Need { copies: ..=1, .. } => self.0.saturating_mul(2),
+            _ => self.0,
+        }
     }
 }
 
@@ -58,7 +93,8 @@ pub(crate) struct Pace {
     pushes: usize,
     waiters: BTreeSet<(Need, PgId)>,
     /// With the time at which each goes at the latest.
-    held: VecDeque<(Tick, Receipt)>,
+    held: VecDeque<(Tick, Need, Receipt)>,
+    base: BaseRate,
     /// Apart, or what comes in only for balance would use up the turns of a PG that lacks a copy.
     sent: LeastRate,
     received: LeastRate,
@@ -74,8 +110,8 @@ struct LeastRate {
 }
 
 impl LeastRate {
-    fn charge(&mut self, bytes: usize, now: Tick) {
-        let span = Duration::from_micros((bytes as u64).max(PUSH_BYTES_MIN) * 1_000_000 / BYTES_PER_SECOND_MIN);
+    fn charge(&mut self, bytes: usize, per_second: u64, now: Tick) {
+        let span = Duration::from_micros((bytes as u64).max(PUSH_BYTES_MIN) * 1_000_000 / per_second);
         let from = self.due_at.max(Tick(now.0.saturating_sub(SAVED_MAX.0)));
         self.due_at = (from + span).min(now + OWED_MAX);
     }
@@ -86,6 +122,12 @@ impl LeastRate {
 }
 
 impl Pace {
+    /// C3: takes the least rate from the cluster's settings, or else from the disk.
+    pub(crate) fn configure(&mut self, view: &ClusterView, disk: &StoreConfig) {
+        let set = view.layout.as_ref().and_then(|layout| layout.operations.settings.recovery_rate_min);
+        self.base = set.filter(|rate| *rate > 0).map_or(BaseRate::of_disk(disk.capacity, disk.is_rotational), BaseRate);
+    }
+
     /// Takes the right to have one more push under way; without it the PG comes out of [`Pace::next_waiter`] later.
     pub(crate) fn take(&mut self, pg: PgId, need: Need, slack: &Slack, now: Tick) -> bool {
         let is_first = self.waiters.first().is_none_or(|(other, _)| need <= *other);
@@ -103,8 +145,8 @@ impl Pace {
         self.pushes -= count;
     }
 
-    pub(crate) fn charge(&mut self, bytes: usize, now: Tick) {
-        self.sent.charge(bytes, now);
+    pub(crate) fn charge(&mut self, bytes: usize, need: Need, now: Tick) {
+        self.sent.charge(bytes, self.base.for_need(need), now);
     }
 
     /// C4: whether clients can bear one more round beside those that are `running`.
@@ -120,16 +162,16 @@ impl Pace {
 
     pub(crate) fn hold(&mut self, receipt: Receipt, need: Need, now: Tick) {
         if need.takes_writes && self.held.len() < HELD_MAX {
-            self.held.push_back((now + HOLD_MAX, receipt));
+            self.held.push_back((now + HOLD_MAX, need, receipt));
         } else {
-            self.held.push_front((now, receipt));
+            self.held.push_front((now, need, receipt));
         }
     }
 
     pub(crate) fn next_receipt(&mut self, slack: &Slack, now: Tick) -> Option<Receipt> {
         self.receipt_at(slack, now).filter(|at| *at <= now)?;
-        let (_, receipt) = self.held.pop_front()?;
-        self.received.charge(receipt.bytes, now);
+        let (_, need, receipt) = self.held.pop_front()?;
+        self.received.charge(receipt.bytes, self.base.for_need(need), now);
         Some(receipt)
     }
 
@@ -145,7 +187,7 @@ impl Pace {
     }
 
     fn receipt_at(&self, slack: &Slack, now: Tick) -> Option<Tick> {
-        self.held.front().map(|(latest, _)| self.received.allowed_at(slack, now).min(*latest))
+        self.held.front().map(|(latest, ..)| self.received.allowed_at(slack, now).min(*latest))
     }
 
     fn waiter_at(&self, slack: &Slack, now: Tick) -> Option<Tick> {

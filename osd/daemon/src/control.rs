@@ -3,6 +3,8 @@
 //! T1: a heartbeat leaves only if the data thread has shown life since the last one: a daemon whose data path hangs is not alive.
 //! T2: nothing here blocks the data thread; what doesn't fit into a bounded queue is dropped, and the core asks again.
 
+mod starting;
+
 use crate::error::OsdError;
 use crate::metrics::OsdMetrics;
 use crate::perf_outbox::PerfOutbox;
@@ -141,6 +143,7 @@ impl Control {
 
     async fn serve(self: Arc<Self>, mut inbox: mpsc::Receiver<ToControl>, shutdown: Shutdown) -> Result<(), OsdError> {
         tokio::spawn(self.client.clone().keep_renewed());
+        let starting = tokio::spawn(self.clone().report_starting());
         // The watch begins after the registration: until then the metadata may be outdated, and be replaced.
         let (mut views, mut is_watching) = (mpsc::channel(1).1, false);
         let mut stop = shutdown.sender.subscribe();
@@ -150,6 +153,7 @@ impl Control {
             tokio::select! {
                 message = inbox.recv() => match message {
                     Some(ToControl::Mounted { damaged, evidence }) => {
+                        starting.abort();
                         if damaged {
                             tracing::warn!(
                                 osd = self.identity.osd.0,
@@ -214,7 +218,7 @@ impl Control {
                 self.metrics.update(&news);
                 self.perf().add(news);
             }
-            ToControl::Space(news) => self.space().add(news),
+            ToControl::Space(news) => self.space().add(*news),
         }
     }
 
@@ -389,7 +393,7 @@ impl Control {
         }
         while let Ok(message) = inbox.try_recv() {
             if let ToControl::Space(news) = message {
-                self.space().add(news);
+                self.space().add(*news);
             }
         }
         self.suspects().clear();

@@ -23,6 +23,8 @@ counters! {
     /// Rounds of the data thread; each handles all that was done meanwhile.
     batches_total
     events_total
+    /// Of the last one to two minutes.
+    longest_turn_micros
     messages_received_total
     messages_sent_total
     bytes_received_total

@@ -82,6 +82,8 @@ impl OsdMetrics {
         ] {
             page.counter(name, help).add(&[], counter.load(Relaxed) as f64);
         }
+        page.gauge("osd_longest_turn_seconds", "The longest turn of the data thread in the last one to two minutes.")
+            .add(&[], seconds(all.longest_turn_micros.load(Relaxed)));
         page.gauge("osd_connections_open", "Open data connections.")
             .add(&[], all.connections_open.load(Relaxed) as f64);
     }

@@ -33,6 +33,7 @@ use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, BusyPoll, ClusterId, Duration, OsdId, Revision, Tick};
 use host::Host;
 use keys::KeyedView;
+use perf::LongestTurn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -119,7 +120,7 @@ pub(crate) enum ToControl {
     /// Histograms that have changed.
     Perf(PerfReport),
     /// With each beat.
-    Space(SpaceNews),
+    Space(Box<SpaceNews>),
 }
 
 /// Where the control thread leaves messages for the data thread.
@@ -232,41 +233,13 @@ pub(crate) struct Shell<C> {
     disk_ops: usize,
     /// Disk writes, and requests to other OSDs, since the last wait.
     started: usize,
-    scrub: ScrubSchedule,
+    longest_turn: LongestTurn,
     busy_poll: BusyPoll,
     workload: Workload,
     actions: Vec<Action>,
     /// Events that actions have caused; handled with the next batch.
     deferred: Vec<Event>,
     stop_at: Option<Tick>,
-}
-
-/// docs/internals/replication.md#placement-groups: digests daily, the medium weekly, of the PGs that this OSD leads.
-/// Counts from the process's start, spread by OSD id so that not all of them begin together.
-struct ScrubSchedule {
-    next: Tick,
-    count: u32,
-}
-
-impl ScrubSchedule {
-    const DAY: Duration = Duration::from_millis(24 * 60 * 60 * 1000);
-    const SPREAD: Duration = Duration::from_millis(11 * 60 * 1000);
-    const DEEP_EVERY: u32 = 7;
-
-    fn new(now: Tick, osd: OsdId) -> ScrubSchedule {
-        let offset = Duration::from_micros(Self::SPREAD.as_micros() * u64::from(osd.0 % 100));
-        ScrubSchedule { next: now + Self::DAY + offset, count: 0 }
-    }
-
-    /// Whether the one that is due is deep.
-    fn due(&mut self, now: Tick) -> Option<bool> {
-        if now < self.next {
-            return None;
-        }
-        self.next = now + Self::DAY;
-        self.count += 1;
-        Some(self.count.is_multiple_of(Self::DEEP_EVERY))
-    }
 }
 
 impl<C: Core> Shell<C> {
@@ -311,7 +284,7 @@ impl<C: Core> Shell<C> {
             clocks: BTreeSet::new(),
             disk_ops: 0,
             started: 0,
-            scrub: ScrubSchedule::new(clock::now(), parts.osd),
+            longest_turn: LongestTurn::default(),
             busy_poll: BusyPoll::default(),
             workload: Workload::default(),
             actions: Vec::new(),
@@ -378,7 +351,9 @@ impl<C: Core> Shell<C> {
         self.answer();
         self.core.poll(self.now, &mut self.actions);
         self.act_on_all()?;
-        self.core.perf().on_turn_end(clock::now());
+        let end = clock::now();
+        self.core.perf().on_turn_end(end);
+        self.longest_turn.add(end - self.now);
         self.flush_touched();
         // Last: what was sent just now may have been all that a read waited for, and no completion would tell. The core is polled for it at once.
         if self.admit_waiting() {
@@ -407,7 +382,7 @@ impl<C: Core> Shell<C> {
             return (1, Some(std::time::Duration::ZERO));
         }
         let deadline = self.deadlines.first().map(|(at, _)| *at);
-        let next = [self.wake_at, self.accept_again_at, deadline, self.admission.next(), Some(self.scrub.next)];
+        let next = [self.wake_at, self.accept_again_at, deadline, self.admission.next()];
         let next = next.into_iter().flatten().min();
         if let Some(next) = next {
             self.keep_clock(next);
@@ -437,10 +412,6 @@ impl<C: Core> Shell<C> {
         }
         if self.accept_again_at.is_some_and(|at| at <= self.now) {
             self.accept();
-        }
-        if let Some(deep) = self.scrub.due(self.now) {
-            tracing::info!(osd = self.osd.0, deep, "starting a scheduled scrub");
-            self.event(Event::Scrub { deep });
         }
         while let Some((at, key)) = self.deadlines.first().copied().filter(|(at, _)| *at <= self.now) {
             self.deadlines.remove(&(at, key));
@@ -494,7 +465,6 @@ impl<C: Core> Shell<C> {
             }
             ToData::Connected { osd, serial, result } => self.on_connected(osd, serial, result),
             ToData::Beat(number) => {
-                self.shared.counters.set_usage(self.core.usage());
                 self.tell_space();
                 self.shared.alive.store(number, Ordering::Release);
                 self.tell_perf();

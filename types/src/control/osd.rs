@@ -66,6 +66,37 @@ pub struct OsdUsage {
     pub blocked: Option<(PgId, OsdId)>,
     #[serde(skip)]
     pub dropped: Dropped,
+    #[serde(skip)]
+    pub fragmentation: Fragmentation,
+}
+
+/// How scattered the data and the free space of a disk are. All zero for an OSD of an older version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Fragmentation {
+    /// The data that index pages refer to.
+    pub data_bytes: u64,
+    /// The device reads that it takes to read that data in volume order.
+    pub data_extents: u64,
+    pub free_bytes: u64,
+    /// The free space in extents of at least 256 KiB.
+    pub free_contiguous_bytes: u64,
+    /// Data that the background rewrite has moved since the process started.
+    pub rewritten_bytes: u64,
+}
+
+impl Fragmentation {
+    /// Device reads for each MiB of data: 1 if it is contiguous, and 256 at worst. `None` without data.
+    pub fn extents_per_mib(&self) -> Option<f64> {
+        (self.data_bytes > 0).then(|| self.data_extents as f64 * f64::from(1 << 20) / self.data_bytes as f64)
+    }
+
+    /// The percentage of the free space that is in small extents. `None` without free space.
+    pub fn free_fragmented_percent(&self) -> Option<f64> {
+        let fragmented = self.free_bytes.saturating_sub(self.free_contiguous_bytes);
+        (self.free_bytes > 0).then(|| fragmented as f64 * 100.0 / self.free_bytes as f64)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -85,4 +85,6 @@ pub enum ControlReply {
     /// Oldest first.
     Scheduled(Vec<super::ScheduledSnapshot>),
     IdleProbe(Box<IdleProbe>),
+    /// `None`: the scrub starts from the beginning.
+    ScrubCursor(PgId, Option<Box<crate::scrub::ScrubCursor>>),
 }

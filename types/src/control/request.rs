@@ -15,7 +15,7 @@ use crate::monitoring::{DaemonId, DaemonReport, EventCursor};
 use crate::operations::SettingChange;
 use crate::qos::Qos;
 use crate::records::{RecordKey, RecordsChange};
-use crate::scrub::{ScrubReport, ScrubTarget};
+use crate::scrub::{ScrubCursor, ScrubReport, ScrubTarget};
 use crate::wipe::WipeReport;
 use crate::{
     AttachmentId, BootId, DiskName, Epoch, JobId, LayerId, Level, MdsId, Name, OsdId, PgId, Revision, SessionId,
@@ -203,7 +203,7 @@ pub enum ControlRequest {
     },
     /// Read, of the leader's memory: who leads and what OSDs last told of their space.
     ServiceStatus,
-    /// Asks for a scrub of these PGs: by an operator, or by an OSD when it is time again.
+    /// Asks for a scrub of these PGs: by an operator, by the leader below level 6, or by an OSD.
     ScrubStart {
         target: ScrubTarget,
         deep: bool,
@@ -218,6 +218,24 @@ pub enum ControlRequest {
         epoch: Epoch,
         from: OsdId,
         report: ScrubReport,
+    },
+    /// A primary stores how far its scrub has got. `None` makes the next primary start from the beginning.
+    ScrubProgress {
+        pg: PgId,
+        epoch: Epoch,
+        from: OsdId,
+        cursor: Option<Box<ScrubCursor>>,
+    },
+    /// Read: where the PG's present members may resume its scrub.
+    ScrubCursor {
+        pg: PgId,
+    },
+    /// Sent once a second by an OSD process that is mounting its store, and so cannot register yet.
+    OsdStarting {
+        osd: OsdId,
+        boot: BootId,
+        /// The bytes that it has read and written.
+        io_bytes: u64,
     },
     /// Read, of the leader's memory: the histograms that OSDs have told.
     PerfStatus,
@@ -763,6 +781,7 @@ impl ControlRequest {
             R::OsdSet { .. } => logged(1, ByRule).repeatable(),
             R::OsdSetClass { .. } => logged(2, ByRule).repeatable(),
             R::OsdStart { .. } => leader(5, ByRule).repeatable(),
+            R::OsdStarting { .. } => leader(6, ByRule).repeatable(),
             R::OsdStopping { .. } => logged(1, ByRule).repeatable(),
             R::OsdsUnreachable { .. } => leader(2, ByRule).repeatable(),
             // Soon out of date; the sender repeats what still holds.
@@ -773,6 +792,7 @@ impl ControlRequest {
             R::PoolCreate { spec, .. } if spec.has_rule() => leader(2, Admin),
             R::PoolCreate { .. } => logged(1, Admin).with_records(),
             R::SpaceUseOfAll => leader(1, Operate).repeatable(),
+            R::SettingSet { change: SettingChange::RecoveryRateMin(_) } => logged(6, Admin).repeatable(),
             R::SettingSet { .. } => logged(5, Admin).repeatable(),
             R::SettingList => leader(1, Monitor).repeatable(),
             R::MaintenanceEnter { .. } => logged(5, Operate).repeatable(),
@@ -796,7 +816,9 @@ impl ControlRequest {
             R::ScheduledExpire { .. } => logged(5, Volumes).repeatable().with_records(),
             R::ScheduledList { .. } => read(5, Volumes),
             R::ScrubCancel { .. } => logged(1, Admin).repeatable().with_records(),
+            R::ScrubCursor { .. } => read(6, ByRule),
             R::ScrubDone { .. } => logged(1, ByRule).repeatable(),
+            R::ScrubProgress { .. } => logged(6, ByRule).repeatable(),
             // A repetition replaces the first request.
             R::ScrubStart { .. } => logged(1, ByRule).repeatable().with_records(),
             R::ServiceStatus => leader(1, ByRule).repeatable(),

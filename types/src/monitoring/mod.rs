@@ -15,5 +15,5 @@ pub use load::{DaemonLoad, IoLoad, LOAD_OSDS_MAX, LOAD_VOLUMES_MAX, Load, OpLoad
 pub use report::{CERTIFICATES_MAX, CertificateInfo, DaemonInfo, DaemonReport, MediaCounts};
 pub use status::{
     Capacity, CapacitySample, DaemonState, DaemonStatus, MUTE_SECONDS_MAX, MUTES_MAX, MediaErrors, MonitorStatus, Mute,
-    PoolVolumes,
+    PoolVolumes, Startup,
 };

@@ -1,6 +1,7 @@
 //! The leader's evidence for health checks and service discovery.
 
 use super::{DaemonId, DaemonInfo, MediaCounts};
+use crate::tagged::is_default;
 use crate::{Name, OsdId, PoolId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,6 +29,40 @@ pub struct MonitorStatus {
     /// The mutes that have not expired.
     pub mutes: Vec<Mute>,
     pub pools: BTreeMap<PoolId, PoolVolumes>,
+    /// The OSDs that are down and whose new process is mounting its store.
+    #[serde(skip_serializing_if = "is_default")]
+    pub starting: BTreeMap<OsdId, Startup>,
+    /// Since when each pool's scrubs are scheduled; none is overdue for the time before. Empty below level 6.
+    #[serde(skip_serializing_if = "is_default")]
+    pub scrubs_since: BTreeMap<PoolId, u64>,
+}
+
+/// The progress of an OSD's mount.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Startup {
+    /// For how long the leader has heard this process.
+    pub seconds: u64,
+    /// The bytes that it has read and written.
+    pub io_bytes: u64,
+    /// For how long `io_bytes` has not risen.
+    pub idle_seconds: u64,
+    /// How many processes before it have ended without registering.
+    pub failed_starts: u32,
+}
+
+impl Startup {
+    /// A mount without disk I/O for so many seconds is stuck.
+    pub const STUCK_AFTER: u64 = 60;
+
+    pub fn is_stuck(&self) -> bool {
+        self.idle_seconds >= Startup::STUCK_AFTER
+    }
+
+    /// Whether the OSD is in a crash loop, in which progress promises nothing.
+    pub fn keeps_failing(&self) -> bool {
+        self.failed_starts >= 3
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

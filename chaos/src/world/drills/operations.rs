@@ -3,19 +3,18 @@
 use super::*;
 use crate::rng::Rng;
 use ashlar_mds_core::node::NodeEvent;
-use ashlar_osd_core::Event;
 use ashlar_types::operations::{Operations, SettingChange};
 
 const HOUR: u64 = 3600;
 
 /// The reply is dropped; the drills look at the view.
-fn request(world: &mut World, request: ControlRequest) {
+pub(super) fn request(world: &mut World, request: ControlRequest) {
     if let Some(leader) = world.mds_leader() {
         world.step_mds(leader, NodeEvent::Request { id: u64::MAX, request });
     }
 }
 
-fn set_clocks(world: &mut World, unix: u64) {
+pub(super) fn set_clocks(world: &mut World, unix: u64) {
     for node in world.mds.keys().copied().collect::<Vec<_>>() {
         world.step_mds(node, NodeEvent::WallClock { unix });
     }
@@ -48,36 +47,6 @@ fn maintenance_survives_the_loss_of_the_leader_and_expires() {
     drill.pass(4 * SECOND);
     assert_eq!(drill.world.osds_out(), [osd]);
     drill.until("the host leads again", |world| world.truth.pgs.values().any(|pg| pg.primary == Some(osd)));
-    drill.end();
-}
-
-#[test]
-fn a_scheduled_scrub_waits_for_its_window_and_continues_in_the_next() {
-    let mut drill = Drill::new(0, 3);
-    drill.load(200 * MS, 0);
-    let scrubbed = |world: &World| world.truth.scrubs.values().filter(|scrub| scrub.last_deep.is_some()).count();
-    let change = SettingChange::ScrubWindow("01:00-02:00".parse().ok());
-    request(&mut drill.world, ControlRequest::SettingSet { change });
-    let mut pass_from = |hour: u64, is_due: bool, span: Instant| {
-        drill.pass(SECOND);
-        set_clocks(&mut drill.world, hour * HOUR);
-        drill.pass(SECOND);
-        let before = scrubbed(&drill.world);
-        if is_due {
-            (1..=3).for_each(|osd| drill.world.step_osd(OsdId(osd), Event::Scrub { deep: true }));
-        }
-        drill.pass(span);
-        (before, scrubbed(&drill.world))
-    };
-    assert_eq!(pass_from(0, true, 12 * SECOND), (0, 0));
-    pass_from(1, false, 5 * SECOND);
-    let (at_close, later) = pass_from(2, true, 12 * SECOND);
-    let (_, at_end) = pass_from(25, false, 80 * SECOND);
-    let pgs = drill.world.truth.pgs.len();
-    assert!((1..pgs).contains(&at_close), "{at_close} of {pgs}");
-    assert_eq!((later, at_end), (at_close, pgs));
-    // Each request has a number, so no PG was scrubbed twice.
-    assert_eq!(drill.world.truth.scrubs.values().map(|scrub| scrub.done()).max(), Some(pgs as u64));
     drill.end();
 }
 

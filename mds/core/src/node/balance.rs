@@ -106,12 +106,10 @@ impl MetadataNode {
         let before = std::mem::take(&mut self.balance.down);
         self.balance.down =
             self.state.missed().into_iter().map(|osd| (osd, before.get(&osd).copied().unwrap_or(now))).collect();
-        let due = self.balance.down.iter_mut().filter(|(_, since)| **since + patience <= now);
-        due.map(|((osd, boot), since)| {
-            // Not again at each tick, where it is refused since too many are silent.
-            *since = now;
-            Command::OsdSilent { osd: *osd, boot: *boot }
-        })
-        .collect()
+        let expired = self.balance.down.iter().filter(|(_, since)| **since + patience <= now).map(|(down, _)| *down);
+        let due: Vec<_> = expired.filter(|(osd, _)| !self.is_mount_progressing(*osd, patience)).collect();
+        // Not again at each tick, where it is refused since too many are silent.
+        self.balance.down.extend(due.iter().map(|down| (*down, now)));
+        due.into_iter().map(|(osd, boot)| Command::OsdSilent { osd, boot }).collect()
     }
 }

@@ -26,7 +26,9 @@ mod ready;
 mod recovery;
 mod requests;
 mod roster;
+mod scrubs;
 mod space;
+mod starting;
 mod witnesses;
 mod work;
 
@@ -159,6 +161,8 @@ pub struct MetadataNode {
     balance: balance::Balance,
     group: group::Group,
     roster: roster::Roster,
+    scrubs: scrubs::Scrubs,
+    starting: starting::Starting,
     monitor: monitor::Monitor,
     witnesses: witnesses::Witnesses,
     /// The highest index that another node has called committed.
@@ -210,6 +214,8 @@ impl MetadataNode {
             balance: balance::Balance::default(),
             group: group::Group::new(applied),
             roster: roster::Roster::default(),
+            scrubs: scrubs::Scrubs::default(),
+            starting: starting::Starting::default(),
             monitor: monitor::Monitor::default(),
             witnesses: witnesses::Witnesses::default(),
             committed_elsewhere: 0,
@@ -247,6 +253,7 @@ impl MetadataNode {
                 if self.is_leader() && self.state.is_behind_clock(unix) {
                     self.propose_own(crate::state::Command::ClockReached { now: unix });
                 }
+                self.schedule_scrubs(unix);
             }
             NodeEvent::MonitorTimer { unix_ms } => self.on_monitor_timer(now, unix_ms),
             NodeEvent::OsdConnectionLost { osd, boot } => self.detector.on_suspicion(&self.state, osd, boot),

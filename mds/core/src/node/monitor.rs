@@ -168,6 +168,8 @@ impl MetadataNode {
             samples: stored.samples.clone(),
             mutes: stored.mutes_at(now).cloned().collect(),
             pools,
+            starting: self.starting_osds(),
+            scrubs_since: self.state.scrubs_since().clone(),
         })))
     }
 

@@ -6,6 +6,7 @@ use ashlar_types::control::{
     ControlError, ControlReply, ControlRequest, Handling, OsdHeartbeat, ServiceStatus, SpaceReport,
 };
 use ashlar_types::operations::Settings;
+use ashlar_types::scrub::ScrubReport;
 use ashlar_types::{Level, MdsId, Tick};
 use raft::ReadState;
 use std::collections::{BTreeMap, VecDeque};
@@ -147,6 +148,7 @@ impl MetadataNode {
                 return self.propose_pool(id, self.state.plan_coded_pool(*spec, code), deadline, actions);
             }
             ControlRequest::MediaErrorsClear { .. } => self.store_reports(now),
+            ControlRequest::ScrubCancel { ref target } => self.postpone_scrubs(target),
             ControlRequest::KeysRotate => return self.on_keys_rotate(id, deadline, actions),
             ControlRequest::BinPurgeExpired { volume, secure } => {
                 return self.on_purge_expired(id, volume, secure, deadline, actions);
@@ -186,6 +188,7 @@ impl MetadataNode {
             R::GatewayHeartbeat { gateway, host, level } => self.on_gateway_heartbeat(now, gateway, host, *level),
             R::ClientsReport { gateway, report } => self.on_clients_report(now, gateway, report),
             R::ClientsOf { gateway } => Ok(ControlReply::Clients(self.clients_of(now, gateway))),
+            R::OsdStarting { osd, boot, io_bytes } => self.on_osd_starting(*osd, *boot, *io_bytes),
             R::GatewayList => self.gateways(now).map(ControlReply::Gateways),
             R::MonitorStatus => self.monitor_status(now),
             R::LoadStatus { volumes_max, volume } => Ok(ControlReply::Load(self.load_status(*volumes_max, *volume))),
@@ -238,7 +241,7 @@ impl MetadataNode {
         }
     }
 
-    /// When something was deleted is said by the clock that says when its time in the bin is over.
+    /// Times that the leader later compares with its clock are taken from that clock.
     fn stamped(&self, mut request: ControlRequest) -> ControlRequest {
         use ControlRequest as R;
         if let R::RecordsChange(change) = &mut request {
@@ -251,6 +254,7 @@ impl MetadataNode {
             | R::BinWipe { at, .. }
             | R::MaintenanceEnter { at, .. }
             | R::HealthMute { at, .. }
+            | R::ScrubDone { report: ScrubReport { ended_at: at, .. }, .. }
             | R::MdsBackupDone { at },
             Some(unix),
         ) = (&mut request, self.wall.unix)
@@ -315,6 +319,7 @@ impl MetadataNode {
             bin_window: set.bin_window.or(Some(self.config.bin_window)),
             scrub_window: Some(set.window_of_scrub(false)),
             deep_scrub_window: Some(set.window_of_scrub(true)),
+            recovery_rate_min: set.recovery_rate_min.or(Some(0)),
         }
     }
 
@@ -425,6 +430,7 @@ impl MetadataNode {
             self.passes = super::passes::Passes::default();
             self.recovery = super::recovery::Recovery::default();
             self.balance = super::balance::Balance::default();
+            self.starting = super::starting::Starting::default();
             self.witnesses = super::witnesses::Witnesses::default();
             self.monitor.on_leader_change();
         }

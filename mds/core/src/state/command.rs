@@ -60,6 +60,8 @@ pub enum Command {
     Observed { version: u64, at: u64, observation: Box<Observation> },
     /// The layers of each mirrored volume that are too large to merge for now.
     MergesDefer { volumes: Vec<(VolumeId, Vec<LayerId>)> },
+    /// Scrubs that are due by the leader's clock, each with whether it is deep. Pools begin their schedule at `now`.
+    ScrubsSchedule { now: u64, pgs: Vec<(PgId, bool)> },
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

@@ -54,6 +54,7 @@ impl Command {
             | C::ClockReached { .. }
             | C::MergesDefer { .. }
             | C::Observed { .. } => Level::FIVE,
+            C::ScrubsSchedule { .. } => Level::SIX,
         }
     }
 }

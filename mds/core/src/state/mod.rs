@@ -4,7 +4,7 @@
 //! S3: a handler checks everything before it changes anything, so a refusal leaves no trace.
 //! Every node applies the same commands in the same order and must reach the same state: no clock, no randomness, no
 //! unordered maps. PG rules: pg.rs. Placement: planner.rs, plan.rs, layout.rs, scope.rs, split.rs. Volumes and fencing: volume.rs, attachment.rs, barrier.rs.
-//! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs, migrate.rs.
+//! Layers, snapshots and clones: layer.rs, snapshot.rs, group.rs, merge.rs, clone.rs. Scrubs: scrub.rs, scrub_schedule.rs. Space: reserve.rs. Jobs: job.rs, shrink.rs, migrate.rs.
 //! The bin: bin.rs. Wipes: wipe.rs, wipe_freed.rs. Disk modes: mode.rs. Records of the volume API: records.rs.
 //! Export policies and QoS: terms.rs. The audit trail: audit.rs. Rolling upgrades: level.rs. Rollbacks: history.rs.
 
@@ -50,6 +50,7 @@ mod restore;
 mod scheduled;
 mod scope;
 mod scrub;
+mod scrub_schedule;
 mod shrink;
 mod snapshot;
 mod split;
@@ -76,9 +77,10 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest, Handling
 use ashlar_types::history::OsdProcess;
 use ashlar_types::monitoring::Mute;
 use ashlar_types::operations::Operations;
+use ashlar_types::scrub::ScrubCursor;
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::{Barrier, ClusterView};
-use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PoolId, Revision, VolumeId};
+use ashlar_types::{ClusterId, LayerId, Level, Name, OsdId, PgId, PoolId, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -143,6 +145,11 @@ pub struct ClusterState {
     splits: split::Splits,
     recovery: recovery::Recovery,
     scrubs: Scrubs,
+    #[serde(default, skip_serializing_if = "is_default")]
+    scrub_cursors: BTreeMap<PgId, ScrubCursor>,
+    /// When each pool's scrub schedule began, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "is_default")]
+    scrubs_since: BTreeMap<PoolId, u64>,
     #[serde(default, skip_serializing_if = "is_default")]
     operations: Revised<Operations>,
 
@@ -209,6 +216,8 @@ impl ClusterState {
             lineages: BTreeMap::new(),
             next: NextIds { osd: 1, pool: 1, volume: 1, layer: 1, snapshot: 1, attachment: 1, session: 1, barrier: 1 },
             scrubs: Scrubs::default(),
+            scrub_cursors: BTreeMap::new(),
+            scrubs_since: BTreeMap::new(),
             merges: Merges::default(),
             reserves: Reserves::default(),
             groups: Groups::default(),
@@ -270,6 +279,7 @@ impl ClusterState {
             Command::ClockReached { now } => self.clock_reached(now),
             Command::Observed { version, at, observation } => self.observed(version, at, *observation),
             Command::MergesDefer { volumes } => self.merges_defer(volumes),
+            Command::ScrubsSchedule { now, pgs } => self.scrubs_schedule(now, &pgs),
             Command::EraBegin { id } => self.era_begin(id),
             Command::MarksRecord { marks } => self.marks_record(&marks),
             Command::OsdStarted { process, mark, reached } => self.osd_started(*process, mark, reached),
@@ -374,6 +384,7 @@ impl ClusterState {
             R::ScrubStart { target, deep } => self.scrub_start(&target, deep),
             R::ScrubCancel { target } => self.scrub_cancel(&target),
             R::ScrubDone { pg, epoch, from, report } => self.scrub_done(pg, epoch, from, report),
+            R::ScrubProgress { pg, epoch, from, cursor } => self.scrub_progress(pg, epoch, from, cursor),
             R::MirrorChange(change) => self.mirror_change(*change),
             R::MirrorContact { peer, contact } => self.mirror_contact(&peer, *contact),
             R::RecordsChange(change) => self.records_change(*change),
@@ -408,6 +419,7 @@ impl ClusterState {
             R::ChangesGrant { volume, snapshot, above } => self.layers_grant(*volume, *snapshot, *above),
             R::SnapshotGrant { volume, snapshot } => self.snapshot_grant(*volume, *snapshot),
             R::MirrorList(query) => self.mirror_list(query),
+            R::ScrubCursor { pg } => Ok(ControlReply::ScrubCursor(*pg, self.scrub_cursor(*pg).cloned().map(Box::new))),
             R::CapabilityKeys => self.capability_keys(),
             R::JobList => self.job_list(),
             R::RecoveryStatus => self.recovery_status(),

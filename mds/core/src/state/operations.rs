@@ -6,7 +6,9 @@
 use super::{ClusterState, Outcome, check_text, invalid, limit, wrong_state};
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlError;
-use ashlar_types::operations::{MAINTENANCE_MAX, OSD_OUT_AFTER_MAX, Operations, SettingChange, Settings};
+use ashlar_types::operations::{
+    MAINTENANCE_MAX, OSD_OUT_AFTER_MAX, Operations, RECOVERY_RATES, SettingChange, Settings,
+};
 use ashlar_types::view::PgConfig;
 use std::collections::BTreeSet;
 
@@ -21,6 +23,10 @@ impl ClusterState {
     pub(super) fn setting_set(&mut self, change: SettingChange) -> Outcome {
         if matches!(change, SettingChange::OsdOutAfter(Some(seconds)) if seconds > OSD_OUT_AFTER_MAX) {
             return Err(invalid("osd_out_after can be at most a year; 0 means never"));
+        }
+        if matches!(change, SettingChange::RecoveryRateMin(Some(rate)) if rate != 0 && !RECOVERY_RATES.contains(&rate))
+        {
+            return Err(invalid("recovery_rate_min must be 1MiB to 16GiB per second; 0 derives it from each disk"));
         }
         let mut next = self.operations.value.clone();
         next.settings.apply(change);

@@ -15,12 +15,14 @@ impl ClusterState {
             self.codings.pgs.remove(&pg);
             self.splits.epochs.remove(&pg);
             self.scrubs.pgs.remove(&pg);
+            self.scrub_cursors.remove(&pg);
             self.places.turnovers.remove(&pg);
             self.recovery.runners_up.remove(&pg);
         }
         self.end_jobs_like(MoveGoal::Replicas(pool));
         self.recovery.jobs.values_mut().for_each(|job| job.moving.retain(|pg| pg.pool != pool));
         self.pools.remove(&pool);
+        self.scrubs_since.remove(&pool);
         self.layout_changes();
         self.deleted_pools.insert(pool, name.clone());
         self.done()

@@ -1,10 +1,12 @@
-//! Scrubs: what is wished, and what was found last. The metadata service starts and judges nothing: the primary of a PG sees the wish in the
-//! view, and whoever is primary then fulfils it.
+//! Scrubs: what is requested, how far it has got, and what was found last. The primary of a PG sees the request in the
+//! view, and carries it out.
 //! C1: a wish has a higher number than any report of its PG; a report of its number or a higher one takes it away.
+//! C2: a cursor belongs to the present wish of its PG, and is resumed only by members that it covers.
 
 use super::{ClusterState, Outcome, Revised, changed, invalid, not_found};
 use ashlar_types::control::{ControlError, ControlReply};
-use ashlar_types::scrub::{PgScrub, ScrubReport, ScrubTarget, ScrubWish};
+use ashlar_types::scrub::{PgScrub, ScrubCursor, ScrubReport, ScrubTarget, ScrubWish};
+use ashlar_types::view::PgConfig;
 use ashlar_types::{Epoch, OsdId, PgId, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +32,7 @@ impl ClusterState {
         self.scrubs.last_number += 1;
         let number = self.scrubs.last_number;
         for pg in &pgs {
-            let before = self.scrubs.pgs.get(pg).map(|s| s.value).unwrap_or_default();
+            let before = self.scrub_of(*pg);
             // Who wished for a deep one before still gets it.
             let deep = deep || before.wish.is_some_and(|wish| wish.deep);
             self.set_scrub(*pg, PgScrub { wish: Some(ScrubWish { number, deep }), ..before });
@@ -48,8 +50,8 @@ impl ClusterState {
         Ok(ControlReply::Scrub { number: self.scrubs.last_number, pgs })
     }
 
-    /// Only of the present epoch: in an older one other members were compared, and its primary may not know that it was replaced.
-    pub(super) fn scrub_done(&mut self, pg: PgId, epoch: Epoch, from: OsdId, report: ScrubReport) -> Outcome {
+    /// Only the present epoch counts: in an older one other members were compared, and its primary may not know that it was replaced.
+    fn check_scrubber(&self, pg: PgId, epoch: Epoch, from: OsdId) -> Result<&PgConfig, ControlError> {
         let config = &self.pgs.get(&pg).ok_or_else(|| not_found("placement group", pg))?.value;
         if config.epoch != epoch {
             return Err(ControlError::WrongEpoch { pg, request: epoch, current: config.epoch });
@@ -57,10 +59,54 @@ impl ClusterState {
         if config.primary != Some(from) {
             return Err(invalid(format!("{from} is not the primary of {pg} at {epoch}")));
         }
+        Ok(config)
+    }
+
+    pub(super) fn scrub_progress(
+        &mut self,
+        pg: PgId,
+        epoch: Epoch,
+        from: OsdId,
+        cursor: Option<Box<ScrubCursor>>,
+    ) -> Outcome {
+        let config = self.check_scrubber(pg, epoch, from)?;
+        let Some(cursor) = cursor else {
+            self.scrub_cursors.remove(&pg);
+            return self.done();
+        };
+        if cursor.members != config.in_sync {
+            return Err(invalid(format!("the scrub cursor of {pg} must name its in-sync members")));
+        }
+        // The cursor stands still while a member is away, so that its copy is not skipped when it returns.
+        let awaits_member = |old: &ScrubCursor| config.joining().any(|member| old.members.contains(&member));
+        let is_kept = self.scrub_cursor(pg).is_some_and(|old| old.after >= cursor.after || awaits_member(old));
+        if is_kept || !self.is_of_wish(pg, &cursor) {
+            return self.unchanged();
+        }
+        self.scrub_cursors.insert(pg, *cursor);
+        self.done()
+    }
+
+    /// C2
+    pub(super) fn scrub_cursor(&self, pg: PgId) -> Option<&ScrubCursor> {
+        let in_sync = &self.pgs.get(&pg)?.value.in_sync;
+        self.scrub_cursors.get(&pg).filter(|cursor| in_sync.iter().all(|member| cursor.members.contains(member)))
+    }
+
+    fn is_of_wish(&self, pg: PgId, cursor: &ScrubCursor) -> bool {
+        self.scrub_of(pg).wish == Some(ScrubWish { number: cursor.report.number, deep: cursor.report.deep })
+    }
+
+    pub(super) fn scrub_of(&self, pg: PgId) -> PgScrub {
+        self.scrubs.pgs.get(&pg).map(|scrub| scrub.value).unwrap_or_default()
+    }
+
+    pub(super) fn scrub_done(&mut self, pg: PgId, epoch: Epoch, from: OsdId, report: ScrubReport) -> Outcome {
+        let config = self.check_scrubber(pg, epoch, from)?;
         if report.number == 0 || report.number > self.scrubs.last_number {
             return Err(invalid(format!("scrub {} was not requested", report.number)));
         }
-        let before = self.scrubs.pgs.get(&pg).map(|s| s.value).unwrap_or_default();
+        let before = self.scrub_of(pg);
         if report.number <= before.done() {
             return self.unchanged();
         }
@@ -83,14 +129,20 @@ impl ClusterState {
         let half =
             |r: ScrubReport| ScrubReport { chunks: 0, bad_blocks: r.unrepaired_blocks(), repaired_blocks: 0, ..r };
         self.set_scrub(child, PgScrub { wish, last: last.map(half), last_deep: last_deep.map(half) });
+        if let Some(cursor) = self.scrub_cursors.get(&parent).cloned() {
+            self.scrub_cursors.insert(child, ScrubCursor { report: half(cursor.report), ..cursor });
+        }
     }
 
     fn set_scrub(&mut self, pg: PgId, value: PgScrub) {
+        if self.scrub_of(pg).wish != value.wish {
+            self.scrub_cursors.remove(&pg);
+        }
         let modified = self.touch_view();
         self.scrubs.pgs.insert(pg, Revised { modified, value });
     }
 
-    fn pgs_to_scrub(&self, target: &ScrubTarget) -> Result<Vec<PgId>, ControlError> {
+    pub(crate) fn pgs_to_scrub(&self, target: &ScrubTarget) -> Result<Vec<PgId>, ControlError> {
         let configs = self.pgs.values().map(|pg| &pg.value);
         Ok(match target {
             ScrubTarget::All => self.pgs.keys().copied().collect(),
@@ -112,6 +164,7 @@ impl ClusterState {
     }
 
     pub(super) fn assert_scrubs(&self) {
+        assert!(self.scrub_cursors.iter().all(|(pg, cursor)| self.is_of_wish(*pg, cursor)), "C2");
         for (pg, scrub) in &self.scrubs.pgs {
             let PgScrub { wish, last, last_deep } = scrub.value;
             assert!(self.pgs.contains_key(pg), "C1: what is scrubbed exists");

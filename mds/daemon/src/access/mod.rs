@@ -97,10 +97,12 @@ impl Asker<'_> {
             R::OsdStart { process, .. } if state.osd_info(process.osd).is_none() => self.is_osd_host(&process.host),
             R::OsdStart { process, .. } => self.is_osd_host(&process.host).and_then(|()| self.runs(process.osd)),
             R::CapabilityKeys => self.is(&[Osd], "read the capability keys"),
-            R::LayerVolumes { .. } => self.is(&[Osd], "act as an OSD"),
+            R::LayerVolumes { .. } | R::ScrubCursor { .. } => self.is(&[Osd], "act as an OSD"),
             R::IdleReport(report) => self.runs(report.osd),
             R::OsdHeartbeat(heartbeat) => self.runs(heartbeat.osd),
             R::OsdStopping { osd, .. }
+            | R::OsdStarting { osd, .. }
+            | R::ScrubProgress { from: osd, .. }
             | R::WipeDone { osd, .. }
             | R::PeersFailing { from: osd, .. }
             | R::PgChange { from: osd, .. }

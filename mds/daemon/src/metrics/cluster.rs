@@ -1,9 +1,10 @@
 //! The cluster's metric families, from the same snapshot and report as `ashlar health`.
 
 use ashlar_health::pgs::{PgState, pg_state};
-use ashlar_health::{Report, Snapshot};
+use ashlar_health::{Report, Snapshot, is_scrub_overdue};
 use ashlar_metrics::{Labels, Page};
 use ashlar_types::OsdId;
+use ashlar_types::control::Fragmentation;
 use ashlar_types::job::{JobKind, JobState};
 use ashlar_types::scrub::PgScrub;
 use ashlar_types::view::{ClusterView, PgConfig};
@@ -70,7 +71,7 @@ fn daemons(page: &mut Page, snapshot: &Snapshot) {
     }
 }
 
-fn osds(page: &mut Page, Snapshot { view, usage, .. }: &Snapshot) {
+fn osds(page: &mut Page, Snapshot { view, usage, monitor, .. }: &Snapshot) {
     let pgs: BTreeMap<&OsdId, u64> = count(view.pgs.values().flat_map(|pg| &pg.members));
     let (mut capacity, mut used) = (0, 0);
     for (id, osd) in &view.osds {
@@ -78,6 +79,8 @@ fn osds(page: &mut Page, Snapshot { view, usage, .. }: &Snapshot) {
         let labels = &[("osd", name.as_str())];
         let is_in = view.layout.as_ref().is_none_or(|layout| layout.place(*id).out.is_none());
         gauge(page, "osd_up", "Whether the OSD is up.", &[labels[0], ("osd_host", &osd.host)], osd.up.into());
+        let is_starting = monitor.starting.contains_key(id);
+        gauge(page, "osd_starting", "Whether the OSD is mounting its store.", labels, is_starting.into());
         gauge(page, "osd_in", "Whether data may be placed on the OSD.", labels, is_in.into());
         gauge(page, "osd_pgs", "Placement groups on the OSD.", labels, pgs.get(id).copied().unwrap_or(0));
         gauge(page, "osd_capacity_bytes", "Size of the OSD.", labels, osd.capacity);
@@ -85,6 +88,7 @@ fn osds(page: &mut Page, Snapshot { view, usage, .. }: &Snapshot) {
         if let Some(usage) = usage.get(id) {
             gauge(page, "osd_used_bytes", "Used space, including the log and the index.", labels, usage.used);
             gauge(page, "osd_free_bytes", "Space that writes can take.", labels, usage.free);
+            fragmentation(page, labels, &usage.fragmentation);
             used = usage.used.saturating_add(used);
         }
     }
@@ -92,7 +96,17 @@ fn osds(page: &mut Page, Snapshot { view, usage, .. }: &Snapshot) {
     gauge(page, "cluster_used_bytes", "Used space of the OSDs that the leader has heard.", &[], used);
 }
 
-fn pools(page: &mut Page, Snapshot { view, space, .. }: &Snapshot) {
+fn fragmentation(page: &mut Page, osd: &Labels<'_>, of: &Fragmentation) {
+    if let Some(extents) = of.extents_per_mib() {
+        page.gauge("osd_extents_per_mib", "Device reads for each MiB of a sequential read.").add(osd, extents);
+    }
+    if let Some(percent) = of.free_fragmented_percent() {
+        page.gauge("osd_free_fragmented_ratio", "Free space in extents below 256 KiB.").add(osd, percent / 100.0);
+    }
+    page.counter("osd_rewritten_bytes", "Data moved by the background rewrite.").add(osd, of.rewritten_bytes as f64);
+}
+
+fn pools(page: &mut Page, Snapshot { view, space, monitor, .. }: &Snapshot) {
     for (id, pool) in &view.pools {
         let label = ("pool", pool.name.as_str());
         if let Some((_, space)) = space.pools.iter().find(|(of, _)| of == id) {
@@ -107,6 +121,11 @@ fn pools(page: &mut Page, Snapshot { view, space, .. }: &Snapshot) {
         let of_pgs: Vec<_> =
             pgs.iter().map(|config| view.scrubs.get(&config.pg).copied().unwrap_or_default()).collect();
         scrubs(page, label, &of_pgs);
+        for (depth, deep) in [("shallow", false), ("deep", true)] {
+            let overdue = pgs.iter().filter(|config| is_scrub_overdue(config.pg, deep, view, monitor)).count() as u64;
+            let help = "Placement groups whose scrub is overdue.";
+            gauge(page, "scrub_overdue_pgs", help, &[label, ("depth", depth)], overdue);
+        }
     }
 }
 

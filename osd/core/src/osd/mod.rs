@@ -4,11 +4,11 @@
 //! O1: nothing is served before the store is mounted; nothing at all is done after it has failed.
 
 mod clients;
+mod fragmentation;
 mod host_space;
 mod idle;
 mod other_osds;
 mod views;
-mod wanted_scrub;
 
 use crate::env::{Env, earliest};
 use crate::housekeeping::Housekeeping;
@@ -28,9 +28,9 @@ use crate::{Action, ConnId, Event};
 use ashlar_types::control::{ControlReply, OsdUsage};
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
+use fragmentation::Sampler;
 use idle::IdleWatch;
 use views::Views;
-use wanted_scrub::WantedScrub;
 
 const ROUNDS_MAX: usize = 16;
 
@@ -79,9 +79,9 @@ pub struct Osd<P: Policy = Honest> {
     key_fetch: KeyFetch,
     views: Views,
     idle: IdleWatch,
+    fragmentation: Sampler,
     has_failed: bool,
     store_events: Vec<StoreEvent>,
-    wanted_scrub: WantedScrub,
     wiping: Wiping,
     wiping_freed: WipingFreed,
     leaving: Leaving,
@@ -100,9 +100,9 @@ impl<P: Policy> Osd<P> {
             key_fetch: KeyFetch::default(),
             views: Views::default(),
             idle: IdleWatch::default(),
+            fragmentation: Sampler::default(),
             has_failed: false,
             store_events: Vec::new(),
-            wanted_scrub: WantedScrub::default(),
             wiping: Wiping::default(),
             wiping_freed: WipingFreed::default(),
             leaving: Leaving::default(),
@@ -132,14 +132,15 @@ impl<P: Policy> Osd<P> {
                 self.splitting.on_volumes(volumes, self.env.now);
             }
             Event::ControlAnswer(_, Ok(ControlReply::IdleProbe(probe))) => self.on_idle_probe(*probe),
-            // A refused request was of an older epoch, which the view tells; a lost one is repeated by its PG.
-            Event::ControlAnswer(number, result) => {
-                self.wanted_scrub.on_answer(number, result.is_ok());
-                self.key_fetch.on_answer(number, &result, &mut self.env);
+            Event::ControlAnswer(number, Ok(ControlReply::ScrubCursor(pg, cursor))) => {
+                if let Some(pg) = self.pgs.get_mut(&pg) {
+                    pg.on_scrub_cursor(number, cursor.as_deref(), &mut self.env);
+                }
             }
+            // A refused request was of an older epoch, which the view tells; a lost one is repeated by its PG.
+            Event::ControlAnswer(number, result) => self.key_fetch.on_answer(number, &result, &mut self.env),
             Event::Timer => {}
             Event::Beat => self.report_idle_layers(),
-            Event::Scrub { deep } => self.wanted_scrub.begin(deep, self.env.now),
         }
         self.handle_store_events();
         self.note_answers();
@@ -170,7 +171,6 @@ impl<P: Policy> Osd<P> {
         }
         self.keeping.act(self.env.now, &mut self.env.store);
         self.key_fetch.act(&mut self.env);
-        self.ask_for_scrub();
         self.wiping.act(&mut self.env);
         self.wiping_freed.act(&mut self.env, self.wiping.is_held_up());
         if self.splitting.next().is_some_and(|at| at <= self.env.now) {
@@ -308,6 +308,7 @@ impl<P: Policy> Osd<P> {
         self.env.refresh_overlay_bound();
         self.env.refresh_reservations();
         self.env.refresh_wiped_layers();
+        self.env.pace.configure(&self.env.view, &self.env.config.store);
         let me = self.env.me();
         for (id, config) in &self.env.view.pgs {
             if config.is_member(me) && !self.pgs.contains_key(id) {
@@ -410,6 +411,7 @@ impl<P: Policy> Osd<P> {
             mark: self.mark(),
             blocked: self.pgs.values().find_map(|pg| Some((pg.id, pg.blocked_by()?))),
             dropped: self.env.dropped,
+            fragmentation: self.fragmentation.last,
             total: bytes(space.total),
             used: bytes(space.used),
             free: bytes(space.free.saturating_sub(self.env.credit.outstanding())),
@@ -427,6 +429,7 @@ impl<P: Policy> Osd<P> {
 
     /// For a heartbeat.
     pub fn space_news(&mut self) -> SpaceNews {
+        self.fragmentation.sample(&self.env);
         let layers = self.env.store.take_changed_layers(LAYERS_TOLD_MAX);
         SpaceNews { view: self.env.view.revision, usage: self.usage(), layers }
     }

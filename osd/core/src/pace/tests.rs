@@ -4,7 +4,7 @@ use ashlar_types::{Epoch, Histogram, PoolId};
 use ashlar_wire::Commit;
 
 const CHUNK: usize = 4 << 20;
-const DEGRADED: Need = Need { takes_writes: true, copies: 2 };
+const DEGRADED: Need = Need { takes_writes: true, copies: 2, is_redundant: false };
 const SECOND: u64 = 1_000_000;
 
 fn pg(index: u32) -> PgId {
@@ -35,7 +35,7 @@ impl Rig {
             }
             if let Some(harm) = harm.filter(|_| self.pace.take(pg(0), DEGRADED, &self.slack, self.now)) {
                 self.slack.on_push(self.now);
-                self.pace.charge(CHUNK, self.now);
+                self.pace.charge(CHUNK, DEGRADED, self.now);
                 self.pace.release(1);
                 (micros, pushes) = (usual + harm, pushes + 1);
             }
@@ -71,7 +71,19 @@ fn recovery_gets_its_least_rate_however_clients_fare() {
     rig.run(2, 200, None);
     let (_, pushes) = rig.run(10, 50_000, Some(0));
     assert!((20..=22).contains(&pushes), "{pushes}");
-    assert!(rig.pace.take(pg(1), Need { takes_writes: false, copies: 1 }, &rig.slack, rig.now), "C2");
+    assert!(rig.pace.take(pg(1), Need { takes_writes: false, copies: 1, ..DEGRADED }, &rig.slack, rig.now), "C2");
+}
+
+#[test]
+fn the_least_rate_follows_the_disk_and_the_redundancy_that_is_left() {
+    let mib_per_second = |tib: u64, is_rotational| {
+        let needs = [Need { copies: 3, is_redundant: true, ..DEGRADED }, DEGRADED, Need { copies: 1, ..DEGRADED }];
+        needs.map(|need| BaseRate::of_disk(tib << 40, is_rotational).for_need(need) >> 20)
+    };
+    assert_eq!(mib_per_second(1, false), [8, 8, 16]);
+    assert_eq!(mib_per_second(16, false), [24, 97, 194]);
+    assert_eq!(mib_per_second(16, true), [8, 32, 64]);
+    assert_eq!(mib_per_second(100, true), [12, 48, 96]);
 }
 
 #[test]

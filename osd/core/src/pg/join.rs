@@ -319,8 +319,13 @@ impl Pg {
             let Some(join) = primary.joins.get_mut(&member) else { continue };
             let is_wished = is_deep_scrub_wished(pg, env);
             // U4
-            if !is_wished && join.unreadable.asks_for_scrub(env.now) {
-                env.control(ControlRequest::ScrubStart { target: ScrubTarget::Pgs(vec![pg]), deep: true });
+            if join.unreadable.asks_for_scrub(env.now) {
+                if !is_wished {
+                    env.control(ControlRequest::ScrubStart { target: ScrubTarget::Pgs(vec![pg]), deep: true });
+                } else if env.view.has_level(ashlar_types::Level::SIX) {
+                    // The unreadable chunks may lie before the scrub's cursor.
+                    env.control(ControlRequest::ScrubProgress { pg, epoch, from: env.me(), cursor: None });
+                }
             }
             if !is_wished && join.unreadable.has_sent_placeholders() {
                 continue;

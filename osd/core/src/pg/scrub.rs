@@ -9,6 +9,8 @@
 //!      not read at once, and a commit came between) is looked at again; after some looks new writes to it wait, so that it holds still.
 //! SC3: while clients work, a scrub rests most of the time.
 
+mod cursor;
+
 use super::{Pg, Role, outdated, promised};
 use crate::ConnId;
 use crate::env::{DigestRead, Env};
@@ -20,6 +22,7 @@ use ashlar_types::dropped::DropReason;
 use ashlar_types::scrub::{ScrubReport, ScrubWish};
 use ashlar_types::{ChunkId, Crc, Duration, OsdId, PgId, Tick, Version};
 use ashlar_wire::{DigestEntry, DigestReply, DigestRequest, Message, Outcome};
+use cursor::Progress;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Chunks asked for at a time.
@@ -81,6 +84,7 @@ pub(super) struct Round {
     checks: BTreeMap<ChunkId, Check>,
     /// Members that lack committed writes.
     outdated: BTreeSet<OsdId>,
+    progress: Progress,
 }
 
 /// A chunk that is not done.
@@ -142,6 +146,7 @@ impl Round {
             ask_at: Some(now),
             checks: BTreeMap::from([(BEFORE_ALL, Check::default())]),
             outdated: BTreeSet::new(),
+            progress: Progress::New,
         }
     }
 
@@ -296,6 +301,9 @@ impl Pg {
     }
 
     fn ask_digests<P: Policy>(&mut self, env: &mut Env<P>) {
+        if !self.sync_scrub_cursor(env) {
+            return;
+        }
         let (pg, now) = (self.id, env.now);
         let Some(round) = self.round() else { return };
         round.choose(pg, env);

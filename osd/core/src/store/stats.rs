@@ -29,4 +29,13 @@ pub struct StoreStats {
     pub lone_changes: u64,
     pub memory_cache_bytes: u64,
     pub chunks: u64,
+    /// Blocks that index pages refer to.
+    pub data_blocks: u64,
+    /// The device reads that it takes to read `data_blocks` in volume order.
+    pub data_extents: u64,
+    pub free_blocks: u64,
+    /// Free blocks in extents of at least 256 KiB.
+    pub free_contiguous_blocks: u64,
+    /// Data that the background rewrite has moved.
+    pub rewritten_bytes: u64,
 }

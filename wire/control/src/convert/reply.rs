@@ -90,6 +90,7 @@ impl From<ControlReply> for proto::ControlReply {
             R::Settings(settings) => Kind::Settings(super::part_to_proto(&settings)),
             R::Monitor(status) => Kind::Monitor(super::part_to_proto(&status)),
             R::Load(loads) => Kind::Load(super::part_to_proto(&loads)),
+            R::ScrubCursor(pg, cursor) => Kind::ScrubCursor(super::part_to_proto(&(pg, cursor))),
             R::IdleProbe(probe) => Kind::IdleProbe(super::part_to_proto(&probe)),
             R::Mirrors(list) => Kind::Mirrors(super::part_to_proto(&list)),
             R::Scheduled(list) => Kind::Scheduled(super::part_to_proto(&list)),
@@ -155,6 +156,10 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::Settings(bytes) => R::Settings(super::part_from_proto("ControlReply.settings", &bytes)?),
             Kind::Monitor(bytes) => R::Monitor(super::part_from_proto("ControlReply.monitor", &bytes)?),
             Kind::Load(bytes) => R::Load(super::part_from_proto("ControlReply.load", &bytes)?),
+            Kind::ScrubCursor(bytes) => {
+                let (pg, cursor) = super::part_from_proto("ControlReply.scrub_cursor", &bytes)?;
+                R::ScrubCursor(pg, cursor)
+            }
             Kind::IdleProbe(bytes) => R::IdleProbe(super::part_from_proto("ControlReply.idle_probe", &bytes)?),
             Kind::Mirrors(bytes) => R::Mirrors(super::part_from_proto("ControlReply.mirrors", &bytes)?),
             Kind::Scheduled(bytes) => R::Scheduled(super::part_from_proto("ControlReply.scheduled", &bytes)?),

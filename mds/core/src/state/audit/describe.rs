@@ -104,7 +104,7 @@ impl Command {
             Command::Request(
                 R::BarrierPassed { .. } | R::MergeDone { .. } | R::JobProgress { .. } | R::ScrubDone { .. },
             ) => return None,
-            Command::Request(R::MirrorContact { .. }) => return None,
+            Command::Request(R::MirrorContact { .. } | R::ScrubProgress { .. }) => return None,
             Command::Request(R::MirrorChange(change)) if change.action.is_routine() => return None,
             Command::Request(R::OpenAttachment { gateway, .. }) if gateway.starts_with(WORKER_PREFIX) => return None,
             // The start and end of the run are recorded. An entry for each volume of a pool would flood the trail.
@@ -131,6 +131,7 @@ impl Command {
             Command::EraBegin { .. }
             | Command::MarksRecord { .. }
             | Command::MergesDefer { .. }
+            | Command::ScrubsSchedule { .. }
             | Command::Observed { .. } => return None,
             Command::OsdStarted { process, mark, reached } => {
                 let change = AuditChange::of(&R::from((**process).clone()));

@@ -4,6 +4,7 @@ use super::prefetch::Prefetch;
 use super::{Join, Sent, is_deep_scrub_wished};
 use crate::env::Env;
 use crate::format::placeholder::placeholder;
+use crate::pace::Need;
 use crate::pg::coded::runs_of;
 use crate::pg::primary::Primary;
 use crate::pg::read::join_pieces;
@@ -283,7 +284,7 @@ impl Pg {
 
     /// Sends the push, and behind it the chunk's undecided writes; from now on the member is awaited (J1, J2). `false`: it must wait for credit.
     fn finish_push<P: Policy>(&mut self, member: OsdId, chunk: ChunkId, env: &mut Env<P>) -> bool {
-        let (pg, epoch) = (self.id, self.config.epoch);
+        let (pg, epoch, need) = (self.id, self.config.epoch, Need::of(&self.config, &env.view));
         if !self.credit_for_chain(member, chunk, env) {
             return false;
         }
@@ -306,7 +307,7 @@ impl Pg {
             let pieces = data.into_values().chain(shards.into_values().map(|(.., data)| data));
             let payload = join_pieces(pieces.collect());
             env.perf.on_push(env.now);
-            env.pace.charge(payload.len(), env.now);
+            env.pace.charge(payload.len(), need, env.now);
             let ids = env.store.ids_of(pg, chunk);
             let ids = ids.into_iter().filter(|id| id.version <= to).collect();
             let push = Push { pg, epoch, join: join.number, chunk, from, to, blocks, ids, payload };

@@ -116,7 +116,7 @@ impl Core for Toy {
             Event::LinkReceived(..) => self.note(Heard::LinkReceived),
             Event::Timer => self.note(Heard::Timer),
             Event::View(_) => self.note(Heard::View),
-            Event::ControlAnswer(..) | Event::Beat | Event::Scrub { .. } => {}
+            Event::ControlAnswer(..) | Event::Beat => {}
         }
     }
 
