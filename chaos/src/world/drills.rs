@@ -51,7 +51,7 @@ impl Drill {
             (load.chunks, load.in_flight_max, load.pause, load.compares) = (CHUNKS, 1, 10 * MS, None);
             (load.read_permille, load.partial_permille, load.zero_permille, load.wide_permille) = (0, 0, 0, 0);
             load.places = (0..CHUNKS).map(|chunk| chunk * u64::from(BLOCKS_PER_CHUNK)).collect();
-            shape.drive = None;
+            (shape.drive, shape.is_rotational) = (None, false);
             change(shape, load);
         });
         let mut drill = Drill { world, asked_at: 0, is_working: true };

@@ -56,7 +56,7 @@ impl World {
             index_cache_bytes: self.shape.index_cache_bytes,
             volatile_cache: true,
             write_through: self.shape.write_through,
-            is_rotational: self.shape.drive.is_some(),
+            is_rotational: self.shape.is_rotational,
         }
     }
 

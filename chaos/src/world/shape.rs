@@ -31,6 +31,8 @@ pub struct Shape {
     pub disk_bytes_per_micro: Option<u64>,
     /// The disks rotate. The times above are added to the drive's.
     pub drive: Option<ashlar_sim_disk::hdd::Drive>,
+    /// Whether OSDs are told so. Otherwise they have to find out.
+    pub is_rotational: bool,
     /// Whether OSDs write few blocks through the disk's cache.
     pub write_through: bool,
     /// Chances in a thousand that a timer comes some milliseconds late; all come some microseconds late.
@@ -86,6 +88,7 @@ impl Shape {
             disk_flush: *rng.choose(&[40, 300, 3000]).expect("not empty"),
             disk_bytes_per_micro: None,
             drive: None,
+            is_rotational: false,
             write_through: rng.below(2) == 0,
             late_timer_permille: *rng.choose(&[0, 5, 50]).expect("not empty"),
             deletes: rng.permille(250),

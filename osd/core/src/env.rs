@@ -285,7 +285,7 @@ impl<P: Policy> Env<P> {
         kind: ReadKind,
         pending: Pending,
     ) -> Token {
-        let class = pending.io_class(self.config.store.is_rotational);
+        let class = pending.io_class(self.store.is_seeking());
         let token = self.token(pg, pending);
         self.store.read_as(class, token, pg, chunk, range, kind);
         token
@@ -301,7 +301,7 @@ impl<P: Policy> Env<P> {
         kind: ReadKind,
         pending: Pending,
     ) {
-        let class = pending.io_class(self.config.store.is_rotational);
+        let class = pending.io_class(self.store.is_seeking());
         let older = self.tokens.insert(token, (pg, pending));
         assert!(older.is_none(), "a read goes on when its last part has ended");
         self.store.read_as(class, token, pg, chunk, range, kind);
@@ -309,7 +309,7 @@ impl<P: Policy> Env<P> {
 
     /// The data of several runs of a chunk. `token` is a new one, or that of a read that has ended.
     pub(crate) fn read_runs(&mut self, token: Token, pg: PgId, chunk: ChunkId, runs: &[BlockRange], pending: Pending) {
-        let class = pending.io_class(self.config.store.is_rotational);
+        let class = pending.io_class(self.store.is_seeking());
         let older = self.tokens.insert(token, (pg, pending));
         assert!(older.is_none(), "a token is of one read at a time");
         self.store.read_runs(class, token, pg, chunk, runs);

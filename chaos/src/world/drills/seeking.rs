@@ -11,7 +11,7 @@ const BLOCKS_PER_MIB: u64 = 256;
 const JOINER: OsdId = OsdId(3);
 
 impl Drill {
-    /// OSDs that know that their disks seek. The disks are fast until [`Drill::set_drive`].
+    /// OSDs that have to find out that their disks seek. The disks are fast until [`Drill::set_drive`].
     fn seeking(chunks: u64, code: Option<Code>) -> Drill {
         Drill::shaped(0, code.map_or(3, |code| code.shards()), |shape, load| {
             (shape.drive, shape.reader_host) = (Some(Drive::RPM_7200.faster(1000)), None);

@@ -116,6 +116,7 @@ impl<P: Policy> Osd<P> {
             return;
         }
         self.env.now = self.env.now.max(now);
+        self.env.store.set_time(self.env.now);
         if matches!(event, Event::Received(..) | Event::LinkReceived(..)) {
             self.env.perf.on_message(self.env.now);
         }
@@ -153,6 +154,7 @@ impl<P: Policy> Osd<P> {
             return;
         }
         self.env.now = self.env.now.max(now);
+        self.env.store.set_time(self.env.now);
         for osd in self.env.net.silent(now) {
             self.env.warn(format!("{osd} is not responding; reconnecting"));
             self.on_link_down(osd);

@@ -309,7 +309,7 @@ impl Pg {
         let members: Vec<OsdId> = self.primary().map(|p| p.joins.keys().copied().collect()).unwrap_or_default();
         for member in members {
             while let Some((chunk, from)) = self.next_push(member, env) {
-                if env.config.store.is_rotational && from < env.store.versions(pg, chunk).committed {
+                if env.store.is_seeking() && from < env.store.versions(pg, chunk).committed {
                     self.start_prefetch(member, chunk, env);
                 } else if !self.start_push(member, chunk, from, Prefetch::default(), env) {
                     break;

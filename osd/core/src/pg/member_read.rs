@@ -124,9 +124,8 @@ impl Pg {
     pub(super) fn begin_member_read<P: Policy>(&mut self, mut queued: Queued, env: &mut Env<P>) {
         let (chunk, range) = (queued.request.chunk, queued.range);
         let is_full = self.member_reads.reading.len() + self.member_reads.unleased.len() >= READS_MAX;
-        let is_long = range.count() > SEEKING_BLOCKS_MAX
-            && env.config.store.is_rotational
-            && env.progress.has_slow_reads(env.now);
+        let is_long =
+            range.count() > SEEKING_BLOCKS_MAX && env.store.is_seeking() && env.progress.has_slow_reads(env.now);
         if is_full || is_long || self.may_be_outdated(&queued, env) {
             return self.fail_read(&queued, IoStatus::Retry, env);
         }

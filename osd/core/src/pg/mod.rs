@@ -176,10 +176,10 @@ pub(crate) enum Pending {
 impl Pending {
     /// The priority of a read at the device.
     #[inline]
-    pub(crate) fn io_class(&self, is_rotational: bool) -> IoClass {
+    pub(crate) fn io_class(&self, is_seeking: bool) -> IoClass {
         match self {
             // Clients' writes wait for what has changed since the prefetch.
-            Pending::PushStates { .. } | Pending::PushData { .. } if is_rotational => IoClass::Client,
+            Pending::PushStates { .. } | Pending::PushData { .. } if is_seeking => IoClass::Client,
             Pending::PushStates { .. } | Pending::PushData { .. } => IoClass::Recovery,
             Pending::Prefetch { .. } | Pending::Census { .. } => IoClass::Recovery,
             Pending::Digest(_) => IoClass::Scrub,

@@ -1,6 +1,7 @@
 //! Disk operations that are queued or in flight: their numbers, what each is for, and what has gone to the disk.
 
 mod queue;
+mod seeks;
 
 pub use queue::IoClass;
 
@@ -10,8 +11,9 @@ use super::stats::StoreStats;
 use crate::format::{BlockAddr, Run, directory_page::PageRef, index_page::PagePlace};
 use crate::policy::Policy;
 use crate::{Action, DiskError, DiskOp, IoId};
-use ashlar_types::{FlatMap, PgId};
+use ashlar_types::{FlatMap, PgId, Tick};
 use queue::Queue;
+use seeks::SeekDetector;
 
 /// What an operation was for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,13 +89,14 @@ pub(super) struct Device {
     next: u64,
     under_way: FlatMap<IoId, UnderWay>,
     queue: Queue<(Purpose, DiskOp)>,
+    seeks: SeekDetector,
     actions: Vec<Action>,
     pub stats: StoreStats,
 }
 
 impl Device {
     pub(super) fn new(is_rotational: bool) -> Device {
-        Device { queue: Queue::new(is_rotational), ..Device::default() }
+        Device { queue: Queue::new(is_rotational), seeks: SeekDetector::new(is_rotational), ..Device::default() }
     }
 
     /// Queues an operation in the class of its purpose. It leaves with a later [`Device::drain`].
@@ -152,6 +155,9 @@ impl Device {
                 stats.discarded_bytes += len;
             }
         }
+        if self.under_way.is_empty() {
+            self.seeks.on_busy();
+        }
         self.under_way.insert(io, UnderWay { purpose, class, name, at, len });
         self.actions.push(Action::Disk(io, op));
     }
@@ -178,6 +184,9 @@ impl Device {
     pub(super) fn finish(&mut self, io: IoId) -> Option<(Purpose, impl FnOnce(DiskError) -> StoreError + use<>)> {
         let UnderWay { purpose, class, name, at, len } = self.under_way.remove(&io)?;
         self.queue.on_completed(class);
+        if self.seeks.on_completed(len) {
+            self.queue.set_seeking(self.seeks.is_seeking());
+        }
         Some((purpose, move |source| StoreError::Device { op: name, at, len, source }))
     }
 
@@ -187,6 +196,18 @@ impl Device {
 }
 
 impl<P: Policy> Store<P> {
+    /// The time serves only to measure the disk.
+    #[inline]
+    pub(crate) fn set_time(&mut self, now: Tick) {
+        self.device.seeks.now = now;
+    }
+
+    /// Whether the disk is configured as rotational, or has lately behaved like that.
+    #[inline]
+    pub fn is_seeking(&self) -> bool {
+        self.device.seeks.is_seeking()
+    }
+
     pub(crate) fn disk_progress(&self) -> DiskProgress {
         let Device { next, under_way, .. } = &self.device;
         let oldest = under_way.iter().find(|(_, op)| !matches!(op.purpose, Purpose::Discard(_)));

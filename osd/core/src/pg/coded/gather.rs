@@ -412,7 +412,7 @@ impl Pg {
             let (since, progress) = (gather.asked_at, reported.min().unwrap_or_default());
             let is_long = gather.stripes.len() > FEW_ROWS || gather.class > IoClass::Client;
             // Otherwise another member is likely to be faster than a busy one.
-            let widen_at = match env.config.store.is_rotational && is_long {
+            let widen_at = match env.store.is_seeking() && is_long {
                 true => since.max(progress) + PATIENCE_SEEKING,
                 false => since + PATIENCE,
             };

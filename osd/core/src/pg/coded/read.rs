@@ -54,7 +54,7 @@ impl Pg {
         if !is_current || outcome.data.is_empty() || (outcome.remote.is_empty() && outcome.bad.is_empty()) {
             return Some((pending, outcome));
         }
-        let class = pending.io_class(env.config.store.is_rotational);
+        let class = pending.io_class(env.store.is_seeking());
         let mut gather = Gather::new(Goal::Repair, class, scheme, outcome.chunk);
         let stack_read = self.primary().and_then(|primary| primary.stack_reads.get(&token));
         for ((block, stamp, content), data) in outcome.contents().zip(&outcome.data) {

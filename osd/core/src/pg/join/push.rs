@@ -130,7 +130,7 @@ impl Pg {
             }
         }
         let pending = Pending::PushStates { epoch, member, join: number };
-        let (class, rebuilt) = (pending.io_class(env.config.store.is_rotational), env.new_token());
+        let (class, rebuilt) = (pending.io_class(env.store.is_seeking()), env.new_token());
         reading.awaited.extend([rebuilt, env.read(pg, chunk.shards(), BlockRange::WHOLE, ReadKind::States, pending)]);
         self.rebuild_for_join(rebuilt, (member, number), chunk, &striped, class, env);
     }

@@ -65,7 +65,7 @@ impl Pg {
             return;
         }
         // A client repeats a read only after a long wait, so a fast disk is spared the search.
-        let may_be_running = env.config.store.is_rotational || env.progress.has_slow_reads(env.now);
+        let may_be_running = env.store.is_seeking() || env.progress.has_slow_reads(env.now);
         if may_be_running && !queued.is_write() && primary.joins_running_read(&queued) {
             return;
         }

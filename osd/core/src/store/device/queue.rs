@@ -35,6 +35,14 @@ struct Limits {
     yields: [bool; CLASSES],
     /// Classes before this one skip the queue while it is empty. Their limit is `depth`.
     first_queued: IoClass,
+    /// Whether bulk work goes in the order of its addresses.
+    sorts: bool,
+}
+
+impl Limits {
+    fn of(is_seeking: bool) -> &'static Limits {
+        if is_seeking { &SEEKING } else { &FLASH }
+    }
 }
 
 const FLASH: Limits = Limits {
@@ -42,6 +50,7 @@ const FLASH: Limits = Limits {
     in_flight: [512, 512, 512, 512, 64, 32],
     yields: [false; CLASSES],
     first_queued: IoClass::Recovery,
+    sorts: false,
 };
 /// A SATA drive reorders 32 commands. More would only wait in the kernel, where priorities are unknown.
 const SEEKING: Limits = Limits {
@@ -49,6 +58,7 @@ const SEEKING: Limits = Limits {
     in_flight: [32, 32, 8, 8, 8, 8],
     yields: [false, false, true, false, true, true],
     first_queued: IoClass::LargeRead,
+    sorts: true,
 };
 
 /// Q2: a waiting class goes next after this many more urgent operations.
@@ -93,7 +103,6 @@ impl<T> Lane<T> {
 
 #[derive(Debug)]
 pub(super) struct Queue<T> {
-    is_rotational: bool,
     limits: &'static Limits,
     lanes: [Lane<T>; CLASSES],
     waiting: usize,
@@ -110,10 +119,14 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    pub(super) fn new(is_rotational: bool) -> Queue<T> {
+    pub(super) fn new(is_seeking: bool) -> Queue<T> {
         let lane = |_| Lane { urgent: VecDeque::new(), waiting: VecDeque::new(), sweep: 0, passed: 0 };
-        let (limits, lanes) = (if is_rotational { &SEEKING } else { &FLASH }, std::array::from_fn(lane));
-        Queue { is_rotational, limits, lanes, waiting: 0, in_flight: [0; CLASSES], total: 0, quiet: 0 }
+        let (limits, lanes) = (Limits::of(is_seeking), std::array::from_fn(lane));
+        Queue { limits, lanes, waiting: 0, in_flight: [0; CLASSES], total: 0, quiet: 0 }
+    }
+
+    pub(super) fn set_seeking(&mut self, is_seeking: bool) {
+        self.limits = Limits::of(is_seeking);
     }
 
     #[inline]
@@ -156,7 +169,7 @@ impl<T> Queue<T> {
         let overdue = ready.clone().rfind(|nth| self.is_overdue(*nth));
         let nth = overdue.or_else(|| ready.clone().find(|nth| !self.must_yield(*nth)))?;
         let is_bulk = nth > IoClass::Client as usize;
-        let (_, item) = self.lanes[nth].pop(self.is_rotational && is_bulk)?;
+        let (_, item) = self.lanes[nth].pop(self.limits.sorts && is_bulk)?;
         for lane in self.lanes[nth + 1..].iter_mut().filter(|lane| !lane.is_empty()) {
             lane.passed = lane.passed.saturating_add(1);
         }
@@ -202,8 +215,8 @@ mod tests {
 
     #[test]
     fn every_class_gets_a_share_of_a_saturated_disk_and_the_depth_is_bounded() {
-        for is_rotational in [false, true] {
-            let (mut queue, mut served, mut in_flight) = (Queue::new(is_rotational), [0; CLASSES], VecDeque::new());
+        for is_seeking in [false, true] {
+            let (mut queue, mut served, mut in_flight) = (Queue::new(is_seeking), [0; CLASSES], VecDeque::new());
             for class in ALL {
                 (0..20_000).for_each(|at| queue.push(class, at, false, class));
             }
