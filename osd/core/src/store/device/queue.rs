@@ -33,7 +33,7 @@ struct Limits {
     in_flight: [usize; CLASSES],
     /// Q3.
     yields: [bool; CLASSES],
-    /// Classes before this one skip the queue while it is empty. Their limit is `depth`.
+    /// Classes before this one skip the queue while it is empty.
     first_queued: IoClass,
     /// Whether bulk work goes in the order of its addresses.
     sorts: bool,
@@ -45,9 +45,10 @@ impl Limits {
     }
 }
 
+/// The bulk classes stay shallow enough for a disk that turns out to seek.
 const FLASH: Limits = Limits {
     depth: 512,
-    in_flight: [512, 512, 512, 512, 64, 32],
+    in_flight: [512, 512, 128, 128, 64, 32],
     yields: [false; CLASSES],
     first_queued: IoClass::Recovery,
     sorts: false,
@@ -137,7 +138,10 @@ impl<T> Queue<T> {
     /// Counts an operation as in flight if it need not wait. Otherwise the caller has to [`Queue::push`] it.
     #[inline]
     pub(super) fn try_bypass(&mut self, class: IoClass) -> bool {
-        let may = self.waiting == 0 && self.total < self.limits.depth && class < self.limits.first_queued;
+        let may = self.waiting == 0
+            && self.total < self.limits.depth
+            && class < self.limits.first_queued
+            && self.has_room(class as usize);
         if may {
             self.in_flight[class as usize] += 1;
             self.total += 1;
@@ -186,6 +190,7 @@ impl<T> Queue<T> {
         self.total -= 1;
     }
 
+    #[inline]
     fn has_room(&self, nth: usize) -> bool {
         self.in_flight[nth] < self.limits.in_flight[nth]
     }

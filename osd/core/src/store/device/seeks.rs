@@ -3,7 +3,7 @@
 
 use ashlar_types::Tick;
 
-/// The time between two completions of a busy disk, less the transfer, in microseconds: that of a seek, and one that rules a seek out.
+/// The time between two completions of a busy disk, in microseconds: that of a seek without the transfer, and one that rules a seek out.
 /// A device with a long latency that works in parallel falls below the second as soon as it is loaded.
 const SEEK_MIN: u64 = 1000;
 const NO_SEEK_MAX: u64 = 200;
@@ -43,15 +43,15 @@ impl SeekDetector {
     #[inline]
     pub(super) fn on_completed(&mut self, len: u64) -> bool {
         let took = self.now - std::mem::replace(&mut self.since, self.now);
-        (took.0 >= SEEK_MIN || self.score > 0) && len > 0 && self.count(took.0.saturating_sub(len / BYTES_PER_MICRO))
+        (took.0 >= SEEK_MIN || self.score > 0) && len > 0 && self.count(took.0, len)
     }
 
     #[cold]
-    fn count(&mut self, micros: u64) -> bool {
-        match micros {
-            SEEK_MIN.. => self.score = (self.score + 2).min(SCORE_MAX),
-            ..NO_SEEK_MAX => self.score = self.score.saturating_sub(1),
-            _ => {}
+    fn count(&mut self, micros: u64, len: u64) -> bool {
+        if micros >= SEEK_MIN + len / BYTES_PER_MICRO {
+            self.score = (self.score + 2).min(SCORE_MAX);
+        } else if micros < NO_SEEK_MAX {
+            self.score = self.score.saturating_sub(1);
         }
         let has_seeks = self.score >= if self.has_seeks { 1 } else { SCORE_SEEKING };
         std::mem::replace(&mut self.has_seeks, has_seeks) != has_seeks
