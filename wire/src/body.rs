@@ -31,6 +31,7 @@ pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
         Message::SignedHello(m) => m.put(out),
         Message::SignedStack(m) => m.put(out),
         Message::Renew(m) => m.put(out),
+        Message::Close => {}
         Message::HelloReply(m) => m.put(out),
         Message::IoRequest(m) => {
             m.put(out);
@@ -107,6 +108,7 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
         Kind::SignedHello => Message::SignedHello(Field::get(from)?),
         Kind::SignedStack => Message::SignedStack(Field::get(from)?),
         Kind::Renew => Message::Renew(Field::get(from)?),
+        Kind::Close => Message::Close,
         Kind::HelloReply => Message::HelloReply(Field::get(from)?),
         Kind::IoRequest => Message::IoRequest(told_apart(IoRequest { payload, ..IoRequest::get(from)? })),
         Kind::IoReply => Message::IoReply(IoReply { payload, ..IoReply::get(from)? }),

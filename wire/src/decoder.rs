@@ -4,6 +4,7 @@
 //! that is believed up to the longest frame that has come whole.
 //! Does no I/O: the shell receives into `buffer`, then calls `next` until it has nothing more.
 
+use crate::channel::Channel;
 use crate::error::FrameError;
 use crate::frame::{FRAME_ALIGN, HEADER_BYTES, Header};
 use crate::message::Message;
@@ -25,6 +26,9 @@ const PAGE_BYTES: usize = 4096;
 pub struct Decoder {
     cluster: ClusterId,
     is_greeted: bool,
+    takes_channels: bool,
+    /// Of the last message.
+    channel: Channel,
     buffer: BytesMut,
     /// The first frame's header, once its bytes are there.
     header: Option<Header>,
@@ -46,6 +50,8 @@ impl Decoder {
         Decoder {
             cluster,
             is_greeted: true,
+            takes_channels: false,
+            channel: Channel::NONE,
             buffer: BytesMut::new(),
             header: None,
             buffer_bytes: 0,
@@ -60,6 +66,17 @@ impl Decoder {
     /// A decoder that takes nothing but a hello (or its reply) as the first frame, so that strangers cannot make it hold much.
     pub fn greeting_first(cluster: ClusterId) -> Decoder {
         Decoder { is_greeted: false, ..Decoder::new(cluster) }
+    }
+
+    /// Also accepts the frames of a shared connection. The caller must then check [`Decoder::channel`] for each message.
+    pub fn with_channels(self) -> Decoder {
+        Decoder { takes_channels: true, ..self }
+    }
+
+    /// The channel of the message that [`Decoder::next`] returned last.
+    #[inline]
+    pub fn channel(&self) -> Channel {
+        self.channel
     }
 
     /// Where to receive: append to it, up to its capacity, for example with tokio's `read_buf`. There is always room.
@@ -96,6 +113,7 @@ impl Decoder {
             return Ok(None);
         }
         self.header = None;
+        self.channel = header.channel;
         let frame_bytes = header.frame_bytes();
         self.len_before = self.buffer.len() - frame_bytes;
         self.longest_frame = self.longest_frame.max(frame_bytes);
@@ -118,6 +136,9 @@ impl Decoder {
         {
             let header = Header::read(bytes)?;
             let kind = header.kind;
+            if header.channel != Channel::NONE && !self.takes_channels {
+                return Err(FrameError::Reserved { kind });
+            }
             if !kind.is_greeting() {
                 if !self.is_greeted {
                     return Err(FrameError::NotGreeted { kind });

@@ -6,6 +6,7 @@
 //! Bytes of each body: body.rs. Reading a stream: decoder.rs. Why: docs/protocol.md.
 
 use crate::body;
+use crate::channel::Channel;
 use crate::error::FrameError;
 use crate::message::Message;
 use ashlar_types::{BLOCK_BYTES, CHUNK_BYTES, ClusterId, Crc};
@@ -29,7 +30,8 @@ pub enum DataVersion {
     V5 = 5,
     /// `CodedPush`, `ShardRequest`, `ShardReply`, `DestageRequest`, `DestageGrant`: erasure-coded pools.
     V6 = 6,
-    /// Sent only from level 6. `Progress`: a busy disk is working.
+    /// Sent only from level 6. `Progress`: a busy disk is working. `Close`, and any frame on a [`Channel`]: shared
+    /// connections.
     V7 = 7,
 }
 
@@ -50,6 +52,8 @@ pub const MAX_FRAME_BYTES: usize = HEADER_BYTES + MAX_BODY_BYTES + MAX_PAYLOAD_B
 const MAX_BASE_BYTES: usize = 2 * BLOCK_BYTES as usize;
 
 const MAGIC: [u8; 4] = *b"ASHD";
+const CHANNEL_AT: usize = 36;
+const RESERVED_AT: usize = 44;
 const CRC_AT: usize = HEADER_BYTES - 4;
 static ZEROES: [u8; FRAME_ALIGN] = [0; FRAME_ALIGN];
 
@@ -101,10 +105,11 @@ pub enum Kind {
     DestageRequest = 39,
     DestageGrant = 40,
     Progress = 41,
+    Close = 42,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 41] = [
+    pub const ALL: [Kind; 42] = [
         Kind::Hello,
         Kind::HelloReply,
         Kind::IoRequest,
@@ -146,6 +151,7 @@ impl Kind {
         Kind::DestageRequest,
         Kind::DestageGrant,
         Kind::Progress,
+        Kind::Close,
     ];
 
     #[inline]
@@ -163,6 +169,7 @@ impl Kind {
             Message::SignedHello(_) => Kind::SignedHello,
             Message::SignedStack(_) => Kind::SignedStack,
             Message::Renew(_) => Kind::Renew,
+            Message::Close => Kind::Close,
             Message::IoRequest(_) => Kind::IoRequest,
             Message::IoReply(_) => Kind::IoReply,
             Message::Prepare(_) => Kind::Prepare,
@@ -212,9 +219,16 @@ impl Kind {
             Kind::CodedPush | Kind::ShardRequest | Kind::ShardReply | Kind::DestageRequest | Kind::DestageGrant => {
                 DataVersion::V6
             }
-            Kind::Progress => DataVersion::V7,
+            Kind::Progress | Kind::Close => DataVersion::V7,
             _ => DataVersion::V1,
         }
+    }
+
+    /// The version that a frame of this kind names.
+    #[inline]
+    fn version_on(self, channel: Channel) -> u16 {
+        let version = self.version() as u16;
+        if channel == Channel::NONE { version } else { version.max(DataVersion::V7 as u16) }
     }
 
     /// The longest payload of this kind.
@@ -246,6 +260,7 @@ impl Kind {
 pub(crate) struct Header {
     pub kind: Kind,
     pub cluster: ClusterId,
+    pub channel: Channel,
     body_bytes: usize,
     payload_bytes: usize,
     payload_crc: Crc,
@@ -270,8 +285,12 @@ impl Header {
             return Err(FrameError::Version { found: version, known: DataVersion::NEWEST as u16 });
         }
         let kind = Kind::from_number(u16::from_le_bytes(field(bytes, 6)))?;
-        if version != kind.version() as u16 {
-            return Err(FrameError::Version { found: version, known: kind.version() as u16 });
+        let channel = Channel(u64::from_le_bytes(field(bytes, CHANNEL_AT)));
+        if version != kind.version_on(channel) {
+            return Err(match version == kind.version() as u16 {
+                true => FrameError::Reserved { kind },
+                false => FrameError::Version { found: version, known: kind.version_on(channel) },
+            });
         }
         let length = |at, what, most: usize| {
             let found = u32::from_le_bytes(field(bytes, at)) as usize;
@@ -283,12 +302,15 @@ impl Header {
         let header = Header {
             kind,
             cluster: ClusterId(u128::from_le_bytes(field(bytes, 8))),
+            channel,
             body_bytes: length(24, "body", MAX_BODY_BYTES)?,
             payload_bytes: length(28, "payload", kind.payload_bytes_max())?,
             payload_crc: Crc(u32::from_le_bytes(field(bytes, 32))),
             crc: Crc(u32::from_le_bytes(field(bytes, CRC_AT))),
         };
-        if bytes[36..CRC_AT] != ZEROES[36..CRC_AT] || (!kind.has_payload_crc() && header.payload_crc != Crc(0)) {
+        if bytes[RESERVED_AT..CRC_AT] != ZEROES[RESERVED_AT..CRC_AT]
+            || (!kind.has_payload_crc() && header.payload_crc != Crc(0))
+        {
             return Err(FrameError::Reserved { kind });
         }
         Ok(header)
@@ -373,12 +395,12 @@ fn tail_of(payload: &Bytes) -> &'static [u8] {
 /// When the message breaks a limit of this file: cores keep far below them.
 pub fn encode(message: &Message, cluster: ClusterId) -> EncodedFrame {
     let mut head = BytesMut::with_capacity(FRAME_ALIGN);
-    let payload = put_head(message, cluster, &mut head).clone();
+    let payload = put_head(message, cluster, Channel::NONE, &mut head).clone();
     EncodedFrame { head: head.freeze(), payload }
 }
 
 /// Appends header, body and padding; gives back the payload that follows them.
-fn put_head<'m>(message: &'m Message, cluster: ClusterId, out: &mut BytesMut) -> &'m Bytes {
+fn put_head<'m>(message: &'m Message, cluster: ClusterId, channel: Channel, out: &mut BytesMut) -> &'m Bytes {
     let kind = Kind::of(message);
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);
@@ -391,12 +413,13 @@ fn put_head<'m>(message: &'m Message, cluster: ClusterId, out: &mut BytesMut) ->
     let (header, body) = out[start..].split_at_mut(HEADER_BYTES);
     let length = |bytes: usize| u32::try_from(bytes).expect("checked above").to_le_bytes();
     header[..4].copy_from_slice(&MAGIC);
-    header[4..6].copy_from_slice(&(kind.version() as u16).to_le_bytes());
+    header[4..6].copy_from_slice(&kind.version_on(channel).to_le_bytes());
     header[6..8].copy_from_slice(&(kind as u16).to_le_bytes());
     header[8..24].copy_from_slice(&cluster.0.to_le_bytes());
     header[24..28].copy_from_slice(&length(body_bytes));
     header[28..32].copy_from_slice(&length(payload.len()));
     header[32..36].copy_from_slice(&payload_crc.0.to_le_bytes());
+    header[CHANNEL_AT..RESERVED_AT].copy_from_slice(&channel.0.to_le_bytes());
     let crc = Crc::of(&header[..CRC_AT]).append(body);
     header[CRC_AT..].copy_from_slice(&crc.0.to_le_bytes());
 
@@ -424,13 +447,19 @@ impl Encoder {
     }
 
     /// Appends a message; see [`encode`].
+    #[inline]
     pub fn push(&mut self, message: &Message) {
+        self.push_on(Channel::NONE, message);
+    }
+
+    /// Appends a message of one session of a shared connection.
+    pub fn push_on(&mut self, channel: Channel, message: &Message) {
         if self.heads.capacity() - self.heads.len() < FRAME_ALIGN {
             self.cut();
             self.heads.reserve(Self::BUFFER_BYTES);
         }
         let before = self.heads.len();
-        let payload = put_head(message, self.cluster, &mut self.heads);
+        let payload = put_head(message, self.cluster, channel, &mut self.heads);
         let tail = tail_of(payload);
         self.bytes += self.heads.len() - before + payload.len() + tail.len();
         if payload.len() > Self::COPIED_PAYLOAD_BYTES {

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod body;
+mod channel;
 mod claim;
 mod coded;
 mod decoder;
@@ -17,6 +18,7 @@ mod message;
 #[cfg(test)]
 mod tests;
 
+pub use channel::{Backlog, CHANNELS_MAX, Channel, queued_bytes};
 pub use claim::{Claim, Rejection, capability_of, derive_key};
 pub use coded::{Coded, CodedPush, Content, Entry, PushedStripes, ShardReply, ShardRequest};
 pub use decoder::Decoder;

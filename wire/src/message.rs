@@ -33,6 +33,8 @@ pub enum Message {
     HelloReply(HelloReply),
     /// The connection's hello, signed with a newer key. Has no reply: a connection that is not renewed is closed when its key expires.
     Renew(Signature),
+    /// Ends one channel of a shared connection, from either side. Has no reply. Only shells send and handle it.
+    Close,
 
     IoRequest(IoRequest),
     IoReply(IoReply),
@@ -106,6 +108,7 @@ impl Message {
             | Message::Stack(_)
             | Message::SignedStack(_)
             | Message::Renew(_)
+            | Message::Close
             | Message::HelloReply(_)
             | Message::IoReply(_)
             | Message::OverReply(_)

@@ -1,5 +1,6 @@
 pub(crate) mod sample;
 
+mod channels;
 mod golden;
 mod malformed;
 mod stream;

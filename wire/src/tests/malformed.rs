@@ -35,6 +35,7 @@ fn each_fault_of_a_header_is_named() {
     assert!(matches!(sealed(kind, |f| f[28] = 1), Err(FrameError::TooLong { what: "payload", most: 0, .. })));
     assert!(matches!(sealed(kind, |f| f[32] = 1), Err(FrameError::Reserved { .. })));
     assert!(matches!(sealed(kind, |f| f[40] = 1), Err(FrameError::Reserved { .. })));
+    assert!(matches!(sealed(kind, |f| f[44] = 1), Err(FrameError::Reserved { .. })));
     assert!(matches!(sealed(kind, |f| f[511] = 1), Err(FrameError::Reserved { .. })));
 }
 

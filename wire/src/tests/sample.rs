@@ -225,6 +225,7 @@ pub(crate) fn message(kind: Kind, rng: &mut Rng) -> Message {
             signed.stack.layers.push(Sample::sample(rng));
             Message::SignedStack(signed)
         }
+        Kind::Close => Message::Close,
         Kind::HelloReply => Message::HelloReply(Sample::sample(rng)),
         Kind::IoRequest => {
             let bytes = rng.below(rng.list_max * u64::from(BLOCK_BYTES)) as usize;
