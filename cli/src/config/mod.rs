@@ -153,6 +153,7 @@ mod tests {
             index_cache_bytes: Some(1),
             share_depth: Some(1),
             tcp_only: true,
+            client_connections_max: Some(1),
             metrics_listen: Some("off".into()),
             ..OsdDaemonConfig::new("/d", OsdId(1), ClusterId(1), Vec::new())
         };

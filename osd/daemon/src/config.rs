@@ -36,6 +36,9 @@ pub struct OsdDaemonConfig {
     /// Whether processes on this host must use TCP too, because the OSD offers no Unix socket. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tcp_only: bool,
+    /// Connections that clients may have open, 1 to 1,000,000. Other OSDs do not count. Default 16,384.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_connections_max: Option<usize>,
     /// The failure domain "host". Default: the machine's host name.
     #[serde(default = "default_host")]
     pub host: String,
@@ -73,6 +76,7 @@ impl OsdDaemonConfig {
             listen: default_listen(),
             advertise: None,
             tcp_only: false,
+            client_connections_max: None,
             host: default_host(),
             capacity: None,
             log_bytes: None,
@@ -118,6 +122,9 @@ impl OsdDaemonConfig {
             }
             _ => {}
         }
+        if let Some(most) = self.client_connections_max.filter(|most| !(1..=1_000_000).contains(most)) {
+            return refuse("client_connections_max", format!("{most} is not within 1 to 1000000"));
+        }
         if self.host.is_empty() || self.host.len() > 255 {
             return refuse("host", "must have 1 to 255 bytes".into());
         }
@@ -142,6 +149,10 @@ impl OsdDaemonConfig {
         self.listen
             .parse()
             .map_err(|_| OsdError::Config { key: "listen", reason: format!("{:?} is not IP:PORT", self.listen) })
+    }
+
+    pub(crate) fn client_connections_max(&self) -> usize {
+        self.client_connections_max.unwrap_or(16_384)
     }
 
     /// What to tell others, when this is where the daemon listens.
@@ -245,6 +256,7 @@ mod tests {
             ("index_cache_bytes = 0", "index_cache_bytes"),
             ("share_depth = 0", "share_depth"),
             ("tcp_only = \"yes\"", "tcp_only"),
+            ("client_connections_max = 0", "client_connections_max"),
             ("listen = \"here\"", "listen"),
             ("host = \"\"", "host"),
             ("surprise = 1", "surprise"),

@@ -4,18 +4,21 @@
 
 use crate::ring::{Descriptor, MAX_PIECES, Op};
 use crate::tls::Tls;
+use ashlar_osd_core::ConnId;
 use ashlar_trust::Identity;
 use ashlar_types::{ClusterId, OsdId, Tick};
-use ashlar_wire::{Decoder, Encoder, FrameError, Message};
+use ashlar_wire::{Backlog, Channel, Decoder, Encoder, FrameError, Message};
 use bytes::{Buf, Bytes, BytesMut};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SendAncillaryBuffer, SendFlags, sendmsg};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
 use std::time::Duration;
 
 /// What a Unix socket may hold of what its peer hasn't read: else a payload of 1 MiB wakes both of them half a dozen times. The system may grant less.
 const SAME_HOST_BUFFER_BYTES: usize = 1 << 20;
+/// Until a hello is welcomed, a client sends only short frames, so a stranger cannot tie up memory with a long one.
+const UNWELCOMED_BYTES_MAX: usize = 16 << 10;
 /// A Unix socket says nothing of who connected it.
 const SAME_HOST: &str = "a local process";
 
@@ -51,6 +54,10 @@ pub(crate) enum StreamError {
     Tls(#[from] io::Error),
     #[error("the peer's hello does not match the role in the certificate of {0}")]
     Role(Box<Identity>),
+    #[error("frames with and without a channel on one connection")]
+    Mixed,
+    #[error("a long frame before any hello was welcomed")]
+    Unwelcomed,
 }
 
 #[derive(Debug)]
@@ -58,9 +65,22 @@ pub(crate) struct Connection {
     pub role: Role,
     /// Who it is, for the log.
     pub peer: String,
+    /// Whether its hello is a client's.
+    pub is_client: bool,
+    /// Whether its frames name channels, as the first one decides.
+    pub is_shared: bool,
+    /// The core's name for each open channel.
+    pub channels: BTreeMap<Channel, ConnId>,
+    /// While no session is known to be welcome: the time at which the connection is closed.
+    welcome_by: Option<Tick>,
+    /// Whether the core has ever welcomed a hello on it.
+    pub was_welcomed: bool,
+    /// Too many of its messages wait for admission, so what it has received may not all be decoded.
+    pub has_undelivered: bool,
     socket: Descriptor,
     tls: Option<Box<Tls>>,
     decoder: Decoder,
+    backlog: Backlog,
     encoder: Encoder,
     /// Cut off the encoder, not yet handed to the kernel.
     waiting: VecDeque<Bytes>,
@@ -89,12 +109,20 @@ impl Connection {
             }
             Err(_) => "?".into(),
         };
+        let (decoder, is_inbound) = (Decoder::greeting_first(cluster), role == Role::Inbound);
         Connection {
             role,
             peer,
+            is_client: false,
+            is_shared: false,
+            channels: BTreeMap::new(),
+            welcome_by: is_inbound.then_some(greet_until),
+            was_welcomed: false,
+            has_undelivered: false,
             socket,
             tls,
-            decoder: Decoder::greeting_first(cluster),
+            decoder: if is_inbound { decoder.with_channels() } else { decoder },
+            backlog: Backlog::default(),
             encoder: Encoder::new(cluster),
             waiting: VecDeque::new(),
             waiting_bytes: 0,
@@ -125,16 +153,43 @@ impl Connection {
     pub(crate) fn deadline(&self) -> Option<Tick> {
         match self.state {
             State::Greeting { until } | State::Closing { until } => Some(until),
-            State::Open | State::Dead => None,
+            State::Open => self.welcome_by,
+            State::Dead => None,
         }
     }
 
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.encoder.len() + self.waiting_bytes + self.sending_bytes
+        self.backlog.bytes() + self.encoder.len() + self.waiting_bytes + self.sending_bytes
     }
 
-    pub(crate) fn push(&mut self, message: &Message) {
-        self.encoder.push(message);
+    /// The part of [`Connection::queued_bytes`] that counts against one session.
+    pub(crate) fn queued_bytes_of(&self, channel: Channel) -> usize {
+        if self.is_shared { self.backlog.bytes_of(channel) } else { self.queued_bytes() }
+    }
+
+    pub(crate) fn on_welcomed(&mut self) {
+        (self.welcome_by, self.was_welcomed) = (None, true);
+    }
+
+    /// Sets the deadline for the next welcome. Returns false if there is one already.
+    pub(crate) fn expect_welcome(&mut self, until: Tick) -> bool {
+        let is_new = self.welcome_by.is_none();
+        self.welcome_by.get_or_insert(until);
+        is_new
+    }
+
+    pub(crate) fn push(&mut self, channel: Channel, message: Message) {
+        self.backlog.send(channel, message, &mut self.encoder, self.waiting_bytes + self.sending_bytes);
+    }
+
+    /// Drops the messages of a channel that are not encoded yet.
+    pub(crate) fn discard(&mut self, channel: Channel) {
+        self.backlog.discard(channel);
+    }
+
+    /// The channel of the message that [`Connection::next`] returned last.
+    pub(crate) fn channel(&self) -> Channel {
+        self.decoder.channel()
     }
 
     /// The next message of what was received.
@@ -148,8 +203,15 @@ impl Connection {
                 return Err(StreamError::Role(Box::new(tls.peer.clone())));
             }
         }
-        if message.is_some() && !self.is_greeted() {
-            self.state = State::Open;
+        let has_channel = self.channel() != Channel::NONE;
+        if message.is_none() {
+            if self.is_shared && !self.was_welcomed && self.decoder.pending_bytes() > UNWELCOMED_BYTES_MAX {
+                return Err(StreamError::Unwelcomed);
+            }
+        } else if !self.is_greeted() {
+            (self.state, self.is_shared) = (State::Open, has_channel);
+        } else if has_channel != self.is_shared {
+            return Err(StreamError::Mixed);
         }
         Ok(message)
     }
@@ -209,6 +271,7 @@ impl Connection {
         if self.is_sending || self.state == State::Dead {
             return Ok(None);
         }
+        self.backlog.refill(&mut self.encoder, self.waiting_bytes);
         self.waiting_bytes += self.encoder.len();
         self.encoder.take(&mut self.waiting);
         if self.waiting.is_empty() {
@@ -249,6 +312,7 @@ impl Connection {
     /// Ends it now; what runs in the kernel completes soon.
     pub(crate) fn kill(&mut self) {
         self.state = State::Dead;
+        self.backlog = Backlog::default();
         self.waiting.clear();
         self.waiting_bytes = 0;
         self.encoder.take(&mut Vec::new());

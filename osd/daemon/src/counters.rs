@@ -50,6 +50,11 @@ counters! {
     /// Closed because their peer didn't read.
     connections_stalled_total
     connections_open
+    /// Those that count against the limit, and the limit.
+    client_connections
+    client_connections_max
+    /// Channels of shared connections.
+    shared_sessions
     /// Requests to the metadata service dropped because too many waited. Both threads count here.
     control_dropped_total
     usage_total_bytes

@@ -40,7 +40,7 @@ use ashlar_wire_control::ControlClient;
 use control::{Control, Identity};
 use disk::Disk;
 use ring::Descriptor;
-use shell::{Core, DataPort, Parts, Shared, Shell};
+use shell::{ConnectionLimit, Core, DataPort, Parts, Shared, Shell};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
@@ -93,7 +93,7 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     config.check()?;
     tracing::info!(osd = config.osd.0, ?config, "loaded the OSD configuration");
     let credentials = config.load_credentials()?;
-    allow_many_descriptors();
+    let limit = ConnectionLimit::new(config.client_connections_max(), allow_many_descriptors());
     let disk = Disk::open(&locate::locate(&config)?)?;
     if disk.path != config.disk {
         let (configured, found) = (config.disk.display(), disk.path.display());
@@ -138,7 +138,7 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
     let core =
         Osd::<P>::new(OsdConfig { store, boot, unix_at_tick_0, share_depth, destage_after, lost_after }, clock::now());
     let (osd, cluster) = (config.osd, config.cluster);
-    let parts = Parts { core, osd, cluster, disk, listeners, credentials, port, inbox, outbox, shared };
+    let parts = Parts { core, osd, cluster, disk, listeners, limit, credentials, port, inbox, outbox, shared };
     let served = Shell::new(parts).and_then(Shell::run);
     // The data thread's end of the channel is gone now, so the control thread ends too.
     let controlled = control.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
@@ -176,13 +176,14 @@ fn draw_boot_id() -> Result<BootId, OsdError> {
     Ok(BootId(u64::from_ne_bytes(bytes).max(1)))
 }
 
-/// Each connection takes a descriptor; the soft limit is often 1024.
-fn allow_many_descriptors() {
+/// Each connection takes a descriptor; the soft limit is often 1024. Returns the limit.
+fn allow_many_descriptors() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
         tracing::warn!(%error, "cannot raise the open file limit");
     }
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -77,6 +77,7 @@ impl OsdMetrics {
             ("osd_disk_write_bytes", "Bytes written to the disk.", &all.disk_write_bytes_total),
             ("osd_bytes_received", "Bytes received from gateways and other OSDs.", &all.bytes_received_total),
             ("osd_bytes_sent", "Bytes sent to gateways and other OSDs.", &all.bytes_sent_total),
+            ("osd_connections_refused", "Data connections refused at a limit.", &all.connections_refused_total),
             ("osd_repaired_blocks", "Damaged blocks of this disk that were repaired.", &all.repaired_blocks_total),
             ("osd_lost_blocks", "Damaged blocks that had no good copy.", &all.lost_blocks_total),
         ] {
@@ -84,8 +85,14 @@ impl OsdMetrics {
         }
         page.gauge("osd_longest_turn_seconds", "The longest turn of the data thread in the last one to two minutes.")
             .add(&[], seconds(all.longest_turn_micros.load(Relaxed)));
-        page.gauge("osd_connections_open", "Open data connections.")
-            .add(&[], all.connections_open.load(Relaxed) as f64);
+        for (name, help, gauge) in [
+            ("osd_connections_open", "Open data connections.", &all.connections_open),
+            ("osd_client_connections", "Open data connections of clients.", &all.client_connections),
+            ("osd_client_connections_max", "The limit on connections of clients.", &all.client_connections_max),
+            ("osd_shared_sessions", "Client sessions on shared connections.", &all.shared_sessions),
+        ] {
+            page.gauge(name, help).add(&[], gauge.load(Relaxed) as f64);
+        }
     }
 
     fn collect_stages(&self, page: &mut Page) {

@@ -6,8 +6,10 @@
 //! One thread, no lock; the control thread talks to it by a channel and an eventfd.
 
 mod admission;
+mod channels;
 mod host;
 mod keys;
+mod limit;
 mod network;
 mod perf;
 mod secure;
@@ -24,15 +26,17 @@ use crate::handshake::{Handshaker, Secured, Side};
 use crate::host_space::Budget;
 use crate::ring::{Completion, Descriptor, Looked, Op, Ring};
 use admission::Admission;
-use ashlar_osd_core::{Action, Event, IoId, Moment, Perf, SpaceNews};
+use ashlar_osd_core::{Action, ConnId, Event, IoId, Moment, Perf, SpaceNews};
 use ashlar_trust::Credentials;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdUsage};
 use ashlar_types::history::DiskEvidence;
 use ashlar_types::perf::PerfReport;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, BusyPoll, ClusterId, Duration, OsdId, Revision, Tick};
+use ashlar_types::{BootId, BusyPoll, ClusterId, Duration, FlatMap, OsdId, Revision, Tick};
+use channels::Route;
 use host::Host;
 use keys::KeyedView;
+pub(crate) use limit::ConnectionLimit;
 use perf::LongestTurn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -57,14 +61,15 @@ const ENDS_AWAITED_TIME: std::time::Duration = std::time::Duration::from_micros(
 /// While the thread looks for ends, others may have its processor for so long: less than a time slice, more than what the kernel does
 /// for a device or a socket, or another OSD for a few requests.
 const YIELD_MAX: std::time::Duration = std::time::Duration::from_micros(200);
-const CONNECTIONS_MAX: usize = 4096;
 /// Bytes queued for one connection from which on it is not read from.
 const QUEUED_BYTES_PAUSE: usize = 2 << 20;
-/// Bytes queued for one connection that end it.
+/// The same for a shared connection. It is more than `admission` lets large reads queue, so they hold up no other session.
+const QUEUED_BYTES_PAUSE_SHARED: usize = 128 << 20;
+/// Bytes queued for one session or OSD that end its connection or channel.
 const QUEUED_BYTES_MAX: usize = 128 << 20;
 /// Bytes queued for all connections, beyond which [`QUEUED_BYTES_CROWDED`] end one.
 const QUEUED_BYTES_ALL: usize = 256 << 20;
-/// More than the one answer that a connection may always ask for.
+/// More than the one answer that a session may always ask for.
 const QUEUED_BYTES_CROWDED: usize = QUEUED_BYTES_PAUSE + ashlar_types::CHUNK_BYTES as usize;
 
 /// What the shell drives: the OSD core, or a smaller one in tests.
@@ -183,6 +188,7 @@ pub(crate) struct Parts<C> {
     pub cluster: ClusterId,
     pub disk: Disk,
     pub listeners: Vec<Descriptor>,
+    pub limit: ConnectionLimit,
     pub credentials: Option<Credentials>,
     pub port: DataPort,
     pub inbox: mpsc::Receiver<ToData>,
@@ -214,8 +220,13 @@ pub(crate) struct Shell<C> {
     shared: Arc<Shared>,
     ring: Ring<Tag>,
     now: Tick,
-    /// By number; an inbound one's is its `ConnId`.
+    /// By number. That of an inbound one which is not shared is its `ConnId`.
     connections: BTreeMap<u64, Box<Connection>>,
+    /// The channels of shared connections.
+    routes: FlatMap<ConnId, Route>,
+    limit: ConnectionLimit,
+    /// Connections that may be read again, because a closed channel took its waiting reads along.
+    resumed: Vec<u64>,
     last_key: u64,
     links: BTreeMap<OsdId, LinkState>,
     last_serial: u64,
@@ -249,6 +260,7 @@ impl<C: Core> Shell<C> {
         tracing::info!(osd = parts.osd.0, mode = ring.mode(), direct = parts.disk.is_direct, "data thread started");
         let disk_jobs = disk_thread::start(parts.disk.clone(), parts.port.clone())
             .map_err(|source| OsdError::System { what: "cannot start the disk thread", source })?;
+        parts.shared.counters.client_connections_max.store(parts.limit.clients_max(), Ordering::Relaxed);
         Ok(Shell {
             core: parts.core,
             osd: parts.osd,
@@ -272,6 +284,9 @@ impl<C: Core> Shell<C> {
             ring,
             now: clock::now(),
             connections: BTreeMap::new(),
+            routes: FlatMap::new(),
+            limit: parts.limit,
+            resumed: Vec::new(),
             last_key: 0,
             links: BTreeMap::new(),
             last_serial: 0,
@@ -488,13 +503,13 @@ impl<C: Core> Shell<C> {
     fn act(&mut self, action: Action) -> Result<(), OsdError> {
         match action {
             Action::Disk(id, op) => self.start_disk(id, op),
-            Action::Send(conn, message) => self.push(conn.0, &message),
-            Action::Close(conn) => self.close_when_sent(conn.0),
+            Action::Send(conn, message) => self.reply(conn, message),
+            Action::Close(conn) => self.close(conn),
             Action::Link { osd, boot, address } => self.link(osd, boot, address),
             Action::LinkSend(osd, message) => {
                 if let Some(key) = self.links.get(&osd).and_then(|link| link.key) {
                     self.started += usize::from(message.is_answered());
-                    self.push(key, &message);
+                    self.push(Route::unshared(key), message);
                 }
             }
             Action::Control(id, request) => {

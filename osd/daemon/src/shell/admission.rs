@@ -1,79 +1,163 @@
 //! A request of a few bytes asks for an answer of megabytes. So large reads count as queued from when the core gets them, and wait in front of it while
 //! too much is queued; to the core that is a slow network.
 //!
-//! A1: a connection that has nothing queued or asked for is always served. So clients that don't read can slow the large reads of others, but not stop them.
-//! A2: behind a read that waits nothing is taken from its connection: the order of its messages is kept.
+//! A1: a session that has nothing queued or asked for is served unless its own connection is full. So clients that don't read can slow the large reads
+//! of others, but not stop them.
+//! A2: a session's large reads keep their order, and no request passes a stack or is passed by one. Its other requests go ahead.
+//! A3: a read that waits holds up no other session, until [`WAITING_BYTES_MAX`] wait on its connection.
 
-use ashlar_types::{Duration, OpNumber, Tick};
-use ashlar_wire::{IoKind, Message, OverReply, OverRequest};
-use std::collections::BTreeMap;
+use ashlar_osd_core::ConnId;
+use ashlar_types::{CHUNK_BYTES, Duration, OpNumber, Tick};
+use ashlar_wire::{IoKind, IoRequest, Message, OverReply, OverRequest, queued_bytes};
+use std::collections::{BTreeMap, VecDeque};
 
 /// Smaller reads cost nothing here: how many of them are under way is bounded by what one receive brings.
 const LARGE_BYTES: u32 = 64 << 10;
-/// Bytes asked for and queued, of all connections, from which on large reads wait.
+/// Bytes asked for and queued, of all connections, from which on each session has one large read at a time.
 const BYTES_MAX: usize = 128 << 20;
+/// The same for one connection.
+const CONNECTION_BYTES_BUSY: usize = 64 << 20;
+/// Bytes asked for and queued on one connection, from which on all its large reads wait,
+const CONNECTION_BYTES_MAX: usize = 96 << 20;
+/// and the same while all connections have twice [`BYTES_MAX`].
+const CONNECTION_BYTES_CROWDED: usize = CHUNK_BYTES as usize;
+/// A shared connection is not read from while its waiting messages have more bytes.
+const WAITING_BYTES_MAX: usize = 32 << 20;
 /// A read that is unanswered for so long waits for something else than the disk, or is never answered.
 const COUNTED_FOR: Duration = Duration::from_millis(1000);
 
-/// Connections go by their numbers.
+/// Connections go by their numbers, and sessions by the core's.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
-    /// Large reads that the core has: their bytes, and until when they count.
-    asked: BTreeMap<(u64, OpNumber), (usize, Tick)>,
-    asked_bytes: usize,
-    waiting: BTreeMap<u64, Message>,
-    sweep_at: Tick,
+    asked: Asked,
+    waiting: BTreeMap<u64, Waiting>,
 }
 
 /// Bytes that wait to be sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Queued {
-    pub own: usize,
+    pub session: usize,
+    pub connection: usize,
     pub all: usize,
+}
+
+/// The large reads that the core has.
+#[derive(Debug, Default)]
+struct Asked {
+    reads: BTreeMap<(ConnId, OpNumber), Read>,
+    bytes: usize,
+    bytes_by_connection: BTreeMap<u64, usize>,
+    sweep_at: Tick,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Read {
+    key: u64,
+    bytes: usize,
+    counted_until: Tick,
+}
+
+/// Why a read has to wait.
+enum Full {
+    Session,
+    Connection,
+}
+
+/// The messages that wait on one connection.
+#[derive(Debug, Default)]
+struct Waiting {
+    sessions: BTreeMap<ConnId, Held>,
+    /// The same sessions, in the order in which they are tried.
+    turns: VecDeque<ConnId>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    messages: VecDeque<Message>,
+    /// How many of them are not large reads (A2).
+    others: usize,
+}
+
+fn large_read(message: &Message) -> Option<&IoRequest> {
+    let (Message::IoRequest(request) | Message::OverRequest(OverRequest { request, .. })) = message else {
+        return None;
+    };
+    (request.kind == IoKind::Read && request.len >= LARGE_BYTES).then_some(request)
 }
 
 impl Admission {
     /// Gives the message back unless it has to wait.
-    pub(super) fn offer(&mut self, key: u64, message: Message, queued: Queued, now: Tick) -> Option<Message> {
-        let (Message::IoRequest(request) | Message::OverRequest(OverRequest { request, .. })) = &message else {
-            return Some(message);
+    #[inline]
+    pub(super) fn offer(
+        &mut self,
+        (key, session): (u64, ConnId),
+        message: Message,
+        queued: impl FnOnce() -> Queued,
+        now: Tick,
+    ) -> Option<Message> {
+        let held = self.waiting.get(&key).and_then(|waiting| waiting.sessions.get(&session));
+        let is_request = matches!(message, Message::IoRequest(_) | Message::OverRequest(_) | Message::LayersRequest(_));
+        let must_wait = match large_read(&message) {
+            Some(read) => held.is_some() || self.asked.admit((key, session), read, queued(), now).is_err(),
+            None => held.is_some_and(|held| held.others > 0 || !is_request),
         };
-        if request.kind != IoKind::Read || request.len < LARGE_BYTES {
+        if !must_wait {
             return Some(message);
         }
-        if self.sweep_at <= now {
-            self.sweep_at = now + COUNTED_FOR;
-            self.asked.retain(|_, (_, until)| now < *until);
-            self.asked_bytes = self.asked.values().map(|(bytes, _)| bytes).sum();
+        self.waiting.entry(key).or_default().push(session, message);
+        None
+    }
+
+    /// The next waiting message of this connection that may go on.
+    pub(super) fn take(&mut self, key: u64, queued: impl Fn(ConnId) -> Queued, now: Tick) -> Option<(ConnId, Message)> {
+        let waiting = self.waiting.get_mut(&key)?;
+        for _ in 0..waiting.turns.len() {
+            let session = waiting.turns[0];
+            let first = large_read(&waiting.sessions[&session].messages[0]);
+            match first.map_or(Ok(()), |read| self.asked.admit((key, session), read, queued(session), now)) {
+                Ok(()) => {
+                    let message = waiting.pop();
+                    if waiting.turns.is_empty() {
+                        self.waiting.remove(&key);
+                    }
+                    return Some((session, message));
+                }
+                Err(Full::Session) => waiting.turns.rotate_left(1),
+                Err(Full::Connection) => break,
+            }
         }
-        let has_asked = || self.asked.range((key, OpNumber(0))..=(key, OpNumber(u64::MAX))).next().is_some();
-        if self.asked_bytes + queued.all >= BYTES_MAX && (queued.own > 0 || has_asked()) {
-            self.waiting.insert(key, message);
-            return None;
-        }
-        // No answer is longer than a chunk, whatever is asked for.
-        let bytes = request.len.min(ashlar_types::CHUNK_BYTES) as usize;
-        let repeated = self.asked.insert((key, request.op.number), (bytes, now + COUNTED_FOR));
-        self.asked_bytes = self.asked_bytes + bytes - repeated.map_or(0, |(bytes, _)| bytes);
-        Some(message)
+        None
     }
 
     /// The message counts as queued from now on.
-    pub(super) fn on_sending(&mut self, key: u64, message: &Message) {
+    pub(super) fn on_sending(&mut self, session: ConnId, message: &Message) {
         if let Message::IoReply(reply) | Message::OverReply(OverReply { reply, .. }) = message
-            && let Some((bytes, _)) = self.asked.remove(&(key, reply.op.number))
+            && let Some(read) = self.asked.reads.remove(&(session, reply.op.number))
         {
-            self.asked_bytes -= bytes;
+            self.asked.subtract(read);
         }
     }
 
-    pub(super) fn has_waiting(&self, key: u64) -> bool {
-        self.waiting.contains_key(&key)
+    /// Whether nothing more may be taken from the connection (A3).
+    #[inline]
+    pub(super) fn is_full(&self, key: u64, is_shared: bool) -> bool {
+        self.waiting.get(&key).is_some_and(|waiting| !is_shared || waiting.bytes > WAITING_BYTES_MAX)
     }
 
-    /// The read that waits at this connection, to be offered again or dropped.
-    pub(super) fn take(&mut self, key: u64) -> Option<Message> {
-        self.waiting.remove(&key)
+    pub(super) fn forget_connection(&mut self, key: u64) {
+        self.waiting.remove(&key);
+    }
+
+    pub(super) fn forget_session(&mut self, key: u64, session: ConnId) {
+        let Some(waiting) = self.waiting.get_mut(&key) else { return };
+        if let Some(held) = waiting.sessions.remove(&session) {
+            waiting.bytes -= held.messages.iter().map(queued_bytes).sum::<usize>();
+            waiting.turns.retain(|other| *other != session);
+        }
+        if waiting.turns.is_empty() {
+            self.waiting.remove(&key);
+        }
     }
 
     /// The connections that have a read waiting.
@@ -83,6 +167,81 @@ impl Admission {
 
     /// When a read that waits may go on although nothing has happened.
     pub(super) fn next(&self) -> Option<Tick> {
-        (!self.waiting.is_empty()).then_some(self.sweep_at)
+        (!self.waiting.is_empty()).then_some(self.asked.sweep_at)
+    }
+}
+
+impl Asked {
+    /// Counts the read if there is room for its reply (A1).
+    fn admit(
+        &mut self,
+        (key, session): (u64, ConnId),
+        read: &IoRequest,
+        queued: Queued,
+        now: Tick,
+    ) -> Result<(), Full> {
+        if self.sweep_at <= now {
+            self.sweep_at = now + COUNTED_FOR;
+            let expired: Vec<Read> = self.reads.values().copied().filter(|read| read.counted_until <= now).collect();
+            self.reads.retain(|_, read| now < read.counted_until);
+            expired.into_iter().for_each(|read| self.subtract(read));
+        }
+        let all = self.bytes + queued.all;
+        let own = self.bytes_by_connection.get(&key).unwrap_or(&0) + queued.connection;
+        if own >= if all >= 2 * BYTES_MAX { CONNECTION_BYTES_CROWDED } else { CONNECTION_BYTES_MAX } {
+            return Err(Full::Connection);
+        }
+        let has_asked = || self.reads.range((session, OpNumber(0))..=(session, OpNumber(u64::MAX))).next().is_some();
+        if (all >= BYTES_MAX || own >= CONNECTION_BYTES_BUSY) && (queued.session > 0 || has_asked()) {
+            return Err(Full::Session);
+        }
+        // No answer is longer than a chunk, whatever is asked for.
+        let bytes = read.len.min(CHUNK_BYTES) as usize;
+        self.bytes += bytes;
+        *self.bytes_by_connection.entry(key).or_default() += bytes;
+        let counted = Read { key, bytes, counted_until: now + COUNTED_FOR };
+        if let Some(repeated) = self.reads.insert((session, read.op.number), counted) {
+            self.subtract(repeated);
+        }
+        Ok(())
+    }
+
+    fn subtract(&mut self, read: Read) {
+        self.bytes -= read.bytes;
+        let own = self.bytes_by_connection.get_mut(&read.key).expect("the read was counted");
+        *own -= read.bytes;
+        if *own == 0 {
+            self.bytes_by_connection.remove(&read.key);
+        }
+    }
+}
+
+impl Waiting {
+    fn push(&mut self, session: ConnId, message: Message) {
+        let held = self.sessions.entry(session).or_insert_with(|| {
+            self.turns.push_back(session);
+            Held::default()
+        });
+        self.bytes += queued_bytes(&message);
+        held.others += usize::from(large_read(&message).is_none());
+        held.messages.push_back(message);
+    }
+
+    /// Takes the first message of the first session, which keeps its turn until its next large read.
+    fn pop(&mut self) -> Message {
+        let session = self.turns[0];
+        let held = self.sessions.get_mut(&session).expect("`turns` lists the sessions");
+        let message = held.messages.pop_front().expect("sessions without messages are removed");
+        self.bytes -= queued_bytes(&message);
+        held.others -= usize::from(large_read(&message).is_none());
+        match held.messages.front().map(|next| large_read(next).is_some()) {
+            Some(true) => self.turns.rotate_left(1),
+            Some(false) => {}
+            None => {
+                self.sessions.remove(&session);
+                self.turns.pop_front();
+            }
+        }
+        message
     }
 }

@@ -1,9 +1,10 @@
 //! The shell's connections: those that others opened, and its links to other OSDs.
 
 use super::admission::Queued;
+use super::channels::{Route, opens_or_closes};
 use super::{
-    ACCEPT_PAUSE, CLOSING_TIME, CONNECTIONS_MAX, Core, GREETING_TIME, LinkState, QUEUED_BYTES_ALL,
-    QUEUED_BYTES_CROWDED, QUEUED_BYTES_MAX, QUEUED_BYTES_PAUSE, Shell, Tag, ToControl,
+    ACCEPT_PAUSE, CLOSING_TIME, Core, GREETING_TIME, LinkState, QUEUED_BYTES_ALL, QUEUED_BYTES_CROWDED,
+    QUEUED_BYTES_MAX, QUEUED_BYTES_PAUSE, QUEUED_BYTES_PAUSE_SHARED, Shell, Tag, ToControl,
 };
 use crate::clock;
 use crate::connection::{Connection, Role, StreamError};
@@ -13,7 +14,8 @@ use crate::ring::{Descriptor, Done, Op};
 use crate::tls::Tls;
 use ashlar_osd_core::{ConnId, Event};
 use ashlar_types::{BootId, OsdId};
-use ashlar_wire::FrameError;
+use ashlar_wire::{FrameError, Message};
+use std::fmt::Display;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -21,6 +23,10 @@ use std::sync::atomic::Ordering;
 
 /// The first byte of a TLS connection (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
+
+fn queued_for(connection: &Connection, route: Route, all: usize) -> Queued {
+    Queued { session: connection.queued_bytes_of(route.channel), connection: connection.queued_bytes(), all }
+}
 
 impl<C: Core> Shell<C> {
     // ---- Connections.
@@ -35,20 +41,12 @@ impl<C: Core> Shell<C> {
     pub(super) fn on_accepted(&mut self, listener: Descriptor, result: io::Result<Done>) {
         self.listeners.push(listener);
         match result {
-            Ok(Done::Accepted(socket)) if self.connections.len() < CONNECTIONS_MAX => {
+            Ok(Done::Accepted(socket)) => {
                 add(&self.shared.counters.connections_accepted_total, 1);
                 self.on_socket(Side::Accepted, socket);
                 self.accept();
             }
-            Ok(_) => {
-                add(&self.shared.counters.connections_refused_total, 1);
-                tracing::warn!(
-                    osd = self.osd.0,
-                    open = self.connections.len(),
-                    "refused a connection: too many connections"
-                );
-                self.accept();
-            }
+            Ok(Done::Bytes(_)) => unreachable!("an accept gives a socket"),
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => self.accept(),
             Err(error) => {
                 add(&self.shared.counters.connections_refused_total, 1);
@@ -75,6 +73,8 @@ impl<C: Core> Shell<C> {
             }
             self.tell(ToControl::Trust(osd));
             self.event(Event::LinkUp(osd));
+        } else {
+            self.count_accepted(key);
         }
         // The hello may have come together with the end of the handshake.
         self.deliver(key);
@@ -84,9 +84,11 @@ impl<C: Core> Shell<C> {
     /// each wait for the other to read would wait forever.
     pub(super) fn receive(&mut self, key: u64) {
         let Some(connection) = self.connections.get_mut(&key) else { return };
-        let is_paused = connection.role == Role::Inbound && connection.queued_bytes() > QUEUED_BYTES_PAUSE;
+        let has_room = connection.is_shared && connection.was_welcomed && self.queued_bytes <= QUEUED_BYTES_ALL;
+        let most = if has_room { QUEUED_BYTES_PAUSE_SHARED } else { QUEUED_BYTES_PAUSE };
+        let is_paused = connection.role == Role::Inbound && connection.queued_bytes() > most;
         if !is_paused
-            && !self.admission.has_waiting(key)
+            && !connection.has_undelivered
             && let Some(op) = connection.receive()
         {
             self.ring.submit(Tag::Receive(key), op);
@@ -107,55 +109,93 @@ impl<C: Core> Shell<C> {
         self.deliver(key);
     }
 
-    /// Offers the reads that wait again. Returns whether the core got any.
+    /// Offers the reads that wait again. Returns whether the core got anything.
     pub(super) fn admit_waiting(&mut self) -> bool {
-        let mut has_admitted = false;
+        let mut resumed = std::mem::take(&mut self.resumed);
         for key in self.admission.waiting() {
-            let Some(message) = self.admission.take(key) else { continue };
-            let Some(connection) = self.connections.get(&key).filter(|c| c.is_usable()) else { continue };
-            let queued = Queued { own: connection.queued_bytes(), all: self.queued_bytes };
-            if let Some(message) = self.admission.offer(key, message, queued, self.now) {
+            let Some(connection) = self.connections.get(&key) else { continue };
+            let queued = |conn| {
+                let route = self.routes.get(&conn).copied().unwrap_or(Route::unshared(key));
+                queued_for(connection, route, self.queued_bytes)
+            };
+            while let Some((conn, message)) = self.admission.take(key, queued, self.now) {
                 add(&self.shared.counters.messages_received_total, 1);
-                self.event(Event::Received(ConnId(key), message));
-                self.deliver(key);
-                has_admitted = true;
+                add(&self.shared.counters.events_total, 1);
+                self.core.step(self.now, Event::Received(conn, message), &mut self.actions);
+                resumed.push(key);
             }
         }
-        has_admitted
+        resumed.dedup();
+        for key in &resumed {
+            let can_resume = |c: &Connection| c.has_undelivered && !self.admission.is_full(*key, c.is_shared);
+            if self.connections.get(key).is_some_and(|connection| can_resume(connection)) {
+                self.deliver(*key);
+            }
+        }
+        !resumed.is_empty()
     }
 
-    /// Gives the core all messages that have arrived, up to a read that has to wait; else goes on receiving.
+    /// Gives the core all messages that have arrived, unless too many have to wait; else goes on receiving.
     fn deliver(&mut self, key: u64) {
-        let Some(connection) = self.connections.get_mut(&key) else { return };
-        loop {
-            match connection.next() {
-                Ok(Some(message)) => {
-                    let event = match connection.role {
-                        Role::Inbound => {
-                            let queued = Queued { own: connection.queued_bytes(), all: self.queued_bytes };
-                            let Some(message) = self.admission.offer(key, message, queued, self.now) else { return };
-                            Event::Received(ConnId(key), message)
-                        }
-                        Role::Link(osd) => Event::LinkReceived(osd, message),
-                    };
-                    add(&self.shared.counters.messages_received_total, 1);
-                    add(&self.shared.counters.events_total, 1);
-                    self.core.step(self.now, event, &mut self.actions);
-                }
-                Ok(None) => return self.receive(key),
-                // One of the two views is behind, as it is for a moment after a start or a change.
-                Err(StreamError::Frame(FrameError::Magic { found: [TLS_HANDSHAKE, ..] }))
-                    if !connection.is_greeted() =>
-                {
-                    return self.end(key, "TLS is off");
-                }
-                Err(error) => {
-                    add(&self.shared.counters.connections_malformed_total, 1);
-                    tracing::warn!(osd = self.osd.0, peer = connection.peer, %error, "malformed frame: the connection is closed");
-                    return self.end(key, "malformed frame");
-                }
-            }
+        while let Some((route, message)) = self.deliver_requests(key) {
+            self.on_open_or_close(route, message);
         }
+    }
+
+    /// Stops at a message that opens or closes a session, and returns it.
+    fn deliver_requests(&mut self, key: u64) -> Option<(Route, Message)> {
+        let connection = self.connections.get_mut(&key).filter(|c| c.is_usable())?;
+        connection.has_undelivered = false;
+        let error = loop {
+            let message = match connection.next() {
+                Ok(Some(message)) => message,
+                Ok(None) => {
+                    self.receive(key);
+                    return None;
+                }
+                Err(error) => break error,
+            };
+            let route = Route { key, channel: connection.channel() };
+            let event = match connection.role {
+                Role::Link(osd) => Event::LinkReceived(osd, message),
+                Role::Inbound if opens_or_closes(&message) => return Some((route, message)),
+                Role::Inbound => {
+                    let conn = match connection.channels.get(&route.channel) {
+                        Some(conn) => *conn,
+                        // The client sent it before it heard that the channel is closed.
+                        None if connection.is_shared => continue,
+                        None => ConnId(key),
+                    };
+                    let queued = || queued_for(connection, route, self.queued_bytes);
+                    match self.admission.offer((key, conn), message, queued, self.now) {
+                        Some(message) => Event::Received(conn, message),
+                        None if self.admission.is_full(key, connection.is_shared) => {
+                            connection.has_undelivered = true;
+                            return None;
+                        }
+                        None => continue,
+                    }
+                }
+            };
+            add(&self.shared.counters.messages_received_total, 1);
+            add(&self.shared.counters.events_total, 1);
+            self.core.step(self.now, event, &mut self.actions);
+        };
+        match error {
+            // One of the two views is behind, as it is for a moment after a start or a change.
+            StreamError::Frame(FrameError::Magic { found: [TLS_HANDSHAKE, ..] }) if !connection.is_greeted() => {
+                self.end(key, "TLS is off");
+            }
+            error => self.end_malformed(key, &error),
+        }
+        None
+    }
+
+    pub(super) fn end_malformed(&mut self, key: u64, error: &dyn Display) {
+        add(&self.shared.counters.connections_malformed_total, 1);
+        let peer = self.connections.get(&key).map(|connection| connection.peer.as_str());
+        tracing::warn!(osd = self.osd.0, peer, %error, "malformed frame: the connection is closed");
+        self.end(key, "malformed frame");
     }
 
     pub(super) fn on_sent(&mut self, key: u64, result: io::Result<Done>) {
@@ -174,25 +214,35 @@ impl<C: Core> Shell<C> {
         self.forget_if_over(key);
     }
 
-    pub(super) fn push(&mut self, key: u64, message: &ashlar_wire::Message) {
-        self.admission.on_sending(key, message);
-        let Some(connection) = self.connections.get_mut(&key).filter(|c| c.is_usable()) else { return };
-        let before = connection.queued_bytes();
-        connection.push(message);
-        let queued = connection.queued_bytes();
-        self.queued_bytes += queued - before;
+    pub(super) fn push(&mut self, route: Route, message: Message) {
+        let Some(connection) = self.connections.get_mut(&route.key).filter(|c| c.is_usable()) else { return };
+        let (before, is_last) = (connection.queued_bytes(), matches!(message, Message::Close));
+        connection.push(route.channel, message);
+        let after = connection.queued_bytes();
+        self.queued_bytes += after - before;
         add(&self.shared.counters.messages_sent_total, 1);
-        self.touched.push(key);
+        self.touched.push(route.key);
         let most = if self.queued_bytes > QUEUED_BYTES_ALL { QUEUED_BYTES_CROWDED } else { QUEUED_BYTES_MAX };
-        if queued > most {
-            add(&self.shared.counters.connections_stalled_total, 1);
-            tracing::warn!(
-                osd = self.osd.0,
-                peer = connection.peer,
-                queued,
-                "closing a connection: the peer is not reading"
-            );
-            self.end(key, "the peer does not read");
+        if after <= most || is_last {
+            return;
+        }
+        let queued = connection.queued_bytes_of(route.channel);
+        if queued <= most && after <= QUEUED_BYTES_ALL {
+            return;
+        }
+        add(&self.shared.counters.connections_stalled_total, 1);
+        tracing::warn!(
+            osd = self.osd.0,
+            peer = connection.peer,
+            channel = route.channel.0,
+            queued,
+            "closing a connection: the peer is not reading"
+        );
+        if connection.is_shared {
+            self.drop_channel(route);
+            self.push(route, Message::Close);
+        } else {
+            self.end(route.key, "the peer does not read");
         }
     }
 
@@ -252,6 +302,7 @@ impl<C: Core> Shell<C> {
         tracing::debug!(osd = self.osd.0, peer = connection.peer, role = ?connection.role, why, "connection closed");
         if connection.is_usable() {
             match connection.role {
+                Role::Inbound if connection.is_shared => self.drop_channels(key),
                 Role::Inbound if connection.is_greeted() => self.deferred.push(Event::Closed(ConnId(key))),
                 Role::Inbound => {}
                 Role::Link(osd) => self.link_down(osd),
@@ -265,6 +316,8 @@ impl<C: Core> Shell<C> {
         let before = connection.queued_bytes();
         connection.kill();
         self.queued_bytes -= before - connection.queued_bytes();
+        self.admission.forget_connection(key);
+        self.count_closed(key);
         self.forget_if_over(key);
     }
 
@@ -279,6 +332,7 @@ impl<C: Core> Shell<C> {
         if let Some(connection) = self.connections.get_mut(&key).filter(|c| c.is_usable()) {
             let until = self.now + CLOSING_TIME;
             connection.close_when_sent(until);
+            self.admission.forget_connection(key);
             self.deadlines.insert((until, key));
             self.touched.push(key);
         }

@@ -1,6 +1,6 @@
 //! A core for tests: keeps blocks on the disk at their chunk's offset, answers `Extents` at once, and notes what it hears.
 
-use super::super::{Core, DataPort, Parts, Shared, Shell, ToControl, ToData};
+use super::super::{ConnectionLimit, Core, DataPort, Parts, Shared, Shell, ToControl, ToData};
 use crate::disk::Disk;
 use crate::error::OsdError;
 use ashlar_osd_core::{Action, ConnId, DiskOp, Event, IoId, Perf, SpaceNews};
@@ -10,8 +10,8 @@ use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BootId, ChunkId, ClusterId, Crc, Epoch, Generation, OpId, OpNumber, OsdId, PgId, Tick,
 };
 use ashlar_wire::{
-    ClientHello, Decoder, Hello, HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, Message, PeerHello,
-    encode,
+    Channel, ClientHello, Decoder, Encoder, Hello, HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus,
+    Message, PeerHello, encode,
 };
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -25,6 +25,10 @@ pub(super) const CLUSTER: ClusterId = ClusterId(77);
 pub(super) const OSD: OsdId = OsdId(1);
 /// A link to this OSD is flooded with requests.
 pub(super) const GREEDY: OsdId = OsdId(3);
+/// A hello with this connection number is denied.
+pub(super) const REFUSED: u64 = 403;
+/// A request at this offset gets no reply, like that of a throttled volume.
+pub(super) const UNANSWERED: u32 = 512;
 pub(super) const DISK_BYTES: u64 = 64 << 20;
 
 /// What a test hears of the core's events.
@@ -83,6 +87,10 @@ impl Core for Toy {
     fn step(&mut self, _now: Tick, event: Event, actions: &mut Vec<Action>) {
         match event {
             Event::Start => actions.append(&mut self.first),
+            Event::Received(conn, Message::Hello(hello)) if hello.connection == REFUSED => {
+                let reply = HelloReply { osd: OSD, boot: BootId(1), status: HelloStatus::Denied };
+                actions.extend([Action::Send(conn, Message::HelloReply(reply)), Action::Close(conn)]);
+            }
             Event::Received(conn, Message::Hello(_)) => {
                 let reply = HelloReply { osd: OSD, boot: BootId(1), status: HelloStatus::Welcome };
                 actions.push(Action::Send(conn, Message::HelloReply(reply)));
@@ -93,6 +101,7 @@ impl Core for Toy {
                 actions.push(Action::Send(conn, reply(request.op, Bytes::new())));
                 actions.push(Action::Close(conn));
             }
+            Event::Received(_, Message::IoRequest(request)) if request.offset == UNANSWERED => {}
             Event::Received(conn, Message::IoRequest(request)) => self.on_request(conn, request, actions),
             Event::Received(..) => {}
             Event::Disk(id, Ok(data)) => {
@@ -191,6 +200,10 @@ pub(super) fn start(first: Vec<Action>) -> Running {
 }
 
 pub(super) fn start_with(first: Vec<Action>, credentials: Option<Credentials>) -> Running {
+    start_limited(first, credentials, ConnectionLimit::new(4096, u64::MAX))
+}
+
+pub(super) fn start_limited(first: Vec<Action>, credentials: Option<Credentials>, limit: ConnectionLimit) -> Running {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     file.as_file().set_len(DISK_BYTES).expect("sparse");
     let path = file.path().to_owned();
@@ -207,6 +220,7 @@ pub(super) fn start_with(first: Vec<Action>, credentials: Option<Credentials>) -
         cluster: CLUSTER,
         disk,
         listeners: vec![Arc::new(listener.into())],
+        limit,
         credentials,
         port: port.clone(),
         inbox,
@@ -267,11 +281,23 @@ pub(super) fn bytes_of(message: &Message) -> Vec<u8> {
 
 impl<S: Read + Write> Client<S> {
     pub(super) fn over(stream: S) -> Client<S> {
-        Client { stream, decoder: Decoder::new(CLUSTER) }
+        Client { stream, decoder: Decoder::new(CLUSTER).with_channels() }
     }
 
     pub(super) fn send(&mut self, message: &Message) {
         self.stream.write_all(&bytes_of(message)).expect("sent");
+    }
+
+    pub(super) fn send_on(&mut self, channel: u64, message: &Message) {
+        let (mut encoder, mut pieces) = (Encoder::new(CLUSTER), Vec::<Bytes>::new());
+        encoder.push_on(Channel(channel), message);
+        encoder.take(&mut pieces);
+        self.stream.write_all(&pieces.concat()).expect("sent");
+    }
+
+    /// The channel of the last message that was received.
+    pub(super) fn channel(&self) -> u64 {
+        self.decoder.channel().0
     }
 
     /// The next message, or `None` when the connection was closed.
