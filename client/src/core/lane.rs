@@ -42,6 +42,11 @@ impl Lane {
         self.gate == Gate::Open && self.waiting.is_empty()
     }
 
+    /// Whether a new lane could take its place.
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.gate, Gate::Open | Gate::Probe) && self.waiting.is_empty()
+    }
+
     /// Takes in a part that isn't being done.
     pub(super) fn wait(&mut self, number: OpNumber) {
         self.waiting.insert(number);

@@ -24,6 +24,7 @@ mod range_lock;
 mod renewal;
 mod request;
 mod router;
+mod routes;
 mod shrink;
 mod size;
 mod stacks;
@@ -41,6 +42,7 @@ pub use limiter::Limiter;
 pub use limits::ClientLimits;
 pub(crate) use presence::{Ahead, Level, Place, Presence, StackState, place};
 pub use router::ReadPolicy;
+pub(crate) use routes::Routes;
 pub use shrink::{ShrinkAction, ShrinkJob, ShrinkJobAction, ShrinkRefusal, Shrinker};
 pub use size::{KnownSize, SizeMark};
 pub(crate) use trouble::cut;
@@ -173,6 +175,11 @@ impl VolumeClient {
     /// Chooses the copies that serve later reads. A new client has [`ReadPolicy::Primary`].
     pub fn set_read_policy(&mut self, policy: ReadPolicy) {
         self.router.set_read_policy(policy);
+    }
+
+    /// Offers the routes that result from the next [`ClientEvent::View`], so that the session needs no copy of its own.
+    pub(crate) fn offer_routes(&mut self, routes: Arc<Routes>) {
+        self.router.offer_routes(routes);
     }
 
     pub fn progress(&self) -> SessionProgress {

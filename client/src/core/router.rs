@@ -26,13 +26,17 @@ use super::link::Link;
 use super::part::{Part, PartOutput};
 use super::presence::StackState;
 use super::renewal::Renewal;
+use super::routes::{Configs, Osds, Routes};
 use super::stacks::Stacks;
 use super::window::Window;
 use super::{ClientAction, ClientLimits, Delay, SessionProgress};
 use ashlar_types::control::AttachGrant;
-use ashlar_types::view::{OsdInfo, PgConfig};
 use ashlar_types::{BlockError, ClusterId, FlatMap, OpNumber, OsdId, Revision, StackRevision, Tick};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// A session with more lanes drops the idle ones. Otherwise each open volume would keep two for every PG of its pool.
+const LANES_KEPT: usize = 256;
 
 /// What an answer means for the request behind it.
 pub(super) enum Verdict {
@@ -55,9 +59,12 @@ pub(super) struct Router {
     revision: Revision,
     /// PGs of the volume's pool; `None` until the view names the pool.
     pg_count: Option<u32>,
-    osds: BTreeMap<OsdId, OsdInfo>,
-    /// Of the volume's pool, by index.
-    configs: FlatMap<u32, PgConfig>,
+    osds: Osds,
+    configs: Configs,
+    /// For the next view.
+    offered: Option<Arc<Routes>>,
+    /// Whether it has applied a view by itself. The shared routes may then differ from what it has acted on.
+    has_own_routes: bool,
     keepers: keepers::Keepers,
     replicas: replicas::Replicas,
     lanes: FlatMap<LaneId, Lane>,
@@ -101,8 +108,10 @@ impl Router {
             cluster: ClusterId::default(),
             revision: Revision(0),
             pg_count: None,
-            osds: BTreeMap::new(),
-            configs: FlatMap::new(),
+            osds: Osds::default(),
+            configs: Configs::default(),
+            offered: None,
+            has_own_routes: false,
             keepers: keepers::Keepers::default(),
             replicas: replicas::Replicas::default(),
             lanes: FlatMap::new(),
@@ -162,6 +171,9 @@ impl Router {
         self.probe_doubted(now, actions);
         self.want_stack(now, actions);
         self.pump_all(now, actions);
+        if self.lanes.len() > LANES_KEPT {
+            self.lanes.retain(|_, lane| !lane.is_idle());
+        }
     }
 
     fn wake_by(&mut self, at: Tick) {

@@ -8,6 +8,7 @@ mod migration;
 mod model;
 mod renewal;
 mod replicas;
+mod routes;
 mod scripted;
 mod shrinks;
 mod stacks;

@@ -1,8 +1,9 @@
-//! The cluster as one process sees it: one watch of the view for all volumes.
+//! The cluster as one process sees it: one watch of the view, one routing table and one pool of sockets for all volumes.
 
 use super::control::{Control, ControlFuture};
 use super::engine::Command;
-use crate::core::ReadPolicy;
+use super::link::SocketPool;
+use crate::core::{ReadPolicy, Routes};
 use ashlar_trust::hosts::host_name;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
@@ -33,6 +34,7 @@ struct Inner {
     id: ClusterId,
     wanted: Arc<Notify>,
     terms_revision: watch::Sender<Revision>,
+    sockets: SocketPool,
     state: Mutex<State>,
 }
 
@@ -40,6 +42,8 @@ struct Inner {
 struct State {
     follower: Option<AbortHandle>,
     view: Arc<ClusterView>,
+    /// Of `view`.
+    routes: Arc<Routes>,
     volumes: Vec<WeakUnboundedSender<Command>>,
     /// Still to be reported.
     unreachable: BTreeSet<OsdId>,
@@ -78,6 +82,7 @@ impl Cluster {
         let views = control.watch(view.revision);
         let state = State {
             follower: None,
+            routes: Arc::new(Routes::default().after(&view)),
             view: Arc::from(view),
             volumes: Vec::new(),
             unreachable: BTreeSet::new(),
@@ -89,7 +94,8 @@ impl Cluster {
         };
         let (id, wanted) = (state.view.cluster, Arc::new(Notify::new()));
         let terms_revision = watch::Sender::new(state.view.terms_revision);
-        let inner = Arc::new(Inner { control, id, wanted: wanted.clone(), terms_revision, state: Mutex::new(state) });
+        let (sockets, state) = (SocketPool::default(), Mutex::new(state));
+        let inner = Arc::new(Inner { control, id, wanted: wanted.clone(), terms_revision, sockets, state });
         let follower = tokio::spawn(follow(Arc::downgrade(&inner), views, wanted)).abort_handle();
         inner.lock().follower = Some(follower);
         Ok(Cluster { inner })
@@ -122,6 +128,15 @@ impl Cluster {
         &self.inner.control
     }
 
+    pub(super) fn sockets(&self) -> &SocketPool {
+        &self.inner.sockets
+    }
+
+    pub(super) fn view_and_routes(&self) -> (Arc<ClusterView>, Arc<Routes>) {
+        let state = self.inner.lock();
+        (state.view.clone(), state.routes.clone())
+    }
+
     /// A volume finds the view stale.
     pub(super) fn want_view(&self) {
         self.inner.wanted.notify_one();
@@ -146,7 +161,7 @@ impl Cluster {
         state.volumes.retain(|known| known.strong_count() > 0);
         state.volumes.push(volume.downgrade());
         // An engine that has ended already needs no view.
-        let _ = volume.send(Command::View(state.view.clone()));
+        let _ = volume.send(Command::View(state.view.clone(), state.routes.clone()));
     }
 }
 
@@ -205,11 +220,16 @@ impl Inner {
         }
         let difference = Arc::new(difference);
         let mut view = ClusterView::clone(&state.view);
-        view.apply(ClusterView::clone(&difference));
+        if view.apply(ClusterView::clone(&difference)) {
+            state.routes = Arc::new(state.routes.after(&difference));
+        }
         self.terms_revision.send_if_modified(|known| std::mem::replace(known, view.terms_revision) != *known);
         state.view = Arc::new(view);
+        let routes = state.routes.clone();
         state.volumes.retain(|volume| {
-            volume.upgrade().is_some_and(|volume| volume.send(Command::View(difference.clone())).is_ok())
+            volume
+                .upgrade()
+                .is_some_and(|volume| volume.send(Command::View(difference.clone(), routes.clone())).is_ok())
         });
     }
 }

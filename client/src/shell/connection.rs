@@ -3,19 +3,21 @@
 
 use super::same_host::{Stream, Target};
 use ashlar_trust::{Credentials, Distrust, Role};
-use ashlar_types::{ClusterId, WakeGate};
-use ashlar_wire::{Decoder, Encoder, FrameError, Message};
+use ashlar_types::ClusterId;
+use ashlar_wire::{Backlog, Channel, Decoder, Encoder, FrameError, Message};
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio_rustls::{TlsConnector, rustls};
 
 /// Pieces for one write; the kernel takes 1,024 at most (IOV_MAX), and this many fit on the stack.
 const PIECES_PER_WRITE: usize = 64;
+/// So many bytes of an incomplete frame are a sign of life. Fewer may be replies that a damaged length has swallowed.
+const PROGRESS_BYTES: usize = 64 << 10;
 
 /// Why a connection is of no use any more.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +30,8 @@ pub(super) enum LinkError {
     NoCredentials,
     #[error("closed by the peer")]
     Closed,
+    #[error("the OSD did not reply in time")]
+    Silent,
     #[error(transparent)]
     Frame(#[from] FrameError),
 }
@@ -42,88 +46,114 @@ fn explained(error: &rustls::Error) -> String {
     Distrust::of(error).map_or_else(|| error.to_string(), ToString::to_string)
 }
 
-type Dial = Pin<Box<dyn Future<Output = Result<Box<dyn Stream>, LinkError>> + Send>>;
+pub(super) type Dial = Pin<Box<dyn Future<Output = Result<Box<dyn Stream>, LinkError>> + Send>>;
 
-pub(super) enum Connection {
-    Dialing(Dial),
-    Open(Box<Open>),
+pub(super) fn dial(target: Target) -> Dial {
+    Box::pin(async { Ok(target.connect().await?) })
+}
+
+/// Over a Unix socket too: any process of this host can take the name of an OSD that is elsewhere.
+pub(super) fn dial_tls(target: Target, credentials: Option<Credentials>) -> Dial {
+    Box::pin(async move {
+        let connector = TlsConnector::from(credentials.ok_or(LinkError::NoCredentials)?.client_config(Role::Osd));
+        let stream = connector.connect(ashlar_trust::server_name(), target.connect().await?).await?;
+        Ok(Box::new(stream) as Box<dyn Stream>)
+    })
 }
 
 pub(super) struct Open {
     stream: Box<dyn Stream>,
-    /// A volume may have hundreds of connections, of which few have input at a time.
-    input: WakeGate,
     decoder: Decoder,
+    backlog: Backlog,
     encoder: Encoder,
     out: VecDeque<Bytes>,
+    out_bytes: usize,
     /// TLS takes more than the socket does, and keeps the rest until it is flushed.
     needs_flush: bool,
-}
-
-impl Connection {
-    pub(super) fn dial(target: Target) -> Connection {
-        Connection::Dialing(Box::pin(async { Ok(target.connect().await?) }))
-    }
-
-    /// Over a Unix socket too: any process of this host can take the name of an OSD that is elsewhere.
-    pub(super) fn dial_tls(target: Target, credentials: Option<Credentials>) -> Connection {
-        Connection::Dialing(Box::pin(async move {
-            let connector = TlsConnector::from(credentials.ok_or(LinkError::NoCredentials)?.client_config(Role::Osd));
-            let stream = connector.connect(ashlar_trust::server_name(), target.connect().await?).await?;
-            Ok(Box::new(stream) as Box<dyn Stream>)
-        }))
-    }
+    /// The last write found the socket full.
+    is_blocked: bool,
+    /// Bytes received since [`Open::take_progress`] last returned true.
+    received: usize,
+    has_progress: bool,
 }
 
 impl Open {
     pub(super) fn new(stream: Box<dyn Stream>, cluster: ClusterId) -> Open {
         Open {
             stream,
-            input: WakeGate::default(),
-            decoder: Decoder::greeting_first(cluster),
+            decoder: Decoder::greeting_first(cluster).with_channels(),
+            backlog: Backlog::default(),
             encoder: Encoder::new(cluster),
             out: VecDeque::new(),
+            out_bytes: 0,
             needs_flush: false,
+            is_blocked: false,
+            received: 0,
+            has_progress: false,
         }
     }
 
-    pub(super) fn send(&mut self, message: &Message) {
-        self.encoder.push(message);
+    pub(super) fn send(&mut self, channel: Channel, message: Message) {
+        self.backlog.send(channel, message, &mut self.encoder, self.out_bytes);
+    }
+
+    /// Drops the messages of a channel that are not encoded yet.
+    pub(super) fn discard(&mut self, channel: Channel) {
+        self.backlog.discard(channel);
+    }
+
+    /// Whether the peer has sent something, or made room in a full socket, since this last returned true.
+    pub(super) fn take_progress(&mut self) -> bool {
+        let has_progress = std::mem::take(&mut self.has_progress) || self.received >= PROGRESS_BYTES;
+        if has_progress {
+            self.received = 0;
+        }
+        has_progress
     }
 
     /// Reads and decodes until there is nothing more for now. What was decoded before an error counts.
-    pub(super) fn poll_receive(&mut self, cx: &mut Context<'_>, inbox: &mut Vec<Message>) -> Result<(), LinkError> {
-        let received = self.input.poll(cx, |cx| {
-            while ready!(pin!(self.stream.read_buf(self.decoder.buffer())).poll(cx))? > 0 {
-                while let Some(message) = self.decoder.next()? {
-                    inbox.push(message);
-                }
+    pub(super) fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut deliver: impl FnMut(Channel, Message),
+    ) -> Result<(), LinkError> {
+        loop {
+            match pin!(self.stream.read_buf(self.decoder.buffer())).poll(cx)? {
+                Poll::Pending => return Ok(()),
+                Poll::Ready(0) => return Err(LinkError::Closed),
+                Poll::Ready(bytes) => self.received += bytes,
             }
-            Poll::Ready(Err(LinkError::Closed))
-        });
-        match received {
-            Poll::Ready(ended) => ended,
-            Poll::Pending => Ok(()),
+            while let Some(message) = self.decoder.next()? {
+                self.has_progress = true;
+                deliver(self.decoder.channel(), message);
+            }
         }
     }
 
     /// Writes what was collected, as far as the socket takes it.
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Result<(), LinkError> {
-        if !self.encoder.is_empty() {
-            self.encoder.take(&mut self.out);
-            self.needs_flush = true;
-        }
-        while !self.out.is_empty() {
+        loop {
+            self.backlog.refill(&mut self.encoder, self.out_bytes);
+            if !self.encoder.is_empty() {
+                self.out_bytes += self.encoder.len();
+                self.encoder.take(&mut self.out);
+                self.needs_flush = true;
+            }
+            if self.out.is_empty() {
+                break;
+            }
             let mut slices = [IoSlice::new(&[]); PIECES_PER_WRITE];
             let count = self.out.iter().take(PIECES_PER_WRITE).zip(&mut slices).fold(0, |count, (piece, slice)| {
                 *slice = IoSlice::new(piece);
                 count + 1
             });
-            match Pin::new(&mut self.stream).poll_write_vectored(cx, &slices[..count]) {
-                Poll::Pending => return Ok(()),
-                Poll::Ready(Ok(0)) => return Err(LinkError::Closed),
-                Poll::Ready(Ok(written)) => self.drop_written(written),
-                Poll::Ready(Err(error)) => return Err(error.into()),
+            match Pin::new(&mut self.stream).poll_write_vectored(cx, &slices[..count])? {
+                Poll::Pending => {
+                    self.is_blocked = true;
+                    return Ok(());
+                }
+                Poll::Ready(0) => return Err(LinkError::Closed),
+                Poll::Ready(written) => self.drop_written(written),
             }
         }
         if self.needs_flush {
@@ -133,6 +163,8 @@ impl Open {
     }
 
     fn drop_written(&mut self, mut written: usize) {
+        self.has_progress |= std::mem::take(&mut self.is_blocked);
+        self.out_bytes -= written;
         while let Some(front) = self.out.front_mut() {
             if front.len() > written {
                 front.advance(written);

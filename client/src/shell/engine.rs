@@ -4,15 +4,16 @@
 
 use super::base::{BaseDisk, ReplyTo};
 use super::cluster::Cluster;
-use super::connection::{Connection, LinkError, Open};
-use super::same_host::{Stream, Target};
+use super::connection::LinkError;
+use super::link::{Destination, Link, LinkChange};
+use super::same_host::Target;
 use super::throttle::Throttle;
 use super::volume::{GrantedBy, Shared, request_stack};
-use crate::core::{ClientAction, ClientEvent, Delays, SessionProgress, VolumeClient};
+use crate::core::{ClientAction, ClientEvent, ClientLimits, Delays, Routes, SessionProgress, VolumeClient};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError};
 use ashlar_types::export::Terms;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, OsdId, Tick, VolumeId, Wait};
+use ashlar_types::{BlockError, BlockReply, BlockRequest, Completions, Level, OsdId, Tick, VolumeId, Wait};
 use ashlar_wire::Message;
 use ashlar_wire_control::ControlClientError;
 use std::cell::Cell;
@@ -34,7 +35,8 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 
 pub(super) enum Command {
     Submit(BlockRequest, Arc<dyn Completions>),
-    View(Arc<ClusterView>),
+    /// A view or a difference, and the routes that result from it.
+    View(Arc<ClusterView>, Arc<Routes>),
     Resized(u64),
     TellWaits,
     TakeDelays(oneshot::Sender<Delays>),
@@ -70,11 +72,9 @@ enum Told {
     Gone,
 }
 
-/// Has the stream of a connection that was just established.
-type LinkOutcome = Result<Option<Box<dyn Stream>>, LinkError>;
-
 pub(super) struct Engine {
     core: VolumeClient,
+    limits: ClientLimits,
     shared: Arc<Shared>,
     cluster: Cluster,
     base: Option<Arc<BaseDisk>>,
@@ -86,9 +86,11 @@ pub(super) struct Engine {
     batch: Vec<Command>,
     waiting: Waiting,
     throttle: Throttle,
-    connections: BTreeMap<OsdId, Connection>,
+    connections: BTreeMap<OsdId, Link>,
     /// Whether they have TLS, by the newest view.
     has_tls: bool,
+    /// Whether they share sockets with other sessions, which needs level 6.
+    shares_sockets: bool,
     /// Of a failure of TLS, which comes again with each attempt.
     warned_at: Option<Instant>,
     inbox: Vec<Message>,
@@ -118,6 +120,7 @@ pub(super) struct Engine {
 impl Engine {
     pub(super) fn new(
         core: VolumeClient,
+        limits: ClientLimits,
         shared: Arc<Shared>,
         cluster: Cluster,
         base: Option<Arc<BaseDisk>>,
@@ -126,6 +129,7 @@ impl Engine {
         let started = Instant::now();
         Engine {
             core,
+            limits,
             shared,
             cluster,
             base,
@@ -137,6 +141,7 @@ impl Engine {
             throttle: Throttle::default(),
             connections: BTreeMap::new(),
             has_tls: false,
+            shares_sockets: false,
             warned_at: None,
             inbox: Vec::new(),
             actions: Vec::new(),
@@ -176,7 +181,7 @@ impl Engine {
             busy |= self.poll_throttle();
             // Behind those whose steps may ask, so that a new question is polled before the task sleeps.
             busy |= self.poll_stack(cx);
-            busy |= self.flush(cx);
+            self.connections.values_mut().for_each(Link::flush);
             busy |= std::mem::take(&mut self.has_new_source);
             if self.is_over() {
                 return Poll::Ready(());
@@ -257,7 +262,7 @@ impl Engine {
             }
             Command::TellWaits => self.owes_waits = true,
             Command::TakeDelays(reply) => _ = reply.send(self.core.take_delays(&mut self.throttle.limiter)),
-            Command::View(view) => self.on_view(view),
+            Command::View(view, routes) => self.on_view(view, routes),
             // Who told of a smaller size last was late: without a hold volumes only grow.
             Command::Resized(size) if size <= self.core.size() => {}
             Command::Resized(size) => self.step(ClientEvent::Resized(size)),
@@ -270,31 +275,32 @@ impl Engine {
         }
     }
 
-    fn on_view(&mut self, view: Arc<ClusterView>) {
-        if std::mem::replace(&mut self.has_tls, view.data_path.tls) != self.has_tls {
+    fn on_view(&mut self, view: Arc<ClusterView>, routes: Arc<Routes>) {
+        // A difference has no level unless the layout has changed.
+        let kind = (view.data_path.tls, self.shares_sockets || view.has_level(Level::SIX));
+        if kind != (self.has_tls, self.shares_sockets) {
+            (self.has_tls, self.shares_sockets) = kind;
             for osd in std::mem::take(&mut self.connections).into_keys() {
                 self.step(ClientEvent::LinkDown(osd));
             }
         }
+        self.core.offer_routes(routes);
         self.step(ClientEvent::View(view));
     }
 
-    fn poll_connections(&mut self, cx: &mut Context<'_>) {
+    fn poll_connections(&mut self, cx: &Context<'_>) {
         let (mut inbox, mut after) = (std::mem::take(&mut self.inbox), Bound::Unbounded);
         // A step may add and remove connections, so the search starts again behind the last one.
-        while let Some((osd, outcome)) = self.next_ready(cx, after, &mut inbox) {
+        while let Some((osd, change)) = self.next_ready(cx, after, &mut inbox) {
             after = Bound::Excluded(osd);
             self.now.set(None);
             for message in inbox.drain(..) {
                 self.step(ClientEvent::Received(osd, message));
             }
-            match outcome {
-                Ok(None) => {}
-                Ok(Some(stream)) => {
-                    self.add_connection(osd, Connection::Open(Box::new(Open::new(stream, self.cluster.id()))));
-                    self.step(ClientEvent::LinkUp(osd));
-                }
-                Err(error) => self.on_link_error(osd, &error),
+            match change {
+                None => {}
+                Some(LinkChange::Up) => self.step(ClientEvent::LinkUp(osd)),
+                Some(LinkChange::Down(error)) => self.on_link_error(osd, &error),
             }
         }
         self.inbox = inbox;
@@ -303,25 +309,14 @@ impl Engine {
     /// Finds the next connection that has received messages, has been established or has failed.
     fn next_ready(
         &mut self,
-        cx: &mut Context<'_>,
+        cx: &Context<'_>,
         after: Bound<OsdId>,
         inbox: &mut Vec<Message>,
-    ) -> Option<(OsdId, LinkOutcome)> {
-        self.connections.range_mut((after, Bound::Unbounded)).find_map(|(osd, connection)| match connection {
-            Connection::Dialing(dial) => match dial.as_mut().poll(cx) {
-                Poll::Ready(dialed) => Some((*osd, dialed.map(Some))),
-                Poll::Pending => None,
-            },
-            Connection::Open(open) => match open.poll_receive(cx, inbox) {
-                Ok(()) if inbox.is_empty() => None,
-                received => Some((*osd, received.map(|()| None))),
-            },
+    ) -> Option<(OsdId, Option<LinkChange>)> {
+        self.connections.range_mut((after, Bound::Unbounded)).find_map(|(osd, link)| {
+            let change = link.poll(cx, inbox);
+            (change.is_some() || !inbox.is_empty()).then_some((*osd, change))
         })
-    }
-
-    fn add_connection(&mut self, osd: OsdId, connection: Connection) {
-        self.connections.insert(osd, connection);
-        self.has_new_source = true;
     }
 
     fn poll_clock(&mut self, cx: &mut Context<'_>) -> bool {
@@ -384,25 +379,9 @@ impl Engine {
         self.asked = Some(tokio::spawn(ask(self.cluster.clone(), self.shared.clone(), self.core.volume())));
     }
 
-    /// True if a connection broke, which the core has to hear of now.
-    fn flush(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut broken = Vec::new();
-        for (osd, connection) in &mut self.connections {
-            if let Connection::Open(open) = connection
-                && let Err(error) = open.poll_flush(cx)
-            {
-                broken.push((*osd, error));
-            }
-        }
-        for (osd, error) in &broken {
-            self.on_link_error(*osd, error);
-        }
-        !broken.is_empty()
-    }
-
     fn on_link_error(&mut self, osd: OsdId, error: &LinkError) {
         match error {
-            LinkError::Io(_) | LinkError::Closed => {
+            LinkError::Io(_) | LinkError::Closed | LinkError::Silent => {
                 tracing::debug!(volume = %self.shared.name, %osd, %error, "lost the connection to an OSD");
             }
             LinkError::Tls(_) | LinkError::NoCredentials => {
@@ -450,7 +429,8 @@ impl Engine {
         }
         self.actions = actions;
         if self.core.volume() != volume {
-            self.on_view(self.cluster.view());
+            let (view, routes) = self.cluster.view_and_routes();
+            self.on_view(view, routes);
         }
     }
 
@@ -459,15 +439,15 @@ impl Engine {
             ClientAction::Link { osd, boot, address } => {
                 tracing::debug!(volume = %self.shared.name, %osd, address, "connecting");
                 let target = Target { cluster: self.cluster.id(), osd, boot, address };
-                let connection = match self.has_tls {
-                    false => Connection::dial(target),
-                    true => Connection::dial_tls(target, self.cluster.control().credentials().cloned()),
-                };
-                self.add_connection(osd, connection);
+                let destination = Destination { target, has_tls: self.has_tls };
+                let credentials = self.cluster.control().credentials();
+                let link = self.cluster.sockets().open(destination, self.shares_sockets, credentials, &self.limits);
+                self.connections.insert(osd, link);
+                self.has_new_source = true;
             }
             ClientAction::LinkSend(osd, message) => {
-                if let Some(Connection::Open(open)) = self.connections.get_mut(&osd) {
-                    open.send(&message);
+                if let Some(link) = self.connections.get_mut(&osd) {
+                    link.send(message);
                 }
             }
             ClientAction::ReadBase { key, op } => match &self.base {

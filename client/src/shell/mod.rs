@@ -8,6 +8,7 @@ mod control;
 mod disk;
 mod engine;
 mod gateway;
+mod link;
 mod observer;
 mod presence;
 mod same_host;

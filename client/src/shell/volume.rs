@@ -184,7 +184,7 @@ impl Volume {
         let (id, generation) = (grant.first_id, grant.generation);
         let mut core = VolumeClient::resume(grant, limits, progress);
         core.set_read_policy(cluster.read_policy());
-        let engine = Engine::new(core, shared.clone(), cluster.clone(), base, (commands.downgrade(), receiver));
+        let engine = Engine::new(core, limits, shared.clone(), cluster.clone(), base, (commands.downgrade(), receiver));
         let runtime = Handle::current();
         runtime.spawn(engine.run());
         let (size, shrinking) = (Mutex::new(KnownSize::new(size)), tokio::sync::Mutex::new(()));

@@ -4,15 +4,16 @@ use ashlar_client::{Control, shell::ControlFuture};
 use ashlar_types::control::{AttachGrant, AttachmentInfo, ControlError, ControlReply, ControlRequest};
 use ashlar_types::export::Terms;
 use ashlar_types::job::{JobInfo, JobKind, JobState, JobWork, Shrink};
+use ashlar_types::layout::Layout;
 use ashlar_types::view::{ClusterView, OsdInfo, PgConfig, PoolInfo};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BlockDevice, BlockError, BlockIndex, BlockOp, BlockRange, BlockReply, BlockRequest,
-    BootId, ChunkIndex, ClusterId, Completions, Crc, DiskName, Epoch, Generation, JobId, LayerId, Name, OpNumber,
-    OsdId, PgId, PoolId, Revision, SessionId, StackRevision, VolumeId,
+    BootId, ChunkIndex, ClusterId, Completions, Crc, DiskName, Epoch, Generation, JobId, LayerId, Level, Name,
+    OpNumber, OsdId, PgId, PoolId, Revision, SessionId, StackRevision, VolumeId,
 };
 use ashlar_wire::{
-    Decoder, HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, LayerRun, LayersReply, Message, OverReply,
-    PeerHello, encode,
+    Channel, Decoder, Encoder, HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, LayerRun, LayersReply,
+    Message, OverReply, PeerHello,
 };
 use ashlar_wire_control::ControlClientError;
 use bytes::{Bytes, BytesMut};
@@ -165,7 +166,7 @@ impl FakeMds {
             data_path: Default::default(),
             wipes: vec![],
             wipe_freed: None,
-            layout: None,
+            layout: state.view.layout.clone(),
             turnovers: BTreeMap::new(),
             splits: BTreeMap::new(),
             terms_revision: state.view.terms_revision,
@@ -174,6 +175,15 @@ impl FakeMds {
         };
         state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
         state.view = view;
+    }
+
+    /// Raises the cluster to level 6.
+    pub fn finish_upgrade(&self) {
+        let mut state = self.state.lock().expect("no panic");
+        state.view.revision.0 += 1;
+        state.view.layout = Some(Layout { level: Some(Level::SIX), ..Layout::default() });
+        let view = state.view.clone();
+        state.watchers.retain(|watcher| watcher.try_send(view.clone()).is_ok());
     }
 
     /// Changes the terms of the attachment, but not the grants that were prepared.
@@ -307,6 +317,14 @@ pub struct FakeStore {
     pub hellos: Vec<(SessionId, u64)>,
     /// Sent instead of the next answer.
     pub garbage: Option<Bytes>,
+    /// How many sockets the OSDs have accepted.
+    pub sockets: usize,
+    /// The first so many of them swallow everything, as behind a firewall that has forgotten them.
+    pub dead_sockets: usize,
+    /// The open channels, by socket.
+    pub channels: BTreeMap<(usize, Channel), SessionId>,
+    /// Their hellos are refused.
+    pub refused: BTreeSet<SessionId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -348,8 +366,12 @@ impl FakeOsd {
     }
 
     pub fn has_connections(&self) -> bool {
+        self.connections() > 0
+    }
+
+    pub fn connections(&self) -> usize {
         // One receiver is the acceptor's.
-        self.alive.receiver_count() > 1
+        self.alive.receiver_count() - 1
     }
 
     pub fn kill(self) {
@@ -359,15 +381,38 @@ impl FakeOsd {
 }
 
 async fn serve(mut stream: TcpStream, osd: OsdId, boot: BootId, store: SharedStore, epoch: impl Fn() -> u32) {
-    let mut decoder = Decoder::greeting_first(CLUSTER);
+    let mut decoder = Decoder::greeting_first(CLUSTER).with_channels();
+    let socket = {
+        let mut store = store.lock().expect("no panic");
+        store.sockets += 1;
+        store.sockets
+    };
     while let Ok(1..) = stream.read_buf(decoder.buffer()).await {
         let mut out = BytesMut::new();
         while let Some(message) = decoder.next().expect("the client sends good frames") {
+            let channel = decoder.channel();
+            if socket <= store.lock().expect("no panic").dead_sockets {
+                continue;
+            }
             let reply = match message {
+                Message::Close => {
+                    store.lock().expect("no panic").channels.remove(&(socket, channel));
+                    None
+                }
                 Message::Hello(hello) => {
                     assert_eq!((hello.cluster, hello.to), (CLUSTER, osd));
                     let PeerHello::Client(client) = hello.from else { panic!("a client's hello") };
-                    store.lock().expect("no panic").hellos.push((client.session, hello.connection));
+                    let mut store = store.lock().expect("no panic");
+                    store.hellos.push((client.session, hello.connection));
+                    if store.refused.contains(&client.session) {
+                        let reply = HelloReply { osd, boot, status: HelloStatus::Starting };
+                        append(&mut out, channel, &Message::HelloReply(reply));
+                        append(&mut out, channel, &Message::Close);
+                        continue;
+                    }
+                    if channel != Channel::NONE {
+                        assert!(store.channels.insert((socket, channel), client.session).is_none());
+                    }
                     Some(Message::HelloReply(HelloReply { osd, boot, status: HelloStatus::Welcome }))
                 }
                 Message::Stack(_) => None,
@@ -390,15 +435,19 @@ async fn serve(mut stream: TcpStream, osd: OsdId, boot: BootId, store: SharedSto
                 out.extend_from_slice(&garbage);
                 continue;
             }
-            let frame = encode(&reply, CLUSTER);
-            out.extend_from_slice(&frame.head);
-            out.extend_from_slice(&frame.payload);
-            out.extend_from_slice(frame.tail());
+            append(&mut out, channel, &reply);
         }
         if stream.write_all(&out).await.is_err() {
             return;
         }
     }
+}
+
+fn append(out: &mut BytesMut, channel: Channel, message: &Message) {
+    let (mut encoder, mut pieces) = (Encoder::new(CLUSTER), Vec::<Bytes>::new());
+    encoder.push_on(channel, message);
+    encoder.take(&mut pieces);
+    pieces.iter().for_each(|piece| out.extend_from_slice(piece));
 }
 
 fn handle(request: &IoRequest, asked: Asked, store: &SharedStore, epoch: u32) -> Option<IoReply> {

@@ -2,6 +2,7 @@
 
 mod chain;
 mod fake;
+mod shared;
 mod shrinks;
 mod terms;
 

@@ -5,6 +5,7 @@
 use super::Router;
 use crate::core::ClientAction;
 use crate::core::part::Part;
+use crate::core::routes::Codings;
 use ashlar_types::erasure::Coding;
 use ashlar_types::{AttachmentId, BlockRange, OpNumber, OsdId, Tick};
 use ashlar_wire::{IoKind, IoStatus};
@@ -12,8 +13,7 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(super) struct Keepers {
-    /// Of the volume's pool, by the PG's index.
-    codings: BTreeMap<u32, Coding>,
+    pub(super) codings: Codings,
     /// Members of PGs that serve no reads, and until when they are left alone.
     refusing: BTreeMap<(u32, OsdId), Tick>,
     /// The same of OSDs that were late: that is their disk or the way to them, which each PG would find out anew.
@@ -21,10 +21,6 @@ pub(super) struct Keepers {
 }
 
 impl Keepers {
-    pub(super) fn on_coding(&mut self, pg: u32, coding: &Coding) {
-        self.codings.insert(pg, coding.clone());
-    }
-
     /// What was found of its members in the epoch before says nothing any more.
     pub(super) fn on_epoch(&mut self, pg: u32) {
         self.refusing.retain(|(of, _), _| *of != pg);

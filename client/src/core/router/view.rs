@@ -6,12 +6,18 @@ use super::Router;
 use crate::core::ClientAction;
 use crate::core::lane::LaneId;
 use crate::core::link::Link;
+use crate::core::routes::{self, Routes};
 use ashlar_types::view::{ClusterView, place_chunk};
-use ashlar_types::{Epoch, OpNumber, Tick};
-use std::collections::BTreeMap;
+use ashlar_types::{OpNumber, Tick};
+use std::sync::Arc;
 
 impl Router {
+    pub(in crate::core) fn offer_routes(&mut self, routes: Arc<Routes>) {
+        self.offered = Some(routes);
+    }
+
     pub(in crate::core) fn on_view(&mut self, now: Tick, view: &ClusterView, actions: &mut Vec<ClientAction>) {
+        let offered = self.offered.take().filter(|routes| routes.revision == view.revision && !self.has_own_routes);
         if view.revision <= self.revision {
             return;
         }
@@ -19,37 +25,28 @@ impl Router {
         self.cluster = view.cluster;
         self.renewal.on_view(now, view.data_path.key);
         for (osd, info) in &view.osds {
-            self.osds.insert(*osd, info.clone());
             let leads_there = |link: &Link| link.boot == info.boot && link.address == info.address;
             if self.links.get(osd).is_some_and(|link| !leads_there(link)) {
                 self.close_link(*osd, now);
                 self.reach.trust(*osd);
             }
         }
-        self.review_replicas(view);
         if let Some(pool) = view.pools.get(&self.grant.pool) {
             self.resize_pool(pool.pg_count);
         }
-        for (pg, coding) in view.codings.iter().filter(|(pg, _)| pg.pool == self.grant.pool) {
-            self.keepers.on_coding(pg.index, coding);
-        }
-        for (pg, config) in &view.pgs {
-            if pg.pool != self.grant.pool {
+        for (pg, config) in routes::of_pool(&view.pgs, self.grant.pool) {
+            if !routes::is_newer(&self.configs, pg, config) {
                 continue;
             }
-            // Differences may overlap and be late; epochs only rise (R2).
-            let known = self.configs.get(&pg.index).map(|known| known.epoch);
-            if known.is_some_and(|known| known >= config.epoch) {
-                continue;
-            }
-            self.configs.insert(pg.index, config.clone());
-            self.keepers.on_epoch(pg.index);
+            self.keepers.on_epoch(pg);
             for writes in [false, true] {
-                if let Some(lane) = self.lanes.get_mut(&LaneId { pg: pg.index, writes }) {
-                    lane.reconfigured(known.is_none());
+                if let Some(lane) = self.lanes.get_mut(&LaneId { pg, writes }) {
+                    lane.reconfigured(!self.configs.contains_key(&pg));
                 }
             }
         }
+        self.update_routes(view, offered.as_deref());
+        self.review_replicas(view);
         let mut is_barrier_pending = false;
         for barrier in view.barriers.iter().filter(|b| b.volume == self.grant.volume) {
             is_barrier_pending = true;
@@ -63,9 +60,21 @@ impl Router {
         }
         self.want_stack(now, actions);
         // What was sent under an older configuration may be lost, and is refused if it is late: send it again.
-        let epochs: BTreeMap<u32, Epoch> = self.configs.iter().map(|(pg, config)| (*pg, config.epoch)).collect();
-        self.unsend_where(|part, sent| epochs.get(&part.lane.pg) != Some(&sent.epoch));
+        let configs = self.configs.clone();
+        self.unsend_where(|part, sent| configs.get(&part.lane.pg).is_none_or(|config| config.epoch != sent.epoch));
         self.pump_all(now, actions);
+    }
+
+    fn update_routes(&mut self, view: &ClusterView, offered: Option<&Routes>) {
+        let Some(offered) = offered else {
+            self.has_own_routes = true;
+            routes::update_osds(&mut self.osds, view);
+            return routes::update_pool(&mut self.configs, &mut self.keepers.codings, self.grant.pool, view);
+        };
+        self.osds = offered.osds.clone();
+        if let Some(pool) = offered.pools.get(&self.grant.pool) {
+            (self.configs, self.keepers.codings) = pool.clone();
+        }
     }
 
     /// Linear hashing moves chunks from a PG to its new half: what waits is sorted again, what is sent is sent again.

@@ -26,8 +26,7 @@ async fn dial(own: Option<Credentials>, server: Credentials) -> Result<(), Strin
     let address = listener.local_addr().expect("bound").to_string();
     tokio::spawn(async move { TlsAcceptor::from(server.server_config()).accept(listener.accept().await?.0).await });
     let target = Target { cluster: CLUSTER, osd: OsdId(1), boot: BootId(1), address };
-    let Connection::Dialing(dial) = Connection::dial_tls(target, own) else { panic!("it is not open yet") };
-    dial.await.map(drop).map_err(|error| error.to_string())
+    dial_tls(target, own).await.map(drop).map_err(|error| error.to_string())
 }
 
 #[tokio::test]
@@ -55,10 +54,10 @@ async fn what_tls_has_taken_and_the_socket_has_not_is_sent_without_a_further_mes
     let (near, far) = both.expect("a handshake");
     let (mut near, mut far) = (Open::new(Box::new(near), CLUSTER), Open::new(Box::new(far), CLUSTER));
     let message = Message::HelloReply(HelloReply { osd: OsdId(1), boot: BootId(1), status: HelloStatus::Welcome });
-    (0..FRAMES).for_each(|_| near.send(&message));
+    (0..FRAMES).for_each(|_| near.send(Channel::NONE, message.clone()));
     let mut inbox = Vec::new();
     let all = std::future::poll_fn(|cx| {
-        near.poll_flush(cx).and_then(|()| far.poll_receive(cx, &mut inbox)).expect("connected");
+        near.poll_flush(cx).and_then(|()| far.poll_receive(cx, |_, message| inbox.push(message))).expect("connected");
         if inbox.len() == FRAMES { Poll::Ready(()) } else { Poll::Pending }
     });
     tokio::time::timeout(Duration::from_secs(60), all).await.expect("all of it arrives");

@@ -1,0 +1,67 @@
+//! Finds the socket that a session can share.
+
+use super::Link;
+use super::socket::Socket;
+use crate::core::ClientLimits;
+use crate::shell::connection::{Dial, dial, dial_tls};
+use crate::shell::same_host::Target;
+use ashlar_trust::Credentials;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use tokio::runtime::{self, Handle};
+
+/// Where a link leads, and how.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::shell) struct Destination {
+    pub target: Target,
+    pub has_tls: bool,
+}
+
+impl Destination {
+    fn dial(&self, credentials: Option<&Credentials>) -> Dial {
+        let target = self.target.clone();
+        if self.has_tls { dial_tls(target, credentials.cloned()) } else { dial(target) }
+    }
+}
+
+/// The shared sockets of a process: one for each runtime and OSD process.
+#[derive(Default)]
+pub(in crate::shell) struct SocketPool(Mutex<Sockets>);
+
+#[derive(Default)]
+struct Sockets {
+    newest: HashMap<(runtime::Id, Destination), Weak<Socket>>,
+    /// Entries of closed sockets are removed whenever the table has doubled.
+    prune_at: usize,
+}
+
+impl SocketPool {
+    /// Opens a link for a session that runs on the current runtime.
+    pub(in crate::shell) fn open(
+        &self,
+        destination: Destination,
+        is_shared: bool,
+        credentials: Option<&Credentials>,
+        limits: &ClientLimits,
+    ) -> Link {
+        let connect = |destination: &Destination| {
+            let socket = Socket::new(destination.dial(credentials), destination.target.cluster, is_shared, limits);
+            Socket::join(&Arc::new(socket)).expect("a new socket has room")
+        };
+        if !is_shared {
+            return connect(&destination);
+        }
+        let key = (Handle::current().id(), destination);
+        let mut sockets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(link) = sockets.newest.get(&key).and_then(Weak::upgrade).and_then(|socket| Socket::join(&socket)) {
+            return link;
+        }
+        if sockets.newest.len() >= sockets.prune_at {
+            sockets.newest.retain(|_, socket| socket.strong_count() > 0);
+            sockets.prune_at = 2 * sockets.newest.len();
+        }
+        let link = connect(&key.1);
+        sockets.newest.insert(key, Arc::downgrade(&link.socket));
+        link
+    }
+}
