@@ -208,7 +208,10 @@ impl World {
             JobKind::Zero => FillKind::Zeroes,
             JobKind::Shrink(_) => unreachable!("it has attached nothing"),
         };
-        let filler = Filler::new(kind, job.position, grant.size, job.rate);
+        let mut filler = Filler::new(kind, job.position, grant.size, job.rate);
+        if let Some(base) = grant.base {
+            filler = filler.scanning_base(base.size);
+        }
         let session = grant.session;
         let base = grant.base.map(|layer| self.begin_base(ProcId::Worker(id), layer));
         let mut client = VolumeClient::new(grant, keys::client_limits());
@@ -223,6 +226,9 @@ impl World {
     }
 
     pub(super) fn step_worker(&mut self, id: u32, event: ClientEvent) {
+        if let ClientEvent::BaseRead { key: Filler::BASE_TAG, result } = event {
+            return self.step_filler(id, |filler, now, actions| filler.on_done(now, Filler::BASE_TAG, result, actions));
+        }
         let now = self.tick_of(ProcId::Worker(id));
         let Some(WorkerState::Working(work)) = self.workers.get_mut(&id).map(|w| &mut w.state) else { return };
         let mut actions = Vec::new();
@@ -275,6 +281,9 @@ impl World {
         step(&mut work.filler, now, &mut actions);
         for action in actions {
             match action {
+                FillAction::Submit { tag: Filler::BASE_TAG, op } => {
+                    self.on_worker_action(id, ClientAction::ReadBase { key: Filler::BASE_TAG, op });
+                }
                 FillAction::Submit { tag, op } => {
                     self.trace(|| format!("worker {id} asks: {op:?}").chars().take(120).collect());
                     self.step_worker(id, ClientEvent::Submit(BlockRequest { tag, op }));

@@ -7,12 +7,15 @@
 //! of any kind, so what was done before it isn't done twice. J4: while others' small requests are served where it fills, it fills gently: little
 //! at a time, one after the other, and rests as long as it worked.
 
+mod scan;
+
 use ashlar_types::{BLOCK_BYTES, BlockError, BlockOp, BlockReply, CHUNK_BYTES, Duration, LayerExtent, Tick};
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use super::data::zeroes;
+use scan::Scan;
 
 /// Chunks that are worked on at a time.
 const CHUNKS_AT_A_TIME: usize = 4;
@@ -79,6 +82,8 @@ pub struct Filler {
     size: u64,
     chunks: BTreeMap<u64, Chunk>,
     next_chunk: u64,
+    /// Without one, every chunk is visited.
+    scan: Option<Scan>,
     filled: u64,
     trouble: Option<BlockError>,
     /// Bytes a second; `None`: as fast as it goes.
@@ -94,6 +99,9 @@ pub struct Filler {
 }
 
 impl Filler {
+    /// The tag of the operations that go to the base, after [`Filler::scanning_base`].
+    pub const BASE_TAG: u64 = u64::MAX;
+
     /// Begins at byte `position` of a disk of `size` bytes, both multiples of a block.
     pub fn new(kind: FillKind, position: u64, size: u64, rate: Option<u64>) -> Filler {
         let next_chunk = position / u64::from(CHUNK_BYTES);
@@ -102,6 +110,7 @@ impl Filler {
             size,
             chunks: BTreeMap::new(),
             next_chunk,
+            scan: None,
             filled: 0,
             trouble: None,
             rate,
@@ -110,6 +119,13 @@ impl Filler {
             rest_until: Tick(0),
             own_reads_until: Tick(0),
         }
+    }
+
+    /// Makes a new filler of [`FillKind::Base`] skip the chunks in which the base, of `base_bytes`, has no data. The caller must
+    /// submit the operations with [`Filler::BASE_TAG`] to the base instead of the disk.
+    pub fn scanning_base(self, base_bytes: u64) -> Filler {
+        let scans = matches!(self.kind, FillKind::Base { .. });
+        Filler { scan: scans.then(|| Scan::new(self.next_chunk, base_bytes.min(self.size))), ..self }
     }
 
     /// J2. Bytes.
@@ -152,7 +168,9 @@ impl Filler {
         result: Result<BlockReply, BlockError>,
         actions: &mut Vec<FillAction>,
     ) {
-        if let Some(mut chunk) = self.chunks.remove(&tag) {
+        if let Some(scan) = self.scan.as_mut().filter(|_| tag == Self::BASE_TAG) {
+            scan.on_reply(result);
+        } else if let Some(mut chunk) = self.chunks.remove(&tag) {
             let took = chunk.began.take().map_or(REST_MIN, |began| now - began);
             self.heed(now, took, &result);
             if !self.take_result(now, tag, &mut chunk, result) {
@@ -258,12 +276,29 @@ impl Filler {
         })
     }
 
+    /// `None` at the end, and while the base is being scanned.
+    fn take_next_chunk(&mut self, actions: &mut Vec<FillAction>) -> Option<u64> {
+        let end = self.size.div_ceil(CHUNK_BYTES.into());
+        let Some(scan) = &mut self.scan else {
+            let index = (self.next_chunk < end).then_some(self.next_chunk)?;
+            self.next_chunk += 1;
+            return Some(index);
+        };
+        let index = scan.take();
+        if index.is_none() {
+            actions.extend(scan.query().map(|op| FillAction::Submit { tag: Self::BASE_TAG, op }));
+        }
+        self.next_chunk = scan.lowest().unwrap_or(end);
+        index
+    }
+
     /// Does what can be done now, and asks for the clock where something has to wait.
     fn advance(&mut self, now: Tick, actions: &mut Vec<FillAction>) {
-        while self.chunks.len() < CHUNKS_AT_A_TIME && self.next_chunk * u64::from(CHUNK_BYTES) < self.size {
+        while self.chunks.len() < CHUNKS_AT_A_TIME
+            && let Some(index) = self.take_next_chunk(actions)
+        {
             let chunk = Chunk { pieces: VecDeque::new(), step: Step::Look, began: None, sent: 0, not_before: Tick(0) };
-            self.chunks.insert(self.next_chunk, chunk);
-            self.next_chunk += 1;
+            self.chunks.insert(index, chunk);
         }
         let mut wake: Option<Tick> = None;
         let (size, rate) = (self.size, self.rate);

@@ -206,6 +206,11 @@ impl BaseDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The session that reads it, without the cache.
+    pub(super) fn volume(&self) -> &Arc<Volume> {
+        &self.volume
+    }
+
     /// A gateway is granted a base only while it has a clone of it, and a lower one may be the first to learn that it had none.
     fn is_over(&self) -> bool {
         let below = self.below.as_ref().filter(|_| self.volume.stack().has_base);

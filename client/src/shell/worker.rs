@@ -155,7 +155,10 @@ impl Worker {
                 return Shrinking::new(&self.cluster, &self.gateway, job, shrink).run(&info.volume_name).await;
             }
         };
-        let (filler, pool) = (Filler::new(kind, info.position, grant.size, info.rate), grant.pool);
+        let (mut filler, pool) = (Filler::new(kind, info.position, grant.size, info.rate), grant.pool);
+        if let Some(base) = grant.base {
+            filler = filler.scanning_base(base.size);
+        }
         let base = loop {
             match self.bases.under(&grant).await {
                 Ok(base) => break base,
@@ -169,8 +172,9 @@ impl Worker {
         };
         place.set_stuck(false);
         let (limits, progress) = (self.limits, SessionProgress::default());
+        let base_volume = base.as_ref().map(|base| base.volume().clone());
         let volume = Volume::run(&self.cluster, grant, limits, progress, base, GrantedBy::Job(job));
-        let mut filling = Filling::new(&self.cluster, (job, session), pool, volume.clone(), filler);
+        let mut filling = Filling::new(&self.cluster, (job, session), pool, (volume.clone(), base_volume), filler);
         let result = filling.run(place).await;
         drop(filling);
         volume.close(CLOSE_PATIENCE).await;
@@ -246,6 +250,7 @@ struct Filling<'a> {
     session: SessionId,
     pool: PoolId,
     volume: Arc<Volume>,
+    base: Option<Arc<Volume>>,
     filler: Filler,
     completions: Arc<dyn Completions>,
     done: mpsc::UnboundedReceiver<Done>,
@@ -267,13 +272,13 @@ impl<'a> Filling<'a> {
         cluster: &'a Cluster,
         (job, session): (JobId, SessionId),
         pool: PoolId,
-        volume: Arc<Volume>,
+        (volume, base): (Arc<Volume>, Option<Arc<Volume>>),
         filler: Filler,
     ) -> Filling<'a> {
         let (sender, done) = mpsc::unbounded_channel();
         let completions = Arc::new(ToChannel(sender));
         let (started, wake_at) = (Instant::now(), None);
-        Filling { cluster, job, session, pool, volume, filler, completions, done, started, wake_at }
+        Filling { cluster, job, session, pool, volume, base, filler, completions, done, started, wake_at }
     }
 
     async fn run(&mut self, place: &mut Place) -> Result<(), Lost> {
@@ -325,7 +330,10 @@ impl<'a> Filling<'a> {
         step(&mut self.filler, now, &mut actions);
         for action in actions {
             match action {
-                FillAction::Submit { tag, op } => self.volume.submit(BlockRequest { tag, op }, &self.completions),
+                FillAction::Submit { tag, op } => {
+                    let disk = self.base.as_ref().filter(|_| tag == Filler::BASE_TAG).unwrap_or(&self.volume);
+                    disk.submit(BlockRequest { tag, op }, &self.completions);
+                }
                 FillAction::WakeAt(at) => self.wake_at = Some(self.started + Duration::from_micros(at.0)),
             }
         }

@@ -300,3 +300,48 @@ fn its_own_small_reads_are_not_others() {
     let time = rig.fills[rig.fills.len() - 1].0 - rig.fills[0].0;
     assert!(time < rig.fills.len() as u64 * REST_MIN.0 / 2, "{time} us for {} fills: it never rests", rig.fills.len());
 }
+
+/// Fills a disk of 16 TiB whose base has one block in each of `written`, and returns the chunks visited and the number of scans.
+fn flatten_thin(written: &[u64], mut failures: usize) -> (Vec<u64>, usize) {
+    const SIZE: u64 = 16 << 40;
+    let mut filler = Filler::new(BASE, 0, SIZE, None).scanning_base(SIZE - CHUNK - 512);
+    let (mut actions, mut visited, mut scans) = (Vec::new(), Vec::new(), 0);
+    filler.on_timer(Tick(1), &mut actions);
+    while let Some(action) = actions.pop() {
+        let FillAction::Submit { tag, op: BlockOp::Layers { offset, len, .. } } = action else { panic!("{action:?}") };
+        let hole = |len| LayerExtent { len, layer: None, has_data: false };
+        let result = if tag != Filler::BASE_TAG {
+            visited.push(tag);
+            Ok(BlockReply::Layers(vec![hole(len)]))
+        } else if failures > 0 {
+            failures -= 1;
+            Err(BlockError::Fenced)
+        } else {
+            scans += 1;
+            // The reply ends with the first block that it finds, in the middle of a chunk.
+            let first =
+                written.iter().map(|chunk| chunk * CHUNK + BLOCK).find(|at| (offset..offset + len).contains(at));
+            let data = LayerExtent { len: BLOCK, layer: Some(LayerPlace { id: LayerId(1), depth: 0 }), has_data: true };
+            Ok(BlockReply::Layers(first.map_or(vec![hole(len)], |at| vec![hole(at - offset), data])))
+        };
+        filler.on_done(Tick(1), tag, result, &mut actions);
+        let unvisited = written.iter().find(|chunk| !visited.contains(chunk));
+        assert!(unvisited.is_none_or(|chunk| filler.position() <= chunk * CHUNK), "J2");
+    }
+    assert!(filler.is_done());
+    (visited, scans)
+}
+
+#[test]
+fn a_thin_base_costs_its_data_and_not_its_size() {
+    let written = [0, 1, 70_000, 3_000_000, (4 << 20) - 2];
+    let (visited, scans) = flatten_thin(&written, 0);
+    assert!(written.iter().all(|chunk| visited.contains(chunk)));
+    assert!(visited.len() <= 1024 && scans <= 128, "{} of 4 million chunks, {scans} scans", visited.len());
+}
+
+#[test]
+fn chunks_whose_scan_fails_are_visited() {
+    let (visited, _) = flatten_thin(&[300, 900], 2);
+    assert!((0..512).chain([900]).all(|chunk| visited.contains(&chunk)));
+}
