@@ -30,6 +30,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const TRIES: u32 = 20;
 /// Volumes that the metadata service is asked about at a time.
 const LEARNING_MAX: usize = 32;
+/// Volumes whose sizes are requested in one look. More take turns, so that they do not load the metadata leader.
+const LEARNED_PER_LOOK: usize = 100;
 
 /// What a gateway process is to the cluster.
 pub struct Portal {
@@ -101,12 +103,12 @@ pub async fn withdraw(control: &ControlClient, name: &str) -> Result<(), Gateway
 /// I1, and tells the cluster who is logged in.
 async fn look_after(volumes: Arc<Volumes>, server: Server) {
     let (mut told, mut tenures) = (None, BTreeMap::new());
-    loop {
+    for round in 0.. {
         tokio::time::sleep(LOOK_INTERVAL).await;
         // Listed before the targets are read, so that no session is judged by a record older than its login.
         let sessions = server.sessions();
         if sessions.iter().any(|session| session.target.is_some()) {
-            look(&volumes, &server, &sessions, &mut tenures).await;
+            look(&volumes, &server, &sessions, &mut tenures, round).await;
         }
         let sessions = for_the_cluster(volumes.portal(), logged_in(sessions));
         if told.as_ref() != Some(&sessions) && tell(volumes.portal(), &sessions).await {
@@ -134,18 +136,28 @@ fn for_the_cluster(portal: &Portal, mut sessions: Vec<IscsiSession>) -> IscsiSes
 }
 
 /// Ends the sessions at volumes that were detached, and those of hosts that a record no longer lets in. Tells the others which gateway has the volume, once it has stayed there: each change makes a host look at its paths anew. `tenures`: what was seen last.
-async fn look(volumes: &Arc<Volumes>, server: &Server, sessions: &[SessionInfo], tenures: &mut BTreeMap<String, u64>) {
+async fn look(
+    volumes: &Arc<Volumes>,
+    server: &Server,
+    sessions: &[SessionInfo],
+    tenures: &mut BTreeMap<String, u64>,
+    round: usize,
+) {
     // Nothing is concluded from a silence.
     let (Ok(targets), Ok(gateways)) = (volumes.targets().await, volumes.gateways().await) else { return };
-    let in_use: BTreeSet<&str> = sessions.iter().filter_map(|session| session.target.as_deref()).collect();
-    tenures.retain(|name, _| in_use.contains(name.as_str()));
-    for &name in &in_use {
-        let Some(target) = targets.iter().find(|target| target.name == name) else {
+    let mut targets: BTreeMap<String, _> = targets.into_iter().map(|target| (target.name.clone(), target)).collect();
+    let mut in_use: BTreeMap<&str, Vec<&SessionInfo>> = BTreeMap::new();
+    for session in sessions {
+        session.target.iter().for_each(|name| in_use.entry(name).or_default().push(session));
+    }
+    tenures.retain(|name, _| in_use.contains_key(name.as_str()));
+    for (&name, sessions) in &in_use {
+        let Some(target) = targets.get(name) else {
             tracing::info!(target_name = name, "this gateway no longer serves the iSCSI target; closing its sessions");
             server.close_target(name).await;
             continue;
         };
-        for session in sessions.iter().filter(|session| session.target.as_deref() == Some(name)) {
+        for session in sessions {
             let initiator = session.initiator.as_str();
             if !volumes::required_access(target, initiator).is_ok_and(|required| required.is_met_by(&session.proved)) {
                 tracing::info!(
@@ -162,7 +174,8 @@ async fn look(volumes: &Arc<Volumes>, server: &Server, sessions: &[SessionInfo],
         }
     }
     let mut learning = tokio::task::JoinSet::new();
-    for target in targets.into_iter().filter(|target| in_use.contains(target.name.as_str())) {
+    let turns = in_use.len().div_ceil(LEARNED_PER_LOOK).max(1);
+    for target in in_use.keys().skip(round % turns).step_by(turns).filter_map(|name| targets.remove(*name)) {
         if learning.len() >= LEARNING_MAX {
             learning.join_next().await;
         }

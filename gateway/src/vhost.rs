@@ -22,6 +22,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How often the size of a volume that a guest has is asked for.
 const SIZE_INTERVAL: Duration = Duration::from_secs(1);
+/// Between two such requests of all volumes together, so that many volumes do not load the metadata leader.
+const SIZE_PACE: Duration = Duration::from_millis(10);
 /// At a restart in place, for a front end that is in the midst of a message; as long as for an NBD client.
 const FRONT_END_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -42,6 +44,8 @@ pub struct Sockets {
     /// A hand-over keeps its work in these two, so that a shutdown can take its place at any time.
     parking: JoinSet<Option<Left>>,
     parked: Vec<Left>,
+    /// Held for [`SIZE_PACE`] before each request for a size. Its waiters are served in order.
+    size_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A socket on its way to the gateway's successor.
@@ -97,8 +101,8 @@ impl Sockets {
         nbd_socket: PathBuf,
         grace: Duration,
     ) -> Sockets {
-        let (served, failed, ending, parking, parked) = Default::default();
-        Sockets { gateway, control, clients, nbd_socket, grace, served, failed, ending, parking, parked }
+        let (served, failed, ending, parking, parked, size_turn) = Default::default();
+        Sockets { gateway, control, clients, nbd_socket, grace, served, failed, ending, parking, parked, size_turn }
     }
 
     /// Follows the attachments until it is dropped; the sockets stay. Nothing is concluded from a silence of the metadata service.
@@ -173,7 +177,7 @@ impl Sockets {
         tracing::info!(volume = %disk.name, socket = %path.display(), "serving vhost-user");
         let mut follows_size = JoinSet::new();
         if disk.name.snapshot.is_none() {
-            follows_size.spawn(disk.clone().follow_size(self.control.clone()));
+            follows_size.spawn(disk.clone().follow_size(self.control.clone(), self.size_turn.clone()));
         }
         Served { export, disk, _follows_size: follows_size }
     }
@@ -275,12 +279,15 @@ impl Attached {
         Ok(self.clients.metered(who, open))
     }
 
-    async fn follow_size(self: Arc<Self>, control: ControlClient) {
+    async fn follow_size(self: Arc<Self>, control: ControlClient, turn: Arc<tokio::sync::Mutex<()>>) {
         loop {
             tokio::time::sleep(SIZE_INTERVAL).await;
             let Some(size) = self.user().filter(|(_, open)| !open.is_fenced()).map(|(_, open)| open.info().size) else {
                 continue;
             };
+            let turn = turn.lock().await;
+            tokio::time::sleep(SIZE_PACE).await;
+            drop(turn);
             let shown = control.request(ControlRequest::VolumeShow { name: self.name.volume.clone() }).await;
             if matches!(shown, Ok(ControlReply::Volume(volume)) if volume.size > size) {
                 // An open volume learns its size when it is opened once more. If that fails, the next look tries again.

@@ -8,7 +8,7 @@ use ashlar_types::iscsi::IscsiTarget;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{OsdId, PoolId};
 use ashlar_wire_control::ControlClient;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,10 +38,12 @@ async fn look(volumes: &Volumes, server: &Server, targets: &[IscsiTarget]) -> Re
         reply => return Err(GatewayError::unexpected("space", &reply)),
     };
     let view = portal.gateway.cluster().view();
+    let mut free_by_pool = BTreeMap::new();
     for target in targets {
         let volume = volume(&portal.control, target).await?;
+        let free = *free_by_pool.entry(volume.pool).or_insert_with(|| free_percent(&view, &usage, volume.pool));
         // What is reserved is there, however little the others have.
-        let free = free_percent(&view, &usage, volume.pool).filter(|_| volume.provision == Provision::Thin);
+        let free = free.filter(|_| volume.provision == Provision::Thin);
         if let (Some(free), Some(unit)) = (free, server.unit(&target.name).await) {
             unit.on_free_space(free);
         }
@@ -58,12 +60,13 @@ async fn volume(control: &ControlClient, target: &IscsiTarget) -> Result<VolumeI
 
 /// Of the OSD that has least of those that keep the pool: when it is full, writes fail.
 fn free_percent(view: &ClusterView, usage: &[(OsdId, OsdUsage)], pool: PoolId) -> Option<u8> {
-    let keeps = |osd: &OsdId| view.pgs.values().any(|config| config.pg.pool == pool && config.is_member(*osd));
+    let configs = view.pgs.values().filter(|config| config.pg.pool == pool);
+    let members: BTreeSet<OsdId> = configs.flat_map(|config| config.members.iter().copied()).collect();
     let free = |usage: &OsdUsage| {
         let free = u128::from(usage.free.saturating_sub(usage.unfilled)) * 100 / u128::from(usage.total.max(1));
         free.min(100) as u8
     };
-    usage.iter().filter(|(osd, usage)| usage.total > 0 && keeps(osd)).map(|(_, usage)| free(usage)).min()
+    usage.iter().filter(|(osd, usage)| usage.total > 0 && members.contains(osd)).map(|(_, usage)| free(usage)).min()
 }
 
 #[cfg(test)]
