@@ -560,6 +560,22 @@ tests:
               summary: "Mirrors with peer west have missed their RPO three times in 30 minutes"
               runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarmirrorrpounstable
 
+  - interval: 1m
+    input_series:
+      - series: ashlar_osd_connections_refused_total{cluster="c",instance="osd.1"}
+        values: 0+9x7
+      - series: ashlar_osd_connections_refused_total{cluster="c",instance="osd.2"}
+        values: 0 9x6
+    alert_rule_test:
+      - { alertname: AshlarConnectionsRefused, eval_time: 5m, exp_alerts: [] }
+      - alertname: AshlarConnectionsRefused
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { cluster: c, instance: osd.1, severity: warning }
+            exp_annotations:
+              summary: "osd.1 refuses connections"
+              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarconnectionsrefused
+
   - name: a problem outlasts an election, and ends when it is muted
     interval: 1m
     input_series:

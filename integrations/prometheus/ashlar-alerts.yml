@@ -259,6 +259,14 @@ groups:
           summary: "Mirrors with peer {{ $labels.peer }} have missed their RPO three times in 30 minutes"
           runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarmirrorrpounstable
 
+      - alert: AshlarConnectionsRefused
+        expr: sum by (cluster, instance) (rate(ashlar_osd_connections_refused_total[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections"
+          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarconnectionsrefused
+
       - alert: AshlarApiErrors
         expr: |
           sum by (cluster, instance) (rate(ashlar_api_requests_total{status=~"5.."}[5m]))

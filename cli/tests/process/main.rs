@@ -20,6 +20,7 @@ mod bin;
 mod clients;
 mod clone_data;
 mod clones;
+mod connections;
 mod crash;
 mod damaged;
 mod data_path;
