@@ -306,11 +306,15 @@ impl Fences {
     pub fn raise(&mut self, other: &Fences) {
         self.gone.extend(&other.gone);
         self.retired.extend(&other.retired);
-        for (volume, floor) in &other.floors {
+        // Only what `other` names is looked at: a PG may have 40,000 floors, and each barrier raises one.
+        for (first, last) in other.gone.ranges() {
+            while let Some(volume) = self.floors.range(first..=last).next().map(|(volume, _)| *volume) {
+                self.floors.remove(&volume);
+            }
+        }
+        for (volume, floor) in other.floors.iter().filter(|(volume, _)| !self.gone.contains(**volume)) {
             self.floors.entry(*volume).or_default().raise(floor);
         }
-        let gone = &self.gone;
-        self.floors.retain(|volume, _| !gone.contains(*volume));
     }
 
     /// What of these is not in `known`: enough for somebody who has that.
