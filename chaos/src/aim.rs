@@ -105,6 +105,7 @@ impl Aim {
 pub fn aims_for(plant: Plant) -> &'static [Aim] {
     match plant {
         Plant::AckBeforeFlush | Plant::NoFlush => &[Aim::PowerLoss],
+        Plant::FreesMissingFromSpaceMap | Plant::FencesMissingFromTable => &[Aim::Snapshots],
         Plant::SkipReconcile => &[Aim::SecondFailure, Aim::IsolatePrimary],
         Plant::StaleEpochAccepted | Plant::NoReadLease | Plant::ComparedTooEarly => &[Aim::IsolatePrimary],
         Plant::JoinerNotAwaited | Plant::WriteOnMissingChunk => &[Aim::Joiner],

@@ -45,6 +45,8 @@ plants! {
     osd {
         AckBeforeFlush, "ack-before-flush";
         NoFlush, "no-flush";
+        FreesMissingFromSpaceMap, "frees-missing-from-space-map";
+        FencesMissingFromTable, "fences-missing-from-table";
         SkipReconcile, "skip-reconcile";
         StaleEpochAccepted, "stale-epoch-accepted";
         NoReadLease, "no-read-lease";

@@ -360,6 +360,10 @@ impl World {
             Action::Warn(text) => {
                 self.trace(|| format!("{osd} warns: {text}"));
                 self.check_no_copy_is_outdated(osd, &text);
+                // No fault damages a space map, and the rebuild would hide a wrong one.
+                if text.contains("space map") {
+                    self.fail(Reason::Stores(format!("SM1: {osd} warns: {text}")));
+                }
             }
         }
     }

@@ -21,6 +21,7 @@ mod pg;
 mod policy;
 mod progress;
 mod renewals;
+mod rewriting;
 mod shares;
 mod splitting;
 mod turns;

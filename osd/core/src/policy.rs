@@ -73,6 +73,14 @@ pub enum Bug {
     MarkNotReported,
     /// R16: members don't compare their recent writes.
     CopiesNotCompared,
+    /// SM1: a checkpoint omits the blocks that it frees from the space map.
+    FreesMissingFromSpaceMap,
+    /// A checkpoint omits the raised fences from the fence table.
+    FencesMissingFromTable,
+    /// The blocks of a relabelled chunk keep their old stamps.
+    RelabelKeepsStamps,
+    /// RW2: a merge records addresses that a rewrite is about to free.
+    MergeDuringRewrite,
 }
 
 /// Which bugs a core has. The answers stay the same for as long as the core lives.

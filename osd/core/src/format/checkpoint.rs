@@ -1,8 +1,10 @@
 //! Checkpoint: a chain of pages whose payloads together list the PGs' state, the prepared writes, the directory's pages and the change pages.
+//! In format 2 they also list the dropped chunks and the pages of two tables.
 
 use super::codec::{CHUNK_VERSION_BYTES, Put, Reader, check_zero, put_u32_at, put_u64_at, u32_at, u64_at};
 use super::log_record::{check_blocks, check_merge, fences, put_fences};
 use super::moved::{self, MovedBlock};
+use super::table::{self, Table};
 use super::{BlockAddr, FormatError, Identity, PAGE_BYTES, Run, prefix};
 use crate::store::api::{PgState, SessionState};
 use ashlar_types::{AttachmentId, Crc, Epoch, Generation, OpNumber, PgId, SessionId, VolumeId};
@@ -90,6 +92,49 @@ pub struct PreparedRecord {
     pub runs: Vec<Run>,
     /// What a merge moves.
     pub moved: Vec<MovedBlock>,
+    /// A merge that hands over whole index pages, and moves no entries.
+    pub is_relabel: bool,
+}
+
+const DATA_GOOD: u32 = 1;
+const RELABEL: u32 = 2;
+
+/// What a checkpoint of format 2 adds.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct Tables {
+    /// Directory pages with chunks that were dropped, and whose blocks are not free yet.
+    pub dropped: Vec<LeafRef>,
+    /// The PGs' fences and sessions, as [`PgChanges`]. Until it is complete, the checkpoint lists them too.
+    pub fences: Table,
+    pub space_map: Table,
+    /// A sum over the blocks that the space map must show as used.
+    pub fingerprint: u128,
+}
+
+/// A record of the fence table.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct PgChanges {
+    pub pg: PgId,
+    /// Its fences are added to the PG's, and its sessions replace those with the same ids. The other fields are unused.
+    pub state: PgState,
+    pub ended_sessions: Vec<SessionId>,
+}
+
+impl PgChanges {
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        put_pg(out, self.pg, &self.state);
+        out.put_count(self.ended_sessions.len());
+        self.ended_sessions.iter().for_each(|id| out.put_u64_le(id.0));
+    }
+
+    /// Takes one record off the front of `bytes`.
+    pub fn decode(bytes: &mut &[u8]) -> Result<PgChanges, FormatError> {
+        let r = &mut Reader::new(bytes);
+        let (pg, state) = (r.pg()?, pg_state(r)?);
+        let ended_sessions = r.counted(8, |r| Ok(SessionId(r.u64()?)))?;
+        *bytes = r.rest();
+        Ok(PgChanges { pg, state, ended_sessions })
+    }
 }
 
 /// What the payloads say, joined.
@@ -101,6 +146,8 @@ pub struct CheckpointBody {
     pub leaves: Vec<LeafRef>,
     /// The change pages, in the same order. The superblock says whether there are any.
     pub changes: Vec<LeafRef>,
+    /// `None` in format 1.
+    pub tables: Option<Tables>,
 }
 
 /// The parts in the order in which they are written: PGs, prepared writes, directory pages, and change pages if there are any; each after its
@@ -130,22 +177,22 @@ pub fn put_pg(out: &mut Vec<u8>, pg: PgId, state: &PgState) {
     }
 }
 
-pub fn put_prepared(
-    out: &mut Vec<u8>,
-    pg: PgId,
-    data_good: bool,
-    write: &WriteMeta,
-    runs: &[Run],
-    moved: &[MovedBlock],
-) {
-    out.put_pg(pg);
-    out.put_u32_le(u32::from(data_good));
-    out.put_write_meta(write);
-    if write.change.is_merge() {
-        moved::put_list(out, moved);
+pub fn put_prepared(out: &mut Vec<u8>, record: &PreparedRecord) {
+    out.put_pg(record.pg);
+    out.put_u32_le(u32::from(record.data_good) * DATA_GOOD + u32::from(record.is_relabel) * RELABEL);
+    out.put_write_meta(&record.write);
+    if record.write.change.is_merge() {
+        moved::put_list(out, &record.moved);
     } else {
-        out.put_runs(runs);
+        out.put_runs(&record.runs);
     }
+}
+
+pub fn put_tables(out: &mut Vec<u8>, dropped: &[LeafRef], fences: &Table, space_map: &Table, fingerprint: u128) {
+    put_leaves(out, dropped);
+    table::put_table(out, fences);
+    table::put_table(out, space_map);
+    out.put_u128_le(fingerprint);
 }
 
 pub fn put_leaves(out: &mut Vec<u8>, leaves: &[LeafRef]) {
@@ -163,29 +210,38 @@ impl CheckpointBody {
         put_pg_count(&mut out, self.pgs.len());
         self.pgs.iter().for_each(|(pg, state)| put_pg(&mut out, *pg, state));
         out.put_count(self.prepared.len());
-        self.prepared.iter().for_each(|p| put_prepared(&mut out, p.pg, p.data_good, &p.write, &p.runs, &p.moved));
+        self.prepared.iter().for_each(|p| put_prepared(&mut out, p));
         put_leaves(&mut out, &self.leaves);
         if !self.changes.is_empty() {
             put_leaves(&mut out, &self.changes);
         }
+        if let Some(Tables { dropped, fences, space_map, fingerprint }) = &self.tables {
+            put_tables(&mut out, dropped, fences, space_map, *fingerprint);
+        }
         out
     }
 
-    /// `has_changes`: as the superblock says.
-    pub fn decode(bytes: &[u8], has_changes: bool) -> Result<CheckpointBody, FormatError> {
+    /// The superblock supplies `has_changes` and `is_format_2`.
+    pub fn decode(bytes: &[u8], has_changes: bool, is_format_2: bool) -> Result<CheckpointBody, FormatError> {
         let r = &mut Reader::new(bytes);
         let pgs = r.counted(32, |r| Ok((r.pg()?, pg_state(r)?)))?;
         let prepared = r.counted(80, prepared)?;
         let leaves = r.counted(LEAF_BYTES, leaf)?;
         let changes = if has_changes { r.counted(LEAF_BYTES, leaf)? } else { Vec::new() };
+        let tables = is_format_2.then(|| tables(r)).transpose()?;
         if !r.is_empty() {
             return Err(FormatError::Invalid("a checkpoint longer than its contents"));
         }
-        Ok(CheckpointBody { pgs, prepared, leaves, changes })
+        Ok(CheckpointBody { pgs, prepared, leaves, changes, tables })
     }
 }
 
 const LEAF_BYTES: usize = 20;
+
+fn tables(r: &mut Reader<'_>) -> Result<Tables, FormatError> {
+    let dropped = r.counted(LEAF_BYTES, leaf)?;
+    Ok(Tables { dropped, fences: table::table(r)?, space_map: table::table(r)?, fingerprint: r.u128()? })
+}
 
 fn leaf(r: &mut Reader<'_>) -> Result<LeafRef, FormatError> {
     let leaf = LeafRef { pg: r.pg()?, addr: BlockAddr(r.u64()?), crc: Crc(r.u32()?) };
@@ -216,19 +272,18 @@ fn session(r: &mut Reader<'_>) -> Result<SessionState, FormatError> {
 
 fn prepared(r: &mut Reader<'_>) -> Result<PreparedRecord, FormatError> {
     let pg = r.pg()?;
-    let data_good = match r.u32()? {
-        0 => false,
-        1 => true,
-        _ => return Err(FormatError::Reserved),
-    };
-    let write = r.write_meta()?;
+    let (flags, write) = (r.u32()?, r.write_meta()?);
+    let (data_good, is_relabel) = (flags & DATA_GOOD != 0, flags & RELABEL != 0);
+    if flags & !(DATA_GOOD | RELABEL) != 0 || (is_relabel && !write.change.is_merge()) {
+        return Err(FormatError::Reserved);
+    }
     if write.change.is_merge() {
         check_merge(&write)?;
-        return Ok(PreparedRecord { pg, data_good, write, runs: Vec::new(), moved: moved::list(r)? });
+        return Ok(PreparedRecord { pg, data_good, write, runs: Vec::new(), moved: moved::list(r)?, is_relabel });
     }
     let runs = r.runs()?;
     check_blocks(&runs, write.change.local_blocks())?;
-    Ok(PreparedRecord { pg, data_good, write, runs, moved: Vec::new() })
+    Ok(PreparedRecord { pg, data_good, write, runs, moved: Vec::new(), is_relabel })
 }
 
 /// The count of prepared writes, before them.

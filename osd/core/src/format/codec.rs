@@ -55,6 +55,10 @@ impl<'a> Reader<'a> {
         Ok(front)
     }
 
+    pub(super) fn rest(&self) -> &'a [u8] {
+        self.bytes
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
@@ -134,14 +138,16 @@ impl<'a> Reader<'a> {
 
     pub(super) fn runs(&mut self) -> Result<Vec<Run>, FormatError> {
         let count = usize::from(self.u16()?);
-        self.list(count, 8, |r| {
-            let word = r.u64()?;
-            let run = Run { first: BlockAddr(word & ((1 << 48) - 1)), count: (word >> 48) as u32 };
-            if run.count == 0 || run.first.is_none() || run.end() > BlockAddr::MAX.0 + 1 {
-                return Err(FormatError::Invalid("a block run beyond the maximum disk size"));
-            }
-            Ok(run)
-        })
+        self.list(count, 8, Reader::run)
+    }
+
+    pub(super) fn run(&mut self) -> Result<Run, FormatError> {
+        let word = self.u64()?;
+        let run = Run { first: BlockAddr(word & ((1 << 48) - 1)), count: (word >> 48) as u32 };
+        if run.count == 0 || run.first.is_none() || run.end() > BlockAddr::MAX.0 + 1 {
+            return Err(FormatError::Invalid("a block run beyond the maximum disk size"));
+        }
+        Ok(run)
     }
 
     pub(super) fn op(&mut self) -> Result<OpId, FormatError> {
@@ -239,10 +245,13 @@ pub(super) trait Put: BufMut {
     #[inline]
     fn put_runs(&mut self, runs: &[Run]) {
         self.put_u16_le(u16::try_from(runs.len()).expect("a chunk has 1024 blocks"));
-        for run in runs {
-            assert!(run.first <= BlockAddr::MAX && run.count > 0 && run.count <= 1024, "a run of one chunk");
-            self.put_u64_le(run.first.0 | u64::from(run.count) << 48);
-        }
+        runs.iter().for_each(|run| self.put_run(*run));
+    }
+
+    #[inline]
+    fn put_run(&mut self, run: Run) {
+        assert!(run.first <= BlockAddr::MAX && run.count > 0 && run.count <= 1024, "a run of one chunk");
+        self.put_u64_le(run.first.0 | u64::from(run.count) << 48);
     }
 
     #[inline]

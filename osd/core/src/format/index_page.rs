@@ -1,6 +1,8 @@
 //! Index page: what a quarter of a chunk (256 blocks) looks like: where each block is, its CRC and the version that wrote it.
+//! Version 1 names its layer. Version 2 names its own address instead, so that a merge can give it to another layer.
 
 use super::codec::{check_zero, pack_version, put_u32_at, put_u64_at, u32_at, u64_at, unpack_version};
+use super::directory_page::PageRef;
 use super::{BlockAddr, FormatError, Identity, PAGE_BYTES, prefix};
 use ashlar_types::{BLOCKS_PER_CHUNK, ChunkId, ChunkIndex, Crc, LayerId, Version};
 use ashlar_wire::Content;
@@ -67,6 +69,19 @@ impl Slot {
         }
     }
 
+    /// Raises the stamp of a written block to at least `floor`.
+    #[inline]
+    pub fn raised_to(mut self, floor: Version) -> Slot {
+        if let Slot::Absent { stamp }
+        | Slot::Present { stamp, .. }
+        | Slot::Elsewhere { stamp, .. }
+        | Slot::Striped { stamp, .. } = &mut self
+        {
+            *stamp = floor.max(*stamp);
+        }
+        self
+    }
+
     /// `None`: it was never written, or that is not known.
     pub fn written(self) -> Option<(Version, Content)> {
         match self {
@@ -129,6 +144,15 @@ pub struct PagePlace {
     pub chunk: ChunkId,
     pub quarter: u8,
     pub checkpoint: u64,
+    /// Where the page is. A page that is encoded without an address has version 1.
+    pub addr: BlockAddr,
+}
+
+impl PagePlace {
+    /// What the page that a directory entry refers to must say about itself.
+    pub fn of(chunk: ChunkId, quarter: u8, page: PageRef) -> PagePlace {
+        PagePlace { chunk, quarter, checkpoint: page.checkpoint(), addr: page.addr() }
+    }
 }
 
 /// The part of a checkpoint's number that the directory keeps of each page.
@@ -144,14 +168,16 @@ impl IndexPage {
     pub fn encode(&self, identity: Identity, page: &mut [u8]) {
         assert_eq!(page.len(), PAGE_BYTES, "a page");
         page[..ENTRIES_AT].fill(0);
-        put_u64_at(page, LAYER_AT, self.place.chunk.layer.0);
+        let PagePlace { chunk, addr, .. } = self.place;
+        let (version, name) = if addr.is_none() { (1, chunk.layer.0) } else { (2, addr.0) };
+        put_u64_at(page, LAYER_AT, name);
         put_u32_at(page, CHUNK_AT, self.place.chunk.index.0);
         put_u32_at(page, QUARTER_AT, u32::from(self.place.quarter));
         put_u64_at(page, CHECKPOINT_AT, self.place.checkpoint);
         for (entry, slot) in page[ENTRIES_AT..].chunks_exact_mut(ENTRY_BYTES).zip(self.slots.iter()) {
             entry.copy_from_slice(&slot.encode());
         }
-        prefix::seal(page, MAGIC, identity);
+        prefix::seal_as(page, MAGIC, version, identity);
     }
 
     /// The page of this chunk and quarter; of `checkpoint`, only the bits of [`CHECKPOINT_MASK`] are compared.
@@ -160,17 +186,26 @@ impl IndexPage {
         let same = |what, expected: u64, found: u64| {
             if expected == found { Ok(()) } else { Err(FormatError::Place { what, expected, found }) }
         };
-        same("layer", place.chunk.layer.0, found.place.chunk.layer.0)?;
+        if found.place.addr.is_none() {
+            same("layer", place.chunk.layer.0, found.place.chunk.layer.0)?;
+        } else {
+            same("address", place.addr.0, found.place.addr.0)?;
+        }
         same("chunk", place.chunk.index.0.into(), found.place.chunk.index.0.into())?;
         same("quarter", place.quarter.into(), found.place.quarter.into())?;
         same("checkpoint", place.checkpoint & CHECKPOINT_MASK, found.place.checkpoint & CHECKPOINT_MASK)?;
         Ok(found)
     }
 
-    /// Any index page of this disk.
+    /// Any index page of this disk. Version 1 is returned without an address, and version 2 with layer 0.
     pub fn decode_any(page: &[u8], identity: Identity) -> Result<IndexPage, FormatError> {
         let page = page.get(..PAGE_BYTES).ok_or(FormatError::Short { need: PAGE_BYTES, have: page.len() })?;
-        prefix::open(page, MAGIC, identity)?;
+        let (_, version) = prefix::open_versions(page, MAGIC, 2, identity)?;
+        let name = u64_at(page, LAYER_AT);
+        let (layer, addr) = if version == 1 { (name, 0) } else { (0, name) };
+        if version > 1 && addr == 0 {
+            return Err(FormatError::Invalid("a page without an address"));
+        }
         check_zero(&page[END..ENTRIES_AT])?;
         let quarter = u32_at(page, QUARTER_AT);
         if quarter as usize >= QUARTERS {
@@ -181,9 +216,10 @@ impl IndexPage {
             *slot = Slot::decode(entry.try_into().expect("chunks_exact"))?;
         }
         let place = PagePlace {
-            chunk: ChunkId { layer: LayerId(u64_at(page, LAYER_AT)), index: ChunkIndex(u32_at(page, CHUNK_AT)) },
+            chunk: ChunkId { layer: LayerId(layer), index: ChunkIndex(u32_at(page, CHUNK_AT)) },
             quarter: quarter as u8,
             checkpoint: u64_at(page, CHECKPOINT_AT),
+            addr: BlockAddr(addr),
         };
         Ok(IndexPage { place, slots })
     }

@@ -1,7 +1,7 @@
 //! The whole layout in names, sizes and offsets, from the constants that encode and decode use. The snapshot test and the tables of
 //! docs/formats.md are this text.
 
-use super::{change_page, checkpoint, directory_page, index_page, log_batch, log_record, prefix, superblock};
+use super::{change_page, checkpoint, directory_page, index_page, log_batch, log_record, prefix, superblock, table};
 use std::fmt::Write;
 
 /// One line per field: structure, offset, name.
@@ -65,6 +65,7 @@ pub fn layout() -> String {
         "index page",
         &[
             (index_page::LAYER_AT, "layer u64"),
+            (index_page::LAYER_AT, "in version 2 instead: its own block u64"),
             (index_page::CHUNK_AT, "chunk u32"),
             (index_page::QUARTER_AT, "quarter u32"),
             (index_page::CHECKPOINT_AT, "checkpoint u64"),
@@ -84,6 +85,11 @@ pub fn layout() -> String {
                 "up to 70 entries: layer u64, chunk u32, flags u32 (1 lost), version u64, four pages u64 (address 36 bits, checkpoint 28 bits)",
             ),
             (directory_page::ENTRY_BYTES, "bytes of an entry"),
+            (
+                directory_page::ENTRIES_2_AT,
+                "in version 2 instead: layer u64, chunk u32, flags u8 (1 lost, 2 may have pages of version 1), version and stamp floor of 48 bits each, four pages u64",
+            ),
+            (directory_page::ENTRY_2_BYTES, "bytes of an entry in version 2"),
         ],
     );
     table(
@@ -108,6 +114,15 @@ pub fn layout() -> String {
             (checkpoint::NUMBER_AT, "number of this page u32"),
             (checkpoint::USED_AT, "bytes of payload u32"),
             (checkpoint::PAYLOAD_AT, "payload"),
+        ],
+    );
+    table(
+        "table page",
+        &[
+            (table::CHECKPOINT_AT, "checkpoint u64"),
+            (table::ADDRESS_AT, "its own block u64"),
+            (table::USED_AT, "bytes of payload u32"),
+            (table::PAYLOAD_AT, "payload"),
         ],
     );
     out

@@ -31,6 +31,11 @@ pub enum Record {
         /// In order.
         moved: Vec<MovedBlock>,
     },
+    /// A prepared merge that gives the lower chunk's index pages to the upper chunk as they are.
+    PrepareRelabel {
+        pg: PgId,
+        write: WriteMeta,
+    },
     Resolve {
         pg: PgId,
         commit: Vec<(ChunkId, Version)>,
@@ -78,6 +83,8 @@ pub enum Record {
     Split(SplitRecord),
     /// The records after this one may follow from this view (R14).
     Seen(Position),
+    /// The disk has format 2 from here on.
+    Upgrade,
 }
 
 /// A PG gives chunks to a new one. A long list takes several records in a row, which take effect with the last.
@@ -107,6 +114,8 @@ const SPLIT: u8 = 13;
 /// A push with stripes.
 const PUSH_CODED: u8 = 14;
 const SEEN: u8 = 15;
+const UPGRADE: u8 = 16;
+const PREPARE_RELABEL: u8 = 17;
 
 const FLOOR_CLOSED: u32 = 1;
 const FLOOR_HAS_LINEAGE: u32 = 2;
@@ -156,6 +165,17 @@ pub fn encode_prepare_merge(out: &mut BytesMut, pg: PgId, write: &WriteMeta, mov
         out.put_write_meta(write);
         moved::put_runs(out, moved);
     });
+}
+
+pub fn encode_prepare_relabel(out: &mut BytesMut, pg: PgId, write: &WriteMeta) {
+    put_record(out, PREPARE_RELABEL, |out| {
+        out.put_pg(pg);
+        out.put_write_meta(write);
+    });
+}
+
+pub fn encode_upgrade(out: &mut BytesMut) {
+    put_record(out, UPGRADE, |_| {});
 }
 
 pub fn encode_resolve(
@@ -301,6 +321,8 @@ impl Record {
             Record::ForgetDamage => encode_forget_damage(out),
             Record::Split(record) => encode_split(out, record),
             Record::Seen(seen) => encode_seen(out, *seen),
+            Record::Upgrade => encode_upgrade(out),
+            Record::PrepareRelabel { pg, write } => encode_prepare_relabel(out, *pg, write),
         }
     }
 
@@ -326,6 +348,9 @@ impl Record {
         if kind == FORGET_DAMAGE {
             return Ok(Record::ForgetDamage);
         }
+        if kind == UPGRADE {
+            return Ok(Record::Upgrade);
+        }
         let pg = r.pg()?;
         Ok(match kind {
             PREPARE => {
@@ -341,6 +366,11 @@ impl Record {
                 let moved = if kind == PREPARE_MERGE { moved::runs(r)? } else { moved::list(r)? };
                 check_merge(&write)?;
                 Record::PrepareMerge { pg, write, moved }
+            }
+            PREPARE_RELABEL => {
+                let write = r.write_meta()?;
+                check_merge(&write)?;
+                Record::PrepareRelabel { pg, write }
             }
             RESOLVE => Record::Resolve {
                 pg,

@@ -14,7 +14,9 @@ pub mod log_record;
 pub mod moved;
 pub mod placeholder;
 pub mod prefix;
+pub mod space_map;
 pub mod superblock;
+pub mod table;
 
 mod codec;
 mod coded;
@@ -29,7 +31,7 @@ use ashlar_types::{BLOCK_BYTES, ClusterId, Crc, OsdId};
 /// Bytes of a block and of every structure but a log batch, which has a multiple of it.
 pub const PAGE_BYTES: usize = BLOCK_BYTES as usize;
 
-/// The format version that this program writes, and the only one that it reads; but for superblocks, which have a second one.
+/// The first version of each structure. Superblocks, index pages and directory pages have later ones.
 pub const FORMAT_VERSION: u32 = 1;
 
 /// Without an early end, so that the compiler uses wide registers: meant for a page or so.
@@ -92,6 +94,18 @@ impl Run {
     pub fn bytes(self) -> u64 {
         u64::from(self.count) * u64::from(BLOCK_BYTES)
     }
+}
+
+/// Joins consecutive addresses into runs.
+pub(crate) fn runs_of(addrs: impl IntoIterator<Item = BlockAddr>) -> impl Iterator<Item = Run> {
+    let mut addrs = addrs.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let mut run = Run::one(addrs.next()?);
+        while addrs.next_if(|addr| addr.0 == run.end()).is_some() {
+            run.count += 1;
+        }
+        Some(run)
+    })
 }
 
 /// Why some bytes are not the structure that was looked for.

@@ -33,20 +33,25 @@ pub fn seal_as(bytes: &mut [u8], magic: u64, version: u32, identity: Identity) -
 
 /// Checks the prefix and the checksum of a whole structure. Says "foreign" only of what is undamaged.
 pub(super) fn open(bytes: &[u8], magic: u64, identity: Identity) -> Result<Crc, FormatError> {
-    let crc = open_any(bytes, magic)?;
+    open_versions(bytes, magic, FORMAT_VERSION, identity).map(|(crc, _)| crc)
+}
+
+/// As [`open`], of any version up to `newest`; also says which.
+pub(super) fn open_versions(
+    bytes: &[u8],
+    magic: u64,
+    newest: u32,
+    identity: Identity,
+) -> Result<(Crc, u32), FormatError> {
+    let opened = open_up_to(bytes, magic, newest)?;
     let found = owner(bytes)?;
     if found != identity {
         return Err(FormatError::Foreign { cluster: found.cluster, osd: found.osd });
     }
-    Ok(crc)
+    Ok(opened)
 }
 
-/// As [`open`], whoever wrote it.
-pub(super) fn open_any(bytes: &[u8], magic: u64) -> Result<Crc, FormatError> {
-    open_up_to(bytes, magic, FORMAT_VERSION).map(|(crc, _)| crc)
-}
-
-/// As [`open_any`], of any version up to `newest`; also says which.
+/// As [`open_versions`], whoever wrote it.
 pub(super) fn open_up_to(bytes: &[u8], magic: u64, newest: u32) -> Result<(Crc, u32), FormatError> {
     if bytes.len() < PREFIX_BYTES {
         return Err(FormatError::Short { need: PREFIX_BYTES, have: bytes.len() });

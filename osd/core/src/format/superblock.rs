@@ -25,11 +25,12 @@ const END: usize = 112;
 const _: () = assert!(END <= PAGE_BYTES && LOG_AT.is_multiple_of(PAGE_BYTES as u64));
 
 const DAMAGED: u32 = 1;
-/// Only in version 3; before, the version says so.
+/// From version 3; before, the version says so.
 const HAS_CHANGES: u32 = 2;
 
-/// The newest version of a superblock. Version 2 says that its checkpoint lists change pages, and version 3 adds `seen`.
-pub const VERSION_MAX: u32 = 3;
+/// The newest version of a superblock. Version 2 says that its checkpoint lists change pages, version 3 adds `seen`,
+/// and version 4 says that the disk has format 2.
+pub const VERSION_MAX: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Superblock {
@@ -52,6 +53,8 @@ pub struct Superblock {
     pub has_changes: bool,
     /// The newest view that the checkpoint has recorded (R14).
     pub seen: Position,
+    /// The checkpoint has tables, and pages of version 2 may exist.
+    pub is_format_2: bool,
 }
 
 impl Superblock {
@@ -61,7 +64,11 @@ impl Superblock {
 
     /// The lowest version that holds it, so that older programs can read the disk until the cluster's level rises.
     pub fn version(&self) -> u32 {
-        if self.seen.is_none() { 1 + u32::from(self.has_changes) } else { 3 }
+        match (self.is_format_2, self.seen.is_none()) {
+            (true, _) => 4,
+            (false, false) => 3,
+            (false, true) => 1 + u32::from(self.has_changes),
+        }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -103,6 +110,7 @@ impl Superblock {
             damaged: flags & DAMAGED != 0,
             has_changes: version == 2 || flags & HAS_CHANGES != 0,
             seen: Position { revision: Revision(u64_at(page, SEEN_REVISION_AT)), era: u64_at(page, SEEN_ERA_AT) },
+            is_format_2: version >= 4,
         };
         if superblock.version() != version {
             return Err(FormatError::Invalid("a superblock of version 3 without a revision"));

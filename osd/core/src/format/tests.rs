@@ -1,5 +1,7 @@
 //! Golden bytes, the layout, and damaged input for every structure.
 
+mod format_2;
+
 use super::change_page::{self, ChangePage, PackedChange};
 use super::checkpoint::{ChainPage, CheckpointBody, LeafRef, PreparedRecord};
 use super::directory_page::{self, DirectoryEntry, DirectoryPage, PageRef};
@@ -43,6 +45,7 @@ fn superblock() -> Superblock {
         damaged: true,
         has_changes: false,
         seen: Default::default(),
+        is_format_2: false,
     }
 }
 
@@ -225,7 +228,7 @@ fn index_page() -> IndexPage {
     slots[1] = Slot::Absent { stamp: version(4, 10) };
     slots[2] = Slot::Lost;
     slots[255] = Slot::Present { addr: BlockAddr::MAX, crc: Crc(u32::MAX), stamp: Version::new(Epoch::MAX, Seq::MAX) };
-    IndexPage { place: PagePlace { chunk: CHUNK, quarter: 3, checkpoint: 41 }, slots }
+    IndexPage { place: PagePlace { chunk: CHUNK, quarter: 3, checkpoint: 41, addr: BlockAddr::NONE }, slots }
 }
 
 fn index_bytes() -> Vec<u8> {
@@ -238,14 +241,28 @@ fn entries() -> Vec<DirectoryEntry> {
     let chunk = |index| ChunkId { index: ChunkIndex(index), ..CHUNK };
     let pages = [PageRef::new(BlockAddr(5), 41), PageRef::NONE, PageRef::new(BlockAddr::MAX, 1 << 27), PageRef::NONE];
     vec![
-        DirectoryEntry { chunk: chunk(1), lost: false, committed: version(4, 12), pages },
-        DirectoryEntry { chunk: chunk(2), lost: true, committed: Version::NONE, pages: [PageRef::NONE; 4] },
+        DirectoryEntry {
+            chunk: chunk(1),
+            lost: false,
+            has_layer_pages: true,
+            committed: version(4, 12),
+            stamp_floor: Version::NONE,
+            pages,
+        },
+        DirectoryEntry {
+            chunk: chunk(2),
+            lost: true,
+            has_layer_pages: false,
+            committed: Version::NONE,
+            stamp_floor: Version::NONE,
+            pages: [PageRef::NONE; 4],
+        },
     ]
 }
 
 fn directory_bytes() -> Vec<u8> {
     let mut page = vec![0; PAGE_BYTES];
-    directory_page::encode(PG, 41, entries().into_iter(), ME, &mut page);
+    directory_page::encode(false, PG, 41, entries().into_iter(), ME, &mut page);
     page
 }
 
@@ -267,7 +284,8 @@ fn body() -> CheckpointBody {
     let runs = vec![Run::one(BlockAddr(900))];
     CheckpointBody {
         pgs: vec![(PG, state)],
-        prepared: vec![PreparedRecord { pg: PG, data_good: false, write, runs, moved: Vec::new() }],
+        prepared: vec![PreparedRecord { pg: PG, data_good: false, write, runs, moved: Vec::new(), is_relabel: false }],
+        tables: None,
         leaves: vec![LeafRef { pg: PG, addr: BlockAddr(901), crc: Crc(2) }],
         changes: Vec::new(),
     }
@@ -388,6 +406,13 @@ golden!(coded_records_are_as_they_ever_were, "coded_records-v1.hex", coded_bytes
 golden!(change_page_is_as_it_ever_was, "change_page-v1.hex", change_bytes());
 golden!(superblock_with_a_view_is_as_it_ever_was, "superblock-v3.hex", superblock_with_a_view(true).encode());
 golden!(seen_record_is_as_it_ever_was, "seen_record-v1.hex", seen_bytes());
+golden!(superblock_of_format_2_is_unchanged, "superblock-v4.hex", format_2::superblock().encode());
+golden!(index_page_of_format_2_is_unchanged, "index_page-v2.hex", format_2::index_bytes());
+golden!(directory_page_of_format_2_is_unchanged, "directory_page-v2.hex", format_2::directory_bytes());
+golden!(checkpoint_of_format_2_is_unchanged, "checkpoint_page-v3.hex", chain_bytes_of(&format_2::body()));
+golden!(records_of_format_2_are_unchanged, "format_2_records-v1.hex", format_2::record_bytes());
+golden!(space_map_page_is_unchanged, "table_page-space_map-v1.hex", format_2::table_page(&format_2::map_bytes()));
+golden!(fence_table_page_is_unchanged, "table_page-fences-v1.hex", format_2::table_page(&format_2::fence_bytes()));
 
 const SEEN: Position = Position { revision: Revision(0x0102), era: 0x1112_1314_1516_1718 };
 
@@ -412,8 +437,9 @@ fn the_recorded_view_is_read_back() {
 #[test]
 fn the_layout_is_as_it_ever_was() {
     let now = layout();
-    assert_eq!(now, include_str!("../../golden/layout-v3.txt"));
+    assert_eq!(now, include_str!("../../golden/layout-v4.txt"));
     let is_there = |line: &str| now.lines().any(|l| l == line);
+    assert!(include_str!("../../golden/layout-v3.txt").lines().all(is_there), "what there was has stayed");
     assert!(include_str!("../../golden/layout.txt").lines().all(is_there), "what there was has stayed");
     assert!(include_str!("../../golden/layout-v2.txt").lines().all(is_there), "what there was has stayed");
 }
@@ -438,9 +464,9 @@ fn what_was_encoded_is_decoded() {
     assert_eq!((page.pg, page.checkpoint, &page.changes), (PG, 41, &changes()));
     let last = page.changes[2];
     assert_eq!((last.quarter().1, last.block(), last.slot().addr()), (3, 255, Some(BlockAddr::MAX)));
-    assert_eq!(CheckpointBody::decode(&body().encode(), false), Ok(body()));
-    assert_eq!(CheckpointBody::decode(&body_with_changes().encode(), true), Ok(body_with_changes()));
-    assert!(CheckpointBody::decode(&body_with_changes().encode(), false).is_err(), "nothing is passed over");
+    assert_eq!(CheckpointBody::decode(&body().encode(), false, false), Ok(body()));
+    assert_eq!(CheckpointBody::decode(&body_with_changes().encode(), true, false), Ok(body_with_changes()));
+    assert!(CheckpointBody::decode(&body_with_changes().encode(), false, false).is_err(), "nothing is passed over");
     let bytes = chain_bytes();
     let (page, payload) = ChainPage::decode(&bytes, ME, 41, 1).expect("good");
     assert_eq!((page.next, payload), (BlockAddr(55), &body().encode()[..]));
@@ -454,9 +480,9 @@ fn what_was_encoded_is_decoded() {
     assert_eq!(decoded, records());
     assert_eq!(Record::decode(&mut &merge_bytes()[..]), Ok(merge_record()));
     let Record::PrepareMerge { write, moved, .. } = merge_record() else { unreachable!("it is one") };
-    let prepared = PreparedRecord { pg: PG, data_good: true, write, runs: Vec::new(), moved };
+    let prepared = PreparedRecord { pg: PG, data_good: true, write, runs: Vec::new(), moved, is_relabel: false };
     let body = CheckpointBody { prepared: vec![prepared], ..body() };
-    assert_eq!(CheckpointBody::decode(&body.encode(), false), Ok(body));
+    assert_eq!(CheckpointBody::decode(&body.encode(), false, false), Ok(body));
 }
 
 #[test]
@@ -503,9 +529,13 @@ fn decode_everything(bytes: &[u8]) {
     let _ = IndexPage::decode_any(bytes, ME);
     let _ = DirectoryPage::decode(bytes, ME);
     let _ = ChainPage::decode(bytes, ME, 41, 1);
-    let _ = CheckpointBody::decode(bytes, false);
-    let _ = CheckpointBody::decode(bytes, true);
+    let _ = CheckpointBody::decode(bytes, false, false);
+    let _ = CheckpointBody::decode(bytes, true, false);
+    let _ = CheckpointBody::decode(bytes, true, true);
     let _ = ChangePage::decode(bytes, ME);
+    let _ = super::table::decode_page(bytes, ME, 41, BlockAddr(900));
+    let _ = super::space_map::MapRecord::decode(&mut &bytes[..]);
+    let _ = super::checkpoint::PgChanges::decode(&mut &bytes[..]);
     if let Some(len) = BatchHeader::peek_len(bytes) {
         let _ = BatchHeader::decode(&bytes[..len.min(bytes.len())], ME);
     }

@@ -18,6 +18,7 @@ use crate::net::Peer;
 use crate::perf::Perf;
 use crate::pg::{Form, Pending, Pg};
 use crate::policy::{Honest, Policy};
+use crate::rewriting::Rewriting;
 use crate::shares::Shares;
 use crate::splitting::Splitting;
 use crate::store::Store;
@@ -76,6 +77,7 @@ pub struct Osd<P: Policy = Honest> {
     env: Env<P>,
     pgs: FlatMap<PgId, Pg>,
     keeping: Housekeeping,
+    rewriting: Rewriting,
     key_fetch: KeyFetch,
     views: Views,
     idle: IdleWatch,
@@ -97,6 +99,7 @@ impl<P: Policy> Osd<P> {
             env: Env::new(config, now),
             pgs: FlatMap::new(),
             keeping: Housekeeping::default(),
+            rewriting: Rewriting::default(),
             key_fetch: KeyFetch::default(),
             views: Views::default(),
             idle: IdleWatch::default(),
@@ -172,6 +175,7 @@ impl<P: Policy> Osd<P> {
             }
         }
         self.keeping.act(self.env.now, &mut self.env.store);
+        self.rewriting.act(&mut self.env);
         self.key_fetch.act(&mut self.env);
         self.wiping.act(&mut self.env);
         self.wiping_freed.act(&mut self.env, self.wiping.is_held_up());
@@ -209,6 +213,7 @@ impl<P: Policy> Osd<P> {
             env.pace.next(&env.perf.slack, now).map(|at| at.max(now)),
             env.next_look_at_peers(),
             self.keeping.next(now, &env.store),
+            self.rewriting.next(now, &env.store),
             self.wiping.next(now),
             self.wiping_freed.next(env),
             self.leaving.next(now),

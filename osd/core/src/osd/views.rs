@@ -5,6 +5,7 @@ use super::Osd;
 use crate::Action;
 use crate::policy::{Bug, Policy};
 use crate::store::api::{StoreOp, Token};
+use ashlar_types::Level;
 use ashlar_types::history::{DiskEvidence, DiskMark, Position, Rollback};
 use ashlar_types::view::ClusterView;
 use std::collections::VecDeque;
@@ -83,6 +84,10 @@ impl<P: Policy> Osd<P> {
             let token = self.env.new_token();
             self.env.store.submit(token, StoreOp::Seen(position));
             self.views.recording.push_back((token, position));
+        }
+        if self.env.view.has_level(Level::SIX) && !self.env.store.is_format_2() {
+            let token = self.env.new_token();
+            self.env.store.submit(token, StoreOp::Upgrade);
         }
         if P::has(Bug::BootIdIgnored)
             && let Some(info) = self.env.view.osds.get(&self.env.me())

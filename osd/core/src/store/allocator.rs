@@ -1,21 +1,27 @@
-//! Allocator: which blocks of the disk are free. One bit per block, resident; nothing of it is on disk (docs/decisions/011-store-index-and-checkpoints.md).
-//! A1: a block is handed out only while its bit is clear. A2: a block is given back only while its bit is set.
+//! Allocator: which blocks of the disk are free. One bit per block, resident; space_map.rs stores it (docs/decisions/011-store-index-and-checkpoints.md).
+//! A1: a block is handed out only while its bit is clear. A2: a block is given back only while its bit is set, and it is not indexed (SM1).
 //! What was in use before is used again before what never was: a file, a thin device or a flash disk stays as small as what it holds, and
 //! writes to blocks that it has already are cheaper for it. But runs come first: what is written together should stay together.
 //! Called by `store::Store` and its checkpoint. Knows nothing of logs or reads: whoever frees a block has made sure that nobody needs it.
 
 use crate::format::{BlockAddr, Run};
+use ashlar_types::FlatMap;
 use smallvec::SmallVec;
+use std::ops::Range;
 
 /// The blocks of one allocation, which is nearly always a single run.
 pub(super) type Runs = SmallVec<[Run; 1]>;
 
 const WORD_BITS: u64 = 64;
+/// A free word of the bitmap is an *extent*, of 256 KiB. Other free blocks are *holes*.
+pub(super) const EXTENT_BLOCKS: u64 = WORD_BITS;
 /// Blocks whose free ones are counted together, so that full parts of the disk are passed over.
 const GROUP_BITS: u64 = 4096;
 const GROUP_WORDS: usize = (GROUP_BITS / WORD_BITS) as usize;
 /// A run of neighbouring blocks is looked for in this many groups; then pieces are taken.
 const GROUPS_SEARCHED_MAX: usize = 64;
+/// Groups without an extent that one search passes over.
+const GROUPS_SKIPPED_MAX: usize = 4096;
 /// So much is taken from the space that was never in use before runs that became free are looked for again.
 const FRONTIER_STEP: u64 = 1024;
 /// Allocations of at most so many blocks are worth a hole between others, where the caller says that few blocks are written together.
@@ -37,8 +43,16 @@ pub(super) struct Allocator {
     /// Set: in use.
     words: Vec<u64>,
     group_free: Vec<u16>,
+    group_extents: Vec<u8>,
     free: u64,
+    extents: u64,
     blocks: u64,
+    /// By word: the blocks that are in use but not indexed. They are few, so this saves a second bitmap.
+    unindexed: FlatMap<usize, u64>,
+    /// A sum over the indexed blocks.
+    fingerprint: u128,
+    /// The zone that the rewrite is emptying. It is used only when everything else is full.
+    avoided: Range<u64>,
     /// Where the last allocation ended: neighbours in time become neighbours on disk.
     cursor: u64,
     /// Up to here the cursor goes on in what it has found.
@@ -58,18 +72,21 @@ impl Allocator {
         let mut allocator = Allocator {
             words: vec![0; groups * GROUP_WORDS],
             group_free: vec![GROUP_BITS as u16; groups],
+            group_extents: vec![GROUP_WORDS as u8; groups],
             free: groups as u64 * GROUP_BITS,
+            extents: (groups * GROUP_WORDS) as u64,
             blocks,
+            unindexed: FlatMap::new(),
+            fingerprint: 0,
+            avoided: 0..0,
             cursor: 0,
             extent_end: 0,
             frontier: 0,
             extent_cursor: 0,
             hole_cursor: 0,
         };
-        for block in blocks..groups as u64 * GROUP_BITS {
-            assert!(allocator.take(BlockAddr(block)), "A1");
-        }
-        allocator.frontier = 0;
+        let padding = Run { first: BlockAddr(blocks), count: (groups as u64 * GROUP_BITS - blocks) as u32 };
+        masks(padding).for_each(|(word, mask, count)| allocator.take_unindexed(word, mask, count));
         allocator
     }
 
@@ -81,48 +98,197 @@ impl Allocator {
         self.blocks
     }
 
+    pub(super) fn contiguous_free_blocks(&self) -> u64 {
+        self.extents * EXTENT_BLOCKS
+    }
+
+    /// No block from here on is in use.
+    pub(super) fn frontier(&self) -> u64 {
+        self.frontier
+    }
+
+    pub(super) fn fingerprint(&self) -> u128 {
+        self.fingerprint
+    }
+
     pub(super) fn memory_bytes(&self) -> u64 {
-        (self.words.capacity() * 8 + self.group_free.capacity() * 2) as u64
+        (self.words.capacity() * 8 + self.group_free.capacity() * 3 + self.unindexed.len() * 24) as u64
     }
 
     pub(super) fn is_free(&self, block: BlockAddr) -> bool {
         self.words[(block.0 / WORD_BITS) as usize] & 1 << (block.0 % WORD_BITS) == 0
     }
 
-    /// Marks one block as used; false if it was already, or lies outside the disk.
-    pub(super) fn take(&mut self, block: BlockAddr) -> bool {
-        let (word, bit) = ((block.0 / WORD_BITS) as usize, 1 << (block.0 % WORD_BITS));
-        match self.words.get_mut(word) {
-            Some(w) if *w & bit == 0 => *w |= bit,
-            _ => return false,
-        }
-        self.group_free[(block.0 / GROUP_BITS) as usize] -= 1;
-        self.free -= 1;
-        self.frontier = self.frontier.max(block.0 + 1);
-        true
+    pub(super) fn indexed_word(&self, word: u64) -> u64 {
+        self.words[word as usize] & !self.unindexed.get(&(word as usize)).copied().unwrap_or(0)
     }
 
-    /// Marks a run as used if all of it is free.
+    /// False outside the disk.
+    pub(super) fn is_indexed(&self, block: BlockAddr) -> bool {
+        block.0 < self.blocks && self.indexed_word(block.0 / WORD_BITS) >> (block.0 % WORD_BITS) & 1 == 1
+    }
+
+    /// Marks a run as used if all of it is free, and on the disk.
     pub(super) fn take_run(&mut self, run: Run) -> bool {
         if run.end() > self.blocks || masks(run).any(|(word, mask, _)| self.words[word] & mask != 0) {
             return false;
         }
-        for (word, mask, count) in masks(run) {
-            self.words[word] |= mask;
-            self.group_free[word / GROUP_WORDS] -= count;
-        }
-        self.free -= u64::from(run.count);
+        masks(run).for_each(|(word, mask, count)| self.take_unindexed(word, mask, count));
         self.frontier = self.frontier.max(run.end());
         true
     }
 
     pub(super) fn give_back(&mut self, run: Run) {
         for (word, mask, count) in masks(run) {
-            assert!(self.words[word] & mask == mask, "A2: a block of {run:?} is free already");
-            self.words[word] &= !mask;
-            self.group_free[word / GROUP_WORDS] += count;
+            assert!(self.clear_unindexed(word, mask), "A2: a block of {run:?} is free already, or indexed");
+            self.clear_bits(word, mask, count);
         }
-        self.free += u64::from(run.count);
+    }
+
+    /// Changes whether allocated blocks are indexed. Returns false if one of them is free, or has that state already.
+    pub(super) fn set_indexed(&mut self, run: Run, is_indexed: bool) -> bool {
+        run.end() <= self.blocks
+            && masks(run).all(|(word, mask, _)| {
+                if is_indexed {
+                    self.fingerprint = self.fingerprint.wrapping_add(fingerprint(word, mask));
+                    return self.clear_unindexed(word, mask);
+                }
+                self.fingerprint = self.fingerprint.wrapping_sub(fingerprint(word, mask));
+                let unindexed = self.unindexed.entry(word).or_default();
+                let was_indexed = self.words[word] & !*unindexed & mask == mask;
+                *unindexed |= mask;
+                was_indexed
+            })
+    }
+
+    /// For mount: makes a run's blocks indexed or free, as `bits` says for each word. Returns false if it leaves the disk.
+    pub(super) fn load(&mut self, run: Run, bits: u64) -> bool {
+        if run.end() > self.blocks {
+            return false;
+        }
+        // Unused space is free already, and looking at it would make its part of the bitmap resident.
+        let end = if bits == 0 { run.end().min(self.frontier) } else { run.end() };
+        for (word, mask, _) in masks(Run { count: end.saturating_sub(run.first.0) as u32, ..run }) {
+            let (set, cleared) = (bits & mask & !self.words[word], !bits & mask & self.words[word]);
+            if set != 0 {
+                self.set_bits(word, set, set.count_ones() as u16);
+                self.frontier = self.frontier.max((word as u64 + 1) * WORD_BITS - u64::from(set.leading_zeros()));
+            }
+            if cleared != 0 {
+                self.clear_bits(word, cleared, cleared.count_ones() as u16);
+            }
+            self.fingerprint =
+                self.fingerprint.wrapping_add(fingerprint(word, set)).wrapping_sub(fingerprint(word, cleared));
+        }
+        true
+    }
+
+    #[inline]
+    fn take_unindexed(&mut self, word: usize, mask: u64, count: u16) {
+        self.set_bits(word, mask, count);
+        *self.unindexed.entry(word).or_default() |= mask;
+    }
+
+    #[inline]
+    fn clear_unindexed(&mut self, word: usize, mask: u64) -> bool {
+        let Some(bits) = self.unindexed.get_mut(&word).filter(|bits| **bits & mask == mask) else { return false };
+        *bits &= !mask;
+        if *bits == 0 {
+            self.unindexed.remove(&word);
+        }
+        true
+    }
+
+    #[inline]
+    fn set_bits(&mut self, word: usize, mask: u64, count: u16) {
+        if self.words[word] == 0 {
+            self.group_extents[word / GROUP_WORDS] -= 1;
+            self.extents -= 1;
+        }
+        self.words[word] |= mask;
+        self.group_free[word / GROUP_WORDS] -= count;
+        self.free -= u64::from(count);
+    }
+
+    #[inline]
+    fn clear_bits(&mut self, word: usize, mask: u64, count: u16) {
+        self.words[word] &= !mask;
+        self.group_free[word / GROUP_WORDS] += count;
+        self.free += u64::from(count);
+        if self.words[word] == 0 {
+            self.group_extents[word / GROUP_WORDS] += 1;
+            self.extents += 1;
+        }
+    }
+
+    fn group_holes(&self, group: usize) -> u64 {
+        u64::from(self.group_free[group]) - u64::from(self.group_extents[group]) * EXTENT_BLOCKS
+    }
+
+    /// Avoids so many blocks, beginning where there are holes at or after `from`. Returns the end of that zone.
+    pub(super) fn avoid_holes_from(&mut self, from: u64, blocks: u64) -> u64 {
+        let groups = self.frontier.div_ceil(GROUP_BITS) as usize;
+        let from = if from < self.frontier { from } else { 0 };
+        let first = (from / GROUP_BITS) as usize;
+        let mean = (self.free - self.contiguous_free_blocks()) / groups.max(1) as u64;
+        let found = (first..groups).chain(0..first).find(|group| self.group_holes(*group) > mean / 2);
+        let start = found.filter(|group| *group != first).map_or(from, |group| group as u64 * GROUP_BITS);
+        self.avoided = start..(start + blocks.next_multiple_of(WORD_BITS)).min(self.blocks);
+        self.extent_end = 0;
+        self.avoided.end
+    }
+
+    pub(super) fn avoid_nothing(&mut self) {
+        self.avoided = 0..0;
+    }
+
+    pub(super) fn is_avoided(&self, block: BlockAddr) -> bool {
+        self.avoided.contains(&block.0)
+    }
+
+    /// Whether extents outside the avoided zone have room for so many blocks. The next allocations then find them.
+    pub(super) fn seek_extents(&mut self, blocks: u64) -> bool {
+        if self.contiguous_free_blocks() < blocks {
+            return false;
+        }
+        let (groups, first) = (self.group_extents.len(), self.extent_cursor as usize / GROUP_WORDS);
+        let with_extents =
+            (first.min(groups)..groups).chain(0..first.min(groups)).filter(|g| self.group_extents[*g] > 0);
+        let words = with_extents.flat_map(|group| (group * GROUP_WORDS) as u64..((group + 1) * GROUP_WORDS) as u64);
+        let mut extents = words.filter(|at| self.words[*at as usize] == 0 && !self.avoided.contains(&(at * WORD_BITS)));
+        let Some(next) = extents.next() else { return false };
+        let has_room = extents.nth(blocks.div_ceil(EXTENT_BLOCKS).saturating_sub(2) as usize).is_some();
+        if next as usize / GROUP_WORDS != first && next * WORD_BITS < self.frontier {
+            self.extent_cursor = next;
+        }
+        has_room
+    }
+
+    /// Takes up to `count` holes outside the avoided zone, and leaves the extents alone.
+    pub(super) fn allocate_holes(&mut self, mut count: u32, out: &mut Runs) {
+        let (mut at, mut has_wrapped) = (self.hole_cursor, false);
+        while count > 0 {
+            let Some(free) = self.next_free(at).filter(|free| *free < self.frontier) else {
+                if std::mem::replace(&mut has_wrapped, true) {
+                    break;
+                }
+                at = 0;
+                continue;
+            };
+            let (word, group) = (free / WORD_BITS, free / GROUP_BITS);
+            if self.group_holes(group as usize) == 0 {
+                at = (group + 1) * GROUP_BITS;
+            } else if self.words[word as usize] == 0 {
+                at = (word + 1) * WORD_BITS;
+            } else {
+                let most = count.min((WORD_BITS - free % WORD_BITS) as u32);
+                let run = Run { first: BlockAddr(free), count: self.free_length(free, most) };
+                assert!(self.take_run(run), "A1");
+                (at, count) = (run.end(), count - run.count);
+                out.push(run);
+            }
+        }
+        self.hole_cursor = at;
     }
 
     /// Takes `count` blocks, in as few runs as a bounded search finds.
@@ -201,12 +367,15 @@ impl Allocator {
     /// A whole word of free blocks below the frontier with room for `count`. Goes on where the last search ended.
     fn next_extent(&mut self, count: u32) -> Option<u64> {
         let words = self.frontier / WORD_BITS;
-        for _ in 0..GROUPS_SEARCHED_MAX.min((words / GROUP_WORDS as u64) as usize + 2) {
+        let groups = words.div_ceil(GROUP_WORDS as u64) as usize;
+        let mut searched = 0;
+        for _ in 0..if self.extents == 0 { 0 } else { GROUPS_SKIPPED_MAX.min(groups + 1) } {
             let word = if self.extent_cursor < words { self.extent_cursor } else { 0 };
             let group = word / GROUP_WORDS as u64;
             let end = (group + 1) * GROUP_WORDS as u64;
-            if u64::from(self.group_free[group as usize]) >= WORD_BITS {
-                for at in (word..end.min(words)).filter(|at| self.words[*at as usize] == 0) {
+            if self.group_extents[group as usize] > 0 {
+                let is_extent = |at: &u64| self.words[*at as usize] == 0 && !self.avoided.contains(&(at * WORD_BITS));
+                for at in (word..end.min(words)).filter(is_extent) {
                     let before = at.checked_sub(1).map_or(0, |b| self.words[b as usize].leading_zeros());
                     let first = at * WORD_BITS - u64::from(before);
                     if self.free_length(first, count) == count {
@@ -214,8 +383,12 @@ impl Allocator {
                         return Some(first);
                     }
                 }
+                searched += 1;
             }
             self.extent_cursor = end;
+            if searched == GROUPS_SEARCHED_MAX {
+                break;
+            }
         }
         None
     }
@@ -246,11 +419,18 @@ impl Allocator {
 
     /// The next free run at or after the cursor, at most `most` long.
     fn next_free_run(&self, most: u32) -> Run {
-        let first = self.next_free(self.cursor).or_else(|| self.next_free(0)).expect("free blocks were counted");
+        let outside = self.next_free(self.cursor).or_else(|| self.next_free(0));
+        let first = outside.or_else(|| self.first_free(self.avoided.start)).expect("free blocks were counted");
         Run { first: BlockAddr(first), count: self.free_length(first, most) }
     }
 
+    /// Outside the avoided zone.
     fn next_free(&self, from: u64) -> Option<u64> {
+        let free = self.first_free(if self.avoided.contains(&from) { self.avoided.end } else { from })?;
+        if self.avoided.contains(&free) { self.first_free(self.avoided.end) } else { Some(free) }
+    }
+
+    fn first_free(&self, from: u64) -> Option<u64> {
         let mut at = from;
         while at < self.blocks {
             let group = (at / GROUP_BITS) as usize;
@@ -284,6 +464,12 @@ impl Allocator {
         }
         length
     }
+}
+
+/// The share of these bits of a word in the fingerprint. It is additive, so runs can be counted in any pieces.
+fn fingerprint(word: usize, bits: u64) -> u128 {
+    let mixed = (word as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    u128::from(bits) * u128::from((mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) | 1)
 }
 
 /// The words of the bitmap that a run touches, each with the run's bits in it and their number.
@@ -332,7 +518,7 @@ mod tests {
     fn pieces_are_taken_where_no_run_is_long_enough() {
         let mut allocator = Allocator::new(4096);
         for block in (0..4096).step_by(2) {
-            assert!(allocator.take(BlockAddr(block)));
+            assert!(allocator.take_run(Run::one(BlockAddr(block))));
         }
         let mut runs = Runs::new();
         allocator.allocate(100, Near::Last, &mut runs);

@@ -84,6 +84,8 @@ pub enum StoreOp {
     ForgetDamage,
     /// R14: records a view. The log keeps its order, so nothing that follows from the view is durable without this.
     Seen(Position),
+    /// Converts the disk to format 2, which binaries below level 6 cannot open. Checkpoints do that in bounded steps.
+    Upgrade,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +138,8 @@ pub struct MountReport {
     pub torn_bytes: u64,
     /// Prepared writes whose data failed its CRC.
     pub suspect: u64,
+    /// The whole index was read, because the disk had no usable space map.
+    pub has_scanned_index: bool,
     /// For the log and for people.
     pub findings: Vec<String>,
 }

@@ -1,33 +1,39 @@
 //! Checkpoint: writes down, on fresh blocks, what the state was at one point of the log, so that the log before it may go.
 //! K1: nothing that the last durable superblock leads to is overwritten or freed before the next one is durable.
 //! K2: the superblock is written after everything that it leads to, and every batch before its log point, is on stable storage.
-//! Runs in the background in bounded steps: change pages are written, then deltas are merged into index pages window by window, then the pages of
-//! dropped chunks are read for the blocks they free, then come directory pages, the chain of checkpoint pages, the superblock.
+//! Runs in the background in bounded steps: change pages are written, then deltas are merged into index pages window by window, then a portion of
+//! the dropped chunks is purged, then come directory pages, the tables' segments, the chain of checkpoint pages, the superblock.
 //! Called by `store::Store::poll` and `on_disk`. Why so: docs/decisions/011-store-index-and-checkpoints.md.
 
-use super::api::StoreError;
+mod pages;
+
+use super::api::{PgState, StoreError};
 use super::batch::BatchData;
-use super::cache::{CachedPage, PageCache};
+use super::cache::PageCache;
 use super::change_pages::ChangePages;
-use super::delta::{BlockSet, Delta, FreedRun, blocks_to_wipe, release};
+use super::delta::{FreedRun, blocks_to_wipe};
 use super::device::{Device, Purpose};
-use super::directory::{Entry, Leaf, Stored};
+use super::directory::{Entry, GENERATION_MASK, Leaf, Stored};
+use super::fence_table;
 use super::log::LogPoint;
-use super::read::check_page;
+use super::rewrite::Rewrite;
 use super::space::SpaceKeeper;
 use super::state::{Purge, State};
+use super::table::NewSegment;
 use crate::format::checkpoint::{
-    ChainPage, LeafRef, PAYLOAD_BYTES, put_leaves, put_pg, put_pg_count, put_prepared, put_prepared_count,
+    ChainPage, LeafRef, PAYLOAD_BYTES, PreparedRecord, put_leaves, put_pg, put_pg_count, put_prepared,
+    put_prepared_count, put_tables,
 };
-use crate::format::directory_page::{self, PageRef};
-use crate::format::index_page::{IndexPage, PagePlace, SLOTS, Slot, slot_of};
+use crate::format::directory_page;
+use crate::format::index_page::SLOTS;
 use crate::format::superblock::Superblock;
+use crate::format::table::Table;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES, Run};
 use crate::{DiskOp, DiskResult};
 use ashlar_types::history::Position;
-use ashlar_types::{ChunkId, PgId, aligned_payload};
+use ashlar_types::{ChunkId, Crc, PgId, aligned_payload};
 use bytes::{Bytes, BytesMut};
-use std::collections::BTreeMap;
+use pages::Wanted;
 use std::sync::Arc;
 
 /// Pages that are read, merged and written together.
@@ -35,44 +41,39 @@ const WINDOW_PAGES: usize = 64;
 /// Windows whose writes may be under way.
 const WRITES_IN_FLIGHT_MAX: usize = 4 * WINDOW_PAGES;
 
-/// The blocks that the durable superblock leads to, but for index pages and data.
+/// The blocks that the durable superblock leads to, but for index pages, data and the space map.
 #[derive(Debug, Default)]
 pub(super) struct Root {
-    /// Sorted. Change pages, too.
+    /// Sorted. Change pages and the pages of dropped chunks, too.
     pub leaves: Vec<BlockAddr>,
+    /// With everything else that the next checkpoint replaces whole.
     pub chain: Vec<BlockAddr>,
+    /// A running checkpoint has added its segment already.
+    pub fences: Table,
 }
 
-/// A leaf as it was at the checkpoint's moment.
+/// A leaf that has to be written, as it was at the checkpoint's moment.
 #[derive(Debug)]
 struct Snapshot {
     pg: PgId,
     original: Arc<Vec<Entry>>,
     /// With the places of merged pages.
     updated: Arc<Vec<Entry>>,
-    stored: Option<Stored>,
-}
-
-/// A page to be merged or purged.
-#[derive(Debug)]
-struct Wanted {
-    pg: PgId,
-    chunk: ChunkId,
-    quarter: u8,
-    old: PageRef,
-    page: Option<CachedPage>,
-    /// Of a page to be purged: blocks that are somebody else's.
-    kept: BlockSet,
-    /// Of such a page: whether its blocks are wiped.
-    wipe: bool,
+    /// Its position in [`Checkpoint::leaves`].
+    nth: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Changes,
     Merging,
+    /// For the data that a rewrite moves out of the window.
+    Copying,
     Purging,
     Leaves,
+    Dropped,
+    Fences,
+    SpaceMap,
     Chain,
     /// For its writes and the batches before its log point to be written.
     Writes,
@@ -91,10 +92,13 @@ pub(super) struct Checkpoint {
     point: LogPoint,
     damaged: bool,
     seen: Position,
+    is_format_2: bool,
     step: Step,
+    /// In order of PG and chunk.
     snapshot: Vec<Snapshot>,
-    /// Of the first entry of each snapshot leaf.
-    order: BTreeMap<(PgId, ChunkId), usize>,
+    /// Of all directories. Those in `snapshot` get their places when they are written.
+    leaves: Vec<LeafRef>,
+    dropped: Vec<LeafRef>,
     body: Vec<u8>,
     /// The last frozen delta that was taken.
     cursor: Option<(PgId, ChunkId, u8)>,
@@ -108,7 +112,10 @@ pub(super) struct Checkpoint {
     purge: Vec<Purge>,
     next_leaf: usize,
     changes: ChangePages,
-    /// Data freed when the superblock is durable.
+    /// The segment that is written next: first of the fence table, then of the space map.
+    segment: Option<NewSegment>,
+    pub rewrite: Option<Rewrite>,
+    /// What is freed when the superblock is durable.
     freed: Vec<FreedRun>,
     /// Index pages, too.
     freed_pages: Vec<BlockAddr>,
@@ -123,6 +130,7 @@ pub(super) struct CheckpointContext<'a> {
     pub cache: &'a mut PageCache,
     pub device: &'a mut Device,
     pub space: &'a mut SpaceKeeper,
+    pub fences: &'a mut Table,
     pub superblock: &'a Superblock,
     /// All batches up to here are written.
     pub written: u64,
@@ -130,45 +138,40 @@ pub(super) struct CheckpointContext<'a> {
 
 impl Checkpoint {
     /// Takes the state of this moment; `point` is where the next batch will be.
-    pub(super) fn begin(state: &mut State, number: u64, point: LogPoint) -> Checkpoint {
+    pub(super) fn begin(
+        state: &mut State,
+        space: &mut SpaceKeeper,
+        fences: &Table,
+        number: u64,
+        point: LogPoint,
+    ) -> Checkpoint {
         assert!(!state.is_merging, "one checkpoint at a time");
-        state.generation = state.generation.wrapping_add(1) & (u32::MAX >> 1);
+        state.generation = state.generation.wrapping_add(1) & GENERATION_MASK;
         state.is_merging = true;
         let (deltas, load) = (state.active_pages, state.delta_load());
         (state.reclaimable, state.zeroed, state.active_pages, state.unpaid_pages) = (0, 0, 0, 0);
-        state.wiped_layers.checkpoint_begins();
+        let mut purge = state.dropped.take_portion(&state.summaries, space.reserve());
+        state.wiped_layers.checkpoint_begins(purge.iter().filter(|page| page.wipe).count() * SLOTS);
+        purge.append(&mut state.purge);
         state.freed.deferred_to_wipe = 0;
         state.is_space_wanted = false;
         state.counts.reservation.checkpoint_begins();
-        let mut body = Vec::new();
-        put_pg_count(&mut body, state.pgs.len());
-        state.pgs.iter().for_each(|(pg, mem)| put_pg(&mut body, *pg, &mem.state));
-        put_prepared_count(&mut body, state.pgs.values().map(|m| m.prepared.len()).sum());
-        let (mut snapshot, mut order) = (Vec::new(), BTreeMap::new());
-        for (pg, mem) in state.pgs.iter_mut() {
-            assert!(mem.frozen.is_empty(), "the last checkpoint has ended");
-            mem.frozen = std::mem::take(&mut mem.active);
-            assert!(mem.moved_away.is_empty(), "the last checkpoint has ended");
-            // Activation needs this order after a crash (pg/torn.rs).
-            let mut prepared: Vec<_> = mem.prepared.values().collect();
-            prepared.sort_unstable_by_key(|entry| entry.public.arrival);
-            for entry in prepared {
-                put_prepared(&mut body, *pg, entry.public.data_good, &entry.public.write, &entry.runs, &entry.moved);
-            }
-            for Leaf { entries, stored } in mem.directory.leaves() {
-                order.insert((*pg, entries[0].chunk()), snapshot.len());
-                let (original, updated) = (entries.clone(), entries.clone());
-                snapshot.push(Snapshot { pg: *pg, original, updated, stored: *stored });
-            }
-        }
+        let freed = std::mem::take(&mut state.freed.deferred);
+        freed.iter().for_each(|freed| space.map.remove(&mut space.allocator, freed.run));
+        let segment = fence_table::next_segment(state, fences, space.reserve());
+        let has_fence_table = segment.as_ref().map_or(fences.is_complete(), |new| fences.is_complete_at(new.end));
+        let body = encode_pgs(state, has_fence_table);
+        let (snapshot, leaves) = freeze(state);
         Checkpoint {
             number,
             point,
             damaged: state.damaged,
             seen: state.seen,
+            is_format_2: state.is_format_2,
             step: Step::Changes,
             snapshot,
-            order,
+            leaves,
+            dropped: Vec::new(),
             body,
             cursor: None,
             deltas,
@@ -176,10 +179,12 @@ impl Checkpoint {
             pages_left: deltas,
             window: Vec::new(),
             loading: 0,
-            purge: std::mem::take(&mut state.purge),
+            purge,
             next_leaf: 0,
             changes: ChangePages::take(state),
-            freed: std::mem::take(&mut state.freed.deferred),
+            segment,
+            rewrite: None,
+            freed,
             freed_pages: Vec::new(),
             writes: 0,
             chain: Vec::new(),
@@ -222,10 +227,8 @@ impl Checkpoint {
         };
     }
 
-    pub(super) fn on_read(&mut self, identity: Identity, nth: usize, result: DiskResult) {
-        let wanted = &mut self.window[nth];
-        let place = PagePlace { chunk: wanted.chunk, quarter: wanted.quarter, checkpoint: wanted.old.checkpoint() };
-        wanted.page = Some(check_page(result, identity, place));
+    pub(super) fn on_rewrite_read(&mut self, nth: usize, result: DiskResult) {
+        self.rewrite.as_mut().expect("its read was under way").on_read(nth, result);
         self.loading -= 1;
     }
 
@@ -248,35 +251,39 @@ impl Checkpoint {
     /// The disk is full beyond its reserve; this checkpoint goes no further.
     pub(super) fn advance(&mut self, cx: &mut CheckpointContext<'_>) -> Result<(), StoreError> {
         loop {
-            if self.loading > 0 || self.writes > WRITES_IN_FLIGHT_MAX {
+            if self.loading > 0 || self.writes > WRITES_IN_FLIGHT_MAX || cx.space.map.disagreement.is_some() {
                 return Ok(());
             }
-            match self.step {
-                Step::Changes => {
-                    // One window at a time: clients wait as long as one takes.
-                    if self.write_changes(cx)? {
-                        return Ok(());
-                    }
+            // One window at a time: clients wait as long as one takes.
+            let step = self.step;
+            match step {
+                Step::Changes if self.write_changes(cx)? => return Ok(()),
+                Step::Changes => self.step = Step::Merging,
+                Step::Merging if !self.window.is_empty() => {
+                    self.read_rewritten(cx);
+                    self.step = Step::Copying;
+                }
+                Step::Merging if self.fill_with_frozen(cx) => {}
+                Step::Merging => self.step = Step::Purging,
+                Step::Copying => {
                     self.step = Step::Merging;
+                    return self.merge_window(cx);
                 }
-                Step::Merging => {
-                    if self.window.is_empty() && !self.fill_with_frozen(cx) {
-                        self.step = Step::Purging;
-                    } else if self.loading == 0 {
-                        return self.merge_window(cx);
-                    }
+                Step::Purging if !self.window.is_empty() => self.purge_window(cx),
+                Step::Purging if self.fill_with_purged(cx) => {}
+                Step::Purging => self.step = Step::Leaves,
+                Step::Leaves if self.write_leaves(cx)? => return Ok(()),
+                Step::Leaves => self.step = Step::Dropped,
+                Step::Dropped if self.write_dropped(cx)? => return Ok(()),
+                Step::Dropped => self.step = Step::Fences,
+                Step::Fences | Step::SpaceMap if self.write_segment(cx)? => return Ok(()),
+                Step::Fences => {
+                    self.append_segment(cx.fences);
+                    self.plan_space_map(cx);
+                    self.step = Step::SpaceMap;
                 }
-                Step::Purging => {
-                    if self.window.is_empty() && !self.fill_with_purged(cx) {
-                        self.step = Step::Leaves;
-                    } else if self.loading == 0 {
-                        self.purge_window(cx.state);
-                    }
-                }
-                Step::Leaves => {
-                    if self.write_leaves(cx)? {
-                        return Ok(());
-                    }
+                Step::SpaceMap => {
+                    self.append_segment(&mut cx.space.map.table);
                     self.step = Step::Chain;
                 }
                 Step::Chain => {
@@ -307,194 +314,111 @@ impl Checkpoint {
             damaged: self.damaged,
             seen: self.seen,
             has_changes: !self.changes.is_empty(),
+            is_format_2: self.is_format_2,
             ..*last
         }
     }
 
-    fn want(
+    /// Allocates so many pages, has `encode` fill each of them, and writes them.
+    fn write_pages(
         &mut self,
         cx: &mut CheckpointContext<'_>,
-        pg: PgId,
-        chunk: ChunkId,
-        quarter: u8,
-        old: PageRef,
-        (kept, wipe): (BlockSet, bool),
-    ) {
-        let page = if old.is_none() { None } else { cx.cache.get(old.addr()) };
-        if !old.is_none() && page.is_none() {
-            self.loading += 1;
-            let read = DiskOp::Read { at: old.addr().byte_offset(), len: PAGE_BYTES as u32 };
-            cx.device.start(Purpose::CheckpointRead(self.window.len()), read);
+        pages: usize,
+        mut encode: impl FnMut(&mut Checkpoint, &mut State, usize, BlockAddr, &mut [u8]),
+    ) -> Result<bool, StoreError> {
+        if pages == 0 {
+            return Ok(false);
         }
-        self.window.push(Wanted { pg, chunk, quarter, old, page, kept, wipe });
-    }
-
-    /// Takes the next window of frozen deltas; false when there are no more.
-    fn fill_with_frozen(&mut self, cx: &mut CheckpointContext<'_>) -> bool {
-        use std::ops::Bound::{Excluded, Included, Unbounded};
-        let from_pg = self.cursor.map_or(Unbounded, |(pg, ..)| Included(pg));
-        let mut keys = Vec::with_capacity(WINDOW_PAGES);
-        // A PG that was split off since has copies of its parent's (B3 in split.rs).
-        let was_there = |pg: &PgId| self.snapshot.binary_search_by_key(pg, |leaf| leaf.pg).is_ok();
-        for (pg, mem) in cx.state.pgs.iter_from(from_pg).filter(|(pg, _)| was_there(pg)) {
-            let from = match self.cursor {
-                Some((at, chunk, quarter)) if at == *pg => Excluded((chunk, quarter)),
-                _ => Unbounded,
-            };
-            let room = WINDOW_PAGES - keys.len();
-            keys.extend(mem.frozen.range((from, Unbounded)).take(room).map(|((chunk, q), _)| (*pg, *chunk, *q)));
-            if keys.len() == WINDOW_PAGES {
-                break;
-            }
+        let runs = cx.space.allocate_pages(pages)?;
+        let mut bytes = aligned_payload(pages * PAGE_BYTES);
+        bytes.resize(pages * PAGE_BYTES, 0);
+        let addrs = runs.iter().flat_map(|run| run.blocks());
+        for (nth, (addr, page)) in addrs.zip(bytes.chunks_exact_mut(PAGE_BYTES)).enumerate() {
+            encode(self, cx.state, nth, addr, page);
         }
-        self.cursor = keys.last().copied().or(self.cursor);
-        for (pg, chunk, quarter) in &keys {
-            let old = self.entry(*pg, *chunk).pages[usize::from(*quarter)];
-            self.want(cx, *pg, *chunk, *quarter, old, (BlockSet::default(), false));
-        }
-        !keys.is_empty()
-    }
-
-    fn fill_with_purged(&mut self, cx: &mut CheckpointContext<'_>) -> bool {
-        let from = self.purge.len().saturating_sub(WINDOW_PAGES);
-        for purge in self.purge.split_off(from) {
-            // Its PG is of no interest any more.
-            let what = (purge.kept, purge.wipe);
-            self.want(cx, PgId::default(), purge.chunk, purge.quarter, purge.page, what);
-        }
-        !self.window.is_empty()
-    }
-
-    fn place_of(&self, pg: PgId, chunk: ChunkId) -> (usize, usize) {
-        let (_, leaf) = self.order.range(..=(pg, chunk)).next_back().expect("S2");
-        let at = self.snapshot[*leaf].updated.binary_search_by_key(&chunk, Entry::chunk).expect("S2");
-        (*leaf, at)
-    }
-
-    fn entry(&self, pg: PgId, chunk: ChunkId) -> &Entry {
-        let (leaf, at) = self.place_of(pg, chunk);
-        &self.snapshot[leaf].updated[at]
-    }
-
-    /// All pages of the window are here: writes new ones, with the deltas over them, to neighbouring blocks.
-    fn merge_window(&mut self, cx: &mut CheckpointContext<'_>) -> Result<(), StoreError> {
-        let window = std::mem::take(&mut self.window);
-        let runs = cx.space.allocate_pages(window.len())?;
-        let mut bytes = aligned_payload(window.len() * PAGE_BYTES);
-        bytes.resize(window.len() * PAGE_BYTES, 0);
-        let addrs: Vec<BlockAddr> = runs.iter().flat_map(|run| run.blocks()).collect();
-        for (i, wanted) in window.into_iter().enumerate() {
-            let at = i * PAGE_BYTES..(i + 1) * PAGE_BYTES;
-            self.merge(cx, &wanted, addrs[i], &mut bytes[at.clone()]);
-            cx.cache.insert(addrs[i], CachedPage::Good(Bytes::copy_from_slice(&bytes[at])));
-        }
-        cx.device.stats.index_pages_written += addrs.len() as u64;
-        self.pages_left -= addrs.len();
         self.write(cx, &runs, bytes);
-        Ok(())
+        Ok(true)
     }
 
-    fn merge(&mut self, cx: &mut CheckpointContext<'_>, wanted: &Wanted, addr: BlockAddr, out: &mut [u8]) {
-        let Wanted { pg, chunk, quarter, old, page, .. } = wanted;
-        let mem = cx.state.pgs.get(pg).expect("its delta is there");
-        let delta: &Delta = mem.frozen.get(&(*chunk, *quarter)).expect("it stays until the checkpoint ends");
-        let mut slots = base(page.as_ref());
-        let wipe = cx.state.wiped_layers.wipe_replaced(chunk.data_layer());
-        let mut replaced = 0;
-        for (block, slot) in delta.iter() {
-            if let Some(freed) = slots[usize::from(block)].addr() {
-                release(&mut self.freed, freed, wipe);
-                replaced += 1;
-            }
-            slots[usize::from(block)] = slot;
-        }
-        let place = PagePlace { chunk: *chunk, quarter: *quarter, checkpoint: self.number };
-        IndexPage { place, slots }.encode(cx.identity, out);
-        if old.is_none() {
-            cx.state.counts.add_page();
-        } else {
-            self.freed_pages.push(old.addr());
-        }
-        cx.state.counts.add(chunk.data_layer(), -replaced);
-        let (leaf, at) = self.place_of(*pg, *chunk);
-        let entry = &mut Arc::make_mut(&mut self.snapshot[leaf].updated)[at];
-        entry.pages[usize::from(*quarter)] = PageRef::new(addr, self.number);
-        if *page == Some(CachedPage::Damaged) {
-            entry.set_lost();
-        }
-        self.snapshot[leaf].stored = None;
-    }
-
-    /// Learns what blocks dropped chunks had.
-    fn purge_window(&mut self, state: &mut State) {
-        for wanted in std::mem::take(&mut self.window) {
-            let slots = base(wanted.page.as_ref());
-            let left = (0..=u8::MAX).zip(slots.iter()).filter(|(block, _)| !wanted.kept.has(*block));
-            let mut dropped = 0;
-            for addr in left.filter_map(|(_, slot)| slot.addr()) {
-                release(&mut self.freed, addr, wanted.wipe);
-                dropped += 1;
-            }
-            state.counts.add(wanted.chunk.data_layer(), -dropped);
-            state.counts.remove_page();
-            self.freed_pages.push(wanted.old.addr());
-        }
+    fn encode_leaf(&self, pg: PgId, entries: &[Entry], identity: Identity, page: &mut [u8]) -> Crc {
+        let entries = entries.iter().map(|entry| (*entry).into());
+        directory_page::encode(self.is_format_2, pg, self.number, entries, identity, page)
     }
 
     /// Writes a window of changed leaves; false when there are no more.
     fn write_leaves(&mut self, cx: &mut CheckpointContext<'_>) -> Result<bool, StoreError> {
-        let mut dirty = Vec::with_capacity(WINDOW_PAGES);
-        while self.next_leaf < self.snapshot.len() && dirty.len() < WINDOW_PAGES {
-            if self.snapshot[self.next_leaf].stored.is_none() {
-                dirty.push(self.next_leaf);
-            }
-            self.next_leaf += 1;
+        let (first, identity) = (self.next_leaf, cx.identity);
+        self.next_leaf = (first + WINDOW_PAGES).min(self.snapshot.len());
+        self.write_pages(cx, self.next_leaf - first, |this, _, nth, addr, page| {
+            let Snapshot { pg, updated, nth, .. } = &this.snapshot[first + nth];
+            this.leaves[*nth] = LeafRef { pg: *pg, addr, crc: this.encode_leaf(*pg, updated, identity, page) };
+        })
+    }
+
+    /// The same for the dropped chunks that later checkpoints will purge. Format 1 omits them, since its mount frees their blocks.
+    fn write_dropped(&mut self, cx: &mut CheckpointContext<'_>) -> Result<bool, StoreError> {
+        let mut dirty = Vec::new();
+        while self.is_format_2 && self.dropped.len() < cx.state.dropped.backlog() && dirty.len() < WINDOW_PAGES {
+            let dropped = &cx.state.dropped.leaves[self.dropped.len()];
+            dirty.extend(dropped.leaf.stored.is_none().then_some(self.dropped.len()));
+            self.dropped.push(leaf_ref(dropped.pg, &dropped.leaf));
         }
-        if dirty.is_empty() {
-            return Ok(false);
-        }
-        let runs = cx.space.allocate_pages(dirty.len())?;
-        let mut bytes = aligned_payload(dirty.len() * PAGE_BYTES);
-        bytes.resize(dirty.len() * PAGE_BYTES, 0);
-        let addrs = runs.iter().flat_map(|run| run.blocks());
-        for ((leaf, addr), page) in dirty.into_iter().zip(addrs).zip(bytes.chunks_exact_mut(PAGE_BYTES)) {
-            let leaf = &mut self.snapshot[leaf];
-            let entries = leaf.updated.iter().map(|e| (*e).into());
-            let crc = directory_page::encode(leaf.pg, self.number, entries, cx.identity, page);
-            leaf.stored = Some(Stored { addr, crc });
-        }
-        self.write(cx, &runs, bytes);
-        Ok(true)
+        let identity = cx.identity;
+        self.write_pages(cx, dirty.len(), |this, state, nth, addr, page| {
+            let dropped = &mut state.dropped.leaves[dirty[nth]];
+            let crc = this.encode_leaf(dropped.pg, &dropped.leaf.entries, identity, page);
+            dropped.leaf.stored = Some(Stored { addr, crc });
+            this.dropped[dirty[nth]] = leaf_ref(dropped.pg, &dropped.leaf);
+        })
     }
 
     /// The same for change pages.
     fn write_changes(&mut self, cx: &mut CheckpointContext<'_>) -> Result<bool, StoreError> {
-        let dirty = self.changes.next_dirty(WINDOW_PAGES);
-        if dirty.is_empty() {
-            return Ok(false);
-        }
-        let runs = cx.space.allocate_pages(dirty.len())?;
-        let mut bytes = aligned_payload(dirty.len() * PAGE_BYTES);
-        bytes.resize(dirty.len() * PAGE_BYTES, 0);
-        let addrs = runs.iter().flat_map(|run| run.blocks());
-        for ((nth, addr), page) in dirty.into_iter().zip(addrs).zip(bytes.chunks_exact_mut(PAGE_BYTES)) {
-            self.changes.encode(nth, addr, self.number, cx.identity, cx.state, page);
-        }
+        let (dirty, identity) = (self.changes.next_dirty(WINDOW_PAGES), cx.identity);
+        self.write_pages(cx, dirty.len(), |this, state, nth, addr, page| {
+            this.changes.encode(dirty[nth], addr, this.number, identity, state, page);
+        })
+    }
+
+    /// The same for the present segment.
+    fn write_segment(&mut self, cx: &mut CheckpointContext<'_>) -> Result<bool, StoreError> {
+        let Some(segment) = self.segment.as_mut().filter(|segment| !segment.is_written()) else { return Ok(false) };
+        let runs = cx.space.allocate_pages(segment.pages_left().min(WINDOW_PAGES))?;
+        let bytes = segment.encode(self.number, &runs, cx.identity);
         self.write(cx, &runs, bytes);
         Ok(true)
     }
 
+    fn append_segment(&mut self, table: &mut Table) {
+        if let Some(segment) = self.segment.take() {
+            self.freed.extend(table.append(self.number, segment).into_iter().map(own));
+        }
+    }
+
+    /// The index is final now. A space map that is inexact, or has no room, is given up (SM2).
+    fn plan_space_map(&mut self, cx: &mut CheckpointContext<'_>) {
+        let changes = cx.space.map.take_changes();
+        if !self.is_format_2 {
+            return;
+        }
+        let (map, reserve) = (&cx.space.map, cx.space.reserve());
+        let room = (reserve / 4).max(cx.space.space(0).free / 4);
+        if !map.has_leaked {
+            self.segment = map.next_segment(changes, &cx.space.allocator, &cx.state.summaries, reserve);
+        }
+        if map.has_leaked || self.segment.take_if(|segment| segment.pages_left() as u64 > room).is_some() {
+            self.freed.extend(std::mem::take(&mut cx.space.map.table).runs().map(own));
+        }
+    }
+
     fn write_chain(&mut self, cx: &mut CheckpointContext<'_>) -> Result<(), StoreError> {
-        let leaves: Vec<LeafRef> = self
-            .snapshot
-            .iter()
-            .map(|s| (s.pg, s.stored.expect("all leaves are written")))
-            .map(|(pg, Stored { addr, crc })| LeafRef { pg, addr, crc })
-            .collect();
         let mut body = std::mem::take(&mut self.body);
-        put_leaves(&mut body, &leaves);
+        put_leaves(&mut body, &self.leaves);
         if !self.changes.is_empty() {
             put_leaves(&mut body, &self.changes.refs().collect::<Vec<_>>());
+        }
+        if self.is_format_2 {
+            put_tables(&mut body, &self.dropped, cx.fences, &cx.space.map.table, cx.space.allocator.fingerprint());
         }
         let pages = body.len().div_ceil(PAYLOAD_BYTES);
         let runs = cx.space.allocate_pages(pages)?;
@@ -523,19 +447,15 @@ impl Checkpoint {
         }
     }
 
-    /// The superblock is durable: tells the live state where things are now; returns the new root and what may be freed.
-    pub(super) fn finish(self, state: &mut State, cache: &mut PageCache, old: &Root) -> (Root, Vec<FreedRun>) {
+    /// The superblock is durable: tells the live state and the root where things are now, and returns what may be freed.
+    pub(super) fn finish(self, state: &mut State, cache: &mut PageCache, root: &mut Root) -> Vec<FreedRun> {
         let generation = state.generation;
-        let mut freed = self.freed;
-        let mut leaves = Vec::with_capacity(self.snapshot.len());
         for leaf in self.snapshot {
-            let stored = leaf.stored.expect("all leaves are written");
-            leaves.push(stored.addr);
+            let LeafRef { addr, crc, .. } = self.leaves[leaf.nth];
             let mem = state.pgs.get_mut(&leaf.pg).expect("a PG is never forgotten");
-            let live = mem.directory.leaf_of_mut(leaf.original[0].chunk());
-            match live {
+            match mem.directory.leaf_of_mut(leaf.original[0].chunk()) {
                 Some(live) if Arc::ptr_eq(&live.entries, &leaf.original) => {
-                    *live = Leaf { entries: leaf.updated, stored: Some(stored) };
+                    *live = Leaf { entries: leaf.updated, stored: Some(Stored { addr, crc }) };
                 }
                 _ => {
                     let changed = leaf.original.iter().zip(leaf.updated.iter()).filter(|(b, n)| b != n);
@@ -557,52 +477,99 @@ impl Checkpoint {
         state.split_off.clear();
         state.counts.reservation.checkpoint_ends();
         state.wiped_layers.checkpoint_ends();
-        leaves.extend(self.changes.refs().map(|page| page.addr));
+        let listed = self.leaves.into_iter().chain(self.dropped).chain(self.changes.refs());
+        let mut leaves: Vec<BlockAddr> = listed.map(|leaf| leaf.addr).collect();
         leaves.sort_unstable();
-        // Nothing in them is of a client.
-        let own = |addr: BlockAddr| FreedRun { run: Run::one(addr), wipe: false };
-        freed.extend(old.leaves.iter().filter(|a| leaves.binary_search(a).is_err()).map(|a| own(*a)));
-        freed.extend(old.chain.iter().map(|a| own(*a)));
+        let mut kept = leaves.iter().peekable();
+        let replaced = root.leaves.iter().filter(|old| {
+            while kept.next_if(|new| new < old).is_some() {}
+            kept.peek() != Some(old)
+        });
+        let mut freed = self.freed;
+        freed.extend(replaced.chain(&root.chain).map(|page| own(Run::one(*page))));
         for page in self.freed_pages {
             cache.remove(page);
-            freed.push(own(page));
+            state.summaries.remove(page);
+            freed.push(own(Run::one(page)));
         }
-        (Root { leaves, chain: self.chain }, freed)
+        (root.leaves, root.chain) = (leaves, self.chain);
+        freed
     }
 }
 
-/// What a page said; nothing where there was none.
-fn base(page: Option<&CachedPage>) -> Box<[Slot; SLOTS]> {
-    let mut slots = Box::new([Slot::Never; SLOTS]);
-    match page {
-        None => {}
-        Some(CachedPage::Damaged) => slots.fill(Slot::Lost),
-        Some(CachedPage::Good(bytes)) => {
-            for (i, slot) in slots.iter_mut().enumerate() {
-                *slot = slot_of(bytes, i);
-            }
+/// The store's own pages hold nothing of a client's, so they are never wiped.
+fn own(run: Run) -> FreedRun {
+    FreedRun { run, wipe: false }
+}
+
+/// Has no address if the leaf is not stored.
+fn leaf_ref(pg: PgId, leaf: &Leaf) -> LeafRef {
+    let Stored { addr, crc } = leaf.stored.unwrap_or(Stored { addr: BlockAddr::NONE, crc: Crc::default() });
+    LeafRef { pg, addr, crc }
+}
+
+/// The first two lists of the checkpoint: PGs and prepared writes.
+fn encode_pgs(state: &State, has_fence_table: bool) -> Vec<u8> {
+    let mut body = Vec::new();
+    put_pg_count(&mut body, state.pgs.len());
+    for (pg, mem) in state.pgs.iter() {
+        if has_fence_table {
+            let (promised, rolled_back) = (mem.state.promised, mem.state.rolled_back.clone());
+            put_pg(&mut body, *pg, &PgState { promised, rolled_back, ..PgState::default() });
+        } else {
+            put_pg(&mut body, *pg, &mem.state);
         }
     }
-    slots
+    put_prepared_count(&mut body, state.pgs.values().map(|m| m.prepared.len()).sum());
+    for (pg, mem) in state.pgs.iter() {
+        // Activation needs this order after a crash (pg/torn.rs).
+        let mut prepared: Vec<_> = mem.prepared.values().collect();
+        prepared.sort_unstable_by_key(|entry| entry.public.arrival);
+        for entry in prepared {
+            let record = PreparedRecord {
+                pg: *pg,
+                data_good: entry.public.data_good,
+                write: entry.public.write.clone(),
+                runs: entry.runs.to_vec(),
+                moved: entry.moved.clone(),
+                is_relabel: entry.is_relabel,
+            };
+            put_prepared(&mut body, &record);
+        }
+    }
+    body
+}
+
+/// Freezes the deltas. Returns the leaves that have to be written, and the references to all leaves.
+fn freeze(state: &mut State) -> (Vec<Snapshot>, Vec<LeafRef>) {
+    let (mut snapshot, mut leaves) = (Vec::new(), Vec::new());
+    for (pg, mem) in state.pgs.iter_mut() {
+        assert!(mem.frozen.is_empty() && mem.moved_away.is_empty(), "the last checkpoint has ended");
+        mem.frozen = std::mem::take(&mut mem.active);
+        for (chunk, _) in mem.frozen.keys() {
+            mem.directory.leaf_of_mut(*chunk).expect("S2").stored = None;
+        }
+        for leaf in mem.directory.leaves() {
+            if leaf.stored.is_none() {
+                let (original, updated) = (leaf.entries.clone(), leaf.entries.clone());
+                snapshot.push(Snapshot { pg: *pg, original, updated, nth: leaves.len() });
+            }
+            leaves.push(leaf_ref(*pg, leaf));
+        }
+    }
+    (snapshot, leaves)
 }
 
 /// The merged pages of a chunk whose leaf has changed since: the chunk takes them, or they are purged if it is gone.
 fn adopt_pages(state: &mut State, pg: PgId, generation: u32, before: &Entry, now: &Entry) {
     let chunk = now.chunk();
     let mem = state.pgs.get_mut(&pg).expect("a PG is never forgotten");
-    let lives = mem.directory.get(chunk).is_some_and(|e| !e.is_born_in(generation));
-    for quarter in (0..now.pages.len()).filter(|q| before.pages[*q] != now.pages[*q]) {
-        if lives {
-            let entry = mem.directory.get_mut(chunk).expect("it lives");
-            entry.pages[quarter] = now.pages[quarter];
-            if now.is_lost() {
-                entry.set_lost();
-            }
-        } else {
-            let quarter = quarter as u8;
-            let kept = mem.moved_away.remove(&(chunk, quarter)).unwrap_or_default();
-            let wipe = state.wiped_layers.wipe_held(chunk.data_layer(), SLOTS);
-            state.purge.push(Purge { chunk, quarter, page: now.pages[usize::from(quarter)], kept, wipe });
-        }
+    if mem.directory.get(chunk).is_some_and(|e| !e.is_born_in(generation)) {
+        return mem.directory.get_mut(chunk).expect("it lives").take_pages(before, now);
+    }
+    for (quarter, page) in now.page_refs().filter(|(quarter, page)| before.pages[usize::from(*quarter)] != *page) {
+        let kept = mem.moved_away.remove(&(chunk, quarter)).unwrap_or_default();
+        let wipe = state.wiped_layers.wipe_held(chunk.data_layer(), SLOTS);
+        state.purge.push(Purge { chunk, quarter, page, kept, wipe });
     }
 }

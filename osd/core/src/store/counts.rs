@@ -2,7 +2,7 @@
 //! N1: at every moment, the count of a layer is that of the slots with data in its chunks' index pages, in its lone changes and active deltas, and in
 //! those frozen deltas that the running checkpoint has not merged into a page yet; less those that a merge has moved to another layer. So a block that a newer
 //! one replaces is counted until a checkpoint has compared the two, and a dropped chunk's until one has read its pages.
-//! A damaged page says nothing of what it named: until the next mount that is counted on.
+//! A damaged page says nothing of what it named: that is counted on until the next mount after it was replaced.
 
 use super::reserve::Reservation;
 use super::state::State;
@@ -86,11 +86,15 @@ impl State {
         prepared.chain(freed.map(|freed| &freed.run)).map(|run| u64::from(run.count)).sum()
     }
 
-    /// At the end of a mount: `pages` has what the index pages name. What replay has counted is of pages that it did not read.
-    pub(super) fn count_anew(&mut self, pages: Counts) {
-        let reservation = std::mem::take(&mut self.counts.reservation);
-        assert!(reservation == Reservation::default(), "nothing is reserved before the mount");
-        self.counts = pages;
+    /// At mount: counts everything from the summaries of the pages, which must be loaded and not yet counted.
+    pub(super) fn count_anew(&mut self) {
+        assert!(self.counts.reservation == Reservation::default(), "nothing is reserved before the mount");
+        self.counts = Counts::default();
+        for entry in self.pgs.values().flat_map(|mem| mem.directory.iter()).chain(self.dropped.entries()) {
+            let pages = entry.page_refs().inspect(|_| self.counts.add_page());
+            let blocks = pages.map(|(_, page)| i64::from(self.summaries.count(page.addr()))).sum();
+            self.counts.add(entry.chunk().data_layer(), blocks);
+        }
         for mem in self.pgs.values() {
             for ((chunk, _), delta) in &mem.active {
                 self.counts.add(chunk.data_layer(), delta.present().into());

@@ -47,6 +47,11 @@ pub(super) enum Purpose {
     CheckpointRead(usize),
     CheckpointWrite,
     Superblock,
+    /// The n-th read of the data that the checkpoint's window moves.
+    RewriteRead(usize),
+    RewriteWrite,
+    /// Destroys a space map that disagrees with the index.
+    SpaceMapDiscard,
     /// The n-th piece of the present round of a wipe.
     WipeRead(usize),
     WipeWrite(usize),
@@ -61,6 +66,7 @@ impl Purpose {
             Purpose::Batch(_) | Purpose::Flush | Purpose::WipeFlush => IoClass::Log,
             Purpose::Mount(_) | Purpose::Page { .. } | Purpose::Data { .. } => IoClass::Client,
             Purpose::RepairPage(_) | Purpose::MergePage { .. } => IoClass::Client,
+            Purpose::RewriteRead(_) | Purpose::RewriteWrite => IoClass::Scrub,
             _ => IoClass::Checkpoint,
         }
     }

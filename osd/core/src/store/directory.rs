@@ -1,71 +1,102 @@
-//! Directory of one PG: its chunks, resident, 56 bytes each, in leaves that are the pages on disk (docs/decisions/011).
+//! Directory of one PG: its chunks, resident, 64 bytes each, in leaves that are the pages on disk (docs/decisions/011).
 //! D1: leaves are in order, no leaf is empty or holds more than a page. D2: a leaf with a place on disk is as it is there.
 //! A checkpoint takes the leaves by reference count; what changes meanwhile is copied, so it sees one moment.
 
 use super::sorted_map::SortedMap;
-use crate::format::BlockAddr;
-use crate::format::directory_page::{DirectoryEntry, ENTRIES_MAX, PageRef};
+use crate::format::checkpoint::LeafRef;
+use crate::format::directory_page::{DirectoryEntry, DirectoryPage, ENTRIES_MAX, PageRef};
 use crate::format::index_page::QUARTERS;
+use crate::format::{BlockAddr, FormatError, Identity};
 use ashlar_types::{ChunkId, ChunkIndex, Crc, LayerId, Version};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+
+const LOST: u32 = 1;
+const HAS_LAYER_PAGES: u32 = 2;
+const GENERATION_SHIFT: u32 = 2;
+pub(super) const GENERATION_MASK: u32 = u32::MAX >> GENERATION_SHIFT;
 
 /// As a [`DirectoryEntry`], smaller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     layer: LayerId,
     index: ChunkIndex,
-    /// Bit 0: lost. Above: the checkpoint generation in which the chunk came to be.
+    /// Above the two flags: the checkpoint generation in which the chunk came to be.
     flags: u32,
     pub committed: Version,
+    pub stamp_floor: Version,
     pub pages: [PageRef; QUARTERS],
 }
 
-const _: () = assert!(size_of::<Entry>() == 56, "at most 64 bytes for each chunk");
+const _: () = assert!(size_of::<Entry>() == 64, "at most 64 bytes for each chunk");
 
 impl Entry {
     pub(super) fn new(chunk: ChunkId, generation: u32) -> Entry {
-        let pages = [PageRef::NONE; QUARTERS];
-        Entry { layer: chunk.layer, index: chunk.index, flags: generation << 1, committed: Version::NONE, pages }
+        let (flags, pages) = (generation << GENERATION_SHIFT, [PageRef::NONE; QUARTERS]);
+        let ChunkId { layer, index } = chunk;
+        Entry { layer, index, flags, committed: Version::NONE, stamp_floor: Version::NONE, pages }
     }
 
     pub(super) fn chunk(&self) -> ChunkId {
         ChunkId { layer: self.layer, index: self.index }
     }
 
+    /// The quarters that have an index page.
+    pub(super) fn page_refs(&self) -> impl Iterator<Item = (u8, PageRef)> + use<> {
+        (0..).zip(self.pages).filter(|(_, page)| !page.is_none())
+    }
+
     pub(super) fn is_lost(&self) -> bool {
-        self.flags & 1 != 0
+        self.flags & LOST != 0
     }
 
     pub(super) fn set_lost(&mut self) {
-        self.flags |= 1;
+        self.flags |= LOST;
     }
 
-    /// Those that are new in `now`.
-    fn take_pages(&mut self, before: &Entry, now: &Entry) {
+    pub(super) fn has_layer_pages(&self) -> bool {
+        self.flags & HAS_LAYER_PAGES != 0
+    }
+
+    pub(super) fn set_layer_pages(&mut self) {
+        self.flags |= HAS_LAYER_PAGES;
+    }
+
+    /// Takes the pages that are new in `now`.
+    pub(super) fn take_pages(&mut self, before: &Entry, now: &Entry) {
         for (page, (before, now)) in self.pages.iter_mut().zip(before.pages.iter().zip(now.pages)) {
             if *before != now {
                 *page = now;
             }
         }
-        self.flags |= now.flags & 1;
+        self.flags |= now.flags & (LOST | HAS_LAYER_PAGES);
+    }
+
+    /// Takes all pages of the chunk below, whose blocks then have the stamp `merge`.
+    pub(super) fn inherit(&mut self, lower: &Entry, merge: Version) {
+        (self.pages, self.stamp_floor) = (lower.pages, merge);
+        self.flags |= lower.flags & LOST;
     }
 
     /// Whether the chunk came to be in this generation.
     pub(super) fn is_born_in(&self, generation: u32) -> bool {
-        self.flags >> 1 == generation & (u32::MAX >> 1)
+        self.flags >> GENERATION_SHIFT == generation & GENERATION_MASK
     }
 }
 
 impl From<DirectoryEntry> for Entry {
     fn from(e: DirectoryEntry) -> Entry {
-        let flags = u32::from(e.lost);
-        Entry { layer: e.chunk.layer, index: e.chunk.index, flags, committed: e.committed, pages: e.pages }
+        let DirectoryEntry { chunk, lost, has_layer_pages, committed, stamp_floor, pages } = e;
+        let flags = u32::from(lost) * LOST + u32::from(has_layer_pages) * HAS_LAYER_PAGES;
+        Entry { layer: chunk.layer, index: chunk.index, flags, committed, stamp_floor, pages }
     }
 }
 
 impl From<Entry> for DirectoryEntry {
     fn from(e: Entry) -> DirectoryEntry {
-        DirectoryEntry { chunk: e.chunk(), lost: e.is_lost(), committed: e.committed, pages: e.pages }
+        let Entry { committed, stamp_floor, pages, .. } = e;
+        let (lost, has_layer_pages) = (e.is_lost(), e.has_layer_pages());
+        DirectoryEntry { chunk: e.chunk(), lost, has_layer_pages, committed, stamp_floor, pages }
     }
 }
 
@@ -81,6 +112,21 @@ pub(super) struct Leaf {
     pub entries: Arc<Vec<Entry>>,
     /// `None`: changed since it was written, or never written.
     pub stored: Option<Stored>,
+}
+
+impl Leaf {
+    /// Decodes the page that a checkpoint refers to, on a disk of so many bytes.
+    pub(super) fn decode(bytes: &[u8], at: &LeafRef, identity: Identity, capacity: u64) -> Result<Leaf, FormatError> {
+        let (page, crc) = DirectoryPage::decode(bytes, identity)?;
+        if crc != at.crc || page.pg != at.pg {
+            return Err(FormatError::Invalid("it does not match the checkpoint"));
+        }
+        if page.entries.iter().any(|e| e.pages.iter().any(|p| p.addr().byte_offset() >= capacity)) {
+            return Err(FormatError::Invalid("it refers to a page outside the disk"));
+        }
+        let entries = Arc::new(page.entries.into_iter().map(Into::into).collect());
+        Ok(Leaf { entries, stored: Some(Stored { addr: at.addr, crc }) })
+    }
 }
 
 /// Room that a growing leaf takes at a time: keeps the slack far below that of doubling.
@@ -220,6 +266,27 @@ impl Directory {
         Some(entry)
     }
 
+    /// Takes out a range of chunks. A leaf that lies wholly in it keeps its place on disk.
+    pub(super) fn take_range(&mut self, chunks: &RangeInclusive<ChunkId>) -> Vec<Leaf> {
+        let mut taken = Vec::new();
+        self.leaves.retain(|leaf| {
+            let from = leaf.entries.partition_point(|entry| entry.chunk() < *chunks.start());
+            let end = leaf.entries.partition_point(|entry| entry.chunk() <= *chunks.end());
+            if end - from == leaf.entries.len() {
+                taken.push(leaf.clone());
+                return false;
+            }
+            if from < end {
+                let entries = Arc::new(Arc::make_mut(&mut leaf.entries).drain(from..end).collect());
+                leaf.stored = None;
+                taken.push(Leaf { entries, stored: None });
+            }
+            true
+        });
+        self.len -= taken.iter().map(|leaf| leaf.entries.len()).sum::<usize>();
+        taken
+    }
+
     /// Both halves are built anew, so that their leaves are full and take no more pages than the whole did, but for one.
     pub(super) fn split_off(&mut self, moves: impl Fn(&ChunkId) -> bool) -> Directory {
         let mut moved = Directory::default();
@@ -230,18 +297,23 @@ impl Directory {
     }
 
     /// At mount, leaf by leaf in order; false where it is out of order.
-    pub(super) fn append(&mut self, entries: Vec<Entry>, stored: Stored) -> bool {
-        let Some(first) = entries.first().map(Entry::chunk) else { return false };
+    pub(super) fn append(&mut self, leaf: Leaf) -> bool {
+        let Some(first) = leaf.entries.first().map(Entry::chunk) else { return false };
         if self.leaves.values().next_back().and_then(|l| l.entries.last()).is_some_and(|last| last.chunk() >= first) {
             return false;
         }
-        self.len += entries.len();
-        self.leaves.insert(first, Leaf { entries: Arc::new(entries), stored: Some(stored) });
+        self.len += leaf.entries.len();
+        self.leaves.insert(first, leaf);
         true
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.leaves.values().flat_map(|l| l.entries.iter())
+    }
+
+    /// In order, from `first` on.
+    pub(super) fn iter_from(&self, first: ChunkId) -> impl Iterator<Item = &Entry> {
+        self.get(first).into_iter().chain(self.iter_after(Some(first)))
     }
 
     /// In order, those behind `after`.
@@ -301,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_costs_at_most_64_bytes_resident() {
+    fn leaves_add_at_most_a_sixth_to_their_entries() {
         let mut rising = Directory::default();
         (0..100_000).for_each(|i| {
             rising.entry(chunk(i), 0);
@@ -312,7 +384,7 @@ mod tests {
         });
         for (name, directory) in [("rising", rising), ("scattered", scattered)] {
             let each = directory.memory_bytes() as f64 / directory.len() as f64;
-            assert!(each <= 66.0, "{name}: {each} bytes for each chunk");
+            assert!(each <= size_of::<Entry>() as f64 * 7.0 / 6.0, "{name}: {each} bytes for each chunk");
         }
     }
 }

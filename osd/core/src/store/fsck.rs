@@ -1,11 +1,13 @@
 //! fsck: every invariant of a disk that is not mounted. Reads only.
-//! Nothing on disk says which blocks are free, so none can leak: what nothing names is free at the next mount.
+//! It reads the whole index, and so also checks the space map block by block, which a mount does not.
 
+use super::allocator::Allocator;
 use super::offline::{Offline, ReadAt, read_index_page};
 use super::state::State;
 use crate::format::index_page::{QUARTERS, SLOTS, Slot};
+use crate::format::space_map::PageSummary;
 use crate::format::superblock::{LOG_AT, Superblock};
-use crate::format::{BlockAddr, PAGE_BYTES};
+use crate::format::{BlockAddr, PAGE_BYTES, Run};
 use ashlar_types::{BLOCK_BYTES, ChunkId, Crc, PgId, Version};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -86,9 +88,12 @@ impl fmt::Display for Owner {
 struct Checker<'a> {
     read: ReadAt<'a>,
     report: FsckReport,
-    owners: BTreeMap<BlockAddr, Owner>,
-    /// Data to be verified: its CRC, and whether a crash may have left it bad.
-    data: Vec<(BlockAddr, Crc, bool)>,
+    /// The blocks that have an owner so far. Remembering who that is would take 10 GiB of memory per TiB.
+    owned: Allocator,
+    space_map: Option<&'a Allocator>,
+    checks_data: bool,
+    /// Bad blocks that a crash may have left so.
+    unproven: u64,
     /// What prepared merges move, until it was found in the chunk below (S4): PG, chunk, block; where it is.
     moved: BTreeMap<(PgId, ChunkId, u16), Option<BlockAddr>>,
     /// The checkpoint's lone changes, by their data's place: a split in the log may have given them to another PG.
@@ -109,8 +114,10 @@ pub fn fsck(read: ReadAt<'_>, check_data: bool) -> FsckReport {
             notes: offline.notes.clone(),
             ..FsckReport::default()
         },
-        owners: BTreeMap::new(),
-        data: Vec::new(),
+        owned: Allocator::new(superblock.capacity / PAGE_BYTES as u64),
+        space_map: offline.space_map.as_ref(),
+        checks_data: check_data,
+        unproven: 0,
         moved: BTreeMap::new(),
         carried: BTreeMap::new(),
         superblock,
@@ -119,8 +126,14 @@ pub fn fsck(read: ReadAt<'_>, check_data: bool) -> FsckReport {
     checker.report.log_batches = offline.scan.batches.len() as u64;
     checker.structures(&offline);
     checker.state(&offline.state);
-    if check_data {
-        checker.verify_data();
+    if let Some(why) = &offline.space_map_problem {
+        checker.problem(format!("{why}; the next start rebuilds the allocator from the index"));
+    }
+    if checker.unproven > 0 {
+        checker.report.notes.push(format!(
+            "{} blocks written since the last checkpoint are bad, which can happen after a power failure",
+            checker.unproven
+        ));
     }
     checker.report
 }
@@ -135,9 +148,10 @@ impl Checker<'_> {
         if addr.0 < first || addr.byte_offset() >= self.superblock.capacity {
             return self.problem(format!("{owner} points to {addr}, which is outside the data area"));
         }
-        if let Some(other) = self.owners.insert(addr, owner) {
-            return self.problem(format!("{addr} belongs to {other} and to {owner}"));
+        if !self.owned.is_free(addr) {
+            return self.problem(format!("{addr} belongs to {owner}, and to something else too"));
         }
+        self.owned.load(Run::one(addr), u64::MAX);
         match owner {
             Owner::Structure(_) => self.report.blocks_structure += 1,
             Owner::Index(..) | Owner::Prepared(..) => self.report.blocks_data += 1,
@@ -149,6 +163,12 @@ impl Checker<'_> {
         offline.chain.iter().for_each(|addr| self.own(*addr, Owner::Structure("a checkpoint page")));
         for leaf in &offline.body.leaves {
             self.own(leaf.addr, Owner::Structure("a directory page"));
+        }
+        for leaf in &offline.tables.dropped {
+            self.own(leaf.addr, Owner::Structure("a page of dropped chunks"));
+        }
+        for addr in offline.tables.fences.runs().chain(offline.tables.space_map.runs()).flat_map(Run::blocks) {
+            self.own(addr, Owner::Structure("a table page"));
         }
         for (addr, page) in &offline.changes {
             self.own(*addr, Owner::Structure("a change page"));
@@ -179,7 +199,7 @@ impl Checker<'_> {
                 }
                 for (addr, crc) in entry.runs.iter().flat_map(|run| run.blocks()).zip(crcs) {
                     self.own(addr, Owner::Prepared(*pg, *chunk, *version));
-                    self.data.push((addr, crc, true));
+                    self.verify(addr, crc, Owner::Prepared(*pg, *chunk, *version), true);
                 }
             }
             for entry in mem.directory.iter() {
@@ -211,7 +231,10 @@ impl Checker<'_> {
             let addr = view.page.addr();
             self.own(addr, Owner::Structure("an index page"));
             match read_index_page(self.read, self.superblock.identity, (chunk, quarter), view.page) {
-                Ok(page) => page_slots = Some(page.slots),
+                Ok(page) => {
+                    self.check_space_map(state, addr, &page.slots);
+                    page_slots = Some(page.slots);
+                }
                 Err(why) => self.problem(format!("index page of quarter {quarter} of {chunk} ({pg}) at {addr}: {why}")),
             }
         }
@@ -234,35 +257,37 @@ impl Checker<'_> {
                 }
                 if is_current {
                     let is_carried = self.carried.get(&addr) == in_delta.as_ref();
-                    self.data.push((addr, crc, in_delta.is_some() && !is_carried));
+                    self.verify(addr, crc, Owner::Index(pg, chunk, block), in_delta.is_some() && !is_carried);
                 }
             }
         }
     }
 
-    fn verify_data(&mut self) {
-        let mut unproven = 0;
-        for (addr, crc, is_recent) in std::mem::take(&mut self.data) {
-            let found = (self.read)(addr.byte_offset(), BLOCK_BYTES).map_err(|e| e.to_string());
-            self.report.blocks_verified += 1;
-            let why = match found {
-                Ok(bytes) if Crc::of(&bytes) == crc => continue,
-                Ok(bytes) => format!("checksum {}, expected {crc}", Crc::of(&bytes)),
-                Err(why) => why,
-            };
-            let owner = self.owners.get(&addr).map(ToString::to_string).unwrap_or_default();
-            if is_recent {
-                // Written since the last checkpoint: after a crash it may never have been acknowledged; mount tells.
-                unproven += 1;
-                self.report.notes.push(format!("{owner} at {addr}: {why}"));
-            } else {
-                self.problem(format!("{owner} at {addr}: {why}"));
-            }
+    /// The map has as many blocks as the summaries say, so it has no others if it has these.
+    fn check_space_map(&mut self, state: &State, page: BlockAddr, slots: &[Slot; SLOTS]) {
+        let summary = state.summaries.get(page);
+        let Some(map) = self.space_map.filter(|_| !summary.is_unreadable) else { return };
+        if *summary != PageSummary::of(slots) {
+            self.problem(format!("the space map has a wrong summary of the index page at {page}"));
         }
-        if unproven > 0 {
-            self.report.notes.push(format!(
-                "{unproven} blocks written since the last checkpoint are bad, which can happen after a power failure"
-            ));
+        if let Some(addr) = slots.iter().filter_map(|slot| slot.addr()).find(|addr| !map.is_indexed(*addr)) {
+            self.problem(format!("the space map lists {addr} as free, but the index page at {page} refers to it"));
         }
+    }
+
+    /// A block that was written since the last checkpoint may never have been acknowledged; mount tells.
+    fn verify(&mut self, addr: BlockAddr, crc: Crc, owner: Owner, is_recent: bool) {
+        if !self.checks_data {
+            return;
+        }
+        self.report.blocks_verified += 1;
+        let why = match (self.read)(addr.byte_offset(), BLOCK_BYTES) {
+            Ok(bytes) if Crc::of(&bytes) == crc => return,
+            Ok(bytes) => format!("checksum {}, expected {crc}", Crc::of(&bytes)),
+            Err(why) => why.to_string(),
+        };
+        self.unproven += u64::from(is_recent);
+        let list = if is_recent { &mut self.report.notes } else { &mut self.report.problems };
+        list.push(format!("{owner} at {addr}: {why}"));
     }
 }

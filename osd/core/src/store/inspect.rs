@@ -79,7 +79,8 @@ pub fn inspect(read: ReadAt<'_>, what: InspectWhat) -> Inspection {
         InspectWhat::Pgs => pgs(&offline),
         InspectWhat::Chunk(chunk) => blocks(&offline, read, chunk),
     };
-    Inspection { items, problems: offline.problems, notes: offline.notes }
+    let problems = offline.problems.into_iter().chain(offline.space_map_problem).collect();
+    Inspection { items, problems, notes: offline.notes }
 }
 
 fn superblocks(offline: &Offline) -> Vec<Item> {
@@ -99,6 +100,7 @@ fn superblock_item(s: &Superblock, at: u64, is_current: bool) -> Item {
         .with("cluster", s.identity.cluster)
         .with("osd", s.identity.osd)
         .with("version", s.version())
+        .with("disk format", 1 + u8::from(s.is_format_2))
         .with("sequence", s.seq)
         .with("capacity", ashlar_types::format_bytes(s.capacity))
         .with("capacity bytes", s.capacity)
@@ -144,13 +146,22 @@ fn checkpoint(offline: &Offline) -> Vec<Item> {
         .with("PGs", offline.body.pgs.len())
         .with("prepared writes", offline.body.prepared.len())
         .with("directory pages", offline.body.leaves.len())
-        .with("change pages", offline.body.changes.len());
+        .with("change pages", offline.body.changes.len())
+        .with("dropped chunk pages", offline.tables.dropped.len());
+    let tables = [("fence table", &offline.tables.fences), ("space map", &offline.tables.space_map)];
+    let tables = tables.into_iter().filter(|(_, table)| !table.segments.is_empty()).map(|(name, table)| {
+        let item = Item::new(name).with("complete", table.is_complete()).with("pages", table.pages());
+        table.segments.iter().fold(item, |item, segment| {
+            item.with(&format!("checkpoint {}", segment.checkpoint), format_args!("{:?}", segment.runs))
+        })
+    });
     let prepared = offline.body.prepared.iter().map(|p| {
         Item::new(format!("prepared {} of {} ({})", p.write.version, p.write.chunk, p.pg))
             .with("data good", p.data_good)
             .with("write", format_args!("{:?}", p.write))
             .with("blocks", format_args!("{:?}", p.runs))
             .with("moved blocks", p.moved.len())
+            .with("relabels", p.is_relabel)
     });
     let leaves = offline.leaves.iter().map(|(addr, page)| {
         Item::new(format!("directory page at {addr}"))
@@ -169,7 +180,7 @@ fn checkpoint(offline: &Offline) -> Vec<Item> {
             item.with(&format!("block {block} of {chunk}"), slot_text(change.slot()))
         })
     });
-    std::iter::once(summary).chain(prepared).chain(leaves).chain(changes).collect()
+    std::iter::once(summary).chain(tables).chain(prepared).chain(leaves).chain(changes).collect()
 }
 
 fn directory(offline: &Offline) -> Vec<Item> {
@@ -185,6 +196,7 @@ fn directory(offline: &Offline) -> Vec<Item> {
             let item = Item::new(format!("{} ({pg})", entry.chunk()))
                 .with("committed", versions.committed)
                 .with("newest", versions.newest)
+                .with("stamp floor", entry.stamp_floor)
                 .with("index pages", pages.join(" "));
             items.push(if entry.is_lost() { item.with("lost", "some blocks' states") } else { item });
         }
@@ -222,7 +234,7 @@ fn blocks(offline: &Offline, read: ReadAt<'_>, chunk: ChunkId) -> Vec<Item> {
             let page = if view.page.is_none() {
                 None
             } else {
-                let place = PagePlace { chunk, quarter, checkpoint: view.page.checkpoint() };
+                let place = PagePlace::of(chunk, quarter, view.page);
                 let bytes = read(view.page.addr().byte_offset(), PAGE_BYTES as u32).unwrap_or_default();
                 let page = IndexPage::decode(&bytes, identity, place);
                 item = item.with(
@@ -235,8 +247,9 @@ fn blocks(offline: &Offline, read: ReadAt<'_>, chunk: ChunkId) -> Vec<Item> {
                 page.ok()
             };
             for slot in 0..SLOTS {
-                let state =
-                    view.get(slot as u8).unwrap_or_else(|| page.as_ref().map(|p| p.slots[slot]).unwrap_or_default());
+                let state = view.get(slot as u8).unwrap_or_else(|| {
+                    page.as_ref().map(|p| p.slots[slot].raised_to(view.stamp_floor)).unwrap_or_default()
+                });
                 let block = usize::from(quarter) * SLOTS + slot;
                 if state != Slot::Never && block < BLOCKS_PER_CHUNK as usize {
                     item = item.with(&format!("block {block}"), slot_text(state));

@@ -18,6 +18,7 @@ use crate::format::{FormatError, PAGE_BYTES};
 use ashlar_types::{ChunkId, Crc, LayerId, PgId};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// What one takes in memory, about.
@@ -176,6 +177,13 @@ impl LoneChanges {
         if let Some(leaf) = self.leaves.get_mut(&key).filter(|leaf| Arc::ptr_eq(&leaf.changes, changes)) {
             leaf.stored = Some(stored);
         }
+    }
+
+    pub(super) fn quarters_in(&self, range: RangeInclusive<Quarter>) -> impl Iterator<Item = Quarter> {
+        let (first, last) = range.into_inner();
+        let leaves = self.leaves.range((self.key_of(first).map_or(Unbounded, Included), Unbounded));
+        let quarters = leaves.flat_map(|(_, leaf)| leaf.changes.iter()).map(PackedChange::quarter);
+        quarters.skip_while(move |quarter| *quarter < first).take_while(move |quarter| *quarter <= last)
     }
 
     /// The first ones behind `after`, at most `most`.
@@ -367,7 +375,16 @@ impl State {
         }
     }
 
-    /// The same for a whole chunk, which is about to go.
+    /// Has the next checkpoint write a quarter's index page, also if nothing has changed.
+    pub(super) fn open_delta(&mut self, pg: PgId, quarter: Quarter) {
+        self.end_lone(pg, quarter);
+        self.pgs.get_or_add(pg).active.entry(quarter).or_insert_with(|| {
+            self.active_pages += 1;
+            Delta::default()
+        });
+    }
+
+    /// Makes deltas of the lone changes of a chunk, which is about to go.
     pub(super) fn end_lone_of(&mut self, pg: PgId, chunk: ChunkId) {
         if self.lone.len > 0 {
             (0..QUARTERS as u8).for_each(|quarter| self.end_lone(pg, (chunk, quarter)));

@@ -14,10 +14,10 @@ use super::delta::{BlockSet, Delta};
 use super::device::{Device, Purpose};
 use super::read::check_page;
 use super::running::Running;
-use super::state::{PgMem, PreparedEntry, Purge, QuarterView, State};
+use super::state::{PgMem, PreparedEntry, Purge, QuarterView, State, quarters};
 use super::submit::{SubmitContext, added};
 use crate::format::directory_page::PageRef;
-use crate::format::index_page::{PagePlace, QUARTERS, SLOTS, Slot, slot_of};
+use crate::format::index_page::{PagePlace, QUARTERS, SLOTS, Slot};
 use crate::format::log_record;
 use crate::format::moved::MovedBlock;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
@@ -79,7 +79,7 @@ impl WaitingMerge {
             return Some(cached);
         }
         self.outstanding += 1;
-        let place = PagePlace { chunk, quarter, checkpoint: page.checkpoint() };
+        let place = PagePlace::of(chunk, quarter, page);
         let read = DiskOp::Read { at: page.addr().byte_offset(), len: PAGE_BYTES as u32 };
         device.start(Purpose::MergePage { token: self.token, page, place }, read);
         None
@@ -108,10 +108,10 @@ impl WaitingMerge {
             }
             for slot in 0..SLOTS {
                 let block = BlockIndex((usize::from(quarter) * SLOTS + slot) as u16);
-                let above = upper_view.map_or(Slot::Never, |view| known(&view, upper_page.as_ref(), slot));
+                let above = upper_view.map_or(Slot::Never, |view| view.slot(upper_page.as_ref(), slot as u8));
                 // What is prepared above stands before the merge in the chain: it hides the block as if it were committed.
-                let is_hidden = || state.pgs[&pg].writes_to(upper, BlockRange::new(block, 1).expect("of a chunk"));
-                let lower = known(&lower_view, lower_page.as_ref(), slot);
+                let is_hidden = || state.is_hidden(pg, upper, block);
+                let lower = lower_view.slot(lower_page.as_ref(), slot as u8);
                 if lower == Slot::Never || above.written().is_some() || (above == Slot::Never && is_hidden()) {
                     continue;
                 }
@@ -130,18 +130,9 @@ impl WaitingMerge {
 
 /// From where to where a merge moves: the chunk's blocks, then its shards by the same rule. That a row's shards and the blocks that are in them move
 /// together the primary sees to (`pg::coded::plan`).
-fn parts_of(write: &WriteMeta) -> [(ChunkId, ChunkId); 2] {
+pub(super) fn parts_of(write: &WriteMeta) -> [(ChunkId, ChunkId); 2] {
     let below = write.merged_chunk().expect("only merges come here");
     [(below, write.chunk), (below.shards(), write.chunk.shards())]
-}
-
-/// What is known of one block of a quarter.
-fn known(view: &QuarterView<'_>, page: Option<&CachedPage>, slot: usize) -> Slot {
-    view.get(slot as u8).unwrap_or_else(|| match page {
-        None => Slot::Never,
-        Some(CachedPage::Good(bytes)) => slot_of(bytes, slot),
-        Some(CachedPage::Damaged) => Slot::Lost,
-    })
 }
 
 /// Goes on with a merge if it has nothing to wait for.
@@ -153,13 +144,27 @@ pub(super) fn advance(cx: &mut SubmitContext<'_>, mut waiting: WaitingMerge) {
     if !cx.state.merge_fits(pg, &waiting.write) {
         return cx.running.refused_merges.push((token, MergeRefusal::Mismatch));
     }
+    // RW2
+    if waiting.write.merged_chunk().is_some_and(|below| cx.running.rewriter.has(below)) {
+        cx.running.interrupt_rewrite();
+        return cx.running.merges.push(waiting);
+    }
+    if cx.state.can_relabel(pg, &waiting.write) {
+        if !has_room(cx.running, cx.state) {
+            return cx.running.merges.push(waiting);
+        }
+        log_record::encode_prepare_relabel(&mut cx.running.log.open_batch().bytes, pg, &waiting.write);
+        cx.state.prepare(pg, waiting.write, Runs::new(), None);
+        cx.device.stats.relabelled_chunks += 1;
+        return added(cx, Some(token));
+    }
     match waiting.gather(cx.state, cx.cache, cx.device) {
         Gathered::Missing => cx.running.merges.push(waiting),
         Gathered::Lost => cx.running.refused_merges.push((token, MergeRefusal::Lost)),
         Gathered::Moved(_) if !has_room(cx.running, cx.state) => cx.running.merges.push(waiting),
         Gathered::Moved(moved) => {
             log_record::encode_prepare_merge(&mut cx.running.log.open_batch().bytes, pg, &waiting.write, &moved);
-            cx.state.prepare(pg, waiting.write, Runs::new(), moved, true);
+            cx.state.prepare(pg, waiting.write, Runs::new(), Some(moved));
             added(cx, Some(token));
         }
     }
@@ -214,7 +219,15 @@ impl PgMem {
 
     /// Whether a prepared write of the chunk changes one of these blocks. The range of a merge or a destage has others too.
     pub(super) fn writes_to(&self, part: ChunkId, blocks: BlockRange) -> bool {
-        self.chain(part.owner()).any(|entry| match &entry.public.write.change {
+        self.chain(part.owner()).any(|entry| self.changes(entry, part, blocks))
+    }
+
+    fn changes(&self, entry: &PreparedEntry, part: ChunkId, blocks: BlockRange) -> bool {
+        match &entry.public.write.change {
+            // Exact only for whole quarters.
+            Change::Merge { .. } if entry.is_relabel => {
+                quarters(blocks).any(|(quarter, ..)| !self.inherited_page(entry, part, quarter).is_none())
+            }
             Change::Merge { .. } => {
                 let first = MovedBlock::place(part, blocks.first());
                 let next = entry.moved.get(entry.moved.partition_point(|moved| moved.place < first));
@@ -226,7 +239,13 @@ impl PgMem {
                 next.is_some_and(|entry| blocks.contains(entry.at))
             }
             change => !part.is_shards() && change.range().overlaps(blocks),
-        })
+        }
+    }
+
+    /// The page that a prepared relabelling gives to a quarter of its chunk, or of its shards.
+    fn inherited_page(&self, entry: &PreparedEntry, part: ChunkId, quarter: u8) -> PageRef {
+        let (below, _) = parts_of(&entry.public.write)[usize::from(part.is_shards())];
+        self.directory.get(below).map_or(PageRef::NONE, |lower| lower.pages[usize::from(quarter)])
     }
 
     /// S4: a block of the chunk below has a new place.
@@ -240,6 +259,15 @@ impl PgMem {
 }
 
 impl State {
+    /// Whether a prepared write of the chunk changes this block.
+    fn is_hidden(&self, pg: PgId, part: ChunkId, block: BlockIndex) -> bool {
+        let (mem, range) = (&self.pgs[&pg], BlockRange::new(block, 1).expect("of a chunk"));
+        let (quarter, slot, _) = quarters(range).next().expect("a block");
+        let is_inherited = |entry| self.summaries.get(mem.inherited_page(entry, part, quarter).addr()).is_written(slot);
+        mem.chain(part.owner())
+            .any(|entry| mem.changes(entry, part, range) && (!entry.is_relabel || is_inherited(entry)))
+    }
+
     /// Whether a merge's predecessor is the chunk's newest version, and the chunk below is the one that is meant, with nothing undecided and
     /// no other merge of it prepared.
     pub(super) fn merge_fits(&self, pg: PgId, write: &WriteMeta) -> bool {
@@ -263,17 +291,22 @@ impl State {
     }
 
     /// Commits a merge: what it moves is the upper chunk's, the rest of the chunk below is dropped.
-    pub(super) fn merge(&mut self, pg: PgId, write: &WriteMeta, moved: &[MovedBlock]) {
+    pub(super) fn merge(&mut self, pg: PgId, entry: &PreparedEntry) {
+        let (write, moved) = (&entry.public.write, &entry.moved);
         let (upper, stamp) = (write.chunk, write.version);
         let below = write.merged_chunk().expect("the caller looked");
         self.resolved.forget(pg, upper);
         self.resolved.forget(pg, below);
         let mem = self.pgs.get_or_add(pg);
         // R10: who repeats a write that came into the chunk below is to hear that it is done.
-        for at in mem.state.sessions.values_mut().flat_map(|session| session.writes.values_mut()) {
-            if at.0 == below {
+        for (id, session) in &mut mem.state.sessions {
+            for at in session.writes.values_mut().filter(|at| at.0 == below) {
                 *at = (upper, stamp);
+                mem.unsaved.session(*id);
             }
+        }
+        if entry.is_relabel {
+            return self.relabel(pg, write);
         }
         if mem.directory.get(below.shards()).is_some() {
             self.open_shards(pg, upper, None);

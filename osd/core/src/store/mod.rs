@@ -22,8 +22,10 @@ mod counts;
 mod delta;
 mod device;
 mod directory;
+mod dropped;
 mod empty_layers;
 mod evidence;
+mod fence_table;
 mod log;
 mod log_scan;
 mod lone;
@@ -33,18 +35,23 @@ mod offline;
 mod owed;
 mod pg_table;
 mod read;
+mod relabel;
 mod replay;
 mod reserve;
 mod resolved;
+mod rewrite;
 mod running;
 mod sorted_map;
 mod space;
 mod space_api;
+mod space_map;
 mod split;
 mod state;
 mod stats;
 mod submit;
+mod summaries;
 pub mod survey;
+mod table;
 mod trim;
 mod units;
 mod wipe;
@@ -55,6 +62,7 @@ pub(crate) use device::DiskProgress;
 pub use device::IoClass;
 pub use offline::ReadAt;
 pub use resolved::NextBelow;
+pub use rewrite::{RewriteLimits, RewriteStep};
 pub use stats::StoreStats;
 pub use wipe::WipeReport;
 
@@ -99,6 +107,8 @@ pub struct Store<P = Honest> {
     cache: PageCache,
     device: Device,
     events: Vec<StoreEvent>,
+    /// The space map is being destroyed, after which the store fails.
+    is_discarding_map: bool,
     policy: PhantomData<P>,
 }
 
@@ -122,6 +132,7 @@ impl<P: Policy> Store<P> {
             damaged: false,
             has_changes: false,
             seen: Default::default(),
+            is_format_2: false,
         };
         // An older store's batches must not be taken for this one's: an OSD's identity may be the same.
         const ZEROES: usize = 1 << 20;
@@ -152,6 +163,8 @@ impl<P: Policy> Store<P> {
             state: State {
                 retry_ids_max,
                 split_forgets_ids: P::has(Bug::SplitForgetsRetryIds),
+                skips_fence_changes: P::has(Bug::FencesMissingFromTable),
+                keeps_relabelled_stamps: P::has(Bug::RelabelKeepsStamps),
                 resolved,
                 wiped_layers,
                 index_memory,
@@ -160,6 +173,7 @@ impl<P: Policy> Store<P> {
             cache,
             device,
             events: Vec::new(),
+            is_discarding_map: false,
             policy: PhantomData,
         }
     }
@@ -174,6 +188,15 @@ impl<P: Policy> Store<P> {
 
     fn writes_through(&self) -> bool {
         self.config.write_through && self.uses_flush()
+    }
+
+    pub fn is_rotational(&self) -> bool {
+        self.config.is_rotational
+    }
+
+    /// Whether [`StoreOp::Upgrade`] was submitted, by this process or an earlier one.
+    pub fn is_format_2(&self) -> bool {
+        self.state.is_format_2
     }
 
     /// Whether [`StoreEvent::Mounted`] was told and nothing has failed since.
@@ -217,9 +240,9 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// Whether records wait for company, with the blocks that they free.
+    /// Whether unwritten records or freed blocks wait for [`Store::settle`] and a poll.
     pub fn has_unsettled(&self) -> bool {
-        matches!(&self.phase, Phase::Running(r) if r.log.has_open())
+        matches!(&self.phase, Phase::Running(r) if r.log.has_open() || r.has_space_to_settle())
     }
 
     /// Sends them with the next `poll`.
@@ -297,6 +320,7 @@ impl<P: Policy> Store<P> {
                 device: &mut self.device,
                 events: &mut self.events,
                 log: &running.log,
+                space: &mut running.space,
             };
             running.reads.start(&mut cx, class, token, pg, outcome, kind);
         }
@@ -313,7 +337,7 @@ impl<P: Policy> Store<P> {
         wanted: impl Iterator<Item = BlockIndex>,
     ) -> Option<NextBelow> {
         let mut resolved = std::mem::take(&mut self.state.resolved);
-        let next = Stack { state: &self.state, pg, below, index }.next(&mut resolved, &mut self.cache, from, wanted);
+        let next = Stack { state: &self.state, pg, below, index }.next(&mut resolved, from, wanted);
         self.state.resolved = resolved;
         next
     }
@@ -337,6 +361,7 @@ impl<P: Policy> Store<P> {
                 | Purpose::MergePage { .. }
                 | Purpose::Data { .. }
                 | Purpose::CheckpointRead(_)
+                | Purpose::RewriteRead(_)
                 | Purpose::Discard(_)
                 | Purpose::WipeRead(_)
         );
@@ -358,6 +383,7 @@ impl<P: Policy> Store<P> {
                     device: &mut self.device,
                     events: &mut self.events,
                     log: &running.log,
+                    space: &mut running.space,
                 };
                 match purpose {
                     Purpose::Mount(_) => unreachable!("mount is done"),
@@ -376,7 +402,9 @@ impl<P: Policy> Store<P> {
                     Purpose::Batch(seq) => self.on_batch_written(seq),
                     Purpose::Flush => running.on_flushed(&mut self.events),
                     Purpose::CheckpointRead(nth) => running.checkpoint_mut().on_read(identity, nth, result),
-                    Purpose::CheckpointWrite => running.checkpoint_mut().on_written(),
+                    Purpose::RewriteRead(nth) => running.checkpoint_mut().on_rewrite_read(nth, result),
+                    Purpose::CheckpointWrite | Purpose::RewriteWrite => running.checkpoint_mut().on_written(),
+                    Purpose::SpaceMapDiscard => self.fail_on_disagreement(),
                     Purpose::Superblock => running.checkpoint_mut().on_superblock_written(),
                     Purpose::WipeRead(nth) | Purpose::WipeWrite(nth) => {
                         running.on_wipe_step(nth, &result, &mut self.device, uses_flush);
@@ -391,6 +419,31 @@ impl<P: Policy> Store<P> {
     fn fail(&mut self, error: StoreError) {
         self.phase = Phase::Failed;
         self.events.push(StoreEvent::Failed(error));
+    }
+
+    /// The allocator disagrees with the index, so nothing more may be written to the blocks that it has handed out. Destroying
+    /// the stored space map makes the next mount rebuild it (SM2).
+    #[cold]
+    fn discard_space_map(&mut self) {
+        let Phase::Running(running) = &mut self.phase else { return };
+        if std::mem::replace(&mut self.is_discarding_map, true) {
+            return;
+        }
+        match running.space.map.durable_page {
+            Some(page) => {
+                let data = vec![Bytes::from(vec![0; PAGE_BYTES])];
+                self.device
+                    .start(Purpose::SpaceMapDiscard, DiskOp::Write { at: page.byte_offset(), data, through: true });
+            }
+            None => self.fail_on_disagreement(),
+        }
+    }
+
+    fn fail_on_disagreement(&mut self) {
+        let Phase::Running(running) = &self.phase else { return };
+        let at = running.space.map.disagreement.unwrap_or_default().byte_offset();
+        let detail = "it disagrees with the index about this block; the next start rebuilds it".to_owned();
+        self.fail(StoreError::Corrupt { structure: "allocator", at, detail });
     }
 
     fn on_batch_written(&mut self, seq: u64) {
@@ -428,8 +481,12 @@ impl<P: Policy> Store<P> {
             }
             Phase::Running(_) | Phase::Failed => {}
         }
-        if matches!(self.phase, Phase::Running(_)) {
+        let disagrees = |phase: &Phase| matches!(phase, Phase::Running(r) if r.space.map.disagreement.is_some());
+        if !disagrees(&self.phase) {
             self.poll_running();
+        }
+        if disagrees(&self.phase) {
+            self.discard_space_map();
         }
         if !matches!(self.phase, Phase::Failed) {
             self.device.drain(actions);
@@ -437,7 +494,8 @@ impl<P: Policy> Store<P> {
     }
 
     /// Everything is in memory; what was found may have to be made durable before anybody hears of it.
-    fn run(&mut self, mounted: mount::Mounted) {
+    fn run(&mut self, mut mounted: mount::Mounted) {
+        mounted.map.skips_frees = P::has(Bug::FreesMissingFromSpaceMap);
         self.phase = Phase::Running(Box::new(Running::new(mounted)));
     }
 
@@ -445,20 +503,13 @@ impl<P: Policy> Store<P> {
         let (uses_flush, writes_through) = (self.uses_flush(), self.writes_through());
         let identity = self.identity();
         let Phase::Running(running) = &mut self.phase else { return };
-        if !(running.repairs.is_empty() && running.merges.is_empty() && running.refused_merges.is_empty()) {
-            let (state, cache, device) = (&mut self.state, &mut self.cache, &mut self.device);
-            let mut cx = submit::SubmitContext { state, cache, device, running };
-            submit::retry_repairs(&mut cx);
-            merge::retry_merges(&mut cx);
-            let refused = running.refused_merges.drain(..);
-            self.events.extend(refused.map(|(token, why)| StoreEvent::MergeRefused(token, why)));
-        }
+        running.retry_waiting(&mut self.state, &mut self.cache, &mut self.device, &mut self.events);
         running.finish_mount(&mut self.events, uses_flush, P::has(Bug::DamagedTailVetoes));
         running.advance_wipe(&mut self.state, &self.device, &mut self.events);
         running.share_memory(&self.state, &mut self.cache);
         running.send_batches(&self.state, &mut self.device, writes_through);
         running.maybe_begin_checkpoint(&mut self.state, &mut self.device);
-        if running.checkpoint.is_some() {
+        while running.checkpoint.is_some() {
             let (state, cache, device) = (&mut self.state, &mut self.cache, &mut self.device);
             if let Err(full) = running.advance_checkpoint(identity, state, cache, device, &mut self.events, uses_flush)
             {
@@ -467,6 +518,15 @@ impl<P: Policy> Store<P> {
             // A finished checkpoint makes room in the ring, or lets mount end.
             running.send_batches(&self.state, &mut self.device, writes_through);
             running.finish_mount(&mut self.events, uses_flush, P::has(Bug::DamagedTailVetoes));
+            if running.checkpoint.is_some() {
+                break;
+            }
+            // Nothing else may be in flight that would bring another poll.
+            running.settle_space();
+            running.retry_waiting(&mut self.state, &mut self.cache, &mut self.device, &mut self.events);
+            running.send_batches(&self.state, &mut self.device, writes_through);
+            running.advance_wipe(&mut self.state, &self.device, &mut self.events);
+            running.maybe_begin_checkpoint(&mut self.state, &mut self.device);
         }
         running.maybe_flush(&mut self.device, uses_flush);
         running.settle_space();
@@ -493,6 +553,7 @@ impl<P: Policy> Store<P> {
                     && r.reads.is_idle()
                     && r.repairs.is_empty()
                     && r.merges.is_empty()
+                    && !r.has_space_to_settle()
             }
             Phase::New | Phase::Mounting(_) => false,
             Phase::Failed => true,
@@ -510,9 +571,13 @@ impl<P: Policy> Store<P> {
             stats.lone_changes += mem.lone.len() as u64;
         }
         stats.memory_cache_bytes = self.cache.memory_bytes() + self.state.resolved.memory_bytes();
+        stats.memory_summary_bytes = self.state.summaries.memory_bytes();
+        (stats.data_blocks, stats.data_extents) = (self.state.summaries.blocks(), self.state.summaries.extents());
         if let Phase::Running(running) = &self.phase {
-            stats.memory_allocator_bytes =
-                running.space.allocator.memory_bytes() + running.space.unwiped.memory_bytes();
+            let allocator = &running.space.allocator;
+            stats.memory_allocator_bytes = allocator.memory_bytes() + running.space.unwiped.memory_bytes();
+            stats.free_blocks = allocator.free_blocks();
+            stats.free_contiguous_blocks = allocator.contiguous_free_blocks();
         }
         stats
     }

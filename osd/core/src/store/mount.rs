@@ -3,37 +3,39 @@
 //! M3: bad data of what was never known to be flushed makes a prepared write suspect, and undoes a push or repair with all that followed
 //! in its chunk; that, too, is made durable (by a checkpoint) before anybody hears of it.
 
+mod scan;
+
 use super::allocator::Allocator;
 use super::api::{MountReport, StoreConfig, StoreError};
-use super::cache::{CachedPage, PageCache};
+use super::cache::PageCache;
 use super::checkpoint::Root;
-use super::counts::Counts;
 use super::device::{Device, Purpose};
-use super::directory::Stored;
+use super::directory::Leaf;
+use super::fence_table;
 use super::log::{Log, LogPoint};
 use super::log_scan::{LogScan, Ring, scan};
 use super::replay::{Replay, Suspicion};
-use super::space::take_fixed;
+use super::space::fixed_blocks;
+use super::space_map::{self, SpaceMap};
 use super::state::State;
+use super::table::{Damage, first_page, read_segment};
 use crate::format::change_page::ChangePage;
-use crate::format::checkpoint::{ChainPage, CheckpointBody};
-use crate::format::directory_page::{DirectoryPage, PageRef};
-use crate::format::index_page::{IndexPage, PagePlace};
+use crate::format::checkpoint::{ChainPage, CheckpointBody, LeafRef, Tables};
 use crate::format::superblock::{LOG_AT, SLOTS as SUPERBLOCKS, Superblock, VERSION_MAX};
-use crate::format::{BlockAddr, FormatError, Identity, PAGE_BYTES, is_blank};
+use crate::format::table::{Segment, Table};
+use crate::format::{BlockAddr, FormatError, Identity, PAGE_BYTES, Run, is_blank};
 use crate::{DiskError, DiskOp, DiskResult};
-use ashlar_types::{ChunkId, PgId};
 use bytes::Bytes;
+use scan::{Scan, referenced_twice, take_indexed};
+use std::collections::BTreeSet;
 
 /// Reads that are under way together.
 const READS_IN_FLIGHT_MAX: usize = 64;
 /// Large ones: so many are in memory beside the log itself.
 const LOG_READS_IN_FLIGHT_MAX: usize = 8;
 const LOG_READ_BYTES: u64 = 1 << 20;
-/// Index pages that are looked at together.
-const SCAN_PAGES: usize = 2048;
-/// Neighbouring index pages are read together up to this many.
-const PAGES_PER_READ_MAX: usize = 64;
+/// Directory pages or table pages that are read before any of them is decoded.
+const PAGES_PER_STEP: usize = 2048;
 
 /// What mount hands over.
 #[derive(Debug)]
@@ -42,6 +44,7 @@ pub(super) struct Mounted {
     pub root: Root,
     pub log: Log,
     pub allocator: Allocator,
+    pub map: SpaceMap,
     pub pending: Pending,
 }
 
@@ -60,20 +63,16 @@ enum Step {
     Chain,
     Leaves,
     Changes,
+    Fences,
+    Dropped,
+    SpaceMap,
     Log,
     /// The 4 KiB pieces of parts of the log that could not be read whole.
     LogPieces,
     Data,
+    /// The whole index, if there is no space map.
     Pages,
-}
-
-/// A page of the index to be looked at.
-#[derive(Debug, Clone, Copy)]
-struct WantedPage {
-    pg: PgId,
-    chunk: ChunkId,
-    quarter: u8,
-    page: PageRef,
+    Done,
 }
 
 #[derive(Debug)]
@@ -92,13 +91,14 @@ pub(super) struct Mount {
     body: CheckpointBody,
     ring: Vec<u8>,
     replay: Option<Replay>,
+    /// How many leaves or segments of the present step are done.
+    done: usize,
+    /// Of all kinds, sorted.
+    leaves: Vec<BlockAddr>,
+    tables: Tables,
+    /// From the space map, or from the index while that is read.
     allocator: Option<Allocator>,
-    /// Where the look at the index pages goes on, and what is looked at now.
-    scan_after: Option<(PgId, ChunkId)>,
-    scan_done: bool,
-    wanted: Vec<WantedPage>,
-    /// Of what the index pages name.
-    counts: Counts,
+    scan: Scan,
     report: MountReport,
     wants_checkpoint: bool,
 }
@@ -131,11 +131,11 @@ impl Mount {
             body: CheckpointBody::default(),
             ring: Vec::new(),
             replay: None,
+            done: 0,
+            leaves: Vec::new(),
+            tables: Tables::default(),
             allocator: None,
-            scan_after: None,
-            scan_done: false,
-            wanted: Vec::new(),
-            counts: Counts::default(),
+            scan: Scan::default(),
             report: MountReport::default(),
             wants_checkpoint: false,
         };
@@ -146,6 +146,9 @@ impl Mount {
     }
 
     fn fetch(&mut self, step: Step, reads: Vec<(u64, u32)>) {
+        if step != self.step {
+            self.done = 0;
+        }
         self.step = step;
         self.results = vec![None; reads.len()];
         self.reads = reads;
@@ -164,7 +167,7 @@ impl Mount {
 
     pub(super) fn on_read(&mut self, nth: usize, result: DiskResult, error: impl FnOnce(DiskError) -> StoreError) {
         self.outstanding -= 1;
-        let needed = matches!(self.step, Step::Chain | Step::Leaves | Step::Changes);
+        let needed = matches!(self.step, Step::Chain | Step::Leaves | Step::Changes | Step::Fences);
         if let (Err(source), true) = (&result, needed) {
             self.error.get_or_insert_with(|| error(source.clone()));
         }
@@ -194,13 +197,14 @@ impl Mount {
                 Step::Chain => self.on_chain(cx, &results)?,
                 Step::Leaves => self.on_leaves(cx, &results)?,
                 Step::Changes => self.on_changes(cx, &results)?,
+                Step::Fences => self.on_fences(cx, &results)?,
+                Step::Dropped => self.on_dropped(cx, &results),
+                Step::SpaceMap => self.on_space_map(cx, &results),
                 Step::Log => self.on_log(cx, results)?,
                 Step::LogPieces => self.on_log_pieces(cx, &results)?,
                 Step::Data => self.on_data(cx, &results)?,
                 Step::Pages => self.on_pages(cx, &results)?,
-            }
-            if self.scan_done {
-                return Ok(Some(Box::new(self.finish(cx))));
+                Step::Done => return Ok(Some(Box::new(self.finish(cx)))),
             }
         }
     }
@@ -240,43 +244,45 @@ impl Mount {
             self.fetch(Step::Chain, vec![(page.next.byte_offset(), PAGE_BYTES as u32)]);
             return Ok(());
         }
-        self.body = CheckpointBody::decode(&self.payload, superblock.has_changes)
+        self.body = CheckpointBody::decode(&self.payload, superblock.has_changes, superblock.is_format_2)
             .map_err(|e| self::corrupt("checkpoint", superblock.checkpoint, e))?;
         self.payload = Vec::new();
-        let mut pages = self.body.leaves.iter().chain(&self.body.changes);
-        if let Some(leaf) = pages.find(|l| l.addr.byte_offset() >= superblock.capacity) {
+        self.tables = self.body.tables.take().unwrap_or_default();
+        let leaves = self.body.leaves.iter().chain(&self.body.changes).chain(&self.tables.dropped);
+        self.leaves = leaves.map(|leaf| leaf.addr).collect();
+        self.leaves.sort_unstable();
+        let tables = self.tables.fences.runs().chain(self.tables.space_map.runs());
+        let last = tables.chain(self.leaves.last().copied().map(Run::one)).max_by_key(|run| run.end());
+        if let Some(run) = last.filter(|run| run.end() > superblock.capacity / PAGE_BYTES as u64) {
             return Err(self::corrupt(
                 "checkpoint",
-                leaf.addr,
+                run.first,
                 FormatError::Invalid("it refers to a page outside the disk"),
             ));
         }
-        let reads = self.body.leaves.iter().map(|l| (l.addr.byte_offset(), PAGE_BYTES as u32)).collect();
-        self.fetch(Step::Leaves, reads);
+        self.fetch(Step::Leaves, Vec::new());
         Ok(())
     }
 
     fn on_leaves(&mut self, cx: &mut MountContext<'_>, results: &[DiskResult]) -> Result<(), StoreError> {
-        for (leaf, result) in self.body.leaves.iter().zip(results) {
-            let corrupt = |e| corrupt("directory page", leaf.addr, e);
-            let bytes = result.as_ref().map_err(|_| corrupt(FormatError::Short { need: PAGE_BYTES, have: 0 }))?;
-            let (page, crc) = DirectoryPage::decode(bytes, cx.identity()).map_err(corrupt)?;
-            if crc != leaf.crc || page.pg != leaf.pg {
-                return Err(corrupt(FormatError::Invalid("it does not match the checkpoint")));
-            }
-            let capacity = self.superblock.expect("superblocks are read first").capacity;
-            if page.entries.iter().any(|e| e.pages.iter().any(|p| p.addr().byte_offset() >= capacity)) {
-                return Err(corrupt(FormatError::Invalid("it refers to a page outside the disk")));
-            }
-            let entries = page.entries.into_iter().map(Into::into).collect();
-            let stored = Stored { addr: leaf.addr, crc };
-            if !cx.state.pg_mut(leaf.pg).directory.append(entries, stored) {
+        for (at, result) in self.body.leaves[self.done..].iter().zip(results) {
+            let corrupt = |e| corrupt("directory page", at.addr, e);
+            let leaf = self.decode_leaf(at, result).map_err(corrupt)?;
+            if !cx.state.pg_mut(at.pg).directory.append(leaf) {
                 return Err(corrupt(FormatError::Invalid("its chunks are out of order")));
             }
         }
-        let reads = self.body.changes.iter().map(|l| (l.addr.byte_offset(), PAGE_BYTES as u32)).collect();
-        self.fetch(Step::Changes, reads);
+        self.done += results.len();
+        match &self.body.leaves[self.done..] {
+            [] => self.fetch(Step::Changes, page_reads(&self.body.changes)),
+            rest => self.fetch(Step::Leaves, page_reads(&rest[..rest.len().min(PAGES_PER_STEP)])),
+        }
         Ok(())
+    }
+
+    fn decode_leaf(&self, at: &LeafRef, result: &DiskResult) -> Result<Leaf, FormatError> {
+        let Superblock { identity, capacity, .. } = self.superblock();
+        Leaf::decode(result.as_deref().unwrap_or_default(), at, identity, capacity)
     }
 
     fn on_changes(&mut self, cx: &mut MountContext<'_>, results: &[DiskResult]) -> Result<(), StoreError> {
@@ -286,8 +292,76 @@ impl Mount {
             let (page, crc) = ChangePage::decode(bytes, cx.identity()).map_err(corrupt)?;
             cx.state.append_changes(leaf, page, crc).map_err(corrupt)?;
         }
-        self.fetch_log();
+        // An incomplete table is not needed: the checkpoint lists everything itself.
+        if self.tables.fences.is_complete() {
+            self.fetch(Step::Fences, segment_reads(next_segments(&self.tables.fences, 0)));
+        } else {
+            self.fetch_space_map();
+        }
         Ok(())
+    }
+
+    fn on_fences(&mut self, cx: &mut MountContext<'_>, results: &[DiskResult]) -> Result<(), StoreError> {
+        let segments = next_segments(&self.tables.fences, self.done);
+        self.done += segments.len();
+        apply_segments(segments, results, cx.identity(), |bytes| fence_table::apply(bytes, &mut self.body.pgs))
+            .map_err(|(at, error)| corrupt("fence table", at, error))?;
+        if self.done < self.tables.fences.segments.len() {
+            self.fetch(Step::Fences, segment_reads(next_segments(&self.tables.fences, self.done)));
+        } else {
+            self.fetch_space_map();
+        }
+        Ok(())
+    }
+
+    fn fetch_space_map(&mut self) {
+        if !self.tables.space_map.is_complete() {
+            return self.fetch_log();
+        }
+        self.allocator = Some(Allocator::new(self.superblock().capacity / PAGE_BYTES as u64));
+        self.fetch(Step::Dropped, Vec::new());
+    }
+
+    fn on_dropped(&mut self, cx: &mut MountContext<'_>, results: &[DiskResult]) {
+        for (at, result) in self.tables.dropped[self.done..].iter().zip(results) {
+            match self.decode_leaf(at, result) {
+                Ok(leaf) => cx.state.dropped.load_leaf(at.pg, leaf),
+                Err(error) => {
+                    self.distrust_space_map(format!("the list of dropped chunks is damaged at {}: {error}", at.addr));
+                    return self.fetch_log();
+                }
+            }
+        }
+        self.done += results.len();
+        match &self.tables.dropped[self.done..] {
+            [] => self.fetch(Step::SpaceMap, segment_reads(next_segments(&self.tables.space_map, 0))),
+            rest => self.fetch(Step::Dropped, page_reads(&rest[..rest.len().min(PAGES_PER_STEP)])),
+        }
+    }
+
+    fn on_space_map(&mut self, cx: &mut MountContext<'_>, results: &[DiskResult]) {
+        let (allocator, identity) = (self.allocator.as_mut().expect("it was made for the map"), cx.identity());
+        let segments = next_segments(&self.tables.space_map, self.done);
+        self.done += segments.len();
+        let apply = |bytes: &[u8]| space_map::apply(bytes, allocator, &mut cx.state.summaries);
+        if let Err((at, error)) = apply_segments(segments, results, identity, apply) {
+            self.distrust_space_map(format!("the space map is damaged at {at}: {error}"));
+        } else if self.done < self.tables.space_map.segments.len() {
+            return self.fetch(Step::SpaceMap, segment_reads(next_segments(&self.tables.space_map, self.done)));
+        } else {
+            let log_bytes = self.superblock.expect("superblocks are read first").log_bytes;
+            if let Err(why) = space_map::check(allocator, self.tables.fingerprint, log_bytes, cx.state) {
+                self.distrust_space_map(format!("the space map disagrees with the index: {why}"));
+            }
+        }
+        self.fetch_log();
+    }
+
+    /// SM2. The checkpoint keeps a later mount from trusting the map, which a transient read error may have left intact.
+    fn distrust_space_map(&mut self, why: String) {
+        self.report.findings.push(format!("{why}; rebuilding the allocator from the index"));
+        self.allocator = None;
+        self.wants_checkpoint = true;
     }
 
     fn fetch_log(&mut self) {
@@ -371,128 +445,119 @@ impl Mount {
             self.report.findings.push(what);
             self.wants_checkpoint = true;
         }
-        let mut allocator = Allocator::new(superblock.capacity / PAGE_BYTES as u64);
-        take_fixed(&mut allocator, superblock.log_bytes);
-        let root = self.chain.iter().copied().chain(replay.leaves());
-        for addr in root.chain(cx.state.blocks_in_memory()) {
-            take(&mut allocator, addr)?;
-        }
-        self.allocator = Some(allocator);
         cx.cache.leave_to_others(cx.state.changes_bytes(0));
-        self.fetch_pages(cx.state);
-        Ok(())
+        // The blocks that replay has released are not taken in the first place.
+        cx.state.freed.released.clear();
+        if let Some(mut allocator) = self.allocator.take() {
+            match self.take_unindexed(&mut allocator, cx.state) {
+                Ok(()) => {
+                    self.allocator = Some(allocator);
+                    self.fetch(Step::Done, Vec::new());
+                    return Ok(());
+                }
+                Err(addr) => self.distrust_space_map(format!("the space map disagrees with the log about {addr}")),
+            }
+        }
+        self.begin_scan(cx)
     }
 
-    /// The next index pages to look at, neighbours on disk together.
-    fn fetch_pages(&mut self, state: &State) {
-        self.wanted.clear();
-        let from = self.scan_after.map(|(pg, _)| pg).unwrap_or_default();
-        'pgs: for (pg, mem) in state.pgs.iter_from(std::ops::Bound::Included(from)) {
-            let after = self.scan_after.filter(|(at, _)| at == pg).map(|(_, chunk)| chunk);
-            for entry in mem.directory.iter_after(after) {
-                if self.wanted.len() >= SCAN_PAGES {
-                    break 'pgs;
-                }
-                for (quarter, page) in entry.pages.iter().enumerate().filter(|(_, p)| !p.is_none()) {
-                    let wanted = WantedPage { pg: *pg, chunk: entry.chunk(), quarter: quarter as u8, page: *page };
-                    self.wanted.push(wanted);
-                }
-                self.scan_after = Some((*pg, entry.chunk()));
-            }
+    /// Takes the blocks that are in use but not indexed (SM1). Returns one that is in use already.
+    fn take_unindexed(&self, allocator: &mut Allocator, state: &State) -> Result<(), BlockAddr> {
+        let borrowed: BTreeSet<BlockAddr> = state.borrowed_blocks().collect();
+        if let Some(addr) = borrowed.iter().find(|addr| !allocator.is_indexed(**addr)) {
+            return Err(*addr);
         }
-        // Pages that only the log's drops name need no look: their blocks are free, since nothing else names them.
-        self.wanted.sort_unstable_by_key(|w| w.page.addr());
-        self.scan_done = self.wanted.is_empty();
-        let mut reads: Vec<(u64, u32)> = Vec::new();
-        for wanted in &self.wanted {
-            let at = wanted.page.addr().byte_offset();
-            match reads.last_mut() {
-                Some((from, len))
-                    if *from + u64::from(*len) == at && (*len as usize) < PAGES_PER_READ_MAX * PAGE_BYTES =>
-                {
-                    *len += PAGE_BYTES as u32;
-                }
-                _ => reads.push((at, PAGE_BYTES as u32)),
-            }
-        }
-        self.fetch(Step::Pages, reads);
+        let in_memory = state.blocks_in_memory().filter(|addr| !borrowed.contains(addr));
+        let single = self.chain.iter().chain(&self.leaves).copied().chain(in_memory).map(Run::one);
+        let mut runs = single.chain(self.tables.fences.runs()).chain(self.tables.space_map.runs());
+        runs.find(|run| !allocator.take_run(*run)).map_or(Ok(()), |run| Err(run.first))
+    }
+
+    fn begin_scan(&mut self, cx: &mut MountContext<'_>) -> Result<(), StoreError> {
+        let Superblock { capacity, log_bytes, .. } = self.superblock();
+        self.report.has_scanned_index = true;
+        // Blocks that only dropped pages refer to are free at once, since nothing else takes them.
+        cx.state.freed.clear();
+        cx.state.purge.clear();
+        (cx.state.dropped, cx.state.summaries) = Default::default();
+        // The next checkpoint begins a new map, and frees this one.
+        let map = std::mem::take(&mut self.tables.space_map);
+        self.chain.extend(map.runs().flat_map(Run::blocks));
+        let allocator = self.allocator.insert(Allocator::new(capacity / PAGE_BYTES as u64));
+        take_indexed(allocator, Run { first: BlockAddr(0), count: fixed_blocks(log_bytes) as u32 })?;
+        cx.state.borrowed_blocks().try_for_each(|addr| take_indexed(allocator, Run::one(addr)))?;
+        self.on_pages(cx, &[])
     }
 
     fn on_pages(&mut self, cx: &mut MountContext<'_>, results: &[DiskResult]) -> Result<(), StoreError> {
-        let runs = std::mem::take(&mut self.reads);
-        let mut reads = runs.iter().zip(results).flat_map(|((at, len), result)| {
-            (0..*len as usize).step_by(PAGE_BYTES).map(move |from| (*at + from as u64, from, result))
-        });
-        for wanted in std::mem::take(&mut self.wanted) {
-            let (at, from, result) = reads.next().expect("each page was read");
-            assert_eq!(at, wanted.page.addr().byte_offset(), "pages and reads are in the same order");
-            let place =
-                PagePlace { chunk: wanted.chunk, quarter: wanted.quarter, checkpoint: wanted.page.checkpoint() };
-            let bytes = match result {
-                Ok(bytes) if bytes.len() >= from + PAGE_BYTES => {
-                    Bytes::copy_from_slice(&bytes[from..from + PAGE_BYTES])
-                }
-                _ => Bytes::new(),
-            };
-            let allocator = self.allocator.as_mut().expect("it was made before");
-            take(allocator, wanted.page.addr())?;
-            self.counts.add_page();
-            let page = match IndexPage::decode(&bytes, cx.identity(), place) {
-                Ok(page) => {
-                    for addr in page.slots.iter().filter_map(|slot| slot.addr()) {
-                        take(allocator, addr)?;
-                        self.counts.add(wanted.chunk.data_layer(), 1);
-                    }
-                    CachedPage::Good(bytes)
-                }
-                Err(_) => {
-                    self.lost_page(cx, wanted);
-                    CachedPage::Damaged
-                }
-            };
-            if !cx.cache.is_full() {
-                cx.cache.insert(wanted.page.addr(), page);
-            }
+        self.scan.on_reads(cx, self.allocator.as_mut().expect("the scan has made it"), results)?;
+        let reads = self.scan.next_reads(cx.state);
+        if !reads.is_empty() {
+            self.fetch(Step::Pages, reads);
+            return Ok(());
         }
-        self.fetch_pages(cx.state);
+        let mut allocator = self.allocator.take().expect("the scan has made it");
+        self.take_unindexed(&mut allocator, cx.state).map_err(referenced_twice)?;
+        self.allocator = Some(allocator);
+        self.wants_checkpoint |= !self.scan.findings.is_empty();
+        self.report.findings.append(&mut self.scan.findings);
+        cx.state.count_anew();
+        self.fetch(Step::Done, Vec::new());
         Ok(())
-    }
-
-    fn lost_page(&mut self, cx: &mut MountContext<'_>, wanted: WantedPage) {
-        let WantedPage { pg, chunk, quarter, page } = wanted;
-        self.report
-            .findings
-            .push(format!("the index page of quarter {quarter} of {chunk} ({pg}) at {} is damaged", page.addr()));
-        cx.device.stats.bad_pages += 1;
-        cx.state.pg_mut(pg).directory.get_mut(chunk).expect("it named the page").set_lost();
-        cx.state.damaged = true;
-        self.wants_checkpoint = true;
     }
 
     fn finish(&mut self, cx: &mut MountContext<'_>) -> Mounted {
         let superblock = self.superblock();
         let replay = self.replay.take().expect("the log was replayed");
-        let scan = replay.scan();
-        let mut leaves: Vec<BlockAddr> = replay.leaves().collect();
-        leaves.sort_unstable();
         self.report.damaged = cx.state.damaged;
-        // The allocator was made from what is named now; what replay freed is free already.
-        cx.state.freed.clear();
-        cx.state.purge.clear();
-        cx.state.count_anew(std::mem::take(&mut self.counts));
         let pending = Pending {
             report: std::mem::take(&mut self.report),
             wants_checkpoint: self.wants_checkpoint,
             is_flushed: false,
         };
+        let Tables { fences, space_map, .. } = std::mem::take(&mut self.tables);
         Mounted {
             superblock,
-            root: Root { leaves, chain: std::mem::take(&mut self.chain) },
-            log: Log::new(superblock.identity, superblock.log_bytes, superblock.log_position, head(scan)),
+            root: Root { leaves: std::mem::take(&mut self.leaves), chain: std::mem::take(&mut self.chain), fences },
+            log: Log::new(superblock.identity, superblock.log_bytes, superblock.log_position, head(replay.scan())),
             allocator: self.allocator.take().expect("it was made before"),
+            map: SpaceMap::new(space_map),
             pending,
         }
     }
+}
+
+fn page_reads(pages: &[LeafRef]) -> Vec<(u64, u32)> {
+    pages.iter().map(|page| (page.addr.byte_offset(), PAGE_BYTES as u32)).collect()
+}
+
+/// The segments that are read together after the first `done`.
+fn next_segments(table: &Table, done: usize) -> Vec<&Segment> {
+    let mut pages = 0;
+    let fits = |segment: &&Segment| {
+        let more: usize = segment.runs.iter().map(|run| run.count as usize).sum();
+        pages += more;
+        pages - more < PAGES_PER_STEP
+    };
+    table.segments.range(done..).take_while(fits).collect()
+}
+
+fn segment_reads(segments: Vec<&Segment>) -> Vec<(u64, u32)> {
+    let runs = segments.into_iter().flat_map(|segment| &segment.runs);
+    runs.map(|run| (run.first.byte_offset(), run.bytes() as u32)).collect()
+}
+
+fn apply_segments(
+    segments: Vec<&Segment>,
+    results: &[DiskResult],
+    identity: Identity,
+    mut apply: impl FnMut(&[u8]) -> Result<(), FormatError>,
+) -> Result<(), Damage> {
+    let mut results = results.iter();
+    segments.into_iter().try_for_each(|segment| {
+        let bytes = read_segment(segment, identity, |_| results.next()?.as_ref().ok())?;
+        apply(&bytes).map_err(|error| (first_page(segment), error))
+    })
 }
 
 /// Where the log goes on: behind the chain; behind everything that was ever sent, if the chain was cut short.
@@ -509,15 +574,6 @@ fn read_ok(results: &[DiskResult], nth: usize) -> Option<&Bytes> {
 
 fn corrupt(structure: &'static str, at: BlockAddr, error: FormatError) -> StoreError {
     StoreError::Corrupt { structure, at: at.byte_offset(), detail: error.to_string() }
-}
-
-/// Marks a block that something names; nothing else may name it.
-fn take(allocator: &mut Allocator, addr: BlockAddr) -> Result<(), StoreError> {
-    if allocator.take(addr) {
-        return Ok(());
-    }
-    let detail = "it is referenced twice, or lies outside the disk".to_owned();
-    Err(StoreError::Corrupt { structure: "block", at: addr.byte_offset(), detail })
 }
 
 /// The best of the superblocks, if it is ours.

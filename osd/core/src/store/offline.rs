@@ -1,15 +1,19 @@
 //! A disk seen offline: everything that mount would read, without changing a byte, going on where something is damaged. What is not
 //! right is collected as problems. Used by [`inspect`](super::inspect) and [`fsck`](super::fsck).
 
-use super::directory::Stored;
+use super::allocator::Allocator;
+use super::directory::Leaf;
 use super::log_scan::{LogScan, Ring, scan};
 use super::replay::Replay;
 use super::state::State;
+use super::table::{Damage, first_page, read_segment};
+use super::{fence_table, space_map};
 use crate::format::change_page::ChangePage;
-use crate::format::checkpoint::{ChainPage, CheckpointBody};
+use crate::format::checkpoint::{ChainPage, CheckpointBody, LeafRef, Tables};
 use crate::format::directory_page::{DirectoryPage, PageRef};
 use crate::format::index_page::{IndexPage, PagePlace};
 use crate::format::superblock::{LOG_AT, SLOTS, Superblock};
+use crate::format::table::Table;
 use crate::format::{BlockAddr, FormatError, Identity, PAGE_BYTES};
 use ashlar_types::ChunkId;
 use std::collections::BTreeSet;
@@ -28,8 +32,25 @@ pub(super) fn read_index_page(
     page: PageRef,
 ) -> Result<IndexPage, String> {
     let bytes = read(page.addr().byte_offset(), PAGE_BYTES as u32).map_err(|e| e.to_string())?;
-    IndexPage::decode(&bytes, identity, PagePlace { chunk, quarter, checkpoint: page.checkpoint() })
-        .map_err(|e| e.to_string())
+    IndexPage::decode(&bytes, identity, PagePlace::of(chunk, quarter, page)).map_err(|e| e.to_string())
+}
+
+fn read_table(
+    read: ReadAt<'_>,
+    identity: Identity,
+    table: &Table,
+    mut apply: impl FnMut(&[u8]) -> Result<(), FormatError>,
+) -> Result<(), Damage> {
+    table.segments.iter().try_for_each(|segment| {
+        let bytes = read_segment(segment, identity, |run| read(run.first.byte_offset(), run.bytes() as u32).ok())?;
+        apply(&bytes).map_err(|error| (first_page(segment), error))
+    })
+}
+
+fn read_leaf(read: ReadAt<'_>, superblock: Superblock, at: &LeafRef) -> Result<(Leaf, DirectoryPage), String> {
+    let bytes = read(at.addr.byte_offset(), PAGE_BYTES as u32).map_err(|e| e.to_string())?;
+    let leaf = Leaf::decode(&bytes, at, superblock.identity, superblock.capacity).map_err(|e| e.to_string())?;
+    Ok((leaf, DirectoryPage::decode(&bytes, superblock.identity).map_err(|e| e.to_string())?.0))
 }
 
 /// What was found. Later parts are empty where an earlier one could not be read.
@@ -41,6 +62,11 @@ pub(super) struct Offline {
     pub body: CheckpointBody,
     pub leaves: Vec<(BlockAddr, DirectoryPage)>,
     pub changes: Vec<(BlockAddr, ChangePage)>,
+    pub tables: Tables,
+    /// The indexed blocks, if the checkpoint has a usable space map. `state` then has its summaries.
+    pub space_map: Option<Allocator>,
+    /// Why it is not usable. That costs no data.
+    pub space_map_problem: Option<String>,
     pub ring: Vec<u8>,
     pub scan: LogScan,
     /// After replay; as far as it went.
@@ -64,6 +90,9 @@ impl Offline {
             body: CheckpointBody::default(),
             leaves: Vec::new(),
             changes: Vec::new(),
+            tables: Tables::default(),
+            space_map: None,
+            space_map_problem: None,
             ring: Vec::new(),
             scan: LogScan::default(),
             state: State::default(),
@@ -99,6 +128,7 @@ impl Offline {
         }
         if !superblock.checkpoint.is_none() && self.load_chain(read, superblock) {
             self.load_leaves(read, superblock);
+            self.load_tables(read, superblock);
         }
         self.load_log(read, superblock);
         self.replay(superblock);
@@ -130,7 +160,7 @@ impl Offline {
                 }
             }
         }
-        match CheckpointBody::decode(&payload, superblock.has_changes) {
+        match CheckpointBody::decode(&payload, superblock.has_changes, superblock.is_format_2) {
             Ok(body) => self.body = body,
             Err(why) => self.problems.push(format!("checkpoint {}: {why}", superblock.seq)),
         }
@@ -138,26 +168,16 @@ impl Offline {
     }
 
     fn load_leaves(&mut self, read: ReadAt<'_>, superblock: Superblock) {
-        for leaf in self.body.leaves.clone() {
-            let page = read(leaf.addr.byte_offset(), PAGE_BYTES as u32).map_err(|e| e.to_string());
-            let decoded =
-                page.and_then(|page| DirectoryPage::decode(&page, superblock.identity).map_err(|e| e.to_string()));
-            let page = match decoded {
-                Ok((page, crc)) if crc == leaf.crc && page.pg == leaf.pg => page,
-                Ok(_) => {
-                    self.problems.push(format!("directory page at {}: it does not match the checkpoint", leaf.addr));
-                    continue;
+        for at in &self.body.leaves {
+            match read_leaf(read, superblock, at) {
+                Ok((leaf, page)) => {
+                    if !self.state.pg_mut(at.pg).directory.append(leaf) {
+                        self.problems.push(format!("directory page at {}: its chunks are out of order", at.addr));
+                    }
+                    self.leaves.push((at.addr, page));
                 }
-                Err(why) => {
-                    self.problems.push(format!("directory page at {}: {why}", leaf.addr));
-                    continue;
-                }
-            };
-            let entries = page.entries.iter().map(|e| (*e).into()).collect();
-            if !self.state.pg_mut(leaf.pg).directory.append(entries, Stored { addr: leaf.addr, crc: leaf.crc }) {
-                self.problems.push(format!("directory page at {}: its chunks are out of order", leaf.addr));
+                Err(why) => self.problems.push(format!("directory page at {}: {why}", at.addr)),
             }
-            self.leaves.push((leaf.addr, page));
         }
         for leaf in self.body.changes.clone() {
             let page = read(leaf.addr.byte_offset(), PAGE_BYTES as u32).map_err(|e| e.to_string());
@@ -171,6 +191,37 @@ impl Offline {
                 self.problems.push(format!("change page at {}: {why}", leaf.addr));
             }
         }
+    }
+
+    fn load_tables(&mut self, read: ReadAt<'_>, superblock: Superblock) {
+        self.tables = self.body.tables.take().unwrap_or_default();
+        let apply = |bytes: &[u8]| fence_table::apply(bytes, &mut self.body.pgs);
+        if self.tables.fences.is_complete()
+            && let Err((at, why)) = read_table(read, superblock.identity, &self.tables.fences, apply)
+        {
+            self.problems.push(format!("fence table at {at}: {why}"));
+        }
+        if self.tables.space_map.is_complete() && self.problems.is_empty() {
+            match self.load_space_map(read, superblock) {
+                Ok(allocator) => self.space_map = Some(allocator),
+                Err(why) => self.space_map_problem = Some(why),
+            }
+        }
+    }
+
+    fn load_space_map(&mut self, read: ReadAt<'_>, superblock: Superblock) -> Result<Allocator, String> {
+        for at in &self.tables.dropped {
+            let (leaf, _) = read_leaf(read, superblock, at)
+                .map_err(|why| format!("list of dropped chunks at {}: {why}", at.addr))?;
+            self.state.dropped.load_leaf(at.pg, leaf);
+        }
+        let mut allocator = Allocator::new(superblock.capacity / PAGE_BYTES as u64);
+        let apply = |bytes: &[u8]| space_map::apply(bytes, &mut allocator, &mut self.state.summaries);
+        read_table(read, superblock.identity, &self.tables.space_map, apply)
+            .map_err(|(at, why)| format!("space map at {at}: {why}"))?;
+        space_map::check(&allocator, self.tables.fingerprint, superblock.log_bytes, &mut self.state)
+            .map_err(|why| format!("space map: {why}"))?;
+        Ok(allocator)
     }
 
     fn load_log(&mut self, read: ReadAt<'_>, superblock: Superblock) {

@@ -5,8 +5,9 @@ use super::api::{ReadKind, ReadOutcome, StoreEvent, Token};
 use super::cache::{CachedPage, PageCache};
 use super::device::{Device, IoClass, Purpose};
 use super::log::Log;
+use super::space::SpaceKeeper;
 use super::state::{State, quarters};
-use crate::format::index_page::{IndexPage, PagePlace, Slot, slot_of};
+use crate::format::index_page::{IndexPage, PagePlace, Slot};
 use crate::format::placeholder::is_placeholder;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES};
 use crate::{DiskOp, DiskResult};
@@ -102,6 +103,7 @@ pub(super) struct ReadContext<'a> {
     pub device: &'a mut Device,
     pub events: &'a mut Vec<StoreEvent>,
     pub log: &'a Log,
+    pub space: &'a mut SpaceKeeper,
 }
 
 impl Reads {
@@ -153,6 +155,9 @@ impl Reads {
             return;
         }
         op.pages.clear();
+        if matches!(op.kind, ReadKind::States | ReadKind::Verify) {
+            check_allocated(cx, &op, &self.addrs);
+        }
         if op.kind != ReadKind::States {
             op.read_blocks(cx, number, &self.addrs);
         }
@@ -166,8 +171,9 @@ impl Reads {
     /// Asks for the index pages that a read lacks. It holds on to the others, which the cache may evict meanwhile.
     fn load_pages(&mut self, cx: &mut ReadContext<'_>, number: u64, op: &mut ReadOp) {
         let (chunk, pg) = (op.outcome.chunk, op.pg);
-        for (quarter, _, _) in quarters(op.outcome.range) {
-            let Some(page) = cx.state.view(pg, chunk, quarter).map(|v| v.page).filter(|p| !p.is_none()) else {
+        for (quarter, first, count) in quarters(op.outcome.range) {
+            let view = cx.state.view(pg, chunk, quarter);
+            let Some(page) = view.filter(|v| v.needs_page(&cx.state.summaries, first, count)).map(|v| v.page) else {
                 continue;
             };
             if op.pages.iter().any(|(addr, _)| *addr == page.addr()) {
@@ -181,7 +187,7 @@ impl Reads {
             let waiting = self.loading.entry(page.addr()).or_default();
             waiting.push(number);
             if waiting.len() == 1 {
-                let place = PagePlace { chunk, quarter, checkpoint: page.checkpoint() };
+                let place = PagePlace::of(chunk, quarter, page);
                 let read = DiskOp::Read { at: page.addr().byte_offset(), len: PAGE_BYTES as u32 };
                 cx.device.start_as(op.class, Purpose::Page { pg, addr: page.addr(), place }, read);
             } else {
@@ -201,16 +207,21 @@ impl Reads {
         result: DiskResult,
     ) {
         let page = check_page(result, cx.identity, place);
+        let mut is_cached = true;
         if page == CachedPage::Damaged {
             cx.device.stats.bad_pages += 1;
-            // A split may have moved the chunk since the page was asked for.
+            // A split or a merge may have moved the page since it was asked for. The next read then finds the damage again.
             let waiting = self.loading.get(&addr).and_then(|reads| self.active.get(reads.first()?));
             let mem = cx.state.pg_mut(waiting.map_or(pg, |op| op.pg));
-            if mem.directory.get(place.chunk).is_some_and(|e| e.pages[usize::from(place.quarter)].addr() == addr) {
+            is_cached =
+                mem.directory.get(place.chunk).is_some_and(|e| e.pages[usize::from(place.quarter)].addr() == addr);
+            if is_cached {
                 mem.directory.get_mut(place.chunk).expect("it was just found").set_lost();
             }
         }
-        cx.cache.insert(addr, page.clone());
+        if is_cached {
+            cx.cache.insert(addr, page.clone());
+        }
         for number in self.loading.remove(&addr).unwrap_or_default() {
             let op = self.active.get_mut(&number).expect("a read that waits is active");
             op.pages.push((addr, page.clone()));
@@ -276,10 +287,11 @@ fn committed_states(cx: &mut ReadContext<'_>, op: &mut ReadOp, addrs: &mut Vec<O
         let view = cx.state.view(op.pg, outcome.chunk, quarter);
         outcome.committed = view.as_ref().map_or(Version::NONE, |view| view.committed);
         let mut page = None;
-        if let Some(addr) = view.as_ref().filter(|view| !view.page.is_none()).map(|view| view.page.addr()) {
+        if let Some(view) = view.as_ref().filter(|view| !view.page.is_none()) {
+            let addr = view.page.addr();
             let held = op.pages.iter().find(|(at, _)| *at == addr).map(|(_, page)| page);
             page = held.or_else(|| cx.cache.get_ref(addr));
-            if page.is_none() {
+            if page.is_none() && view.needs_page(&cx.state.summaries, first, blocks) {
                 outcome.states.clear();
                 outcome.bad.clear();
                 outcome.remote.clear();
@@ -291,11 +303,7 @@ fn committed_states(cx: &mut ReadContext<'_>, op: &mut ReadOp, addrs: &mut Vec<O
             runs.next_if(|run| run.end() == at.0);
             let slot = match view.as_ref().filter(|_| runs.peek().is_none_or(|run| run.contains(at))) {
                 None => Slot::Never,
-                Some(view) => view.get(block as u8).unwrap_or_else(|| match page {
-                    None => Slot::Never,
-                    Some(CachedPage::Good(bytes)) => slot_of(bytes, usize::from(block)),
-                    Some(CachedPage::Damaged) => Slot::Lost,
-                }),
+                Some(view) => view.slot(page, block as u8),
             };
             if slot == Slot::Lost {
                 outcome.bad.push(at);
@@ -311,7 +319,18 @@ fn committed_states(cx: &mut ReadContext<'_>, op: &mut ReadOp, addrs: &mut Vec<O
     true
 }
 
-/// The same for a prepared write; all bad if it is not there.
+/// Has scrubs check the allocator, which may come from the space map: every block of the index must be in use.
+fn check_allocated(cx: &mut ReadContext<'_>, op: &ReadOp, addrs: &[Option<BlockAddr>]) {
+    let allocator = &cx.space.allocator;
+    let free = addrs.iter().flatten().find(|addr| addr.0 >= allocator.blocks() || allocator.is_free(**addr));
+    // A page that could not be read at mount owns no blocks.
+    let is_lost = || cx.state.pgs[&op.pg].directory.get(op.outcome.chunk).is_some_and(|entry| entry.is_lost());
+    if let Some(addr) = free.filter(|_| !is_lost()) {
+        cx.space.map.disagreement.get_or_insert(*addr);
+    }
+}
+
+/// As [`committed_states`] for a prepared write; all bad if it is not there.
 fn prepared_states(state: &State, pg: PgId, version: Version, outcome: &mut ReadOutcome) -> Vec<Option<BlockAddr>> {
     outcome.committed = state.versions(pg, outcome.chunk).committed;
     let entry = state.pgs.get(&pg).and_then(|m| m.prepared.get(&(outcome.chunk, version)));

@@ -3,12 +3,13 @@
 use super::api::{PreparedWrite, StoreError};
 use super::counts::Counts;
 use super::directory::Directory;
+use super::dropped::Dropped;
 use super::log_scan::{LogScan, Ring};
 use super::lone::LoneChanges;
 use super::split::SplitParts;
 use super::state::{PgMem, PreparedEntry, State, pages_of};
 use crate::DiskResult;
-use crate::format::checkpoint::{CheckpointBody, LeafRef, PreparedRecord};
+use crate::format::checkpoint::{CheckpointBody, PreparedRecord};
 use crate::format::log_record::{Record, SplitRecord};
 use crate::format::placeholder::is_as_pushed;
 use crate::format::superblock::{LOG_AT, Superblock};
@@ -45,6 +46,8 @@ pub(super) struct Replay {
     body: CheckpointBody,
     /// The checkpoint's directories and lone changes, to begin again from.
     index: Vec<(PgId, Directory, LoneChanges)>,
+    dropped: Dropped,
+    counts: Counts,
     /// Records that are passed over.
     skip: BTreeSet<RecordId>,
     records: u64,
@@ -52,10 +55,11 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// `state` has the checkpoint's directories and lone changes.
+    /// `state` has the checkpoint's directories, lone changes, dropped chunks and counts.
     pub(super) fn new(ring: Vec<u8>, scan: LogScan, body: CheckpointBody, state: &State) -> Replay {
         let index = state.pgs.iter().map(|(pg, mem)| (*pg, mem.directory.clone(), mem.lone.clone())).collect();
-        Replay { ring, scan, body, index, skip: BTreeSet::new(), records: 0, unproven: Vec::new() }
+        let (dropped, counts) = (state.dropped.clone(), state.counts.clone());
+        Replay { ring, scan, body, index, dropped, counts, skip: BTreeSet::new(), records: 0, unproven: Vec::new() }
     }
 
     pub(super) fn records(&self) -> u64 {
@@ -70,16 +74,13 @@ impl Replay {
         (self.ring, self.scan)
     }
 
-    pub(super) fn leaves(&self) -> impl Iterator<Item = BlockAddr> {
-        self.body.leaves.iter().chain(&self.body.changes).map(|LeafRef { addr, .. }| *addr)
-    }
-
     /// Makes the state from the checkpoint and the records behind it.
     pub(super) fn run(&mut self, superblock: &Superblock, state: &mut State) -> Result<(), StoreError> {
         state.pgs = Default::default();
         state.freed.clear();
         state.purge.clear();
-        state.counts = Counts::default();
+        (state.dropped, state.counts) = (self.dropped.clone(), self.counts.clone());
+        state.is_format_2 = superblock.is_format_2;
         (state.reclaimable, state.zeroed, state.prepared_pages) = (0, 0, 0);
         (state.active_pages, state.unpaid_pages) = (0, 0);
         state.damaged = superblock.damaged;
@@ -92,7 +93,7 @@ impl Replay {
         for (pg, pg_state) in &self.body.pgs {
             state.pg_mut(*pg).state = pg_state.clone();
         }
-        for PreparedRecord { pg, data_good, write, runs, moved } in &self.body.prepared {
+        for PreparedRecord { pg, data_good, write, runs, moved, is_relabel } in &self.body.prepared {
             state.prepared_pages += pages_of(write);
             let mem = state.pg_mut(*pg);
             let fits = mem.directory.get(write.chunk).is_some() && mem.versions(write.chunk).newest == write.prev;
@@ -102,7 +103,8 @@ impl Replay {
                 return Err(StoreError::Corrupt { structure: "checkpoint", at, detail });
             }
             let public = PreparedWrite { write: write.clone(), data_good: *data_good, arrival: mem.arrivals };
-            mem.insert_prepared(Box::new(PreparedEntry { public, runs: runs[..].into(), moved: moved.clone() }));
+            let (runs, moved, is_relabel) = (runs[..].into(), moved.clone(), *is_relabel);
+            mem.insert_prepared(Box::new(PreparedEntry { public, runs, moved, is_relabel }));
         }
         self.records = 0;
         self.unproven.clear();
@@ -123,7 +125,7 @@ impl Replay {
                 }
                 let Some(record) = parts.join(record).map_err(corrupt)? else { continue };
                 if let Some(record) = passed_over(id, record, &self.skip, &mut undone) {
-                    state.replay(record, true).map_err(corrupt)?;
+                    state.replay(record).map_err(corrupt)?;
                 }
             }
         }
@@ -218,7 +220,7 @@ struct Undone {
 fn passed_over(id: RecordId, record: Record, skip: &BTreeSet<RecordId>, undone: &mut Undone) -> Option<Record> {
     let about = match &record {
         Record::Prepare { pg, write, .. } => (*pg, write.chunk),
-        Record::PrepareMerge { pg, write, .. } => {
+        Record::PrepareMerge { pg, write, .. } | Record::PrepareRelabel { pg, write } => {
             let about = (*pg, write.chunk);
             let below = (*pg, write.merged_chunk().unwrap_or(write.chunk));
             if undone.pushes.contains(&below) || undone.repairs.contains(&below) {

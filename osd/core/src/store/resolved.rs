@@ -1,16 +1,16 @@
 //! The resolved index of stacks of layers: for the blocks of a quarter of a chunk, which of the layers below the top one has them first. So a read
-//! costs the same however many layers it goes through. Made from what index pages say while they are in memory, as far down as they are; kept
+//! costs the same however many layers it goes through. Made from the summaries of index pages, without reading any; kept
 //! within a budget and never on disk.
 //!
 //! X1: a map says what the layers that it has taken in say now: whatever is prepared, changed or dropped in one of their chunks forgets the map, and
 //! nothing is taken in of a chunk with a write that is prepared. X2: what no layer taken in has is unknown, never absent, while there are
 //! more below.
 
-use super::cache::{CachedPage, PageCache};
 use super::state::State;
-use crate::format::index_page::{SLOTS, Slot, slot_of};
+use crate::format::index_page::{SLOTS, Slot};
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, LayerId, PgId, Version};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// Stacks with fewer layers below the top one are as fast without.
@@ -74,8 +74,17 @@ impl Resolved {
             return;
         }
         let of_index = (pg, chunk.index, 0, LayerId(0))..=(pg, chunk.index, u8::MAX, LayerId(u64::MAX));
-        let has_it = |map: &Map| map.below.contains(&chunk.layer);
-        let stale: Vec<Key> = self.maps.range(of_index).filter(|(_, map)| has_it(map)).map(|(key, _)| *key).collect();
+        self.forget_in(of_index, |map| map.below.contains(&chunk.layer));
+    }
+
+    /// The same for all chunks of some layers.
+    pub(super) fn forget_layers(&mut self, pg: PgId, layers: RangeInclusive<LayerId>) {
+        let of_pg = (pg, ChunkIndex(0), 0, LayerId(0))..=(pg, ChunkIndex(u32::MAX), u8::MAX, LayerId(u64::MAX));
+        self.forget_in(of_pg, |map| map.below.iter().any(|layer| layers.contains(layer)));
+    }
+
+    fn forget_in(&mut self, keys: RangeInclusive<Key>, is_stale: impl Fn(&Map) -> bool) {
+        let stale: Vec<Key> = self.maps.range(keys).filter(|(_, map)| is_stale(map)).map(|(key, _)| *key).collect();
         for key in stale {
             self.maps.remove(&key);
         }
@@ -95,7 +104,7 @@ impl Resolved {
     }
 
     /// The map of a quarter, with all that can be known of it now.
-    fn map(&mut self, stack: &Stack<'_>, quarter: u8, cache: &mut PageCache) -> &Map {
+    fn map(&mut self, stack: &Stack<'_>, quarter: u8) -> &Map {
         let key = (stack.pg, stack.index, quarter, stack.below[0]);
         let is_fit = |map: &Map| Arc::ptr_eq(&map.below, stack.below) || map.below == *stack.below;
         if !self.maps.get(&key).is_some_and(is_fit) {
@@ -105,7 +114,7 @@ impl Resolved {
         }
         let map = self.maps.get_mut(&key).expect("it is there or was just made");
         map.is_used = true;
-        while map.taken_in < map.below.len() && map.take_in(stack, quarter, cache) {}
+        while map.taken_in < map.below.len() && map.take_in(stack, quarter) {}
         map
     }
 }
@@ -133,7 +142,6 @@ impl Stack<'_> {
     pub(super) fn next(
         &self,
         resolved: &mut Resolved,
-        cache: &mut PageCache,
         from: usize,
         wanted: impl Iterator<Item = BlockIndex>,
     ) -> Option<NextBelow> {
@@ -141,7 +149,7 @@ impl Stack<'_> {
         let mut found: Option<(usize, u16, u16, bool)> = None;
         let mut wanted = wanted.peekable();
         while let Some(quarter) = wanted.peek().map(quarter_of) {
-            let map = if uses_maps { Some(resolved.map(self, quarter, cache)) } else { None };
+            let map = if uses_maps { Some(resolved.map(self, quarter)) } else { None };
             let unresolved = self.first_with_any(from.max(map.map_or(0, |map| map.taken_in)));
             while let Some(BlockIndex(block)) = wanted.next_if(|block| quarter_of(block) == quarter) {
                 let layer = map.map(|map| map.layers[usize::from(block) % SLOTS]).filter(|layer| *layer != UNKNOWN);
@@ -165,7 +173,7 @@ impl Map {
     }
 
     /// Takes in the next layer; false where it cannot be known now what it has.
-    fn take_in(&mut self, stack: &Stack<'_>, quarter: u8, cache: &mut PageCache) -> bool {
+    fn take_in(&mut self, stack: &Stack<'_>, quarter: u8) -> bool {
         if self.unknown == 0 {
             self.taken_in = self.below.len();
             return true;
@@ -180,21 +188,11 @@ impl Map {
             self.taken_in += 1;
             return true;
         };
-        let page = match view.page.is_none() {
-            true => None,
-            false => match cache.get(view.page.addr()) {
-                Some(CachedPage::Good(bytes)) => Some(bytes),
-                Some(CachedPage::Damaged) | None => return false,
-            },
-        };
+        let summary = (!view.page.is_none()).then(|| stack.state.summaries.get(view.page.addr()));
         let mut has = [false; SLOTS];
         for (slot, has) in has.iter_mut().enumerate().filter(|(slot, _)| self.layers[*slot] == UNKNOWN) {
-            let in_page = || page.as_ref().map_or(Slot::Never, |bytes| slot_of(bytes, slot));
-            *has = match view.get(slot as u8).unwrap_or_else(in_page) {
-                Slot::Never => false,
-                Slot::Absent { .. } | Slot::Present { .. } | Slot::Elsewhere { .. } | Slot::Striped { .. } => true,
-                Slot::Lost => return false,
-            };
+            let in_page = summary.is_some_and(|summary| summary.is_written(slot as u8));
+            *has = view.get(slot as u8).map_or(in_page, |changed| changed != Slot::Never);
         }
         for (known, _) in self.layers.iter_mut().zip(has).filter(|(_, has)| *has) {
             *known = layer;

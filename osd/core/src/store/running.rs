@@ -6,12 +6,13 @@ use super::checkpoint::{Checkpoint, CheckpointContext, Root};
 use super::delta::{FreedRun, blocks_to_wipe};
 use super::device::{Device, Purpose};
 use super::log::{FlushUnderWay, Log, Sending};
-use super::merge::WaitingMerge;
+use super::merge::{WaitingMerge, retry_merges};
 use super::mount::{Mounted, Pending};
 use super::read::Reads;
+use super::rewrite::Rewriter;
 use super::space::{SpaceKeeper, fixed_blocks};
 use super::state::State;
-use super::submit::WaitingRepair;
+use super::submit::{SubmitContext, WaitingRepair, retry_repairs};
 use super::wipe::{Moment, Wipe, WipeReport};
 use crate::format::Identity;
 use crate::format::superblock::Superblock;
@@ -21,6 +22,8 @@ use crate::{DiskOp, DiskResult};
 const ZEROED_WORTH: u64 = 1024;
 /// Runs that are freed at a time while there are writes: less than a millisecond.
 const RUNS_SETTLED_MAX: usize = 4096;
+/// And otherwise.
+const RUNS_SETTLED_IDLE_MAX: usize = 65_536;
 /// Blocks that a dropped index page may bring back: its own and 256.
 const PAGE_WORTH: u64 = 257;
 /// Blocks that a lone change keeps: what it has replaced, and room for its page.
@@ -48,6 +51,7 @@ pub(super) struct Running {
     wipe: Option<Wipe>,
     /// What was wiped without being asked for.
     pub wiped_owed: WipeReport,
+    pub rewriter: Rewriter,
 }
 
 #[derive(Debug, Default)]
@@ -58,12 +62,12 @@ struct Subsumed {
 
 impl Running {
     pub(super) fn new(mounted: Mounted) -> Running {
-        let Mounted { superblock, root, log, allocator, pending } = mounted;
+        let Mounted { superblock, root, log, allocator, map, pending } = mounted;
         Running {
             superblock,
             root,
             log,
-            space: SpaceKeeper::new(allocator),
+            space: SpaceKeeper::new(allocator, map),
             reads: Reads::default(),
             checkpoint: None,
             subsumed: None,
@@ -74,11 +78,30 @@ impl Running {
             refused_merges: Vec::new(),
             wipe: None,
             wiped_owed: WipeReport::default(),
+            rewriter: Rewriter::default(),
         }
     }
 
     pub(super) fn checkpoint_mut(&mut self) -> &mut Checkpoint {
         self.checkpoint.as_mut().expect("its operation was under way")
+    }
+
+    /// Goes on with the repairs and merges that wait for a page, for room or for a rewrite.
+    #[inline]
+    pub(super) fn retry_waiting(
+        &mut self,
+        state: &mut State,
+        cache: &mut PageCache,
+        device: &mut Device,
+        events: &mut Vec<StoreEvent>,
+    ) {
+        if self.repairs.is_empty() && self.merges.is_empty() && self.refused_merges.is_empty() {
+            return;
+        }
+        let mut cx = SubmitContext { state, cache, device, running: self };
+        retry_repairs(&mut cx);
+        retry_merges(&mut cx);
+        events.extend(self.refused_merges.drain(..).map(|(token, why)| StoreEvent::MergeRefused(token, why)));
     }
 
     pub(super) fn settle_log(&mut self, upto: u64, events: &mut Vec<StoreEvent>) {
@@ -112,7 +135,8 @@ impl Running {
     /// What is free beyond the index pages that are due.
     #[inline]
     pub(super) fn space(&self, state: &State) -> Space {
-        let pages = self.pages_due(state) + state.lone_len() as u64;
+        let rewrite = self.checkpoint.as_ref().and_then(|checkpoint| checkpoint.rewrite.as_ref());
+        let pages = self.pages_due(state) + state.lone_len() as u64 + rewrite.map_or(0, |rewrite| rewrite.allowance);
         Space { unfilled: state.counts.reservation.unfilled(), ..self.space.space(pages) }
     }
 
@@ -126,13 +150,13 @@ impl Running {
     }
 
     pub(super) fn tidy(&mut self, state: &mut State) {
-        state.is_space_wanted = state.reclaimable > 0 || !state.purge.is_empty() || !state.freed.deferred.is_empty();
+        state.is_space_wanted = state.reclaimable > 0 || state.has_dropped();
     }
 
     /// Whether little is going on, and what was dropped since the last checkpoint began is worth one.
     #[inline]
     pub(super) fn has_dropped(&self, state: &State) -> bool {
-        let has_some = !state.purge.is_empty() || !state.freed.deferred.is_empty() || state.zeroed >= ZEROED_WORTH;
+        let has_some = state.has_dropped() || state.zeroed >= ZEROED_WORTH;
         has_some && self.log.is_idle() && self.checkpoint.is_none()
     }
 
@@ -142,7 +166,7 @@ impl Running {
             checkpoint_runs: self.checkpoint.is_some(),
             next_read: self.reads.next(),
             has_suspects: state.has_suspects(),
-            has_covered: state.lone_len() > 0,
+            has_covered: state.lone_len() > 0 || !state.dropped.is_empty(),
         }
     }
 
@@ -182,7 +206,7 @@ impl Running {
 
     /// F4
     pub(super) fn owed(&self, state: &State) -> u64 {
-        let to_be_found = state.wiped_layers.held();
+        let to_be_found = state.wiped_layers.held() + state.dropped.blocks_to_wipe();
         let found = self.checkpoint.as_ref().map_or(0, Checkpoint::blocks_to_wipe) + state.freed.deferred_to_wipe;
         let in_records = self.log.blocks_to_wipe() + self.subsumed.as_ref().map_or(0, |s| blocks_to_wipe(&s.released));
         let free = self.space.unwiped.owed.blocks() + self.wipe.as_ref().map_or(0, Wipe::owed);
@@ -220,20 +244,27 @@ impl Running {
     /// N1, and the rest.
     pub(super) fn accounting(&self, state: &State) -> Accounting {
         let fixed = fixed_blocks(self.superblock.log_bytes);
-        let index = state.counts.index_pages() + (self.root.leaves.len() + self.root.chain.len()) as u64;
+        let tables = self.root.fences.pages() + self.space.map.table.pages();
+        let index = state.counts.index_pages() + (self.root.leaves.len() + self.root.chain.len()) as u64 + tables;
         let data = state.counts.total();
         let used = self.space.space(0).used;
         Accounting { fixed, index, data, garbage: used.saturating_sub(fixed + index + data) }
     }
 
-    /// What a large checkpoint has freed is free in portions while somebody waits for a write.
+    /// What a large checkpoint has freed becomes free in portions, which are small while a write is waiting.
     #[inline]
     pub(super) fn settle_space(&mut self) {
         if self.space.has_settled(u64::MAX) {
             return;
         }
-        let most = if self.log.is_idle() { usize::MAX } else { RUNS_SETTLED_MAX };
+        let most = if self.log.is_idle() { RUNS_SETTLED_IDLE_MAX } else { RUNS_SETTLED_MAX };
         self.space.settle(self.reads.oldest(), most);
+    }
+
+    /// Whether further polls would free more, without anything having to end first.
+    #[inline]
+    pub(super) fn has_space_to_settle(&self) -> bool {
+        !self.space.has_settled(self.reads.oldest())
     }
 
     /// Index pages are kept in what changes leave of the memory for both.
@@ -302,7 +333,7 @@ impl Running {
         }
         let deferred: u64 = state.freed.deferred.iter().map(|freed| u64::from(freed.run.count)).sum();
         let covered = LONE_WORTH * state.lone_len() as u64;
-        let purgeable = PAGE_WORTH * state.purge.len() as u64 + deferred + covered;
+        let purgeable = PAGE_WORTH * (state.purge.len() as u64 + state.dropped.pages()) + deferred + covered;
         let space = self.space(state);
         self.log.used_bytes() > self.log.ring_bytes() / 2
             || self.log.is_blocked()
@@ -311,16 +342,55 @@ impl Running {
             || covered > space.open()
             || state.is_space_wanted
             || state.is_all_wanted
+            || state.dropped.backlog() > 0
+            || (self.is_converting(state) && space.free > self.space.reserve())
+    }
+
+    /// Whether the tables of format 2 still have to be filled. A store without an index can wait for its first checkpoint.
+    #[inline]
+    fn is_converting(&self, state: &State) -> bool {
+        let has_space_map = || self.space.map.has_leaked || self.space.map.table.is_complete();
+        state.is_format_2 && state.counts.index_pages() > 0 && !(self.root.fences.is_complete() && has_space_map())
+    }
+
+    pub(super) fn activity(&self, device: &Device) -> u64 {
+        device.stats.records + self.reads.next()
+    }
+
+    pub(super) fn can_begin_rewrite(&self) -> bool {
+        let is_healthy = self.report.is_none() && self.space.map.disagreement.is_none();
+        is_healthy
+            && self.checkpoint.is_none()
+            && self.wipe.is_none()
+            && self.merges.is_empty()
+            && !self.has_space_to_settle()
+    }
+
+    pub(super) fn interrupt_rewrite(&mut self) {
+        if let Some(rewrite) = self.checkpoint.as_mut().and_then(|checkpoint| checkpoint.rewrite.as_mut()) {
+            rewrite.interrupt();
+        }
     }
 
     pub(super) fn maybe_begin_checkpoint(&mut self, state: &mut State, device: &mut Device) {
-        if self.checkpoint.is_some() || !self.checkpoint_is_due(state) {
-            return;
+        match &self.checkpoint {
+            None if self.checkpoint_is_due(state) => self.begin_checkpoint(state, device),
+            // A rewrite must not keep a checkpoint running that others are waiting for.
+            Some(Checkpoint { rewrite: Some(_), .. })
+                if self.rewriter.is_overtaken(self.activity(device)) || self.checkpoint_is_due(state) =>
+            {
+                self.interrupt_rewrite();
+            }
+            None | Some(_) => {}
         }
+    }
+
+    pub(super) fn begin_checkpoint(&mut self, state: &mut State, device: &mut Device) {
         // Its moment is the end of a batch, since an open one has applied its records already.
         self.send(device, Sending::All);
         self.retire_lone(state);
-        let mut checkpoint = Checkpoint::begin(state, self.superblock.seq + 1, self.log.head());
+        let (number, point) = (self.superblock.seq + 1, self.log.head());
+        let mut checkpoint = Checkpoint::begin(state, &mut self.space, &self.root.fences, number, point);
         if self.log.has_open() {
             let mut subsumed = Subsumed::default();
             for batch in self.log.take_open() {
@@ -361,6 +431,7 @@ impl Running {
             cache,
             device,
             space: &mut self.space,
+            fences: &mut self.root.fences,
             superblock: &self.superblock,
             written: self.log.written(),
         };
@@ -385,8 +456,11 @@ impl Running {
         let checkpoint = self.checkpoint.take().expect("it is done");
         self.superblock = checkpoint.superblock(&self.superblock);
         self.log.trim(self.superblock.log_position);
-        let (root, freed) = checkpoint.finish(state, cache, &self.root);
-        self.root = root;
+        self.space.map.on_durable();
+        if let Some(rewrite) = &checkpoint.rewrite {
+            self.rewriter.on_done(rewrite);
+        }
+        let freed = checkpoint.finish(state, cache, &mut self.root);
         self.space.free_after_reads(self.reads.next(), freed);
         if let Some(subsumed) = self.subsumed.take() {
             self.log.subsumed_data.clear();

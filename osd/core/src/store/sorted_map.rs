@@ -84,6 +84,10 @@ impl<K: Ord, V> SortedMap<K, V> {
         Some(self.0.remove(at).1)
     }
 
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(&mut V) -> bool) {
+        self.0.retain_mut(|(_, value)| keep(value));
+    }
+
     pub(super) fn split_off(&mut self, moves: impl Fn(&K) -> bool) -> Self {
         SortedMap(self.0.extract_if(.., |(key, _)| moves(key)).collect())
     }

@@ -5,9 +5,10 @@
 use super::allocator::{Allocator, Near, Runs};
 use super::api::{Space, StoreError};
 use super::delta::{FreedRun, blocks_to_wipe};
+use super::space_map::SpaceMap;
 use super::trim::TrimMap;
 use super::wipe::Unwiped;
-use crate::format::{BlockAddr, Run};
+use crate::format::Run;
 use std::collections::VecDeque;
 
 /// The most that one discard gives back: what a device does in a few milliseconds.
@@ -16,6 +17,7 @@ const TRIM_BLOCKS_MAX: u64 = 1024;
 #[derive(Debug)]
 pub(super) struct SpaceKeeper {
     pub allocator: Allocator,
+    pub map: SpaceMap,
     reserve: u64,
     /// Freed, with the number of the first read that began after.
     limbo: VecDeque<(u64, FreedRun)>,
@@ -35,11 +37,12 @@ pub(super) fn reserve_blocks(blocks: u64) -> u64 {
 }
 
 impl SpaceKeeper {
-    pub(super) fn new(allocator: Allocator) -> SpaceKeeper {
+    pub(super) fn new(allocator: Allocator, map: SpaceMap) -> SpaceKeeper {
         let reserve = reserve_blocks(allocator.blocks());
         let unwiped = Unwiped::new(allocator.blocks());
         SpaceKeeper {
             allocator,
+            map,
             reserve,
             limbo: VecDeque::new(),
             trim: TrimMap::default(),
@@ -179,10 +182,4 @@ impl SpaceKeeper {
 /// The blocks that are never handed out: superblocks and log.
 pub(super) fn fixed_blocks(log_bytes: u64) -> u64 {
     (crate::format::superblock::LOG_AT + log_bytes) / u64::from(ashlar_types::BLOCK_BYTES)
-}
-
-pub(super) fn take_fixed(allocator: &mut Allocator, log_bytes: u64) {
-    for block in 0..fixed_blocks(log_bytes) {
-        assert!(allocator.take(BlockAddr(block)), "A1");
-    }
 }

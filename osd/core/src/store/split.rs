@@ -4,6 +4,7 @@
 //! Which chunks move is decided in `crate::splitting`.
 
 use super::api::{PgState, Token};
+use super::fence_table::Unsaved;
 use super::merge::cancel_merges;
 use super::state::{PgMem, State};
 use super::submit::{SubmitContext, added};
@@ -100,6 +101,7 @@ impl State {
         if self.split_forgets_ids {
             new.state.sessions.clear();
         }
+        new.unsaved = Unsaved::all_of(&new.state);
         *self.pg_mut(child) = new;
     }
 
@@ -117,7 +119,7 @@ impl PgMem {
     fn split_off(&mut self, moves: impl Fn(&ChunkId) -> bool) -> PgMem {
         let mut state = self.state.clone();
         state.sessions.values_mut().for_each(|session| session.writes.retain(|_, (chunk, _)| moves(chunk)));
-        self.state.sessions.values_mut().for_each(|session| session.writes.retain(|_, (chunk, _)| !moves(chunk)));
+        self.state.forget_ids(&mut self.unsaved, |chunk| moves(&chunk));
         let prepared = self.prepared.split_off(|(chunk, _)| moves(chunk));
         let (active, merges);
         (active, self.active) = std::mem::take(&mut self.active).into_iter().partition(|((c, _), _)| moves(c));

@@ -7,17 +7,21 @@
 
 use super::allocator::Runs;
 use super::api::{ChunkVersions, PgState, PreparedWrite, SessionState};
+use super::cache::CachedPage;
 use super::counts::Counts;
 use super::delta::{BlockSet, Delta, Deltas, Freed, FreedRun};
 use super::directory::{Directory, Entry};
+use super::dropped::Dropped;
+use super::fence_table::Unsaved;
 use super::lone::{IndexMemory, LoneChanges, LoneTally};
 use super::pg_table::PgTable;
 use super::resolved::Resolved;
 use super::sorted_map::SortedMap;
+use super::summaries::Summaries;
 use super::wiped_layers::WipedLayers;
 use crate::format::change_page::PackedChange;
 use crate::format::directory_page::PageRef;
-use crate::format::index_page::{QUARTERS, SLOTS, Slot};
+use crate::format::index_page::{QUARTERS, SLOTS, Slot, slot_of};
 use crate::format::log_record::Record;
 use crate::format::moved::MovedBlock;
 use crate::format::{BlockAddr, FormatError, Run};
@@ -27,7 +31,7 @@ use ashlar_types::{BlockIndex, BlockRange, ChunkId, Crc, IdSet, LayerId, OpNumbe
 use ashlar_wire::{Change, JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An index page whose chunk is gone: the next checkpoint reads it to learn which blocks it frees.
+/// An index page whose chunk was merged away, or dropped while the page was written: the next checkpoint reads it to learn which blocks it frees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Purge {
     pub chunk: ChunkId,
@@ -45,6 +49,8 @@ pub(super) struct PreparedEntry {
     pub runs: Runs,
     /// What a merge moves.
     pub moved: Vec<MovedBlock>,
+    /// It is a merge that hands over whole pages instead (relabel.rs).
+    pub is_relabel: bool,
 }
 
 #[derive(Debug, Default)]
@@ -64,6 +70,7 @@ pub(super) struct PgMem {
     pub merges: BTreeMap<ChunkId, (ChunkId, Version)>,
     /// Of quarters in `frozen` whose chunk was merged away: the blocks that were moved.
     pub moved_away: BTreeMap<(ChunkId, u8), BlockSet>,
+    pub unsaved: Unsaved,
 }
 
 #[derive(Debug, Default)]
@@ -75,6 +82,9 @@ pub(super) struct State {
     pub seen: Position,
     pub freed: Freed,
     pub purge: Vec<Purge>,
+    pub dropped: Dropped,
+    pub summaries: Summaries,
+    pub is_format_2: bool,
     /// Rises with each checkpoint begun in this process.
     pub generation: u32,
     /// What the last checkpoint has merged into pages, by PG. That of one is dropped at a time, since so much takes a while.
@@ -98,6 +108,10 @@ pub(super) struct State {
     pub retry_ids_max: Option<usize>,
     /// Plant `SplitForgetsRetryIds`.
     pub split_forgets_ids: bool,
+    /// Plant `FencesMissingFromTable`.
+    pub skips_fence_changes: bool,
+    /// Plant `RelabelKeepsStamps`.
+    pub keeps_relabelled_stamps: bool,
     pub counts: Counts,
     /// The watched layers that have no chunk in any PG.
     pub empty_layers: BTreeSet<LayerId>,
@@ -119,12 +133,36 @@ pub(super) struct QuarterView<'a> {
     pub page: PageRef,
     /// The version of the chunk.
     pub committed: Version,
+    /// Applies to what `page` says.
+    pub stamp_floor: Version,
 }
 
 impl QuarterView<'_> {
+    /// Whether it has more than its page.
+    pub(super) fn has_changes(&self) -> bool {
+        self.active.is_some() || self.lone.is_some() || self.frozen.is_some()
+    }
+
     /// Nothing of this quarter was ever written, discarded or pushed.
     pub(super) fn is_empty(&self) -> bool {
-        self.active.is_none() && self.lone.is_none() && self.frozen.is_none() && self.page.is_none()
+        !self.has_changes() && self.page.is_none()
+    }
+
+    /// The state of a block. `page` is the quarter's, or `None` if it has none or the block is not in it.
+    #[inline]
+    pub(super) fn slot(&self, page: Option<&CachedPage>, block: u8) -> Slot {
+        self.get(block).unwrap_or_else(|| match page {
+            None => Slot::Never,
+            Some(CachedPage::Good(bytes)) => slot_of(bytes, block.into()).raised_to(self.stamp_floor),
+            Some(CachedPage::Damaged) => Slot::Lost,
+        })
+    }
+
+    /// Whether the state of one of these blocks stands in the quarter's page.
+    pub(super) fn needs_page(&self, summaries: &Summaries, first: u8, count: u16) -> bool {
+        let summary = summaries.get(self.page.addr());
+        let mut blocks = (first..=u8::MAX).take(count.into());
+        !self.page.is_none() && blocks.any(|block| summary.is_written(block) && self.get(block).is_none())
     }
 
     /// `None`: ask the page.
@@ -146,6 +184,19 @@ pub(super) fn quarters(range: BlockRange) -> impl Iterator<Item = (u8, u8, u16)>
         at += count;
         Some((quarter as u8, slot as u8, count))
     })
+}
+
+impl PgState {
+    /// Forgets the retry ids of writes to some chunks.
+    pub(super) fn forget_ids(&mut self, unsaved: &mut Unsaved, is_of: impl Fn(ChunkId) -> bool) {
+        for (id, session) in &mut self.sessions {
+            let before = session.writes.len();
+            session.writes.retain(|_, (chunk, _)| !is_of(*chunk));
+            if session.writes.len() < before {
+                unsaved.session(*id);
+            }
+        }
+    }
 }
 
 impl PgMem {
@@ -176,20 +227,16 @@ impl PgMem {
         self.directory.get(chunk).is_some_and(has_page) || self.frozen.contains_key(&(chunk, quarter))
     }
 
-    fn drop_ids_of(&mut self, chunk: ChunkId) {
-        for session in self.state.sessions.values_mut() {
-            session.writes.retain(|_, (of, _)| *of != chunk);
-        }
-    }
-
     fn forget_id(&mut self, write: &WriteMeta) {
         let Some(session) = self.state.sessions.get_mut(&write.op.session) else { return };
         if session.writes.get(&write.op.number) == Some(&(write.chunk, write.version)) {
             session.writes.remove(&write.op.number);
+            self.unsaved.session(write.op.session);
         }
     }
 
     fn remember_id(&mut self, id: &RetryId, ids_max: Option<usize>) {
+        self.unsaved.session(id.op.session);
         let session = self.state.sessions.entry(id.op.session).or_insert_with(|| SessionState {
             volume: id.volume,
             attachment: id.attachment,
@@ -251,6 +298,7 @@ impl State {
             frozen: if is_frozen { mem.frozen.get(&(chunk, quarter)) } else { None },
             page: entry.pages[usize::from(quarter)],
             committed: entry.committed,
+            stamp_floor: entry.stamp_floor,
         })
     }
 
@@ -277,8 +325,8 @@ impl State {
         quarters(range).filter(|(quarter, ..)| !self.is_touched(pg, chunk, *quarter)).count() as u64
     }
 
-    /// `moved`: of a merge.
-    pub(super) fn prepare(&mut self, pg: PgId, write: WriteMeta, runs: Runs, moved: Vec<MovedBlock>, data_good: bool) {
+    /// `moved` is what a merge moves, and `None` for a relabelling.
+    pub(super) fn prepare(&mut self, pg: PgId, write: WriteMeta, runs: Runs, moved: Option<Vec<MovedBlock>>) {
         self.take_back_merge_of(pg, write.chunk);
         self.resolved.forget(pg, write.chunk);
         let (generation, ids_max) = (self.generation, self.retry_ids_max);
@@ -305,8 +353,9 @@ impl State {
             mem.remember_id(&id, ids_max);
         }
         let pages = pages_of(&write);
-        let public = PreparedWrite { write, data_good, arrival: mem.arrivals };
-        mem.insert_prepared(Box::new(PreparedEntry { public, runs, moved }));
+        let public = PreparedWrite { write, data_good: true, arrival: mem.arrivals };
+        let is_relabel = moved.is_none();
+        mem.insert_prepared(Box::new(PreparedEntry { public, runs, moved: moved.unwrap_or_default(), is_relabel }));
         self.prepared_pages += pages;
     }
 
@@ -352,7 +401,7 @@ impl State {
                     self.zeroed += u64::from(range.count());
                 }
                 Change::Coded(coded) => self.commit_coded(pg, chunk, stamp, coded, &entry.runs),
-                Change::Merge { .. } => self.merge(pg, &entry.public.write, &entry.moved),
+                Change::Merge { .. } => self.merge(pg, &entry),
             }
         }
     }
@@ -416,22 +465,18 @@ impl State {
     }
 
     pub(super) fn raise_floor(&mut self, pg: PgId, raised: &Fences) {
-        let state = &mut self.pg_mut(pg).state;
+        let PgMem { state, unsaved, .. } = self.pg_mut(pg);
         let retired = raised.retired.beyond(&state.fences.retired);
+        unsaved.fences.raise(&raised.beyond(&state.fences));
         state.fences.raise(raised);
-        let fences = &state.fences;
-        state.sessions.retain(|_, s| !fences.fences(s.volume, s.attachment, s.generation));
-        for (first, last) in retired.ranges() {
-            let before = first
-                .0
-                .checked_sub(1)
-                .map(|l| ChunkId { layer: LayerId(l), index: ashlar_types::ChunkIndex(u32::MAX) });
-            let listed = self.pg_mut(pg).directory.iter_after(before).map(Entry::chunk);
-            let chunks: Vec<ChunkId> = listed.take_while(|c| c.layer <= last).collect();
-            for chunk in chunks {
-                self.drop_chunk(pg, chunk);
+        state.sessions.retain(|id, s| {
+            let is_fenced = state.fences.fences(s.volume, s.attachment, s.generation);
+            if is_fenced {
+                unsaved.session(*id);
             }
-        }
+            !is_fenced
+        });
+        retired.ranges().for_each(|(first, last)| self.drop_layers(pg, first, last));
     }
 
     /// Does not look at `Entry::is_lost`: that is found out at run time, so replay could not do the same (`Store::submit` drops those).
@@ -506,7 +551,8 @@ impl State {
         self.take_back_merge_of(pg, chunk);
         self.resolved.forget(pg, chunk);
         self.roll_back(pg, chunk, Version::NONE, false);
-        self.pg_mut(pg).drop_ids_of(chunk);
+        let mem = self.pg_mut(pg);
+        mem.state.forget_ids(&mut mem.unsaved, |of| of == chunk);
         self.drop_entry(pg, chunk);
         self.drop_entry(pg, chunk.shards());
     }
@@ -515,26 +561,23 @@ impl State {
         self.end_lone_of(pg, chunk);
         let (is_merging, generation) = (self.is_merging, self.generation);
         let mem = self.pgs.get_or_add(pg);
-        let Some(entry) = mem.directory.remove(chunk) else { return };
-        self.wiped_layers.chunk_dropped(chunk.data_layer());
+        let Some(mut entry) = mem.directory.remove(chunk) else { return };
+        self.wiped_layers.layers_dropped(&IdSet::range(chunk.data_layer(), chunk.data_layer()));
+        let wipe = self.wiped_layers.has(chunk.data_layer());
         let has_frozen = is_merging && !entry.is_born_in(generation);
         for quarter in 0..QUARTERS as u8 {
-            let page = entry.pages[usize::from(quarter)];
             // What is being merged now gets a new page; the end of the checkpoint finds its chunk gone and purges that.
-            let is_merged_now = has_frozen && mem.frozen.contains_key(&(chunk, quarter));
-            if is_merged_now {
+            if has_frozen && mem.frozen.contains_key(&(chunk, quarter)) {
                 self.wiped_layers.hold_in_running(chunk.data_layer(), SLOTS);
-            } else if !page.is_none() {
-                let wipe = self.wiped_layers.wipe_held(chunk.data_layer(), SLOTS);
-                self.purge.push(Purge { chunk, quarter, page, kept: BlockSet::default(), wipe });
+                entry.pages[usize::from(quarter)] = PageRef::NONE;
             }
             if let Some(delta) = mem.active.remove(&(chunk, quarter)) {
                 self.active_pages -= 1;
                 self.counts.add(chunk.data_layer(), -i64::from(delta.present()));
-                let wipe = self.wiped_layers.has(chunk.data_layer());
                 delta.iter().for_each(|(block, slot)| delta.free(block, slot, &mut self.freed, wipe));
             }
         }
+        self.dropped.add(entry, wipe);
     }
 
     pub(super) fn repair(
@@ -554,11 +597,13 @@ impl State {
     }
 
     /// Applies a record from the log. What contradicts the state is damage, not our bug.
-    pub(super) fn replay(&mut self, record: Record, data_good: bool) -> Result<(), FormatError> {
+    pub(super) fn replay(&mut self, record: Record) -> Result<(), FormatError> {
         self.check_replay(&record)?;
         match record {
-            Record::Prepare { pg, write, runs } => self.prepare(pg, write, runs.into(), Vec::new(), data_good),
-            Record::PrepareMerge { pg, write, moved } => self.prepare(pg, write, Runs::new(), moved, true),
+            Record::Prepare { pg, write, runs } => self.prepare(pg, write, runs.into(), Some(Vec::new())),
+            Record::PrepareMerge { pg, write, moved } => self.prepare(pg, write, Runs::new(), Some(moved)),
+            Record::PrepareRelabel { pg, write } => self.prepare(pg, write, Runs::new(), None),
+            Record::Upgrade => self.is_format_2 = true,
             Record::Resolve { pg, commit, rollback, rolled_back } => self.resolve(pg, &commit, &rollback, &rolled_back),
             Record::Promise { pg, epoch } => self.pg_mut(pg).state.promised = epoch,
             Record::RaiseFloor { pg, fences } => self.raise_floor(pg, &fences),
@@ -583,6 +628,7 @@ impl State {
                 versions(pg, write.chunk).newest == write.prev && write.version > write.prev
             }
             Record::PrepareMerge { pg, write, .. } => self.merge_fits(*pg, write),
+            Record::PrepareRelabel { pg, write } => self.merge_fits(*pg, write) && self.fits_relabel(*pg, write),
             Record::Push { pg, chunk, from, to, .. } => {
                 versions(pg, *chunk) == (ChunkVersions { committed: *from, newest: *from })
                     && to >= from
@@ -604,6 +650,13 @@ impl State {
             let changed = in_deltas.chain(mem.lone.iter().map(PackedChange::slot)).filter_map(Slot::addr);
             changed.chain(mem.prepared.values().flat_map(|p| p.runs.iter().flat_map(|run| run.blocks())))
         })
+    }
+
+    /// Those of them that a merge has taken out of an index page since the last checkpoint began. They are indexed (SM1).
+    pub(super) fn borrowed_blocks(&self) -> impl Iterator<Item = BlockAddr> {
+        let deltas = self.pgs.values().flat_map(|mem| mem.active.values());
+        let slots = deltas.flat_map(|delta| delta.iter().filter(|(block, _)| delta.is_borrowed(*block)));
+        slots.filter_map(|(_, slot)| slot.addr())
     }
 
     pub(super) fn assert_invariants(&self) {

@@ -17,12 +17,15 @@ pub struct StoreStats {
     pub checkpoints: u64,
     /// Index pages written by checkpoints.
     pub index_pages_written: u64,
+    /// Merges that handed over a chunk's index pages without reading them.
+    pub relabelled_chunks: u64,
     /// Blocks whose medium or checksum failed.
     pub bad_blocks: u64,
     /// Index pages that were damaged.
     pub bad_pages: u64,
     pub memory_directory_bytes: u64,
     pub memory_allocator_bytes: u64,
+    pub memory_summary_bytes: u64,
     pub memory_delta_bytes: u64,
     pub memory_lone_bytes: u64,
     /// Quarters of chunks whose only change is carried along by checkpoints.

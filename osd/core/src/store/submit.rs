@@ -8,7 +8,7 @@ use super::merge::{self, WaitingMerge};
 use super::read::check_page;
 use super::running::Running;
 use super::state::State;
-use crate::format::index_page::{PagePlace, SLOTS, Slot, slot_of};
+use crate::format::index_page::{PagePlace, SLOTS, Slot};
 use crate::format::placeholder::CRC_UNKNOWN;
 use crate::format::{BlockAddr, Identity, PAGE_BYTES, log_record};
 use crate::{DiskOp, DiskResult};
@@ -97,6 +97,10 @@ pub(super) fn submit(cx: &mut SubmitContext<'_>, token: Token, op: StoreOp) {
             // Not counted as a record: frequent views must not keep an idle disk from trimming and tidying.
             return cx.running.log.current().added(Some(token), &mut state.freed.released);
         }
+        StoreOp::Upgrade => {
+            state.is_format_2 = true;
+            log_record::encode_upgrade(&mut cx.running.log.open_batch().bytes);
+        }
         StoreOp::ForgetDamage => {
             state.damaged = false;
             log_record::encode_forget_damage(&mut cx.running.log.open_batch().bytes);
@@ -127,7 +131,7 @@ fn prepare(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, write: WriteMeta,
     log_record::encode_prepare(&mut batch.bytes, pg, &write, &runs);
     cx.device.stats.client_bytes += payload.len() as u64;
     cx.running.log.add_data(&runs, payload);
-    cx.state.prepare(pg, write, runs, Vec::new(), true);
+    cx.state.prepare(pg, write, runs, Some(Vec::new()));
     added(cx, Some(token));
 }
 
@@ -177,22 +181,21 @@ fn repair(
 ) {
     assert_eq!(payload.len(), PAGE_BYTES, "a repair is of one block");
     assert_eq!(Crc::of(&payload), crc, "a repair brings a good copy");
-    let (quarter, slot) = ((usize::from(block.0) / SLOTS) as u8, usize::from(block.0) % SLOTS);
-    let Some(view) = cx.state.view(pg, chunk, quarter) else { return cx.running.log.open_batch().answer(token) };
+    let (quarter, slot) = ((usize::from(block.0) / SLOTS) as u8, (usize::from(block.0) % SLOTS) as u8);
+    // RL1. The block is found again, and repaired, in the upper chunk.
+    let view = cx.state.view(pg, chunk, quarter).filter(|_| !cx.state.pgs[&pg].is_being_relabelled(chunk));
+    let Some(view) = view else { return cx.running.log.open_batch().answer(token) };
     let addr = view.page.addr();
-    let known = view.get(slot as u8).or_else(|| {
+    let known = view.get(slot).or_else(|| {
         if view.page.is_none() {
             return Some(Slot::Never);
         }
-        let brought = brought.as_ref().filter(|(at, _)| *at == addr).map(|(_, page)| page.clone());
-        Some(match brought.or_else(|| cx.cache.get(addr))? {
-            CachedPage::Good(bytes) => slot_of(&bytes, slot),
-            CachedPage::Damaged => Slot::Lost,
-        })
+        let brought = brought.filter(|(at, _)| *at == addr).map(|(_, page)| page);
+        Some(view.slot(Some(&brought.or_else(|| cx.cache.get(addr))?), slot))
     });
     match known {
         None => {
-            let place = PagePlace { chunk, quarter, checkpoint: view.page.checkpoint() };
+            let place = PagePlace::of(chunk, quarter, view.page);
             let read = DiskOp::Read { at: addr.byte_offset(), len: PAGE_BYTES as u32 };
             cx.device.start(Purpose::RepairPage(token), read);
             let waiting = WaitingRepair { token, pg, chunk, block, stamp, crc, payload, place, addr, page: None };

@@ -4,7 +4,7 @@
 //! since that frees what was dropped, and with it ends every read that looked at it. W4: it ends with another such checkpoint: who took a
 //! block meanwhile, instead of its being wiped, has written it.
 //! W5: it begins when no write is undecided whose data had not arrived when the process before ended: in the blocks of such a one lies what was there before, and
-//! they are free when it is undone; and when there is no lone change, since under each lies what it has replaced.
+//! they are free when it is undone; when there is no lone change, since under each lies what it has replaced; and when no dropped chunk waits to be purged.
 //! A wipe of what is owed alone (docs/decisions/036-secure-delete.md) keeps W1 and W2 and needs none of the others: it is of blocks that are free already, and
 //! whoever takes one writes over it or ends with this process, after which all that is free is looked at.
 //! What was freed before this process began is not known from what was never in use: all that is free is read, and overwritten unless it is
@@ -186,7 +186,7 @@ pub(super) struct Moment {
     pub next_read: u64,
     /// Whether a write is undecided whose data is not there.
     pub has_suspects: bool,
-    /// Whether lone changes keep what they have replaced from being free.
+    /// Whether lone changes or dropped chunks hold blocks that the next checkpoint may not free.
     pub has_covered: bool,
 }
 

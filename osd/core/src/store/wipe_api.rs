@@ -1,5 +1,6 @@
 //! What the OSD asks of the store about wiping: of all that is free (docs/decisions/036), and of what volumes that wipe as they free have given up.
 
+use super::state::State;
 use super::{Phase, Store, WipeReport};
 use crate::format::BlockAddr;
 use crate::policy::Policy;
@@ -73,7 +74,8 @@ impl<P: Policy> Store<P> {
 
     /// Whether some of those wait for a checkpoint that nobody has asked for; [`Store::tidy`] does.
     pub fn wants_checkpoint_for_wipe(&self) -> bool {
-        self.state.wiped_layers.wants_checkpoint() || self.state.freed.deferred_to_wipe > 0
+        let State { wiped_layers, freed, dropped, .. } = &self.state;
+        wiped_layers.wants_checkpoint() || freed.deferred_to_wipe + dropped.blocks_to_wipe() > 0
     }
 
     /// Blocks that may hold what was there before, whosever it was, about.

@@ -97,8 +97,9 @@ impl WipedLayers {
         self.held > 0
     }
 
-    pub(super) fn checkpoint_begins(&mut self) {
-        self.held_by_running = std::mem::take(&mut self.held);
+    /// The checkpoint also purges dropped chunks with at most so many blocks to be wiped.
+    pub(super) fn checkpoint_begins(&mut self, purged: usize) {
+        self.held_by_running = std::mem::take(&mut self.held) + purged as u64;
     }
 
     pub(super) fn checkpoint_ends(&mut self) {
@@ -109,9 +110,9 @@ impl WipedLayers {
         }
     }
 
-    pub(super) fn chunk_dropped(&mut self, layer: LayerId) {
+    pub(super) fn layers_dropped(&mut self, layers: &IdSet<LayerId>) {
         if self.is_joining {
-            self.doubt(&IdSet::range(layer, layer));
+            self.doubt(layers);
         }
     }
 
@@ -156,7 +157,7 @@ mod tests {
         assert_eq!(wiped(&layers), [3, 4, 10, 11]);
         layers.join_begins();
         assert!(layers.has(LayerId(1)));
-        layers.chunk_dropped(LayerId(2));
+        layers.layers_dropped(&ids(2, 2));
         layers.join_ends();
         assert!(!layers.has(LayerId(1)));
         assert!(layers.has(LayerId(2)), "a checkpoint may find more of it");
@@ -179,7 +180,7 @@ mod tests {
         layers.tell(&IdSet::default(), LayerId(10), true);
         for _ in 0..CHECKPOINTS_REMEMBERED {
             assert!(layers.has(LayerId(3)));
-            layers.checkpoint_begins();
+            layers.checkpoint_begins(0);
             layers.checkpoint_ends();
         }
         assert!(!layers.has(LayerId(3)));

@@ -3,7 +3,8 @@
 
 use crate::support::model::{Block, Chunk, Model, Op, check_chunk, check_pg, check_space};
 use crate::support::workload::Workload;
-use crate::support::{MIB, Rig, config, formatted};
+use crate::support::{MIB, Rig, config, formatted, formatted_as_released};
+use ashlar_osd_core::store::StoreStats;
 use ashlar_osd_core::store::api::{ReadKind, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::inspect::{InspectWhat, inspect};
@@ -33,9 +34,10 @@ impl<P: Policy> History<P> {
         if is_scattered {
             config.index_cache_bytes = 2 * 4096;
         }
-        let disk = formatted(&config);
-        let rig = Rig::mount(config, disk, seed);
         let mut workload = Workload::new(seed);
+        workload.upgrades = seed % 3 == 1;
+        let disk = if workload.upgrades { formatted_as_released(&config) } else { formatted(&config) };
+        let rig = Rig::mount(config, disk, seed);
         (workload.blocks_max, workload.chunks) = if is_scattered { (1, 12) } else { (6, workload.chunks) };
         let first_token = rig.next_token;
         History {
@@ -85,7 +87,7 @@ fn check_recovered<P: Policy>(rig: &mut Rig<P>, history: &History<P>, had_crash:
     let acknowledged = *acknowledged;
     rig.store.assert_invariants();
     let report = rig.mounted.clone().expect("it is mounted");
-    if report.damaged {
+    if report.damaged || report.findings.iter().any(|finding| finding.contains("space map")) {
         return Err(format!("damage is reported: {:?}", report.findings));
     }
     let has_undone = report.findings.iter().any(|f| f.contains("undone"));
@@ -253,6 +255,9 @@ fn check_good_writes<P: Policy>(rig: &mut Rig<P>) -> Result<(), String> {
 struct Crashes {
     all: u64,
     with_lone_changes: u64,
+    /// What the whole history did.
+    relabelled_chunks: u64,
+    rewritten_bytes: u64,
 }
 
 fn run<P: Policy>(seed: u64, operations: usize, volatile_cache: bool) -> Result<u64, String> {
@@ -281,6 +286,9 @@ fn run_history<P: Policy>(mut history: History<P>, seed: u64, operations: usize)
                 history.rig.store.tidy();
             }
         }
+        if history.workload.has_many_merges && rng.one_in(3) {
+            history.rig.rewrite_some();
+        }
         history.rig.poll();
         for _ in 0..1 + rng.below(10) {
             history.take_answers();
@@ -296,7 +304,8 @@ fn run_history<P: Policy>(mut history: History<P>, seed: u64, operations: usize)
         }
         assert_eq!(history.rig.failed, None, "seed {seed}");
     }
-    Ok(crashes)
+    let StoreStats { relabelled_chunks, rewritten_bytes, .. } = history.rig.store.stats();
+    Ok(Crashes { relabelled_chunks, rewritten_bytes, ..crashes })
 }
 
 #[test]
@@ -334,6 +343,21 @@ fn splits_survive_a_power_failure_at_any_disk_action() {
     }
 }
 
+/// A history with rewrites, and with merges into chunks that do not exist yet.
+fn run_merges<P: Policy>(seed: u64) -> Result<Crashes, String> {
+    let mut history: History<P> = if seed % 4 == 3 { History::coded(seed) } else { History::new(seed, true, false) };
+    (history.workload.pgs, history.workload.chunks, history.workload.has_many_merges) = (1, 8, true);
+    run_history(history, seed, 150)
+}
+
+#[test]
+fn relabelling_and_rewriting_survive_a_power_failure_at_any_disk_action() {
+    let all: Vec<Crashes> =
+        (400..406).map(|seed| run_merges::<Honest>(seed).unwrap_or_else(|e| panic!("{e}"))).collect();
+    let (relabelled, rewritten) = all.iter().fold((0, 0), |(a, b), c| (a + c.relabelled_chunks, b + c.rewritten_bytes));
+    assert!(relabelled >= 5 && rewritten > 100 * 4096, "{all:?}");
+}
+
 #[test]
 fn erasure_coded_chunks_survive_a_power_failure_at_any_disk_action() {
     let mut crashes = Crashes::default();
@@ -366,27 +390,33 @@ fn what_was_stored_survives_a_power_failure_over_many_seeds() {
 }
 
 #[derive(Debug)]
-struct AckBeforeFlush;
-impl Policy for AckBeforeFlush {
-    fn has(bug: Bug) -> bool {
-        bug == Bug::AckBeforeFlush
-    }
-}
+struct Planted<const BUG: u8>;
 
-#[derive(Debug)]
-struct NoFlush;
-impl Policy for NoFlush {
+impl<const BUG: u8> Policy for Planted<BUG> {
     fn has(bug: Bug) -> bool {
-        bug == Bug::NoFlush
+        bug as u8 == BUG
     }
 }
 
 #[test]
 fn a_store_that_answers_before_the_flush_is_found_out() {
-    assert!((0..3).any(|seed| run::<AckBeforeFlush>(seed, 60, true).is_err()));
+    assert!((0..3).any(|seed| run::<Planted<{ Bug::AckBeforeFlush as u8 }>>(seed, 60, true).is_err()));
 }
 
 #[test]
 fn a_store_that_never_flushes_is_found_out() {
-    assert!((0..3).any(|seed| run::<NoFlush>(seed, 60, true).is_err()));
+    assert!((0..3).any(|seed| run::<Planted<{ Bug::NoFlush as u8 }>>(seed, 60, true).is_err()));
+}
+
+/// The store's own assertions count as finding it, too.
+fn is_found_out<const BUG: u8>() -> bool {
+    (400..440).any(|seed| !std::panic::catch_unwind(|| run_merges::<Planted<BUG>>(seed).is_ok()).unwrap_or(false))
+}
+
+#[test]
+fn the_bugs_that_are_planted_in_format_2_are_found_out() {
+    assert!(is_found_out::<{ Bug::FreesMissingFromSpaceMap as u8 }>());
+    assert!(is_found_out::<{ Bug::FencesMissingFromTable as u8 }>());
+    assert!(is_found_out::<{ Bug::RelabelKeepsStamps as u8 }>());
+    assert!(is_found_out::<{ Bug::MergeDuringRewrite as u8 }>());
 }

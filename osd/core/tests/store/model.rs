@@ -2,7 +2,7 @@
 
 use crate::support::model::{Model, check, check_space};
 use crate::support::workload::Workload;
-use crate::support::{MIB, Rig, config, formatted};
+use crate::support::{MIB, Rig, config, formatted, formatted_as_released};
 use ashlar_osd_core::Honest;
 use ashlar_osd_core::store::NextBelow;
 use ashlar_osd_core::store::api::ReadKind;
@@ -26,7 +26,8 @@ fn run_workload(
     let mut config = config(capacity, MIB / 4, volatile_cache);
     config.index_cache_bytes = cache_pages * 4096;
     config.write_through = seed % 4 < 2;
-    let disk = formatted(&config);
+    workload.upgrades = seed % 5 == 1;
+    let disk = if workload.upgrades { formatted_as_released(&config) } else { formatted(&config) };
     let mut rig: Rig<Honest> = Rig::mount(config, disk, seed);
     let mut model = Model::default();
     let (mut submitted, mut with_lone_changes) = (0, 0);
@@ -55,6 +56,9 @@ fn run_workload(
                 rig.store.tidy();
             }
         }
+        if workload.rng.one_in(6) && seed % 3 != 1 {
+            rig.rewrite_some();
+        }
         if workload.rng.one_in(20) {
             rig.store.settle();
         }
@@ -62,6 +66,7 @@ fn run_workload(
             rig.run();
             assert_eq!(rig.stored.len(), submitted, "seed {seed} step {step}: everything is stored in the end");
             (submitted, rig) = (0, rig.restarted(seed + u64::from(step)));
+            assert_eq!(rig.mounted.as_ref().expect("mounted").findings, [""; 0], "seed {seed} step {step}");
             check(&mut rig, &model, &|_, _, _, _| false)
                 .unwrap_or_else(|e| panic!("seed {seed} restart at {step}: {e}"));
         }
@@ -102,6 +107,16 @@ fn pgs_that_split_during_checkpoints_and_merges_are_as_the_model_says() {
             (workload.blocks_max, workload.chunks) = (1, 12);
         }
         run_workload(workload, seed, 120, 16 * MIB, seed % 3 == 0, 2 + seed % 5);
+    }
+}
+
+#[test]
+fn chunks_that_are_relabelled_are_as_the_model_says() {
+    for seed in 600..700 {
+        let mut workload = if seed % 3 == 0 { Workload::coded(seed) } else { Workload::new(seed) };
+        (workload.pgs, workload.pgs_max) = (1, 3);
+        (workload.chunks, workload.layers, workload.has_many_merges) = (24, 3, true);
+        run_workload(workload, seed, 200, 16 * MIB, seed % 2 == 0, if seed % 4 == 0 { 2 } else { 256 });
     }
 }
 

@@ -218,41 +218,20 @@ fn filled(chunks: u32) -> Rig<Honest> {
 }
 
 #[test]
-fn memory_for_each_chunk_is_small_and_a_mount_reads_each_index_page_once() {
+fn memory_for_each_chunk_is_small_and_a_mount_reads_no_index_page() {
     let chunks = 300;
     let rig = filled(chunks);
     let stats = rig.store.stats();
     let each = stats.memory_directory_bytes as f64 / f64::from(chunks);
-    assert!(each <= 64.0, "{each} bytes for each chunk");
+    assert!(each <= 64.0 + 8.0 && stats.memory_summary_bytes < 4096, "{each} bytes for each chunk, {stats:?}");
     assert!(stats.memory_cache_bytes <= 5 * MIB, "{}", stats.memory_cache_bytes);
     let written = stats.device_bytes_written as f64 / stats.client_bytes as f64;
     assert!(written < 1.1, "{written} bytes written for each byte stored");
     let mut rig = rig.restarted(2);
     let reads = rig.store.stats().device_bytes_read;
-    assert!(reads < 16 * MIB + u64::from(chunks) * 4 * 4096 + 4 * MIB, "{reads}");
+    assert!(reads < 16 * MIB + u64::from(chunks) * 4 * 4096 / 10 + 4 * MIB, "{reads}");
     let outcome = rig.read(PG, chunk(chunks / 2), BlockRange::WHOLE, ReadKind::Verify);
     assert!(outcome.bad.is_empty() && outcome.data.is_empty());
-}
-
-/// For docs/decisions/011-store-index-and-checkpoints.md: run with --release --ignored --nocapture.
-#[test]
-#[ignore = "a measurement of some minutes"]
-fn measure_mount() {
-    for chunks in [512, 1024, 2048] {
-        let rig = filled(chunks);
-        let space = rig.store.stats();
-        let start = std::time::Instant::now();
-        let rig = rig.restarted(2);
-        let seconds = start.elapsed().as_secs_f64();
-        println!(
-            "{chunks} chunks ({} GiB): mount {seconds:.3} s, {} reads of {} MiB, allocator {} KiB, directory {} bytes a chunk",
-            chunks / 256,
-            rig.store.stats().device_reads,
-            rig.store.stats().device_bytes_read / MIB,
-            space.memory_allocator_bytes / 1024,
-            space.memory_directory_bytes / u64::from(chunks)
-        );
-    }
 }
 
 /// Figures for docs/decisions/010: 4 KiB random writes at a queue depth; each answered write is replaced by another.

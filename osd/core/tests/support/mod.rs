@@ -4,12 +4,13 @@
 pub mod model;
 pub mod node;
 pub mod tags;
+pub mod volume;
 pub mod workload;
 
 use ashlar_osd_core::store::api::{
     MountReport, ReadKind, ReadOutcome, StoreConfig, StoreError, StoreEvent, StoreOp, Token,
 };
-use ashlar_osd_core::store::{Store, WipeReport};
+use ashlar_osd_core::store::{RewriteLimits, Store, WipeReport};
 use ashlar_osd_core::{Action, Honest, IoId, Policy};
 use ashlar_sim_disk::{Rng, SimDisk};
 use ashlar_types::{BlockRange, ChunkId, ClusterId, OsdId, PgId, Version};
@@ -31,7 +32,16 @@ pub fn config(capacity: u64, log_bytes: u64, volatile_cache: bool) -> StoreConfi
     }
 }
 
+/// An empty disk of format 2.
 pub fn formatted(config: &StoreConfig) -> SimDisk {
+    let mut rig: Rig<Honest> = Rig::mount(config.clone(), formatted_as_released(config), 0);
+    rig.submit(StoreOp::Upgrade);
+    rig.run();
+    rig.disk
+}
+
+/// An empty disk of format 1.
+pub fn formatted_as_released(config: &StoreConfig) -> SimDisk {
     let mut disk = SimDisk::new(config.capacity, config.volatile_cache);
     disk.perform(Store::<Honest>::format(config).expect("the configuration is good"));
     disk
@@ -216,6 +226,12 @@ impl<P: Policy> Rig<P> {
             }
             assert!(self.step(), "the read of {chunk} never ends; {:?}", self.failed);
         }
+    }
+
+    /// Takes a step of the rewrite, for which any page with two extents is scattered.
+    pub fn rewrite_some(&mut self) {
+        let blocks = (self.store.space().free / 2).min(600);
+        self.store.rewrite(RewriteLimits { blocks, extents_max: 1, yields: self.rng.one_in(4) });
     }
 
     /// Another process on the same disk.

@@ -287,7 +287,7 @@ impl Model {
                 }
                 self.pgs.insert(split.child, child);
             }
-            StoreOp::Repair { .. } | StoreOp::ForgetDamage | StoreOp::Seen(_) => {}
+            StoreOp::Repair { .. } | StoreOp::ForgetDamage | StoreOp::Seen(_) | StoreOp::Upgrade => {}
             StoreOp::ForgetRolledBack { pg } => self.pg(*pg).state.rolled_back.clear(),
         }
     }

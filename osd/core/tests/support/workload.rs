@@ -27,10 +27,14 @@ pub struct Workload {
     pub blocks_max: u16,
     /// Whether chunks are merged into those of the layer above.
     pub has_merges: bool,
+    /// A fifth of the operations are such merges.
+    pub has_many_merges: bool,
     /// PGs split until there are so many.
     pub pgs_max: u32,
     /// The PGs are erasure-coded, with so many blocks in a row.
     pub row_blocks: Option<u16>,
+    /// The disk has format 1, and is upgraded at some point.
+    pub upgrades: bool,
 }
 
 impl Workload {
@@ -45,8 +49,10 @@ impl Workload {
             layers: 2,
             blocks_max: 12,
             has_merges: true,
+            has_many_merges: false,
             pgs_max: 0,
             row_blocks: None,
+            upgrades: false,
         }
     }
 
@@ -81,6 +87,16 @@ impl Workload {
         let chunk = self.chunk();
         if self.pgs < self.pgs_max && self.rng.one_in(20) {
             return self.split(model);
+        }
+        if self.has_many_merges
+            && self.rng.one_in(5)
+            && let Some(merge) = self.merge(model, pg)
+        {
+            return merge;
+        }
+        if self.upgrades && self.rng.one_in(80) {
+            self.upgrades = false;
+            return Op { op: StoreOp::Upgrade, tags: Vec::new() };
         }
         match self.rng.below(100) {
             0..48 => self.prepare(model, pg, chunk),
@@ -157,9 +173,11 @@ impl Workload {
         let (below, lower) = *settled.get(self.rng.below(settled.len().max(1) as u64) as usize)?;
         let chunk = ChunkId { layer: upper, ..*below };
         let prev = chunks.get(&chunk).map(|c| c.newest()).unwrap_or_default();
+        // Older primaries ignore the lower chunk's version.
+        let newest = if self.rng.one_in(4) { prev } else { prev.max(lower.committed) };
         let write = WriteMeta {
             chunk,
-            version: prev.successor(epoch(model, pg).max(prev.epoch())).expect("not used up"),
+            version: newest.successor(epoch(model, pg).max(newest.epoch())).expect("not used up"),
             prev,
             op: OpId { session: SessionId(0), number: OpNumber(0) },
             lowest_unanswered: OpNumber(0),

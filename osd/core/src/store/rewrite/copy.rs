@@ -1,0 +1,192 @@
+//! The data that one checkpoint moves for the rewrite. The copies become current with the checkpoint, and the originals are
+//! freed like any replaced block, so a crash needs no handling of its own (K1, K2).
+//! RW1: only a block that matches its checksum is copied. Any other stays where it is, for a read or a scrub to repair.
+
+use super::Quarter;
+use crate::format::index_page::{SLOTS, Slot};
+use crate::format::{BlockAddr, PAGE_BYTES, runs_of};
+use crate::store::allocator::{Allocator, EXTENT_BLOCKS, Near, Runs};
+use crate::store::batch::BatchData;
+use crate::store::device::{Device, Purpose};
+use crate::store::space::SpaceKeeper;
+use crate::{DiskOp, DiskResult};
+use ashlar_types::Crc;
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+/// The blocks that one window reads, about. They are in memory together.
+const WINDOW_BLOCKS: u64 = 1024;
+/// On a rotating disk, where a window of scattered blocks takes seconds.
+const WINDOW_BLOCKS_ROTATIONAL: u64 = 256;
+
+/// A quarter whose blocks may be moved.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Job {
+    pub quarter: Quarter,
+    pub blocks: u16,
+    /// It has too many extents. Otherwise only its blocks in the zone are moved.
+    pub is_scattered: bool,
+}
+
+#[derive(Debug)]
+struct Block {
+    slot: u8,
+    crc: Crc,
+    data: Option<Bytes>,
+}
+
+/// The blocks of one quarter that are being moved.
+#[derive(Debug)]
+struct Move {
+    quarter: Quarter,
+    /// All its blocks go to extents. Otherwise these go to holes.
+    is_whole: bool,
+    /// Their positions in [`Rewrite::blocks`].
+    blocks: Range<usize>,
+}
+
+#[derive(Debug)]
+pub(in crate::store) struct Rewrite {
+    /// In order; those that have not begun.
+    jobs: VecDeque<Job>,
+    /// The blocks that it may still allocate. The store does not count them as free.
+    pub allowance: u64,
+    window_blocks: u64,
+    /// Nothing further is moved, because clients or merges wait.
+    is_interrupted: bool,
+    /// The first job that was passed over.
+    pub(super) resume_at: Option<Quarter>,
+    moves: Vec<Move>,
+    blocks: Vec<Block>,
+    /// The positions in `blocks` of each device read.
+    reads: Vec<Range<usize>>,
+}
+
+impl Rewrite {
+    pub(super) fn new(jobs: Vec<Job>, allowance: u64, is_rotational: bool) -> Rewrite {
+        let window_blocks = if is_rotational { WINDOW_BLOCKS_ROTATIONAL } else { WINDOW_BLOCKS };
+        let (moves, blocks, reads) = Default::default();
+        Rewrite {
+            jobs: jobs.into(),
+            allowance,
+            window_blocks,
+            is_interrupted: false,
+            resume_at: None,
+            moves,
+            blocks,
+            reads,
+        }
+    }
+
+    pub(in crate::store) fn interrupt(&mut self) {
+        self.is_interrupted = true;
+    }
+
+    /// Ends a window of quarters where its jobs have enough data.
+    pub(in crate::store) fn shorten_window(&self, window: &mut Vec<Quarter>) {
+        let mut blocks = 0;
+        let last = self.jobs.iter().find(|job| {
+            blocks += u64::from(job.blocks);
+            blocks >= self.window_blocks
+        });
+        if let Some(last) = last.filter(|_| self.resume_at.is_none()) {
+            window.truncate(window.partition_point(|quarter| *quarter <= last.quarter));
+        }
+    }
+
+    pub(in crate::store) fn is_next(&self, quarter: Quarter) -> bool {
+        self.jobs.front().is_some_and(|job| job.quarter == quarter)
+    }
+
+    /// Begins the next job, whose quarter has these entries. Returns the number of reads that it has started.
+    pub(in crate::store) fn read_next(
+        &mut self,
+        slots: &[Slot; SLOTS],
+        allocator: &mut Allocator,
+        device: &mut Device,
+    ) -> usize {
+        let job = self.jobs.pop_front().expect("the caller looked");
+        let mut present: Vec<(u8, BlockAddr, Crc)> = Vec::new();
+        for (slot, state) in (0..=u8::MAX).zip(slots) {
+            if let Slot::Present { addr, crc, .. } = *state {
+                present.push((slot, addr, crc));
+            }
+        }
+        let in_window = self.blocks.len() as u64;
+        let is_whole = job.is_scattered && allocator.seek_extents(in_window + present.len() as u64);
+        present.retain(|(_, addr, _)| is_whole || allocator.is_avoided(*addr));
+        if self.is_interrupted || in_window + present.len() as u64 > self.allowance {
+            self.resume_at.get_or_insert(job.quarter);
+        }
+        if self.resume_at.is_some() || present.is_empty() {
+            return 0;
+        }
+        let (first_read, mut at) = (self.reads.len(), self.blocks.len());
+        self.moves.push(Move { quarter: job.quarter, is_whole, blocks: at..at + present.len() });
+        self.blocks.extend(present.iter().map(|(slot, _, crc)| Block { slot: *slot, crc: *crc, data: None }));
+        for run in runs_of(present.iter().map(|(_, addr, _)| *addr)) {
+            let read = DiskOp::Read { at: run.first.byte_offset(), len: run.bytes() as u32 };
+            device.start(Purpose::RewriteRead(self.reads.len()), read);
+            self.reads.push(at..at + run.count as usize);
+            at += run.count as usize;
+        }
+        self.reads.len() - first_read
+    }
+
+    pub(in crate::store) fn on_read(&mut self, nth: usize, result: DiskResult) {
+        let blocks = &mut self.blocks[self.reads[nth].clone()];
+        let Some(bytes) = result.ok().filter(|bytes| bytes.len() == blocks.len() * PAGE_BYTES) else { return };
+        for (block, at) in blocks.iter_mut().zip((0..).step_by(PAGE_BYTES)) {
+            // RW1
+            block.data = Some(bytes.slice(at..at + PAGE_BYTES)).filter(|data| Crc::of(data) == block.crc);
+        }
+    }
+
+    /// Writes what the window has read, and adds the number of writes to `writes`. Returns the new place of each block.
+    pub(in crate::store) fn write(
+        &mut self,
+        space: &mut SpaceKeeper,
+        device: &mut Device,
+        writes: &mut usize,
+    ) -> BTreeMap<Quarter, Vec<(u8, BlockAddr)>> {
+        let (mut moved, mut data) = (BTreeMap::new(), BatchData::default());
+        for Move { quarter, is_whole, blocks } in self.moves.drain(..) {
+            let blocks = self.blocks[blocks].iter_mut();
+            let good: Vec<(u8, Bytes)> = blocks.filter_map(|block| Some((block.slot, block.data.take()?))).collect();
+            let runs = allocate(space, good.len() as u32, is_whole);
+            let mut places = Vec::with_capacity(good.len());
+            for ((slot, bytes), addr) in good.into_iter().zip(runs.iter().flat_map(|run| run.blocks())) {
+                data.add(&[crate::format::Run::one(addr)], bytes);
+                places.push((slot, addr));
+            }
+            self.allowance -= places.len() as u64;
+            device.stats.rewritten_bytes += (places.len() * PAGE_BYTES) as u64;
+            moved.insert(quarter, places);
+        }
+        self.blocks.clear();
+        self.reads.clear();
+        for op in data.writes(false) {
+            *writes += 1;
+            device.start(Purpose::RewriteWrite, op);
+        }
+        moved
+    }
+}
+
+/// May return fewer blocks than `count`. The others then stay where they are.
+fn allocate(space: &mut SpaceKeeper, count: u32, is_whole: bool) -> Runs {
+    let mut runs = Runs::new();
+    if space.allocator.free_blocks() < u64::from(count) + space.reserve() / 2 {
+        return runs;
+    }
+    if is_whole {
+        // Each piece continues the one before if it can, and otherwise takes the next extent.
+        for done in (0..count).step_by(EXTENT_BLOCKS as usize) {
+            space.allocator.allocate((count - done).min(EXTENT_BLOCKS as u32), Near::Last, &mut runs);
+        }
+    } else {
+        space.allocator.allocate_holes(count, &mut runs);
+    }
+    runs
+}

@@ -1,0 +1,60 @@
+//! The background rewrite makes aged data, and the free space between it, contiguous again.
+
+use crate::support::MIB;
+use crate::support::volume::{PG, Volume, chunk};
+use ashlar_osd_core::store::api::ReadKind;
+use ashlar_osd_core::store::{RewriteLimits, RewriteStep};
+use ashlar_types::BlockRange;
+
+/// A disk that is 80 % full of a volume whose blocks were all overwritten in random order.
+fn aged(mib: u64) -> Volume {
+    let mut volume = Volume::new(mib * MIB * 5 / 4 + 4 * MIB);
+    (0..mib).for_each(|at| volume.write(1, at * 256, 256));
+    volume.age(1, mib);
+    volume
+}
+
+#[test]
+fn an_aged_volume_on_a_full_disk_takes_few_reads_after_the_rewrite() {
+    for mib in [64, 640] {
+        let mut volume = aged(mib);
+        assert!(volume.read_all(1, mib) > 200 * mib && volume.stats().data_extents > 200 * mib);
+        volume.rewrite();
+        let stats = volume.stats();
+        let mut volume = volume.crashed();
+        // Each MiB also reads its index page.
+        let reads = volume.read_all(1, mib) as f64 / mib as f64;
+        let copies = stats.rewritten_bytes as f64 / (mib * MIB) as f64;
+        println!("{mib} MiB: {reads:.1} reads per MiB after {copies:.1} copies of the data");
+        assert!(reads <= 4.0 && copies < 3.0, "{mib} MiB: {reads}, {copies}");
+        assert!(stats.free_contiguous_blocks > stats.free_blocks / 2, "{stats:?}");
+        assert!(!volume.rig.store.wants_rewrite(8), "nothing is rewritten twice");
+    }
+}
+
+#[test]
+fn a_block_that_fails_its_checksum_is_not_copied() {
+    let mut volume = Volume::new(32 * MIB);
+    volume.age(1, 4);
+    let data = volume.rig.disk.blocks_from(8 * MIB / 2).filter(|(at, _)| !volume.rig.store.is_free(*at));
+    let (at, _) = data.filter(|(_, block)| !block.starts_with(b"ASHL")).nth(100).expect("there is data");
+    volume.rig.disk.rot(at + 9, 1);
+    volume.rewrite();
+    assert!(!volume.rig.store.is_free(at) && volume.stats().rewritten_bytes == 4 * MIB - 4096);
+    assert_eq!(volume.rig.read(PG, chunk(1, 0), BlockRange::WHOLE, ReadKind::Verify).bad.len(), 1);
+}
+
+#[test]
+fn a_batch_on_an_idle_disk_ends_early_for_a_client_and_the_pass_continues_there() {
+    let mut volume = Volume::new(256 * MIB);
+    volume.age(1, 32);
+    let limits = RewriteLimits { blocks: 10_000, extents_max: 8, yields: true };
+    assert_eq!(volume.rig.store.rewrite(limits), RewriteStep::Begun);
+    volume.rig.poll();
+    volume.read_all(1, 1);
+    volume.run();
+    assert!(volume.stats().rewritten_bytes <= 4 * MIB, "{:?}", volume.stats());
+    volume.rewrite();
+    assert_eq!(volume.stats().rewritten_bytes, 32 * MIB);
+    volume.read_all(1, 32);
+}
