@@ -58,8 +58,9 @@ impl ClusterState {
             }
             self.trim_coding(pg, &config.members);
             let unsurveyed: Vec<_> = config.joining().filter(|osd| copies.iter().all(|(of, _)| of != osd)).collect();
+            let behind = self.behind_merges(&config, &copies);
             self.pgs.insert(pg, Revised { modified, value: config });
-            for osd in unsurveyed {
+            for osd in unsurveyed.into_iter().chain(behind) {
                 // Writes that only this member has are given up, and catching up would not take them back (R8).
                 self.note_members(pg, self.leaving(pg), Some(osd), modified);
             }

@@ -2,8 +2,12 @@
 
 use crate::state::ClusterState;
 use ashlar_types::survey::PgSurvey;
-use ashlar_types::{ChunkId, OsdId, Version};
-use std::collections::BTreeSet;
+use ashlar_types::view::PgConfig;
+use ashlar_types::{ChunkId, ChunkIndex, LayerId, OsdId, Version, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The newest committed version of each chunk, ordered so that the layers of one place in a volume are adjacent.
+type Newest = BTreeMap<(Option<VolumeId>, ChunkIndex, LayerId), Version>;
 
 impl ClusterState {
     /// `is_complete`: every disk was surveyed and is current, so an in-sync member is among those with the newest promise.
@@ -19,13 +23,61 @@ impl ClusterState {
         if !is_complete {
             return merged;
         }
-        // A member may also have failed before it prepared the merge.
+        // A member may also have been absent, or be catching up. An in-sync member has the newest version of every
+        // chunk, so a chunk that none of the members with that version has is gone from the PG.
         let promised = copies().map(|copy| copy.promised).max();
-        let (current, stale): (Vec<_>, Vec<_>) = copies().partition(|copy| Some(copy.promised) == promised);
-        let held: BTreeSet<ChunkId> = current.iter().flat_map(|copy| copy.committed.keys().copied()).collect();
-        let below = |upper: &ChunkId| Some(ChunkId { layer: self.layers.get(&upper.layer)?.parent?, ..*upper });
-        let lowers = held.iter().filter_map(below).filter(|lower| !held.contains(lower));
-        merged.extend(lowers.filter(|lower| stale.iter().any(|copy| copy.committed.contains_key(lower))));
+        let current: Vec<&PgSurvey> = copies().filter(|copy| Some(copy.promised) == promised).collect();
+        let newest = self.newest_by_place(&current);
+        let is_merged = |lower: &ChunkId| {
+            self.chunks_above(*lower, &newest).any(|(upper, version)| {
+                current.iter().all(|copy| !copy.has(upper, version) || !copy.committed.contains_key(lower))
+            })
+        };
+        let held = copies().flat_map(|copy| copy.committed.keys().copied());
+        merged.extend(
+            held.filter(|chunk| current.iter().any(|copy| !copy.committed.contains_key(chunk))).filter(is_merged),
+        );
         merged
+    }
+
+    /// The members that hold a chunk which the in-sync members have merged without them. The restored metadata may not
+    /// know of that merge, and a join would take the chunk for a write that the others have lost (R16).
+    pub(super) fn behind_merges(&self, config: &PgConfig, copies: &[(OsdId, &PgSurvey)]) -> Vec<OsdId> {
+        let (in_sync, joining): (Vec<_>, Vec<_>) = copies
+            .iter()
+            .copied()
+            .filter(|(osd, _)| config.is_member(*osd))
+            .partition(|(osd, _)| config.is_in_sync(*osd));
+        if joining.is_empty() {
+            return Vec::new();
+        }
+        let in_sync: Vec<&PgSurvey> = in_sync.into_iter().map(|(_, copy)| copy).collect();
+        let newest = self.newest_by_place(&in_sync);
+        let is_merged = |(lower, at): (&ChunkId, &Version)| {
+            in_sync.iter().any(|copy| !copy.committed.contains_key(lower) && !copy.fences.retired.contains(lower.layer))
+                && self.chunks_above(*lower, &newest).any(|(_, version)| version > *at)
+        };
+        joining.into_iter().filter(|(_, copy)| copy.committed.iter().any(is_merged)).map(|(osd, _)| osd).collect()
+    }
+
+    fn newest_by_place(&self, copies: &[&PgSurvey]) -> Newest {
+        let mut newest = Newest::new();
+        for (chunk, version) in copies.iter().flat_map(|copy| &copy.committed).filter(|(_, v)| **v != Version::NONE) {
+            let known = newest.entry((self.volume_of(*chunk), chunk.index, chunk.layer)).or_default();
+            *known = (*known).max(*version);
+        }
+        newest
+    }
+
+    /// The chunks that `lower` may have been merged into. The backup need not know their layers.
+    fn chunks_above(&self, lower: ChunkId, newest: &Newest) -> impl Iterator<Item = (ChunkId, Version)> {
+        let of =
+            move |volume| newest.range((volume, lower.index, lower.layer)..=(volume, lower.index, LayerId(u64::MAX)));
+        let found = of(self.volume_of(lower)).chain(of(None)).filter(move |((.., layer), _)| *layer > lower.layer);
+        found.map(|((_, index, layer), version)| (ChunkId { layer: *layer, index: *index }, *version))
+    }
+
+    fn volume_of(&self, chunk: ChunkId) -> Option<VolumeId> {
+        self.layers.get(&chunk.layer).map(|layer| layer.volume)
     }
 }

@@ -127,3 +127,44 @@ fn a_survey_of_an_older_program_is_refused_with_the_way_out() {
     bytes[2] = 1;
     assert!(decode_survey(&bytes).expect_err("it says nothing of positions").to_string().contains("create it again"));
 }
+
+/// Restores a backup in which OSD 3 is down or not, after OSDs 1 and 2 have merged the lower layer of a chunk without
+/// it. All have promised `later` epochs more than the backup knows. Returns who is in sync, and who is rebuilt.
+fn restore_after_degraded_merge(is_down: bool, later: u32) -> (Vec<OsdId>, Vec<OsdId>, Vec<Finding>) {
+    let mut cluster = Cluster::with_volume(3, 3);
+    cluster.snapshot("v", "s").expect("taken");
+    cluster.pass_barriers();
+    if is_down {
+        let boot = cluster.state.osd_info(OsdId(3)).expect("it is there").boot;
+        cluster.ask(ControlRequest::OsdStopping { osd: OsdId(3), boot }).expect("never refused");
+    }
+    let volume = cluster.show("v").expect("there");
+    let [upper, lower] = [0, 1].map(|depth| ChunkId { layer: volume.layers[depth], index: ChunkIndex(0) });
+    let view = cluster.state.view_since(Revision(0));
+    let pg = view.pg_of(volume.pool, volume.placement_key, upper.index).expect("a pool");
+    let promised = Epoch(view.pgs[&pg].epoch.0 + later);
+    let survey = |osd: u32| {
+        let chunk =
+            if osd == 3 { (lower, Version::new(Epoch(1), Seq(1))) } else { (upper, Version::new(promised, Seq(2))) };
+        let copy = PgSurvey { promised, committed: [chunk].into(), ..PgSurvey::default() };
+        Survey {
+            cluster: ClusterId(7),
+            osd: OsdId(osd),
+            is_damaged: false,
+            pgs: [(pg, copy)].into(),
+            mark: Default::default(),
+        }
+    };
+    let (state, findings) = cluster.state.restored(&[1, 2, 3].map(survey), 1_800_000_000).expect("restored");
+    let view = state.view_since(Revision(0));
+    let mut in_sync = view.pgs[&pg].in_sync.clone();
+    in_sync.sort_unstable();
+    (in_sync, view.turnovers.get(&pg).into_iter().flat_map(|t| t.since.keys().copied()).collect(), findings)
+}
+
+#[test]
+fn a_member_that_missed_a_merge_is_rebuilt_and_the_others_lack_nothing() {
+    for (is_down, later) in [(true, 0), (false, 1)] {
+        assert_eq!(restore_after_degraded_merge(is_down, later), (vec![OsdId(1), OsdId(2)], vec![OsdId(3)], vec![]));
+    }
+}
