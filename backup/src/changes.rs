@@ -44,9 +44,9 @@ impl Changes {
         Changes { older: None, size, known: 0, has_changed: (0..pieces(size)).map(|_| false).collect() }
     }
 
-    /// Whether it has to be told, too, what the disk stands on as a clone: that is the same in all its snapshots.
-    pub fn with_base(&self) -> bool {
-        self.older.is_none()
+    /// The top layer of the older snapshot. Without one, all layers count, also those of a clone's parent.
+    pub fn above(&self) -> Option<LayerId> {
+        self.older.as_ref()?.last().copied()
     }
 
     /// What is to be told next, in bytes: `None` when all is.
@@ -105,6 +105,7 @@ mod tests {
     #[test]
     fn a_piece_has_changed_when_any_byte_of_it_comes_from_a_newer_layer() {
         let mut changes = between((8 * PIECE, &[2, 1]), (8 * PIECE, &[4, 3, 2, 1])).expect("it stands on it");
+        assert_eq!(changes.above(), Some(LayerId(2)));
         changes.add(&[extent(2 * PIECE - 1, 1), extent(2, 3), extent(PIECE - 1, 0), extent(PIECE, 2)]);
         assert_eq!(changes.unknown(), Some((4 * PIECE, 4 * PIECE)));
         assert_eq!(changed(&changes), [1, 2, 4, 5, 6, 7], "what is not told has changed");
@@ -124,7 +125,7 @@ mod tests {
     #[test]
     fn since_there_was_nothing_all_data_are_new() {
         let mut changes = Changes::since_nothing(4 * PIECE);
-        assert!(changes.with_base());
+        assert_eq!(changes.above(), None);
         let data = LayerExtent { has_data: true, ..extent(1, 1) };
         changes.add(&[extent(2 * PIECE, 1), data, extent(2 * PIECE - 1, 0)]);
         assert_eq!((changed(&changes), changes.unknown()), (vec![2], None));

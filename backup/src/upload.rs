@@ -75,7 +75,10 @@ impl<'a> Upload<'a> {
         task: &'a Task,
     ) -> Result<Upload<'a>, TransferError> {
         while let Some((offset, len)) = plan.changes.unknown() {
-            let extents = disk.layers(offset, len, plan.changes.with_base()).await?;
+            let extents = match plan.changes.above() {
+                Some(above) => disk.changes(offset, len, above).await?,
+                None => disk.layers(offset, len, true).await?,
+            };
             plan.changes.add(&extents);
         }
         let size = disk.size();

@@ -13,6 +13,7 @@ use ashlar_types::{BlockError, DiskName, LayerExtent, LayerId};
 use compare::{Comparison, Sides};
 use sheet::Sheet;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// How much is asked about at a time.
@@ -88,12 +89,12 @@ async fn compare_all(
     let (mut to_known, mut from_known) = (0, 0);
     while comparison.at() < to_end {
         if to_known == comparison.at() {
-            let extents = ask(to, &compared.to, to_known, to_end).await?;
+            let extents = ask(to, &compared.to, to_known..to_end, sides.common()).await?;
             to_known += extents.iter().map(|extent| extent.len).sum::<u64>();
             comparison.add_to(extents);
         }
         if let Some((from, name)) = from.filter(|_| from_known == comparison.at() && from_known < from_end) {
-            let extents = ask(from, name, from_known, from_end).await?;
+            let extents = ask(from, name, from_known..from_end, sides.common()).await?;
             from_known += extents.iter().map(|extent| extent.len).sum::<u64>();
             comparison.add_from(extents);
         }
@@ -105,6 +106,9 @@ async fn compare_all(
                 return Ok(false);
             }
         }
+        if let Some(range) = comparison.unresolved() {
+            comparison.resolve(ask(to, &compared.to, range, None).await?);
+        }
     }
     match comparison.last() {
         Some(changed) => sheet.add(changed).map_err(unwritten),
@@ -112,8 +116,18 @@ async fn compare_all(
     }
 }
 
-async fn ask(of: &Observer, name: &DiskName, from: u64, end: u64) -> Result<Vec<LayerExtent>, CliError> {
-    let extents = of.layers(from, (end - from).min(STRETCH_BYTES)).await;
+/// With `above`, blocks of that layer and those below it may be reported as in no layer.
+async fn ask(
+    of: &Observer,
+    name: &DiskName,
+    range: Range<u64>,
+    above: Option<LayerId>,
+) -> Result<Vec<LayerExtent>, CliError> {
+    let (from, len) = (range.start, (range.end - range.start).min(STRETCH_BYTES));
+    let extents = match above {
+        Some(above) => of.changes(from, len, above).await,
+        None => of.layers(from, len).await,
+    };
     extents.map_err(|error| match error {
         BlockError::Fenced => gone(name),
         source => CliError::Compare { name: name.to_string(), offset: from, source },

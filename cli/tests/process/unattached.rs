@@ -90,12 +90,17 @@ impl Client {
         assert!(observe("v@base").is_err(), "it has no layer above itself");
         let (of_point, of_volume) = (observe("v@point").unwrap(), observe("v").unwrap());
         let reader = self.run(SnapshotReader::open(&self.library, &name("v@point"))).unwrap();
+        assert_eq!(self.run(disk.changes(0, MIB, base)).unwrap()[0].layer, None, "an attached disk skips it too");
         self.ashlar("snapshot create v@later");
         self.write(disk, 0, 3);
         let check = || {
             assert_eq!(self.changes(&of_point), [(8, false), (900_001, true)]);
             assert_eq!(self.changes(&of_volume), [(0, true), (8, false), (900_001, true)]);
             self.assert_holds(&reader, &[(0, 1), (8, 0), (900_001, 2)]);
+            // Backups and dirty bitmaps: the data below the base is not even looked up.
+            let first = |disk: &Disk| self.run(disk.changes(0, 16 * MIB, base)).unwrap()[0];
+            assert_eq!((first(reader.disk()).layer, first(reader.disk()).len), (None, 8 * MIB));
+            assert!(first(disk).layer.is_some_and(|layer| layer.id > base));
         };
         check();
         self.ashlar("snapshot delete v@oldest");

@@ -7,6 +7,7 @@ use super::volume::{OpenError, Volume};
 use ashlar_types::control::{AttachMode, ControlError, ControlRequest};
 use ashlar_types::{
     BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DiskName, Extent, LayerExtent,
+    LayerId,
 };
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use bytes::{Bytes, BytesMut};
@@ -136,11 +137,15 @@ impl Disk {
     }
 
     async fn run(&self, op: BlockOp) -> Answer {
+        self.run_by(op, |request, completions| self.inner.device.submit(request, completions)).await
+    }
+
+    async fn run_by(&self, op: BlockOp, submit: impl FnOnce(BlockRequest, &Arc<dyn Completions>)) -> Answer {
         let tag = self.inner.last_tag.fetch_add(1, Ordering::Relaxed) + 1;
         let (answer, answered) = oneshot::channel();
         self.inner.replies.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(tag, answer);
         let completions: Arc<dyn Completions> = self.inner.replies.clone();
-        self.inner.device.submit(BlockRequest { tag, op }, &completions);
+        submit(BlockRequest { tag, op }, &completions);
         answered.await.unwrap_or(Err(BlockError::ShuttingDown))
     }
 
@@ -176,6 +181,16 @@ impl Disk {
     /// Which layer has what, of the beginning of the range at least. `with_base`: also of those that the disk stands on, as a clone.
     pub async fn layers(&self, offset: u64, len: u64, with_base: bool) -> Result<Vec<LayerExtent>, BlockError> {
         match self.run(BlockOp::Layers { offset, len, with_base }).await? {
+            BlockReply::Layers(extents) => Ok(extents),
+            _ => unreachable!("a question for layers is answered with some"),
+        }
+    }
+
+    /// Like [`Disk::layers`], but blocks that are in no layer newer than `above` may be reported as in no layer. In a
+    /// cluster from level 5, the cost then follows the changes since that layer was frozen.
+    pub async fn changes(&self, offset: u64, len: u64, above: LayerId) -> Result<Vec<LayerExtent>, BlockError> {
+        let (op, device) = (BlockOp::Layers { offset, len, with_base: false }, &self.inner.device);
+        match self.run_by(op, |request, completions| device.submit_changes(above, request, completions)).await? {
             BlockReply::Layers(extents) => Ok(extents),
             _ => unreachable!("a question for layers is answered with some"),
         }

@@ -417,6 +417,10 @@ impl BlockDevice for OpenVolume {
         self.volume.submit(request, completions);
     }
 
+    fn submit_changes(&self, above: ashlar_types::LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        self.volume.submit_changes(above, request, completions);
+    }
+
     fn tell_waits(&self) {
         self.volume.tell_waits();
     }

@@ -2,6 +2,7 @@
 //! the request into a queue. Views come once for all volumes of a process.
 
 mod base;
+mod changes;
 mod cluster;
 mod connection;
 mod control;

@@ -2,16 +2,16 @@
 //! read (docs/decisions/030-differences.md). It gives no data and changes nothing, so there is nobody to fence and nothing to give back.
 
 use super::cluster::{Cluster, wrong_answer};
+use super::disk::Disk;
 use super::volume::{GrantedBy, OpenError, Volume, random, request_unattached};
 use crate::core::{ClientLimits, SessionProgress};
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlReply, ControlRequest, SnapshotState};
 use ashlar_types::{
-    AttachmentId, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DiskName, Generation,
-    LayerExtent, LayerId, SessionId, SnapshotId, StackRevision, VolumeId,
+    AttachmentId, BlockError, DiskName, Generation, LayerExtent, LayerId, SessionId, SnapshotId, StackRevision,
+    VolumeId,
 };
 use ashlar_wire_control::ControlClientError;
-use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::oneshot;
+use std::sync::Arc;
 
 /// Which disk is meant: its name may become another one's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +118,19 @@ pub(super) async fn request_changes(
     request_unattached(cluster, ControlRequest::ChangesGrant { volume: id.volume, snapshot: id.snapshot, above }).await
 }
 
+/// Starts a session that has only the layers above `above`, and only for layer queries.
+pub(super) async fn open_changes(
+    cluster: &Cluster,
+    name: &DiskName,
+    id: DiskId,
+    above: LayerId,
+) -> Result<Arc<Volume>, ControlClientError> {
+    let grant = request_changes(cluster, id, above).await?;
+    let grant = AttachGrant { name: name.clone(), session: SessionId::drawn(random()), base: None, ..grant };
+    let (limits, progress) = (ClientLimits::default(), SessionProgress::default());
+    Ok(Volume::run(cluster, grant, limits, progress, None, GrantedBy::Changes(id, above)))
+}
+
 /// Ends with the last handle.
 #[derive(Debug)]
 pub struct Observer {
@@ -140,10 +153,7 @@ impl Observer {
     pub async fn open_above(cluster: &Cluster, name: &DiskName, above: LayerId) -> Result<Observer, OpenError> {
         let named = |source| OpenError::Control { name: name.clone(), source };
         let state = DiskState::look(cluster, name).await.map_err(named)?;
-        let grant = request_changes(cluster, state.id, above).await.map_err(named)?;
-        let grant = AttachGrant { name: name.clone(), session: SessionId::drawn(random()), base: None, ..grant };
-        let (limits, progress) = (ClientLimits::default(), SessionProgress::default());
-        let volume = Volume::run(cluster, grant, limits, progress, None, GrantedBy::Changes(state.id, above));
+        let volume = open_changes(cluster, name, state.id, above).await.map_err(named)?;
         Ok(Observer { volume, state })
     }
 
@@ -154,25 +164,11 @@ impl Observer {
 
     /// Which of its layers has what, of the beginning of the range at least. [`BlockError::Fenced`]: the disk is gone.
     pub async fn layers(&self, offset: u64, len: u64) -> Result<Vec<LayerExtent>, BlockError> {
-        let (answer, answered) = oneshot::channel();
-        let completions: Arc<dyn Completions> = Arc::new(Once(Mutex::new(Some(answer))));
-        let op = BlockOp::Layers { offset, len, with_base: false };
-        self.volume.submit(BlockRequest { tag: 0, op }, &completions);
-        match answered.await {
-            Ok(Ok(BlockReply::Layers(extents))) => Ok(extents),
-            Ok(Ok(_)) => unreachable!("a question for layers is answered with some"),
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(BlockError::ShuttingDown),
-        }
+        Disk::over(self.volume.clone()).layers(offset, len, false).await
     }
-}
 
-struct Once(Mutex<Option<oneshot::Sender<Result<BlockReply, BlockError>>>>);
-
-impl Completions for Once {
-    fn complete(&self, _: u64, result: Result<BlockReply, BlockError>) {
-        let answer = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        // Who asked may have given up.
-        let _ = answer.map(|answer| answer.send(result));
+    /// Like [`Observer::layers`], at the cost of [`Disk::changes`].
+    pub async fn changes(&self, offset: u64, len: u64, above: LayerId) -> Result<Vec<LayerExtent>, BlockError> {
+        Disk::over(self.volume.clone()).changes(offset, len, above).await
     }
 }

@@ -1,6 +1,7 @@
 //! A volume, or a snapshot of one, that this process has attached, as a disk.
 
 use super::base::{BaseDisk, Bases, request_base};
+use super::changes::Changes;
 use super::cluster::{Cluster, wrong_answer};
 use super::engine::{Command, Engine};
 use super::observer::{DiskId, DiskState, request_changes};
@@ -10,8 +11,8 @@ use crate::core::{ClientLimits, Delays, KnownSize, SessionProgress, SizeMark, St
 use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, ControlRequest};
 use ashlar_types::export::Terms;
 use ashlar_types::{
-    AttachmentId, BlockDevice, BlockError, BlockRequest, BootId, Completions, DeviceInfo, DiskName, Generation, JobId,
-    LayerId, NameError, SessionId, VolumeId, format_bytes,
+    AttachmentId, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DeviceInfo,
+    DiskName, Generation, JobId, LayerId, NameError, SessionId, VolumeId, format_bytes,
 };
 use ashlar_wire_control::ControlClientError;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -108,6 +109,7 @@ pub struct Volume {
     attachment: AttachmentId,
     generation: Generation,
     terms: watch::Sender<Terms>,
+    changes: Arc<Changes>,
     runtime: Handle,
 }
 
@@ -167,6 +169,7 @@ impl Volume {
             size, read_only = grant.read_only, "opened"
         );
         let stack = StackState { revision: grant.stack_revision, has_base: grant.base.is_some() };
+        let changes = Arc::new(Changes::new(cluster, &grant, &granted_by));
         let shared = Arc::new(Shared {
             name: grant.name.clone(),
             size: AtomicU64::new(size),
@@ -188,7 +191,7 @@ impl Volume {
         let runtime = Handle::current();
         runtime.spawn(engine.run());
         let (size, shrinking) = (Mutex::new(KnownSize::new(size)), tokio::sync::Mutex::new(()));
-        Arc::new(Volume { shared, commands, size, shrinking, id, attachment, generation, terms, runtime })
+        Arc::new(Volume { shared, commands, size, shrinking, id, attachment, generation, terms, changes, runtime })
     }
 
     pub fn name(&self) -> &DiskName {
@@ -336,6 +339,26 @@ impl BlockDevice for Volume {
         if self.commands.send(Command::Submit(request, completions.clone())).is_err() {
             completions.complete(tag, Err(BlockError::ShuttingDown));
         }
+    }
+
+    fn submit_changes(&self, above: LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        let is_valid = |offset: u64, len: u64| {
+            let size = self.shared.size.load(Ordering::Acquire);
+            len > 0 && offset.checked_add(len).is_some_and(|end| end <= size) && !self.is_fenced()
+        };
+        let (offset, len) = match request.op {
+            BlockOp::Layers { offset, len, .. } if is_valid(offset, len) => (offset, len),
+            _ => return self.submit(request, completions),
+        };
+        let (changes, commands, completions) = (self.changes.clone(), self.commands.clone(), completions.clone());
+        self.runtime.spawn(async move {
+            let tag = request.tag;
+            if let Some(extents) = changes.query(above, offset, len).await {
+                completions.complete(tag, Ok(BlockReply::Layers(extents)));
+            } else if commands.send(Command::Submit(request, completions.clone())).is_err() {
+                completions.complete(tag, Err(BlockError::ShuttingDown));
+            }
+        });
     }
 
     fn tell_waits(&self) {

@@ -65,6 +65,13 @@ impl ContextIds {
         self.0.count_ones() as usize
     }
 
+    /// If these are all dirty bitmaps, the layer at and below which none of them shows a change.
+    pub fn oldest_snapshot(self, selected: &[Context]) -> Option<LayerId> {
+        let layer = |(_, context)| if let Context::ChangedSince(layer) = context { Some(layer) } else { None };
+        // `None` is the least.
+        self.of(selected).map(layer).min()?
+    }
+
     pub(super) fn of(self, selected: &[Context]) -> impl Iterator<Item = (u32, Context)> {
         (1..).zip(selected.iter().copied().take(CONTEXTS_MAX)).filter(move |(id, _)| self.0 & 1 << (id - 1) != 0)
     }
@@ -100,5 +107,17 @@ impl Queries {
         let has = |text: &str| self.texts.contains(text.as_bytes());
         let has_wildcard = || name.match_indices(':').any(|(at, _)| has(&name[..=at]));
         has(name) || (self.is_list && (self.texts.is_empty() || has_wildcard()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_request_for_nothing_but_bitmaps_can_skip_layers() {
+        let selected = [Context::ChangedSince(LayerId(5)), Context::Allocation, Context::ChangedSince(LayerId(3))];
+        let oldest = |ids: &[u32]| ContextIds::filter(&selected, ids.iter().copied())?.oldest_snapshot(&selected);
+        assert_eq!([oldest(&[1]), oldest(&[1, 3]), oldest(&[1, 2])], [Some(LayerId(5)), Some(LayerId(3)), None]);
     }
 }

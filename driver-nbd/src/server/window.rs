@@ -107,6 +107,11 @@ impl Window {
                 state.held = held;
                 before.iter().for_each(|read| self.begin(&mut state, read, read.len));
             }
+            (Command::BlockStatus { contexts, .. }, _) => {
+                if let Some(above) = contexts.oldest_snapshot(&self.style.contexts) {
+                    return self.device.submit_changes(above, BlockRequest { tag: slot.into(), op }, &self.completions);
+                }
+            }
             _ => {}
         }
         self.device.submit(BlockRequest { tag: slot.into(), op }, &self.completions);

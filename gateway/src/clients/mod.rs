@@ -171,6 +171,17 @@ impl Clients {
 
 impl Meter {
     fn pass(&self, device: &Arc<dyn BlockDevice>, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        device.submit(self.begin(device, request, completions), &self.completions);
+    }
+
+    /// Enters a request in the ledger, and returns it with the ledger's tag.
+    #[inline]
+    fn begin(
+        &self,
+        device: &Arc<dyn BlockDevice>,
+        request: BlockRequest,
+        completions: &Arc<dyn Completions>,
+    ) -> BlockRequest {
         let mut state = lock(&self.account.state);
         if !state.device.as_ref().is_some_and(|known| std::ptr::addr_eq(known.as_ptr(), Arc::as_ptr(device))) {
             state.device = Some(Arc::downgrade(device));
@@ -182,7 +193,7 @@ impl Meter {
             lock(&self.clients.busy).push(Arc::downgrade(&self.account));
             self.clients.got_busy.notify_one();
         }
-        device.submit(BlockRequest { tag, op: request.op }, &self.completions);
+        BlockRequest { tag, op: request.op }
     }
 }
 
@@ -199,6 +210,11 @@ impl BlockDevice for Metered {
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
         self.meter.pass(&self.device, request, completions);
+    }
+
+    fn submit_changes(&self, above: ashlar_types::LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        let request = self.meter.begin(&self.device, request, completions);
+        self.device.submit_changes(above, request, &self.meter.completions);
     }
 }
 

@@ -48,6 +48,10 @@ impl BlockDevice for InPieces {
         }
     }
 
+    fn submit_changes(&self, above: ashlar_types::LayerId, request: BlockRequest, completions: &Arc<dyn Completions>) {
+        self.0.submit_changes(above, request, completions);
+    }
+
     fn tell_waits(&self) {
         self.0.tell_waits();
     }

@@ -4,6 +4,10 @@
 use ashlar_client::DiskState;
 use ashlar_types::{LayerExtent, LayerId};
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
+
+/// The shared layers are looked at in whole index pages, which cover this much.
+const RESOLVED_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
@@ -46,6 +50,11 @@ impl Sides {
         self.are_branches
     }
 
+    /// The newest layer that both sides have.
+    pub fn common(&self) -> Option<LayerId> {
+        self.to.iter().rev().copied().find(|layer| self.from.contains(layer))
+    }
+
     fn differs(&self, from: Option<&LayerExtent>, to: &LayerExtent) -> bool {
         let is_of = |layers: &BTreeSet<LayerId>, extent: &LayerExtent| {
             extent.layer.is_none_or(|layer| layers.contains(&layer.id))
@@ -67,6 +76,8 @@ pub struct Comparison<'a> {
     from: VecDeque<LayerExtent>,
     from_has_more: bool,
     to: VecDeque<LayerExtent>,
+    /// Up to here, `to` includes the layers that both sides have.
+    resolved: u64,
     /// Not given out yet: it may go on.
     open: Option<Changed>,
 }
@@ -74,7 +85,7 @@ pub struct Comparison<'a> {
 impl<'a> Comparison<'a> {
     pub fn new(sides: &'a Sides) -> Comparison<'a> {
         let (from, to) = (VecDeque::new(), VecDeque::new());
-        Comparison { sides, at: 0, from, from_has_more: true, to, open: None }
+        Comparison { sides, at: 0, from, from_has_more: true, to, resolved: 0, open: None }
     }
 
     /// Bytes that are compared.
@@ -95,12 +106,28 @@ impl<'a> Comparison<'a> {
         self.from_has_more = false;
     }
 
+    /// The range for which `to` must be queried with all its layers before the comparison goes on: only `from` has
+    /// changed there, and the shared layers decide whether `to` has data or zeroes.
+    pub fn unresolved(&self) -> Option<Range<u64>> {
+        let (from, to) = (self.from.front()?, self.to.front()?);
+        let is_open = to.layer.is_none() && self.at >= self.resolved && self.sides.differs(Some(from), to);
+        is_open.then(|| self.at..(self.at + from.len).next_multiple_of(RESOLVED_BYTES).min(self.at + to.len))
+    }
+
+    /// Takes the answer for [`Comparison::unresolved`], or for the beginning of that range.
+    pub fn resolve(&mut self, extents: Vec<LayerExtent>) {
+        let len = extents.iter().map(|extent| extent.len).sum();
+        take(&mut self.to, len);
+        extents.into_iter().rev().for_each(|extent| self.to.push_front(extent));
+        self.resolved = self.at + len;
+    }
+
     /// The next part that differs, as far as both sides are known; neighbours of one kind are one part.
     pub fn next_changed(&mut self) -> Option<Changed> {
         loop {
             let to = *self.to.front()?;
             let from = self.from.front().copied();
-            if from.is_none() && self.from_has_more {
+            if (from.is_none() && self.from_has_more) || self.unresolved().is_some() {
                 return None;
             }
             let mut len = from.map_or(to.len, |from| from.len.min(to.len));
@@ -161,12 +188,21 @@ mod tests {
             comparison.end_of_from();
         }
         for extent in to {
-            comparison.add_to(vec![*extent]);
+            // As a query for the changes reports it.
+            let is_shared = extent.layer.is_none_or(|layer| Some(layer.id) <= sides.common());
+            let hole = LayerExtent { layer: None, has_data: false, ..*extent };
+            comparison.add_to(vec![if is_shared { hole } else { *extent }]);
             changed.extend(std::iter::from_fn(|| comparison.next_changed()));
         }
         from.iter().for_each(|extent| comparison.add_from(vec![*extent]));
         comparison.end_of_from();
         changed.extend(std::iter::from_fn(|| comparison.next_changed()));
+        while let Some(range) = comparison.unresolved() {
+            let mut bytes = to.iter().flat_map(|extent| std::iter::repeat_n(*extent, extent.len as usize));
+            let first = bytes.nth(range.start as usize).expect("it is inside");
+            comparison.resolve(vec![LayerExtent { len: 1, ..first }]);
+            changed.extend(std::iter::from_fn(|| comparison.next_changed()));
+        }
         changed.extend(comparison.last());
         changed.into_iter().map(|c| (c.offset, c.len, c.kind)).collect()
     }

@@ -19,6 +19,11 @@ impl ClusterState {
         volume.attachments.values().any(|a| a.gateway == gateway && a.session == session)
     }
 
+    /// Whether the gateway has the volume, or one of its snapshots, attached.
+    pub fn has_attached(&self, gateway: &str, volume: VolumeId) -> bool {
+        self.volumes.get(&volume).is_some_and(|volume| volume.attachments.values().any(|a| a.gateway == gateway))
+    }
+
     /// Whether the gateway has the volume by an attachment whose clients may make it larger.
     pub fn may_extend(&self, gateway: &str, volume: &Name) -> bool {
         let Ok(volume) = self.volume(volume) else { return false };

@@ -81,6 +81,8 @@ impl Asker<'_> {
             R::SessionGrant { name, session } => {
                 self.has("session", *session, || state.has_session(own, &name.volume, *session))
             }
+            // For NBD's dirty bitmaps. The grant gives no data.
+            R::ChangesGrant { volume, .. } if role == Gateway && state.has_attached(own, *volume) => Ok(()),
             R::BaseGrant { volume, layer } => self.has("base", *layer, || state.stands_on(own, *volume, *layer)),
             R::JobGrant { job, session } | R::JobProgress { job, session, .. } | R::JobDone { job, session } => {
                 self.has("worker", *session, || state.is_worker(own, *job, *session))

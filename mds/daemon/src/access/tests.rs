@@ -300,3 +300,11 @@ fn only_an_administrator_says_where_the_metadata_is_backed_up() {
     let read = |prefix: &str| world.allowed(&R::RecordsOf { prefix: prefix.into(), after: None });
     assert_eq!([read("schedule/"), read("s")], ["admin:h1 api:h1 mds:h1", "admin:h1 api:h1"]);
 }
+
+#[test]
+fn a_gateway_lists_the_changes_only_of_its_attached_volumes() {
+    let mut world = World::new();
+    let volume = world.open("v", "h1").volume;
+    let changes = R::ChangesGrant { volume, snapshot: None, above: ashlar_types::LayerId(0) };
+    assert_eq!(world.allowed(&changes), "admin:h1 api:h1 gateway:h1");
+}
