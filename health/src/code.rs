@@ -82,6 +82,7 @@ codes! {
     WipeWaiting = "WIPE_WAITING",
     JobStalled = "JOB_STALLED",
     BarrierPending = "BARRIER_PENDING",
+    MergeStalled = "MERGE_STALLED",
     MetadataBackupStale = "METADATA_BACKUP_STALE",
     ScrubOverdue = "SCRUB_OVERDUE",
 }

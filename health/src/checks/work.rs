@@ -1,4 +1,4 @@
-//! Barriers, jobs and wipes that do not finish.
+//! Barriers, merges, jobs and wipes that do not finish.
 
 use super::{Context, file_under, share_an_osd};
 use crate::pgs::{PgState, is_serving, pg_state};
@@ -6,7 +6,7 @@ use crate::text::{doing, join, name_some};
 use crate::{Code, Problem, Severity};
 use ashlar_schedule_types::Schedule;
 use ashlar_types::job::{JobInfo, JobState};
-use ashlar_types::view::Barrier;
+use ashlar_types::view::{Barrier, Merge};
 use ashlar_types::wipe::WipeInfo;
 use ashlar_types::{OsdId, format_bytes};
 use std::collections::BTreeSet;
@@ -20,6 +20,11 @@ const RUN_SETTLE_SECONDS: u64 = 30;
 pub(super) fn add_waiting(cx: &Context, causes: &mut Vec<Problem>) {
     for barrier in first_few(notable_barriers(cx), |barrier| pending(cx, barrier)) {
         file_under(causes, barrier, |cause, barrier| cause.severity == Severity::Error && share_an_osd(cause, barrier));
+    }
+    let mut volumes = BTreeSet::new();
+    let stalled = cx.view.merges.iter().filter(|merge| merge.is_stalled && volumes.insert(merge.volume));
+    for merge in first_few(stalled, |merge| stalled_merge(cx, merge)) {
+        file_under(causes, merge, share_an_osd);
     }
     for wipe in first_few(cx.snapshot.wipes.iter().filter_map(waiting_wipe), |problem| problem) {
         file_under(causes, wipe, share_an_osd);
@@ -74,6 +79,17 @@ fn pending(cx: &Context, barrier: &Barrier) -> Problem {
     Problem::new(Code::BarrierPending, barrier.volume, format!("a fencing barrier of {} is pending", barrier.volume))
         .means(format!("an attach, takeover or deletion of the volume is waiting for {awaited}"))
         .advice("wait a moment; if the problem persists, bring back the OSDs of these placement groups")
+        .command("ashlar osd list")
+        .on_osds(missing)
+}
+
+fn stalled_merge(cx: &Context, merge: &Merge) -> Problem {
+    let pgs = merge.pgs.iter().filter_map(|pg| cx.view.pgs.get(pg));
+    let missing = pgs.flat_map(|pg| pg.members.iter().copied().filter(|osd| !is_serving(pg, *osd, cx.view)));
+    let (volume, awaited) = (merge.volume, name_some(merge.pgs.iter()));
+    Problem::new(Code::MergeStalled, volume, format!("the merge of a deleted snapshot of {volume} makes no progress"))
+        .means(format!("its space is not freed until the merge has finished in {awaited}"))
+        .advice("bring these placement groups fully in sync; if they are, look for warnings in their primaries' logs")
         .command("ashlar osd list")
         .on_osds(missing)
 }

@@ -113,6 +113,18 @@ fn a_wipe_is_reported_if_it_waits_for_a_down_osd_or_could_not_be_verified() {
 }
 
 #[test]
+fn a_merge_is_a_problem_only_when_it_has_stalled() {
+    let mut cluster = Cluster::of_three();
+    let layer = ashlar_types::LayerId;
+    cluster.0.view.merges.push(ashlar_types::view::Merge::new(1, VolumeId(4), layer(1), layer(2), vec![PG]));
+    assert!(cluster.codes().is_empty());
+    cluster.0.view.merges[0].is_stalled = true;
+    assert_eq!(cluster.only(Code::MergeStalled).subject, VolumeId(4).to_string());
+    cluster.fail(3, Probe::Refused);
+    assert_eq!(cluster.codes(), [Code::OsdDown], "it is a symptom then");
+}
+
+#[test]
 fn a_report_does_not_grow_with_the_number_of_barriers() {
     let mut cluster = Cluster::of_three();
     for id in 0..1000 {

@@ -1,6 +1,7 @@
 //! Groups of one and of three: leaders lost, disks that forget, followers that were away.
 
 mod members;
+mod merge_review;
 mod mirrors;
 mod monitoring;
 mod rollbacks;

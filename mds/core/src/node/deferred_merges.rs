@@ -5,7 +5,9 @@
 //! space and cost, so they may be late or outdated.
 
 use super::MetadataNode;
+use super::detector::Heard;
 use crate::state::Command;
+use ashlar_types::control::OsdUsage;
 use ashlar_types::{Duration, LayerId, Revision, Tick, VolumeId};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -35,12 +37,11 @@ pub(super) struct DeferredMerges {
 
 impl MetadataNode {
     pub(super) fn review_deferred_merges(&mut self) -> Option<Command> {
-        let (now, reviews) = (self.detector.ran(), &mut self.deferred_merges);
-        // Until a new leader has heard the OSDs, all layers look empty.
-        let is_heard = |osd| self.detector.heard_of(osd).is_some_and(|heard| heard.usage.is_some());
-        if now < reviews.review_at || !self.state.osds_up().all(|(osd, _)| is_heard(osd)) {
+        let now = self.detector.ran();
+        if now < self.deferred_merges.review_at || !self.knows_layer_sizes() {
             return None;
         }
+        let reviews = &mut self.deferred_merges;
         reviews.review_at = now + REVIEW_INTERVAL;
         reviews.reviewed.push_back(Revision(self.state.applied()));
         let mut since = if reviews.reviewed.len() > REVIEWS_PER_CHANGE { reviews.reviewed.pop_front() } else { None };
@@ -58,21 +59,33 @@ impl MetadataNode {
 
     fn layers_to_defer(&mut self, now: Tick, volume: VolumeId) -> Vec<LayerId> {
         let mut large = self.state.deferrable_layers(volume);
-        large.retain(|(layer, next)| {
-            self.blocks_of(*layer) > BLOCKS_MIN.max(SIZE_RATIO * self.blocks_of(*next)) && self.has_room_for(*layer)
-        });
+        large.retain(|(layer, next)| self.is_worth_deferring(*layer, self.blocks_of(*next), FREE_PERCENT_MIN));
         let since = self.deferred_merges.since.entry(volume).or_default();
         *since = large.into_iter().map(|(layer, _)| (layer, since.get(&layer).copied().unwrap_or(now))).collect();
         since.iter().filter(|(_, at)| now - **at < DEFERRAL_MAX).map(|(layer, _)| *layer).collect()
     }
 
-    fn blocks_of(&self, layer: LayerId) -> u64 {
-        self.detector.heard().filter_map(|(_, heard)| heard.layers.get(&layer)).sum()
+    /// Until a new leader has heard the OSDs, their layers look empty.
+    pub(super) fn knows_layer_sizes(&self) -> bool {
+        let is_known = |heard: &Heard| heard.usage.is_some() && !heard.has_more_layers;
+        self.state.osds_up().all(|(osd, _)| self.detector.heard_of(osd).is_some_and(is_known))
     }
 
-    fn has_room_for(&self, layer: LayerId) -> bool {
-        let holders = self.detector.heard().filter(|(_, heard)| heard.layers.contains_key(&layer));
-        let mut usages = holders.filter_map(|(_, heard)| heard.usage);
-        usages.all(|usage| usage.free.saturating_sub(usage.unfilled) >= usage.total / 100 * FREE_PERCENT_MIN)
+    /// Whether the layer is much larger than the `changed` blocks above it, and its OSDs have space to spare.
+    pub(super) fn is_worth_deferring(&self, layer: LayerId, changed: u64, free_percent_min: u64) -> bool {
+        let holders = self.heard_and_up().filter(|heard| heard.layers.contains_key(&layer));
+        let has_room =
+            |usage: OsdUsage| usage.free.saturating_sub(usage.unfilled) >= usage.total / 100 * free_percent_min;
+        self.blocks_of(layer) > BLOCKS_MIN.max(SIZE_RATIO * changed)
+            && holders.filter_map(|heard| heard.usage).all(has_room)
+    }
+
+    pub(super) fn blocks_of(&self, layer: LayerId) -> u64 {
+        self.heard_and_up().filter_map(|heard| heard.layers.get(&layer)).sum()
+    }
+
+    /// An OSD that is down has none of the newer layers, and would make the older ones look larger.
+    fn heard_and_up(&self) -> impl Iterator<Item = &Heard> {
+        self.detector.heard().filter(|(osd, _)| self.state.is_up(*osd)).map(|(_, heard)| heard)
     }
 }

@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 
 /// Suspicions taken from one heartbeat.
 const SUSPECTS_MAX: usize = 256;
+/// The most layers that an OSD reports at a time.
+const LAYERS_PER_HEARTBEAT: usize = 2048;
 /// F3: so long a new leader waits to hear any member of a PG. They have to find it first, and until then it can't tell the living from the dead.
 const SEARCH_MAX: Duration = Duration::from_millis(5000);
 /// A proposal may be lost with the lead.
@@ -29,6 +31,8 @@ pub(super) struct Heard {
     pub(super) view: Revision,
     /// Blocks of each layer.
     pub(super) layers: BTreeMap<LayerId, u64>,
+    /// Whether all of its heartbeats so far were full of layers, so that `layers` is incomplete.
+    pub(super) has_more_layers: bool,
     /// All that it has told, each stage as it was told last.
     perf: PerfReport,
 }
@@ -81,6 +85,7 @@ impl Detector {
         heard.suspected = None;
         heard.usage = Some(*heartbeat.usage);
         heard.view = heartbeat.view;
+        heard.has_more_layers &= heartbeat.layers.len() >= LAYERS_PER_HEARTBEAT;
         for (layer, blocks) in heartbeat.layers {
             match blocks {
                 0 => heard.layers.remove(&layer),
@@ -212,6 +217,7 @@ impl Detector {
             usage: None,
             view: Revision(0),
             layers: BTreeMap::new(),
+            has_more_layers: true,
             perf: PerfReport::new(),
         };
         let heard = self.osds.entry(osd).or_insert_with(fresh);

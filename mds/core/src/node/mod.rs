@@ -19,6 +19,7 @@ mod idle;
 mod keys;
 mod lost_log;
 mod members;
+mod merge_review;
 mod mirror;
 mod monitor;
 mod passes;
@@ -155,6 +156,7 @@ pub struct MetadataNode {
     duties: duties::Duties,
     idle: idle::IdleMirrors,
     deferred_merges: deferred_merges::DeferredMerges,
+    merge_reviews: merge_review::MergeReviews,
     /// The time of the current step.
     now: Tick,
     recovery: recovery::Recovery,
@@ -209,6 +211,7 @@ impl MetadataNode {
             duties: duties::Duties::default(),
             idle: idle::IdleMirrors::default(),
             deferred_merges: deferred_merges::DeferredMerges::default(),
+            merge_reviews: merge_review::MergeReviews::default(),
             now: Tick::default(),
             recovery: recovery::Recovery::default(),
             balance: balance::Balance::default(),
@@ -354,6 +357,7 @@ impl MetadataNode {
             commands.extend(self.silent_shrinks());
             commands.extend(self.balance());
             commands.extend(self.review_deferred_merges());
+            commands.extend(self.review_merges());
             for command in commands {
                 self.propose_own(command);
             }

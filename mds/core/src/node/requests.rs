@@ -427,6 +427,7 @@ impl MetadataNode {
             // N3: nothing that was heard or not heard before counts.
             self.detector = super::Detector::default();
             self.deferred_merges = super::deferred_merges::DeferredMerges::default();
+            self.merge_reviews = super::merge_review::MergeReviews::default();
             self.passes = super::passes::Passes::default();
             self.recovery = super::recovery::Recovery::default();
             self.balance = super::balance::Balance::default();

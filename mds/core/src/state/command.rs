@@ -62,6 +62,8 @@ pub enum Command {
     MergesDefer { volumes: Vec<(VolumeId, Vec<LayerId>)> },
     /// Scrubs that are due by the leader's clock, each with whether it is deep. Pools begin their schedule at `now`.
     ScrubsSchedule { now: u64, pgs: Vec<(PgId, bool)> },
+    /// Which merges run in degraded pools, and which have stalled.
+    MergesReview(super::MergeReview),
 }
 
 /// Ignored unless the volume is still asked for by the view of this revision.

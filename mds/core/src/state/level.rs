@@ -54,7 +54,7 @@ impl Command {
             | C::ClockReached { .. }
             | C::MergesDefer { .. }
             | C::Observed { .. } => Level::FIVE,
-            C::ScrubsSchedule { .. } => Level::SIX,
+            C::ScrubsSchedule { .. } | C::MergesReview(_) => Level::SIX,
         }
     }
 }

@@ -3,18 +3,26 @@
 //! its revision: whoever still names the layer finds nothing in it, and all of it in the child.
 //! G1: a pending merge is of two layers in use, parent and only child, the parent not a tip; so who reads the parent reads it through the
 //! child. G2: no layer is in two pending merges. G3: a merge of layers that are given up is given up.
+//! From level 6, the leader chooses the merges of a degraded pool (review.rs).
+
+mod review;
+
+pub use review::MergeReview;
+pub(super) use review::Reviewed;
 
 use super::snapshot::SnapshotRecord;
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::view::Merge;
-use ashlar_types::{LayerId, Name, PgId, VolumeId};
+use ashlar_types::{LayerId, Level, Name, PgId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Every OSD and gateway is told all pending merges with each change of the view.
 const MERGES_MAX: usize = 64;
+/// The same including those that wait for a degraded PG, which must not keep all others from starting.
+const MERGES_WITH_PAUSED_MAX: usize = 256;
 const MERGES_PER_VOLUME_MAX: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,19 +91,39 @@ impl ClusterState {
 
     /// Begins what there is room for.
     fn plan_merges(&mut self) {
-        while self.merges.pending.len() < MERGES_MAX {
+        self.forget_ended_reviews();
+        if self.merges.waiting.is_empty() {
+            return;
+        }
+        let mut room = self.room_for_merges();
+        while room > 0 {
             let Some(volume) = self.merges.waiting.pop_first() else { return };
-            for (from, into) in self.mergeable(volume) {
-                if self.merges.pending.len() == MERGES_MAX {
+            self.reviewed.postponed.remove(&volume);
+            let pairs = self.mergeable(volume, |_, _| true);
+            if !pairs.is_empty() && self.needs_review(self.volumes[&volume].pool) {
+                self.reviewed.postponed.insert(volume);
+                continue;
+            }
+            for (from, into) in pairs {
+                if room == 0 {
                     self.merges.waiting.insert(volume);
                     return;
                 }
                 self.begin_merge(volume, from, into);
+                room -= 1;
             }
         }
     }
 
-    fn begin_merge(&mut self, volume: VolumeId, from: LayerId, into: LayerId) {
+    /// How many more merges may begin.
+    pub(crate) fn room_for_merges(&self) -> usize {
+        let pending = self.merges.pending.len();
+        let running = pending - self.paused_merges().count();
+        MERGES_MAX.saturating_sub(running).min(MERGES_WITH_PAUSED_MAX.saturating_sub(pending))
+    }
+
+    /// Returns its id.
+    fn begin_merge(&mut self, volume: VolumeId, from: LayerId, into: LayerId) -> u64 {
         self.touch_view();
         let pool = self.volumes[&volume].pool;
         let pg_count = self.pools.get(&pool).expect("a pool with volumes is not deleted").value.info.pg_count;
@@ -103,10 +131,15 @@ impl ClusterState {
         let id = self.merges.next;
         self.merges.next += 1;
         self.merges.pending.insert(id, Merge::new(id, volume, from, into, pgs));
+        id
     }
 
     /// Pairs of parent and child to be merged now, the newest first: of neighbouring layers that go, each block is moved once then.
-    fn mergeable(&self, volume: VolumeId) -> Vec<(LayerId, LayerId)> {
+    pub(crate) fn mergeable(
+        &self,
+        volume: VolumeId,
+        is_allowed: impl Fn(LayerId, LayerId) -> bool,
+    ) -> Vec<(LayerId, LayerId)> {
         let Some(record) = self.volumes.get(&volume).filter(|record| !record.floor.closed) else { return Vec::new() };
         let tips: BTreeSet<LayerId> = self.tips(record).collect();
         let used = self.layers_in_use(record);
@@ -128,7 +161,7 @@ impl ClusterState {
                 break;
             }
             let Some([child]) = children.get(layer).map(Vec::as_slice) else { continue };
-            if !busy.contains(layer) && !busy.contains(child) {
+            if !busy.contains(layer) && !busy.contains(child) && is_allowed(*layer, *child) {
                 busy.extend([*layer, *child]);
                 pairs.push((*layer, *child));
             }
@@ -183,13 +216,15 @@ impl ClusterState {
     /// A deleted volume has nothing to merge any more.
     pub(super) fn forget_merges(&mut self, volume: VolumeId) {
         self.merges.waiting.remove(&volume);
+        self.reviewed.postponed.remove(&volume);
         self.merges.pending.retain(|_, merge| merge.volume != volume);
         self.plan_merges();
     }
 
     pub(super) fn assert_merges(&self) {
         let mut busy = BTreeSet::new();
-        assert!(self.merges.pending.len() <= MERGES_MAX, "no more merges than are told");
+        let most = if self.level() >= Level::SIX { MERGES_WITH_PAUSED_MAX } else { MERGES_MAX };
+        assert!(self.merges.pending.len() <= most, "no more merges than are told");
         for (id, merge) in &self.merges.pending {
             let volume = self.volumes.get(&merge.volume).expect("G1: the volume of a merge exists");
             let used = self.layers_in_use(volume);

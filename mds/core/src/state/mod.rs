@@ -91,6 +91,7 @@ use history::History;
 use job::Jobs;
 use layer::LayerRecord;
 use layout::Places;
+pub use merge::MergeReview;
 use merge::Merges;
 use osd::OsdRecord;
 use pg_table::PgTable;
@@ -163,6 +164,8 @@ pub struct ClusterState {
     #[serde(default, skip_serializing_if = "is_default")]
     lineages: BTreeMap<VolumeId, Vec<u8>>,
     merges: Merges,
+    #[serde(default, skip_serializing_if = "is_default")]
+    reviewed: merge::Reviewed,
     jobs: Jobs,
     wipes: Wipes,
     wiping: Sweeps,
@@ -219,6 +222,7 @@ impl ClusterState {
             scrub_cursors: BTreeMap::new(),
             scrubs_since: BTreeMap::new(),
             merges: Merges::default(),
+            reviewed: merge::Reviewed::default(),
             reserves: Reserves::default(),
             groups: Groups::default(),
             jobs: Jobs::default(),
@@ -280,6 +284,7 @@ impl ClusterState {
             Command::Observed { version, at, observation } => self.observed(version, at, *observation),
             Command::MergesDefer { volumes } => self.merges_defer(volumes),
             Command::ScrubsSchedule { now, pgs } => self.scrubs_schedule(now, &pgs),
+            Command::MergesReview(review) => self.merges_review(review),
             Command::EraBegin { id } => self.era_begin(id),
             Command::MarksRecord { marks } => self.marks_record(&marks),
             Command::OsdStarted { process, mark, reached } => self.osd_started(*process, mark, reached),
@@ -445,7 +450,7 @@ impl ClusterState {
             pools: changed(&self.pools, revision, |p| p.info.clone()),
             pgs: self.pgs.since(revision),
             barriers: self.barriers.values().map(|barrier| self.with_lineage(barrier)).collect(),
-            merges: self.merges.pending.values().cloned().collect(),
+            merges: self.merges_in_view(),
             scrubs: self.scrubs.since(revision),
             reservations: self.reservations_since(revision),
             wipes: self.wipes.wished(),

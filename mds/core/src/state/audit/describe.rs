@@ -132,6 +132,7 @@ impl Command {
             | Command::MarksRecord { .. }
             | Command::MergesDefer { .. }
             | Command::ScrubsSchedule { .. }
+            | Command::MergesReview(_)
             | Command::Observed { .. } => return None,
             Command::OsdStarted { process, mark, reached } => {
                 let change = AuditChange::of(&R::from((**process).clone()));

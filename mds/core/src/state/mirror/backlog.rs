@@ -15,7 +15,7 @@ impl ClusterState {
         let pause_ms = unmerged.saturating_sub(UNMERGED_LAYERS_FREE) as u64 * 1000;
         if mirror.newest().is_some_and(|newest| at.abs_diff(newest.taken_at) < pause_ms) {
             return Err(unavailable(format!(
-                "mirror {} is slowed down until its deleted points are merged, which needs all PGs in sync; see \
+                "mirror {} is slowed down until its deleted points are merged, which waits for placement groups; see \
                  `ashlar health`",
                 mirror.name
             )));
