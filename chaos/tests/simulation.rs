@@ -29,6 +29,21 @@ fn members_join_without_lost_blocks_and_get_them_when_they_come_back() {
 }
 
 #[test]
+fn layers_are_merged_while_members_are_down_and_while_they_join() {
+    for is_coded in [false, true] {
+        let options = Options { aim: Some(Aim::Snapshots), is_coded, ..Options::default() };
+        let (mut degraded, mut joining) = (0, 0);
+        let summary = run(0, 16, options, 2, |report| {
+            degraded += report.stats.degraded_merges;
+            joining += report.stats.joining_merges;
+        });
+        assert!(summary.failures.is_empty(), "{}", summary.failures[0]);
+        println!("erasure-coded: {is_coded}; {degraded} degraded merges, {joining} of them during a join");
+        assert!(degraded > joining && joining > 0, "erasure-coded: {is_coded}");
+    }
+}
+
+#[test]
 fn a_coded_pool_that_lost_too_many_shards_is_salvaged_and_never_lies() {
     let options = Options { aim: Some(Aim::LostShards), ..Options::default() };
     let (mut salvaged, mut placeholders) = (0, 0);

@@ -61,6 +61,7 @@ plants! {
         ForgottenBase, "forgotten-base";
         ReadAcrossMerge, "read-across-merge";
         LayerPurgedEarly, "layer-purged-early";
+        JoinerMissesMerge, "joiner-misses-merge";
         ComparedTooEarly, "compared-too-early";
         StaleJobWorker, "stale-job-worker";
         ReservationGivenAway, "reservation-given-away";

@@ -84,6 +84,17 @@ pub(crate) enum Act {
     GiveUp {
         draw: u64,
     },
+    Snapshot {
+        volume: u32,
+    },
+    DeleteSnapshot {
+        draw: u64,
+    },
+    SlowDisk {
+        osd: OsdId,
+        factor: u64,
+        span: Instant,
+    },
 }
 
 /// A process restarts at once, and the metadata service doesn't hear of it: no supervisor testifies, and for a while so many calls in a
@@ -327,6 +338,9 @@ impl Faults {
             Act::Move { volume, draw } => world.move_volume(volume, &mut Rng::new(draw)),
             Act::Migrate { volume, draw } => world.migrate(volume, &mut Rng::new(draw)),
             Act::GiveUp { draw } => world.give_a_job_up(&mut Rng::new(draw)),
+            Act::Snapshot { volume } => world.snapshot(volume),
+            Act::DeleteSnapshot { draw } => world.delete_snapshot(&mut Rng::new(draw)),
+            Act::SlowDisk { osd, factor, span } => world.slow_disk(osd, factor, span),
             Act::MakeEager { draw } => world.zero_a_volume(&mut Rng::new(draw)),
             Act::Flatten { draw } => world.flatten_a_clone(&mut Rng::new(draw)),
         }

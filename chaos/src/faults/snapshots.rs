@@ -1,7 +1,7 @@
 //! Snapshots while not everybody hears of them: a gateway that goes on by the old stack beside one that has the new one, primaries that fail
 //! between a member's knowing of the new stack and another's.
 
-use super::{Act, Faults};
+use super::{Act, Condition, Faults};
 use crate::clock::{Instant, MS};
 use crate::net::ProcId;
 use crate::world::World;
@@ -10,6 +10,9 @@ use ashlar_types::OsdId;
 impl Faults {
     pub(super) fn snapshots(&mut self, world: &mut World) -> Instant {
         let volume = u32::try_from(self.rng.below(u64::from(world.volume_count()))).expect("few");
+        if self.rng.permille(300) {
+            return self.merges_without_a_member(world, volume);
+        }
         let clients: Vec<u32> =
             world.clients.iter().filter(|(_, c)| c.volume == volume && c.is_running()).map(|(id, _)| *id).collect();
         let span = self.rng.between(50, 2000) * MS;
@@ -43,6 +46,29 @@ impl Faults {
             self.plan(at, Act::Crash { osd, power, down });
         }
         self.rng.between(200, 2000) * MS
+    }
+
+    /// Snapshots come and go while a member is down, and while it catches up on a slow disk.
+    fn merges_without_a_member(&mut self, world: &mut World, volume: u32) -> Instant {
+        let pgs: Vec<_> = world.truth.pgs.values().collect();
+        let config = self.rng.choose(&pgs).expect("a pool has PGs");
+        let (pg, osd) = (config.pg, *self.rng.choose(&config.members).expect("a PG has members"));
+        let down = self.rng.between(400, 1500) * MS;
+        world.snapshot(volume);
+        world.crash_osd_for(osd, self.rng.permille(300), down);
+        for _ in 0..3 {
+            let at = world.now + self.rng.below(down);
+            self.plan(at, Act::Snapshot { volume });
+        }
+        let (at, draw) = (world.now + self.rng.below(down), self.rng.next_u64());
+        self.plan(at, Act::DeleteSnapshot { draw });
+        let (factor, span) = (self.rng.between(50, 1500), 1500 * MS);
+        self.when(world, Condition::Joining(pg, osd), 0, Act::SlowDisk { osd, factor, span });
+        for _ in 0..3 {
+            let (delay, draw) = (self.rng.below(400 * MS), self.rng.next_u64());
+            self.when(world, Condition::Joining(pg, osd), delay, Act::DeleteSnapshot { draw });
+        }
+        down + span
     }
 
     /// Two volumes at one moment, of which some gateways and OSDs hear late: so one of them may still be written by its old stack where the

@@ -3,6 +3,7 @@
 
 mod coded;
 mod idle;
+mod merges;
 mod monitoring;
 mod operations;
 mod replica_reads;

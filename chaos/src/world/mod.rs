@@ -177,6 +177,9 @@ pub struct Stats {
     /// What recovery has sent, and how many of its chunks were acknowledged.
     pub pushed_bytes: u64,
     pub pushes_answered: u64,
+    /// Prepares of merges in PGs with a member out of sync, and those of them while such a member was up.
+    pub degraded_merges: u64,
+    pub joining_merges: u64,
     /// Blocks and shards that members have joined without.
     pub placeholders: u64,
     /// PGs that went on with too few shards.

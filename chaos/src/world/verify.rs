@@ -45,6 +45,11 @@ impl World {
     pub(super) fn note_link_send(&mut self, message: &Message) {
         if let Message::Prepare(prepare) = message {
             let write = &prepare.write;
+            if let Some(config) = self.configs.get(&(prepare.pg, prepare.epoch)).filter(|_| write.change.is_merge()) {
+                let is_up = |osd| self.truth.osds.get(&osd).is_some_and(|osd| osd.up);
+                self.stats.degraded_merges += u64::from(config.joining().next().is_some());
+                self.stats.joining_merges += u64::from(config.joining().any(is_up));
+            }
             self.noted.versions.insert(write.op, (write.chunk, write.version));
             let first = *self.noted.writes.entry((write.chunk, write.version)).or_insert(write.op);
             if first != write.op {

@@ -8,7 +8,7 @@ use crate::osd::OsdConfig;
 use crate::pace::{Need, Pace};
 use crate::peers::Peers;
 use crate::perf::Perf;
-use crate::pg::{Pending, UnsentCommits};
+use crate::pg::{MergeWindow, Pending, UnsentCommits};
 use crate::policy::{Bug, Policy};
 use crate::progress::Tracker;
 use crate::renewals::Renewals;
@@ -31,7 +31,7 @@ const SMALL_LATELY: Duration = Duration::from_millis(200);
 /// How long an unanswered request to the metadata service waits before it is sent again.
 const CONTROL_RETRY: Duration = Duration::from_millis(300);
 
-/// Chunks that one OSD merges as the primary of their PGs at a time.
+/// Batches of chunks that one OSD merges as the primary of their PGs at a time.
 const MERGES_MAX: usize = 4;
 
 /// Rounds of destage that one OSD leads at a time; each holds up to 3 MiB.
@@ -85,6 +85,7 @@ pub(crate) struct Env<P: Policy> {
     merged: BTreeMap<u64, BTreeSet<PgId>>,
     merges: usize,
     merge_waiters: BTreeSet<PgId>,
+    pub merge_window: MergeWindow,
     pub pace: Pace,
     pub peers: Peers,
     pub progress: Tracker,
@@ -173,6 +174,7 @@ impl<P: Policy> Env<P> {
             merged: BTreeMap::new(),
             merges: 0,
             merge_waiters: BTreeSet::new(),
+            merge_window: MergeWindow::default(),
             pace: Pace::default(),
             peers: Peers::default(),
             progress: Tracker::default(),
@@ -431,7 +433,7 @@ impl<P: Policy> Env<P> {
         self.merged.entry(merge).or_default().insert(pg);
     }
 
-    /// Takes the right to merge one more chunk; without it the PG is woken when one is merged.
+    /// Takes the right to merge one more batch; without it the PG is woken when one has ended.
     pub(crate) fn take_merge_slot(&mut self, pg: PgId) -> bool {
         if self.merges < MERGES_MAX {
             self.merges += 1;

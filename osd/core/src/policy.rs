@@ -41,6 +41,8 @@ pub enum Bug {
     ReadAcrossMerge,
     /// A primary says that nothing is left of a layer that it has begun to merge.
     LayerPurgedEarly,
+    /// J6: a joining member that took no part in a merge drops the lower chunk, and is never pushed the upper one.
+    JoinerMissesMerge,
     /// Jobs: a fill is done by what its worker knew, over what was written meanwhile.
     StaleJobWorker,
     /// W2: what a compare-and-write expects is compared before its turn has come.

@@ -7,7 +7,10 @@
 //! J3: once proposed a member is awaited until the epoch ends, whatever becomes of it: the proposal may still take effect.
 //! J4: a merge that is undecided here reaches the member undecided too, behind the chunk below. One that had committed it already would
 //!     be pushed the chunk below, and keep it for good.
+//! J6: a merge that begins during a join goes to the member only if that has both chunks. Otherwise the member is later told to drop the lower
+//!     chunk, and is then pushed the upper one (merged.rs).
 
+mod merged;
 mod prefetch;
 mod push;
 
@@ -267,7 +270,11 @@ impl Pg {
             // R16: the member is ahead, and catching it up from here would undo its writes.
             return self.on_outdated([env.me()], env);
         }
-        let todo = self.differences(theirs, env);
+        let mut todo = self.differences(theirs, env);
+        // J6. The store does not show a merge that still waits for its index pages.
+        for (upper, prev) in self.primary().into_iter().flat_map(|primary| primary.merges.in_flight()) {
+            todo.entry(upper).or_insert(prev);
+        }
         let Some(join) = self.join_of(member, epoch, number) else { return };
         join.todo = todo;
         join.stage = Stage::Pushing;
@@ -377,8 +384,11 @@ impl Pg {
         if join.slots() >= WINDOW {
             return None;
         }
-        let is_ready =
-            |chunk: &ChunkId| !join.prefetching.contains_key(chunk) && join.is_ready(*chunk, &primary.chunks);
+        let is_ready = |chunk: &ChunkId| {
+            !primary.merges.involves(*chunk)
+                && !join.prefetching.contains_key(chunk)
+                && join.is_ready(*chunk, &primary.chunks)
+        };
         let chunk = join.todo.keys().copied().find(|chunk| !join.unreadable.contains(*chunk) && is_ready(chunk));
         let chunk = chunk.or_else(|| join.unreadable.due(now, |c| join.todo.contains_key(&c) && is_ready(&c)))?;
         let from = *join.todo.get(&chunk)?;

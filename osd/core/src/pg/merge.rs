@@ -1,39 +1,43 @@
-//! Merges at the primary (docs/decisions/027-merging-layers.md): the chunks of a frozen layer that nobody names any more are taken over, one after
-//! the other, by those of the layer above it. Each is a replicated write of the upper chunk; that nothing is left of the layer below is told
+//! Merges at the primary (docs/decisions/027-merging-layers.md): the chunks of a frozen layer that nobody names any more are taken over, a batch at
+//! a time, by those of the layer above it. Each is a replicated write of the upper chunk; that nothing is left of the layer below is told
 //! to the metadata service.
 //!
-//! M1: a merge begins when nothing else is under way on either chunk, in an epoch in which all members are in sync: so no member is pushed
-//!     anything meanwhile, and all have the same two chunks. What changed hands is never undecided and pushed at once.
+//! M1: a merge begins when nothing else is in flight on either chunk, and neither is pushed until it has committed. A joining member takes part
+//!     only if it has both chunks (J6 in join.rs). While a member is out of sync, only merges that the metadata service has allowed run.
 //! M2: it changes no byte that anybody reads, so reads don't wait for it (R6). But one that goes through the stack may have looked at the upper
 //!     chunk before and at the lower one after: those that were under way when a merge is committed begin anew.
-//! M3: clients come first: one chunk at a time in each PG, with rests while they work. Nothing new begins before a barrier of the volume
+//! M3: clients come first: one batch at a time in each PG, with rests while they work. Nothing new begins before a barrier of the volume
 //!     is passed here, so what is merged is frozen.
 //! M4: nobody begins to read at a layer that is given up or merged into another. Those that had it as a snapshot are fenced by the floor;
 //!     who stood on it with a clone is not, but its clone is gone, and what it may still ask for late is refused: parts of it have moved.
 
+mod batch;
+
+use super::coded::Shards;
 use super::floor::FloorOp;
-use super::member_set::MemberSet;
-use super::primary::{InFlight, ReadOp};
+use super::primary::ReadOp;
 use super::repair::Waiting;
 use super::{Pending, Pg, Role};
 use crate::env::Env;
 use crate::policy::{Bug, Policy};
-use crate::store::api::{MergeRefusal, StoreOp, Token};
+use crate::store::api::{MergeRefusal, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::view::Merge;
 use ashlar_types::{
-    AttachmentId, ChunkId, ChunkIndex, Duration, Generation, LayerId, OpId, OpNumber, SessionId, Tick, Version,
-    VolumeId,
+    AttachmentId, ChunkId, ChunkIndex, Duration, Generation, LayerId, Level, OpId, OpNumber, PgId, SessionId, Tick,
+    Version, VolumeId,
 };
-use ashlar_wire::{Change, IoStatus, Message, Outcome, Prepare, Prepared, WriteMeta};
+use ashlar_wire::{Change, IoStatus, Message, Outcome, Prepared, WriteMeta};
+pub(crate) use batch::MergeWindow;
+use batch::{Batch, Begun, INDEX_COST};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long new writes to a chunk wait for those under way to end, before its merge is put off.
 const HOLD_MAX: Duration = Duration::from_millis(100);
 /// After which it is tried again.
 const PUT_OFF: Duration = Duration::from_millis(500);
-/// Between two chunks rests so many times as long as the last took, while clients work.
+/// Between two batches rests so many times as long as the last took, while clients work.
 const REST_FACTOR: u64 = 4;
 const REST_MAX: Duration = Duration::from_millis(1000);
 /// Clients work if one has asked for something within this time.
@@ -48,35 +52,41 @@ pub(super) const NO_OP: OpId = OpId { session: SessionId(0), number: OpNumber(0)
 /// What a primary merges.
 #[derive(Debug, Default)]
 pub(super) struct Merges {
-    now: Option<MergeOp>,
+    batch: Option<Batch>,
+    /// The merge of the last batch. Merges take turns, so that a small one does not wait for a large one.
+    last: u64,
     rest_until: Tick,
     /// When the metadata service was last told that this PG is done with a merge.
     told: BTreeMap<u64, Tick>,
 }
 
-#[derive(Debug)]
-struct MergeOp {
-    volume: VolumeId,
-    upper: ChunkId,
-    lower: ChunkId,
-    since: Tick,
-    /// Prepared; until then it waits for what is under way on the chunk.
-    has_begun: bool,
-}
-
 impl Merges {
     pub(super) fn has_slot(&self) -> bool {
-        self.now.is_some()
+        self.batch.is_some()
     }
 
-    /// Whether the chunk is about to be taken over by the one above it.
-    pub(super) fn is_taking(&self, chunk: ChunkId) -> bool {
-        self.now.as_ref().is_some_and(|op| op.lower == chunk)
+    /// Whether the chunk is the upper or the lower one of a merge in the batch.
+    pub(super) fn involves(&self, chunk: ChunkId) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.involves(chunk))
     }
 
     /// Writes are held for a merge that has not begun.
     pub(super) fn is_waiting(&self) -> bool {
-        self.now.as_ref().is_some_and(|op| !op.has_begun)
+        self.batch.as_ref().is_some_and(|batch| !batch.waiting.is_empty())
+    }
+
+    /// The upper chunk of each merge in flight, with its version before the merge.
+    pub(super) fn in_flight(&self) -> impl Iterator<Item = (ChunkId, Version)> {
+        self.batch.iter().flat_map(|batch| batch.begun.iter().map(|(index, begun)| (batch.upper(*index), begun.prev)))
+    }
+
+    /// The epoch ends.
+    pub(super) fn abandon<P: Policy>(&self, env: &mut Env<P>) {
+        let Some(batch) = &self.batch else { return };
+        if !batch.begun.is_empty() {
+            env.merge_window.on_abandoned();
+        }
+        env.release_merge_slot();
     }
 }
 
@@ -84,39 +94,37 @@ impl Pg {
     /// Begins what can begin, and tells what is done.
     pub(super) fn drive_merges<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, now) = (self.id, env.now);
-        if self.primary().is_none_or(|p| p.merges.now.is_none()) && env.view.merges.is_empty() {
+        if self.primary().is_none_or(|p| p.merges.batch.is_none()) && env.view.merges.is_empty() {
             return;
         }
         // Without the PGs, of which there may be many.
         let brief = |m: &Merge| Merge { pgs: Vec::new(), ..*m };
-        let wanted: Vec<Merge> = env.view.merges.iter().filter(|m| m.pgs.contains(&pg)).map(brief).collect();
+        let mut wanted: Vec<Merge> = env.view.merges.iter().filter(|m| m.waits_for(pg)).map(brief).collect();
         let Some(primary) = self.primary() else { return };
         primary.merges.told.retain(|id, _| wanted.iter().any(|m| m.id == *id));
-        if let Some(op) = &primary.merges.now {
-            let is_wanted = wanted.iter().any(|m| m.from == op.lower.layer && m.into == op.upper.layer);
-            let is_overdue = op.since + HOLD_MAX <= now && !primary.destage.is_running();
-            if !op.has_begun && (!is_wanted || is_overdue) {
-                self.put_off_merge(env);
-            } else {
-                self.begin_held_merge(env);
-            }
-            return;
+        if let Some(batch) = &primary.merges.batch {
+            let is_wanted = wanted.iter().any(|m| m.id == batch.merge.id);
+            let is_overdue = batch.since + HOLD_MAX <= now && !primary.destage.is_running();
+            return if !is_wanted || is_overdue { self.put_off_merge(env) } else { self.begin_held_merge(env) };
         }
+        let last = primary.merges.last;
+        wanted.sort_by_key(|merge| (merge.id <= last, merge.id));
+        let mut is_busy = false;
         for merge in wanted {
-            if !self.is_barred(merge.volume) {
-                match next_chunk(pg, merge.from, env) {
-                    None => self.tell_merged(merge.id, env),
-                    Some(_) if P::has(Bug::LayerPurgedEarly) => self.tell_merged(merge.id, env),
-                    Some(lower) if self.start_merge(&merge, lower, env) => break,
-                    Some(_) => {}
-                }
+            if self.is_barred(merge.volume) {
+                continue;
+            }
+            if first_chunks(pg, merge.from, 1, env).is_empty() || P::has(Bug::LayerPurgedEarly) {
+                self.tell_merged(merge.id, env);
+            } else if !is_busy && self.may_merge::<P>(&merge) {
+                is_busy = self.start_batch(merge, env);
             }
         }
         self.keep_timer(env);
     }
 
     pub(super) fn has_merges_to_do<P: Policy>(&self, env: &Env<P>) -> bool {
-        env.view.merges.iter().any(|m| m.pgs.contains(&self.id))
+        env.view.merges.iter().any(|m| m.waits_for(self.id))
     }
 
     /// M3
@@ -126,49 +134,80 @@ impl Pg {
     }
 
     /// M1
-    fn may_merge<P: Policy>(&mut self) -> bool {
+    fn may_merge<P: Policy>(&self, merge: &Merge) -> bool {
         let is_whole = self.config.in_sync.len() == self.config.members.len();
-        let has_nobody_joining = self.primary().is_some_and(|p| p.joins.is_empty() && p.pending_add.is_empty());
-        is_whole && has_nobody_joining && self.has_min_size::<P>(false)
+        (is_whole || merge.runs_degraded) && self.has_min_size::<P>(false)
     }
 
     /// Returns whether the PG is busy with it now, or has to rest first.
-    fn start_merge<P: Policy>(&mut self, merge: &Merge, lower: ChunkId, env: &mut Env<P>) -> bool {
+    fn start_batch<P: Policy>(&mut self, merge: Merge, env: &mut Env<P>) -> bool {
         let (pg, now) = (self.id, env.now);
-        if !self.may_merge::<P>() {
-            return false;
-        }
-        if self.destages_before_merge(lower, env) {
-            return true;
-        }
         let Some(primary) = self.primary() else { return false };
         if primary.merges.rest_until > now {
-            let until = primary.merges.rest_until;
-            env.wake(pg, until);
+            env.wake(pg, primary.merges.rest_until);
             return true;
         }
         if !env.take_merge_slot(pg) {
             return true;
         }
-        let upper = ChunkId { layer: merge.into, ..lower };
-        primary.chunks.entry(upper).or_default().is_held_for_merge = true;
-        primary.merges.now = Some(MergeOp { volume: merge.volume, upper, lower, since: now, has_begun: false });
+        let batch = self.choose_batch(merge, env);
+        let (Some(primary), false) = (self.primary(), batch.waiting.is_empty()) else {
+            env.release_merge_slot();
+            self.drive_destage(env);
+            return false;
+        };
+        for index in &batch.waiting {
+            primary.chunks.entry(batch.upper(*index)).or_default().is_held_for_merge = true;
+        }
+        primary.merges.last = batch.merge.id;
+        primary.merges.batch = Some(batch);
         self.begin_held_merge(env);
         true
     }
 
-    /// The upper chunk is held; if nothing is under way any more the merge begins.
+    /// Takes the first chunks of the layer that fit the window, except those that are destaged or pushed first.
+    fn choose_batch<P: Policy>(&mut self, merge: Merge, env: &mut Env<P>) -> Batch {
+        let (pg, is_coded) = (self.id, self.scheme.is_some());
+        let (window, has_relabelling) = (env.merge_window.size(), env.view.has_level(Level::SIX));
+        let candidates = first_chunks(pg, merge.from, MergeWindow::chunks_max(env.store.space().free), env);
+        let (mut waiting, mut cost) = (BTreeSet::new(), 0);
+        for lower in candidates {
+            let upper = ChunkId { layer: merge.into, ..lower };
+            if self.destages_before_merge(lower) || self.is_being_pushed(lower) || self.is_being_pushed(upper) {
+                continue;
+            }
+            let has_upper = env.store.versions(pg, upper).newest != Version::NONE;
+            waiting.insert(lower.index);
+            cost += if has_upper || !has_relabelling { INDEX_COST } else { 1 };
+            // Shared rows are looked for in one chunk at a time, and writes to the others would wait meanwhile.
+            if cost >= window || (is_coded && has_upper) {
+                break;
+            }
+        }
+        Batch::new(merge, waiting, cost >= window, env.now)
+    }
+
+    /// Begins the merges of the held chunks on which nothing is in flight any more.
     pub(super) fn begin_held_merge<P: Policy>(&mut self, env: &mut Env<P>) {
-        let (pg, epoch, now) = (self.id, self.config.epoch, env.now);
+        let Some(batch) = self.batch().filter(|batch| !batch.waiting.is_empty()) else { return };
+        let (volume, waiting) = (batch.merge.volume, batch.waiting.clone());
+        if !self.is_barred(volume) {
+            waiting.into_iter().for_each(|index| self.begin_merge(index, env));
+        }
+    }
+
+    fn batch(&mut self) -> Option<&mut Batch> {
+        self.primary()?.merges.batch.as_mut()
+    }
+
+    fn begin_merge<P: Policy>(&mut self, index: ChunkIndex, env: &mut Env<P>) {
+        let (pg, epoch) = (self.id, self.config.epoch);
         let Some(primary) = self.primary() else { return };
-        let Some((volume, upper, lower)) =
-            primary.merges.now.as_ref().filter(|op| !op.has_begun).map(|op| (op.volume, op.upper, op.lower))
-        else {
-            return;
-        };
-        let is_quiet = primary.chunks.get(&upper).is_some_and(|ops| ops.is_quiet())
+        let Some(batch) = primary.merges.batch.as_ref().filter(|batch| batch.waiting.contains(&index)) else { return };
+        let (volume, upper, lower) = (batch.merge.volume, batch.upper(index), batch.lower(index));
+        let is_quiet = primary.chunks.get(&upper).is_some_and(|ops| ops.is_quiet() && !ops.is_held_for_destage)
             && primary.chunks.get(&lower).is_none_or(|ops| ops.is_idle());
-        if !is_quiet || self.is_barred(volume) || !self.may_merge::<P>() {
+        if !is_quiet {
             return;
         }
         let versions = env.store.versions(pg, lower);
@@ -178,8 +217,9 @@ impl Pg {
         if !self.share_no_row(upper, lower, env) {
             return;
         }
-        let prev = env.store.versions(pg, upper).newest;
-        let Some(version) = prev.successor(epoch) else {
+        let (prev, at) = (env.store.versions(pg, upper).newest, versions.committed);
+        // A store can only re-label the lower chunk if the version is above all of its stamps.
+        let Some(version) = prev.max(at).successor(epoch) else {
             env.ask(pg, epoch, PgChange::NextEpoch);
             return self.put_off_merge(env);
         };
@@ -192,63 +232,53 @@ impl Pg {
             volume,
             attachment: AttachmentId(0),
             generation: Generation(0),
-            change: Change::Merge { from: lower.layer, at: versions.committed },
+            change: Change::Merge { from: lower.layer, at },
         };
+        let Some(batch) = self.batch() else { return };
+        batch.waiting.remove(&index);
+        batch.begun.insert(index, Begun { prev, at });
         // Who is told of the merge must have both chunks as they are here.
         self.tell_commits_now(env);
-        for member in self.others_in_sync(env) {
-            let prepare = Prepare { pg, epoch, write: write.clone(), payload: Bytes::new() };
-            env.send(pg, member, Message::Prepare(prepare));
-        }
-        let op = StoreOp::Prepare { pg, write: write.clone(), payload: Bytes::new() };
-        env.store(pg, op, Pending::OwnPrepare { epoch, chunk: upper, version });
-        let waiting = MemberSet::of(&self.config.in_sync);
-        let sent = env.perf.when_sent(now);
-        let Some(primary) = self.primary() else { return };
-        let telling = primary.commits.tellings;
-        let in_flight = InFlight {
-            answered: env.now,
-            write,
-            payload: Bytes::new(),
-            is_loaded: true,
-            waiting,
-            since: now,
-            unread: None,
-            telling,
-            watch: None,
-            sent,
-            spread: None,
-        };
-        primary.chunks.entry(upper).or_default().chain.push_back(in_flight);
-        if let Some(op) = &mut primary.merges.now {
-            op.has_begun = true;
-        }
-        self.keep_timer(env);
+        self.leave_joiners_out_of_merge(upper, lower, prev);
+        self.prepare_everywhere(write, Bytes::new(), Shards::default(), None, env);
     }
 
-    /// What was under way on the chunk did not end, or is not wanted any more: its writes go on.
+    /// Releases the chunks of the batch whose merge has not begun: their writes go on.
     pub(super) fn put_off_merge<P: Policy>(&mut self, env: &mut Env<P>) {
-        let until = env.now + PUT_OFF;
-        let Some(primary) = self.primary() else { return };
-        primary.merges.rest_until = until;
-        self.end_merge(env);
+        let Some(batch) = self.batch() else { return };
+        let uppers: Vec<ChunkId> = std::mem::take(&mut batch.waiting).iter().map(|index| batch.upper(*index)).collect();
+        self.end_batch_if_done(env);
+        uppers.into_iter().for_each(|upper| self.release_held(upper, env));
     }
 
-    fn end_merge<P: Policy>(&mut self, env: &mut Env<P>) -> Option<Tick> {
-        let primary = self.primary()?;
-        let op = primary.merges.now.take()?;
-        if let Some(ops) = primary.chunks.get_mut(&op.upper) {
+    fn release_held<P: Policy>(&mut self, upper: ChunkId, env: &mut Env<P>) {
+        if let Some(ops) = self.primary().and_then(|primary| primary.chunks.get_mut(&upper)) {
             ops.is_held_for_merge = false;
         }
+        self.start_queued(upper, env);
+    }
+
+    fn end_batch_if_done<P: Policy>(&mut self, env: &mut Env<P>) {
+        let (pg, now) = (self.id, env.now);
+        let Some(merges) = self.primary().map(|primary| &mut primary.merges) else { return };
+        let Some(batch) = merges.batch.take_if(|batch| batch.waiting.is_empty() && batch.begun.is_empty()) else {
+            return;
+        };
+        let took = now - batch.since;
+        if !batch.has_merged {
+            merges.rest_until = now + PUT_OFF;
+        } else {
+            env.merge_window.on_done(took, batch.fills_window);
+            if env.client_at + CLIENTS_LATELY > now {
+                merges.rest_until = now + Duration::from_micros(took.as_micros() * REST_FACTOR).min(REST_MAX);
+            }
+        }
         env.release_merge_slot();
-        env.wake(self.id, env.now);
-        self.start_queued(op.upper, env);
-        Some(op.since)
+        env.wake(pg, now);
     }
 
     /// A merge is committed, in this primary's memory at least, before anything else is done.
     pub(super) fn on_merged<P: Policy>(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env<P>) {
-        let now = env.now;
         if !P::has(Bug::ReadAcrossMerge) {
             self.begin_reads_anew(lower);
         }
@@ -256,18 +286,13 @@ impl Pg {
         for waiting in self.repairs.take_chunk(lower) {
             self.go_on_with(waiting, env);
         }
-        let is_it = |op: &MergeOp| op.upper == upper && op.lower == lower;
-        if !self.primary().and_then(|p| p.merges.now.as_ref()).is_some_and(is_it) {
-            // Kept from an earlier epoch.
-            return;
-        }
-        let Some(since) = self.end_merge(env) else { return };
-        let took = Duration::from_micros(now.0.saturating_sub(since.0) * REST_FACTOR);
-        let is_rest_due = env.client_at + CLIENTS_LATELY > now;
-        if let Some(primary) = self.primary().filter(|_| is_rest_due) {
-            primary.merges.rest_until = now + took.min(REST_MAX);
-        }
-        self.drive_merges(env);
+        // Without these, it was kept from an earlier epoch.
+        let Some(batch) = self.batch().filter(|batch| batch.upper(upper.index) == upper) else { return };
+        let Some(Begun { at, .. }) = batch.begun.remove(&upper.index) else { return };
+        batch.has_merged = true;
+        self.drop_merged_at_joiners::<P>(upper, lower, at);
+        self.end_batch_if_done(env);
+        self.release_held(upper, env);
     }
 
     /// M2: what is under way through the stack may have missed what has changed hands.
@@ -377,9 +402,9 @@ impl Pg {
     }
 }
 
-/// The first chunk of a layer that is left.
-fn next_chunk<P: Policy>(pg: ashlar_types::PgId, layer: LayerId, env: &Env<P>) -> Option<ChunkId> {
+/// The first chunks that are left of a layer.
+fn first_chunks<P: Policy>(pg: PgId, layer: LayerId, limit: usize, env: &Env<P>) -> Vec<ChunkId> {
     let before = layer.0.checked_sub(1).map(|l| ChunkId { layer: LayerId(l), index: ChunkIndex(u32::MAX) });
-    let first = env.store.chunks(pg, before, 1).first().map(|(chunk, _)| *chunk);
-    first.filter(|chunk| chunk.layer == layer)
+    let chunks = env.store.chunks(pg, before, limit).into_iter().map(|(chunk, _)| chunk);
+    chunks.take_while(|chunk| chunk.layer == layer).collect()
 }

@@ -49,6 +49,7 @@ use ashlar_wire::{FetchRequest, IoStatus, Message, Outcome, Promise, ShardReques
 use coded::{Gathers, Scheme};
 pub(crate) use layers::Form;
 use member_read::MemberReads;
+pub(crate) use merge::MergeWindow;
 use primary::Primary;
 pub(crate) use primary::{UnsentCommits, refusal};
 use repair::Repairs;

@@ -295,9 +295,7 @@ impl Primary {
         if self.scrub.is_running() {
             env.release_scrub_slot();
         }
-        if self.merges.has_slot() {
-            env.release_merge_slot();
-        }
+        self.merges.abandon(env);
         let turn = if self.destage.has_turn() { env.destage_turns.release() } else { env.destage_turns.leave(pg) };
         turn.into_iter().for_each(|next| env.wake(next, env.now));
         let epoch = env.view.pgs.get(&pg).map_or(self.epoch, |c| c.epoch);

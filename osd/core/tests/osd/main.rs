@@ -16,6 +16,7 @@ mod layers;
 mod leases;
 mod leaving;
 mod many_pgs;
+mod merge_batches;
 mod merges;
 mod perf;
 mod repairs;

@@ -98,7 +98,7 @@ fn while_a_member_does_not_answer_reads_go_on_and_writes_wait_and_nothing_is_los
 }
 
 #[test]
-fn nothing_is_merged_while_a_member_is_not_in_sync() {
+fn a_merge_that_is_not_allowed_to_run_degraded_waits_for_all_members() {
     let mut node = stacked(&[7, 8], &[7]);
     node.script = Box::new(|_, m| matches!(m, Message::JoinStart(_)).then(Vec::new));
     node.want_merge(1, 1, 2);

@@ -274,8 +274,18 @@ impl Node {
 
     /// The view wants a layer merged into another.
     pub fn want_merge(&mut self, id: u64, from: u64, into: u64) {
-        let (volume, pgs) = (VolumeId(1), vec![PG]);
-        self.view.merges = vec![Merge::new(id, volume, LayerId(from), LayerId(into), pgs)];
+        self.show_merge(Merge::new(id, VolumeId(1), LayerId(from), LayerId(into), vec![PG]));
+    }
+
+    /// The same at level 6, also while members are out of sync.
+    pub fn allow_merge(&mut self, id: u64, from: u64, into: u64) {
+        self.view.layout.get_or_insert_default().level = Some(ashlar_types::Level::SIX);
+        let merge = Merge::new(id, VolumeId(1), LayerId(from), LayerId(into), vec![PG]);
+        self.show_merge(Merge { runs_degraded: true, ..merge });
+    }
+
+    fn show_merge(&mut self, merge: Merge) {
+        self.view.merges = vec![merge];
         self.view.revision = Revision(self.view.revision.0 + 1);
         self.step(Event::View(self.view.clone()));
         self.settle();

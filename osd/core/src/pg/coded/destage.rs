@@ -188,7 +188,7 @@ impl Pg {
         loop {
             let primary = self.primary().ok_or(None)?;
             let (destage, chunks, merges) = (&mut primary.destage, &primary.chunks, &primary.merges);
-            let is_free = |chunk| chunks.get(&chunk).is_none_or(|ops| !ops.holds_writes()) && !merges.is_taking(chunk);
+            let is_free = |chunk| chunks.get(&chunk).is_none_or(|ops| !ops.holds_writes()) && !merges.involves(chunk);
             if primary.merges.is_waiting() {
                 return Err(Some(now + BUSY_AGAIN));
             }
@@ -471,12 +471,11 @@ impl Pg {
     }
 
     /// Whether a chunk that is to be merged is to be destaged first: what was zeroed in it could not be told afterwards. It is due at once then.
-    pub(in crate::pg) fn destages_before_merge<P: Policy>(&mut self, lower: ChunkId, env: &mut Env<P>) -> bool {
+    pub(in crate::pg) fn destages_before_merge(&mut self, lower: ChunkId) -> bool {
         let Some(destage) = self.destage() else { return false };
         let is_first = destage.overlay.is_dirty(lower) && !destage.overlay.is_stuck(lower);
         if is_first {
             destage.overlay.schedule(lower, Tick(0));
-            self.drive_destage(env);
         }
         is_first
     }
@@ -485,24 +484,27 @@ impl Pg {
     pub(in crate::pg) fn share_no_row<P: Policy>(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env<P>) -> bool {
         let versions = [upper, lower].map(|chunk| (chunk, env.store.versions(self.id, chunk).committed));
         let is_coded = self.scheme.is_some();
-        let Some(destage) = self.destage().filter(|_| is_coded) else { return true };
+        let Some(destage) = self.destage().filter(|_| is_coded && versions[0].1 != Version::NONE) else { return true };
         if destage.round.is_some() {
             return false;
         }
-        let is_known = versions[0].1 == Version::NONE || destage.mergeable == Some(versions);
+        let is_known = destage.mergeable == Some(versions);
         if !is_known {
             self.begin_round(upper, Some(lower), env);
         }
         is_known
     }
 
-    /// The upper chunk has what was left of the lower one's overlay, and is clean only when its own record says so.
+    /// The upper chunk has what was left of the lower one's overlay, and is clean only if the store has re-labelled a clean chunk (E1 in store/coded.rs).
     pub(in crate::pg) fn note_merged<P: Policy>(&mut self, upper: ChunkId, lower: ChunkId, env: &mut Env<P>) {
         let (pg, is_coded) = (self.id, self.scheme.is_some());
         let Some(destage) = self.destage().filter(|_| is_coded) else { return };
+        let version = |part| env.store.versions(pg, part).committed;
+        if destage.overlay.is_dirty(lower) || version(upper.shards()) != version(upper) {
+            destage.overlay.schedule(upper, env.now);
+            env.wake(pg, env.now);
+        }
         destage.overlay.forget(lower);
-        destage.overlay.schedule(upper, env.now);
-        env.wake(pg, env.now);
     }
 }
 

@@ -56,6 +56,12 @@ impl Pg {
             join.heard = env.now;
         }
         join.todo.remove(&chunk);
+        if env.store.pg(pg).is_some_and(|state| state.fences.retired.contains(chunk.layer)) {
+            // The member was sent that floor too. It would refuse the push, and the join would begin again.
+            join.unreadable.on_done(chunk, 0);
+            env.release_push_slots(1);
+            return true;
+        }
         if from > committed {
             // Not in this PG's history: dropped first, then pushed from nothing.
             join.unreadable.on_done(chunk, 0);
