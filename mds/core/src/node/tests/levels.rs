@@ -107,6 +107,20 @@ fn below_level_5_reports_are_served_from_memory_and_nothing_is_stored() {
 }
 
 #[test]
+fn below_level_6_scrubs_are_scheduled_with_released_requests() {
+    use ashlar_types::operations::SettingChange;
+    let mut old = Old::new();
+    let wishes = |old: &Old| old.node.view_since(Revision(0)).scrubs.values().filter(|it| it.wish.is_some()).count();
+    let cancel = ControlRequest::ScrubCancel { target: ashlar_types::scrub::ScrubTarget::All };
+    old.ask(cancel).expect("cancelled");
+    old.give(NodeEvent::WallClock { unix: 1000 });
+    old.give(NodeEvent::WallClock { unix: 30 * 24 * 3600 });
+    assert!(wishes(&old) > 0 && old.node.state().scrubs_since().is_empty());
+    let change = SettingChange::RecoveryRateMin(Some(1 << 20));
+    assert!(old.ask(ControlRequest::SettingSet { change }).expect_err("too early").contains("level 6"));
+}
+
+#[test]
 fn mirrors_need_level_5() {
     use ashlar_types::mirror::{MirrorAction, MirrorChange, MirrorId, MirrorSettings};
     let (mut old, name) = (Old::new(), ashlar_types::Name::new("m").expect("a name"));

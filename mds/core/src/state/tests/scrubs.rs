@@ -1,6 +1,8 @@
 //! Wishes for scrubs, and who may take them away.
 
 use super::*;
+use ashlar_types::scrub::ScrubCursor;
+use ashlar_types::{ChunkId, ChunkIndex};
 
 const PG: PgId = PgId { pool: PoolId(1), index: 0 };
 
@@ -20,6 +22,20 @@ impl Cluster {
         let PgConfig { pg, epoch, primary, .. } = self.pg(0);
         let from = primary.expect("somebody leads");
         self.ask(ControlRequest::ScrubDone { pg, epoch, from, report: report(number, deep) })
+    }
+
+    /// The primary reports that scrub `number` has reached this chunk. Returns the chunk at which it would be resumed.
+    fn scrub_to(&mut self, number: u64, chunk: u32) -> Option<u32> {
+        let PgConfig { pg, epoch, primary, in_sync: members, .. } = self.pg(0);
+        let after = ChunkId { layer: LayerId(1), index: ChunkIndex(chunk) };
+        let cursor = Some(Box::new(ScrubCursor { after, members, report: report(number, true) }));
+        self.ask(ControlRequest::ScrubProgress { pg, epoch, from: primary.expect("active"), cursor })
+            .expect("accepted");
+        self.resumes_at()
+    }
+
+    fn resumes_at(&self) -> Option<u32> {
+        self.state.scrub_cursor(PG).map(|cursor| cursor.after.index.0)
     }
 
     fn scrub_of(&self, pg: PgId) -> PgScrub {
@@ -110,4 +126,35 @@ fn what_is_not_done_can_be_withdrawn() {
     assert_eq!(cluster.scrub_of(PG).done(), 1);
     let nothing = cluster.ask(ControlRequest::ScrubCancel { target: ScrubTarget::All });
     assert_eq!(nothing, Ok(ControlReply::Scrub { number: 1, pgs: vec![] }));
+}
+
+#[test]
+fn a_cursor_only_advances_and_ends_with_its_scrub() {
+    let mut cluster = Cluster::with_pool(3, 3);
+    cluster.scrub(ScrubTarget::Pgs(vec![PG]), true);
+    assert_eq!([5, 9, 7].map(|chunk| cluster.scrub_to(1, chunk)), [Some(5), Some(9), Some(9)]);
+    assert_eq!(ClusterState::decode(&cluster.state.encode()).as_ref(), Ok(&cluster.state));
+    cluster.scrub(ScrubTarget::Pgs(vec![PG]), true);
+    assert_eq!([cluster.resumes_at(), cluster.scrub_to(1, 12), cluster.scrub_to(2, 3)], [None, None, Some(3)]);
+    cluster.scrubbed(2, true).expect("accepted");
+    assert_eq!(cluster.resumes_at(), None);
+}
+
+#[test]
+fn a_cursor_never_skips_the_copy_of_a_member_that_was_away() {
+    let mut cluster = Cluster::with_pool(3, 3);
+    let bring_back = |cluster: &mut Cluster, boot| {
+        cluster.register(3, boot).expect("registered");
+        let primary = cluster.pg(0).primary.expect("active");
+        cluster.change(0, primary, PgChange::Add(OsdId(3))).expect("in sync");
+    };
+    cluster.scrub(ScrubTarget::Pgs(vec![PG]), true);
+    cluster.down(3);
+    assert_eq!(cluster.scrub_to(1, 9), Some(9));
+    bring_back(&mut cluster, 98);
+    assert_eq!([cluster.resumes_at(), cluster.scrub_to(1, 5)], [None, Some(5)]);
+    cluster.down(3);
+    assert_eq!(cluster.scrub_to(1, 9), Some(5));
+    bring_back(&mut cluster, 99);
+    assert_eq!([cluster.resumes_at(), cluster.scrub_to(1, 6)], [Some(5), Some(6)]);
 }
