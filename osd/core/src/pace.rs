@@ -6,7 +6,6 @@
 
 use crate::ConnId;
 use crate::perf::Slack;
-use crate::store::api::StoreConfig;
 use ashlar_types::view::{ClusterView, PgConfig};
 use ashlar_types::{Duration, PgId, Tick};
 use ashlar_wire::Message;
@@ -123,9 +122,9 @@ impl LeastRate {
 
 impl Pace {
     /// C3: takes the least rate from the cluster's settings, or else from the disk.
-    pub(crate) fn configure(&mut self, view: &ClusterView, disk: &StoreConfig) {
+    pub(crate) fn configure(&mut self, view: &ClusterView, capacity: u64, is_rotational: bool) {
         let set = view.layout.as_ref().and_then(|layout| layout.operations.settings.recovery_rate_min);
-        self.base = set.filter(|rate| *rate > 0).map_or(BaseRate::of_disk(disk.capacity, disk.is_rotational), BaseRate);
+        self.base = set.filter(|rate| *rate > 0).map_or(BaseRate::of_disk(capacity, is_rotational), BaseRate);
     }
 
     /// Takes the right to have one more push under way; without it the PG comes out of [`Pace::next_waiter`] later.

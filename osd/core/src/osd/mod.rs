@@ -4,7 +4,6 @@
 //! O1: nothing is served before the store is mounted; nothing at all is done after it has failed.
 
 mod clients;
-mod fragmentation;
 mod host_space;
 mod idle;
 mod other_osds;
@@ -29,7 +28,6 @@ use crate::{Action, ConnId, Event};
 use ashlar_types::control::{ControlReply, OsdUsage};
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
-use fragmentation::Sampler;
 use idle::IdleWatch;
 use views::Views;
 
@@ -81,7 +79,6 @@ pub struct Osd<P: Policy = Honest> {
     key_fetch: KeyFetch,
     views: Views,
     idle: IdleWatch,
-    fragmentation: Sampler,
     has_failed: bool,
     store_events: Vec<StoreEvent>,
     wiping: Wiping,
@@ -103,7 +100,6 @@ impl<P: Policy> Osd<P> {
             key_fetch: KeyFetch::default(),
             views: Views::default(),
             idle: IdleWatch::default(),
-            fragmentation: Sampler::default(),
             has_failed: false,
             store_events: Vec::new(),
             wiping: Wiping::default(),
@@ -315,7 +311,7 @@ impl<P: Policy> Osd<P> {
         self.env.refresh_overlay_bound();
         self.env.refresh_reservations();
         self.env.refresh_wiped_layers();
-        self.env.pace.configure(&self.env.view, &self.env.config.store);
+        self.env.pace.configure(&self.env.view, self.env.config.store.capacity, self.env.store.is_seeking());
         let me = self.env.me();
         for (id, config) in &self.env.view.pgs {
             if config.is_member(me) && !self.pgs.contains_key(id) {
@@ -418,7 +414,7 @@ impl<P: Policy> Osd<P> {
             mark: self.mark(),
             blocked: self.pgs.values().find_map(|pg| Some((pg.id, pg.blocked_by()?))),
             dropped: self.env.dropped,
-            fragmentation: self.fragmentation.last,
+            fragmentation: self.env.store.fragmentation(),
             total: bytes(space.total),
             used: bytes(space.used),
             free: bytes(space.free.saturating_sub(self.env.credit.outstanding())),
@@ -436,7 +432,6 @@ impl<P: Policy> Osd<P> {
 
     /// For a heartbeat.
     pub fn space_news(&mut self) -> SpaceNews {
-        self.fragmentation.sample(&self.env);
         let layers = self.env.store.take_changed_layers(LAYERS_TOLD_MAX);
         SpaceNews { view: self.env.view.revision, usage: self.usage(), layers }
     }

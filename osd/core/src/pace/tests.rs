@@ -87,6 +87,16 @@ fn the_least_rate_follows_the_disk_and_the_redundancy_that_is_left() {
 }
 
 #[test]
+fn the_setting_replaces_the_least_rate_of_the_disk() {
+    let (mut rig, mut view) = (Rig::default(), ClusterView::default());
+    view.layout.get_or_insert_default().operations.settings.recovery_rate_min = Some(32 << 20);
+    rig.pace.configure(&view, 1 << 30, false);
+    rig.run(2, 200, None);
+    let (_, pushes) = rig.run(10, 50_000, Some(0));
+    assert!((80..=83).contains(&pushes), "{pushes}");
+}
+
+#[test]
 fn what_an_osd_receives_takes_nothing_from_the_least_rate_of_its_own_pushes() {
     let mut rig = Rig::default();
     rig.run(2, 200, None);

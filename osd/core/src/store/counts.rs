@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Counts {
     /// In replay, before the pages have been looked at, a count may be below zero.
     layers: BTreeMap<LayerId, i64>,
+    /// The sum of the counts above zero. Every heartbeat asks for it.
+    total: i64,
     /// Of live and of dropped chunks; a page and the one that replaces it count as one.
     index_pages: u64,
     /// Layers whose count is another one than was told.
@@ -28,6 +30,7 @@ impl Counts {
         self.reservation.add(layer, blocks);
         self.changed.insert(layer);
         let count = self.layers.entry(layer).or_default();
+        self.total += (*count + blocks).max(0) - (*count).max(0);
         *count += blocks;
         if *count == 0 {
             self.layers.remove(&layer);
@@ -66,15 +69,8 @@ impl Counts {
         self.changed.extend(told);
     }
 
-    /// In order of layer, those behind `after`.
-    pub(super) fn iter_after(&self, after: Option<LayerId>) -> impl Iterator<Item = (LayerId, u64)> {
-        let from = after.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
-        let layers = self.layers.range((from, std::ops::Bound::Unbounded));
-        layers.filter_map(|(layer, count)| Some((*layer, u64::try_from(*count).ok()?)))
-    }
-
     pub(super) fn total(&self) -> u64 {
-        self.iter_after(None).map(|(_, count)| count).sum()
+        self.total.unsigned_abs()
     }
 }
 

@@ -1,5 +1,10 @@
 //! What the store counts, for metrics and for tests.
 
+use super::{Phase, Store};
+use crate::policy::Policy;
+use ashlar_types::BLOCK_BYTES;
+use ashlar_types::control::Fragmentation;
+
 /// Since the process started. Bytes and numbers; `memory_*` are of this moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStats {
@@ -41,4 +46,18 @@ pub struct StoreStats {
     pub free_contiguous_blocks: u64,
     /// Data that the background rewrite has moved.
     pub rewritten_bytes: u64,
+}
+
+impl<P: Policy> Store<P> {
+    /// For heartbeats: unlike [`Store::stats`], this takes constant time.
+    pub fn fragmentation(&self) -> Fragmentation {
+        let (mut found, block) = (Fragmentation::default(), u64::from(BLOCK_BYTES));
+        let Phase::Running(running) = &self.phase else { return found };
+        found.data_bytes = self.state.summaries.blocks() * block;
+        found.data_extents = self.state.summaries.extents();
+        found.free_bytes = running.space.allocator.free_blocks() * block;
+        found.free_contiguous_bytes = running.space.allocator.contiguous_free_blocks() * block;
+        found.rewritten_bytes = self.rewritten_bytes();
+        found
+    }
 }
