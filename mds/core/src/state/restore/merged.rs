@@ -27,7 +27,9 @@ impl ClusterState {
         // chunk, so a chunk that none of the members with that version has is gone from the PG.
         let promised = copies().map(|copy| copy.promised).max();
         let current: Vec<&PgSurvey> = copies().filter(|copy| Some(copy.promised) == promised).collect();
-        let newest = self.newest_by_place(&current);
+        let mut newest = self.newest_by_place(&current);
+        // A joining member may be the last to have a chunk of a retired layer.
+        newest.retain(|(.., layer), _| copies().all(|copy| !copy.fences.retired.contains(*layer)));
         let is_merged = |lower: &ChunkId| {
             self.chunks_above(*lower, &newest).any(|(upper, version)| {
                 current.iter().all(|copy| !copy.has(upper, version) || !copy.committed.contains_key(lower))
