@@ -133,7 +133,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("ashlar-memory-disk", &["ashlar-types"], &[]),
     ("ashlar-guest", &[], &[]),
     ("ashlar-hosts", &["ashlar-types"], &[]),
-    ("ashlar-powerloss", &[], &[]),
+    ("ashlar-powerloss", &["ashlar-sim-disk", "ashlar-types"], &[]),
     (FEATURES, &[], &[]),
 ];
 

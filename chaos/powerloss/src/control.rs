@@ -2,6 +2,7 @@
 //! One command per line, one line of answer: `ok …` or `error …`. Figures come as `name=value`.
 
 use crate::mount::{Error, Mounted, PowerLossFs};
+use ashlar_sim_disk::hdd::Drive;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
@@ -23,6 +24,7 @@ pub const COMMANDS: &str = "\
   unsynced             what a loss at this moment could take
   sync                 makes everything durable
   honour-sync on|off   off: fsync answers that all is well and does nothing
+  hdd on|off           on: each file is as slow as a 7,200 rpm disk of its own
   quit                 unmounts and ends the process";
 
 /// Why the control socket could not be served or asked.
@@ -47,6 +49,7 @@ enum Command {
     Unsynced,
     Sync,
     HonourSync { honour: bool },
+    Hdd { is_on: bool },
     Quit,
 }
 
@@ -64,6 +67,8 @@ impl Command {
             ["sync"] => Command::Sync,
             ["honour-sync", "on"] => Command::HonourSync { honour: true },
             ["honour-sync", "off"] => Command::HonourSync { honour: false },
+            ["hdd", "on"] => Command::Hdd { is_on: true },
+            ["hdd", "off"] => Command::Hdd { is_on: false },
             ["quit"] => Command::Quit,
             _ => return Err(format!("unknown command {:?}", line.trim())),
         })
@@ -164,6 +169,7 @@ impl Control {
             Command::Unsynced => return Ok(self.fs.unsynced().to_string()),
             Command::Sync => self.fs.sync_all()?,
             Command::HonourSync { honour } => self.fs.honour_sync(honour),
+            Command::Hdd { is_on } => self.fs.rotate(is_on.then_some(Drive::RPM_7200)),
             // Nobody listens any more only if the process is ending already.
             Command::Quit => self.quit.send(()).unwrap_or_default(),
         }

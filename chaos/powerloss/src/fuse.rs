@@ -6,6 +6,7 @@
 use crate::disk::{Attributes, Changes, Disk, Kind, Owner, Preallocate, RenameMode, WriteMode};
 use crate::error::FsError;
 use crate::mount::Shared;
+use ashlar_sim_disk::hdd::Access;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
     Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr,
@@ -334,7 +335,9 @@ impl Filesystem for Adapter {
     ) {
         let direct = open_flags(flags.0).contains(OFlags::DIRECT);
         match self.ask(|disk| disk.read(handle.0, inode.0, offset, size as usize, direct)) {
-            Ok(bytes) => reply.data(&bytes),
+            Ok(bytes) => {
+                self.shared.after(inode.0, Access::Read { at: offset, len: size.into() }, move || reply.data(&bytes));
+            }
             Err(error) => reply.error(error),
         }
     }
@@ -355,7 +358,10 @@ impl Filesystem for Adapter {
         // O_SYNC contains O_DSYNC's bit; the kernel sets it for RWF_DSYNC too (fuse_write_flags, fs/fuse/file.c).
         let mode = WriteMode { direct: flags.contains(OFlags::DIRECT), synced: flags.intersects(OFlags::DSYNC) };
         match self.ask(|disk| disk.write(handle.0, inode.0, offset, data, mode)) {
-            Ok(()) => reply.written(u32::try_from(data.len()).expect("a request is smaller than that")),
+            Ok(()) => {
+                let len = u32::try_from(data.len()).expect("a request is smaller than that");
+                self.shared.after(inode.0, Access::Write { at: offset, len: len.into() }, move || reply.written(len));
+            }
             Err(error) => reply.error(error),
         }
     }
@@ -379,7 +385,10 @@ impl Filesystem for Adapter {
     }
 
     fn fsync(&self, _: &Request, inode: INodeNo, handle: FileHandle, data_only: bool, reply: ReplyEmpty) {
-        self.ask_empty(reply, |disk| disk.sync_file(handle.0, inode.0, data_only));
+        match self.ask(|disk| disk.sync_file(handle.0, inode.0, data_only)) {
+            Ok(()) => self.shared.after(inode.0, Access::Flush, move || reply.ok()),
+            Err(error) => reply.error(error),
+        }
     }
 
     fn opendir(&self, _: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {

@@ -40,6 +40,11 @@
 //! in time survives unsynced. A program may rely on none of this, so none is given.
 //! It is *kinder* in two points: no write is misdirected, and what was once durable is never damaged.
 //!
+//! # Rotating disks
+//!
+//! [`PowerLossFs::rotate`] makes each file as slow as a rotating disk of its own, with the simulator's model. A request takes
+//! effect when it arrives; only its reply waits.
+//!
 //! # What it takes
 //!
 //! What RocksDB and an OSD need: O_DIRECT (refused unless 512-byte aligned, as by a disk), io_uring, fallocate (reserve, punch, zero),
@@ -52,6 +57,7 @@
 mod content;
 mod control;
 mod disk;
+mod drives;
 mod error;
 mod fate;
 mod fuse;
@@ -60,6 +66,7 @@ mod journal;
 mod mount;
 mod report;
 
+pub use ashlar_sim_disk::hdd::Drive;
 pub use control::{COMMANDS, ControlError, ControlServer, ask};
 pub use disk::{NewFileEntry, Options};
 pub use journal::DirectoryOrder;

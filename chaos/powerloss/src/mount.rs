@@ -1,9 +1,11 @@
 //! The control: making, mounting, failing and reviving a [`PowerLossFs`].
 
 use crate::disk::{Disk, Options};
+use crate::drives::{Drives, Request};
 use crate::fuse::Adapter;
 use crate::import;
 use crate::report::{LossReport, Stats, Unsynced};
+use ashlar_sim_disk::hdd::{Access, Drive};
 use fuser::{BackgroundSession, Config, MountOption};
 use rustix::mount::UnmountFlags;
 use std::io;
@@ -34,9 +36,23 @@ pub enum Error {
 pub(crate) struct Shared {
     disk: Mutex<Disk>,
     lost: Condvar,
+    drives: Mutex<Option<Drives>>,
 }
 
 impl Shared {
+    fn new(disk: Disk) -> Arc<Shared> {
+        Arc::new(Shared { disk: Mutex::new(disk), lost: Condvar::new(), drives: Mutex::default() })
+    }
+
+    /// Runs `reply` once the file's drive has served `access`, or at once if the files have no drives.
+    pub(crate) fn after(&self, inode: u64, access: Access, reply: impl FnOnce() + Send + 'static) {
+        if let Some(drives) = &*self.drives.lock().expect("no holder panics") {
+            let size = self.disk().attributes(inode).map_or(0, |attributes| attributes.size);
+            return drives.submit(Request { inode, size, access, reply: Box::new(reply) });
+        }
+        reply();
+    }
+
     pub(crate) fn disk(&self) -> MutexGuard<'_, Disk> {
         self.disk.lock().expect("a broken invariant of the disk has panicked before")
     }
@@ -55,14 +71,14 @@ pub struct PowerLossFs {
 impl PowerLossFs {
     /// An empty file system.
     pub fn new(options: Options) -> PowerLossFs {
-        PowerLossFs { shared: Arc::new(Shared { disk: Mutex::new(Disk::new(options)), lost: Condvar::new() }) }
+        PowerLossFs { shared: Shared::new(Disk::new(options)) }
     }
 
     /// A file system that starts with a copy of what is in `directory` (files, directories, symbolic links), all of it durable.
     pub fn from_directory(directory: &Path, options: Options) -> Result<PowerLossFs, Error> {
         let mut disk = Disk::new(options);
         import::import(&mut disk, directory)?;
-        Ok(PowerLossFs { shared: Arc::new(Shared { disk: Mutex::new(disk), lost: Condvar::new() }) })
+        Ok(PowerLossFs { shared: Shared::new(disk) })
     }
 
     /// Mounts it on an existing directory: directly as root, through fusermount3 otherwise. Needs /dev/fuse.
@@ -122,6 +138,11 @@ impl PowerLossFs {
     /// is believed to be crash-safe should fail on it; if it does not, the test proves nothing.
     pub fn honour_sync(&self, honour: bool) {
         self.shared.disk().honour_sync(honour);
+    }
+
+    /// Makes each file as slow as a drive of this kind, or with `None` as fast as memory. A file must have its final size.
+    pub fn rotate(&self, drive: Option<Drive>) {
+        *self.shared.drives.lock().expect("no holder panics") = drive.map(Drives::start);
     }
 
     /// Makes everything durable, as sync(2) or an orderly shutdown would.

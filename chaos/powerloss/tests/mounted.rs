@@ -2,12 +2,13 @@
 
 mod support;
 
-use ashlar_powerloss::{Mounted, Options, PowerLossFs};
+use ashlar_powerloss::{Drive, Mounted, Options, PowerLossFs};
 use rustix::fs::{FallocateFlags, OFlags, RenameFlags};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 struct Machine {
@@ -329,4 +330,20 @@ fn io_uring_at_depth_reads_back_what_it_wrote() {
             assert!(machine.mounted.fs().stats().file_syncs > 200);
         }
     }
+}
+
+#[test]
+fn a_rotating_file_keeps_its_data_and_takes_the_time_of_its_seeks() {
+    let Some(machine) = Machine::start() else { return };
+    let file = File::create_new(machine.path("disk")).expect("created");
+    file.set_len(1 << 30).expect("sparse");
+    machine.mounted.fs().rotate(Some(Drive::RPM_7200));
+    let (began, mut read) = (Instant::now(), [0; 4]);
+    for at in [1 << 29, 0] {
+        file.write_all_at(b"data", at).and_then(|()| file.sync_data()).expect("written");
+    }
+    file.read_exact_at(&mut read, 1 << 29).expect("read");
+    assert_eq!(&read, b"data");
+    // Three seeks over half the disk, and two flushes. A slow machine only takes longer.
+    assert!(began.elapsed() >= Duration::from_millis(3 * 10 + 2 * 4));
 }
