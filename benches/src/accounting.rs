@@ -220,7 +220,11 @@ fn disk_counts(cluster: &Cluster, daemons: &[Daemon]) -> BTreeMap<String, Device
 fn process_counts(pid: i32) -> Option<DeviceCounts> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
     let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name))?.trim().parse().ok();
-    Some(DeviceCounts { read_bytes: field("read_bytes: ")?, written_bytes: field("write_bytes: ")?, flushes: 0 })
+    Some(DeviceCounts {
+        read_bytes: field("read_bytes: ")?,
+        written_bytes: field("write_bytes: ")?,
+        ..DeviceCounts::default()
+    })
 }
 
 /// Resident memory of a process: now, and at most so far. Bytes.

@@ -4,6 +4,7 @@ use crate::error::BenchError;
 use crate::measure::RAW_UNUSED;
 use crate::sandbox::Sandbox;
 use crate::{accounting, progress};
+use ashlar_powerloss::PowerLossFs;
 use clap::ValueEnum;
 use rustix::fs::{FallocateFlags, SeekFrom, seek};
 use std::fs::File;
@@ -89,6 +90,22 @@ impl Disks {
         Ok(Disks { description: "write-through loop devices over RAM".to_owned(), ..disks })
     }
 
+    /// Loop devices over files of `fs`, which are as slow as [`PowerLossFs::rotate`] makes them. Needs root.
+    pub fn rotating(sandbox: &Sandbox, fs: &PowerLossFs, osds: usize, bytes: u64) -> Result<Disks, BenchError> {
+        let mut disks = Disks::make(sandbox, Medium::Ram, Path::new(RAM), 0, 0, RAW_UNUSED)?;
+        let mount = sandbox.mount(fs, &disks.folder)?;
+        for file in (1..=osds).map(|osd| mount.join(disk_name(osd))) {
+            File::create_new(&file).and_then(|file| file.set_len(bytes)).map_err(BenchError::file("create", &file))?;
+            let path = sandbox.loop_device(&file)?;
+            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            // The kernel resets this at the device's next attachment.
+            let setting = format!("/sys/block/{name}/queue/rotational");
+            std::fs::write(&setting, "1").map_err(BenchError::file("write", setting))?;
+            disks.osds.push(Disk { path, loop_name: Some(name) });
+        }
+        Ok(Disks { description: "loop devices over the HDD model".to_owned(), ..disks })
+    }
+
     /// Allocates memory for the disks as [`Disks::prefill`] does, but writes nothing, so OSDs may be running.
     pub fn fill_holes(&self) -> Result<(), BenchError> {
         std::thread::scope(|scope| {
@@ -157,13 +174,16 @@ fn disk_name(osd: usize) -> String {
 /// What a loop device has done since it was set up.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DeviceCounts {
+    /// Read requests, before the kernel merges them.
+    pub reads: u64,
     pub read_bytes: u64,
     pub written_bytes: u64,
     pub flushes: u64,
 }
 
 impl DeviceCounts {
-    /// From `/sys/block/NAME/stat` (Documentation/block/stat.rst): field 3 is sectors read, field 7 sectors written, field 16 flushes.
+    /// From `/sys/block/NAME/stat` (Documentation/block/stat.rst): fields 1 and 2 are completed and merged reads, field 3 sectors
+    /// read, field 7 sectors written, field 16 flushes.
     pub fn of(loop_name: &str) -> Option<DeviceCounts> {
         DeviceCounts::parse(&std::fs::read_to_string(format!("/sys/block/{loop_name}/stat")).ok()?)
     }
@@ -171,6 +191,7 @@ impl DeviceCounts {
     fn parse(text: &str) -> Option<DeviceCounts> {
         let fields: Vec<u64> = text.split_whitespace().map_while(|field| field.parse().ok()).collect();
         Some(DeviceCounts {
+            reads: fields.first()? + fields.get(1)?,
             read_bytes: fields.get(2)? * 512,
             written_bytes: fields.get(6)? * 512,
             flushes: fields.get(15).copied().unwrap_or(0),
@@ -196,7 +217,7 @@ mod tests {
     #[test]
     fn sectors_and_flushes_are_found_in_stat() {
         let counts = DeviceCounts::parse("1 2 3 4 5 6 16 8 9 10 11 12 13 14 15 77 17\n").expect("17 fields");
-        assert_eq!((counts.read_bytes, counts.written_bytes, counts.flushes), (1536, 8192, 77));
+        assert_eq!((counts.reads, counts.read_bytes, counts.written_bytes, counts.flushes), (3, 1536, 8192, 77));
         assert!(DeviceCounts::parse("1 2").is_none());
     }
 }

@@ -5,6 +5,7 @@
 //! - [`api`] measures requests to the volume API, [`scale`] the metadata service of a simulated cluster of 10,000 OSDs.
 //! - [`tls`] measures what TLS on the data path costs, [`coded`] erasure-coded pools, [`attachments`] what guests see of failures and of QoS.
 //! - [`failures`] measures what failures cost on several hosts, [`monitoring`] scrapes and dashboard requests, [`mirror`] two sites.
+//! - [`age`] measures what random overwrites leave behind, [`hdd`] recovery and scrubs on rotating disks.
 //! - [`compare`] measures beside Vitastor and other builds, [`local_reads`] reads from a copy on the same host; both through a [`client`].
 //! - [`figures`] says what is wanted of each figure, and judges.
 //! - [`load`] makes the load over the library, [`contents`] knows what a volume should hold; [`load_command`] does so on others' clusters.
@@ -14,6 +15,7 @@
 
 mod accept;
 mod accounting;
+mod age;
 mod api;
 mod attachments;
 mod bare;
@@ -28,6 +30,7 @@ mod error;
 mod failures;
 mod figures;
 mod fio;
+mod hdd;
 mod initiator;
 mod jobs;
 mod joined;
@@ -157,6 +160,8 @@ fn run(sandbox: &Sandbox, CommandLine { common, command }: CommandLine) -> Resul
             let shape = size::Shape::whole(&settings, volumes, overwrites, rounds as usize);
             take("size", size::run(sandbox, &settings, &shape)?);
         }
+        Command::Age(args) => take("age", age::run(sandbox, &settings, &args)?),
+        Command::Hdd(args) => take("hdd", hdd::run(sandbox, &settings, &args)?),
         Command::Layers(args) => {
             take("layers", layers::run(sandbox, &settings, &layers::Shape::whole(&settings, &args))?)
         }

@@ -5,7 +5,9 @@
 use crate::error::BenchError;
 use crate::library::Attachments;
 use crate::process::{self, Daemon, Handle};
+use ashlar_powerloss::{Mounted, PowerLossFs};
 use rustix::fs::FlockOperation;
+use rustix::mount::UnmountFlags;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::fs::File;
 use std::io::Read;
@@ -14,6 +16,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const PREFIX: &str = "ashlar-bench.";
+/// The mount point in a folder.
+const MOUNT: &str = "fuse";
 /// In the environment of scripts, and so of all that they start: the folder that it belongs to.
 const MARK: &str = "ASHLAR_BENCH_FOLDER";
 
@@ -26,6 +30,7 @@ enum Leftover {
     /// The folder of `ashlar up`, whose daemons are to be killed.
     Cluster(PathBuf),
     Loop(PathBuf),
+    Mount(Mounted),
     /// Volumes of somebody's cluster.
     Attached(Attachments),
     /// What scripts have started, and their loop devices over files in this folder.
@@ -125,6 +130,16 @@ impl Sandbox {
         let mut command = Command::new("bash");
         command.arg(path).env(MARK, folder).env("TMPDIR", folder);
         command
+    }
+
+    /// Mounts `fs` in a folder of this sandbox, and returns the mount point.
+    pub fn mount(&self, fs: &PowerLossFs, folder: &Path) -> Result<PathBuf, BenchError> {
+        let mut state = self.lock();
+        state.refuse_after_end()?;
+        let path = folder.join(MOUNT);
+        std::fs::create_dir(&path).map_err(BenchError::file("create", &path))?;
+        state.leftovers.push(Leftover::Mount(fs.mount(&path).map_err(|error| BenchError::Wrong(error.to_string()))?));
+        Ok(path)
     }
 
     /// A loop device over a file, past the page cache where the file system allows that.
@@ -248,6 +263,7 @@ impl Leftover {
             }
             Leftover::Cluster(folder) => kill_cluster(&folder),
             Leftover::Loop(device) => detach(&device),
+            Leftover::Mount(mounted) => drop(mounted),
             Leftover::Attached(attachments) => {
                 if let Err(error) = attachments.detach() {
                     eprintln!("{error}");
@@ -321,6 +337,8 @@ fn sweep(parent: &Path) {
         eprintln!("taking away what an earlier run has left in {}", path.display());
         kill_cluster(&path.join("cluster"));
         kill_scripts(&path);
+        // Most folders have no mount. One that stays is reported when the folder cannot be removed.
+        let _ = rustix::mount::unmount(path.join(MOUNT), UnmountFlags::DETACH);
         Leftover::Folder(path, owner).take_away();
     }
 }

@@ -133,6 +133,10 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(2..=100))]
         rounds: u32,
     },
+    /// Device reads per sequential MiB and 4 KiB rates after random overwrites, beside a fresh cluster; needs root
+    Age(crate::age::AgeArgs),
+    /// A catch-up and a deep scrub of an aged volume beside a client, on modelled rotating disks; needs root
+    Hdd(crate::hdd::HddArgs),
     /// Snapshots, clones, deep chains, merges and eager volumes, each beside the same without
     Layers(LayersArgs),
     /// Requests to the volume API: lists, single volumes, new ones; and its memory
@@ -263,7 +267,7 @@ impl Settings {
     }
 }
 
-fn size(text: &str) -> Result<u64, String> {
+pub fn size(text: &str) -> Result<u64, String> {
     let bytes = parse_size(text).map_err(|error| error.to_string())?;
     if bytes % (1 << 20) == 0 { Ok(bytes) } else { Err(format!("{text} is not a multiple of 1MiB")) }
 }
@@ -297,6 +301,8 @@ mod tests {
             "b size --volumes 100 --overwrites 1",
             "b compare --vitastor v --baseline a --baseline b --only vhost-user,ec --jobs read-qd1,write-1m",
             "b local-reads --rounds 1 --seconds 1",
+            "b age --overwrite 10 --fill 50 --settle 0",
+            "b hdd --bytes 32MiB --rate 5",
             "b layers",
             "b api --medium file",
             "b layers --only snapshot,first-write --layers 1000 --shared-bytes 64MiB --cache 1.5GiB",
@@ -312,6 +318,8 @@ mod tests {
             "b load --mds a:1 --volume v --request-size 1000",
             "b load --mds a:1 --volume v --rate 0",
             "b kill-stall --kills 0",
+            "b age --fill 100",
+            "b hdd --rate 0",
             "b compare --rounds 0",
             "b compare --jobs read",
             "b layers --only none",

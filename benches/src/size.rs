@@ -2,12 +2,12 @@
 //! was overwritten many times, each beside a fresh cluster in the same run.
 
 use crate::accept::Verdict;
+use crate::age;
 use crate::cluster::Cluster;
 use crate::disks::Disks;
 use crate::error::BenchError;
 use crate::figures::{Figure, Subject};
 use crate::library::{Library, create_volumes};
-use crate::load::{Job, Until};
 use crate::measure::{self, COPIES, KINDS, Kind, make_volume};
 use crate::noise::Repeated;
 use crate::progress;
@@ -28,8 +28,6 @@ const USAGE_AGE_MAX: Duration = Duration::from_secs(2);
 const USAGE_PATIENCE: Duration = Duration::from_secs(20);
 /// A page of the index for 256 blocks.
 const INDEX_SHARE: f64 = 257.0 / 256.0;
-/// Requests under way while everything is overwritten.
-const OVERWRITE_DEPTH: usize = 64;
 const MIB: u64 = 1 << 20;
 
 #[derive(Clone, Debug)]
@@ -187,7 +185,7 @@ fn fill_and_overwrite(cluster: &Cluster, measured: &mut Library, shape: &Shape) 
         progress::say(&format!("overwriting everything, {nth} of {}", shape.overwrites));
         for (library, blocks) in [(&mut filler, blocks), (&mut *measured, shape.volume_bytes / u64::from(BLOCK_BYTES))]
         {
-            library.run(overwrite(blocks, nth, shape.verify))?;
+            age::overwrite(library, blocks, 100, nth.into(), shape.verify)?;
         }
     }
     let used = filler.watcher().usage()?.into_iter().map(|(used, total)| used as f64 / total as f64 * 100.0);
@@ -199,23 +197,8 @@ fn fill_and_overwrite(cluster: &Cluster, measured: &mut Library, shape: &Shape) 
     filler.detach().map(|_| ())
 }
 
-fn overwrite(blocks: u64, nth: u32, verify: bool) -> Job {
-    Job {
-        write_percent: 100,
-        request_bytes: BLOCK_BYTES,
-        depth: OVERWRITE_DEPTH,
-        rate: None,
-        random: true,
-        verify,
-        blocks: 0..blocks,
-        until: Until::Requests(blocks),
-        slow: Duration::from_secs(1),
-        seed: u64::from(nth),
-    }
-}
-
 /// Of the fullest OSD, in whole MiB.
-fn bytes_to_write(library: &Library, full_percent: f64) -> Result<u64, BenchError> {
+pub fn bytes_to_write(library: &Library, full_percent: f64) -> Result<u64, BenchError> {
     std::thread::sleep(USAGE_AGE_MAX);
     let usage = library.watcher().usage()?;
     let free = usage.iter().map(|(used, total)| *total as f64 * full_percent / 100.0 - *used as f64);

@@ -1,10 +1,11 @@
 //! A few seconds over everything that the measurements use. Right or wrong is asserted, time isn't.
 
 use crate::accept::Verdict;
+use crate::age::{self, AgeArgs};
 use crate::api;
 use crate::cluster::Cluster;
 use crate::compare::{self, Plan, Workload};
-use crate::disks::Disks;
+use crate::disks::{Disks, Medium};
 use crate::error::BenchError;
 use crate::figures::Figure;
 use crate::fio;
@@ -63,6 +64,7 @@ pub fn run(sandbox: &Sandbox, settings: &Settings) -> Result<(), BenchError> {
     };
     check_figures(&size::run(sandbox, settings, &shape)?, 4)?;
     sandbox.clean_to(keep);
+    age_briefly(sandbox, &small)?;
     check_layers(&layers::run(sandbox, settings, &layers::Shape::smoke())?)?;
     sandbox.clean_to(keep);
     check_figures(&api::run(sandbox, settings, &api::Shape { volumes: 20, osd_bytes: OSD_BYTES, time })?, 5)?;
@@ -90,6 +92,19 @@ fn compare_all_rows(sandbox: &Sandbox, settings: &Settings, time: Duration) -> R
     match whole.count() == 5 * plan.jobs.len() {
         true => Ok(()),
         false => Err(BenchError::Wrong(format!("figures of the five rows are missing: {report}"))),
+    }
+}
+
+fn age_briefly(sandbox: &Sandbox, settings: &Settings) -> Result<(), BenchError> {
+    if !rustix::process::geteuid().is_root() {
+        println!("age is skipped, because it needs root for loop devices");
+        return Ok(());
+    }
+    let settings = Settings { medium: Medium::Ram, osd_bytes: 256 * MIB, seconds: 1, ..settings.clone() };
+    let verdict = age::run(sandbox, &settings, &AgeArgs { overwrite: 50, fill: 50, settle: 0, rounds: 1 })?;
+    match verdict.bars.iter().find(|bar| !bar.measured.is_normal()) {
+        Some(bar) => Err(BenchError::Wrong(format!("{} is {}", bar.what, bar.measured))),
+        None => Ok(()),
     }
 }
 
