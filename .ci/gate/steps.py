@@ -26,7 +26,8 @@ FORMATS_AND_PROTOCOLS = Files(
     )
 )
 STORED_DATA_AND_INTERFACES = FORMATS_AND_PROTOCOLS.plus(
-    "cli/src/", "gateway/src/", "osd/daemon/src/config.rs", "volume-api/src/", ".ci/release/"
+    *("cli/src/", "gateway/src/", "osd/daemon/src/config.rs", "volume-api/src/", "admin-api/src/", "backup/src/"),
+    *("csi/src/", "metrics/src/", "mirror/", "schedule/", ".ci/release/"),
 )
 ERASURE_CODING = Files(paths=("osd/core/src/", "client/src/core/", "types/src/erasure"))
 REPLICATION = Files(
@@ -303,16 +304,20 @@ def observability_steps(numbers: Numbers) -> list[Step]:
 def heavy_steps(numbers: Numbers) -> list[Step]:
     heavy = Tier.HEAVY
     return [
-        Step(
-            "release",
-            heavy,
-            "the data and interfaces of the last release",
-            (".ci/release/run",),
-            inputs=PRODUCT.plus(".ci/release/", ".ci/old-binary"),
-            watches=STORED_DATA_AND_INTERFACES,
-            seconds=110,
-            first_seconds=130,
-            is_urgent=True,
+        *(
+            Step(
+                f"release-{version}",
+                heavy,
+                f"the data and interfaces of {version}",
+                (".ci/release/run", "--release", version),
+                group="release",
+                inputs=PRODUCT.plus(".ci/release/", ".ci/old-binary"),
+                watches=STORED_DATA_AND_INTERFACES,
+                seconds=seconds,
+                first_seconds=130,
+                is_urgent=True,
+            )
+            for version, seconds in (("0.2.0", 240), ("0.1.0", 150))
         ),
         Step(
             "upgrade",
@@ -393,6 +398,15 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             inputs=Files(packages=("ashlar", "ashlar-benches")),
             watches=Files(paths=("benches/src/",)),
             seconds=100,
+        ),
+        Step(
+            "rotating-disks",
+            heavy,
+            "a catch-up and a deep scrub of an aged volume on the HDD model drop no member",
+            ("ashlar-bench", "hdd"),
+            inputs=Files(packages=("ashlar", "ashlar-benches")),
+            watches=Files(paths=("osd/", "client/src/core/", "chaos/disk/src/hdd.rs", "benches/src/hdd.rs")),
+            seconds=180,
         ),
         Step(
             "documentation",

@@ -112,7 +112,8 @@ class ApiData:
 
     def verify_repository(self) -> None:
         report = self._cluster.json("backup", "verify")
-        require_preserved("`backup verify`", report, {"backups": len(self._backups), "fault_count": 0})
+        scheduled = sum(backup["schedule"] is not None for backup in self._cluster.json("backup", "list")["backups"])
+        require_preserved("`backup verify`", report, {"backups": len(self._backups) + scheduled, "fault_count": 0})
 
     def extend_and_restore_backups(self) -> None:
         """Adds an incremental backup to the existing chain, then restores each backup to a new volume."""

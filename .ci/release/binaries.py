@@ -13,6 +13,19 @@ def released() -> Path:
     return _from_environment("ASHLAR_RELEASED")
 
 
+def release() -> str:
+    """Returns the version of the released binary."""
+    version = os.environ.get("ASHLAR_RELEASE")
+    if not version:
+        raise RuntimeError("ASHLAR_RELEASE is not set; set it to the version of $ASHLAR_RELEASED, such as 0.2.0")
+    return version
+
+
+def release_has(version: str) -> bool:
+    """Returns whether the release under test is `version` or a later one."""
+    return [int(part) for part in release().split(".")] >= [int(part) for part in version.split(".")]
+
+
 def current() -> Path:
     return _from_environment("ASHLAR_PROGRAM")
 
@@ -26,15 +39,19 @@ def _from_environment(variable: str) -> Path:
     return Path(value).resolve()
 
 
+def environment(home: Path, variables: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Inherits no variable that could point the binary at another cluster or cloud."""
+    # ./check recognises the daemons of a step by the second variable when it has to stop them.
+    inherited = {name: os.environ[name] for name in ("PATH", "ASHLAR_CHECK_STEP") if name in os.environ}
+    return {**inherited, "HOME": str(home), **(variables or {})}
+
+
 def run(
     binary: Path, arguments: Sequence[str], home: Path, variables: Mapping[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
-    """Runs the binary in `home`. It inherits no variable that could point it at another cluster or cloud."""
-    # ./check recognises the daemons of a step by the second variable when it has to stop them.
-    inherited = {name: os.environ[name] for name in ("PATH", "ASHLAR_CHECK_STEP") if name in os.environ}
     return subprocess.run(
         [str(binary), *arguments],
-        env={**inherited, "HOME": str(home), **(variables or {})},
+        env=environment(home, variables),
         cwd=home,
         stdin=subprocess.DEVNULL,
         capture_output=True,

@@ -35,7 +35,11 @@ class BlockData:
         self.detached |= {f"{volume}@group": self.attached[volume] for volume in ("replicated", "erasure")}
         cluster.json("qos", "set", "replicated", "total_iops_sec=5000", "write_bytes_sec=200MiB", "weight=3000")
         cluster.json("qos", "set", "erasure", "read_iops_sec=4000", "--attachment")
-        self._reports = {query: _without_volatile_keys(cluster.json(*query)) for query in self._queries()}
+        self._reports: dict[tuple[str, ...], Any] = {}
+
+    def note_settings(self) -> None:
+        """Must follow everything that adds to the lists of targets and of the bin."""
+        self._reports = {query: _without_volatile_keys(self._cluster.json(*query)) for query in self._queries()}
 
     def _create_family(self, volume: str, pool: str) -> None:
         """Creates a volume with two snapshots and a clone, each with different contents."""
@@ -87,8 +91,13 @@ class BlockData:
     def verify(self) -> None:
         """Checks all settings and contents, and changes none."""
         cluster = self._cluster
+        require(self._reports, "the settings were not noted")
         for query, report in self._reports.items():
             require_preserved(f"`{' '.join(query)}`", cluster.json(*query), report)
+        self.verify_contents()
+
+    def verify_contents(self) -> None:
+        cluster = self._cluster
         for name, contents in self.attached.items():
             require_served(cluster, name, contents)
         for name, contents in self.detached.items():
@@ -110,15 +119,17 @@ class BlockData:
         self._cluster.json("bin", "restore", "binned")
         for name, contents in self._binned.items():
             require_exported(self._cluster, name, contents)
+        self.detached |= self._binned
 
     def overwrite(self) -> None:
         """Writes on top of the stored data, and checks that no snapshot or clone changes with it."""
         cluster = self._cluster
         for name, contents in self.attached.items():
-            require_served(cluster, name, scribble(cluster, name, contents, f"{name} again"))
+            self.attached[name] = scribble(cluster, name, contents, f"{name} again")
         for name, contents in self.detached.items():
-            expected = contents if "@" in name else scribble_detached(cluster, name, contents, f"{name} again")
-            require_exported(cluster, name, expected)
+            if "@" not in name:
+                self.detached[name] = scribble_detached(cluster, name, contents, f"{name} again")
+        self.verify_contents()
 
 
 def _without_volatile_keys(value: Any) -> Any:

@@ -32,7 +32,8 @@ class Cluster:
         self.directory = home / "cluster"
         self.binary = home / "ashlar"
         self.mds_addresses = [f"127.0.0.1:{port}" for port in free_ports[:3]]
-        self.nbd_port, self.iscsi_port, self.api_port, self.spare_port, self._osd_port_first = free_ports[3:8]
+        self.nbd_port, self.iscsi_port, self.api_port, self.spare_port, self.mirror_port = free_ports[3:8]
+        self._osd_port_first = free_ports[8]
         self._installed: dict[Path, os.stat_result] = {}
 
     def install(self, binary: Path) -> None:
@@ -46,9 +47,10 @@ class Cluster:
         staged.replace(self.binary)
         self._installed[binary] = self.binary.stat()
 
-    def create(self) -> Any:
+    def create(self, metadata_nodes: int = len(METADATA_NODES), osds: int = len(OSDS)) -> Any:
         """Creates and starts the cluster. `up` has no options for ports or metadata nodes, but reads cluster.toml."""
         (self.directory / "gateway").mkdir(parents=True)
+        del self.mds_addresses[metadata_nodes:]
         nodes = (f'[[mds]]\nid = {n}\naddress = "{address}"\n' for n, address in enumerate(self.mds_addresses, 1))
         (self.directory / "cluster.toml").write_text(
             f'version = 1\ncluster = "{secrets.token_hex(16)}"\nosd_port_first = {self._osd_port_first}\n'
@@ -56,7 +58,7 @@ class Cluster:
             f'nbd_socket = "{self.directory}/gateway/nbd.sock"\niscsi = "127.0.0.1:{self.iscsi_port}"\n'
             f'[api]\naddress = "127.0.0.1:{self.api_port}"\n{"".join(nodes)}'
         )
-        return self.up("--osds", str(len(OSDS)), "--osd-size", "2GiB")
+        return self.up("--osds", str(osds), "--osd-size", "2GiB")
 
     def up(self, *options: str) -> Any:
         """Starts every daemon that is not running, with the installed binary."""
@@ -145,3 +147,11 @@ def temporary_cluster(binary: Path) -> Iterator[Cluster]:
             for pid_file in sorted(cluster.directory.glob("run/*.pid")):
                 cluster.stop(pid_file.stem, signal.SIGKILL)
             signal.signal(signal.SIGTERM, previous_handler)
+
+
+@contextmanager
+def small_cluster(binary: Path) -> Iterator[Cluster]:
+    """Yields a running cluster with one daemon of each kind."""
+    with temporary_cluster(binary) as cluster:
+        cluster.create(metadata_nodes=1, osds=1)
+        yield cluster

@@ -46,6 +46,14 @@ UNLISTED = [
     *(f"accepts ashlar volume {verb} --format={name}" for verb in ("import", "export") for name in ("raw", "qcow2")),
     *(f"accepts ashlar qos set 1 {setting}=1" for setting in _QOS_SETTINGS),
 ]
+UNLISTED_SINCE_0_2 = [
+    "command ashlar osd grant-disk",
+    *(f"command ashlar mirror {alias}" for alias in ("list", "ls", "show", "promote")),
+    *(f"command ashlar {noun} {alias}" for noun in ("volume", "snapshot", "pool", "backup") for alias in ("ls", "rm")),
+    "switch ashlar mirror test-failover --cleanup",
+    *(f"option ashlar schedule create --{alias}" for alias in ("volume", "time-zone", "keep")),
+    *(f"accepts ashlar volume import --format={alias}" for alias in ("vpc", "tar")),
+]
 
 
 class CommandLine:
@@ -59,7 +67,7 @@ class CommandLine:
             return set(compress(candidates, pool.map(self._has, candidates)))
 
     def discover(self) -> set[str]:
-        items = {*self._discover([]), *UNLISTED}
+        items = {*self._discover([]), *UNLISTED, *(UNLISTED_SINCE_0_2 if binaries.release_has("0.2.0") else ())}
         if rejected := items - self.supported(items):
             raise RuntimeError(f"the binary rejects these items: {sorted(rejected)}")
         return items

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import binaries
 
-DAEMON_FILES = ("mds.toml", "osd.toml", "gateway.toml", "api.toml")
+DAEMON_FILES = ("mds.toml", "osd.toml", "gateway.toml", "api.toml", "csi.toml")
 FILES = (*DAEMON_FILES, "cluster.toml", "host.toml")
 UNKNOWN = "no_such_key"
 

@@ -8,10 +8,13 @@ from pathlib import Path
 
 from binaries import TIMEOUT_SECONDS
 from checks import require
+from nbd_client import MIB
 
 
 @dataclass(frozen=True)
 class IscsiLogin:
+    """Gives access to the first MiB of a target."""
+
     port: int
     target: str
     initiator: str
@@ -41,8 +44,9 @@ class IscsiLogin:
 
     def _image_options(self) -> str:
         return (
-            f"driver=iscsi,transport=tcp,portal=127.0.0.1:{self.port},target={self.target},lun=0,"
-            f"initiator-name={self.initiator},user={self.user},password-secret=chap"
+            f"driver=raw,size={MIB},file.driver=iscsi,file.transport=tcp,file.portal=127.0.0.1:{self.port},"
+            f"file.target={self.target},file.lun=0,file.initiator-name={self.initiator},"
+            f"file.user={self.user},file.password-secret=chap"
         )
 
     def _convert(self, *arguments: str) -> None:

@@ -7,7 +7,9 @@ from typing import Any
 from cluster import Cluster
 
 # Only these keys themselves are recorded: what they hold depends on timing, or has names as its keys.
-OPAQUE = re.compile(r"\.(barriers|merges|moving\.\w+|latency_us|slow|pg_targets|reasons)$")
+OPAQUE = re.compile(
+    r"\.(barriers|merges|moving\.\w+|latency_us|slow|pg_targets|reasons|change\.args|dropped_messages|states)$"
+)
 # These commands name their job only if it has not finished yet.
 UNPREDICTABLE = {f"json ashlar osd {verb} .job" for verb in ("drain", "in", "out", "reweight")}
 

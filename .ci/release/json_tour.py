@@ -2,6 +2,7 @@
 
 import json
 
+import binaries
 from api_client import openrc
 from checks import eventually, require
 from cluster import DAEMONS
@@ -170,6 +171,8 @@ def _osds(record: Recorder) -> None:
     def unhealthy() -> str:
         output = record.cluster.run("health", "--json").stdout
         require("osd.4" in output, f"`health` does not report the OSD that is down: {output}")
+        if binaries.release_has("0.2.0"):
+            require(any(problem["symptoms"] for problem in json.loads(output)["problems"]), f"no symptoms: {output}")
         return output
 
     record.add("health", json.loads(eventually(unhealthy)))

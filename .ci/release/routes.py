@@ -1,6 +1,8 @@
 """The methods and paths that `ashlar api` serves."""
 
 import re
+from collections.abc import Iterator
+from typing import Any
 
 from api_client import Api
 
@@ -32,10 +34,42 @@ UNDOCUMENTED_PATHS = [
 
 def collect(api: Api) -> set[str]:
     """Path parameters are written as {}, because their names are invisible to clients."""
-    document = api.call("GET", "/openapi.json")
-    prefix = document["servers"][0]["url"]
-    documented = {prefix + re.sub(r"\{[^}]*\}", "{}", path) for path in document["paths"]}
+    documented = _paths(api.call("GET", "/openapi.json"))
     return {f"route {path} {method}" for path in {*documented, *UNDOCUMENTED_PATHS} for method in _methods(api, path)}
+
+
+def collect_administration(api: Api) -> set[str]:
+    """Returns the routes of the administration API, and the parameters and fields in its OpenAPI document."""
+    document = api.call("GET", "/admin/v1/openapi.json")
+    items = set()
+    for path, operations in _paths(document).items():
+        items |= {f"route {path} {method}" for method in _methods(api, path)}
+        for method, operation in operations.items():
+            fields = [f"?{it['name']}" for it in operation.get("parameters", []) if it["in"] == "query"]
+            bodies = {"request": operation.get("requestBody", {}), **operation["responses"]}
+            for name, body in bodies.items():
+                schema = body.get("content", {}).get("application/json", {}).get("schema", {})
+                fields += (f"{name} {key}" for key in _keys(document["components"]["schemas"], schema, "", ()))
+            items |= {f"field {path} {method.upper()} {field}" for field in fields}
+    return items
+
+
+def _paths(document: Any) -> dict[str, Any]:
+    prefix = document["servers"][0]["url"]
+    return {prefix + re.sub(r"\{[^}]*\}", "{}", path): item for path, item in document["paths"].items()}
+
+
+def _keys(schemas: Any, schema: Any, path: str, enclosing: tuple[str, ...]) -> Iterator[str]:
+    """Yields key paths in jq's notation. `enclosing` names the schemas around this one, which ends a recursion."""
+    if "$ref" in schema and (name := schema["$ref"].rsplit("/", 1)[1]) not in enclosing:
+        yield from _keys(schemas, schemas[name], path, (*enclosing, name))
+    for variant in (*schema.get("allOf", ()), *schema.get("anyOf", ()), *schema.get("oneOf", ())):
+        yield from _keys(schemas, variant, path, enclosing)
+    if "items" in schema:
+        yield from _keys(schemas, schema["items"], f"{path}[]", enclosing)
+    for key, value in schema.get("properties", {}).items():
+        yield f"{path}.{key}"
+        yield from _keys(schemas, value, f"{path}.{key}", enclosing)
 
 
 def _methods(api: Api, path: str) -> set[str]:

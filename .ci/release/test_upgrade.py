@@ -1,42 +1,24 @@
 """Today's binary takes over a cluster that the released binary created."""
 
+import signal
 import unittest
 from contextlib import ExitStack
+from itertools import cycle
 
 import binaries
-from api_data import ApiData
-from block_data import EC_POOL, BlockData
+from block_data import EC_POOL
 from checks import eventually, require, require_same_bytes
-from cluster import DAEMONS, METADATA_NODES, OSDS, temporary_cluster
+from cluster import DAEMONS, METADATA_NODES, OSDS, small_cluster, temporary_cluster
 from disks import SIZE, SIZE_OPTION, require_exported, require_served, scribble
-from nbd_client import NbdClient
+from mirror_data import MirrorData
+from nbd_client import MIB, NbdClient
+from released_cluster import ReleasedCluster
 from writer import Writer
 
 # The kinds alternate, so that each kind of daemon meets both versions of the others.
 UPGRADE_ORDER = ("mds.1", "osd.1", "mds.2", "gateway", "osd.2", "api", "osd.3", "mds.3", "osd.4")
-
-
-class ReleasedCluster:
-    """Holds a running cluster with everything that the released binary stored in it."""
-
-    def __init__(self, cluster):
-        self.cluster = cluster
-        cluster.create()
-        self.blocks = BlockData(cluster)
-        self.api = ApiData(cluster)
-        self.audit_export = str(cluster.home / "audit.jsonl")
-        cluster.json("audit", "export", self.audit_export)
-
-    def verify(self):
-        self.blocks.verify()
-        self.api.verify()
-        self.cluster.json("audit", "verify", self.audit_export)
-
-    def continue_working(self):
-        self.blocks.restore_from_bin()
-        self.blocks.overwrite()
-        self.api.extend_and_restore_backups()
-        self.cluster.json("scrub", "--deep", "--wait")
+# The superblock has at least this version on a disk of the newest format (docs/formats.md).
+CONVERTED_SUPERBLOCK = 4
 
 
 class UpgradeTest(unittest.TestCase):
@@ -45,8 +27,9 @@ class UpgradeTest(unittest.TestCase):
         self.assertFalse(self.released.samefile(self.current), "ASHLAR_RELEASED and ASHLAR_PROGRAM are the same file")
 
     def test_stopped_cluster_opens_and_its_metadata_backup_restores(self):
-        with temporary_cluster(self.released) as cluster:
-            stored = ReleasedCluster(cluster)
+        with temporary_cluster(self.released) as cluster, ExitStack() as peers:
+            cluster.create()
+            stored = ReleasedCluster(cluster, peers)
             cluster.json("mds", "backup", "metadata.bak")
             cluster.down()
 
@@ -59,6 +42,10 @@ class UpgradeTest(unittest.TestCase):
                 cluster.require_running(daemon, self.current)
             stored.verify()
             cluster.down()
+            # A rollback is possible until the upgrade is finished.
+            cluster.install(self.released)
+            check_disks(cluster)
+            cluster.install(self.current)
 
             # This comes before anything is changed, because a restore refuses to lose newer volumes.
             cluster.discard_metadata()
@@ -67,17 +54,25 @@ class UpgradeTest(unittest.TestCase):
             stored.verify()
             finish_upgrade(cluster)
             stored.continue_working()
+            if not stored.mirrors:
+                # The release has no mirrors, so its volumes get one now, with a new cluster.
+                clones = {name: stored.blocks.detached[name] for name in ("replicated-clone", "erasure-clone")}
+                MirrorData(cluster, peers.enter_context(small_cluster(self.current)), clones).continue_working()
+                stored.blocks.detached |= clones
+            reopen_converted_disks(stored)
 
     def test_rolling_upgrade_loses_no_write(self):
         self.assertCountEqual(UPGRADE_ORDER, DAEMONS)
-        with temporary_cluster(self.released) as cluster:
-            stored = ReleasedCluster(cluster)
+        with temporary_cluster(self.released) as cluster, ExitStack() as peers:
+            cluster.create()
+            stored = ReleasedCluster(cluster, peers)
             snapshotted = create_attached(cluster, "snapshotted")
             snapshots = {}
             with ExitStack() as stack:
                 busy = create_attached(cluster, "busy")
                 writers = [stack.enter_context(Writer(cluster.nbd_port, *volume)) for volume in busy.items()]
                 cluster.install(self.current)
+                self.use_mirrors(stored)
                 for step, daemon in enumerate(UPGRADE_ORDER):
                     wait_for_writes(writers)
                     upgrade(cluster, daemon, writers, stored.blocks)
@@ -89,8 +84,15 @@ class UpgradeTest(unittest.TestCase):
                         cluster.json("snapshot", "create", snapshot)
                         snapshots[snapshot] = contents
                         snapshotted[volume] = scribble(cluster, volume, contents, snapshot)
+                    if daemon in ("mds.1", "api"):
+                        self.use_mirrors(stored)
                 self.assert_released_command_line_works(cluster)
                 finish_upgrade(cluster)
+                # The disks are converted now, under writes, and each OSD has to open its own again.
+                for osd, how in zip(OSDS, cycle((signal.SIGKILL, signal.SIGTERM))):
+                    wait_for_writes(writers)
+                    cluster.stop(osd, how)
+                    cluster.up()
                 wait_for_writes(writers)
 
             for writer in writers:
@@ -101,8 +103,31 @@ class UpgradeTest(unittest.TestCase):
                 require_exported(cluster, name, contents)
             stored.verify()
             stored.continue_working()
-            cluster.down()
-            check_disks(cluster)
+            reopen_converted_disks(stored)
+            for writer in writers:
+                require_served(cluster, writer.volume, bytes(writer.contents))
+
+    def test_released_cluster_pairs_and_mirrors_with_a_new_one(self):
+        if not binaries.release_has("0.2.0"):
+            self.skipTest("the release has no mirrors")
+        with small_cluster(self.released) as old, small_cluster(self.current) as new:
+            mirrors = MirrorData(old, new)
+            # The other version redeems the token this time.
+            mirrors.pair(new, old, "--replace")
+            mirrors.continue_working()
+
+    def use_mirrors(self, stored):
+        """Below level 5, mirrors are refused, and the commands that first ask for a volume's mirror must work."""
+        if stored.mirrors:
+            stored.mirrors.change()
+            return
+        cluster = stored.cluster
+        self.assertIn("requires level 5", cluster.run("mirror", "enable", "lazy", "--peer", "west").stderr)
+        self.assertEqual(cluster.json("mirror", "status"), [])
+        cluster.json("volume", "create", "shrunk", "--size", "2MiB")
+        cluster.json("volume", "set", "shrunk", "--size", "1MiB", "--shrink")
+        require_exported(cluster, "shrunk", bytes(MIB), MIB)
+        cluster.json("volume", "delete", "shrunk", "--now")
 
     def assert_released_command_line_works(self, cluster):
         """Older command lines are supported until the level is raised."""
@@ -149,6 +174,20 @@ def finish_upgrade(cluster):
     eventually(lambda: cluster.json("upgrade", "finish"))
     status = cluster.json("upgrade", "status")
     require(status["level"] == status["newest"], f"the level was not raised: {status}")
+
+
+def reopen_converted_disks(stored):
+    cluster = stored.cluster
+    cluster.down()
+    check_disks(cluster)
+    for osd in OSDS:
+        slots = cluster.json("osd", "inspect", str(cluster.directory / osd / "disk"))["items"]
+        (current,) = (dict(slot["fields"]) for slot in slots if "(current)" in slot["title"])
+        require(int(current["version"]) >= CONVERTED_SUPERBLOCK, f"the disk of {osd} was not converted: {current}")
+    cluster.up()
+    stored.blocks.verify_contents()
+    if stored.mirrors:
+        stored.mirrors.change()
 
 
 def check_disks(cluster):

@@ -51,15 +51,6 @@ impl ByHand {
         });
     }
 
-    /// Runs the volume commands that first ask whether their volume is mirrored.
-    fn look_up_mirrors(&self, volume: &str) {
-        self.ok(&["volume", "create", volume, "--size", "2MiB"]);
-        self.ok(&["volume", "set", volume, "--size", "1MiB", "--shrink"]);
-        assert_eq!(self.json(&["volume", "show", volume])["size"], 1 << 20);
-        assert_eq!(self.ok(&["volume", "export", volume, "-"]).len(), 1 << 20);
-        assert_eq!(self.json(&["mirror", "status"]), serde_json::json!([]));
-    }
-
     /// What was written before is there; a snapshot is taken, and all of it overwritten.
     fn work(&self, round: &mut u8) {
         for volume in ["v", "coded"] {
@@ -84,17 +75,12 @@ fn programs_of_two_levels_work_together_until_the_upgrade_is_finished() {
     cluster.ok(&["volume", "extend", "v", "--size", "256MiB"]);
     cluster.ok(&["pool", "create", "cold", "--ec", "2+1"]);
     cluster.ok(&["volume", "create", "coded", "--size", "256MiB", "--pool", "cold"]);
-    cluster.program = new.clone();
-    cluster.look_up_mirrors("old-leader");
     for (daemons, program) in [(&DAEMONS[..4], &new), (&DAEMONS[..4], &old), (&DAEMONS[..6], &new)] {
         for name in daemons {
             cluster.exchange(name, program);
             cluster.work(&mut round);
         }
     }
-    let refused = run(&mut cluster.command(&["mirror", "enable", "v", "--peer", "west"]));
-    assert!(refused.stderr.contains("requires level 5"), "{refused:?}");
-    cluster.look_up_mirrors("new-leader");
     // The leader has just started, and knows each daemon's level only from its next heartbeat.
     wait_until("the refusal does not name osd.3", PATIENCE, || {
         let refused = run(&mut cluster.command(&["upgrade", "finish"]));
