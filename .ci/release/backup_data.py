@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from checks import eventually, require, require_preserved
+from checks import BLOCK, eventually, require, require_preserved
 from cluster import Cluster
-from disks import SIZE, SIZE_OPTION, require_exported, scribble_detached
+from disks import SIZE, SIZE_OPTION, connect, require_exported, scribble_detached
 
 SCHEDULES = ("snapshots", "backups", "metadata")
 STORED_KEYS = ("id", "name", "action", "target", "every_seconds", "cron", "timezone", "keep", "volumes", "snapshots")
@@ -17,7 +17,7 @@ class BackupData:
         self._cluster = cluster
         (cluster.home / "repository").mkdir()
         cluster.json("volume", "create", "saved", *SIZE_OPTION)
-        self._contents = bytes(SIZE)
+        self._contents = scribble_detached(cluster, "saved", bytes(SIZE), "saved")
         self._backups: dict[str, bytes] = {}
         self._change_and_back_up()
         self._change_and_back_up()
@@ -27,7 +27,13 @@ class BackupData:
         return self._cluster.json("backup", *arguments, "--repository", str(self._cluster.home / "repository"))
 
     def _change_and_back_up(self) -> Any:
-        self._contents = scribble_detached(self._cluster, "saved", self._contents, f"saved {len(self._backups)}")
+        """Changes only the first block, so that an incremental backup stores less than the volume."""
+        block = bytes([len(self._backups)]) * BLOCK
+        self._cluster.json("volume", "attach", "saved")
+        with connect(self._cluster, "saved") as disk:
+            disk.write(0, block)
+        self._cluster.json("volume", "detach", "saved")
+        self._contents = block + self._contents[BLOCK:]
         report = self._backup("create", "saved", "--description", "of the release test")
         self._backups[report["id"]] = self._contents
         return report
@@ -39,7 +45,7 @@ class BackupData:
     def continue_working(self) -> None:
         """Extends the chain, deletes its full backup, and restores the others."""
         report = self._change_and_back_up()
-        require(report["read_bytes"] < SIZE // 2, f"the backup is not incremental: {report}")
+        require(report["stored_bytes"] < SIZE // 2, f"the backup is not incremental: {report}")
         first, *others = self._backups
         self._backup("delete", first)
         for index, backup in enumerate(others):
