@@ -32,6 +32,8 @@ const DELTA_BYTES: u64 = EMPTY_DELTA_BYTES + 2 * SLOT_BYTES;
 /// merging.
 const LONE_PARTS: u64 = 8;
 const DELTA_PARTS: u64 = 3;
+/// Changes get their parts of at most this much. More would lengthen checkpoints, and replay with them.
+const CHANGES_BUDGET_MAX: u64 = 128 << 20;
 /// Room that a growing leaf takes at a time.
 const GROWTH: usize = 8;
 /// Two leaves that together have no more become one.
@@ -237,7 +239,8 @@ impl IndexMemory {
         if self.holds(index_pages) {
             return 0;
         }
-        usize::try_from((self.bytes / 16 * LONE_PARTS / CHANGE_BYTES).min(open / 8)).unwrap_or(usize::MAX)
+        usize::try_from((self.bytes.min(CHANGES_BUDGET_MAX) / 16 * LONE_PARTS / CHANGE_BYTES).min(open / 8))
+            .unwrap_or(usize::MAX)
     }
 
     /// How large the load of deltas may be when a checkpoint begins; at least `least`.
@@ -245,7 +248,7 @@ impl IndexMemory {
         if self.holds(index_pages) {
             least
         } else {
-            (self.bytes / 16 * DELTA_PARTS / DELTA_BYTES).min(free / 16).max(least)
+            (self.bytes.min(CHANGES_BUDGET_MAX) / 16 * DELTA_PARTS / DELTA_BYTES).min(free / 16).max(least)
         }
     }
 }

@@ -190,10 +190,6 @@ impl<P: Policy> Store<P> {
         self.config.write_through && self.uses_flush()
     }
 
-    pub fn is_rotational(&self) -> bool {
-        self.config.is_rotational
-    }
-
     /// Whether [`StoreOp::Upgrade`] was submitted, by this process or an earlier one.
     pub fn is_format_2(&self) -> bool {
         self.state.is_format_2
@@ -560,8 +556,20 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    pub fn stats(&self) -> StoreStats {
+    /// The counters and the fragmentation, without the sizes of what is in memory. Takes constant time.
+    pub fn counters(&self) -> StoreStats {
         let mut stats = self.device.stats;
+        (stats.data_blocks, stats.data_extents) = (self.state.summaries.blocks(), self.state.summaries.extents());
+        if let Phase::Running(running) = &self.phase {
+            stats.free_blocks = running.space.allocator.free_blocks();
+            stats.free_contiguous_blocks = running.space.allocator.contiguous_free_blocks();
+        }
+        stats
+    }
+
+    /// Also adds up what is in memory, which visits every leaf and delta.
+    pub fn stats(&self) -> StoreStats {
+        let mut stats = self.counters();
         for mem in self.state.pgs.values() {
             stats.chunks += mem.directory.len() as u64;
             stats.memory_directory_bytes += mem.directory.memory_bytes();
@@ -572,12 +580,9 @@ impl<P: Policy> Store<P> {
         }
         stats.memory_cache_bytes = self.cache.memory_bytes() + self.state.resolved.memory_bytes();
         stats.memory_summary_bytes = self.state.summaries.memory_bytes();
-        (stats.data_blocks, stats.data_extents) = (self.state.summaries.blocks(), self.state.summaries.extents());
         if let Phase::Running(running) = &self.phase {
             let allocator = &running.space.allocator;
             stats.memory_allocator_bytes = allocator.memory_bytes() + running.space.unwiped.memory_bytes();
-            stats.free_blocks = allocator.free_blocks();
-            stats.free_contiguous_blocks = allocator.contiguous_free_blocks();
         }
         stats
     }

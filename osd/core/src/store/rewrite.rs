@@ -174,12 +174,9 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    pub fn rewritten_bytes(&self) -> u64 {
-        self.device.stats.rewritten_bytes
-    }
-
     /// Takes the next step of the rewrite, which the next [`Store::poll`] sends to the disk.
     pub fn rewrite(&mut self, limits: RewriteLimits) -> RewriteStep {
+        let is_seeking = self.is_seeking();
         let Phase::Running(running) = &mut self.phase else { return RewriteStep::Blocked };
         let state = &mut self.state;
         let jobs_max = JOBS_MAX.min(running.space.reserve() as usize / 8);
@@ -209,7 +206,7 @@ impl<P: Policy> Store<P> {
         }
         running.rewriter.activity = limits.yields.then(|| running.activity(&self.device));
         running.begin_checkpoint(state, &mut self.device);
-        running.checkpoint_mut().rewrite = Some(Rewrite::new(jobs, allowance, self.config.is_rotational));
+        running.checkpoint_mut().rewrite = Some(Rewrite::new(jobs, allowance, is_seeking));
         if P::has(Bug::MergeDuringRewrite) {
             running.rewriter.chunks = BTreeSet::from([ChunkId::default()]);
         }
