@@ -305,11 +305,13 @@ impl State {
                 mem.unsaved.session(*id);
             }
         }
+        if let Some(clean_at) = mem.directory.get(below.shards()).map(|shards| shards.committed) {
+            // E1 in coded.rs: the same blocks have as little to destage as before.
+            let is_clean = write.prev == Version::NONE && clean_at == mem.versions(below).committed;
+            self.open_shards(pg, upper, is_clean.then_some(stamp));
+        }
         if entry.is_relabel {
             return self.relabel(pg, write);
-        }
-        if mem.directory.get(below.shards()).is_some() {
-            self.open_shards(pg, upper, None);
         }
         for part in parts_of(write) {
             self.merge_part(pg, part, stamp, moved);

@@ -39,13 +39,6 @@ impl State {
     /// Commits a relabelling.
     pub(super) fn relabel(&mut self, pg: PgId, write: &WriteMeta) {
         assert!(self.fits_relabel(pg, write), "RL1: {} of {pg}", write.chunk);
-        let [(below, _), (shards, _)] = parts_of(write);
-        let mem = self.pgs.get_or_add(pg);
-        if let Some(clean_at) = mem.directory.get(shards).map(|entry| entry.committed) {
-            // E1 in coded.rs: the same blocks have as little to destage as before.
-            let is_clean = clean_at == mem.versions(below).committed;
-            self.open_shards(pg, write.chunk, is_clean.then_some(write.version));
-        }
         for (below, upper) in parts_of(write) {
             let directory = &mut self.pgs.get_or_add(pg).directory;
             let Some(lower) = directory.remove(below) else { continue };

@@ -2,7 +2,7 @@
 
 use crate::support::model::{Model, Op, check, contents, crc_of};
 use crate::support::workload::Workload;
-use crate::support::{MIB, Rig, config, formatted};
+use crate::support::{MIB, Rig, config, formatted, formatted_as_released};
 use ashlar_osd_core::store::Store;
 use ashlar_osd_core::store::api::{ReadKind, StoreConfig, StoreError, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
@@ -165,7 +165,16 @@ fn a_read_of_runs_finds_damage_in_them_and_nothing_between_them() {
 
 #[test]
 fn a_damaged_index_page_makes_its_blocks_bad_and_a_join_drops_the_chunk() {
+    damage_an_index_page(false);
+    damage_an_index_page(true);
+}
+
+/// Format 1 finds the damage at mount, and format 2 when the page is read.
+fn damage_an_index_page(is_format_1: bool) {
     let mut bench = Bench::new(small());
+    if is_format_1 {
+        bench.rig = Rig::mount(small(), formatted_as_released(&small()), 1);
+    }
     bench.write_until_checkpoint();
     let detail = inspect(&mut |at, len| bench.rig.disk.read_now(at, len), InspectWhat::Chunk(CHUNK)).to_string();
     let line = detail.lines().find(|l| l.contains("quarter 0")).expect("it has a page").to_owned();
@@ -173,11 +182,11 @@ fn a_damaged_index_page_makes_its_blocks_bad_and_a_join_drops_the_chunk() {
     bench.rig.disk.rot(addr * 4096 + 700, 1);
     let mut rig = bench.rig.restarted(2);
     let report = rig.mounted.clone().expect("it mounts");
-    assert!(report.damaged, "{report:?}");
-    let outcome = rig.read(PG, CHUNK, BlockRange::new(BlockIndex(250), 12).expect("inside"), ReadKind::Data);
-    assert_eq!(outcome.bad, (250..256).map(BlockIndex).collect::<Vec<_>>(), "only the blocks of the damaged quarter");
+    assert_eq!(report.damaged, is_format_1, "{report:?}");
     let states = rig.read(PG, CHUNK, BlockRange::new(BlockIndex(0), 4).expect("inside"), ReadKind::States);
     assert_eq!(states.bad.len(), 4);
+    let outcome = rig.read(PG, CHUNK, BlockRange::new(BlockIndex(250), 12).expect("inside"), ReadKind::Data);
+    assert_eq!(outcome.bad, (250..256).map(BlockIndex).collect::<Vec<_>>(), "only the blocks of the damaged quarter");
     rig.store.assert_invariants();
     rig.submit(StoreOp::Join { pg: PG, meta: JoinMeta::default() });
     rig.run();
@@ -298,7 +307,9 @@ fn random_damage_is_refused_reported_or_found_when_read() {
                 assert!(!report.is_clean(), "seed {seed}: {:?} {report}", rig.failed);
                 refused += 1;
             }
-            Some(found) if found.damaged => {
+            Some(found)
+                if found.damaged || !rig.read(PG, CHUNK, BlockRange::WHOLE, ReadKind::States).bad.is_empty() =>
+            {
                 assert!(!report.is_clean(), "seed {seed}: {found:?} {report}");
                 damaged += 1;
             }

@@ -3,11 +3,12 @@
 
 use crate::support::model::{Model, Op, check, contents};
 use crate::support::workload::Workload;
-use crate::support::{MIB, Rig, config, formatted};
-use ashlar_osd_core::store::api::{ReadKind, StoreError, StoreOp};
+use crate::support::{MIB, Rig, config, formatted, formatted_as_released};
+use ashlar_osd_core::store::api::{ReadKind, StoreConfig, StoreError, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::store::inspect::{InspectWhat, Inspection, inspect};
 use ashlar_osd_core::{Honest, store::StoreStats};
+use ashlar_sim_disk::SimDisk;
 use ashlar_types::wipe::FreedWipes;
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, ChunkIndex, IdSet, LayerId, PgId, PoolId, Version};
 use std::collections::BTreeSet;
@@ -32,6 +33,10 @@ struct Scattered {
 impl Scattered {
     /// One block in each quarter of each chunk, and an index four times as large as the memory for it.
     fn new(capacity: u64) -> Scattered {
+        Scattered::on(capacity, formatted)
+    }
+
+    fn on(capacity: u64, formatted: fn(&StoreConfig) -> SimDisk) -> Scattered {
         let mut config = config(capacity, 2 * MIB, true);
         config.index_cache_bytes = PAGES / 4 * 4096;
         let disk = formatted(&config);
@@ -156,7 +161,7 @@ fn change_pages_that_have_not_changed_stay_where_they_are() {
 
 #[test]
 fn who_lacks_space_gets_what_they_keep_and_the_disk_is_of_version_1_again() {
-    let mut scattered = Scattered::new(64 * MIB);
+    let mut scattered = Scattered::on(64 * MIB, formatted_as_released);
     scattered.write_at_random(10);
     scattered.checkpoint();
     let version = |scattered: &mut Scattered| {

@@ -8,7 +8,8 @@ use ashlar_osd_core::store::api::{ReadKind, StoreError, StoreOp};
 use ashlar_osd_core::store::fsck::fsck;
 use ashlar_osd_core::{Honest, Policy};
 use ashlar_sim_disk::{Rng, SimDisk};
-use ashlar_types::{BlockRange, LayerId};
+use ashlar_types::view::{Fences, Floor};
+use ashlar_types::{BlockRange, LayerId, VolumeId};
 use bytes::Bytes;
 
 /// The pages of a kind that are in use.
@@ -25,7 +26,11 @@ fn problems(disk: &SimDisk) -> String {
 fn a_released_disk_converts_in_steps_and_survives_a_power_failure_at_each_of_them() {
     let config = config(96 * MIB, LOG_BYTES, true);
     let mut volume: Volume = Volume::on(formatted_as_released(&config), config.clone());
-    volume.write_sparsely(1, 6000);
+    (0..10_000).for_each(|mib| volume.write(1, mib * 256, 1));
+    let floors = (1..8000).map(|id| (VolumeId(id), Floor::default())).collect();
+    volume.rig.submit(StoreOp::RaiseFloor { pg: PG, fences: Fences { floors, ..Fences::default() } });
+    volume.settle();
+    let fences = volume.rig.store.pg(PG).cloned();
     let mut volume = volume.crashed();
     assert!(volume.has_scanned_index() && pages(&volume.rig, table::MAGIC).is_empty());
     let (before, data) = (volume.stats(), volume.rig.store.accounting().data);
@@ -37,15 +42,17 @@ fn a_released_disk_converts_in_steps_and_survives_a_power_failure_at_each_of_the
         disk.crash(&mut rng);
         let after: Volume = Volume::on(disk, config.clone());
         assert_eq!((after.rig.store.accounting().data, after.rig.store.accounting().garbage), (data, 0));
+        assert!(after.rig.store.pg(PG) == fences.as_ref());
         assert_eq!(after.rig.mounted.expect("it is mounted").findings, [""; 0]);
     }
     let after = volume.stats();
-    assert!(after.checkpoints - before.checkpoints > 1 && after.index_pages_written == before.index_pages_written);
+    assert!(after.checkpoints - before.checkpoints > 1, "{after:?}");
+    assert_eq!(after.index_pages_written, before.index_pages_written);
     let mut volume = volume.crashed();
     assert!(!volume.has_scanned_index());
     assert_eq!(problems(&volume.rig.disk), "");
     // Its pages name their layer, so the first merge has to write them, and the second does not.
-    for (from, pages_written) in [(1, 6000), (2, 6000)] {
+    for (from, pages_written) in [(1, 10_000), (2, 10_000)] {
         volume.merge(from, from + 1);
         assert_eq!(volume.stats().index_pages_written, pages_written);
         assert_eq!(volume.rig.store.layer_blocks(LayerId(from + 1)), data);

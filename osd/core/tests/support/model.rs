@@ -194,6 +194,9 @@ impl Pg {
             }
             if let Some(lower) = self.chunks.remove(&below) {
                 self.chunk(chunk).take_over(&lower, write.version);
+                if write.prev == Version::NONE && lower.clean_at == lower.committed {
+                    self.chunk(chunk).clean_at = write.version;
+                }
             }
         }
     }
