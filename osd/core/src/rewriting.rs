@@ -80,10 +80,10 @@ impl Rewriting {
 
     fn has_budget<P: Policy>(&mut self, now: Tick, store: &Store<P>) -> bool {
         if self.day.0 <= now {
-            self.day = (now + DAY, store.counters().rewritten_bytes);
+            self.day = (now + DAY, store.fragmentation().rewritten_bytes);
         }
         let budget = (store.space().total * u64::from(BLOCK_BYTES) / DAILY_PART).max(DAILY_BYTES_MIN);
-        store.is_seeking() || store.counters().rewritten_bytes - self.day.1 < budget
+        store.is_seeking() || store.fragmentation().rewritten_bytes - self.day.1 < budget
     }
 
     /// After the store was polled: when to be called again.

@@ -556,20 +556,14 @@ impl<P: Policy> Store<P> {
         }
     }
 
-    /// The counters and the fragmentation, without the sizes of what is in memory. Takes constant time.
-    pub fn counters(&self) -> StoreStats {
+    /// Visits every leaf and delta, so the daemon uses [`Store::fragmentation`] instead.
+    pub fn stats(&self) -> StoreStats {
         let mut stats = self.device.stats;
         (stats.data_blocks, stats.data_extents) = (self.state.summaries.blocks(), self.state.summaries.extents());
         if let Phase::Running(running) = &self.phase {
             stats.free_blocks = running.space.allocator.free_blocks();
             stats.free_contiguous_blocks = running.space.allocator.contiguous_free_blocks();
         }
-        stats
-    }
-
-    /// Also adds up what is in memory, which visits every leaf and delta.
-    pub fn stats(&self) -> StoreStats {
-        let mut stats = self.counters();
         for mem in self.state.pgs.values() {
             stats.chunks += mem.directory.len() as u64;
             stats.memory_directory_bytes += mem.directory.memory_bytes();

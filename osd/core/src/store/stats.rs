@@ -57,7 +57,7 @@ impl<P: Policy> Store<P> {
         found.data_extents = self.state.summaries.extents();
         found.free_bytes = running.space.allocator.free_blocks() * block;
         found.free_contiguous_bytes = running.space.allocator.contiguous_free_blocks() * block;
-        found.rewritten_bytes = self.rewritten_bytes();
+        found.rewritten_bytes = self.device.stats.rewritten_bytes;
         found
     }
 }
