@@ -10,7 +10,8 @@ use ashlar_types::{BLOCK_BYTES, Duration, Tick};
 const EXTENTS_MAX_ROTATIONAL: u16 = 8;
 const EXTENTS_MAX_FLASH: u16 = 16;
 /// The disk is idle when it has had no other work for this long.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+const IDLE_AFTER: Duration = Duration::from_millis(300);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Between two steps of a pass on an idle disk.
 const STEP_EVERY: Duration = Duration::from_millis(1);
 /// Blocks that one checkpoint moves on an idle disk, and beside clients.
@@ -56,7 +57,7 @@ impl Rewriting {
         if std::mem::replace(&mut self.activity, env.store.activity()) != self.activity {
             self.quiet_since = now;
         }
-        let is_idle = self.quiet_since + LOOK_EVERY <= now;
+        let is_idle = self.quiet_since + IDLE_AFTER <= now;
         if !is_idle && now < self.busy_rest_until {
             return;
         }

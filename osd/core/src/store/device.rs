@@ -66,7 +66,6 @@ impl Purpose {
             Purpose::Batch(_) | Purpose::Flush | Purpose::WipeFlush => IoClass::Log,
             Purpose::Mount(_) | Purpose::Page { .. } | Purpose::Data { .. } => IoClass::Client,
             Purpose::RepairPage(_) | Purpose::MergePage { .. } => IoClass::Client,
-            Purpose::RewriteRead(_) | Purpose::RewriteWrite => IoClass::Scrub,
             _ => IoClass::Checkpoint,
         }
     }

@@ -45,7 +45,7 @@ pub enum RewriteStep {
     Looked,
     /// A checkpoint or a wipe is running, or there is too little room.
     Blocked,
-    /// A whole pass has improved nothing.
+    /// A whole pass without writes beside it has improved nothing.
     Fruitless,
 }
 
@@ -69,6 +69,7 @@ struct Pass {
     /// When it began.
     scattered_blocks: u64,
     contiguous_free: u64,
+    records: u64,
 }
 
 /// Whether so little of the free space is in extents that large writes suffer.
@@ -94,14 +95,21 @@ impl Rewriter {
         self.activity.is_some_and(|before| before != activity)
     }
 
-    fn begin_pass(&mut self, allocator: &mut Allocator, scattered_blocks: u64) -> Pass {
+    fn begin_pass(&mut self, allocator: &mut Allocator, scattered_blocks: u64, records: u64) -> Pass {
         let (free, contiguous_free) = (allocator.free_blocks(), allocator.contiguous_free_blocks());
         let has_zone = contiguous_free < scattered_blocks.max(free / 4);
         if has_zone {
             // The zone's data has to fit into the holes outside it.
             self.next_zone = allocator.avoid_holes_from(self.next_zone, free / 4 * 3);
         }
-        Pass { next: Some(Quarter::default()), has_zone, has_rewritten: false, scattered_blocks, contiguous_free }
+        Pass {
+            next: Some(Quarter::default()),
+            has_zone,
+            has_rewritten: false,
+            scattered_blocks,
+            contiguous_free,
+            records,
+        }
     }
 }
 
@@ -176,7 +184,7 @@ impl<P: Policy> Store<P> {
 
     /// Takes the next step of the rewrite, which the next [`Store::poll`] sends to the disk.
     pub fn rewrite(&mut self, limits: RewriteLimits) -> RewriteStep {
-        let is_seeking = self.is_seeking();
+        let (is_seeking, records) = (self.is_seeking(), self.records());
         let Phase::Running(running) = &mut self.phase else { return RewriteStep::Blocked };
         let state = &mut self.state;
         let jobs_max = JOBS_MAX.min(running.space.reserve() as usize / 8);
@@ -186,10 +194,12 @@ impl<P: Policy> Store<P> {
         }
         let mut pass = running.rewriter.pass.take().unwrap_or_else(|| {
             let scattered_blocks = state.summaries.scattered_blocks(limits.extents_max);
-            running.rewriter.begin_pass(&mut running.space.allocator, scattered_blocks)
+            running.rewriter.begin_pass(&mut running.space.allocator, scattered_blocks, records)
         });
         if pass.next.is_none() {
-            return running.end_pass(&pass, state, limits.extents_max);
+            let step = running.end_pass(&pass, state, limits.extents_max);
+            // Writes during the pass may have undone more than it achieved.
+            return if records == pass.records { step } else { RewriteStep::Looked };
         }
         // Only a part of each quarter lies in the zone.
         let is_evacuating = running.space.allocator.contiguous_free_blocks() < allowance && pass.has_zone;
@@ -206,7 +216,7 @@ impl<P: Policy> Store<P> {
         }
         running.rewriter.activity = limits.yields.then(|| running.activity(&self.device));
         running.begin_checkpoint(state, &mut self.device);
-        running.checkpoint_mut().rewrite = Some(Rewrite::new(jobs, allowance, is_seeking));
+        running.checkpoint_mut().rewrite = Some(Rewrite::new(jobs, allowance, limits.yields && !is_seeking));
         if P::has(Bug::MergeDuringRewrite) {
             running.rewriter.chunks = BTreeSet::from([ChunkId::default()]);
         }

@@ -53,8 +53,20 @@ fn a_batch_on_an_idle_disk_ends_early_for_a_client_and_the_pass_continues_there(
     volume.rig.poll();
     volume.read_all(1, 1);
     volume.run();
-    assert!(volume.stats().rewritten_bytes <= 4 * MIB, "{:?}", volume.stats());
+    assert!(volume.stats().rewritten_bytes <= 16 * MIB, "{:?}", volume.stats());
     volume.rewrite();
     assert_eq!(volume.stats().rewritten_bytes, 32 * MIB);
     volume.read_all(1, 32);
+}
+
+#[test]
+fn a_pass_that_writes_have_overtaken_is_followed_by_another() {
+    let mut volume = Volume::new(44 * MIB);
+    (0..32).for_each(|at| volume.write(1, at * 256, 256));
+    volume.age(1, 1);
+    let limits = RewriteLimits { blocks: 600, extents_max: 8, yields: false };
+    assert_eq!(volume.rig.store.rewrite(limits), RewriteStep::Begun);
+    volume.age(1, 32);
+    volume.rewrite();
+    assert!(volume.stats().data_extents <= 8 * 32, "{:?}", volume.stats());
 }

@@ -7,7 +7,7 @@ use crate::format::index_page::{SLOTS, Slot};
 use crate::format::{BlockAddr, PAGE_BYTES, runs_of};
 use crate::store::allocator::{Allocator, EXTENT_BLOCKS, Near, Runs};
 use crate::store::batch::BatchData;
-use crate::store::device::{Device, Purpose};
+use crate::store::device::{Device, IoClass, Purpose};
 use crate::store::space::SpaceKeeper;
 use crate::{DiskOp, DiskResult};
 use ashlar_types::Crc;
@@ -15,10 +15,10 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-/// The blocks that one window reads, about. They are in memory together.
-const WINDOW_BLOCKS: u64 = 1024;
-/// On a rotating disk, where a window of scattered blocks takes seconds.
-const WINDOW_BLOCKS_ROTATIONAL: u64 = 256;
+/// The blocks that one window reads, about. A rotating disk takes seconds for that many.
+const WINDOW_BLOCKS: u64 = 256;
+/// On idle flash, which needs a deep queue to be busy. The blocks are in memory together.
+const WINDOW_BLOCKS_FAST: u64 = 4096;
 
 /// A quarter whose blocks may be moved.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +53,7 @@ pub(in crate::store) struct Rewrite {
     /// The blocks that it may still allocate. The store does not count them as free.
     pub allowance: u64,
     window_blocks: u64,
+    class: IoClass,
     /// Nothing further is moved, because clients or merges wait.
     is_interrupted: bool,
     /// The first job that was passed over.
@@ -64,13 +65,15 @@ pub(in crate::store) struct Rewrite {
 }
 
 impl Rewrite {
-    pub(super) fn new(jobs: Vec<Job>, allowance: u64, is_rotational: bool) -> Rewrite {
-        let window_blocks = if is_rotational { WINDOW_BLOCKS_ROTATIONAL } else { WINDOW_BLOCKS };
+    pub(super) fn new(jobs: Vec<Job>, allowance: u64, is_idle_flash: bool) -> Rewrite {
+        let (window_blocks, class) =
+            if is_idle_flash { (WINDOW_BLOCKS_FAST, IoClass::Checkpoint) } else { (WINDOW_BLOCKS, IoClass::Scrub) };
         let (moves, blocks, reads) = Default::default();
         Rewrite {
             jobs: jobs.into(),
             allowance,
             window_blocks,
+            class,
             is_interrupted: false,
             resume_at: None,
             moves,
@@ -127,7 +130,7 @@ impl Rewrite {
         self.blocks.extend(present.iter().map(|(slot, _, crc)| Block { slot: *slot, crc: *crc, data: None }));
         for run in runs_of(present.iter().map(|(_, addr, _)| *addr)) {
             let read = DiskOp::Read { at: run.first.byte_offset(), len: run.bytes() as u32 };
-            device.start(Purpose::RewriteRead(self.reads.len()), read);
+            device.start_as(self.class, Purpose::RewriteRead(self.reads.len()), read);
             self.reads.push(at..at + run.count as usize);
             at += run.count as usize;
         }
@@ -168,7 +171,7 @@ impl Rewrite {
         self.reads.clear();
         for op in data.writes(false) {
             *writes += 1;
-            device.start(Purpose::RewriteWrite, op);
+            device.start_as(self.class, Purpose::RewriteWrite, op);
         }
         moved
     }
