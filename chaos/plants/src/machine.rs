@@ -27,6 +27,8 @@ pub trait OsdMachine: std::fmt::Debug {
     fn undecided(&self) -> Option<Vec<&PreparedWrite>>;
     fn outdated_copies(&self) -> u64;
     fn device_reads(&self) -> u64;
+    /// Bytes read from its disk, without those of the background rewrite.
+    fn bytes_read(&self) -> u64;
     fn assert_invariants(&self);
 }
 
@@ -79,6 +81,11 @@ impl<P: Policy> OsdMachine for Osd<P> {
 
     fn device_reads(&self) -> u64 {
         self.store().stats().device_reads
+    }
+
+    fn bytes_read(&self) -> u64 {
+        let stats = self.store().stats();
+        stats.device_bytes_read - stats.rewrite_bytes_read
     }
 
     fn outdated_copies(&self) -> u64 {

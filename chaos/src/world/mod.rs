@@ -197,7 +197,6 @@ pub struct Stats {
     /// The data that gateways have received, and the part of it that came from other hosts.
     pub read_bytes: u64,
     pub remote_read_bytes: u64,
-    pub disk_read_bytes: u64,
     pub registers: u64,
     pub unknown: u64,
     /// Two runs of one seed give the same number.

@@ -405,8 +405,7 @@ impl World {
             DiskOp::Discard { .. } => 50,
         };
         let mut delay = self.rng.delay(typical);
-        if let DiskOp::Read { len, .. } = op {
-            self.stats.disk_read_bytes += u64::from(len);
+        if matches!(op, DiskOp::Read { .. }) {
             delay += self.busy_read_delay(osd);
         }
         self.trouble_for(osd, io, &op);

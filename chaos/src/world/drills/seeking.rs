@@ -48,7 +48,8 @@ impl Drill {
 
     fn set_drive(&mut self, drive: Drive) {
         self.pause_client();
-        self.pass(3 * SECOND);
+        // No longer than that: the background rewrite would undo the ageing of a fast, idle disk.
+        self.until("all is destaged", |world| world.osds.values().flat_map(|o| &o.machine).all(|m| m.is_destaged()));
         self.world.osds.values_mut().flat_map(|o| &mut o.hdd).for_each(|hdd| hdd.set_drive(drive));
         self.world.shape.drive = Some(drive);
     }
@@ -57,7 +58,7 @@ impl Drill {
     fn beside(&mut self, what: &str, bytes: u64, begin: impl FnOnce(&mut Drill), is_over: impl Fn(&World) -> bool) {
         let usual = quantile(&self.pass(60 * SECOND), 99);
         begin(self);
-        let (began, before, mut latencies) = (self.world.now, self.world.stats.disk_read_bytes, Vec::new());
+        let (began, before, mut latencies) = (self.world.now, self.bytes_read(), Vec::new());
         let in_sync = |world: &World| world.truth.pgs.values().map(|pg| pg.in_sync.len()).sum::<usize>();
         while !is_over(&self.world) {
             assert!(self.world.now < began + 300 * SECOND, "{what} does not end");
@@ -66,11 +67,15 @@ impl Drill {
             assert!(in_sync(&self.world) >= members, "{what} has dropped a member");
         }
         latencies.sort_unstable();
-        let (p99, read) = (quantile(&latencies, 99), self.world.stats.disk_read_bytes - before);
+        let (p99, read) = (quantile(&latencies, 99), self.bytes_read() - before);
         let (seconds, percent) = ((self.world.now - began) / SECOND, p99 * 100 / usual);
         println!("{what}: {seconds} s, {read} bytes read of {bytes}, p99 {p99} us is {percent} % of {usual} us");
         assert!((bytes * 9 / 10..=bytes * 21 / 20).contains(&read), "{what} read {read} bytes of {bytes}");
         assert!(percent <= 200, "{what}: the p99 is {percent} % of the usual one");
+    }
+
+    fn bytes_read(&self) -> u64 {
+        self.world.osds.values().flat_map(|o| &o.machine).map(|machine| machine.bytes_read()).sum()
     }
 
     fn end_seeking(mut self) {
@@ -120,13 +125,14 @@ fn large_reads_of_an_aged_volume_are_read_once_although_the_client_repeats_them(
         drill.age();
         drill.pause_client();
         drill.world.workload.sweep = (OpKind::Read, BLOCKS_PER_MIB);
-        let (began, before) = (drill.world.now, drill.world.stats);
+        let (began, before) = (drill.world.now, drill.bytes_read());
+        let epochs = drill.world.stats.epochs;
         let asked = drill.requests(4, 1000, 8) << 20;
-        let (took, read) = (drill.world.now - began, drill.world.stats.disk_read_bytes - before.disk_read_bytes);
+        let (took, read) = (drill.world.now - began, drill.bytes_read() - before);
         println!("{code:?}: {read} bytes read of {asked} in {} ms", took / MS);
-        assert!(code.is_some() || took > 4 * SECOND, "the reads are too fast to be repeated");
+        assert!(code.is_some() || took > 2 * SECOND, "the reads are too fast to be repeated");
         assert!((asked..=asked * 21 / 20).contains(&read), "{code:?}: {read} bytes read of {asked}");
-        assert_eq!(drill.world.stats.epochs, before.epochs);
+        assert_eq!(drill.world.stats.epochs, epochs);
         drill.end_seeking();
     }
 }

@@ -153,6 +153,9 @@ impl Device {
             DiskOp::Read { .. } => {
                 stats.device_reads += 1;
                 stats.device_bytes_read += len;
+                if matches!(purpose, Purpose::RewriteRead(_)) {
+                    stats.rewrite_bytes_read += len;
+                }
             }
             DiskOp::Flush => stats.flushes += 1,
             DiskOp::Discard { .. } => {

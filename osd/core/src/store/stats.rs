@@ -44,6 +44,8 @@ pub struct StoreStats {
     pub free_blocks: u64,
     /// Free blocks in extents of at least 256 KiB.
     pub free_contiguous_blocks: u64,
+    /// The part of `device_bytes_read` that the background rewrite has read.
+    pub rewrite_bytes_read: u64,
     /// Data that the background rewrite has moved.
     pub rewritten_bytes: u64,
 }
