@@ -79,6 +79,10 @@ impl Damaged {
     /// The OSD starts and says `what`; it is repaired, and everything that was written is there.
     fn start_and_check(&mut self, what: &str) {
         self.cluster.ok(&["osd", "start", "1"]);
+        self.check(what);
+    }
+
+    fn check(&mut self, what: &str) {
         let log = self.cluster.dir().join("logs/osd.1.log");
         wait_until("the damage is told", PATIENCE, || {
             let text = std::fs::read_to_string(&log).expect("the daemon writes it");
@@ -158,5 +162,9 @@ fn a_damaged_index_page_is_told_and_repaired_from_peers() {
     let verdict = damaged.cluster.run(&["osd", "fsck", disk.to_str().expect("UTF-8")]);
     assert!(!verdict.ok && verdict.stdout.contains(&format!("block {page}")), "{verdict:?}");
     damaged.write(500);
-    damaged.start_and_check(&format!("at block {page} is damaged"));
+    damaged.cluster.ok(&["osd", "start", "1"]);
+    // A start does not read the index, so the catch-up or this scrub finds the page.
+    damaged.cluster.wait_in_sync(PATIENCE);
+    damaged.cluster.run(&["scrub", "--wait"]);
+    damaged.check(&format!("at block {page} is damaged"));
 }

@@ -281,6 +281,9 @@ impl<P: Policy> Osd<P> {
                 }
             }
             StoreEvent::Read(token, outcome) => {
+                if !outcome.bad.is_empty() {
+                    self.env.store.take_findings().into_iter().for_each(|finding| self.env.warn(finding));
+                }
                 let Some((pg, pending)) = self.env.take_pending(token) else { return };
                 if let Some(pg) = self.pgs.get_mut(&pg) {
                     pg.on_read(token, pending, outcome, &mut self.env);

@@ -530,6 +530,11 @@ impl<P: Policy> Store<P> {
         running.advance_wipe(&mut self.state, &self.device, &mut self.events);
     }
 
+    /// Describes the damaged index pages that reads have found since the last call.
+    pub fn take_findings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.state.findings)
+    }
+
     /// Moves what has been reported to `events`.
     pub fn take_events(&mut self, events: &mut Vec<StoreEvent>) {
         if events.is_empty() {

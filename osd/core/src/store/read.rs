@@ -210,6 +210,7 @@ impl Reads {
         let mut is_cached = true;
         if page == CachedPage::Damaged {
             cx.device.stats.bad_pages += 1;
+            cx.state.findings.push(damaged_page(pg, place));
             // A split or a merge may have moved the page since it was asked for. The next read then finds the damage again.
             let waiting = self.loading.get(&addr).and_then(|reads| self.active.get(reads.first()?));
             let mem = cx.state.pg_mut(waiting.map_or(pg, |op| op.pg));
@@ -350,6 +351,11 @@ fn prepared_states(state: &State, pg: PgId, version: Version, outcome: &mut Read
             vec![None; outcome.range.count().into()]
         }
     }
+}
+
+/// The line for the log about an index page that cannot be read.
+pub(super) fn damaged_page(pg: PgId, PagePlace { chunk, quarter, addr, .. }: PagePlace) -> String {
+    format!("the index page of quarter {quarter} of {chunk} ({pg}) at {addr} is damaged")
 }
 
 /// What was read from a page's place, checked.

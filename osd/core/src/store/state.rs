@@ -85,6 +85,8 @@ pub(super) struct State {
     pub dropped: Dropped,
     pub summaries: Summaries,
     pub is_format_2: bool,
+    /// Damaged index pages that reads have found, for the log.
+    pub findings: Vec<String>,
     /// Rises with each checkpoint begun in this process.
     pub generation: u32,
     /// What the last checkpoint has merged into pages, by PG. That of one is dropped at a time, since so much takes a while.

@@ -10,6 +10,7 @@ use crate::format::{BlockAddr, FormatError, PAGE_BYTES, Run, runs_of};
 use crate::store::allocator::Allocator;
 use crate::store::api::StoreError;
 use crate::store::cache::CachedPage;
+use crate::store::read::damaged_page;
 use crate::store::state::State;
 use ashlar_types::{ChunkId, PgId};
 use bytes::Bytes;
@@ -98,7 +99,7 @@ impl Scan {
         take_indexed(allocator, Run::one(addr))?;
         let Ok(IndexPage { slots, .. }) = IndexPage::decode(bytes, cx.identity(), PagePlace::of(chunk, quarter, page))
         else {
-            self.findings.push(format!("the index page of quarter {quarter} of {chunk} ({pg}) at {addr} is damaged"));
+            self.findings.push(damaged_page(pg, PagePlace::of(chunk, quarter, page)));
             cx.device.stats.bad_pages += 1;
             cx.state.pg_mut(pg).directory.get_mut(chunk).expect("it named the page").set_lost();
             cx.state.damaged = true;
