@@ -317,7 +317,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
                 first_seconds=130,
                 is_urgent=True,
             )
-            for version, seconds in (("0.2.0", 240), ("0.1.0", 150))
+            for version, seconds in (("0.2.0", 320), ("0.1.0", 170))
         ),
         Step(
             "upgrade",
