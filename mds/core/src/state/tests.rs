@@ -59,14 +59,23 @@ impl Cluster {
         Cluster { state: ClusterState::new(ClusterId(7)) }
     }
 
+    /// As 0.2.0 creates it, for comparisons with that release's golden bytes.
+    fn at_level_5() -> Cluster {
+        Cluster { state: ClusterState::at_level(ClusterId(7), ashlar_types::Level::FIVE) }
+    }
+
     /// OSDs 1..=count, all on their own host, started with boot 10 + id.
     fn with_osds(count: u32) -> Cluster {
         let mut cluster = Cluster::new();
-        for osd in 1..=count {
-            cluster.ask(ControlRequest::OsdCreate { host: format!("host{osd}") }).expect("created");
-            cluster.register(osd, 10 + u64::from(osd)).expect("registered");
-        }
+        cluster.add_first_osds(count);
         cluster
+    }
+
+    fn add_first_osds(&mut self, count: u32) {
+        for osd in 1..=count {
+            self.ask(ControlRequest::OsdCreate { host: format!("host{osd}") }).expect("created");
+            self.register(osd, 10 + u64::from(osd)).expect("registered");
+        }
     }
 
     fn with_pool(osds: u32, replicas: u8) -> Cluster {

@@ -19,7 +19,9 @@ fn commands() -> Vec<Command> {
 }
 
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::with_pool(3, 3);
+    let mut cluster = Cluster::at_level_5();
+    cluster.add_first_osds(3);
+    cluster.pool("p", 3).expect("made");
     commands().into_iter().for_each(|command| drop(cluster.command(command).expect("accepted")));
     cluster
 }

@@ -70,7 +70,7 @@ fn golden_bytes_of_monitoring() {
         R::MediaErrorsClear { osd: OsdId(1) },
         R::MdsBackupDone { at: 10 },
     ];
-    let (mut cluster, mut encoded) = (Cluster::new(), Vec::new());
+    let (mut cluster, mut encoded) = (Cluster::at_level_5(), Vec::new());
     cluster.ask(R::OsdCreate { host: "host".into() }).expect("created");
     let observed = Command::Observed { version: 0, at: 7, observation };
     for command in [observed].into_iter().chain(requests.map(Command::Request)) {

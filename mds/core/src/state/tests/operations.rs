@@ -86,7 +86,7 @@ fn golden_bytes_of_operations() {
     let changes = [OsdOutAfter(Some(5)), BinWindow(window), ScrubWindow(window), DeepScrubWindow(None)];
     let requests = changes.map(|change| R::SettingSet { change }).into_iter();
     let requests = requests.chain([enter(1), R::MaintenanceExit { host: "host2".into() }]);
-    let (mut cluster, mut encoded) = (Cluster::new(), Vec::new());
+    let (mut cluster, mut encoded) = (Cluster::at_level_5(), Vec::new());
     for command in requests.map(Command::Request).chain([Command::ClockReached { now: 1001 }]) {
         let bytes = command.encode_at(Level::FIVE);
         assert_eq!((command.level(), Command::decode(&bytes)), (Level::FIVE, Ok(command.clone())));
