@@ -30,7 +30,7 @@ impl ConnectionLimit {
         let reserved = RESERVED_DESCRIPTORS.min(descriptors / 2);
         let clients_max = configured.min(usize::try_from(descriptors - reserved).unwrap_or(usize::MAX));
         if clients_max < configured {
-            tracing::warn!(
+            tracing::info!(
                 configured,
                 effective = clients_max,
                 descriptors,
