@@ -53,7 +53,9 @@ fn chunks_without_an_upper_one_share_log_batches() {
     node.pass(3000);
     assert!(node.has_merged(1), "{:?}", node.warnings);
     let batches = node.osd.store().durable_batch() - before;
-    assert!(batches <= 2000 / 50, "{batches} log batches");
+    // The window grows from 16 to 128 chunks, which makes 18 rounds. This node polls after every reply, so the commits of
+    // a round first fill the four log batches that may be in flight, and the rest share one more.
+    assert!(batches <= 18 * 5 + 1, "{batches} log batches");
     assert!(node.versions(at(2, 0)) > lower, "the version is above every stamp of the lower chunk");
     assert_eq!(node.read(at(2, 1999), 0..1), [1]);
 }
