@@ -141,6 +141,8 @@ fn large_reads_of_an_aged_volume_are_read_once_although_the_client_repeats_them(
 fn members_stay_in_sync_while_their_disks_work_through_a_long_queue() {
     let mut drill = Drill::seeking(CHUNKS, None);
     drill.set_drive(Drive { bytes_per_second: 50_000_000, ..Drive::RPM_7200 });
+    // Until the OSDs have seen their disks seek, they hand them the whole queue at once.
+    drill.requests(1, 0, 100);
     drill.world.workload.sweep = (OpKind::Write, BLOCKS_PER_MIB);
     let (began, epochs, count) = (drill.world.now, drill.world.stats.epochs, VOLUME_BYTES >> 20);
     drill.requests(count as usize, 1000, count);
