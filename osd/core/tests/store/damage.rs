@@ -282,7 +282,7 @@ fn random_damage_is_refused_reported_or_found_when_read() {
         .filter(|b| bench.rig.disk.read_now(b * 4096, 4096).is_ok_and(|d| d.iter().any(|x| *x != 0)))
         .collect();
     let (mut refused, mut damaged) = (0, 0);
-    for seed in 0..200 {
+    for seed in 0..300 {
         let mut rng = Rng::new(seed);
         let mut disk = bench.rig.disk.clone();
         for _ in 0..1 + rng.below(3) {
