@@ -353,7 +353,12 @@ impl BlockDevice for Volume {
         let (changes, commands, completions) = (self.changes.clone(), self.commands.clone(), completions.clone());
         self.runtime.spawn(async move {
             let tag = request.tag;
-            if let Some(extents) = changes.query(above, offset, len).await {
+            // The second session would wait for an unavailable PG even after this one has closed.
+            let found = tokio::select! {
+                found = changes.query(above, offset, len) => found,
+                () = commands.closed() => None,
+            };
+            if let Some(extents) = found {
                 completions.complete(tag, Ok(BlockReply::Layers(extents)));
             } else if commands.send(Command::Submit(request, completions.clone())).is_err() {
                 completions.complete(tag, Err(BlockError::ShuttingDown));

@@ -1,6 +1,7 @@
 //! The volume library on real sockets: tokio, loopback TCP, the data protocol's frames; OSDs and metadata service are fakes.
 
 mod chain;
+mod changes;
 mod fake;
 mod shared;
 mod shrinks;
