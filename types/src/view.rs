@@ -13,6 +13,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// Everything that the data path needs to know of the cluster. Also a difference: [`ClusterView::apply`] takes a view that holds
@@ -336,6 +337,12 @@ impl Fences {
         self.floors.is_empty() && self.gone.is_empty() && self.retired.is_empty()
     }
 
+    /// The volumes that are gone or have a floor.
+    pub fn volumes(&self) -> impl Iterator<Item = RangeInclusive<VolumeId>> {
+        let gone = self.gone.ranges().map(|(first, last)| first..=last);
+        gone.chain(self.floors.keys().map(|volume| *volume..=*volume))
+    }
+
     /// Refuses the same requests, and takes less room.
     pub fn without_lineages(mut self) -> Fences {
         self.floors.values_mut().for_each(|floor| floor.lineage = None);
@@ -500,9 +507,8 @@ mod tests {
         assert!(known.beyond(&known).is_empty());
         let mut newer = known.clone();
         newer.floors.insert(VolumeId(2), floor(2));
-        newer.gone.insert(VolumeId(7), VolumeId(8));
         newer.retired.insert(LayerId(30), LayerId(30));
-        newer.raise(&Fences::default());
+        newer.raise(&Fences { gone: IdSet::range(VolumeId(7), VolumeId(8)), ..Fences::default() });
         let difference = newer.beyond(&known);
         assert_eq!(difference.floors.len(), 1);
         for parts in [vec![newer.clone()], difference.into_parts(1), newer.clone().into_parts(3)] {
