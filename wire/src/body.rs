@@ -7,12 +7,12 @@ use crate::error::FrameError;
 use crate::field::{Field, Reader};
 use crate::frame::Kind;
 use crate::message::{
-    BlockState, Change, ClientHello, Commit, CreditGrant, CreditRequest, Decide, Decided, Decision, DigestEntry,
-    DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Hello, HelloReply, HelloStatus, IoKind, IoReply,
-    IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun, LayersReply, LayersRequest, LeaseGrant,
-    LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare, Prepared, Progress, Promise,
-    PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk, ReportedWrite, ReservedGrant,
-    ReservedRequest, RetryId, Scope, SignedHello, SignedStack, Stack, WriteMeta,
+    BlockState, BriefPromise, BriefPromiseReply, Change, ClientHello, Commit, CreditGrant, CreditRequest, Decide,
+    Decided, Decision, DigestEntry, DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Hello,
+    HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun,
+    LayersReply, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare,
+    Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk,
+    ReportedWrite, ReservedGrant, ReservedRequest, RetryId, Scope, SignedHello, SignedStack, Stack, WriteMeta,
 };
 use ashlar_types::capability::{Secret, Signature};
 use ashlar_types::view::{Fences, PgConfig};
@@ -22,6 +22,7 @@ use ashlar_types::{
     StackRevision, Tick, Version, VolumeId,
 };
 use bytes::{Bytes, BytesMut};
+use std::collections::BTreeMap;
 
 /// Appends the body of a message; gives back its payload.
 pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
@@ -66,6 +67,8 @@ pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
         Message::ReservedGrant(m) => m.put(out),
         Message::Promise(m) => m.put(out),
         Message::PromiseReply(m) => m.put(out),
+        Message::BriefPromise(m) => m.put(out),
+        Message::BriefPromiseReply(m) => m.put(out),
         Message::Decide(m) => m.put(out),
         Message::Decided(m) => m.put(out),
         Message::RaiseFloor(m) => m.put(out),
@@ -134,6 +137,8 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
         Kind::ReservedGrant => Message::ReservedGrant(Field::get(from)?),
         Kind::Promise => Message::Promise(Field::get(from)?),
         Kind::PromiseReply => Message::PromiseReply(Field::get(from)?),
+        Kind::BriefPromise => Message::BriefPromise(Field::get(from)?),
+        Kind::BriefPromiseReply => Message::BriefPromiseReply(Field::get(from)?),
         Kind::Decide => Message::Decide(Field::get(from)?),
         Kind::Decided => Message::Decided(Field::get(from)?),
         Kind::RaiseFloor => Message::RaiseFloor(Field::get(from)?),
@@ -413,6 +418,8 @@ layout! {
 
     Promise { config: PgConfig, undecided: Vec<ChunkId> }
     PromiseReply { pg: PgId, epoch: Epoch, outcome: Outcome, report: Option<Report> }
+    BriefPromise { promise: Promise, digests: BTreeMap<u8, u64> }
+    BriefPromiseReply { reply: PromiseReply, differing: Vec<u8> }
     Report { damaged: bool, chunks: Vec<ReportedChunk>, fences: Fences }
     ReportedChunk { chunk: ChunkId, committed: Version, undecided: Vec<ReportedWrite> }
     ReportedWrite { version: Version, prev: Version, data_good: bool }

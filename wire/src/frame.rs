@@ -31,7 +31,7 @@ pub enum DataVersion {
     /// `CodedPush`, `ShardRequest`, `ShardReply`, `DestageRequest`, `DestageGrant`: erasure-coded pools.
     V6 = 6,
     /// Sent only from level 6. `Progress`: a busy disk is working. `Close`, and any frame on a [`Channel`]: shared
-    /// connections.
+    /// connections. `BriefPromise`, `BriefPromiseReply`: floor digests.
     V7 = 7,
 }
 
@@ -106,10 +106,12 @@ pub enum Kind {
     DestageGrant = 40,
     Progress = 41,
     Close = 42,
+    BriefPromise = 43,
+    BriefPromiseReply = 44,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 42] = [
+    pub const ALL: [Kind; 44] = [
         Kind::Hello,
         Kind::HelloReply,
         Kind::IoRequest,
@@ -152,6 +154,8 @@ impl Kind {
         Kind::DestageGrant,
         Kind::Progress,
         Kind::Close,
+        Kind::BriefPromise,
+        Kind::BriefPromiseReply,
     ];
 
     #[inline]
@@ -181,6 +185,8 @@ impl Kind {
             Message::CreditGrant(_) => Kind::CreditGrant,
             Message::Promise(_) => Kind::Promise,
             Message::PromiseReply(_) => Kind::PromiseReply,
+            Message::BriefPromise(_) => Kind::BriefPromise,
+            Message::BriefPromiseReply(_) => Kind::BriefPromiseReply,
             Message::Decide(_) => Kind::Decide,
             Message::Decided(_) => Kind::Decided,
             Message::RaiseFloor(_) => Kind::RaiseFloor,
@@ -219,7 +225,7 @@ impl Kind {
             Kind::CodedPush | Kind::ShardRequest | Kind::ShardReply | Kind::DestageRequest | Kind::DestageGrant => {
                 DataVersion::V6
             }
-            Kind::Progress | Kind::Close => DataVersion::V7,
+            Kind::Progress | Kind::Close | Kind::BriefPromise | Kind::BriefPromiseReply => DataVersion::V7,
             _ => DataVersion::V1,
         }
     }

@@ -29,10 +29,11 @@ pub use frame::{
     MAX_PAYLOAD_BYTES, encode,
 };
 pub use message::{
-    BlockState, Change, ClientHello, Commit, CreditGrant, CreditRequest, Decide, Decided, Decision, DigestEntry,
-    DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Hello, HelloReply, HelloStatus, IoKind, IoReply,
-    IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun, LayersReply, LayersRequest, LeaseGrant,
-    LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare, Prepared, Progress, Promise,
-    PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk, ReportedWrite, ReservedGrant,
-    ReservedRequest, RetryId, STACKS_KEPT, Scope, SignedHello, SignedStack, Stack, WriteMeta,
+    BlockState, BriefPromise, BriefPromiseReply, Change, ClientHello, Commit, CreditGrant, CreditRequest, Decide,
+    Decided, Decision, DigestEntry, DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Hello,
+    HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun,
+    LayersReply, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare,
+    Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk,
+    ReportedWrite, ReservedGrant, ReservedRequest, RetryId, STACKS_KEPT, Scope, SignedHello, SignedStack, Stack,
+    WriteMeta,
 };

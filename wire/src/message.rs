@@ -58,6 +58,8 @@ pub enum Message {
     ReservedGrant(ReservedGrant),
     Promise(Promise),
     PromiseReply(PromiseReply),
+    BriefPromise(BriefPromise),
+    BriefPromiseReply(BriefPromiseReply),
     Decide(Decide),
     Decided(Decided),
     RaiseFloor(RaiseFloor),
@@ -95,6 +97,7 @@ impl Message {
             | Message::CreditRequest(_)
             | Message::ReservedRequest(_)
             | Message::Promise(_)
+            | Message::BriefPromise(_)
             | Message::Decide(_)
             | Message::RaiseFloor(_)
             | Message::JoinStart(_)
@@ -118,6 +121,7 @@ impl Message {
             | Message::CreditGrant(_)
             | Message::ReservedGrant(_)
             | Message::PromiseReply(_)
+            | Message::BriefPromiseReply(_)
             | Message::Decided(_)
             | Message::FloorRaised(_)
             | Message::JoinChunks(_)

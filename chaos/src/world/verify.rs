@@ -12,7 +12,7 @@ use ashlar_types::control::ControlReply;
 use ashlar_types::history::DiskEvidence;
 use ashlar_types::view::PgConfig;
 use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, LayerId, OpId, OsdId, PgId, Version};
-use ashlar_wire::{IoKind, IoStatus, Message, Outcome, OverRequest};
+use ashlar_wire::{BriefPromiseReply, IoKind, IoStatus, Message, Outcome, OverRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the observer remembers of what it saw on the wires.
@@ -67,7 +67,7 @@ impl World {
             // A push brings everything up to its version.
             Message::Pushed(m) if m.outcome == Outcome::Ok => self.note_reached(m.chunk, osd, m.to),
             // What a member reports to a new primary is durable there, whether its first answer arrived or not.
-            Message::PromiseReply(m) => {
+            Message::PromiseReply(m) | Message::BriefPromiseReply(BriefPromiseReply { reply: m, .. }) => {
                 for chunk in m.report.iter().flat_map(|r| &r.chunks) {
                     let newest = chunk.undecided.last().map_or(chunk.committed, |w| w.version);
                     self.note_reached(chunk.chunk, osd, newest);

@@ -3,6 +3,7 @@
 use super::Outcome;
 use ashlar_types::view::{Fences, PgConfig};
 use ashlar_types::{ChunkId, Epoch, PgId, Version};
+use std::collections::BTreeMap;
 
 /// R3, R4: a new primary, or the same one in a new epoch, asks every in-sync member to promise its epoch and to report.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,6 +11,22 @@ pub struct Promise {
     pub config: PgConfig,
     /// Chunks of which the primary has undecided or recent writes: the member reports these too.
     pub undecided: Vec<ChunkId>,
+}
+
+/// A promise whose report need not repeat the floors that the primary has (docs/protocol.md#floor-digests).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BriefPromise {
+    pub promise: Promise,
+    /// The digests of the primary's floors, by bucket.
+    pub digests: BTreeMap<u8, u64>,
+}
+
+/// The answer to a [`BriefPromise`] that the member has stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BriefPromiseReply {
+    pub reply: PromiseReply,
+    /// The buckets in which the member has other floors than the primary. Its report has only the floors of these.
+    pub differing: Vec<u8>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

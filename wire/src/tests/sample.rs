@@ -255,6 +255,8 @@ pub(crate) fn message(kind: Kind, rng: &mut Rng) -> Message {
         Kind::ReservedGrant => Message::ReservedGrant(Sample::sample(rng)),
         Kind::Promise => Message::Promise(Sample::sample(rng)),
         Kind::PromiseReply => Message::PromiseReply(Sample::sample(rng)),
+        Kind::BriefPromise => Message::BriefPromise(Sample::sample(rng)),
+        Kind::BriefPromiseReply => Message::BriefPromiseReply(Sample::sample(rng)),
         Kind::Decide => Message::Decide(Sample::sample(rng)),
         Kind::Decided => Message::Decided(Sample::sample(rng)),
         Kind::RaiseFloor => Message::RaiseFloor(Sample::sample(rng)),
