@@ -134,6 +134,31 @@ impl ClusterState {
         id
     }
 
+    /// Makes a merge pending that the OSDs had begun before a restore. It replaces the planned merges that are in its way.
+    pub(super) fn resume_merge(&mut self, from: LayerId, into: LayerId) {
+        let Some(volume) = self.layers.get(&into).map(|layer| layer.volume) else { return };
+        let record = &self.volumes[&volume];
+        let children = self.layers_in_use(record).into_iter().filter(|layer| self.layers[layer].parent == Some(from));
+        if !children.eq([into])
+            || record.floor.closed
+            || self.tips(record).any(|tip| tip == from)
+            || self.is_merging(from)
+            || self.is_being_filled(volume, from)
+        {
+            return;
+        }
+        self.merges.pending.retain(|_, merge| [merge.from, merge.into].iter().all(|l| ![from, into].contains(l)));
+        if self.merges.pending.len() >= self.merges_max() {
+            self.merges.waiting.extend(self.merges.pending.pop_first().map(|(_, merge)| merge.volume));
+        }
+        self.forget_ended_reviews();
+        self.begin_merge(volume, from, into);
+    }
+
+    fn merges_max(&self) -> usize {
+        if self.level() >= Level::SIX { MERGES_WITH_PAUSED_MAX } else { MERGES_MAX }
+    }
+
     /// Pairs of parent and child to be merged now, the newest first: of neighbouring layers that go, each block is moved once then.
     pub(crate) fn mergeable(
         &self,
@@ -223,8 +248,7 @@ impl ClusterState {
 
     pub(super) fn assert_merges(&self) {
         let mut busy = BTreeSet::new();
-        let most = if self.level() >= Level::SIX { MERGES_WITH_PAUSED_MAX } else { MERGES_MAX };
-        assert!(self.merges.pending.len() <= most, "no more merges than are told");
+        assert!(self.merges.pending.len() <= self.merges_max(), "no more merges than are told");
         for (id, merge) in &self.merges.pending {
             let volume = self.volumes.get(&merge.volume).expect("G1: the volume of a merge exists");
             let used = self.layers_in_use(volume);

@@ -105,15 +105,24 @@ impl ClusterState {
         outdated.extend(self.behind_other_members(surveys));
         findings.extend(outdated.iter().copied().map(Finding::Outdated));
         findings.extend(self.restore_pgs(surveys, findings.len(), &outdated)?);
+        let begun = merged::begun_merges(surveys);
         findings.extend(self.restore_volumes(surveys, &fences, &adopted));
+        let emptied = self.volumes_with_emptied_snapshots(&begun, &fences);
+        for name in emptied.iter().filter(|id| !adopted.contains_key(id)).map(|id| &self.volumes[id].name) {
+            let finding = Finding::LayersGone(name.clone());
+            findings.extend((!findings.contains(&finding)).then_some(finding));
+        }
         self.renew_bin(now);
         self.next.osd += SHORT_IDS_SKIPPED;
         self.next.pool += SHORT_IDS_SKIPPED;
         self.next.snapshot += IDS_SKIPPED;
         self.restore_mirrors(surveys, &findings, &adopted.keys().copied().collect(), now);
-        for id in adopted.into_keys() {
-            self.drop_deleted_snapshots(id, &fences[&self.volumes[&id].pool]);
+        for id in adopted.into_keys().chain(emptied).collect::<BTreeSet<_>>() {
+            let retired = &fences[&self.volumes[&id].pool].retired;
+            self.drop_deleted_snapshots(id, |layer| retired.contains(layer) || begun.contains_key(&layer));
         }
+        // Otherwise a join would take a chunk that only its primary has merged for a write that the primary has lost (R16).
+        begun.into_iter().for_each(|(from, into)| self.resume_merge(from, into));
         if !outdated.is_empty() {
             self.repeat_barriers(&self.pools.keys().copied().collect());
         }

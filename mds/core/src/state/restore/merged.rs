@@ -1,7 +1,8 @@
 //! Finds the chunks that a merge has dropped at some members and not at others. A member that lacks one is ahead.
 
+use super::PoolFences;
 use crate::state::ClusterState;
-use ashlar_types::survey::PgSurvey;
+use ashlar_types::survey::{PgSurvey, Survey};
 use ashlar_types::view::PgConfig;
 use ashlar_types::{ChunkId, ChunkIndex, LayerId, OsdId, Version, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +10,27 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The newest committed version of each chunk, ordered so that the layers of one place in a volume are adjacent.
 type Newest = BTreeMap<(Option<VolumeId>, ChunkIndex, LayerId), Version>;
 
+/// The lower and the upper layer of each merge that is undecided on some disk.
+pub(super) fn begun_merges(surveys: &[Survey]) -> BTreeMap<LayerId, LayerId> {
+    let merging = surveys.iter().flat_map(|survey| survey.pgs.values()).flat_map(|copy| &copy.merging);
+    merging.map(|(lower, (upper, _))| (lower.layer, upper.layer)).collect()
+}
+
 impl ClusterState {
+    /// The volumes with a snapshot that was deleted after the backup, and whose layer is partly merged.
+    pub(super) fn volumes_with_emptied_snapshots(
+        &self,
+        begun: &BTreeMap<LayerId, LayerId>,
+        fences: &PoolFences,
+    ) -> BTreeSet<VolumeId> {
+        let has_snapshot = |layer: &LayerId| {
+            let volume = &self.volumes[&self.layers.get(layer)?.volume];
+            let is_live = !volume.floor.closed && !fences.get(&volume.pool)?.retired.contains(*layer);
+            (is_live && volume.snapshots.values().any(|snapshot| snapshot.layer == *layer)).then_some(volume.id)
+        };
+        begun.keys().filter_map(has_snapshot).collect()
+    }
+
     /// `is_complete`: every disk was surveyed and is current, so an in-sync member is among those with the newest promise.
     pub(super) fn merged_chunks(&self, copies: &[(OsdId, &PgSurvey)], is_complete: bool) -> BTreeSet<ChunkId> {
         let copies = || copies.iter().map(|(_, copy)| *copy);

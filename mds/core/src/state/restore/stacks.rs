@@ -96,10 +96,10 @@ impl ClusterState {
         }
     }
 
-    /// Removes the snapshots whose layers the OSDs have retired.
-    pub(super) fn drop_deleted_snapshots(&mut self, id: VolumeId, fences: &Fences) {
+    /// Removes the snapshots whose layers the OSDs have retired, or begun to merge.
+    pub(super) fn drop_deleted_snapshots(&mut self, id: VolumeId, is_deleted: impl Fn(LayerId) -> bool) {
         let volume = &self.volumes[&id];
-        let deleted = volume.snapshots.values().filter(|snapshot| fences.retired.contains(snapshot.layer));
+        let deleted = volume.snapshots.values().filter(|snapshot| is_deleted(snapshot.layer));
         let deleted: BTreeMap<_, _> = deleted.map(|snapshot| (snapshot.id, snapshot.name.clone())).collect();
         let ended = volume.attachments.values().filter(|a| a.snapshot.is_some_and(|id| deleted.contains_key(&id)));
         let ended: Vec<_> = ended.map(|attachment| attachment.id).collect();

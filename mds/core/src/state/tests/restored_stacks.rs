@@ -191,6 +191,34 @@ fn members_that_have_committed_a_merge_do_not_count_as_lacking_its_lower_chunk()
     );
 }
 
+/// Restores a backup while the deleted snapshot `v@s` is being merged. Returns the findings.
+fn restore_during_a_merge(level: Level, is_in_backup: bool) -> Vec<Finding> {
+    let mut site = Site::new(3, level);
+    let mut backup = site.cluster.state.clone();
+    site.snapshot("v", "s");
+    // Planning would begin with the newer of the two layers.
+    site.snapshot("v", "t");
+    if is_in_backup {
+        backup = site.cluster.state.clone();
+    }
+    let layers = site.show("v").layers;
+    let [upper, lower] = [1, 2].map(|depth| ChunkId { layer: layers[depth], index: ChunkIndex(0) });
+    site.copy.merging.insert(lower, (upper, version(2)));
+    let (state, findings) = backup.restored(&[1, 2, 3].map(|osd| site.survey(osd)), 1_800_000_000).expect("restored");
+    let merges: Vec<_> = state.view_since(Revision(0)).merges.iter().map(|merge| (merge.from, merge.into)).collect();
+    assert_eq!(merges, [(lower.layer, upper.layer)]);
+    assert!(state.volumes[&VolumeId(1)].snapshots.values().all(|snapshot| snapshot.layer != lower.layer));
+    findings
+}
+
+#[test]
+fn a_half_done_merge_is_pending_after_a_restore_and_its_snapshot_is_gone() {
+    for level in [Level::FIVE, Level::SIX] {
+        assert_eq!(restore_during_a_merge(level, false), [Finding::Rebuilt(name("v"))]);
+        assert_eq!(restore_during_a_merge(level, true), [Finding::LayersGone(name("v"))]);
+    }
+}
+
 #[test]
 fn no_lineage_is_written_below_level_5() {
     let mut site = Site::new(1, Level::FOUR);
