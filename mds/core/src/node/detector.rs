@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 const SUSPECTS_MAX: usize = 256;
 /// The most layers that an OSD reports at a time.
 const LAYERS_PER_HEARTBEAT: usize = 2048;
+/// With thousands of busy volumes every heartbeat is full, and merges must not wait for ever.
+const LAYERS_WAIT_MAX: Duration = Duration::from_millis(120_000);
 /// F3: so long a new leader waits to hear any member of a PG. They have to find it first, and until then it can't tell the living from the dead.
 const SEARCH_MAX: Duration = Duration::from_millis(5000);
 /// A proposal may be lost with the lead.
@@ -21,6 +23,7 @@ const VERDICT_AGAIN: Duration = Duration::from_millis(1000);
 
 pub(super) struct Heard {
     pub(super) boot: BootId,
+    since: Tick,
     pub(super) at: Tick,
     pub(super) suspected: Option<Tick>,
     /// When its going down or coming up was last proposed; not again until `osd_silence_max` later.
@@ -85,7 +88,7 @@ impl Detector {
         heard.suspected = None;
         heard.usage = Some(*heartbeat.usage);
         heard.view = heartbeat.view;
-        heard.has_more_layers &= heartbeat.layers.len() >= LAYERS_PER_HEARTBEAT;
+        heard.has_more_layers &= heartbeat.layers.len() >= LAYERS_PER_HEARTBEAT && now - heard.since < LAYERS_WAIT_MAX;
         for (layer, blocks) in heartbeat.layers {
             match blocks {
                 0 => heard.layers.remove(&layer),
@@ -211,6 +214,7 @@ impl Detector {
         let now = self.ran;
         let fresh = || Heard {
             boot,
+            since: now,
             at: now,
             suspected: None,
             proposed: None,
