@@ -8,7 +8,14 @@ use ashlar_types::{OsdId, PgId};
 use std::collections::BTreeMap;
 
 /// Bytes a second that even a small OSD gives recovery by default, however busy its clients are (docs/internals/osd.md#pacing-recovery).
-pub const OSD_RATE_MIN: u64 = 8 << 20;
+const OSD_RATE_MIN: u64 = 8 << 20;
+
+/// The bytes per second at which every OSD moves a PG that has all its replicas, at least. Degraded PGs get more, and so
+/// may large disks if `recovery_rate_min` is not set: the view does not say which disks rotate.
+pub fn least_rate(view: &ClusterView) -> u64 {
+    let set = view.layout.as_ref().and_then(|layout| layout.operations.settings.recovery_rate_min);
+    set.filter(|base| *base > 0).map_or(OSD_RATE_MIN, |base| (base / 4).max(base.min(OSD_RATE_MIN)))
+}
 
 /// The bytes of copies, about: OSDs tell only what all of theirs have together.
 #[derive(Debug)]
@@ -52,4 +59,19 @@ impl CopyBytes<'_> {
 fn origin(view: &ClusterView, pg: PgId, pgs: u32) -> (PgId, u64) {
     let now = view.pools.get(&pg.pool).map_or(pgs, |pool| pool.pg_count);
     (ancestor_of(pg, now), 1 << lineage(pg).filter(|child| (now..pgs).contains(&child.index)).count())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_least_rate_follows_the_setting() {
+        let rate = |mib: u64| {
+            let mut view = ClusterView::default();
+            view.layout.get_or_insert_default().operations.settings.recovery_rate_min = Some(mib << 20);
+            least_rate(&view) >> 20
+        };
+        assert_eq!([0, 2, 16, 64].map(rate), [8, 2, 8, 16]);
+    }
 }

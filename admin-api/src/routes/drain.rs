@@ -4,7 +4,7 @@ use super::apply;
 use crate::control::ask;
 use crate::error::{Error, Result};
 use crate::http::{Call, Path};
-use ashlar_health::moves::{CopyBytes, OSD_RATE_MIN};
+use ashlar_health::moves::{CopyBytes, least_rate};
 use ashlar_types::OsdId;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::layout::{MovePlan, OsdChange, Supposition};
@@ -49,7 +49,7 @@ pub async fn plan_drain(call: Call, Path(id): Path<u32>) -> Result<Json<DrainPla
         possible: copies_stuck == 0,
         copies: plan.moves.iter().filter(|next| next.to.is_some()).count(),
         bytes: arriving.values().sum(),
-        seconds: arriving.values().max().unwrap_or(&0) / OSD_RATE_MIN,
+        seconds: arriving.values().max().unwrap_or(&0) / least_rate(&cluster.snapshot.view),
         copies_stuck,
         pgs_unavailable: plan.unavailable.len(),
         pgs_read_only: plan.read_only.len(),

@@ -5,7 +5,7 @@ use crate::args::WhatIfArgs;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
-use ashlar_health::moves::OSD_RATE_MIN;
+use ashlar_health::moves::least_rate;
 use ashlar_health::text::name_some;
 use ashlar_types::PgId;
 use ashlar_types::format_bytes;
@@ -19,12 +19,13 @@ pub async fn run(control: &Control, args: WhatIfArgs) -> Result<Output, CliError
     let (view, service) = (control.view().await?, control.status().await?);
     let summary = Summary::new(&view, &plan, &suppose, &CopyBytes::new(&view, &service.usage));
     let rate = if summary.bytes > 0 { plan::rate(control, &view).await? } else { None };
-    let text = describe(&plan, &summary, rate);
+    let least = least_rate(&view);
+    let text = describe(&plan, &summary, rate, least);
     let json = WhatIfJson {
         planned: summary.json(),
         bytes_per_second: rate,
         seconds: rate.map(|rate| summary.bytes / rate),
-        seconds_at_least_pace: summary.osd_bytes_max / OSD_RATE_MIN,
+        seconds_at_least_pace: summary.osd_bytes_max / least,
         balance: summary.balance_json(),
         unavailable: names(&plan.unavailable),
         read_only: names(&plan.read_only),
@@ -38,7 +39,7 @@ fn names(pgs: &[PgId]) -> Vec<String> {
     pgs.iter().map(PgId::to_string).collect()
 }
 
-fn describe(plan: &MovePlan, summary: &Summary, rate: Option<u64>) -> String {
+fn describe(plan: &MovePlan, summary: &Summary, rate: Option<u64>, least: u64) -> String {
     let mut text = summary.describe_splits();
     let _ = writeln!(text, "moves    {}", summary.describe());
     if let Some(rate) = rate {
@@ -49,7 +50,7 @@ fn describe(plan: &MovePlan, summary: &Summary, rate: Option<u64>) -> String {
             format_bytes(rate)
         );
     } else if summary.bytes > 0 {
-        let (time, pace) = (time_text(summary.osd_bytes_max, OSD_RATE_MIN), format_bytes(OSD_RATE_MIN));
+        let (time, pace) = (time_text(summary.osd_bytes_max, least), format_bytes(least));
         let _ =
             writeln!(text, "takes    about {time} at the minimum rate of {pace}/s per OSD; less if clients are idle");
     }
@@ -101,7 +102,7 @@ mod tests {
         let (service, plan) = (plan::tests::service(&[0]), MovePlan::default());
         let mut summary = Summary::new(&view, &plan, &[], &CopyBytes::new(&view, &service.usage));
         (summary.bytes, summary.osd_bytes_max) = (160 << 20, 80 << 20);
-        let told = describe(&plan, &summary, None);
+        let told = describe(&plan, &summary, None, 8 << 20);
         assert!(told.contains("takes    about 10 s"), "{told}");
     }
 
@@ -111,7 +112,7 @@ mod tests {
         let service = plan::tests::service(&[0]);
         let told = |plan: &MovePlan| {
             let summary = Summary::new(&view, plan, &[], &CopyBytes::new(&view, &service.usage));
-            describe(plan, &summary, Some(1 << 20))
+            describe(plan, &summary, Some(1 << 20), 8 << 20)
         };
         assert!(told(&MovePlan::default()).contains("everything stays readable and writable"));
         let lost = told(&MovePlan { unavailable: vec![PG], ..MovePlan::default() });
