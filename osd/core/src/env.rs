@@ -97,6 +97,10 @@ pub(crate) struct Env<P: Policy> {
     pub overlay_blocks_max: u64,
     /// What the store was last told to reserve; `None` if the reserved volumes have changed since.
     pub reserved_blocks: Option<u64>,
+    /// The floor digests of each primary whose promise has not been answered yet.
+    pub primary_digests: BTreeMap<PgId, (Epoch, BTreeMap<u8, u64>)>,
+    /// When the next join may send its floors.
+    pub next_join_at: Tick,
 }
 
 /// The digest of a chunk for a scrub: for this OSD as primary, or for whoever asked on a connection.
@@ -166,6 +170,8 @@ impl<P: Policy> Env<P> {
             tokens: FlatMap::new(),
             last_token: 0,
             last_control: 0,
+            primary_digests: BTreeMap::new(),
+            next_join_at: Tick(0),
             asked: BTreeMap::new(),
             timers: BTreeSet::new(),
             passed: BTreeMap::new(),

@@ -8,17 +8,18 @@
 mod signed;
 
 use crate::keys::Admission;
+use crate::store::sessions::sessions_in;
 use crate::{Action, ConnId};
 use ashlar_types::capability::Signature;
 use ashlar_types::view::{ClusterView, Fences, OsdInfo};
 use ashlar_types::{
     BootId, ClusterId, Duration, Epoch, FlatMap, KeyNumber, LayerId, OpNumber, OsdId, PoolId, SessionId, StackRevision,
-    Tick,
+    Tick, VolumeId,
 };
 use ashlar_wire::{
     ClientHello, Hello, HelloReply, HelloStatus, IoReply, Message, PeerHello, STACKS_KEPT, Scope, Stack,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// How long after a failed attempt a link is tried again.
@@ -132,6 +133,8 @@ pub(crate) struct Net {
     forgeries: u64,
     warn_not_before: Tick,
     sessions: BTreeMap<SessionId, Session>,
+    /// The same sessions, so that a barrier looks only at those of its volume.
+    by_volume: BTreeSet<(VolumeId, SessionId)>,
     /// Sessions without a connection, in the order in which they lost it.
     ended: BTreeMap<u64, SessionId>,
     last_ended: u64,
@@ -156,6 +159,7 @@ impl Net {
             forgeries: 0,
             warn_not_before: Tick(0),
             sessions: BTreeMap::new(),
+            by_volume: BTreeSet::new(),
             ended: BTreeMap::new(),
             last_ended: 0,
             osds: BTreeMap::new(),
@@ -210,10 +214,9 @@ impl Net {
             }
             PeerHello::Client(client) => {
                 let session = Session { connection: hello.connection, conn, client: client.clone(), pool, ended: None };
-                let older = self.sessions.insert(client.session, session);
-                if let Some(at) = older.as_ref().and_then(|s| s.ended) {
-                    self.ended.remove(&at);
-                }
+                let older = self.remove_session(client.session);
+                self.sessions.insert(client.session, session);
+                self.by_volume.insert((client.volume, client.session));
                 older.map(|s| s.conn)
             }
         };
@@ -281,22 +284,28 @@ impl Net {
         if self.ended.len() > ENDED_SESSIONS_MAX
             && let Some((_, oldest)) = self.ended.pop_first()
         {
-            self.sessions.remove(&oldest);
+            self.remove_session(oldest);
         }
+    }
+
+    fn remove_session(&mut self, id: SessionId) -> Option<Session> {
+        let session = self.sessions.remove(&id)?;
+        self.by_volume.remove(&(session.client.volume, id));
+        if let Some(at) = session.ended {
+            self.ended.remove(&at);
+        }
+        Some(session)
     }
 
     /// Forgets the sessions that are refused from now on. The ids that a PG calls gone take in the living volumes of other pools.
     pub(crate) fn drop_fenced_sessions(&mut self, pool: PoolId, fences: &Fences) {
-        let ended = &mut self.ended;
-        self.sessions.retain(|_, session| {
-            let c = &session.client;
-            let is_over =
-                session.pool.is_none_or(|own| own == pool) && fences.fences(c.volume, c.attachment, c.generation);
-            if let Some(at) = session.ended.filter(|_| is_over) {
-                ended.remove(&at);
+        let named = fences.volumes().flat_map(|volumes| sessions_in(&self.by_volume, volumes));
+        for id in named.map(|(_, id)| id).collect::<BTreeSet<_>>() {
+            let Session { client, pool: own, .. } = &self.sessions[&id];
+            if own.is_none_or(|own| own == pool) && fences.fences(client.volume, client.attachment, client.generation) {
+                self.remove_session(id);
             }
-            !is_over
-        });
+        }
     }
 
     #[inline]

@@ -6,7 +6,9 @@ use crate::policy::Policy;
 use crate::{Action, ConnId, splitting};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::{BootId, Epoch, OsdId};
-use ashlar_wire::{JoinChunks, JoinStart, LeaseGrant, LeaseRequest, Message, Outcome, Promise, PushedStripes};
+use ashlar_wire::{
+    BriefPromise, JoinChunks, JoinStart, LeaseGrant, LeaseRequest, Message, Outcome, Promise, PushedStripes,
+};
 
 impl<P: Policy> Osd<P> {
     /// Requests of other OSDs.
@@ -18,6 +20,10 @@ impl<P: Policy> Osd<P> {
                 return;
             }
             Message::Promise(m) => return self.on_promise(conn, m.clone()),
+            Message::BriefPromise(BriefPromise { promise, digests }) => {
+                self.env.primary_digests.insert(promise.config.pg, (promise.config.epoch, digests.clone()));
+                return self.on_promise(conn, promise.clone());
+            }
             Message::Prepare(m) => m.pg,
             Message::Commit(m) => m.pg,
             Message::CreditRequest(m) => m.pg,
@@ -117,6 +123,7 @@ impl<P: Policy> Osd<P> {
             Message::CreditGrant(m) => m.pg,
             Message::ReservedGrant(m) => m.pg,
             Message::PromiseReply(m) => m.pg,
+            Message::BriefPromiseReply(m) => m.reply.pg,
             Message::Decided(m) => m.pg,
             Message::FloorRaised(m) => m.pg,
             Message::JoinChunks(m) => m.pg,
@@ -136,7 +143,8 @@ impl<P: Policy> Osd<P> {
             Message::Prepared(m) => pg.on_prepared(from, &m, env),
             Message::CreditGrant(m) => pg.on_credit_grant(from, &m, env),
             Message::ReservedGrant(m) => pg.on_reserved_grant(from, &m, env),
-            Message::PromiseReply(m) => pg.on_promise_reply(from, m, env),
+            Message::PromiseReply(m) => pg.on_promise_reply(from, m, 0..=u8::MAX, env),
+            Message::BriefPromiseReply(m) => pg.on_promise_reply(from, m.reply, m.differing, env),
             Message::Decided(m) => pg.on_decided(from, m.epoch, m.outcome, env),
             Message::FloorRaised(m) => pg.on_floor_raised(from, m.epoch, m.barrier, m.outcome, env),
             Message::JoinChunks(m) => pg.on_join_chunks(from, m, env),

@@ -25,8 +25,10 @@ use crate::progress::Work;
 use crate::store::api::StoreOp;
 use ashlar_types::control::PgChange;
 use ashlar_types::view::Fences;
-use ashlar_types::{ChunkId, Duration, Epoch, IdSet, LayerId, OsdId, Tick, Version};
-use ashlar_wire::{Decide, Decision, Message, Outcome, Promise, PromiseReply, Report, ReportedChunk, WriteMeta};
+use ashlar_types::{ChunkId, Duration, Epoch, IdSet, LayerId, Level, OsdId, Tick, Version};
+use ashlar_wire::{
+    BriefPromise, Decide, Decision, Message, Outcome, Promise, PromiseReply, Report, ReportedChunk, WriteMeta,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a member that the metadata service takes for up may leave a promise or a decision unanswered before its removal is asked for.
@@ -36,12 +38,12 @@ const PATIENCE: Duration = Duration::from_millis(1500);
 #[derive(Debug)]
 enum Stage {
     /// This OSD's own promise, withheld or being written.
-    OwnPromise {
-        submitted: bool,
-    },
+    OwnPromise { submitted: bool },
     Promises {
         undecided: Vec<ChunkId>,
         reports: BTreeMap<OsdId, Report>,
+        /// The buckets of floors in which a member may differ from this primary.
+        differing: BTreeSet<u8>,
     },
     Decisions {
         decide: Decide,
@@ -51,13 +53,9 @@ enum Stage {
         next: Option<PgChange>,
     },
     /// Waits for a configuration without a damaged member, or with another primary.
-    Stuck {
-        change: PgChange,
-    },
+    Stuck { change: PgChange },
     /// R16: this member is outdated and cannot leave `in_sync`, so an operator has to decide.
-    Blocked {
-        by: OsdId,
-    },
+    Blocked { by: OsdId },
 }
 
 #[derive(Debug)]
@@ -174,7 +172,7 @@ impl Pg {
     }
 
     pub(super) fn on_own_promise<P: Policy>(&mut self, epoch: Epoch, env: &mut Env<P>) {
-        let mine = self.report(&[], env);
+        let mine = self.report(&[], &[], env);
         let others = self.others_in_sync(env);
         let Role::Activating(activation) = &mut self.role else { return };
         if activation.epoch != epoch || !matches!(activation.stage, Stage::OwnPromise { .. }) {
@@ -186,7 +184,8 @@ impl Pg {
             return;
         }
         let undecided: Vec<_> = mine.chunks.iter().map(|c| c.chunk).collect();
-        activation.stage = Stage::Promises { undecided, reports: BTreeMap::from([(env.me(), mine)]) };
+        let reports = BTreeMap::from([(env.me(), mine)]);
+        activation.stage = Stage::Promises { undecided, reports, differing: BTreeSet::new() };
         activation.since = env.now;
         for member in others {
             self.resend_activation(member, env);
@@ -202,9 +201,14 @@ impl Pg {
             return;
         }
         match &activation.stage {
-            Stage::Promises { undecided, reports } if !reports.contains_key(&member) => {
+            Stage::Promises { undecided, reports, .. } if !reports.contains_key(&member) => {
                 let promise = Promise { config: self.config.clone(), undecided: undecided.clone() };
-                env.send(self.id, member, Message::Promise(promise));
+                let digests = env.store.floor_digests(self.id);
+                let message = match env.view.has_level(Level::SIX) && !digests.is_empty() {
+                    true => Message::BriefPromise(BriefPromise { promise, digests }),
+                    false => Message::Promise(promise),
+                };
+                env.send(self.id, member, message);
             }
             Stage::Decisions { decide, torn, missing, .. } if missing.contains(&member) => {
                 env.send(self.id, member, Message::Decide(torn.decisions_for(member, decide)));
@@ -213,16 +217,24 @@ impl Pg {
         }
     }
 
-    pub(crate) fn on_promise_reply<P: Policy>(&mut self, from: OsdId, reply: PromiseReply, env: &mut Env<P>) {
+    /// `buckets`: those whose floors the reply reports.
+    pub(crate) fn on_promise_reply<P: Policy>(
+        &mut self,
+        from: OsdId,
+        reply: PromiseReply,
+        buckets: impl IntoIterator<Item = u8>,
+        env: &mut Env<P>,
+    ) {
         let why = self.why_dropped(reply.epoch);
         let Role::Activating(activation) = &mut self.role else { return env.dropped.count(why) };
         if activation.epoch != reply.epoch || !self.config.is_in_sync(from) {
             return env.dropped.count(why);
         }
-        let Stage::Promises { reports, .. } = &mut activation.stage else { return env.dropped.count(why) };
+        let Stage::Promises { reports, differing, .. } = &mut activation.stage else { return env.dropped.count(why) };
         match (reply.outcome, reply.report) {
             (Outcome::Ok, Some(report)) => {
                 reports.insert(from, report);
+                differing.extend(buckets);
                 self.decide_if_all_reported(env);
             }
             // It waits for a lease to run out, which is no reason to lose patience with it.
@@ -236,7 +248,8 @@ impl Pg {
         let (me, in_sync_min, is_stranded) = (env.me(), self.in_sync_min(), self.is_stranded());
         let can_spare_one = self.config.in_sync.len() > in_sync_min;
         let Role::Activating(activation) = &mut self.role else { return };
-        let Stage::Promises { reports, .. } = &mut activation.stage else { return };
+        let Stage::Promises { reports, differing, .. } = &mut activation.stage else { return };
+        let differing: Vec<u8> = differing.iter().copied().collect();
         if P::has(Bug::SkipReconcile) {
             reports.retain(|member, _| *member == me);
         } else if reports.len() < self.config.in_sync.len() {
@@ -279,7 +292,8 @@ impl Pg {
                 return;
             }
         };
-        let mut fences = highest_fences(&reports);
+        let mut fences = env.store.fences_in(self.id, &differing);
+        reports.values().for_each(|report| fences.raise(&report.fences));
         commit_finished_merges(&mut decisions, env.store.prepared(self.id).map(|p| &p.write), &fences.retired);
         let torn = Torn::find(&reports, &decisions);
         let arrival = |chunk, version| env.store.arrival(self.id, chunk, version);
@@ -403,12 +417,6 @@ fn commit_finished_merges<'a>(
             decision.commit = decision.commit.max(merge.version);
         }
     }
-}
-
-fn highest_fences(reports: &BTreeMap<OsdId, Report>) -> Fences {
-    let mut highest = Fences::default();
-    reports.values().for_each(|r| highest.raise(&r.fences));
-    highest
 }
 
 #[cfg(test)]

@@ -32,6 +32,10 @@ use std::collections::BTreeMap;
 
 /// Chunks on the way to one member at a time.
 const WINDOW: usize = 2;
+/// Chunks of retired layers take no slot of the window, and there may be any number of them.
+const PUSHES_PER_TURN: usize = 256;
+/// Joins begin at this pace, so that a returning member's PGs do not all copy their floors in one turn.
+const FLOORS_PER_MILLISECOND: usize = 400;
 const BACK_OFF: Duration = Duration::from_millis(200);
 /// A join that makes no progress for so long begins again: the member may not have known this PG yet.
 const PATIENCE: Duration = Duration::from_millis(5000);
@@ -163,6 +167,10 @@ impl Pg {
             if !env.net.is_ready(member) || self.must_wait_to_join(member, env) {
                 continue;
             }
+            if env.next_join_at > now {
+                env.wake(pg, env.next_join_at);
+                continue;
+            }
             let Some(primary) = self.primary() else { return };
             primary.joins_begun += 1;
             let number = primary.joins_begun;
@@ -170,8 +178,11 @@ impl Pg {
             primary.credit.remove(&member);
             let join = Join::new(number, boot, Stage::Listing { theirs: BTreeMap::new() }, now);
             primary.joins.insert(member, join);
-            let state = env.store.pg(pg).cloned().unwrap_or_default();
-            let meta = JoinMeta { fences: state.fences, rolled_back: state.rolled_back.into_iter().collect() };
+            let meta = env.store.pg(pg).map_or_else(JoinMeta::default, |state| JoinMeta {
+                fences: state.fences.clone(),
+                rolled_back: state.rolled_back.iter().copied().collect(),
+            });
+            env.next_join_at = now + Duration::from_millis((meta.fences.floors.len() / FLOORS_PER_MILLISECOND) as u64);
             let start = JoinStart { pg, epoch, join: number, after: None, meta: Some(meta) };
             env.send(pg, member, Message::JoinStart(start));
         }
@@ -250,13 +261,17 @@ impl Pg {
 
     pub(crate) fn on_join_chunks<P: Policy>(&mut self, member: OsdId, page: JoinChunks, env: &mut Env<P>) {
         let JoinChunks { pg, epoch, join: number, outcome, chunks, last, .. } = page;
-        let now = env.now;
+        let (now, is_ahead) = (env.now, chunks.iter().any(|(chunk, version)| self.lacks(*chunk, *version, env)));
         let Some(join) = self.join_of(member, epoch, number) else { return env.dropped.count(DropReason::NotAwaited) };
         join.heard = now;
         let Stage::Listing { theirs } = &mut join.stage else { return env.dropped.count(DropReason::NotAwaited) };
         if outcome != Outcome::Ok {
             self.back_off(member, BACK_OFF, env);
             return;
+        }
+        if is_ahead {
+            // R16: catching the member up from here would undo its writes.
+            return self.on_outdated([env.me()], env);
         }
         let after = chunks.last().map(|(chunk, _)| *chunk);
         theirs.extend(chunks);
@@ -266,10 +281,6 @@ impl Pg {
             return;
         }
         let theirs = std::mem::take(theirs);
-        if theirs.iter().any(|(chunk, version)| self.lacks(*chunk, *version, env)) {
-            // R16: the member is ahead, and catching it up from here would undo its writes.
-            return self.on_outdated([env.me()], env);
-        }
         let mut todo = self.differences(theirs, env);
         // J6. The store does not show a merge that still waits for its index pages.
         for (upper, prev) in self.primary().into_iter().flat_map(|primary| primary.merges.in_flight()) {
@@ -315,10 +326,16 @@ impl Pg {
         let (pg, epoch) = (self.id, self.config.epoch);
         let members: Vec<OsdId> = self.primary().map(|p| p.joins.keys().copied().collect()).unwrap_or_default();
         for member in members {
+            let mut left = PUSHES_PER_TURN;
             while let Some((chunk, from)) = self.next_push(member, env) {
                 if env.store.is_seeking() && from < env.store.versions(pg, chunk).committed {
                     self.start_prefetch(member, chunk, env);
                 } else if !self.start_push(member, chunk, from, Prefetch::default(), env) {
+                    break;
+                }
+                left -= 1;
+                if left == 0 {
+                    env.wake_in(pg, Duration::from_millis(1));
                     break;
                 }
             }

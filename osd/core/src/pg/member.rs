@@ -16,9 +16,9 @@ use ashlar_types::dropped::DropReason;
 use ashlar_types::view::Fences;
 use ashlar_types::{BLOCK_BYTES, BlockRange, ChunkId, Epoch, OsdId, Version};
 use ashlar_wire::{
-    Change, Commit, CreditGrant, CreditRequest, Decide, Decided, FloorRaised, JoinChunks, JoinMeta, JoinStart, Message,
-    Outcome, Prepare, Prepared, Promise, PromiseReply, Push, Pushed, PushedStripes, RaiseFloor, Report, ReportedChunk,
-    ReportedWrite, ReservedGrant, ReservedRequest,
+    BriefPromiseReply, Change, Commit, CreditGrant, CreditRequest, Decide, Decided, FloorRaised, JoinChunks, JoinMeta,
+    JoinStart, Message, Outcome, Prepare, Prepared, Promise, PromiseReply, Push, Pushed, PushedStripes, RaiseFloor,
+    Report, ReportedChunk, ReportedWrite, ReservedGrant, ReservedRequest,
 };
 use std::collections::BTreeMap;
 
@@ -247,18 +247,26 @@ impl Pg {
     /// R4: the promise is durable, and with it, in the order of the log, every prepare accepted before.
     pub(super) fn answer_promise<P: Policy>(&mut self, conn: ConnId, promise: Promise, env: &mut Env<P>) {
         let epoch = promise.config.epoch;
-        let reply = if epoch < promised(env, self.id) {
+        let digests = env.primary_digests.remove(&self.id).filter(|(of, _)| *of == epoch);
+        if epoch < promised(env, self.id) {
             let outcome = Outcome::WrongEpoch { promised: promised(env, self.id) };
-            PromiseReply { pg: self.id, epoch, outcome, report: None }
-        } else {
-            let report = self.report(&promise.undecided, env);
-            PromiseReply { pg: self.id, epoch, outcome: Outcome::Ok, report: Some(report) }
+            return env.reply(conn, Message::PromiseReply(PromiseReply { pg: self.id, epoch, outcome, report: None }));
+        }
+        let own = env.store.floor_digests(self.id);
+        let differs = |bucket: &u8| digests.as_ref().is_none_or(|(_, theirs)| theirs.get(bucket) != own.get(bucket));
+        let differing: Vec<u8> = (0..=u8::MAX).filter(differs).collect();
+        let report = Some(self.report(&promise.undecided, &differing, env));
+        let reply = PromiseReply { pg: self.id, epoch, outcome: Outcome::Ok, report };
+        let message = match digests {
+            Some(_) => Message::BriefPromiseReply(BriefPromiseReply { reply, differing }),
+            None => Message::PromiseReply(reply),
         };
-        env.reply(conn, Message::PromiseReply(reply));
+        env.reply(conn, message);
     }
 
-    /// What this member knows of undecided and recent writes, and of the chunks that the primary asks about.
-    pub(super) fn report<P: Policy>(&self, also: &[ChunkId], env: &Env<P>) -> Report {
+    /// What this member knows of undecided and recent writes, and of the chunks that the primary asks about. It has the
+    /// floors of `buckets` only.
+    pub(super) fn report<P: Policy>(&self, also: &[ChunkId], buckets: &[u8], env: &Env<P>) -> Report {
         let mut chunks: BTreeMap<ChunkId, ReportedChunk> = BTreeMap::new();
         let committed = |chunk| env.store.versions(self.id, chunk).committed;
         for chunk in also.iter().chain(&self.recent_chunks(env)) {
@@ -280,11 +288,10 @@ impl Pg {
                 data_good: prepared.data_good,
             });
         }
-        let state = env.store.pg(self.id);
         Report {
             damaged: self.in_doubt,
             chunks: chunks.into_values().collect(),
-            fences: state.map(|s| s.fences.clone()).unwrap_or_default(),
+            fences: env.store.fences_in(self.id, buckets),
         }
     }
 

@@ -84,11 +84,6 @@ impl<P: Policy> Store<P> {
 
     /// R10: the retry ids of a chunk's writes.
     pub fn ids_of(&self, pg: PgId, chunk: ChunkId) -> Vec<RetryId> {
-        let Some(mem) = self.state.pgs.get(&pg) else { return Vec::new() };
-        let sessions = mem.state.sessions.iter();
-        let all = sessions.flat_map(|(id, s)| s.writes.iter().map(move |(number, at)| (*id, s, *number, *at)));
-        all.filter(|(.., at)| at.0 == chunk)
-            .map(|(id, s, number, at)| state::PgMem::retry_id(id, s, number, at))
-            .collect()
+        self.state.pgs.get(&pg).map(|mem| mem.ids_of(chunk)).unwrap_or_default()
     }
 }

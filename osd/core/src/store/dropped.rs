@@ -77,7 +77,8 @@ impl Dropped {
         }
         self.count(pages, wipe);
         let is_open = |last: &&mut DroppedLeaf| last.wipe == wipe && last.leaf.entries.len() < ENTRIES_MAX;
-        if let Some(DroppedLeaf { leaf, .. }) = self.leaves[self.backlog..].last_mut().filter(is_open)
+        // Two may be open: one that is wiped, and one that is not.
+        if let Some(DroppedLeaf { leaf, .. }) = self.leaves[self.backlog..].iter_mut().rev().take(2).find(is_open)
             && let Err(at) = leaf.entries.binary_search_by_key(&entry.chunk(), Entry::chunk)
         {
             Arc::make_mut(&mut leaf.entries).insert(at, entry);
@@ -150,12 +151,16 @@ impl State {
         }
         self.resolved.forget_layers(pg, first..=last);
         self.wiped_layers.layers_dropped(&IdSet::range(first, last));
-        let PgMem { state, directory, unsaved, .. } = self.pgs.get_or_add(pg);
-        state.forget_ids(unsaved, |chunk| ranges[0].contains(&chunk) && directory.get(chunk).is_some());
-        for leaf in ranges.iter().flat_map(|range| directory.take_range(range)) {
+        let mem = self.pgs.get_or_add(pg);
+        let mut directory = std::mem::take(&mut mem.directory);
+        mem.forget_ids(first..=last, |chunk| ranges[0].contains(&chunk) && directory.get(chunk).is_some());
+        let leaves: Vec<Leaf> = ranges.iter().flat_map(|range| directory.take_range(range)).collect();
+        mem.directory = directory;
+        for leaf in leaves {
             let wipes = |entry: &Entry| self.wiped_layers.has(entry.chunk().data_layer());
             let wipe = wipes(&leaf.entries[0]);
-            if leaf.entries.iter().all(|entry| wipes(entry) == wipe) {
+            // Other entries share pages, since a page for each small layer of each PG would exceed the reserve.
+            if leaf.stored.is_some() && leaf.entries.iter().all(|entry| wipes(entry) == wipe) {
                 self.dropped.add_leaf(DroppedLeaf { pg, leaf, wipe });
             } else {
                 leaf.entries.iter().for_each(|entry| self.dropped.add(*entry, wipes(entry)));

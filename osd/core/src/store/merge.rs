@@ -96,6 +96,8 @@ impl WaitingMerge {
             let upper_view = state.view(pg, upper, quarter);
             let mut page_of = |chunk, view: &QuarterView<'_>| match view.page.is_none() {
                 true => Some(None),
+                // Its blocks were freed when it could not be read, so it owns none even if it can be read now.
+                false if state.summaries.get(view.page.addr()).is_unreadable => Some(Some(CachedPage::Damaged)),
                 false => self.page(cache, device, chunk, quarter, view.page).map(Some),
             };
             let lower_page = page_of(below, &lower_view);
@@ -298,13 +300,7 @@ impl State {
         self.resolved.forget(pg, upper);
         self.resolved.forget(pg, below);
         let mem = self.pgs.get_or_add(pg);
-        // R10: who repeats a write that came into the chunk below is to hear that it is done.
-        for (id, session) in &mut mem.state.sessions {
-            for at in session.writes.values_mut().filter(|at| at.0 == below) {
-                *at = (upper, stamp);
-                mem.unsaved.session(*id);
-            }
-        }
+        mem.move_ids(below, (upper, stamp));
         if let Some(clean_at) = mem.directory.get(below.shards()).map(|shards| shards.committed) {
             // E1 in coded.rs: the same blocks have as little to destage as before.
             let is_clean = write.prev == Version::NONE && clean_at == mem.versions(below).committed;

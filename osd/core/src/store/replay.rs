@@ -91,7 +91,7 @@ impl Replay {
         }
         state.count_lone();
         for (pg, pg_state) in &self.body.pgs {
-            state.pg_mut(*pg).state = pg_state.clone();
+            state.pg_mut(*pg).set_state(pg_state.clone());
         }
         for PreparedRecord { pg, data_good, write, runs, moved, is_relabel } in &self.body.prepared {
             state.prepared_pages += pages_of(write);

@@ -12,7 +12,7 @@ use crate::format::FormatError;
 use crate::format::index_page::QUARTERS;
 use crate::format::log_record::{Record, SplitRecord, encode_split};
 use ashlar_types::split::Split;
-use ashlar_types::{ChunkId, PgId};
+use ashlar_types::{ChunkId, LayerId, PgId};
 
 /// 12 KiB, which fits the smallest log.
 const CHUNKS_PER_RECORD: usize = 1024;
@@ -99,7 +99,7 @@ impl State {
             }
         }
         if self.split_forgets_ids {
-            new.state.sessions.clear();
+            new.set_state(PgState { sessions: Default::default(), ..new.state.clone() });
         }
         new.unsaved = Unsaved::all_of(&new.state);
         *self.pg_mut(child) = new;
@@ -119,12 +119,14 @@ impl PgMem {
     fn split_off(&mut self, moves: impl Fn(&ChunkId) -> bool) -> PgMem {
         let mut state = self.state.clone();
         state.sessions.values_mut().for_each(|session| session.writes.retain(|_, (chunk, _)| moves(chunk)));
-        self.state.forget_ids(&mut self.unsaved, |chunk| moves(&chunk));
+        self.forget_ids(LayerId(0)..=LayerId(u64::MAX), |chunk| moves(&chunk));
         let prepared = self.prepared.split_off(|(chunk, _)| moves(chunk));
         let (active, merges);
         (active, self.active) = std::mem::take(&mut self.active).into_iter().partition(|((c, _), _)| moves(c));
         (merges, self.merges) = std::mem::take(&mut self.merges).into_iter().partition(|(below, _)| moves(below));
         let (directory, lone) = (self.directory.split_off(&moves), self.lone.split_off(&moves));
-        PgMem { state, directory, prepared, arrivals: self.arrivals, active, lone, merges, ..PgMem::default() }
+        let mut new = PgMem { directory, prepared, arrivals: self.arrivals, active, lone, merges, ..PgMem::default() };
+        new.set_state(state);
+        new
     }
 }

@@ -6,16 +6,18 @@
 //! Blocks whose last mention went away are put into `released`; who freed them decides when they may be used again.
 
 use super::allocator::Runs;
-use super::api::{ChunkVersions, PgState, PreparedWrite, SessionState};
+use super::api::{ChunkVersions, PgState, PreparedWrite};
 use super::cache::CachedPage;
 use super::counts::Counts;
 use super::delta::{BlockSet, Delta, Deltas, Freed, FreedRun};
 use super::directory::{Directory, Entry};
 use super::dropped::Dropped;
 use super::fence_table::Unsaved;
+use super::floor_digests::FloorDigests;
 use super::lone::{IndexMemory, LoneChanges, LoneTally};
 use super::pg_table::PgTable;
 use super::resolved::Resolved;
+use super::sessions::SessionIndex;
 use super::sorted_map::SortedMap;
 use super::summaries::Summaries;
 use super::wiped_layers::WipedLayers;
@@ -27,7 +29,7 @@ use crate::format::moved::MovedBlock;
 use crate::format::{BlockAddr, FormatError, Run};
 use ashlar_types::history::Position;
 use ashlar_types::view::Fences;
-use ashlar_types::{BlockIndex, BlockRange, ChunkId, Crc, IdSet, LayerId, OpNumber, PgId, SessionId, Version};
+use ashlar_types::{BlockIndex, BlockRange, ChunkId, Crc, IdSet, LayerId, PgId, Version};
 use ashlar_wire::{Change, JoinMeta, PushedBlock, PushedStripes, RetryId, WriteMeta};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,6 +58,8 @@ pub(super) struct PreparedEntry {
 #[derive(Debug, Default)]
 pub(super) struct PgMem {
     pub state: PgState,
+    pub session_index: SessionIndex,
+    pub floor_digests: FloorDigests,
     pub directory: Directory,
     pub prepared: SortedMap<(ChunkId, Version), Box<PreparedEntry>>,
     /// The `arrival` of the next prepared write.
@@ -188,19 +192,6 @@ pub(super) fn quarters(range: BlockRange) -> impl Iterator<Item = (u8, u8, u16)>
     })
 }
 
-impl PgState {
-    /// Forgets the retry ids of writes to some chunks.
-    pub(super) fn forget_ids(&mut self, unsaved: &mut Unsaved, is_of: impl Fn(ChunkId) -> bool) {
-        for (id, session) in &mut self.sessions {
-            let before = session.writes.len();
-            session.writes.retain(|_, (chunk, _)| !is_of(*chunk));
-            if session.writes.len() < before {
-                unsaved.session(*id);
-            }
-        }
-    }
-}
-
 impl PgMem {
     pub(super) fn versions(&self, chunk: ChunkId) -> ChunkVersions {
         let committed = self.directory.get(chunk).map(|e| e.committed).unwrap_or_default();
@@ -229,55 +220,10 @@ impl PgMem {
         self.directory.get(chunk).is_some_and(has_page) || self.frozen.contains_key(&(chunk, quarter))
     }
 
-    fn forget_id(&mut self, write: &WriteMeta) {
-        let Some(session) = self.state.sessions.get_mut(&write.op.session) else { return };
-        if session.writes.get(&write.op.number) == Some(&(write.chunk, write.version)) {
-            session.writes.remove(&write.op.number);
-            self.unsaved.session(write.op.session);
-        }
-    }
-
-    fn remember_id(&mut self, id: &RetryId, ids_max: Option<usize>) {
-        self.unsaved.session(id.op.session);
-        let session = self.state.sessions.entry(id.op.session).or_insert_with(|| SessionState {
-            volume: id.volume,
-            attachment: id.attachment,
-            generation: id.generation,
-            lowest_unanswered: OpNumber(0),
-            writes: BTreeMap::new(),
-        });
-        // A session that migrates back into this pool comes with a newer volume id, and must not be forgotten with the older one.
-        session.volume = session.volume.max(id.volume);
-        if id.lowest_unanswered > session.lowest_unanswered {
-            session.lowest_unanswered = id.lowest_unanswered;
-            while let Some(answered) = session.writes.first_entry().filter(|first| *first.key() < id.lowest_unanswered)
-            {
-                answered.remove();
-            }
-        }
-        if id.op.number >= session.lowest_unanswered {
-            session.writes.insert(id.op.number, (id.chunk, id.version));
-        }
-        while ids_max.is_some_and(|max| session.writes.len() > max) {
-            session.writes.pop_first();
-        }
-    }
-
-    pub(super) fn retry_id(
-        session: SessionId,
-        state: &SessionState,
-        number: OpNumber,
-        at: (ChunkId, Version),
-    ) -> RetryId {
-        RetryId {
-            op: ashlar_types::OpId { session, number },
-            lowest_unanswered: state.lowest_unanswered,
-            chunk: at.0,
-            version: at.1,
-            volume: state.volume,
-            attachment: state.attachment,
-            generation: state.generation,
-        }
+    /// Replaces the state, and builds what is derived from it.
+    pub(super) fn set_state(&mut self, state: PgState) {
+        (self.session_index, self.floor_digests) = (SessionIndex::of(&state), FloorDigests::of(&state.fences));
+        self.state = state;
     }
 }
 
@@ -467,17 +413,11 @@ impl State {
     }
 
     pub(super) fn raise_floor(&mut self, pg: PgId, raised: &Fences) {
-        let PgMem { state, unsaved, .. } = self.pg_mut(pg);
-        let retired = raised.retired.beyond(&state.fences.retired);
-        unsaved.fences.raise(&raised.beyond(&state.fences));
-        state.fences.raise(raised);
-        state.sessions.retain(|id, s| {
-            let is_fenced = state.fences.fences(s.volume, s.attachment, s.generation);
-            if is_fenced {
-                unsaved.session(*id);
-            }
-            !is_fenced
-        });
+        let mem = self.pg_mut(pg);
+        let retired = raised.retired.beyond(&mem.state.fences.retired);
+        mem.unsaved.fences.raise(&raised.beyond(&mem.state.fences));
+        mem.raise_fences(raised);
+        mem.end_fenced_sessions(raised);
         retired.ranges().for_each(|(first, last)| self.drop_layers(pg, first, last));
     }
 
@@ -553,8 +493,7 @@ impl State {
         self.take_back_merge_of(pg, chunk);
         self.resolved.forget(pg, chunk);
         self.roll_back(pg, chunk, Version::NONE, false);
-        let mem = self.pg_mut(pg);
-        mem.state.forget_ids(&mut mem.unsaved, |of| of == chunk);
+        self.pg_mut(pg).forget_ids(chunk.layer..=chunk.layer, |of| of == chunk);
         self.drop_entry(pg, chunk);
         self.drop_entry(pg, chunk.shards());
     }
@@ -666,6 +605,8 @@ impl State {
         for (pg, mem) in self.pgs.iter() {
             prepared_pages += mem.prepared.values().map(|p| pages_of(&p.public.write)).sum::<usize>();
             mem.directory.assert_invariants();
+            assert_eq!(mem.session_index, SessionIndex::of(&mem.state), "{pg}");
+            assert_eq!(mem.floor_digests, FloorDigests::of(&mem.state.fences), "{pg}");
             pages += mem.active.len();
             assert!(mem.active.keys().all(|(c, _)| mem.directory.get(*c).is_some()), "S2: {pg}");
             let mut last: Option<(ChunkId, Version)> = None;

@@ -9,6 +9,7 @@ mod commits;
 mod compares;
 mod discards;
 mod fills;
+mod floor_digests;
 mod host_space;
 mod idle;
 mod joins;

@@ -15,9 +15,9 @@ use ashlar_types::{
     VolumeId, WipeId,
 };
 use ashlar_wire::{
-    ClientHello, CreditGrant, Decided, FloorRaised, Hello, HelloReply, HelloStatus, IoKind, IoRequest, IoStatus,
-    JoinChunks, LayerRun, LayersRequest, LeaseGrant, Message, Outcome, OverReply, OverRequest, PeerHello, Prepared,
-    Promise, PromiseReply, Pushed, Report, ReservedGrant, Stack,
+    BriefPromise, ClientHello, CreditGrant, Decided, FloorRaised, Hello, HelloReply, HelloStatus, IoKind, IoRequest,
+    IoStatus, JoinChunks, LayerRun, LayersRequest, LeaseGrant, Message, Outcome, OverReply, OverRequest, PeerHello,
+    Prepared, Promise, PromiseReply, Pushed, Report, ReservedGrant, Stack,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +60,7 @@ pub struct Node {
     pub layers: BTreeMap<OpNumber, (Vec<LayerRun>, Option<ChunkIndex>)>,
     /// Replies to the scrubs of other primaries.
     pub digests: Vec<ashlar_wire::DigestReply>,
+    pub brief_replies: Vec<ashlar_wire::BriefPromiseReply>,
     /// How hellos were answered.
     pub greeted: BTreeMap<ConnId, HelloStatus>,
     /// What the metadata service answers when it is asked for keys; `None`: nothing.
@@ -85,7 +86,7 @@ fn fragment_crcs(offset: u32, payload: &[u8]) -> Vec<Crc> {
 /// What a member that has nothing and refuses nothing says.
 pub fn good_answers(message: &Message) -> Vec<Message> {
     let answer = match message {
-        Message::Promise(m) => {
+        Message::Promise(m) | Message::BriefPromise(BriefPromise { promise: m, .. }) => {
             let (pg, epoch) = (m.config.pg, m.config.epoch);
             Message::PromiseReply(PromiseReply { pg, epoch, outcome: Outcome::Ok, report: Some(Report::default()) })
         }
@@ -165,6 +166,7 @@ impl Node {
             unwritten: BTreeMap::new(),
             layers: BTreeMap::new(),
             digests: Vec::new(),
+            brief_replies: Vec::new(),
             greeted: BTreeMap::new(),
             keys: None,
             warnings: vec![],
@@ -569,6 +571,7 @@ impl Node {
                     self.greeted.insert(conn, reply.status);
                 }
                 Action::Send(_, Message::DigestReply(reply)) => self.digests.push(reply),
+                Action::Send(_, Message::BriefPromiseReply(reply)) => self.brief_replies.push(reply),
                 Action::Send(..) => {}
                 Action::Close(conn) => {
                     self.closed.insert(conn);
