@@ -252,16 +252,29 @@ impl Allocator {
             return false;
         }
         let (groups, first) = (self.group_extents.len(), self.extent_cursor as usize / GROUP_WORDS);
-        let with_extents =
-            (first.min(groups)..groups).chain(0..first.min(groups)).filter(|g| self.group_extents[*g] > 0);
+        let with_extents = [first.min(groups)..groups, 0..first.min(groups)].into_iter();
+        let with_extents = with_extents.flat_map(|groups| self.groups_with_extents(groups));
         let words = with_extents.flat_map(|group| (group * GROUP_WORDS) as u64..((group + 1) * GROUP_WORDS) as u64);
         let mut extents = words.filter(|at| self.words[*at as usize] == 0 && !self.avoided.contains(&(at * WORD_BITS)));
         let Some(next) = extents.next() else { return false };
         let has_room = extents.nth(blocks.div_ceil(EXTENT_BLOCKS).saturating_sub(2) as usize).is_some();
+        drop(extents);
         if next as usize / GROUP_WORDS != first && next * WORD_BITS < self.frontier {
             self.extent_cursor = next;
         }
         has_room
+    }
+
+    /// Leaves out the groups inside the avoided zone. A disk has up to a million groups, so most are passed over in bulk.
+    fn groups_with_extents(&self, groups: Range<usize>) -> impl Iterator<Item = usize> {
+        const BULK: usize = 512;
+        let zone = self.avoided.start.div_ceil(GROUP_BITS) as usize..(self.avoided.end / GROUP_BITS) as usize;
+        let has_extents = move |part: &Range<usize>| {
+            let is_avoided = zone.start <= part.start && part.end <= zone.end;
+            !is_avoided && self.group_extents[part.clone()].iter().fold(0, |any, extents| any | extents) > 0
+        };
+        let parts = groups.clone().step_by(BULK).map(move |start| start..(start + BULK).min(groups.end));
+        parts.filter(has_extents).flatten().filter(move |group| has_extents(&(*group..group + 1)))
     }
 
     /// Takes up to `count` holes outside the avoided zone, and leaves the extents alone.

@@ -151,6 +151,10 @@ impl Checkpoint {
         let (deltas, load) = (state.active_pages, state.delta_load());
         (state.reclaimable, state.zeroed, state.active_pages, state.unpaid_pages) = (0, 0, 0, 0);
         let mut purge = state.dropped.take_portion(&state.summaries, space.reserve());
+        if !state.is_format_2 {
+            // This checkpoint frees their pages, so after an upgrade they have to be written again.
+            state.dropped.leaves.iter_mut().for_each(|dropped| dropped.leaf.stored = None);
+        }
         state.wiped_layers.checkpoint_begins(purge.iter().filter(|page| page.wipe).count() * SLOTS);
         purge.append(&mut state.purge);
         state.freed.deferred_to_wipe = 0;
@@ -382,7 +386,14 @@ impl Checkpoint {
 
     /// The same for the present segment.
     fn write_segment(&mut self, cx: &mut CheckpointContext<'_>) -> Result<bool, StoreError> {
-        let Some(segment) = self.segment.as_mut().filter(|segment| !segment.is_written()) else { return Ok(false) };
+        let Some(segment) = &mut self.segment else { return Ok(false) };
+        // Only the space map's refresh is built in parts.
+        while segment.refresh_left > 0 && segment.pages_left() == 0 {
+            cx.space.map.continue_refresh(segment, &cx.space.allocator, &cx.state.summaries, cx.space.reserve());
+        }
+        if segment.is_written() {
+            return Ok(false);
+        }
         let runs = cx.space.allocate_pages(segment.pages_left().min(WINDOW_PAGES))?;
         let bytes = segment.encode(self.number, &runs, cx.identity);
         self.write(cx, &runs, bytes);
@@ -409,6 +420,7 @@ impl Checkpoint {
         if map.has_leaked || self.segment.take_if(|segment| segment.pages_left() as u64 > room).is_some() {
             self.freed.extend(std::mem::take(&mut cx.space.map.table).runs().map(own));
         }
+        self.segment.iter_mut().for_each(|segment| segment.limit_to(room as usize));
     }
 
     fn write_chain(&mut self, cx: &mut CheckpointContext<'_>) -> Result<(), StoreError> {

@@ -17,6 +17,9 @@ use crate::format::{BlockAddr, FormatError, Run, runs_of};
 const WORDS_PER_RECORD: u64 = 16;
 /// About the stored size of a summary.
 const SUMMARY_BYTES: usize = 16;
+/// How much of a refresh is built in one turn, on the smallest and the largest disks.
+const PART_BYTES_MIN: usize = 16 << 10;
+const PART_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct SpaceMap {
@@ -93,24 +96,42 @@ impl SpaceMap {
         if changes.is_empty() && self.table.is_complete() {
             return None;
         }
-        let words_used = allocator.frontier().div_ceil(64);
-        let state_bytes = words_used as usize * 8 + summaries.len() * SUMMARY_BYTES;
-        let budget = self.table.refresh_bytes(changes.len(), state_bytes, reserve);
-        let (mut refresh, mut at, mut words_seen) = (Vec::new(), self.table.end, 0);
+        let state_bytes = allocator.frontier().div_ceil(64) as usize * 8 + summaries.len() * SUMMARY_BYTES;
+        let mut first = NewSegment::new(&self.table, Vec::new(), Vec::new(), self.table.end);
+        first.refresh_left = self.table.refresh_bytes(changes.len(), state_bytes, reserve);
+        self.continue_refresh(&mut first, allocator, summaries, reserve);
+        let mut segment = NewSegment::new(&self.table, changes, first.bytes, first.end);
+        segment.refresh_left = first.refresh_left;
+        Some(segment)
+    }
+
+    /// Adds as much of the refresh as one turn has time for. Nothing changes the indexed blocks in between (SM1).
+    pub(super) fn continue_refresh(
+        &self,
+        segment: &mut NewSegment,
+        allocator: &Allocator,
+        summaries: &Summaries,
+        reserve: u64,
+    ) {
+        let budget = segment.refresh_left.min((reserve as usize * 4).clamp(PART_BYTES_MIN, PART_BYTES_MAX));
+        let (words_used, lap_end) = (allocator.frontier().div_ceil(64), self.table.end.next_lap());
+        let (NewSegment { bytes, end: at, refresh_left, .. }, mut words_seen) = (segment, 0);
+        let before = bytes.len();
         // Uniform words take time, although they take no room.
-        while at < self.table.end.next_lap() && refresh.len().max(words_seen * 8) < budget {
+        let spent = |bytes: &[u8], words_seen: usize| (bytes.len() - before).max(words_seen * 8);
+        while *at < lap_end && spent(bytes, words_seen) < budget {
             let first = at.key[0];
             if first >= words_used {
-                put_all_free(&mut refresh, first.saturating_mul(64), allocator.blocks());
-                at = at.wrapped();
+                put_all_free(bytes, first.saturating_mul(64), allocator.blocks());
+                *at = at.wrapped();
                 continue;
             }
             let end = (first + WORDS_PER_RECORD).min(words_used);
-            put_words(&mut refresh, first, end, allocator, summaries);
+            put_words(bytes, first, end, allocator, summaries);
             words_seen += (end - first) as usize;
-            at = Cursor { key: [end, 0, 0], ..at };
+            *at = Cursor { key: [end, 0, 0], ..*at };
         }
-        Some(NewSegment::new(&self.table, changes, refresh, at))
+        *refresh_left = if *at < lap_end { refresh_left.saturating_sub(spent(bytes, words_seen)) } else { 0 };
     }
 }
 

@@ -13,8 +13,6 @@ use bytes::BytesMut;
 const REFRESH_FACTOR: usize = 2;
 /// A refresh has at least this many bytes, or a quarter of the table if that is less. That bounds the number of segments.
 const REFRESH_BYTES_MIN: usize = 64 << 10;
-/// What a checkpoint adds to a table that is not complete yet, at most.
-const FILL_BYTES_MAX: usize = 1 << 20;
 
 impl Cursor {
     /// The same key, one lap later.
@@ -51,7 +49,7 @@ impl Table {
     pub(super) fn refresh_bytes(&self, changes: usize, state: usize, reserve: u64) -> usize {
         let least = match self.is_complete() {
             true => (state / 4).clamp(1, REFRESH_BYTES_MIN),
-            false => (reserve as usize / 16 * PAYLOAD_BYTES).min(FILL_BYTES_MAX),
+            false => reserve as usize / 16 * PAYLOAD_BYTES,
         };
         least.max(REFRESH_FACTOR * changes)
     }
@@ -72,8 +70,10 @@ impl Table {
 /// A segment that a checkpoint is writing.
 #[derive(Debug)]
 pub(super) struct NewSegment {
-    bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     pub end: Cursor,
+    /// How many bytes of refresh are still to be added.
+    pub refresh_left: usize,
     pages_written: usize,
     runs: Vec<Run>,
 }
@@ -86,15 +86,23 @@ impl NewSegment {
             changes.clear();
         }
         changes.append(&mut refresh);
-        NewSegment { bytes: changes, end, pages_written: 0, runs: Vec::new() }
+        NewSegment { bytes: changes, end, refresh_left: 0, pages_written: 0, runs: Vec::new() }
     }
 
+    /// The pages that can be written now. The last one waits for the rest of the refresh.
     pub(super) fn pages_left(&self) -> usize {
-        self.bytes.len().div_ceil(PAYLOAD_BYTES) - self.pages_written
+        let len = self.bytes.len();
+        let pages = if self.refresh_left > 0 { len / PAYLOAD_BYTES } else { len.div_ceil(PAYLOAD_BYTES) };
+        pages - self.pages_written
     }
 
     pub(super) fn is_written(&self) -> bool {
-        self.pages_left() == 0
+        self.refresh_left == 0 && self.pages_left() == 0
+    }
+
+    /// Shortens the refresh, so that the segment has about so many pages at most.
+    pub(super) fn limit_to(&mut self, pages: usize) {
+        self.refresh_left = self.refresh_left.min((pages * PAYLOAD_BYTES).saturating_sub(self.bytes.len()));
     }
 
     /// Encodes its next pages for these blocks.

@@ -60,6 +60,62 @@ fn a_released_disk_converts_in_steps_and_survives_a_power_failure_at_each_of_the
     assert_eq!(problems(&volume.rig.disk), "");
 }
 
+#[test]
+fn a_disk_that_converts_during_a_deletion_frees_each_page_once() {
+    let config = config(96 * MIB, LOG_BYTES, true);
+    let mut volume: Volume = Volume::on(formatted_as_released(&config), config);
+    volume.write_sparsely(1, 4096);
+    volume.retire(1);
+    volume.rig.store.tidy();
+    let checkpoints = volume.stats().checkpoints;
+    while volume.stats().checkpoints < checkpoints + 3 {
+        volume.rig.poll();
+        volume.rig.step();
+    }
+    assert!(volume.rig.store.accounting().data > 4096, "most of it is left");
+    volume.rig.submit(StoreOp::Upgrade);
+    volume.settle();
+    assert_eq!((volume.rig.store.accounting().data, problems(&volume.rig.disk)), (0, String::new()));
+}
+
+#[test]
+fn a_full_disk_drops_more_small_layers_at_once_than_its_reserve_has_pages() {
+    let mut volume = Volume::new(64 * MIB);
+    (1..=3000).for_each(|layer| volume.write(layer, 0, 1));
+    volume.settle();
+    for block in (0..).step_by(8) {
+        if volume.rig.store.space().free < 16 {
+            break;
+        }
+        volume.write(9000, block, 8);
+    }
+    volume.run();
+    let mut retired = ashlar_types::IdSet::default();
+    (1..3000).step_by(2).for_each(|layer| retired.insert(LayerId(layer), LayerId(layer)));
+    volume.rig.submit(StoreOp::RaiseFloor { pg: PG, fences: Fences { retired, ..Fences::default() } });
+    volume.settle();
+    assert_eq!([2999, 3000].map(|layer| volume.rig.store.layer_blocks(LayerId(layer))), [0, 1]);
+    assert_eq!(problems(&volume.rig.disk), "");
+}
+
+#[test]
+#[should_panic(expected = "is refused: Lost")]
+fn a_merge_takes_no_blocks_from_a_page_that_a_mount_could_not_read() {
+    let config = config(64 * MIB, LOG_BYTES, true);
+    let mut volume: Volume = Volume::on(formatted_as_released(&config), config);
+    volume.write(1, 0, 256);
+    volume.settle();
+    let (at, page) = pages(&volume.rig, index_page::MAGIC).remove(0);
+    volume.rig.disk.rot(at + 300, 1);
+    let mut volume = volume.crashed();
+    volume.rig.submit(StoreOp::Upgrade);
+    volume.settle();
+    volume.rig.disk.overwrite(at, &page);
+    let mut volume = volume.crashed();
+    assert!(!volume.has_scanned_index());
+    volume.merge(1, 2);
+}
+
 fn written() -> Volume {
     let mut volume = Volume::new(64 * MIB);
     (0..8).for_each(|mib| volume.write(1, mib * 256, 256));
