@@ -247,11 +247,13 @@ fn recovery_keeps_an_idle_disk_busy_and_resumes_where_it_stopped() {
     drill.until("recovery begins", |world| world.stats.pushed_bytes > 0);
     let begin = drill.world.now;
     let arrived = |world: &World| world.stats.pushes_answered * u64::from(CHUNK_BYTES);
-    drill.until("half has arrived", |world| arrived(world) >= VOLUME_BYTES / 2);
+    // Each of the two primaries has more than that to send. The other may begin a retry later, which is no matter of rate.
+    drill.until("a third has arrived", |world| arrived(world) >= VOLUME_BYTES / 3);
     let written = drill.world.osds[&OsdId(3)].disk.blocks_stored() as u64 * 4096;
     let rate = written / (drill.world.now - begin);
     assert!(rate >= DISK_BYTES_PER_MICRO * 8 / 10, "{rate} MB/s");
 
+    drill.until("half has arrived", |world| arrived(world) >= VOLUME_BYTES / 2);
     let (kept, sent) = (arrived(&drill.world), drill.world.stats.pushed_bytes);
     assert!(kept < VOLUME_BYTES, "it is interrupted");
     (1..=3).for_each(|osd| drill.world.crash_osd_silently(OsdId(osd), true, 100 * MS));
