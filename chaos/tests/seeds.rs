@@ -22,13 +22,36 @@ fn parse(text: &str) -> Result<(u64, Options), String> {
     seed.map(|seed| (seed, options)).ok_or_else(|| "no seed".to_owned())
 }
 
+/// The seeds are run in parts, so that they share the cores and no test comes near its timeout.
+const PARTS: usize = 4;
+
 #[test]
-fn seeds_that_found_bugs_pass() {
+fn seeds_that_found_bugs_pass_1() {
+    run_part(0);
+}
+
+#[test]
+fn seeds_that_found_bugs_pass_2() {
+    run_part(1);
+}
+
+#[test]
+fn seeds_that_found_bugs_pass_3() {
+    run_part(2);
+}
+
+#[test]
+fn seeds_that_found_bugs_pass_4() {
+    run_part(3);
+}
+
+fn run_part(part: usize) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("seeds");
     let mut files: Vec<_> = fs::read_dir(folder).expect("the folder is part of the source").flatten().collect();
     files.sort_by_key(fs::DirEntry::file_name);
     let mut failed = Vec::new();
-    for file in files.iter().filter(|f| f.path().extension().is_some_and(|e| e == "toml")) {
+    files.retain(|file| file.path().extension().is_some_and(|extension| extension == "toml"));
+    for file in files.iter().skip(part).step_by(PARTS) {
         let text = fs::read_to_string(file.path()).expect("a readable file");
         let (seed, options) = parse(&text).unwrap_or_else(|e| panic!("{:?}: {e}", file.path()));
         let report = run_seed(seed, options);
