@@ -576,6 +576,22 @@ tests:
               summary: "osd.1 refuses connections"
               runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarconnectionsrefused
 
+  - interval: 4m
+    input_series:
+      - series: ashlar_osd_extents_per_mib{cluster="c",instance="osd.1"}
+        values: 200x1100
+      - series: ashlar_osd_extents_per_mib{cluster="c",instance="osd.2"}
+        values: 200x700 4x400
+    alert_rule_test:
+      - { alertname: AshlarDataScattered, eval_time: 71h, exp_alerts: [] }
+      - alertname: AshlarDataScattered
+        eval_time: 73h
+        exp_alerts:
+          - exp_labels: { cluster: c, instance: osd.1, severity: warning }
+            exp_annotations:
+              summary: "The background rewrite of osd.1 does not keep up"
+              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlardatascattered
+
   - name: a problem outlasts an election, and ends when it is muted
     interval: 1m
     input_series:

@@ -267,6 +267,14 @@ groups:
           summary: "{{ $labels.instance }} refuses connections"
           runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarconnectionsrefused
 
+      - alert: AshlarDataScattered
+        expr: max by (cluster, instance) (ashlar_osd_extents_per_mib) > 64
+        for: 3d
+        labels: { severity: warning }
+        annotations:
+          summary: "The background rewrite of {{ $labels.instance }} does not keep up"
+          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlardatascattered
+
       - alert: AshlarApiErrors
         expr: |
           sum by (cluster, instance) (rate(ashlar_api_requests_total{status=~"5.."}[5m]))
