@@ -51,27 +51,31 @@ fn the_same_holds_with_the_index_of_a_terabyte() {
     assert!(start < 0.02 && expiry < 0.02, "{start}, {expiry}");
 }
 
-/// Deletes an aged volume. Returns the most blocks that were found and not yet free, which each take memory.
-fn most_blocks_in_limbo(mib: u64) -> u64 {
+/// Deletes an aged volume. Returns the most blocks that were found and not yet free, which each take memory, and the most
+/// that one turn has found or freed.
+fn most_blocks_in_limbo_and_in_a_turn(mib: u64) -> (u64, u64) {
     let mut volume = Volume::new(3 << 30);
     volume.age(1, mib);
     volume.retire(1);
     assert!(volume.rig.store.chunks(PG, None, 1).is_empty());
     volume.rig.store.tidy();
-    let mut most = 0;
+    let (mut most, mut most_in_a_turn) = (0, 0);
     while !volume.rig.store.is_idle() || volume.rig.store.accounting().data > 0 {
+        let before = volume.rig.store.accounting().garbage;
         volume.rig.poll();
         volume.rig.step();
-        most = most.max(volume.rig.store.accounting().garbage);
+        let after = volume.rig.store.accounting().garbage;
+        (most, most_in_a_turn) = (most.max(after), most_in_a_turn.max(after.abs_diff(before)));
     }
     assert_eq!(volume.rig.store.accounting().garbage, 0);
-    most
+    (most, most_in_a_turn)
 }
 
 #[test]
 fn deleting_an_aged_volume_holds_as_few_blocks_at_ten_times_the_size() {
-    let (small, large) = (most_blocks_in_limbo(128), most_blocks_in_limbo(1280));
-    assert!(large <= small * 11 / 10 && large < 40_000, "{small}, {large}");
+    let [small, large] = [128, 1280].map(most_blocks_in_limbo_and_in_a_turn);
+    println!("blocks in limbo and in a turn: {small:?} at 128 MiB, {large:?} at 1,280 MiB");
+    assert!(large.0 <= small.0 * 11 / 10 && large.0 < 40_000 && large.1 <= small.1 * 11 / 10, "{small:?}, {large:?}");
 }
 
 #[test]
