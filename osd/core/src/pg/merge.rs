@@ -320,7 +320,7 @@ impl Pg {
         }
     }
 
-    fn go_on_with<P: Policy>(&mut self, waiting: Waiting, env: &mut Env<P>) {
+    pub(super) fn go_on_with<P: Policy>(&mut self, waiting: Waiting, env: &mut Env<P>) {
         match waiting {
             Waiting::Read(queued) => match self.judge_standing(&queued.request, env) {
                 Ok(()) => {

@@ -23,6 +23,8 @@ const FETCH_PATIENCE: Duration = Duration::from_millis(300);
 const ROUNDS: u32 = 3;
 /// A PG that is salvaged may have any number of lost blocks. It seeks so many at a time; scrubs and reads find the others again.
 const SALVAGED_MAX: usize = 512;
+/// Forgetting a failed search only costs another one.
+const FAILED_MAX: usize = 4096;
 
 /// Requests that go on when a repair is done.
 #[derive(Debug)]
@@ -39,6 +41,8 @@ pub(super) enum Waiting {
 struct Repair {
     stamp: Version,
     crc: Crc,
+    /// The version of the chunk when the block was read.
+    committed: Version,
     asked: Option<(OsdId, Tick)>,
     /// A good copy has come and is being written.
     is_writing: bool,
@@ -53,10 +57,21 @@ struct Repair {
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
     blocks: BTreeMap<(ChunkId, BlockIndex), Repair>,
+    /// The stamps of blocks that were searched for in vain while their chunks changed.
+    failed: BTreeMap<(ChunkId, BlockIndex), Version>,
     wake_at: Tick,
 }
 
 impl Repairs {
+    /// Whether the members may lack a block only because a write has replaced it. Reading it again shows that: if it
+    /// still has the same stamp, the next failed search is final, however busy the chunk is.
+    fn may_be_replaced(&mut self, at: (ChunkId, BlockIndex), repair: &Repair, committed: Version) -> bool {
+        if self.failed.len() > FAILED_MAX {
+            self.failed.clear();
+        }
+        committed != repair.committed && self.failed.insert(at, repair.stamp) != Some(repair.stamp)
+    }
+
     /// The role ends, what is damaged stays so: repairs go on, nobody waits for them. Returns the reads that waited; writes that did are
     /// among the primary's `ops`.
     pub(super) fn take_waiting(&mut self) -> Vec<Queued> {
@@ -108,6 +123,7 @@ impl Pg {
             let repair = self.repairs.blocks.entry((outcome.chunk, *block)).or_insert_with(|| Repair {
                 stamp: state.stamp,
                 crc,
+                committed: outcome.committed,
                 asked: None,
                 is_writing: false,
                 tries: 0,
@@ -175,6 +191,10 @@ impl Pg {
             }
             if repair.waiting.iter().all(|w| matches!(w, Waiting::Nobody)) {
                 // Written anew meanwhile, or not to be had now; whoever reads or scrubs it next finds out.
+                continue;
+            }
+            if self.repairs.may_be_replaced((chunk, block), &repair, env.store.versions(pg, chunk).committed) {
+                repair.waiting.into_iter().for_each(|waiting| self.go_on_with(waiting, env));
                 continue;
             }
             self.count_lost(chunk, block, env);

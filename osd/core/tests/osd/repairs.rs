@@ -70,3 +70,25 @@ fn a_block_that_no_member_has_is_lost() {
     assert_eq!(node.request(chunk(0), IoKind::Read, 0..1, 0), Some(IoStatus::Medium));
     assert_eq!(node.osd.usage().lost_blocks, 1);
 }
+
+/// Reads the bad block 0, and writes another or the same one while the peer is being asked. Returns the read's status.
+fn read_beside_a_write(written: std::ops::Range<u32>) -> (Node, IoStatus) {
+    let peer = Rc::new(Cell::new(Peer::Silent));
+    let mut node = with_bad_block(5, &peer);
+    let read = node.ask(PG, chunk(0), IoKind::Read, 0..1, 0);
+    node.pass(10);
+    assert_eq!(node.request(chunk(0), IoKind::Write, written, 6), Some(IoStatus::Ok));
+    peer.set(Peer::Lacking);
+    node.pass(1000);
+    let status = node.answers[&read];
+    assert!(status != IoStatus::Ok || node.payloads[&read] == vec![6; 4096]);
+    (node, status)
+}
+
+#[test]
+fn a_bad_block_that_is_overwritten_during_its_repair_is_not_lost() {
+    let (node, status) = read_beside_a_write(0..1);
+    assert_eq!((status, node.osd.usage().lost_blocks), (IoStatus::Ok, 0));
+    let (node, status) = read_beside_a_write(1..2);
+    assert_eq!((status, node.osd.usage().lost_blocks), (IoStatus::Medium, 1));
+}
