@@ -12,6 +12,7 @@
 //!     who stood on it with a clone is not, but its clone is gone, and what it may still ask for late is refused: parts of it have moved.
 
 mod batch;
+mod verify;
 
 use super::coded::Shards;
 use super::floor::FloorOp;
@@ -58,6 +59,7 @@ pub(super) struct Merges {
     rest_until: Tick,
     /// When the metadata service was last told that this PG is done with a merge.
     told: BTreeMap<u64, Tick>,
+    verified: verify::Verified,
 }
 
 impl Merges {
@@ -171,7 +173,7 @@ impl Pg {
         let (window, has_relabelling) = (env.merge_window.size(), env.view.has_level(Level::SIX));
         let candidates = first_chunks(pg, merge.from, MergeWindow::chunks_max(env.store.space().free), env);
         let (mut waiting, mut cost) = (BTreeSet::new(), 0);
-        for lower in candidates {
+        for lower in self.verified(candidates, env) {
             let upper = ChunkId { layer: merge.into, ..lower };
             if self.destages_before_merge(lower) || self.is_being_pushed(lower) || self.is_being_pushed(upper) {
                 continue;
@@ -283,6 +285,7 @@ impl Pg {
             self.begin_reads_anew(lower);
         }
         self.note_merged(upper, lower, env);
+        self.primary().into_iter().for_each(|primary| primary.merges.verified.forget(lower));
         for waiting in self.repairs.take_chunk(lower) {
             self.go_on_with(waiting, env);
         }

@@ -142,6 +142,10 @@ pub(crate) enum Pending {
     },
     /// The medium of blocks whose data was in doubt when they were committed.
     Check,
+    /// The lower chunk of a merge in a degraded PG (M5).
+    BeforeMerge {
+        epoch: Epoch,
+    },
     /// Another OSD wants a good copy of a block.
     Fetch {
         conn: ConnId,
@@ -182,7 +186,7 @@ impl Pending {
             // Clients' writes wait for what has changed since the prefetch.
             Pending::PushStates { .. } | Pending::PushData { .. } if is_seeking => IoClass::Client,
             Pending::PushStates { .. } | Pending::PushData { .. } => IoClass::Recovery,
-            Pending::Prefetch { .. } | Pending::Census { .. } => IoClass::Recovery,
+            Pending::Prefetch { .. } | Pending::Census { .. } | Pending::BeforeMerge { .. } => IoClass::Recovery,
             Pending::Digest(_) => IoClass::Scrub,
             Pending::Shards { request, .. } => coded::class_of(request),
             Pending::OwnShards { class, .. } => *class,
@@ -490,6 +494,7 @@ impl Pg {
             | Pending::PushStates { .. }
             | Pending::PushData { .. }
             | Pending::Check
+            | Pending::BeforeMerge { .. }
             | Pending::Fetch { .. }
             | Pending::Shards { .. }
             | Pending::OwnShards { .. }
@@ -531,6 +536,7 @@ impl Pg {
             Pending::PushData { epoch, member, join } => self.on_push_data(token, epoch, member, join, outcome, env),
             Pending::Check if !outcome.bad.is_empty() => self.repair_for(repair::Waiting::Nobody, &outcome, env),
             Pending::Check => {}
+            Pending::BeforeMerge { epoch } => self.on_verified(epoch, &outcome, env),
             Pending::Fetch { conn, request } => self.answer_fetch(conn, request, outcome, env),
             Pending::Digest(digest) => self.on_digest_read(&digest, outcome, env),
             Pending::Shards { conn, request } => self.on_shards_read(conn, request, outcome, env),

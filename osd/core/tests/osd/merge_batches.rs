@@ -91,6 +91,22 @@ fn a_member_that_missed_a_merge_drops_the_lower_chunk_and_copies_the_upper() {
     assert_eq!(node.osd.outdated_copies(), 0, "R16: the lower chunk is no write that the primary has lost");
 }
 
+#[test]
+fn a_chunk_with_an_unreadable_block_is_not_merged_while_an_absent_member_may_have_it() {
+    let mut node = frozen(3);
+    let at_disk = node.find_on_disk(1)[0];
+    node.disk.make_unreadable(at_disk);
+    node.script = Box::new(|_, m| matches!(m, Message::JoinStart(_)).then(Vec::new));
+    node.lead(2, &[7, 8], &[7], 1);
+    node.allow_merge(1, 1, 2);
+    node.pass(1000);
+    assert_eq!((0..3).filter(|index| node.versions(at(1, *index)) != Version::NONE).count(), 1);
+    assert!(!node.has_merged(1));
+    node.script = Box::new(|_, _| None);
+    node.lead(3, &[7, 8], &[7, 8], 1);
+    assert!(node.has_merged(1));
+}
+
 /// J6. The join is stuck at chunks 0 and 1. The member has chunk 2, lacks chunk 3, and has only the lower one of 4.
 #[test]
 fn a_joining_member_takes_part_only_in_merges_of_chunks_that_it_has() {
