@@ -1,4 +1,4 @@
-//! A schedule that keeps two snapshots runs for 100 cycles, with all members up or with one down.
+//! Merges while a member is down.
 
 use super::*;
 use ashlar_mds_core::node::NodeEvent;
@@ -20,7 +20,7 @@ fn request(world: &mut World, request: ControlRequest) {
     world.step_mds(leader, NodeEvent::Request { id: u64::MAX, request });
 }
 
-/// The client writes a random block after each `pause`.
+/// A schedule keeps two snapshots, and the client writes a random block after each `pause`.
 fn run_schedule(pause: Instant, is_one_down: bool) -> Figures {
     let mut drill = Drill::new(0, 3);
     drill.load(100, 1000);
@@ -71,4 +71,45 @@ fn a_member_that_missed_few_writes_copies_only_those() {
     println!("{figures:?}");
     assert!(figures.written_bytes < VOLUME_BYTES / 16);
     assert!(figures.catch_up_bytes <= figures.written_bytes * 12 / 10);
+}
+
+/// Deletes the only snapshot of a 2+1 volume while the third OSD is down. Returns whether it was merged in that time.
+fn merges_without_a_shard(damaged: Option<OsdId>) -> bool {
+    let mut drill = Drill::coded(Aim::Gentle, (2, 1), 5 * MS, |_| {});
+    drill.until("the client works", |world| world.stats.answered > 10);
+    drill.load(MS, 1000);
+    drill.until("all is written", |world| world.stats.answered > 200);
+    drill.load(10 * MS, 0);
+    drill.is_working = false;
+    drill.pass(SECOND);
+    let (volume, name) = (|| crate::world::client::volume_name(0), || Name::new("s").expect("a good name"));
+    let create = ControlRequest::SnapshotCreate { volume: volume(), name: name(), taken_at: 0, thin: false };
+    request(&mut drill.world, create);
+    drill.pass(SECOND);
+    drill.world.crash_osd_silently(OsdId(3), false, 1000 * SECOND);
+    if let Some(osd) = damaged {
+        // Every 16th, since some of them are free.
+        for at in drill.world.blocks_that(osd, crate::world::osd::is_data).into_iter().step_by(16) {
+            drill.world.osds.get_mut(&osd).expect("it exists").disk.make_unreadable(at);
+        }
+        drill.world.damaged.insert(osd);
+    }
+    drill.pass(5 * SECOND);
+    request(&mut drill.world, ControlRequest::SnapshotDelete { volume: volume(), name: name() });
+    drill.pass(10 * SECOND);
+    let is_merged = |world: &World| world.volumes_alive()[0].layers.len() == 1;
+    let was_merged = is_merged(&drill.world);
+    drill.world.start_osd(OsdId(3));
+    drill.until("all is in sync and merged", |world| world.is_all_in_sync() && is_merged(world));
+    drill.is_working = true;
+    drill.end();
+    was_merged
+}
+
+#[test]
+fn a_coded_chunk_is_not_merged_while_it_needs_the_shards_of_an_absent_member() {
+    assert!(merges_without_a_shard(None));
+    for osd in [OsdId(1), OsdId(2)] {
+        assert!(!merges_without_a_shard(Some(osd)), "{osd} is damaged");
+    }
 }

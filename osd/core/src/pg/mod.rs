@@ -221,6 +221,7 @@ impl Pending {
             | Pending::Merge { epoch, .. }
             | Pending::Prefetch { epoch, .. }
             | Pending::PushData { epoch, .. }
+            | Pending::BeforeMerge { epoch }
             | Pending::Destage { epoch } => Some(*epoch),
             _ => None,
         }

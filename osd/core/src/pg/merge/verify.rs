@@ -38,10 +38,11 @@ impl Pg {
     /// Returns the candidates that may be merged. There are none until all of a batch have been read.
     pub(super) fn verified<P: Policy>(&mut self, mut candidates: Vec<ChunkId>, env: &mut Env<P>) -> Vec<ChunkId> {
         let (pg, epoch, now) = (self.id, self.config.epoch, env.now);
-        // The primary of an erasure-coded PG has only its own shards.
-        if self.config.joining().next().is_none() || self.scheme.is_some() {
+        if self.config.joining().next().is_none() {
             return candidates;
         }
+        // A read of data fetches or decodes the blocks that other members of an erasure-coded PG keep.
+        let kind = if self.scheme.is_some() { ReadKind::Data } else { ReadKind::Verify };
         let Some(verified) = self.primary().map(|p| &mut p.merges.verified).filter(|v| !v.is_reading) else {
             return Vec::new();
         };
@@ -53,7 +54,7 @@ impl Pg {
         };
         if let Some(chunk) = candidates.iter().copied().find(is_due) {
             verified.is_reading = true;
-            env.read(pg, chunk, BlockRange::WHOLE, ReadKind::Verify, Pending::BeforeMerge { epoch });
+            env.read(pg, chunk, BlockRange::WHOLE, kind, Pending::BeforeMerge { epoch });
             return Vec::new();
         }
         candidates.retain(|chunk| matches!(verified.found[chunk], Found::Good(_)));
@@ -75,7 +76,10 @@ impl Pg {
             let retry_at = env.now + RETRY_AFTER;
             verified.found.insert(outcome.chunk, Found::Damaged { retry_at });
             env.wake(pg, retry_at);
-            self.repair_for(Waiting::Nobody, outcome, env);
+            // An erasure-coded read has begun the repairs of all blocks whose index entries are intact.
+            if self.scheme.is_none() || outcome.bad.iter().any(|block| outcome.state(*block).crc.is_none()) {
+                self.repair_for(Waiting::Nobody, outcome, env);
+            }
         }
         self.drive_merges(env);
     }
