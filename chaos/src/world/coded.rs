@@ -51,6 +51,16 @@ pub(super) fn draw(rng: &mut Rng, aim: Aim, shape: &mut Shape, workload: &mut Wo
     }
 }
 
+/// Members other than the primary serve only reads of one destaged block. Such a read is stale if a second gateway has
+/// written the block, and a gateway with an old view sends few of them before a write teaches it the new epoch.
+pub(super) fn favor_member_reads(shape: &mut Shape, workload: &mut WorkloadProfile) {
+    (shape.sharers, shape.volumes, shape.destage_after) = (2, 1, MS);
+    (workload.read_permille, workload.wide_permille, workload.partial_permille) = (900, 0, 0);
+    (workload.zero_permille, workload.filling_permille, workload.compares) = (0, 0, None);
+    (workload.pause, workload.in_flight_max) = (5 * MS, 12);
+    workload.places.truncate(4);
+}
+
 impl World {
     /// The request that makes the pool, if it is such.
     pub(super) fn coded_pool(&self) -> Option<ControlRequest> {

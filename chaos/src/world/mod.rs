@@ -227,6 +227,9 @@ impl World {
         if is_coded || options.plant.or(options.aim_as_if).is_some_and(Plant::needs_code) {
             coded::draw(&mut rng, aim, &mut shape, &mut workload);
         }
+        if options.plant.or(options.aim_as_if) == Some(Plant::NoMemberLease) {
+            coded::favor_member_reads(&mut shape, &mut workload);
+        }
         shape.reader_host = replica_reads::draw_host(&rng, options, &shape);
         shape.drive = seeking::drive_of(seed, options);
         shape.is_rotational = shape.drive.is_some() && seed % 40 != 9;
