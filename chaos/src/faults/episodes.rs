@@ -74,6 +74,9 @@ impl Faults {
             _ => primary,
         };
         match self.aim() {
+            Aim::IsolatePrimary if world.shape.code.is_some() && self.rng.permille(500) => {
+                self.isolate_keeper(world, config, primary)
+            }
             Aim::IsolatePrimary => self.isolate(world, config, primary),
             Aim::PausedPrimary => self.paused_primary(world, config, primary),
             Aim::Joiner => self.joiner(world, config),
@@ -133,6 +136,22 @@ impl Faults {
             self.plan(at, act);
         }
         unaware + self.rng.between(200, 2500) * MS
+    }
+
+    /// A member that keeps a hot block is left out while one gateway is paused, which then reads with its old view.
+    fn isolate_keeper(&mut self, world: &mut World, config: &PgConfig, fallback: OsdId) -> Instant {
+        let keeper = world.hot_keeper(config, &mut self.rng).unwrap_or(fallback);
+        let span = self.rng.between(2500, 4000) * MS;
+        for other in config.members.iter().copied().filter(|member| *member != keeper) {
+            world.cut_both(ProcId::Osd(keeper), ProcId::Osd(other), span);
+        }
+        self.cut_from_mds(world, ProcId::Osd(keeper), span);
+        let clients: Vec<u32> = world.clients.keys().copied().collect();
+        if let Some(client) = self.rng.choose(&clients).copied() {
+            world.blind(ProcId::Client(client), span);
+            world.pause(ProcId::Client(client), span - 200 * MS);
+        }
+        span + self.rng.between(200, 1500) * MS
     }
 
     pub(super) fn cut_from_mds(&mut self, world: &mut World, process: ProcId, span: Instant) {

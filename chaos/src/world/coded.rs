@@ -14,7 +14,8 @@ use ashlar_osd_core::store::survey::survey;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::erasure::{Code, Coding, Row};
 use ashlar_types::layout::PoolSpec;
-use ashlar_types::{BlockRange, ChunkId, Crc, OsdId, PgId, Version};
+use ashlar_types::view::PgConfig;
+use ashlar_types::{BLOCKS_PER_CHUNK, BlockIndex, BlockRange, ChunkId, Crc, OsdId, PgId, Version};
 use ashlar_wire::{Change, Content, Message, Prepare};
 use std::collections::BTreeMap;
 
@@ -58,10 +59,19 @@ pub(super) fn favor_member_reads(shape: &mut Shape, workload: &mut WorkloadProfi
     (workload.read_permille, workload.wide_permille, workload.partial_permille) = (900, 0, 0);
     (workload.zero_permille, workload.filling_permille, workload.compares) = (0, 0, None);
     (workload.pause, workload.in_flight_max) = (5 * MS, 12);
-    workload.places.truncate(4);
+    workload.places.truncate(1);
 }
 
 impl World {
+    /// A member, other than the primary, at which gateways read one of the hot blocks.
+    pub fn hot_keeper(&self, config: &PgConfig, rng: &mut Rng) -> Option<OsdId> {
+        let coding = self.truth.codings.get(&config.pg)?;
+        let block = (rng.choose(&self.workload.places)? + rng.below(2)) % u64::from(BLOCKS_PER_CHUNK);
+        let (_, position) = coding.code.locate(BlockIndex(u16::try_from(block).ok()?));
+        let is_keeper = |osd: &OsdId| coding.positions.get(osd) == Some(&position) && config.primary != Some(*osd);
+        config.in_sync.iter().copied().find(is_keeper)
+    }
+
     /// The request that makes the pool, if it is such.
     pub(super) fn coded_pool(&self) -> Option<ControlRequest> {
         let (name, code) = (super::operator::pool_name(), self.shape.code?);
