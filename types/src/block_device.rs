@@ -1,6 +1,6 @@
 //! What a front end (NBD, iSCSI, vhost-user) serves: a disk. Front ends know this trait and nothing of the cluster.
 
-use crate::{LayerId, OsdId, PgId};
+use crate::{LayerId, OsdId, PgId, SectorSize};
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
@@ -191,6 +191,11 @@ pub trait Completions: Send + Sync {
 /// one completion, maybe before `submit` returns. Requests whose ranges overlap take effect in the order of submission.
 pub trait BlockDevice: Send + Sync {
     fn info(&self) -> DeviceInfo;
+
+    /// The sector size that front ends announce. It never changes, and the device still accepts any alignment.
+    fn sector_size(&self) -> SectorSize {
+        SectorSize::Bytes512
+    }
 
     /// Never blocks. The caller bounds how much it has in flight.
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>);

@@ -15,6 +15,7 @@ mod ids;
 mod level;
 mod name;
 mod payload;
+mod sector;
 mod size;
 mod time;
 mod version;
@@ -70,6 +71,7 @@ pub use ids::{
 pub use level::Level;
 pub use name::{Name, NameError};
 pub use payload::aligned_payload;
+pub use sector::{SectorSize, SectorSizeError};
 pub use size::{SizeError, format_bytes, parse_bytes, parse_size, size_text};
 pub use time::{Duration, Tick};
 pub use version::{Epoch, Seq, Version};

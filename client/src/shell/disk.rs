@@ -7,7 +7,7 @@ use super::volume::{OpenError, Volume};
 use ashlar_types::control::{AttachMode, ControlError, ControlRequest};
 use ashlar_types::{
     BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DiskName, Extent, LayerExtent,
-    LayerId,
+    LayerId, SectorSize,
 };
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use bytes::{Bytes, BytesMut};
@@ -134,6 +134,10 @@ impl Disk {
     /// Bytes.
     pub fn size(&self) -> u64 {
         self.inner.device.info().size
+    }
+
+    pub fn sector_size(&self) -> SectorSize {
+        self.inner.device.sector_size()
     }
 
     async fn run(&self, op: BlockOp) -> Answer {

@@ -17,7 +17,9 @@ use super::worker::Worker;
 use crate::core::{ClientLimits, SessionProgress};
 use ashlar_types::control::{AttachGrant, AttachmentInfo, ControlReply, ControlRequest};
 use ashlar_types::export::{ExportPolicy, Terms};
-use ashlar_types::{BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SessionId, VolumeId};
+use ashlar_types::{
+    BlockDevice, BlockRequest, BootId, Completions, DeviceInfo, DiskName, SectorSize, SessionId, VolumeId,
+};
 use ashlar_wire_control::ControlClientError;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -411,6 +413,10 @@ impl std::fmt::Debug for OpenVolume {
 impl BlockDevice for OpenVolume {
     fn info(&self) -> DeviceInfo {
         self.volume.info()
+    }
+
+    fn sector_size(&self) -> SectorSize {
+        self.volume.sector_size()
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

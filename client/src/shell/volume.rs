@@ -12,7 +12,7 @@ use ashlar_types::control::{AttachGrant, BaseLayer, ControlError, ControlReply, 
 use ashlar_types::export::Terms;
 use ashlar_types::{
     AttachmentId, BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, BootId, Completions, DeviceInfo,
-    DiskName, Generation, JobId, LayerId, NameError, SessionId, VolumeId, format_bytes,
+    DiskName, Generation, JobId, LayerId, NameError, SectorSize, SessionId, VolumeId, format_bytes,
 };
 use ashlar_wire_control::ControlClientError;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -331,6 +331,10 @@ impl BlockDevice for Volume {
             read_only: self.shared.read_only,
             description: format!("Ashlar {}, {}", called(&self.shared.name), format_bytes(size)),
         }
+    }
+
+    fn sector_size(&self) -> SectorSize {
+        self.terms.borrow().sector_size
     }
 
     /// Puts the request into the engine's queue, which is as long as the callers have requests under way.

@@ -2,8 +2,8 @@
 //! [`VolumeProperties`] as a whole, so a new property needs no change in any of them.
 
 use super::ControlError;
-use crate::Level;
 use crate::tagged::is_default;
+use crate::{Level, SectorSize};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -18,6 +18,9 @@ pub struct VolumeProperties {
     /// Free-form annotations, which the cluster does not interpret.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
+    /// Fixed once the volume has been used, and inherited by clones. The volume's size is a multiple of it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sector_size: SectorSize,
 }
 
 /// Every change must be idempotent, because clients repeat a request whose outcome is unknown.
@@ -25,6 +28,7 @@ pub struct VolumeProperties {
 pub enum PropertyChange {
     SetLabel { key: String, value: String },
     RemoveLabel { key: String },
+    SetSectorSize(SectorSize),
 }
 
 impl PropertyChange {
@@ -32,6 +36,7 @@ impl PropertyChange {
     pub fn level(&self) -> Level {
         match self {
             PropertyChange::SetLabel { .. } | PropertyChange::RemoveLabel { .. } => Level::FIVE,
+            PropertyChange::SetSectorSize(_) => Level::SIX,
         }
     }
 }
@@ -49,6 +54,7 @@ impl VolumeProperties {
                     check_label(&key, "")?;
                     self.labels.remove(&key);
                 }
+                PropertyChange::SetSectorSize(sector_size) => self.sector_size = sector_size,
             }
         }
         if self.labels.len() > LABELS_MAX {

@@ -199,7 +199,13 @@ fn policy() -> Box<ExportPolicy> {
 }
 
 fn terms() -> Box<Terms> {
-    Box::new(Terms { revision: Revision(70), policy: *policy(), volume_limits: qos().limits, other_attachments: 2 })
+    Box::new(Terms {
+        revision: Revision(70),
+        policy: *policy(),
+        volume_limits: qos().limits,
+        other_attachments: 2,
+        sector_size: SectorSize::Bytes4096,
+    })
 }
 
 fn snapshot(state: SnapshotState) -> SnapshotInfo {
@@ -286,7 +292,10 @@ fn volume(state: VolumeState) -> VolumeInfo {
     VolumeInfo {
         id: VolumeId(1),
         owner: Some(Box::new(Owner { id: "i".into(), project: "p".into(), name: None })),
-        properties: Box::new(VolumeProperties { labels: [("k".into(), "v".into())].into() }),
+        properties: Box::new(VolumeProperties {
+            labels: [("k".into(), "v".into())].into(),
+            sector_size: SectorSize::Bytes4096,
+        }),
         first_id: VolumeId(7),
         name: name("v"),
         size: 1 << 54,

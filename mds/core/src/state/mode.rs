@@ -118,7 +118,7 @@ impl ClusterState {
 
     /// As far as the metadata knows: whoever was given it has been fenced, or is to be. A thousand clones that nobody has used yet become
     /// non-persistent without a barrier.
-    fn was_ever_written(&self, volume: &VolumeRecord) -> bool {
+    pub(super) fn was_ever_written(&self, volume: &VolumeRecord) -> bool {
         let is_new = volume.stack_revision == StackRevision(1) && volume.floor == Floor::default();
         !is_new || volume.barrier.is_some() || !volume.attachments.is_empty() || self.has_job(volume.id)
     }

@@ -7,7 +7,7 @@
 //! Whether the process is still heard the leader knows (node/work.rs).
 
 use super::attachment::AttachmentRecord;
-use super::volume::{VolumeRecord, check_size};
+use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, check_text, invalid, not_found, unavailable, wrong_state};
 use ashlar_types::control::ControlError;
 use ashlar_types::job::{JobKind, Shrink};
@@ -16,7 +16,7 @@ use ashlar_types::{AttachmentId, BootId, JobId, Name, SessionId, VolumeId};
 impl ClusterState {
     pub(super) fn shrink_start(&mut self, name: &Name, size: u64, force: bool) -> Outcome {
         let volume = self.usable_volume(name)?;
-        check_size(size)?;
+        volume.check_new_size(size)?;
         if let Some((job, shrink)) = self.shrink_of(volume.id)
             && (shrink.size, shrink.force) == (size, force)
         {

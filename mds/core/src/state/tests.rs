@@ -41,6 +41,7 @@ mod reserves;
 mod restored_stacks;
 mod restores;
 mod scrubs;
+mod sectors;
 mod shrinks;
 mod snapshots;
 mod splits;

@@ -14,7 +14,7 @@ use ashlar_types::control::{
 use ashlar_types::owner::Owner;
 use ashlar_types::tagged::is_default;
 use ashlar_types::view::Floor;
-use ashlar_types::{AttachmentId, DiskName, LayerId, Name, PoolId, SECTOR_BYTES, StackRevision, VolumeId};
+use ashlar_types::{AttachmentId, DiskName, LayerId, Name, PoolId, SECTOR_BYTES, SectorSize, StackRevision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,6 +125,21 @@ impl VolumeRecord {
             owner: None,
             properties: VolumeProperties::default(),
         }
+    }
+
+    /// Checks that the volume can be resized to `size`.
+    pub(super) fn check_new_size(&self, size: u64) -> Result<(), ControlError> {
+        check_size(size)?;
+        let sector_size = self.properties.sector_size;
+        if !sector_size.divides(size) {
+            return Err(invalid(format!(
+                "volume {} has {sector_size}-byte sectors, so its size must be a multiple of that, such as {} \
+                 instead of {size} bytes",
+                self.name,
+                sector_size.round_up(size)
+            )));
+        }
+        Ok(())
     }
 
     /// Those of the volume itself, not of its snapshots.
@@ -304,7 +319,7 @@ impl ClusterState {
 
     pub(super) fn volume_extend(&mut self, name: &Name, size: u64) -> Outcome {
         let volume = self.open_volume(name)?;
-        check_size(size)?;
+        volume.check_new_size(size)?;
         self.check_not_shrinking(volume)?;
         if size < volume.size {
             let way = "use `volume set --size … --shrink` to shrink it";
@@ -337,7 +352,7 @@ impl ClusterState {
 
     pub(super) fn volume_shrink(&mut self, name: &Name, size: u64, gateway: &str) -> Outcome {
         let volume = self.usable_volume(name)?;
-        check_size(size)?;
+        volume.check_new_size(size)?;
         if size > volume.size {
             return Err(invalid(format!(
                 "cannot shrink volume {name}: the new size exceeds its current {} bytes",
@@ -379,8 +394,32 @@ impl ClusterState {
     pub(super) fn volume_update(&mut self, name: &Name, changes: Vec<PropertyChange>) -> Outcome {
         let volume = self.open_volume(name)?;
         let (id, properties) = (volume.id, volume.properties.clone().changed(changes)?);
+        if properties.sector_size != volume.properties.sector_size {
+            self.check_sector_size(volume, properties.sector_size)?;
+        }
         self.volume_mut(id).properties = properties;
         Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
+    }
+
+    /// A guest would no longer find a partition table or file system that was written with the other sector size.
+    fn check_sector_size(&self, volume: &VolumeRecord, sector_size: SectorSize) -> Result<(), ControlError> {
+        let name = &volume.name;
+        if self.was_ever_written(volume) || volume.origin.is_some() {
+            return Err(wrong_state(format!(
+                "cannot change the sector size of volume {name}: it has been used with {}-byte sectors; export it, \
+                 and import it with --sector-size {sector_size}",
+                volume.properties.sector_size
+            )));
+        }
+        if !sector_size.divides(volume.size) {
+            return Err(invalid(format!(
+                "cannot give volume {name} {sector_size}-byte sectors: its size of {} bytes is not a multiple of \
+                 that; extend it to {} bytes first",
+                volume.size,
+                sector_size.round_up(volume.size)
+            )));
+        }
+        Ok(())
     }
 
     pub(super) fn volume_mut(&mut self, id: VolumeId) -> &mut VolumeRecord {
