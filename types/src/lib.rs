@@ -11,6 +11,7 @@ mod flat_map;
 mod geometry;
 mod histogram;
 mod id_set;
+mod identity;
 mod ids;
 mod level;
 mod name;
@@ -64,6 +65,7 @@ pub use geometry::{
 };
 pub use histogram::Histogram;
 pub use id_set::{IdSet, Numbered};
+pub use identity::VolumeIdentity;
 pub use ids::{
     AttachmentId, BootId, ChunkId, ChunkIndex, ClusterId, Generation, JobId, KeyNumber, LayerId, MdsId, OpId, OpNumber,
     OsdId, PgId, PoolId, Revision, SessionId, SnapshotId, StackRevision, VolumeId, WipeId,

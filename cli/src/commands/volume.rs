@@ -166,6 +166,9 @@ fn describe(volume: &VolumeInfo, snapshots: &[SnapshotInfo], merges: &[Merging],
     if volume.first_id != volume.id {
         let _ = writeln!(text, "first id    {}, before it migrated", volume.first_id);
     }
+    if let Some(identity) = volume.identity() {
+        let _ = writeln!(text, "identity    {identity}");
+    }
     let _ = writeln!(text, "size        {} ({} bytes)", format_bytes(volume.size), volume.size);
     let _ = writeln!(text, "pool        {}", volume.pool_name);
     let _ = writeln!(text, "state       {}", state_word(volume.state));

@@ -166,8 +166,7 @@ pub(crate) fn start(
     space: Arc<SpaceStatus>,
 ) -> std::io::Result<(NodeHandle, oneshot::Receiver<Result<(), MdsError>>)> {
     let (inputs, receiver) = sync_channel(INPUTS_MAX);
-    let mut entropy = Secret([0; 32]);
-    std::fs::File::open("/dev/urandom")?.read_exact(&mut entropy.0)?;
+    let entropy = draw_entropy()?;
     let revocations = (node.state().applied(), Revocations::of(node.state()));
     let (publish, published) = watch::channel(Published::of(&node, revocations.1.clone()));
     let (ended, done) = oneshot::channel();
@@ -197,6 +196,12 @@ pub(crate) fn start(
         let _ = ended.send(result);
     })?;
     Ok((handle, done))
+}
+
+fn draw_entropy() -> std::io::Result<Secret> {
+    let mut entropy = Secret([0; 32]);
+    std::fs::File::open("/dev/urandom")?.read_exact(&mut entropy.0)?;
+    Ok(entropy)
 }
 
 /// Holds the lock except while it waits for an input.
@@ -396,6 +401,11 @@ impl Driver {
             return;
         }
         self.clock_told = Some(now());
+        // A virtual machine that is rolled back with its memory would repeat old entropy. After an error, the node keeps
+        // what it has for another period.
+        if let Ok(entropy) = draw_entropy() {
+            self.step(NodeEvent::Entropy(entropy));
+        }
         // A machine whose clock stands before 1970 doesn't know the time.
         if let Ok(since) = SystemTime::now().duration_since(UNIX_EPOCH) {
             self.step(NodeEvent::WallClock { unix: since.as_secs() });

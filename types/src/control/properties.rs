@@ -3,7 +3,7 @@
 
 use super::ControlError;
 use crate::tagged::is_default;
-use crate::{Level, SectorSize};
+use crate::{Level, SectorSize, VolumeIdentity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -15,6 +15,9 @@ const VALUE_BYTES_MAX: usize = 255;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeProperties {
+    /// Set only in replies, and by no operator. Read it with [`VolumeInfo::identity`](super::VolumeInfo::identity).
+    #[serde(skip_serializing_if = "is_default")]
+    pub identity: Option<VolumeIdentity>,
     /// Free-form annotations, which the cluster does not interpret.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,

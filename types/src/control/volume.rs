@@ -3,7 +3,7 @@
 use super::{AttachmentInfo, SnapshotInfo, VolumeProperties};
 use crate::owner::Owner;
 use crate::qos::Qos;
-use crate::{LayerId, Name, PoolId, StackRevision, VolumeId};
+use crate::{LayerId, Name, PoolId, StackRevision, VolumeId, VolumeIdentity};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +47,18 @@ pub struct VolumeInfo {
     /// The tenant that has the volume through the volume API.
     pub owner: Option<Box<Owner>>,
     pub properties: Box<VolumeProperties>,
+}
+
+impl VolumeInfo {
+    /// `None` below level 6.
+    pub fn identity(&self) -> Option<VolumeIdentity> {
+        self.properties.identity
+    }
+
+    /// Whether both replies describe one volume, which may have been renamed or migrated between them.
+    pub fn is_same_volume(&self, other: &VolumeInfo) -> bool {
+        self.first_id == other.first_id && self.identity().zip(other.identity()).is_none_or(|(a, b)| a == b)
+    }
 }
 
 /// What a volume was cloned from.

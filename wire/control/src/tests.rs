@@ -293,6 +293,7 @@ fn volume(state: VolumeState) -> VolumeInfo {
         id: VolumeId(1),
         owner: Some(Box::new(Owner { id: "i".into(), project: "p".into(), name: None })),
         properties: Box::new(VolumeProperties {
+            identity: Some(ashlar_types::VolumeIdentity(u64::MAX - 1)),
             labels: [("k".into(), "v".into())].into(),
             sector_size: SectorSize::Bytes4096,
         }),

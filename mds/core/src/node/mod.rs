@@ -76,7 +76,8 @@ pub enum NodeEvent {
     WallClock { unix: u64 },
     /// Sent once a second, with the milliseconds since 1970: the leader records what has changed in the cluster.
     MonitorTimer { unix_ms: u64 },
-    /// Random bytes that nobody else knows, first of all after each start. The keys and eras that this node proposes are derived from them.
+    /// Random bytes that nobody else knows, first of all after each start, and new ones at any time. The keys, eras and
+    /// identities of volumes that this node proposes are derived from them.
     Entropy(Secret),
     /// The heartbeat stream of an OSD process broke: starts detection, proves nothing.
     OsdConnectionLost { osd: OsdId, boot: BootId },

@@ -235,10 +235,30 @@ impl MetadataNode {
                  finish`"
             ))),
             _ if level >= Level::TWO => {
-                Ok(command.audited(self.wall.unix.unwrap_or(0), by).encode_at(self.state.level()))
+                let seed = self.seed_for(&command);
+                let mut command = command.audited(self.wall.unix.unwrap_or(0), by);
+                if let Some(seed) = seed {
+                    command = Command::Seeded { seed, command: Box::new(command) };
+                }
+                Ok(command.encode_at(self.state.level()))
             }
             _ => Ok(command.encode()),
         }
+    }
+
+    /// A new random number for a command that may create volumes. The seed of the era would not do for a virtual
+    /// machine that is rolled back with its memory, because the era then goes on.
+    fn seed_for(&self, command: &Command) -> Option<u64> {
+        use ControlRequest as R;
+        let request = match command {
+            Command::Request(R::RecordsChange(change)) => change.command.as_ref()?,
+            Command::Request(request) => request,
+            _ => return None,
+        };
+        let may_create = matches!(request, R::VolumeCreate { .. } | R::VolumeClone { .. } | R::MirrorChange(_));
+        let entropy = self.rotation.entropy.filter(|_| may_create && self.state.level() >= Level::SIX)?;
+        let label = format!("volumes {} {}", self.term(), self.raft.raft.raft_log.last_index());
+        ashlar_wire::derive_key(&entropy, label.as_bytes()).0.first_chunk().copied().map(u64::from_le_bytes)
     }
 
     /// Times that the leader later compares with its clock are taken from that clock.

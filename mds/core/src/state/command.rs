@@ -35,6 +35,8 @@ pub enum Command {
     OsdSilent { osd: OsdId, boot: BootId },
     /// A command with its entry for the audit trail. The leader words it, so that all nodes hash the same text whatever their program.
     Audited { at: u64, by: String, what: String, command: Box<Command> },
+    /// A command that may create volumes, with the random number from which their identities are derived.
+    Seeded { seed: u64, command: Box<Command> },
     /// A new pool with the members of each of its PGs, as the leader has planned them: the planner may change, what a log means may not.
     /// With a code, a member's place in the list is the position of its shards.
     PoolPlaced { spec: Box<PoolSpec>, code: Option<Code>, members: Vec<Vec<OsdId>> },

@@ -35,6 +35,7 @@ impl ClusterState {
     pub(super) fn era_begin(&mut self, id: u64) -> Outcome {
         let since = self.touch_view();
         self.history.eras.push(Era { since, id });
+        self.seed_from_era();
         self.renew_unsettled_points(id);
         self.done()
     }

@@ -20,6 +20,7 @@ impl ClusterState {
         if before < Level::FIVE && level >= Level::FIVE {
             self.adopt_owners();
         }
+        self.seed_from_era();
         // Pools may grow from now on.
         self.layout_changes();
         self.done()
@@ -33,6 +34,7 @@ impl Command {
         match self {
             C::Request(request) => request.properties().level,
             C::Audited { command, .. } => command.level().max(Level::TWO),
+            C::Seeded { command, .. } => command.level().max(Level::SIX),
             C::OsdDown { .. }
             | C::OsdUp { .. }
             | C::Rebalance { .. }

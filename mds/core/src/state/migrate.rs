@@ -125,6 +125,7 @@ impl ClusterState {
         let (name, origin) = (record.name.clone(), BaseLayer { volume: former, layer: record.top, size: record.size });
         let (attachments, generations) = (std::mem::take(&mut record.attachments), record.floor.generations.clone());
         let (owner, properties) = (record.owner.take(), std::mem::take(&mut record.properties));
+        let identity = record.identity;
         record.clones.entry(origin.layer).or_default().insert(id);
         self.jobs.hand_over(former, id, whole_blocks(origin.size));
         self.hide(former);
@@ -132,7 +133,7 @@ impl ClusterState {
         let added = self.add_volume(name, origin.size, pool, Some(origin));
         assert!(added == id, "O1: {former} names who stands on it");
         let record = self.volumes.get_mut(&id).expect("just added");
-        (record.owner, record.properties) = (owner, properties);
+        (record.identity, record.owner, record.properties) = (identity, owner, properties);
         // T2
         (record.attachments, record.floor.generations) = (attachments, generations);
         if self.census.attached.remove(&former) {

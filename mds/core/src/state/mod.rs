@@ -22,6 +22,7 @@ pub(crate) mod format;
 mod group;
 mod history;
 mod holders;
+mod identity;
 mod invariants;
 mod job;
 mod layer;
@@ -156,6 +157,8 @@ pub struct ClusterState {
 
     // Volumes, and the work in progress on them.
     volumes: BTreeMap<VolumeId, VolumeRecord>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    seeds: Option<identity::Seeds>,
     layers: BTreeMap<LayerId, LayerRecord>,
     groups: Groups,
     reserves: Reserves,
@@ -212,6 +215,7 @@ impl ClusterState {
             pools: BTreeMap::new(),
             pgs: PgTable::default(),
             volumes: BTreeMap::new(),
+            seeds: None,
             volume_names: BTreeMap::new(),
             layers: BTreeMap::new(),
             gateways: BTreeMap::new(),
@@ -264,6 +268,10 @@ impl ClusterState {
     fn execute(&mut self, command: Command) -> Outcome {
         match command {
             Command::Audited { at, by, what, command } => self.audited(at, by, what, *command),
+            Command::Seeded { seed, command } => {
+                self.reseed(seed);
+                self.execute(*command)
+            }
             Command::PoolPlaced { spec, code: None, members } => self.pool_placed(*spec, None, members),
             Command::PoolPlaced { spec, code: Some(code), members } => self.coded_pool_placed(*spec, code, members),
             Command::Request(request) => self.apply_request(request),

@@ -17,6 +17,7 @@ use ashlar_types::view::Floor;
 use ashlar_types::{AttachmentId, DiskName, LayerId, Name, PoolId, SECTOR_BYTES, SectorSize, StackRevision, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 
 const VOLUMES_MAX: usize = 1_000_000;
 /// A PG keeps a floor for each volume of its pool that was ever fenced, and the gaps between their ids; all of it travels in one frame
@@ -30,6 +31,9 @@ const VOLUME_BYTES_MAX: u64 = 1 << 54;
 pub(super) struct VolumeRecord {
     #[serde(rename = "i")]
     pub(super) id: VolumeId,
+    /// `None` for a volume from before level 6, whose identity is derived when it is read.
+    #[serde(rename = "y", default, skip_serializing_if = "is_default")]
+    pub(super) identity: Option<NonZeroU64>,
     #[serde(rename = "n")]
     pub(super) name: Name,
     /// Bytes.
@@ -100,6 +104,7 @@ impl VolumeRecord {
     pub(super) fn new(id: VolumeId, name: Name, size: u64, pool: PoolId, placement_key: u64, top: LayerId) -> Self {
         VolumeRecord {
             id,
+            identity: None,
             name,
             size,
             pool,
@@ -236,7 +241,8 @@ impl ClusterState {
         self.next.volume += 1;
         let top = self.add_layer_in(pool, id, None);
         let key = ashlar_types::split::placement_key(self.cluster, id);
-        let record = VolumeRecord { origin, ..VolumeRecord::new(id, name.clone(), size, pool, key, top) };
+        let identity = self.new_identity(id);
+        let record = VolumeRecord { identity, origin, ..VolumeRecord::new(id, name.clone(), size, pool, key, top) };
         self.volumes.insert(id, record);
         self.census.volumes.add(pool);
         self.volume_names.insert(name, id);
@@ -487,7 +493,7 @@ impl ClusterState {
             wipe_freed: self.wipes_freed(volume.id),
             qos: Box::new(self.qos_of(volume.id)),
             owner: volume.owner.clone(),
-            properties: Box::new(volume.properties.clone()),
+            properties: Box::new(VolumeProperties { identity: self.identity_of(volume), ..volume.properties.clone() }),
         }
     }
 }

@@ -71,7 +71,7 @@ impl Writer {
 
     /// Writes the map key and the record.
     fn volume(&mut self, v: &VolumeRecord) {
-        assert!(v.owner.is_none() && is_default(&v.properties), "U1");
+        assert!(v.identity.is_none() && v.owner.is_none() && is_default(&v.properties), "U1");
         self.put((v.id, v.id, v.name.as_str(), v.size, v.pool, v.placement_key, v.stack_revision, v.top));
         self.table(&v.snapshots, |s| Some((s.id, &s.name, s.layer, s.size, s.taken_at, s.revision)));
         self.put((&v.retiring, v.settled, v.attachments.len()));

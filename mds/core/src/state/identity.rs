@@ -1,0 +1,45 @@
+//! The random identities of volumes (docs/internals/control-plane.md#identities). The state machine cannot draw random
+//! numbers, so it derives the identities from seeds that the leader puts into the log.
+
+use super::volume::VolumeRecord;
+use super::{ClusterState, mix};
+use ashlar_types::{Level, VolumeId, VolumeIdentity};
+use serde::{Deserialize, Serialize};
+use std::num::NonZeroU64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Seeds {
+    /// For the volumes that existed before the cluster had a seed. It never changes.
+    first: u64,
+    /// For new volumes.
+    current: u64,
+}
+
+impl ClusterState {
+    /// Does nothing below level 6 (U1).
+    pub(super) fn reseed(&mut self, seed: u64) {
+        if self.level >= Level::SIX {
+            self.seeds = Some(Seeds { first: self.seeds.map_or(seed, |seeds| seeds.first), current: seed });
+        }
+    }
+
+    /// Gives the existing volumes their identities when the level is raised. Without an era, the next one does that.
+    pub(super) fn seed_from_era(&mut self) {
+        if let Some(era) = self.history.eras.last().copied() {
+            self.reseed(era.id ^ mix(self.applied));
+        }
+    }
+
+    pub(super) fn new_identity(&self, id: VolumeId) -> Option<NonZeroU64> {
+        Some(derive(self.seeds?.current, id))
+    }
+
+    pub(super) fn identity_of(&self, volume: &VolumeRecord) -> Option<VolumeIdentity> {
+        let identity = volume.identity.or_else(|| Some(derive(self.seeds?.first, self.first_id(volume.id))))?;
+        Some(VolumeIdentity(identity.get()))
+    }
+}
+
+fn derive(seed: u64, id: VolumeId) -> NonZeroU64 {
+    NonZeroU64::new(mix(seed ^ mix(id.0))).unwrap_or(NonZeroU64::MIN)
+}
