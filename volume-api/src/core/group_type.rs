@@ -1,4 +1,4 @@
-//! Group types: what kinds of groups there are. Their group specs ask something of the pools, as extra specs of volume types do.
+//! Group types: what kinds of groups there are. Of their specs, only those that ask for replication have an effect.
 
 use super::group::Group;
 use super::listing::{Listed, Value};

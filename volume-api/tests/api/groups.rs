@@ -142,6 +142,17 @@ async fn groups_that_are_to_be_replicated_find_no_backend() {
 }
 
 #[tokio::test]
+async fn the_specs_of_a_group_type_select_no_backend() {
+    let cloud = Cloud::new();
+    let specs = json!({"colour": "red", "capabilities:tier": "1", "consistent_group_snapshot_enabled": "<is> False"});
+    cloud.expect(202, ADMIN, "POST /v3/group_types", json!({"group_type": {"name": "t", "group_specs": specs}})).await;
+    let body = json!({"group": {"group_type": "t", "volume_types": [DEFAULT_TYPE]}});
+    let group = id(&cloud.expect(202, MEMBER, "POST /v3/groups", body).await, "group");
+    cloud.until("available", "groups", &group).await;
+    cloud.until("available", "volumes", &volume_in(&cloud, &group).await).await;
+}
+
+#[tokio::test]
 async fn group_types_are_administrators_and_have_specs() {
     let cloud = Cloud::new();
     let body = json!({"group_type": {"name": "t", "is_public": false, "group_specs": {"a": "1"}}});

@@ -108,7 +108,8 @@ pub struct CreateGroup {
     pub availability_zone: Option<String>,
 }
 
-/// An empty group. Where no pool can do what its type asks for it is accepted, and an `error`.
+/// Creates an empty group. As in Cinder, the specs of its type select no backend. A group that is to be replicated becomes
+/// `error` if the cluster has no peer.
 pub fn create(
     draft: &mut Draft<'_>,
     caller: &Caller,
@@ -132,7 +133,7 @@ pub fn create(
     if volume_type_ids.is_empty() {
         return Err(Fault::bad_request("Invalid input: a group needs at least one volume type."));
     }
-    let is_possible = pools.iter().any(|pool| pool.can(&group_type.specs));
+    let is_possible = !group_type.is_replicated() || pools.iter().any(|pool| !pool.peers.is_empty());
     let group = Group {
         id: id.to_string(),
         project_id: caller.project_id.clone(),
