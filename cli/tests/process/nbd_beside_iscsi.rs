@@ -107,3 +107,21 @@ fn a_volume_of_the_api_is_open_over_nbd_only_while_a_host_has_it_so() {
     assert_eq!(nbd.receive().expect_err("closed").kind(), std::io::ErrorKind::UnexpectedEof);
     assert_kept_out(address, export);
 }
+
+#[test]
+fn a_connected_host_loses_a_volume_that_is_deleted() {
+    let (_cluster, admin) = cloud(&[]);
+    let path = format!("/v3/volumes/{}", available_volume(&admin));
+    let body = json!({"os-initialize_connection": {"connector": {"host": "one"}}});
+    let told = admin.expect(0, &format!("POST {path}/action"), &body);
+    let uri = told["connection_info"]["data"]["uri"].as_str().expect("a URI");
+    let (address, export) = uri.trim_start_matches("nbd://").split_once('/').expect("an export");
+    let mut nbd = Nbd::connect(address, export).expect("served");
+    nbd.write(0, &[1; 512]).expect("connected").expect("written");
+    admin.expect(0, &format!("DELETE {path}"), &Value::Null);
+    wait_until("the volume stays", Duration::from_secs(60), || {
+        let list = admin.expect(0, "GET /v3/volumes", &Value::Null);
+        (list["volumes"] == json!([])).then_some(()).ok_or(list.to_string())
+    });
+    assert!(!matches!(nbd.write(0, &[2; 512]), Ok(Ok(_))));
+}

@@ -9,6 +9,7 @@ from collections.abc import Collection
 
 from .api import Api, Json
 
+# The volume API knows this prefix, and refuses to delete a connected volume that has a claim.
 CLAIM = "cinder-claim-"
 
 

@@ -6,7 +6,8 @@ use super::listing::{Listed, Value};
 use super::scheduler::{self, Pool};
 use super::volume::{self, Delete, Status, check_metadata, check_text, is_copied};
 use super::{
-    Caller, Document, Draft, Fault, Snapshot, State, Volume, backup, quota, replication, snapshot, volume_type,
+    Caller, Document, Draft, Fault, Snapshot, State, Volume, attachment, backup, quota, replication, snapshot,
+    volume_type,
 };
 use ashlar_types::Name;
 use ashlar_types::control::{SnapshotInfo, SnapshotState, VolumeInfo, VolumeState};
@@ -223,6 +224,11 @@ pub fn unmanage_volume(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Resu
     }
     replication::check_not_replicated(draft.state(), volume, "unmanaged")?;
     volume::check_delete(draft.state(), caller, volume, Delete::default())?;
+    if attachment::is_used(draft.state(), id) {
+        return Err(Fault::bad_request(format!(
+            "Invalid volume: A host is connected to volume {id}. End the connection first."
+        )));
+    }
     if is_copied(draft.state(), id) {
         return Err(Fault::bad_request(format!("Invalid volume: Volume {id} is being copied.")));
     }

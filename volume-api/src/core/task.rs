@@ -70,7 +70,7 @@ pub enum Work {
         volume: String,
         source: String,
     },
-    /// It is deleted when it is no longer being copied or mirrored.
+    /// It is deleted when it is no longer being copied or mirrored, and its hosts are fenced.
     VolumeRemove {
         volume: String,
         cascade: bool,

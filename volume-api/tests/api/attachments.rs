@@ -119,6 +119,40 @@ async fn the_older_requests_attach_and_detach_too() {
 }
 
 #[tokio::test]
+async fn deleting_a_volume_ends_its_bare_connections() {
+    let cloud = Cloud::new();
+    open_portal(&cloud, GATEWAY, "10.0.0.1:3260");
+    for is_detached_by_operator in [false, true] {
+        let volume = volume(&cloud).await;
+        let act = format!("POST /v3/volumes/{volume}/action");
+        cloud.expect(200, MEMBER, &act, json!({"os-initialize_connection": {"connector": connector("one")}})).await;
+        cloud.expect(400, ADMIN, &act, json!({"os-unmanage": {}})).await;
+        if is_detached_by_operator {
+            let name = format!("volume-{volume}").parse::<ashlar_types::Name>().expect("a name");
+            cloud.cluster.ask(ControlRequest::Detach { name: name.into(), gateway: None }).expect("attached");
+        }
+        cloud.expect(202, MEMBER, &format!("DELETE /v3/volumes/{volume}"), Value::Null).await;
+        assert_eq!((targets(&cloud).len(), attached_in_cluster(&cloud)), (0, 0));
+        cloud.until_gone("volumes", &volume).await;
+        assert!(cloud.cluster.sizes().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_connection_of_the_cinder_driver_prevents_deletion() {
+    let cloud = Cloud::new();
+    let path = format!("/v3/volumes/{}", volume(&cloud).await);
+    let claim = json!({"metadata": {"cinder-claim-1": "iqn.2026-12.example:one"}});
+    cloud.expect(200, MEMBER, &format!("POST {path}/metadata"), claim).await;
+    let (act, host) = (format!("POST {path}/action"), json!({"connector": {"host": "one"}}));
+    cloud.expect(200, MEMBER, &act, json!({"os-initialize_connection": host})).await;
+    cloud.expect(400, MEMBER, &format!("DELETE {path}"), Value::Null).await;
+    assert_eq!(attached_in_cluster(&cloud), 1);
+    cloud.expect(202, MEMBER, &act, json!({"os-terminate_connection": host})).await;
+    cloud.expect(202, MEMBER, &format!("DELETE {path}"), Value::Null).await;
+}
+
+#[tokio::test]
 async fn an_administrator_takes_a_volume_by_force() {
     let cloud = Cloud::new();
     let volume = volume(&cloud).await;

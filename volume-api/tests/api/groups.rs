@@ -201,13 +201,21 @@ async fn a_group_with_a_reserved_volume_is_snapshotted_renamed_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_group_is_not_deleted_while_a_host_is_connected_to_its_volume() {
+async fn a_group_is_deleted_with_connected_volumes_but_not_with_attached_ones() {
     let cloud = Cloud::new();
     let group = group(&cloud).await;
-    let act = format!("POST /v3/volumes/{}/action", volume_in(&cloud, &group).await);
-    cloud.expect(200, MEMBER, &act, json!({"os-initialize_connection": {"connector": {"host": "h"}}})).await;
-    let delete = json!({"delete": {"delete-volumes": true}});
-    cloud.expect(400, MEMBER, &format!("POST /v3/groups/{group}/action"), delete).await;
+    for _ in 0..2 {
+        let act = format!("POST /v3/volumes/{}/action", volume_in(&cloud, &group).await);
+        cloud.expect(200, MEMBER, &act, json!({"os-initialize_connection": {"connector": {"host": "h"}}})).await;
+    }
+    let body = json!({"attachment": {"volume_uuid": volume_in(&cloud, &group).await, "connector": {"host": "h"}}});
+    let attachment = id(&cloud.expect(200, MEMBER, "POST /v3/attachments", body).await, "attachment");
+    let (action, delete) = (format!("POST /v3/groups/{group}/action"), json!({"delete": {"delete-volumes": true}}));
+    cloud.expect(400, MEMBER, &action, delete.clone()).await;
+    cloud.expect(200, MEMBER, &format!("DELETE /v3/attachments/{attachment}"), Value::Null).await;
+    cloud.expect(202, MEMBER, &action, delete).await;
+    cloud.until_gone("groups", &group).await;
+    assert!(cloud.cluster.sizes().is_empty());
 }
 
 #[tokio::test]

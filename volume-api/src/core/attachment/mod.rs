@@ -25,6 +25,9 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use uuid::Uuid;
 
+/// The Cinder driver attaches servers through bare connections, and records each in a metadata key with this prefix.
+const CINDER_CLAIM: &str = "cinder-claim-";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AttachStatus {
@@ -254,6 +257,9 @@ fn give_to_gateway(draft: &mut Draft<'_>, gateway: &str, volume: &Volume, read_o
     if gateway.is_empty() {
         return Err(Fault::bad_request("Invalid input: no gateway is configured to serve the volume."));
     }
+    if volume.status == Status::Deleting {
+        return Err(Fault::bad_request(format!("Invalid volume: Volume {} is being deleted.", volume.id)));
+    }
     // What an image or a backup is yet to be written to.
     if matches!(volume.status, Status::Creating | Status::Downloading | Status::RestoringBackup) {
         let (id, status) = (&volume.id, volume.status.word());
@@ -289,6 +295,16 @@ fn take_from_gateway(draft: &mut Draft<'_>, volume: &Volume, there: InCluster) {
 /// Whether a host or a server has the volume. A mere reservation does not count.
 pub fn is_used(state: &State, volume_id: &str) -> bool {
     state.of_parent::<Attachment>(volume_id).any(|a| a.connector.is_some() || a.status == AttachStatus::Attached)
+}
+
+/// Whether an attachment prevents the volume's deletion. As in Cinder, a bare `os-initialize_connection` does not.
+pub fn prevents_deletion(state: &State, volume: &Volume) -> bool {
+    let is_claimed = volume.metadata.keys().any(|key| key.starts_with(CINDER_CLAIM));
+    state.of_parent::<Attachment>(&volume.id).any(|attachment| match attachment.status {
+        AttachStatus::Connected => is_claimed,
+        AttachStatus::Reserved | AttachStatus::Attaching => attachment.connector.is_some(),
+        AttachStatus::Attached => true,
+    })
 }
 
 /// Whether the gateway has the volume for an attachment other than `without`.

@@ -43,7 +43,7 @@ pub fn delete(draft: &mut Draft<'_>, caller: &Caller, id: &str, with_volumes: bo
         use volume::Status::{Attaching, Maintenance, Reserved};
         volume.status.is_deletable() || matches!(volume.status, Reserved | Attaching | Maintenance)
     };
-    if volumes.iter().any(|volume| !is_idle(volume) || attachment::is_used(state, &volume.id)) {
+    if volumes.iter().any(|volume| !is_idle(volume) || attachment::prevents_deletion(state, volume)) {
         return refused(format!("A volume in group {id} is in use. Need to detach it first."));
     }
     if volumes.iter().any(|volume| volume::is_copied(state, &volume.id)) || is_copied(state, id) {

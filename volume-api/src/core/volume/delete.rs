@@ -1,5 +1,5 @@
 //! Deleting volumes. One is gone at once, for the API and the cluster, which frees its space in the background; only one that is just
-//! being copied stays until the copy is done, and a replicated one until its mirror has ended.
+//! being copied stays until the copy is done, a replicated one until its mirror has ended, and a connected one until its hosts are fenced.
 
 use super::{Status, Volume, is_changing_over, is_copied, visible};
 use crate::core::attachment::{self, Attachment};
@@ -56,7 +56,9 @@ pub fn delete(
     service::must_not_be_frozen(draft.state(), &volume.pool)?;
     replication::check_removable(draft.state(), volume, |_| false)?;
     check(draft.state(), caller, volume, how)?;
-    if is_copied(draft.state(), id) || replication::is_replicated(draft.state(), volume) {
+    let is_connected = attachment::is_used(draft.state(), id);
+    if is_connected || is_copied(draft.state(), id) || replication::is_replicated(draft.state(), volume) {
+        end_connections(draft, volume, there);
         draft.put(&Volume { status: Status::Deleting, updated_at: Some(draft.now()), ..(**volume).clone() });
         draft.begin(task, Work::VolumeRemove { volume: id.to_owned(), cascade: how.cascade });
     } else {
@@ -73,7 +75,7 @@ pub(in crate::core) fn check(state: &State, caller: &Caller, volume: &Volume, ho
     };
     // A volume that no pool has taken holds no data, whatever its status and its group.
     let is_ready = how.force || volume.status.is_deletable() || !volume.is_placed();
-    let is_free = !attachment::is_used(state, &volume.id) && (volume.group_id.is_none() || !volume.is_placed());
+    let is_free = !attachment::prevents_deletion(state, volume) && (volume.group_id.is_none() || !volume.is_placed());
     let is_alone = if how.cascade { snapshots.iter().all(may_go) } else { snapshots.is_empty() };
     if is_ready && is_free && !is_changing_over(state, &volume.id) && is_alone {
         return Ok(());
@@ -83,6 +85,13 @@ pub(in crate::core) fn check(state: &State, caller: &Caller, volume: &Volume, ho
         "Invalid volume: Volume {} must not be migrating, attached, belong to a group, have snapshots, awaiting a transfer, or be disassociated from snapshots after volume transfer.",
         if how.force { "" } else { status }
     )))
+}
+
+/// Ends the bare connections of a volume that is being deleted, which starts to fence their hosts.
+pub fn end_connections(draft: &mut Draft<'_>, volume: &Volume, there: InCluster) {
+    if attachment::is_used(draft.state(), &volume.id) && !attachment::prevents_deletion(draft.state(), volume) {
+        attachment::remove_all(draft, volume, there);
+    }
 }
 
 /// The caller has checked that it may go.

@@ -198,6 +198,7 @@ pub(super) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
         Some(doomed.cloned().collect::<Vec<_>>())
     };
     for volume in read(held, volumes).await?.unwrap_or_default() {
+        super::remove::fence(held, &volume.id).await?;
         super::remove::end_mirror(held, &volume.id).await?;
         // Where that fails, so does the deletion, and tells why.
         let _ = held.service.release_snapshots(&volume.id, Release::All).await;

@@ -1,14 +1,42 @@
-//! Volumes that were deleted while they were being copied or mirrored.
+//! Volumes that were deleted while they were being copied, mirrored or connected.
 
 use crate::core::backup::Release;
 use crate::core::task::Task;
 use crate::core::volume::{self, InCluster, Status, is_copied};
-use crate::core::{Volume, replication};
+use crate::core::{Volume, attachment, replication};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
+use ashlar_types::control::ControlError;
 use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(20);
+
+/// Ends the connections that a volume still has, and waits until the OSDs refuse the writes of its hosts.
+pub(super) async fn fence(held: &Held, id: &str) -> Result<(), StepError> {
+    if held.service.look(|state| attachment::is_used(state, id)) {
+        for there in [InCluster::Yes, InCluster::No] {
+            let ended = held.change(|draft| {
+                let volume = draft.state().get::<Volume>(id);
+                if let Some(volume) = volume.filter(|volume| volume.status == Status::Deleting) {
+                    volume::end_connections(draft, volume, there);
+                }
+                Ok(())
+            });
+            // After any other refusal the volume stays attached, and the cluster refuses its deletion too.
+            if !matches!(ended.await?, Err(ChangeError::Refused(ControlError::NotFound { .. }))) {
+                break;
+            }
+        }
+    }
+    let name = held.service.look(|state| state.get::<Volume>(id).map(|volume| volume.cluster_name.clone()));
+    // A PG without a primary must not block the deletion. The cluster frees a PG's data only after that PG has the fence.
+    if let Some(name) = name
+        && let Err(fault) = held.service.wait_until_fenced(&name).await
+    {
+        tracing::warn!(volume = id, reason = fault.message, "deleting a volume whose hosts are not yet fenced");
+    }
+    Ok(())
+}
 
 /// Ends a volume's mirror, so that the peer deletes its replica. If that is refused, so is the deletion that follows.
 pub(super) async fn end_mirror(held: &Held, id: &str) -> Result<(), StepError> {
@@ -28,6 +56,7 @@ pub(super) async fn remove(held: &Held, id: &str, cascade: bool) -> Result<(), S
     while copied().await.map_err(|fault| StepError::Again(fault.message))? {
         tokio::time::sleep(POLL).await;
     }
+    fence(held, id).await?;
     end_mirror(held, id).await?;
     // Where that fails, so does the deletion, and tells why.
     let _ = held.service.release_snapshots(id, Release::All).await;
