@@ -11,6 +11,8 @@ use uuid::Uuid;
 const KEPT_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Of one project. Somebody who lets things fail all day long must not fill the memory of every instance.
 const PROJECT_MAX: usize = 10_000;
+/// How many expired messages one change deletes. A change holds a limited number of records.
+const EXPIRED_MAX: usize = 100;
 
 /// What was being done. The codes are Cinder's: clients tell events by them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,21 +20,18 @@ pub struct Action(&'static str, &'static str);
 
 impl Action {
     pub const PLACE_VOLUME: Action = Action("001", "schedule allocate volume");
-    pub const ATTACH_VOLUME: Action = Action("002", "attach volume");
     pub const COPY_VOLUME_TO_IMAGE: Action = Action("003", "copy volume to image");
-    pub const UPDATE_ATTACHMENT: Action = Action("004", "update attachment");
     pub const COPY_IMAGE_TO_VOLUME: Action = Action("005", "copy image to volume");
-    pub const UNMANAGE_VOLUME: Action = Action("006", "unmanage volume");
     pub const EXTEND_VOLUME: Action = Action("007", "extend volume");
     pub const CREATE_VOLUME: Action = Action("008", "create volume from backend storage");
     pub const CREATE_SNAPSHOT: Action = Action("009", "create snapshot");
-    pub const DELETE_SNAPSHOT: Action = Action("010", "delete snapshot");
     pub const CREATE_BACKUP: Action = Action("013", "create backup");
     pub const DELETE_BACKUP: Action = Action("014", "delete backup");
     pub const RESTORE_BACKUP: Action = Action("015", "restore backup");
     pub const REIMAGE_VOLUME: Action = Action("016", "reimage volume");
-    /// Cinder has no code for this, so it has that of an unknown action.
+    // Cinder has no codes for these, so they have that of an unknown action.
     pub const FAIL_OVER: Action = Action("000", "fail over");
+    pub const DELETE_VOLUME: Action = Action("000", "delete volume");
 }
 
 /// Why it failed.
@@ -44,16 +43,12 @@ impl Detail {
     pub const NO_POOL: Detail =
         Detail("003", "No pool has enough free space and meets the requirements of the volume type.");
     pub const UPLOAD_FAILED: Detail = Detail("004", "The volume could not be written to the image.");
-    pub const OVER_QUOTA: Detail = Detail("006", "The operation would exceed the project's quota.");
     pub const IMAGE_TOO_LARGE: Detail = Detail("007", "The image is larger than the volume.");
     pub const COMPUTE_REFUSED_SIZE: Detail = Detail("009", "The compute service could not apply the new size.");
     pub const EXTEND_FAILED: Detail = Detail("010", "The cluster could not extend the volume.");
     pub const CREATE_FAILED: Detail = Detail("012", "The cluster could not create the volume.");
     pub const SNAPSHOT_FAILED: Detail = Detail("013", "The cluster could not take the snapshot.");
-    pub const SNAPSHOT_BUSY: Detail = Detail("015", "The snapshot is in use.");
-    pub const SNAPSHOT_NOT_DELETED: Detail = Detail("016", "The cluster could not delete the snapshot.");
     pub const BACKUP_FAILED: Detail = Detail("020", "The backup could not be written.");
-    pub const ATTACH_FAILED: Detail = Detail("021", "The volume could not be attached.");
     pub const BACKUP_NOT_DELETED: Detail = Detail("025", "The backup could not be deleted.");
     pub const RESTORE_FAILED: Detail = Detail("026", "The backup could not be restored.");
     pub const REIMAGE_FAILED: Detail = Detail("028", "The volume could not be reimaged.");
@@ -144,6 +139,19 @@ pub struct To<'a> {
 
 /// Tells a project why something failed. `id` may be that of the resource, if it gets no other message.
 pub fn add(draft: &mut Draft<'_>, id: Uuid, to: To<'_>, event: (Action, Detail), subject: (Subject, &str)) {
+    add_with_cause(draft, id, to, event, subject, None);
+}
+
+/// Like [`add`], and appends a cause that the project's users may see.
+pub fn add_with_cause(
+    draft: &mut Draft<'_>,
+    id: Uuid,
+    to: To<'_>,
+    event: (Action, Detail),
+    subject: (Subject, &str),
+    cause: Option<&str>,
+) {
+    let cause = cause.map(|cause| format!(" Cause: {cause}.")).unwrap_or_default();
     let (Action(action, doing), Detail(detail, reason)) = event;
     let (subject, resource_id) = subject;
     let now = draft.now();
@@ -154,7 +162,7 @@ pub fn add(draft: &mut Draft<'_>, id: Uuid, to: To<'_>, event: (Action, Detail),
         project_id: to.project.to_owned(),
         request_id: to.request.to_owned(),
         event_id: format!("VOLUME_{}_{action}_{detail}", subject.word()),
-        text: format!("{doing}: {reason}"),
+        text: format!("{doing}: {reason}{cause}"),
         resource_type: subject.word().to_owned(),
         resource_id: resource_id.to_owned(),
         level: "ERROR".to_owned(),
@@ -166,7 +174,7 @@ pub fn add(draft: &mut Draft<'_>, id: Uuid, to: To<'_>, event: (Action, Detail),
 fn forget_old(draft: &mut Draft<'_>, project: &str) {
     let (state, now) = (draft.state(), draft.now());
     let (kept, expired): (Vec<_>, Vec<_>) = state.of_project::<Message>(project).partition(|m| m.expires_at > now);
-    expired.iter().for_each(|message| draft.delete::<Message>(&message.id));
+    expired.iter().take(EXPIRED_MAX).for_each(|message| draft.delete::<Message>(&message.id));
     if kept.len() >= PROJECT_MAX
         && let Some(oldest) = kept.iter().min_by_key(|message| message.created_at)
     {
@@ -220,5 +228,13 @@ mod tests {
         add_at(&mut state, 2, month);
         assert!(state.get::<Message>(&id).is_none(), "{}", key::<Message>(&id));
         assert_eq!(all_visible(&state, &caller, month).count(), 1);
+    }
+
+    #[test]
+    fn one_change_deletes_a_limited_number_of_expired_messages() {
+        let mut state = State::new();
+        (0..150).for_each(|id| add_at(&mut state, id, Time(0)));
+        add_at(&mut state, 150, Time(30 * 24 * 3600 * 1_000_000));
+        assert_eq!(state.all::<Message>().count(), 51);
     }
 }

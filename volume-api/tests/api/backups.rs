@@ -1,6 +1,7 @@
 mod described;
 
 use crate::deaths::{HASTE, Mortal, PLACE, until_idle};
+use crate::messages::only_message;
 use crate::snapshots::snapshot;
 use crate::support::disks::MemoryDisks;
 use crate::support::s3::{Bucket, KEY};
@@ -185,6 +186,30 @@ async fn a_damaged_backup_is_not_restored_as_if_it_were_whole() {
     let path = format!("POST /v3/backups/{backup}/restore");
     kept.cloud.expect(202, MEMBER, &path, json!({"restore": {"volume_id": volume}})).await;
     kept.cloud.until("error_restoring", "volumes", &volume).await;
+    let text = only_message(&kept.cloud, &backup, "VOLUME_VOLUME_BACKUP_015_026").await;
+    assert!(text.contains("damaged"), "{text}");
+}
+
+#[tokio::test]
+async fn a_failed_backup_and_a_failed_deletion_leave_messages() {
+    let kept = Kept::new();
+    let volume = kept.volume(&[(0, 1)]).await;
+    let whole = kept.backup(json!({"volume_id": volume}), "available").await;
+    // Nothing can be read or written below a regular file.
+    let directory = kept.folder.path().join(&volume);
+    std::fs::remove_dir_all(&directory).expect("a directory");
+    std::fs::write(&directory, "").expect("writable");
+
+    let failed = kept.backup(json!({"volume_id": volume}), "error").await;
+    let text = only_message(&kept.cloud, &failed, "VOLUME_VOLUME_BACKUP_013_020").await;
+    let shown = kept.cloud.until("error", "backups", &failed).await;
+    assert!(text.contains(shown["fail_reason"].as_str().expect("a reason")), "{text}");
+
+    kept.cloud.expect(202, MEMBER, &format!("DELETE /v3/backups/{whole}"), Value::Null).await;
+    kept.cloud.until("error", "backups", &whole).await;
+    only_message(&kept.cloud, &whole, "VOLUME_VOLUME_BACKUP_014_025").await;
+    let list = kept.cloud.expect(200, MEMBER, "GET /v3/messages?resource_type=volume_backup", Value::Null).await;
+    assert_eq!(list["messages"].as_array().map(Vec::len), Some(2));
 }
 
 #[tokio::test]

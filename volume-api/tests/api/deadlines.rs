@@ -2,6 +2,7 @@
 
 use crate::deaths::until_idle;
 use crate::images::parts;
+use crate::messages::only_message;
 use crate::support::disks::MemoryDisks;
 use crate::support::glance::StandIn;
 use crate::support::{ADMIN, Cloud, TestCluster};
@@ -163,6 +164,7 @@ async fn a_backup_that_is_not_made_in_time_is_an_error_and_lets_go_of_its_volume
     let id = make(&site.stuck, "backups", json!({"volume_id": site.volume}), "error").await;
     site.volume_is("available").await;
     site.clear_away("backups", &id).await;
+    only_message(&site.well, &id, "VOLUME_VOLUME_BACKUP_013_020").await;
 }
 
 #[tokio::test]
@@ -185,6 +187,7 @@ async fn a_restore_that_does_not_end_in_time_is_given_up() {
     site.volume_is("error_restoring").await;
     site.well.until("available", "backups", &backup).await;
     site.recover().await;
+    only_message(&site.well, &backup, "VOLUME_VOLUME_BACKUP_015_026").await;
 }
 
 #[tokio::test]
@@ -229,6 +232,9 @@ async fn a_group_and_a_group_snapshot_that_are_not_made_in_time_stay_errors() {
     let copy = copy["group"]["id"].as_str().expect("an id");
     site.well.until("error", "groups", copy).await;
     make(&site.stuck, "group_snapshots", json!({"group_id": source}), "error").await;
+    let parts = site.well.expect(200, OWNER, "GET /v3/snapshots", Value::Null).await;
+    let part = parts["snapshots"][0]["id"].as_str().expect("an id");
+    only_message(&site.well, part, "VOLUME_VOLUME_SNAPSHOT_009_013").await;
     site.recover().await;
     site.well.until("error", "groups", copy).await;
     assert!(!site.well.cluster.snapshots().iter().any(|name| name.starts_with("group-copy")));

@@ -1,4 +1,4 @@
-use crate::support::{Cloud, MEMBER, READER, STRANGER};
+use crate::support::{ADMIN, Cloud, MEMBER, READER, STRANGER};
 use serde_json::{Value, json};
 
 /// There is one pool, and it may not be there.
@@ -48,4 +48,12 @@ async fn messages_are_filtered_and_paged_from_3_5_on() {
     let page = cloud.expect(200, MEMBER, "GET /v3/messages?limit=1", Value::Null).await;
     assert_eq!(page["messages_links"][0]["rel"], "next");
     cloud.expect(400, MEMBER, "GET /v3/messages?colour=red", Value::Null).await;
+}
+
+/// Returns the text of the only message about a resource, which must have this event id.
+pub async fn only_message(cloud: &Cloud, resource: &str, event: &str) -> String {
+    let list = cloud.expect(200, ADMIN, &format!("GET /v3/messages?resource_uuid={resource}"), Value::Null).await;
+    assert_eq!(list["messages"].as_array().map(Vec::len), Some(1), "{list}");
+    assert_eq!(list["messages"][0]["event_id"], event);
+    list["messages"][0]["user_message"].as_str().expect("text").to_owned()
 }

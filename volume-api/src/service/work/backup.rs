@@ -11,6 +11,7 @@ pub(super) use restore::restore;
 use super::may_open_later;
 use crate::core::attachment::{self, Attachment};
 use crate::core::backup::{self, Backup, Status};
+use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::task::Task;
 use crate::core::{Draft, Snapshot, State, Volume, snapshot, volume};
 use crate::service::ChangeError;
@@ -22,6 +23,7 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::{BlockError, DiskName};
 use ashlar_wire_control::ControlClientError;
 use std::time::Duration;
+use uuid::Uuid;
 
 /// How often is looked whether an earlier task of the same volume has ended.
 const TURN_POLL: Duration = Duration::from_millis(200);
@@ -171,9 +173,39 @@ pub(super) fn release_restored(draft: &mut Draft<'_>, id: &str) {
 }
 
 /// It is too late for it, unless it has left the status `from` meanwhile.
-pub(super) fn fail(draft: &mut Draft<'_>, id: &str, from: Status) {
+pub(super) fn fail(draft: &mut Draft<'_>, id: &str, from: Status, message_id: Uuid) {
+    report_failure(draft, id, from, &CopyError::Overdue.in_short(), message_id);
     if let Some(backup) = draft.state().get::<Backup>(id).filter(|backup| backup.status == from) {
         let (fail_reason, updated_at) = (Some(CopyError::Overdue.in_short()), Some(draft.now()));
         draft.put(&Backup { status: Status::Error, fail_reason, updated_at, ..(**backup).clone() });
+    }
+}
+
+/// Fails a restore that has passed its deadline.
+pub(super) fn fail_restore(draft: &mut Draft<'_>, id: &str, volume_id: &str, message_id: Uuid) {
+    report_restore_failure(draft, id, volume_id, &CopyError::Overdue.in_short(), message_id);
+    leave(draft, volume_id, volume::Status::RestoringBackup, volume::Status::ErrorRestoring);
+    release_restored(draft, id);
+}
+
+/// Leaves a user message if the backup is still `creating` or `deleting`, as `from` says. Otherwise the operation was cancelled,
+/// or its deadline has left the message.
+fn report_failure(draft: &mut Draft<'_>, id: &str, from: Status, cause: &str, message_id: Uuid) {
+    let Some(backup) = draft.state().get::<Backup>(id).filter(|backup| backup.status == from) else { return };
+    let event = match from {
+        Status::Deleting => (Action::DELETE_BACKUP, Detail::BACKUP_NOT_DELETED),
+        _ => (Action::CREATE_BACKUP, Detail::BACKUP_FAILED),
+    };
+    let to = To { project: &backup.project_id, request: "" };
+    message::add_with_cause(draft, message_id, to, event, (Subject::Backup, id), Some(cause));
+}
+
+/// Leaves a user message for the volume's project, if the volume is still waiting for the restore.
+fn report_restore_failure(draft: &mut Draft<'_>, id: &str, volume_id: &str, cause: &str, message_id: Uuid) {
+    let target = draft.state().get::<Volume>(volume_id);
+    if let Some(target) = target.filter(|target| target.status == volume::Status::RestoringBackup) {
+        let to = To { project: &target.project_id, request: "" };
+        let event = (Action::RESTORE_BACKUP, Detail::RESTORE_FAILED);
+        message::add_with_cause(draft, message_id, to, event, (Subject::Backup, id), Some(cause));
     }
 }

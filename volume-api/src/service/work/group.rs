@@ -56,6 +56,15 @@ pub(super) fn put_snapshot(draft: &mut Draft<'_>, id: &str, taken: &[Name]) {
         let is_taken = volume.is_some_and(|volume| taken.contains(&volume.cluster_name));
         if !is_taken {
             status = Status::Error;
+            let to = To { project: &part.project_id, request: "" };
+            let event = (Action::CREATE_SNAPSHOT, Detail::SNAPSHOT_FAILED);
+            message::add(
+                draft,
+                Uuid::try_parse(&part.id).unwrap_or_default(),
+                to,
+                event,
+                (Subject::Snapshot, &part.id),
+            );
         }
         let status = if is_taken { snapshot::Status::Available } else { snapshot::Status::Error };
         draft.put(&Snapshot { status, updated_at: Some(draft.now()), ..(**part).clone() });
@@ -217,11 +226,9 @@ pub(super) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
         };
         if let Err(error) = deleted {
             tracing::warn!(group = id, volume = volume.id, %error, "cannot delete a volume of a group");
+            let message_id = Uuid::new_v4();
             let kept = held.change(|draft| {
-                let status = volume::Status::ErrorDeleting;
-                if let Some(current) = draft.state().get::<Volume>(&volume.id) {
-                    draft.put(&Volume { status, updated_at: Some(draft.now()), ..(**current).clone() });
-                }
+                super::remove::fail(draft, &volume.id, message_id);
                 Ok(())
             });
             kept.await?.map_err(|error| StepError::Again(error.to_string()))?;

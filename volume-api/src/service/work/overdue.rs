@@ -1,7 +1,7 @@
 //! Deadlines (K3 in core/task.rs): what a task's documents say when it has not come to its end in time. Mostly it waits for a cluster that has lost
 //! too many disks, and whatever is left in that goes when the user deletes what has failed.
 
-use super::{backup, clone, extend, group, image, retype, snapshot};
+use super::{backup, clone, extend, group, image, remove, retype, snapshot};
 use crate::core::backup::Backup;
 use crate::core::compute::{self, Event};
 use crate::core::message::{Action, Detail};
@@ -69,7 +69,7 @@ pub(in crate::service) fn give_up(draft: &mut Draft<'_>, task: &Task, next: Uuid
             true
         }
         Work::VolumeRemove { volume, .. } => {
-            backup::leave(draft, volume, Status::Deleting, Status::ErrorDeleting);
+            remove::fail(draft, volume, next);
             false
         }
         // Where the cluster was asked already, it still moves the volume to the pool that its document names.
@@ -111,16 +111,15 @@ pub(in crate::service) fn give_up(draft: &mut Draft<'_>, task: &Task, next: Uuid
             if let Some(backup) = draft.state().get::<Backup>(backup) {
                 backup::release_source(draft, backup, *volume_was);
             }
-            backup::fail(draft, backup, crate::core::backup::Status::Creating);
+            backup::fail(draft, backup, crate::core::backup::Status::Creating, next);
             true
         }
         Work::BackupDelete { backup } => {
-            backup::fail(draft, backup, crate::core::backup::Status::Deleting);
+            backup::fail(draft, backup, crate::core::backup::Status::Deleting, next);
             true
         }
         Work::BackupRestore { backup, volume, .. } => {
-            backup::leave(draft, volume, Status::RestoringBackup, Status::ErrorRestoring);
-            backup::release_restored(draft, backup);
+            backup::fail_restore(draft, backup, volume, next);
             true
         }
         Work::VolumeMigrate { .. }

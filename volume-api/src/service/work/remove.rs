@@ -1,13 +1,15 @@
 //! Volumes that were deleted while they were being copied, mirrored or connected.
 
 use crate::core::backup::Release;
+use crate::core::message::{self, Action, Detail, Subject, To};
 use crate::core::task::Task;
 use crate::core::volume::{self, InCluster, Status, is_copied};
-use crate::core::{Volume, attachment, replication};
+use crate::core::{Draft, Volume, attachment, replication};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
 use ashlar_types::control::ControlError;
 use std::time::Duration;
+use uuid::Uuid;
 
 const POLL: Duration = Duration::from_millis(20);
 
@@ -79,11 +81,20 @@ pub(super) async fn remove(held: &Held, id: &str, cascade: bool) -> Result<(), S
         tracing::warn!(volume = id, %error, "cannot delete a volume");
         break;
     }
+    let message_id = Uuid::new_v4();
     held.end(|draft| {
-        if let Some(volume) = draft.state().get::<Volume>(id) {
-            draft.put(&Volume { status: Status::ErrorDeleting, updated_at: Some(draft.now()), ..(**volume).clone() });
-        }
+        fail(draft, id, message_id);
         Ok(())
     })
     .await
+}
+
+/// Marks the deletion as failed, unless an administrator has reset the volume's status.
+pub(super) fn fail(draft: &mut Draft<'_>, id: &str, message_id: Uuid) {
+    if let Some(volume) = draft.state().get::<Volume>(id).filter(|volume| volume.status == Status::Deleting) {
+        draft.put(&Volume { status: Status::ErrorDeleting, updated_at: Some(draft.now()), ..(**volume).clone() });
+        let to = To { project: &volume.project_id, request: "" };
+        let event = (Action::DELETE_VOLUME, Detail::other("The cluster could not delete the volume."));
+        message::add(draft, message_id, to, event, (Subject::Volume, id));
+    }
 }

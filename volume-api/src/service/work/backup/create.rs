@@ -1,7 +1,9 @@
 //! Makes backups: reads a snapshot of the volume, page by page. Of an incremental one it reads what has changed since an earlier backup, if the cluster
 //! still has what that was read from. A new worker begins from the beginning and finds what is kept already, so it only reads again.
 
-use super::{CopyError, ask, find, must_be_held, read, release_source, take_back, verdict, wait_for_turn};
+use super::{
+    CopyError, ask, find, must_be_held, read, release_source, report_failure, take_back, verdict, wait_for_turn,
+};
 use crate::core::backup::{self, Backup, Release, Status};
 use crate::core::task::Task;
 use crate::core::volume::{self, InCluster};
@@ -15,6 +17,7 @@ use ashlar_client::Disk;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::{DiskName, Name, SnapshotId};
 use std::time::{Duration, Instant};
+use uuid::Uuid;
 
 /// How often is told how far it is.
 const TELL_EVERY: Duration = Duration::from_secs(5);
@@ -168,12 +171,15 @@ async fn settle(
     volume_was: volume::Status,
     copied: &Result<Whole, String>,
 ) -> Result<(), StepError> {
-    let mut there = InCluster::Yes;
+    let (mut there, message_id) = (InCluster::Yes, Uuid::new_v4());
     loop {
         let ended = held.change(|draft| {
             draft.delete::<Task>(&held.id);
             if !held.is_overdue(draft.state()) {
                 release_source(draft, backup, volume_was);
+            }
+            if let Err(cause) = copied {
+                report_failure(draft, &backup.id, Status::Creating, cause, message_id);
             }
             put_ended(draft, &backup.id, copied, there);
             Ok(())

@@ -1,11 +1,12 @@
 //! Deletes backups: what the cluster kept for them, then the record in the repository, then what only they have there.
 
-use super::{CopyError, find, must_be_held, read, verdict, wait_for_turn};
+use super::{CopyError, find, must_be_held, read, report_failure, verdict, wait_for_turn};
 use crate::core::backup::{Backup, Release, Status};
 use crate::core::secret::Secret;
 use crate::service::tasks::{Held, StepError};
 use ashlar_backup::manifest::{Hash, ManifestError};
 use std::collections::BTreeMap;
+use uuid::Uuid;
 
 pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<(), StepError> {
     wait_for_turn(held).await?;
@@ -14,6 +15,7 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
     let released = held.service.release_snapshots(&backup.volume_id, Release::Unneeded { whole: None }).await;
     released.map_err(|fault| StepError::Again(fault.message))?;
     let deleted = verdict((id, "cannot delete a backup"), remove_data(held, &backup).await)?;
+    let message_id = Uuid::new_v4();
     held.end(|draft| {
         match &deleted {
             Ok(()) => {
@@ -21,6 +23,7 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
                 draft.delete::<Backup>(id);
             }
             Err(reason) => {
+                report_failure(draft, id, Status::Deleting, reason, message_id);
                 if let Some(backup) = draft.state().get::<Backup>(id) {
                     // Some of it may be gone.
                     let (root, fail_reason) = (None, Some(reason.clone()));

@@ -1,11 +1,15 @@
 //! Writes backups to volumes, each piece after its hash was found right. A new worker writes all of it again.
 
-use super::{CopyError, TURN_POLL, find, must_be_held, read, release_restored, take_back, verdict, wait_for_turn};
+use super::{
+    CopyError, TURN_POLL, find, must_be_held, read, release_restored, report_restore_failure, take_back, verdict,
+    wait_for_turn,
+};
 use crate::core::backup::{self, Backup};
 use crate::core::{Draft, State, Volume, volume};
 use crate::service::tasks::{Held, StepError};
 use ashlar_backup::{Target, Task, download};
 use ashlar_types::Name;
+use uuid::Uuid;
 
 pub(in crate::service::work) async fn restore(
     held: &Held,
@@ -33,9 +37,14 @@ pub(in crate::service::work) async fn restore(
         must_be_held(held).await?;
         take_back(held, name.into(), gateway).await?;
     }
+    let message_id = Uuid::new_v4();
     held.end(|draft| {
-        leave(draft, id, volume_id, copied.is_ok(), is_new, &held.id);
+        let has_key = leave(draft, id, volume_id, copied.is_ok(), is_new, &held.id);
         if !held.is_overdue(draft.state()) {
+            let cause = copied.as_ref().err().map(String::as_str);
+            if let Some(cause) = cause.or((!has_key).then_some("the backup's encryption key could not be copied")) {
+                report_restore_failure(draft, id, volume_id, cause, message_id);
+            }
             release_restored(draft, id);
         }
         Ok(())
@@ -44,11 +53,12 @@ pub(in crate::service::work) async fn restore(
 }
 
 /// The volume has the key and the description of what it holds. `new`: the id of another one, if it needs that. Its status may be what somebody else has said meanwhile.
-fn leave(draft: &mut Draft<'_>, backup_id: &str, volume_id: &str, is_written: bool, is_new: bool, new: &str) {
+/// Returns false if the volume could not get the backup's key.
+fn leave(draft: &mut Draft<'_>, backup_id: &str, volume_id: &str, is_written: bool, is_new: bool, new: &str) -> bool {
     let state = draft.state();
-    let Some(volume) = state.get::<Volume>(volume_id) else { return };
+    let Some(volume) = state.get::<Volume>(volume_id) else { return true };
+    let mut has_key = true;
     let mut volume = Volume { updated_at: Some(draft.now()), ..(**volume).clone() };
-    let mut status = if is_written { volume::Status::Available } else { volume::Status::ErrorRestoring };
     if let Some(backup) = state.get::<Backup>(backup_id).filter(|_| is_written) {
         volume = backup::described(backup, &volume, is_new);
         match backup::key_after_restore(draft, backup, &volume, new) {
@@ -59,14 +69,15 @@ fn leave(draft: &mut Draft<'_>, backup_id: &str, volume_id: &str, is_written: bo
                     reason = fault.message,
                     "cannot give a restored volume the encryption key of its backup"
                 );
-                status = volume::Status::ErrorRestoring;
+                has_key = false;
             }
         }
     }
     if volume.status == volume::Status::RestoringBackup {
-        volume.status = status;
+        volume.status = if is_written && has_key { volume::Status::Available } else { volume::Status::ErrorRestoring };
     }
     draft.put(&volume);
+    has_key
 }
 
 /// The deletion of the volume waits for the end of this task.
