@@ -76,6 +76,21 @@ async fn an_administrator_says_that_nobody_has_a_volume() {
 }
 
 #[tokio::test]
+async fn a_member_clears_a_failed_extension_and_no_other_error() {
+    let cloud = Cloud::new();
+    let (id, act) = volume(&cloud).await;
+    let cleared = async |status: &str| {
+        cloud.expect(202, ADMIN, &act, json!({"os-reset_status": {"status": status}})).await;
+        cloud.expect(202, MEMBER, &act, json!({"ashlar-clear_extend_error": {}})).await;
+        shown(&cloud, &id).await["status"].clone()
+    };
+    assert_eq!(cleared("error_restoring").await, "error_restoring");
+    assert_eq!(cleared("error_extending").await, "available");
+    cloud.expect(202, MEMBER, &act, json!({"os-attach": {"host_name": "h", "mountpoint": "/dev/vdb"}})).await;
+    assert_eq!(cleared("error_extending").await, "in-use");
+}
+
+#[tokio::test]
 async fn flags_are_set_and_shown() {
     let cloud = Cloud::new();
     let (id, act) = volume(&cloud).await;

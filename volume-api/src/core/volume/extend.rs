@@ -73,3 +73,15 @@ pub fn grow(draft: &mut Draft<'_>, volume: &Volume, size: u64) -> Result<(), Fau
     draft.put(&Volume { size, status, updated_at: Some(draft.now()), ..volume.clone() });
     Ok(())
 }
+
+/// Returns a volume from `error_extending` to the status of its attachments, and leaves any other status as it is.
+/// An extension is atomic, so a failed one has changed nothing else.
+pub fn clear_extend_error(draft: &mut Draft<'_>, caller: &Caller, id: &str) -> Result<(), Fault> {
+    let volume = visible(draft.state(), caller, id)?;
+    if volume.status == Status::ErrorExtending {
+        let attachments = draft.state().of_parent::<Attachment>(id).map(|attachment| attachment.status);
+        let status = attachment::status_of(attachments);
+        draft.put(&Volume { status, updated_at: Some(draft.now()), ..(**volume).clone() });
+    }
+    Ok(())
+}

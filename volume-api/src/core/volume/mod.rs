@@ -22,7 +22,7 @@ pub use create::{CreateVolume, create};
 pub use delete::{Delete, InCluster, delete, end_connections, remove};
 pub(super) use delete::{check as check_delete, forget};
 pub use encryption::Beginning;
-pub use extend::{Extend, Grow, extend, grow};
+pub use extend::{Extend, Grow, clear_extend_error, extend, grow};
 pub use fill::{fill, fill_if_eager};
 pub use flags::{Reset, add_image_metadata, remove_image_metadata, reset, set_bootable, set_read_only};
 pub use image::{check_upload, end_download, end_upload, reimage, upload};

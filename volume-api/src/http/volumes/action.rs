@@ -42,6 +42,7 @@ pub(super) async fn act(
         "os-terminate_connection" => attach::terminate(call, id, read(content)?).await,
         "os-extend" => size::extend(call, id, read(content)?).await,
         "os-extend_volume_completion" => size::complete(call, id, read(content)?).await,
+        "ashlar-clear_extend_error" => size::clear_error(call, id).await,
         "revert" => size::revert(call, id, read(content)?).await,
         "os-force_delete" => super::delete::force(call, id).await,
         "os-retype" => placing::retype(call, id, read(content)?).await,

@@ -211,6 +211,7 @@ pub const ACTIONS: &[Action] = &[
     ("/volumes/{}/action", "os-terminate_connection", r#"{"connector": {"host": "h"}}"#, 0, Member),
     ("/volumes/{}/action", "os-volume_upload_image", r#"{"image_name": "i"}"#, 0, Member),
     ("/volumes/{}/action", "os-extend", r#"{"new_size": 2}"#, 0, Member),
+    ("/volumes/{}/action", "ashlar-clear_extend_error", r#"{}"#, 0, Member),
     ("/volumes/{}/action", "os-update_readonly_flag", r#"{"readonly": true}"#, 0, Member),
     ("/volumes/{}/action", "os-retype", r#"{"new_type": "__DEFAULT__", "migration_policy": "never"}"#, 0, Member),
     ("/volumes/{}/action", "os-set_bootable", r#"{"bootable": true}"#, 0, Member),

@@ -35,6 +35,13 @@ pub(super) async fn extend(call: &Call, id: &str, body: ExtendBody) -> Result<Re
     Ok(NoContent(202).into_response())
 }
 
+/// Cinder leaves this to administrators, but the CSI controller has only a member's credential.
+pub(super) async fn clear_error(call: &Call, id: &str) -> Result<Response, Fault> {
+    call.caller.must_be_member("volume:extend")?;
+    call.change(|draft| volume::clear_extend_error(draft, &call.caller, id)).await?;
+    Ok(NoContent(202).into_response())
+}
+
 #[derive(Debug, Deserialize, ToSchema)]
 #[schema(as = ExtendCompletion)]
 #[serde(deny_unknown_fields)]
