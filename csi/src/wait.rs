@@ -1,4 +1,4 @@
-//! Polling for work that continues elsewhere.
+//! Work that continues elsewhere.
 
 use crate::Result;
 use std::time::{Duration, Instant};
@@ -20,4 +20,10 @@ pub fn wait_for<T>(what: &str, timeout: Duration, mut poll: impl FnMut() -> Resu
         std::thread::sleep(pause);
         pause = PAUSE_MAX.min(pause * 2);
     }
+}
+
+/// Converts an error that occurs after a call has changed something. Kubernetes takes most other codes to mean that
+/// nothing is left, and would not clean up.
+pub fn unfinished(error: Status) -> Status {
+    Status::unavailable(error.message())
 }

@@ -72,7 +72,8 @@ fn group_snapshots_can_overlap_and_share_one_group() {
     assert_eq!(code(plugin.snapshot_group("first", &[&a])), AlreadyExists);
     assert_eq!(code(plugin.snapshot_group("third", &[])), InvalidArgument);
     assert_eq!(code(plugin.snapshot_group("third", &[&a, ABSENT])), NotFound);
-    assert_eq!(code(plugin.snapshot_group("third", &[&a])), ResourceExhausted);
+    assert_eq!(code(plugin.snapshot_group("third", &[&a])), FailedPrecondition);
+    assert_eq!(code(plugin.snapshot("single", &a)), FailedPrecondition);
     let mismatch = VolumeGroupSnapshot { snapshots: second.snapshots.clone(), ..first.clone() };
     assert_eq!(code(plugin.delete_group(&mismatch)), InvalidArgument);
     for (group, byte) in [(&first, 1), (&second, 2)] {

@@ -83,7 +83,7 @@ fn bad_requests_get_the_specified_codes_and_create_nothing() {
     let id = &volume.volume_id;
     assert_eq!([GIB + 1, GIB].map(|bytes| plugin.expand(id, range(bytes, 0)).unwrap()), [2 * GIB; 2]);
     let refused = [None, range(GIB, GIB), range(6 * GIB, 0)].map(|range| code(plugin.expand(id, range)));
-    assert_eq!(refused, [InvalidArgument, OutOfRange, ResourceExhausted]);
+    assert_eq!(refused, [InvalidArgument, OutOfRange, OutOfRange]);
     assert_eq!(code(plugin.expand(ABSENT, range(GIB, 0))), NotFound);
     for (mode, is_confirmed) in [(Mode::SingleNodeSingleWriter, true), (Mode::MultiNodeMultiWriter, false)] {
         let request = ValidateVolumeCapabilitiesRequest {
@@ -99,6 +99,36 @@ fn bad_requests_get_the_specified_codes_and_create_nothing() {
 
     kill(cloud.cluster.pid("api").unwrap());
     assert_eq!([code(plugin.delete(id)), code(plugin.unpublish(id, NODE_A))], [Unavailable; 2]);
+}
+
+#[test]
+fn a_failed_expansion_is_final_and_leaves_the_volume_usable() {
+    let cloud = Cloud::up("1");
+    cloud.add_type("small", json!({"provisioning:max_vol_size": "500"}));
+    let plugin = cloud.plugin();
+    let id = plugin.volume(with("type", "small"));
+    let status = || cloud.admin(&format!("GET /v3/volumes/{id}"), Value::Null)["volume"]["status"].clone();
+    assert_eq!(code(plugin.expand(&id, range(501 * GIB, 0))), OutOfRange);
+    plugin.publish(&id, NODE_A).unwrap();
+    cloud.cluster.ok(&["pool", "set", "default", "--over-commit", "10"]);
+    assert_eq!(code(plugin.expand(&id, range(500 * GIB, 0))), OutOfRange);
+    assert_eq!(status(), "in-use");
+    plugin.unpublish(&id, NODE_A).unwrap();
+
+    // A controller that is killed during an expansion leaves this status.
+    let reset = json!({"os-reset_status": {"status": "error_extending"}});
+    let fail = || cloud.admin(&format!("POST /v3/volumes/{id}/action"), reset.clone());
+    fail();
+    assert_eq!(plugin.expand(&id, range(2 * GIB, 0)).unwrap(), 2 * GIB);
+    fail();
+    plugin.snapshot("s", &id).unwrap();
+    fail();
+    plugin.snapshot_group("g", &[&id]).unwrap();
+    fail();
+    plugin.volume(from_volume("b", &id));
+    fail();
+    plugin.publish(&id, NODE_B).unwrap();
+    assert_eq!(status(), "in-use");
 }
 
 #[test]

@@ -34,6 +34,12 @@ pub struct Volume {
     pub attachments: Vec<AttachedHost>,
 }
 
+impl Volume {
+    pub fn is_ready(&self) -> bool {
+        matches!(self.header.status.as_str(), "available" | "in-use")
+    }
+}
+
 impl Resource for Volume {
     const KIND: &'static str = "volume";
 }

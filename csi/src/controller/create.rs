@@ -7,6 +7,7 @@ use crate::access::Access;
 use crate::api::{Snapshot, Type, Volume};
 use crate::proto::{CreateVolumeRequest, CreateVolumeResponse, Topology, VolumeContentSource};
 use crate::request::{GIB, check_name, check_parameters, missing, required};
+use crate::wait::unfinished;
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -85,8 +86,8 @@ impl Controller {
                 (snapshot.is_ready(), snapshot.size, snapshot.header.status)
             }
             (None, Some(source)) => {
-                let volume: Volume = self.api.settled(required("volume_id", &source.id)?)?;
-                (matches!(volume.header.status.as_str(), "available" | "in-use"), volume.size, volume.header.status)
+                let volume = self.usable_volume(required("volume_id", &source.id)?)?;
+                (volume.is_ready(), volume.size, volume.header.status)
             }
             _ => return Err(missing("either a snapshot or a volume in volume_content_source")),
         };
@@ -94,10 +95,10 @@ impl Controller {
     }
 
     fn finish_volume(&self, id: &str) -> Result<Volume> {
-        let volume: Volume = self.api.settled(id)?;
+        let volume: Volume = self.api.settled(id).map_err(unfinished)?;
         // A project cannot see beforehand whether a type is encrypted.
         if volume.encrypted && volume.header.is_pending() {
-            self.api.delete::<Volume>(id)?;
+            self.api.delete::<Volume>(id).map_err(unfinished)?;
             return Err(Status::invalid_argument(ENCRYPTED));
         }
         self.confirm(&volume)?;

@@ -6,11 +6,12 @@
 
 use super::Controller;
 use super::placement::find_type;
-use super::snapshot::{describe, timestamp};
+use super::snapshot::{describe, make_final, timestamp};
 use crate::api::{Group, GroupSnapshot, Snapshot, Volume, optional};
 use crate::locks::Lock;
 use crate::proto::*;
 use crate::request::{check_name, check_parameters, missing, required};
+use crate::wait::unfinished;
 use crate::{DRIVER_NAME, Result};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -38,14 +39,14 @@ impl Controller {
             Some(existing) => Ok(existing.id),
             None => {
                 self.release_groups(&lock)?;
-                self.start_group_snapshot(name, &sources, &group_type)
+                self.start_group_snapshot(name, &sources, &group_type).map_err(make_final)
             }
         };
         let finished = id.and_then(|id| self.finish_group_snapshot(&id));
         // The snapshot may exist, so Kubernetes has to call again.
-        self.release_groups(&lock).map_err(|error| Status::unavailable(error.message()))?;
+        self.release_groups(&lock).map_err(unfinished)?;
         let whole = finished?;
-        let described = self.describe_group(&whole)?;
+        let described = self.describe_group(&whole).map_err(unfinished)?;
         let taken: BTreeSet<&str> = described.snapshots.iter().map(|part| part.source_volume_id.as_str()).collect();
         if taken != sources || whole.group_type_id != group_type {
             return Err(Status::already_exists(format!(
@@ -58,7 +59,7 @@ impl Controller {
     fn start_group_snapshot(&self, name: &str, sources: &BTreeSet<&str>, group_type: &str) -> Result<String> {
         let mut types = BTreeSet::new();
         for id in sources {
-            types.extend(self.api.settled::<Volume>(id)?.volume_type_id);
+            types.extend(self.usable_volume(id)?.volume_type_id);
         }
         let fits =
             |group: &Group| group.group_type == group_type && types.iter().all(|id| group.volume_types.contains(id));
@@ -74,14 +75,16 @@ impl Controller {
     }
 
     fn finish_group_snapshot(&self, id: &str) -> Result<GroupSnapshot> {
-        let whole: GroupSnapshot = self.api.settled(id)?;
+        let whole: GroupSnapshot = self.api.settled(id).map_err(unfinished)?;
         if whole.status == "available" {
             return Ok(whole);
         }
-        let reason = self.api.failure(id);
+        let parts = self.describe_group(&whole).map_err(unfinished)?.snapshots;
+        let failed = parts.iter().find(|part| !part.ready_to_use);
+        let reason = self.api.failure(failed.map_or(id, |part| part.snapshot_id.as_str()));
         // It is also an error if an operator has deleted one part, and the other parts are then worth keeping.
-        if !self.describe_group(&whole)?.snapshots.iter().any(|part| part.ready_to_use) {
-            self.api.delete::<GroupSnapshot>(id)?;
+        if !parts.iter().any(|part| part.ready_to_use) {
+            self.api.delete::<GroupSnapshot>(id).map_err(unfinished)?;
         }
         Err(Status::failed_precondition(format!("group snapshot {id} has failed: {reason}")))
     }
@@ -133,6 +136,10 @@ impl Controller {
     pub(super) fn release_groups(&self, _groups: &Lock<'_>) -> Result<()> {
         for Group { id, .. } in self.own_groups()? {
             let members: Vec<Volume> = self.api.list(Some(("group_id", &id)))?;
+            // The API lets no volume leave its group after a failed expansion.
+            for member in members.iter().filter(|member| member.header.status == "error_extending") {
+                self.usable_volume(&member.header.id)?;
+            }
             let members: Vec<String> = members.into_iter().map(|volume| volume.header.id).collect();
             if !members.is_empty() {
                 self.api.update::<Group>(&id, json!({ "remove_volumes": members.join(",") }))?;

@@ -1,6 +1,7 @@
 //! The controller and the group controller. Each call reads what an interrupted call has left, and continues there.
 
 mod create;
+mod expand;
 mod group;
 mod names;
 mod page;

@@ -6,6 +6,7 @@
 use super::Controller;
 use crate::Result;
 use crate::api::{Header, Resource, optional};
+use crate::wait::unfinished;
 use serde_json::{Value, json};
 use tonic::Status;
 
@@ -37,19 +38,16 @@ impl Controller {
     /// Completes a creation. A failed resource is deleted, because Kubernetes never learns its id.
     pub(super) fn confirm<R: Resource + AsRef<Header>>(&self, resource: &R) -> Result<()> {
         let header = resource.as_ref();
-        self.delete_duplicates(resource)?;
+        self.delete_duplicates(resource).map_err(unfinished)?;
         if !header.is_pending() {
             return Ok(());
         }
         if header.status == "error" {
             let reason = self.api.failure(&header.id);
-            self.api.delete::<R>(&header.id)?;
+            self.api.delete::<R>(&header.id).map_err(unfinished)?;
             return Err(Status::resource_exhausted(format!("cannot create the {}: {reason}", R::KIND)));
         }
-        self.api.remove_metadata::<R>(&header.id, PENDING_KEY).map_err(|error| {
-            // Any other code would tell Kubernetes that nothing was created.
-            Status::unavailable(error.message())
-        })
+        self.api.remove_metadata::<R>(&header.id, PENDING_KEY).map_err(unfinished)
     }
 
     pub(super) fn delete_duplicates<R: Resource + AsRef<Header>>(&self, resource: &R) -> Result<()> {

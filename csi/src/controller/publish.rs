@@ -10,6 +10,7 @@ use crate::proto::{
     ControllerPublishVolumeRequest, ControllerPublishVolumeResponse, ControllerUnpublishVolumeRequest, Empty,
 };
 use crate::request::{missing, required};
+use crate::wait::unfinished;
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -31,7 +32,7 @@ impl Controller {
             return Err(Status::not_found(format!("node {node:?} does not exist; node ids are iSCSI names")));
         }
         let _lock = self.locks.take("volume", id)?;
-        let volume: Volume = self.api.settled(id)?;
+        let volume = self.usable_volume(id)?;
         if volume.encrypted {
             return Err(Status::invalid_argument(ENCRYPTED));
         }
@@ -56,7 +57,7 @@ impl Controller {
         };
         let connection = connection(&attachment).ok_or_else(|| Status::unavailable("no gateway serves iSCSI now"))?;
         if attachment.status != "attached" {
-            self.api.act::<Attachment>(&attachment.id, "os-complete", json!(null))?;
+            self.api.act::<Attachment>(&attachment.id, "os-complete", json!(null)).map_err(unfinished)?;
         }
         Ok(ControllerPublishVolumeResponse { publish_context: connection.into_context() })
     }
@@ -65,7 +66,7 @@ impl Controller {
         let connector = json!({ "host": node, "initiator": node, "multipath": true });
         let id =
             self.api.create::<Attachment>(json!({ "volume_uuid": volume, "connector": connector, "mode": mode }))?;
-        let attachment: Attachment = self.api.get(&id)?;
+        let attachment: Attachment = self.api.get(&id).map_err(unfinished)?;
         let refusal = if connection(&attachment).is_none() {
             // Without a new secret, a fenced node's old session would resume its writes when the volume returns to it.
             "the volume API must offer iSCSI with CHAP; set iscsi_chap = true there and enable iSCSI on its gateway"
@@ -74,7 +75,7 @@ impl Controller {
         } else {
             return Ok(attachment);
         };
-        self.api.delete::<Attachment>(&id)?;
+        self.api.delete::<Attachment>(&id).map_err(unfinished)?;
         Err(Status::failed_precondition(refusal))
     }
 

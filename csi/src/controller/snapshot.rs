@@ -3,11 +3,12 @@
 use super::Controller;
 use super::page::page;
 use crate::Result;
-use crate::api::{Snapshot, Volume, optional};
+use crate::api::{Snapshot, optional};
 use crate::proto::{self, *};
 use crate::request::{GIB, check_name, check_parameters, required};
+use crate::wait::unfinished;
 use serde_json::json;
-use tonic::Status;
+use tonic::{Code, Status};
 
 impl Controller {
     pub(crate) fn create_snapshot(&self, request: CreateSnapshotRequest) -> Result<SnapshotEntry> {
@@ -19,13 +20,13 @@ impl Controller {
             Some(snapshot) if snapshot.volume_id == source => snapshot.header.id.clone(),
             Some(_) => return Err(Status::already_exists(format!("snapshot {name:?} exists for another volume"))),
             None => {
-                self.api.settled::<Volume>(source)?;
-                self.create_pending::<Snapshot>(name, json!({ "volume_id": source }))?
+                self.usable_volume(source)?;
+                self.create_pending::<Snapshot>(name, json!({ "volume_id": source })).map_err(make_final)?
             }
         };
         // Its content can change until it is available, and the caller may resume writing after the reply.
-        let snapshot: Snapshot = self.api.settled(&id)?;
-        self.confirm(&snapshot)?;
+        let snapshot: Snapshot = self.api.settled(&id).map_err(unfinished)?;
+        self.confirm(&snapshot).map_err(make_final)?;
         entry(&snapshot)
     }
 
@@ -52,6 +53,12 @@ impl Controller {
         let (snapshots, next_token) = page(snapshots, request.max_entries, &request.starting_token)?;
         Ok(ListSnapshotsResponse { entries: snapshots.iter().map(entry).collect::<Result<_>>()?, next_token })
     }
+}
+
+/// The specification has RESOURCE_EXHAUSTED for a snapshot that does not fit. But external-snapshotter takes that to
+/// mean that the snapshot may yet appear, and then lets neither the VolumeSnapshot nor its claim be deleted.
+pub fn make_final(error: Status) -> Status {
+    if error.code() == Code::ResourceExhausted { Status::failed_precondition(error.message()) } else { error }
 }
 
 fn entry(snapshot: &Snapshot) -> Result<SnapshotEntry> {

@@ -1,4 +1,4 @@
-//! Reading, expanding and deleting volumes.
+//! Reading and deleting volumes.
 
 use super::Controller;
 use super::page::page;
@@ -8,7 +8,6 @@ use crate::api::{Attachment, Snapshot, Volume, optional};
 use crate::connection::is_node_id;
 use crate::proto::{self, *};
 use crate::request::{GIB, missing, required};
-use serde_json::json;
 use tonic::{Code, Status};
 
 pub const ENCRYPTED: &str = "encrypted volume types are not supported, because the node would store plain text";
@@ -30,29 +29,6 @@ impl Controller {
         self.delete_duplicates(&volume)?;
         self.api.delete::<Volume>(id)?;
         Ok(Empty {})
-    }
-
-    pub(crate) fn controller_expand_volume(
-        &self,
-        request: ControllerExpandVolumeRequest,
-    ) -> Result<ControllerExpandVolumeResponse> {
-        let id = required("volume_id", &request.volume_id)?;
-        let range = request.capacity_range.ok_or_else(|| missing("capacity_range"))?;
-        let _lock = self.locks.take("volume", id)?;
-        let volume: Volume = self.api.settled(id)?;
-        if let Some(capability) = &request.volume_capability {
-            Access::parse_for(capability, volume.multiattach, Code::InvalidArgument)?;
-        }
-        let size = range.gib(volume.size)?;
-        if size > volume.size {
-            self.check_size(size)?;
-            self.api.act::<Volume>(id, "os-extend", json!({ "new_size": size }))?;
-            if self.api.settled::<Volume>(id)?.size < size {
-                return Err(Status::resource_exhausted(format!("cannot expand volume {id}: {}", self.api.failure(id))));
-            }
-        }
-        // A raw block device needs the node too, which has to rescan its paths.
-        Ok(ControllerExpandVolumeResponse { capacity_bytes: size * GIB, node_expansion_required: true })
     }
 
     pub(crate) fn validate_volume_capabilities(
