@@ -6,6 +6,7 @@ use super::{Node, mounts, not_staged};
 use crate::access::Access;
 use crate::proto::{Empty, NodePublishVolumeRequest, PathRequest};
 use crate::request::required;
+use crate::wait::unfinished;
 use crate::{Connection, Result};
 use std::fs::{self, File};
 use std::path::Path;
@@ -51,7 +52,8 @@ impl Node {
             mounts::bind(if is_block { &device } else { staging_path }, path)?;
         }
         if is_read_only && !is_block && !mount.is_some_and(|mount| mount.is_read_only) {
-            mounts::make_read_only(path)?;
+            // The kubelet does not unpublish after a final error, and the mount would then prevent unstaging.
+            mounts::make_read_only(path).or_else(|error| mounts::unmount(path).map_err(unfinished).and(Err(error)))?;
         }
         Ok(Empty {})
     }

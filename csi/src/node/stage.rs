@@ -6,6 +6,7 @@ use super::{Node, mounts};
 use crate::access::Access;
 use crate::proto::{Empty, NodeStageVolumeRequest, PathRequest};
 use crate::request::required;
+use crate::wait::unfinished;
 use crate::{Connection, Result};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -48,6 +49,10 @@ impl Node {
             && let Err(error) = self.release(id, &record)
         {
             tracing::warn!(volume = id, error = error.message(), "cannot clean up after a failed staging");
+            // Without a device there is nothing to unstage, and a node that lacks a program could never complete that.
+            if self.device(&record).is_ok() {
+                return result.map(|()| Empty {}).map_err(unfinished);
+            }
         }
         result.map(|()| Empty {})
     }
@@ -90,7 +95,11 @@ impl Node {
             tracing::info!(volume = id, device = %device.display(), "mounted");
         }
         // A clone can be larger than its source, and Kubernetes requests no expansion for it.
-        if is_read_only { Ok(()) } else { file_system.grow(device, &record.staging_path) }
+        // If growing fails, the pod is still better off with its data than without.
+        if !is_read_only && let Err(error) = file_system.grow(device, &record.staging_path) {
+            tracing::warn!(volume = id, error = error.message(), "cannot grow the file system to its device's size");
+        }
+        Ok(())
     }
 
     pub fn node_unstage_volume(&self, request: PathRequest) -> Result<Empty> {

@@ -60,7 +60,9 @@ impl Node {
             return Err(Status::out_of_range(format!("the volume has {capacity_bytes} bytes")));
         }
         if let Some(file_system) = file_system {
-            file_system.grow(&device, &record.staging_path)?;
+            // With any other code, the kubelet would start no pod on the volume until it has grown.
+            let grown = file_system.grow(&device, &record.staging_path);
+            grown.map_err(|error| Status::failed_precondition(error.message()))?;
         }
         Ok(NodeExpandVolumeResponse { capacity_bytes })
     }

@@ -106,6 +106,41 @@ fn only_a_blank_writable_volume_is_formatted() {
 }
 
 #[test]
+fn new_file_systems_have_no_feature_that_older_nodes_lack() {
+    let Some(host) = Host::new() else { return };
+    // Each superblock has three words of feature flags: compatible, and then the other two kinds.
+    let features = |kind: &str, offset: u64, word: fn([u8; 4]) -> u32| {
+        let disk = host.volume(kind, SingleNodeWriter);
+        disk.stage().and_then(|_| disk.unstage()).unwrap();
+        [0, 4, 8].map(|at: u64| {
+            let mut bytes = [0; 4];
+            disk.file().read_exact_at(&mut bytes, offset + at).unwrap();
+            word(bytes)
+        })
+    };
+    assert_eq!(features("ext4", 1024 + 0x5c, u32::from_le_bytes), [0x3c, 0x2c2, 0x46b]);
+    // finobt and reflink; ftype and sparse inodes.
+    assert_eq!(features("xfs", 208, u32::from_be_bytes), [0, 0x5, 0x3]);
+}
+
+#[test]
+fn ext4_that_is_too_new_for_the_tools_is_mounted_unless_it_has_errors() {
+    let Some(host) = Host::new() else { return };
+    let disk = host.volume("ext4", SingleNodeWriter);
+    disk.stage().and_then(|_| disk.unstage()).unwrap();
+    run(&["debugfs", "-w", "-R", "feature FEATURE_C20", &disk.image]);
+    disk.start("pod");
+    fs::write(host.path("pod/file"), "data").unwrap();
+    disk.set_size(2 * SIZE);
+    assert_eq!(code(disk.expand("pod", 2 * SIZE)), FailedPrecondition);
+    disk.unpublish("pod").and_then(|_| disk.unstage()).unwrap();
+
+    run(&["debugfs", "-w", "-R", "set_super_value state 3", &disk.image]);
+    assert_eq!(code(disk.stage()), FailedPrecondition);
+    assert!(!disk.is_attached());
+}
+
+#[test]
 fn an_interrupted_format_is_repeated_unless_another_node_may_have_had_the_volume() {
     let Some(host) = Host::new() else { return };
     for (attachment, unstages, expected) in
