@@ -9,6 +9,8 @@ credentialSecret: ashlar-csi
 caConfigMap: ""
 
 kubeletDirectory: /var/lib/kubelet
+# The SELinux type of the nodes' privileged containers, which the registrar needs. Nodes without SELinux ignore it.
+seLinuxType: spc_t
 # Without multipath a node uses one gateway, and its I/O stops while that is down.
 multipath: true
 # Fences the volumes of pods that Kubernetes evicts from an unreachable node, so that the pods can start elsewhere.
@@ -21,7 +23,8 @@ zones: []
 storageCapacity: false
 # These need the CRDs and the snapshot controller of external-snapshotter.
 snapshots: false
-# An existing group type enables group snapshots.
+# An existing group type enables group snapshots. They also need the CRDs of groupsnapshot.storage.k8s.io/v1beta2, and
+# a snapshot controller of version 8.4 or later that runs with --feature-gates=CSIVolumeGroupSnapshot=true.
 groupType: ""
 log: info
 

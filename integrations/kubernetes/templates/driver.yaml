@@ -8,4 +8,6 @@ metadata:
 spec:
   attachRequired: true
   fsGroupPolicy: File
+  # Each volume is its own file system, so the kubelet can label it with a mount option instead of file by file.
+  seLinuxMount: true
   storageCapacity: {{ .Values.storageCapacity }}

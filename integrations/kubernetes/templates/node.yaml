@@ -54,6 +54,8 @@ spec:
           image: {{ quote $.Values.sidecars.registrar }}
           args: [--csi-address=/csi/csi.sock, "--kubelet-registration-path={{ $directory }}/csi.sock"]
           {{- include "ashlar.unprivileged" $ | nindent 10 }}
+            # SELinux denies an ordinary container the kubelet's directories and the privileged plugin's socket.
+            seLinuxOptions: {type: {{ $.Values.seLinuxType | default "spc_t" | quote }}}
           volumeMounts:
             - {name: socket, mountPath: /csi}
             - {name: registration, mountPath: /registration}
