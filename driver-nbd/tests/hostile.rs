@@ -6,7 +6,7 @@ use ashlar_driver_nbd::Limits;
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_driver_nbd::protocol::{Command, Event, Offer, OpenError, ReplyStyle, Session, Tls};
 use ashlar_memory_disk::{Completing, Dice};
-use ashlar_types::DeviceInfo;
+use ashlar_types::{DeviceInfo, SectorSize};
 use bytes::{Buf, BytesMut};
 use std::io::{Read, Write};
 use support::raw::{Raw, option, request};
@@ -94,7 +94,13 @@ fn mutate(dice: &mut Dice, bytes: &mut Vec<u8>) {
 /// Plays the shell for one conversation. Returns how many requests it was given.
 fn converse(dice: &mut Dice, mut sent: &[u8]) -> u64 {
     let info = DeviceInfo { size: MIB, read_only: dice.below(4) == 0, description: "a disk".to_owned() };
-    let offer = Offer { name: "disk".to_owned(), device: info.clone(), is_resizable: false, snapshots: Vec::new() };
+    let offer = Offer {
+        name: "disk".to_owned(),
+        device: info.clone(),
+        sector_size: SectorSize::Bytes512,
+        is_resizable: false,
+        snapshots: Vec::new(),
+    };
     let (mut input, mut out) = (BytesMut::new(), BytesMut::new());
     let mut session = Session::new(Tls::Absent, &mut out);
     let mut style = None;

@@ -5,7 +5,7 @@
 use ashlar_driver_nbd::Session;
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_driver_nbd::protocol::{Event, Headers, Offer, OpenError, Snapshot, Tls};
-use ashlar_types::{DeviceInfo, LayerId};
+use ashlar_types::{DeviceInfo, LayerId, SectorSize};
 use bytes::{Buf, BytesMut};
 use libfuzzer_sys::fuzz_target;
 
@@ -15,6 +15,7 @@ fuzz_target!(|data: &[u8]| {
     let offer = Offer {
         name: "disk".to_owned(),
         device: DeviceInfo { size: 1 << 20, read_only: piece.is_multiple_of(5), description: "a disk".to_owned() },
+        sector_size: if piece.is_multiple_of(7) { SectorSize::Bytes4096 } else { SectorSize::Bytes512 },
         is_resizable: piece.is_multiple_of(3),
         snapshots: (0..10).map(|number| Snapshot { name: format!("s{number}"), layer: LayerId(number) }).collect(),
     };

@@ -5,7 +5,7 @@
 use ashlar_driver_nbd::Session;
 use ashlar_driver_nbd::protocol::spec::*;
 use ashlar_driver_nbd::protocol::{Command, Context, Event, Headers, Offer, ReplyStyle, Request};
-use ashlar_types::{DeviceInfo, LayerExtent, LayerId, LayerPlace};
+use ashlar_types::{DeviceInfo, LayerExtent, LayerId, LayerPlace, SectorSize};
 use bytes::{Buf, BytesMut};
 use libfuzzer_sys::fuzz_target;
 
@@ -18,7 +18,13 @@ fuzz_target!(|data: &[u8]| {
     let contexts = [Context::Allocation, Context::Depth, Context::ChangedSince(LayerId(1))][..selected].to_vec();
     let style = ReplyStyle { headers, contexts };
     let device = DeviceInfo { size: SIZE, read_only: choice & 16 != 0, description: String::new() };
-    let offer = Offer { name: "disk".to_owned(), device, is_resizable: choice & 32 != 0, snapshots: Vec::new() };
+    let offer = Offer {
+        name: "disk".to_owned(),
+        device,
+        sector_size: SectorSize::Bytes512,
+        is_resizable: choice & 32 != 0,
+        snapshots: Vec::new(),
+    };
     let mut session = Session::resume(style.clone(), &offer);
     let (mut input, mut out) = (BytesMut::new(), BytesMut::new());
     // What passes by as the payload of a write, on its way to the device.

@@ -69,7 +69,7 @@ fn finish(
                 let reached = match other {
                     None => Ok(()),
                     Some(_) if !has_neighbours => Err(Unreached::NotHere),
-                    Some(_) => unit.receive("iqn.a:i", &ops, &look).map(drop),
+                    Some(_) => unit.receive("iqn.a:i", unit.block_bytes(), &ops, &look).map(drop),
                 };
                 task.on_batch(reached.map(|()| ops.into_iter().map(|op| ask(disk, op)).collect()))
             }
@@ -92,7 +92,7 @@ fuzz_target!(|data: &[u8]| {
         target_name: "iqn.a:t".to_owned(),
         groups: vec![PortGroup { id: 1, access: Access::ActiveOptimized, ports: vec![TargetPort(1)] }],
     };
-    let unit = LogicalUnit::new(identity, Reservations::default(), &disk.info());
+    let unit = LogicalUnit::new(identity, Reservations::default(), &disk.info(), disk.sector_size());
     let nexuses = ["iqn.a:i", "iqn.a:j"].map(|name| {
         let initiator = InitiatorPort { name: name.to_owned(), isid: [0x40; 6] };
         unit.join(Nexus { initiator, port: TargetPort(1) })

@@ -59,7 +59,8 @@ fuzz_target!(|data: &[u8]| {
         base: 0,
         has_event_index: choice & 4 != 0,
     };
-    let disk = Config { size: DISK_BYTES, read_only: choice & 8 != 0, writeback: false };
+    let disk =
+        Config { size: DISK_BYTES, sector_size: Default::default(), read_only: choice & 8 != 0, writeback: false };
     // The second one is the successor of the first, which has left requests with an odd head in flight.
     let mut left = BTreeSet::new();
     for is_successor in [false, true] {

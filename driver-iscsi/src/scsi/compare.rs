@@ -69,9 +69,9 @@ struct OrWrite {
 }
 
 impl Work for OrWrite {
-    fn on(&mut self, _: &Unit, event: Event) -> Progress {
+    fn on(&mut self, unit: &Unit, event: Event) -> Progress {
         match event {
-            Event::Begin(data) if !is_whole_blocks(&data) => return Progress::fail(Sense::wrong_length()),
+            Event::Begin(data) if !is_whole_blocks(unit, &data) => return Progress::fail(Sense::wrong_length()),
             Event::Begin(data) => self.data = data,
             Event::Reply(Ok(reply)) => {
                 let ops = self.missing(&data_of(reply).concat().into());

@@ -3,7 +3,6 @@
 
 use super::copy_list::{CopyList, Disk, HEADER_BYTES, LISTS_BYTES_MAX, Segment};
 use super::copy_results::Ticket;
-use super::limits::LOGICAL_BLOCK_BYTES;
 use super::sense::{Field, Sense, SenseKey, code};
 use super::task::{Event, Plan, Work};
 use super::transfer::{data_of, failure};
@@ -30,6 +29,7 @@ pub(super) fn extended_copy(call: &Call<'_>) -> Result<Plan, Response> {
     call.look(); // The ranges come later, with the data.
     let work = Copy {
         by: call.nexus,
+        block_bytes: call.unit.block_bytes,
         len: len as usize,
         list: CopyList::default(),
         segment: 0,
@@ -44,6 +44,8 @@ pub(super) fn extended_copy(call: &Call<'_>) -> Result<Plan, Response> {
 #[derive(Debug)]
 struct Copy {
     by: NexusId,
+    /// The length of a logical block, which all disks of a copy must share.
+    block_bytes: u32,
     /// Of the list, in bytes.
     len: usize,
     list: CopyList,
@@ -73,7 +75,7 @@ impl Work for Copy {
 impl Copy {
     fn begin(&mut self, unit: &Unit, list: &[u8]) -> Result<(), Response> {
         let mut state = unit.state();
-        self.list = CopyList::parse(list, state.identity.naa)?;
+        self.list = CopyList::parse(list, state.identity.naa, self.block_bytes)?;
         self.ticket = Some(state.copies.begin(self.by, self.list.number, self.list.is_held)?);
         Ok(())
     }
@@ -118,7 +120,7 @@ impl Copy {
     /// Whether there can be such ranges, this disk has what is to be its own (S2), and may be written. Else which disk of the list is why.
     fn check(&self, unit: &Unit, segment: Segment) -> Result<(), (u16, u16)> {
         let state = unit.state();
-        let size = state.blocks * u64::from(LOGICAL_BLOCK_BYTES);
+        let size = state.blocks * u64::from(self.block_bytes);
         for (disk, offset) in [(segment.from, segment.source), (segment.to, segment.destination)] {
             let most = match self.list.disk(disk) {
                 Disk::Nowhere => return Err((disk, code::UNREACHABLE_COPY_TARGET)),
@@ -167,7 +169,7 @@ impl Copy {
 
     /// SPC-4, 5.17.7.4: which segment it was, how many blocks of it are missing if any were written, and which disk is why.
     fn fail(&self, disk: u16, code: u16) -> Progress {
-        let missing = (self.present().len - self.done) / u64::from(LOGICAL_BLOCK_BYTES);
+        let missing = (self.present().len - self.done) / u64::from(self.block_bytes);
         let sense = Sense {
             information: (self.done > 0).then_some(missing),
             segment: Some(self.segment as u16),

@@ -1,7 +1,6 @@
 //! The parameter list of EXTENDED COPY (LID1) (SPC-4, 5.17.7.1): which disks there are, and what is copied from where to where.
 
 use super::Naa;
-use super::limits::LOGICAL_BLOCK_BYTES;
 use super::sense::{Sense, SenseKey, code};
 
 pub(super) const DISKS_MAX: usize = 8;
@@ -48,7 +47,7 @@ pub(super) struct CopyList {
 }
 
 impl CopyList {
-    pub fn parse(list: &[u8], own: Naa) -> Result<CopyList, Sense> {
+    pub fn parse(list: &[u8], own: Naa, block_bytes: u32) -> Result<CopyList, Sense> {
         let (header, rest) = list.split_at_checked(HEADER_BYTES).ok_or(Sense::too_short())?;
         let field =
             |at: usize| u32::from_be_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]) as usize;
@@ -66,7 +65,8 @@ impl CopyList {
             return Err(Sense::too_short());
         }
         let (disks, segments) = rest[..disks_len + segments_len].split_at(disks_len);
-        let (disks, segments) = (parse_disks(disks, own)?, parse_segments(segments, HEADER_BYTES + disks_len)?);
+        let disks = parse_disks(disks, own, block_bytes)?;
+        let segments = parse_segments(segments, HEADER_BYTES + disks_len, block_bytes)?;
         Ok(CopyList { number, is_held, segments, disks })
     }
 
@@ -86,7 +86,7 @@ fn refuse(code: u16) -> Sense {
 }
 
 /// SPC-4, 6.4.5
-fn parse_disks(list: &[u8], own: Naa) -> Result<Vec<Disk>, Sense> {
+fn parse_disks(list: &[u8], own: Naa, block_bytes: u32) -> Result<Vec<Disk>, Sense> {
     const NUL: u8 = 0x20;
     if list.len() / DISK_BYTES > DISKS_MAX {
         return Err(refuse(code::TOO_MANY_TARGET_DESCRIPTORS));
@@ -104,7 +104,7 @@ fn parse_disks(list: &[u8], own: Naa) -> Result<Vec<Disk>, Sense> {
         }
         // DISK BLOCK LENGTH; 0: as it is.
         let block = &descriptor[29..];
-        if block != [0; 3] && block != &LOGICAL_BLOCK_BYTES.to_be_bytes()[1..] {
+        if block != [0; 3] && block != &block_bytes.to_be_bytes()[1..] {
             return Err(wrong(29));
         }
         // A binary designator of a logical unit, NAA, of 16 bytes.
@@ -120,7 +120,7 @@ fn parse_disks(list: &[u8], own: Naa) -> Result<Vec<Disk>, Sense> {
 }
 
 /// SPC-4, 6.4.6.4. `at`: where the list begins in the parameter list.
-fn parse_segments(mut list: &[u8], mut at: usize) -> Result<Vec<Segment>, Sense> {
+fn parse_segments(mut list: &[u8], mut at: usize, block_bytes: u32) -> Result<Vec<Segment>, Sense> {
     let mut segments = Vec::new();
     while let Some(kind) = list.first() {
         if *kind != SEGMENT_TYPE {
@@ -135,7 +135,7 @@ fn parse_segments(mut list: &[u8], mut at: usize) -> Result<Vec<Segment>, Sense>
         }
         let number =
             |at: usize, len: usize| descriptor[at..at + len].iter().fold(0, |n, byte| n << 8 | u64::from(*byte));
-        let bytes = |blocks: u64| blocks.saturating_mul(u64::from(LOGICAL_BLOCK_BYTES));
+        let bytes = |blocks: u64| blocks.saturating_mul(u64::from(block_bytes));
         segments.push(Segment {
             from: number(4, 2) as u16,
             to: number(6, 2) as u16,

@@ -12,8 +12,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 const COPIES_MAX: u8 = 64;
 /// Results that are kept; the oldest give way.
 const RESULTS_MAX: usize = 256;
-/// Lengths of segments are multiples of 2 to this many bytes.
-const GRANULARITY: u8 = 9;
 
 #[derive(Debug, Default)]
 pub(super) struct Copies {
@@ -152,7 +150,7 @@ pub(super) fn parameters(call: &Call<'_>) -> Result<Plan, Response> {
     data[12..16].copy_from_slice(&(LISTS_BYTES_MAX as u32).to_be_bytes());
     data[35] = COPIES_MAX;
     data[36] = COPIES_MAX;
-    data[37] = GRANULARITY;
+    data[37] = call.unit.block_bytes.ilog2() as u8; // DATA SEGMENT GRANULARITY
     data[43] = 2;
     data.extend_from_slice(&[SEGMENT_TYPE, DISK_TYPE]);
     data[3] = (data.len() - 4) as u8;
@@ -160,7 +158,7 @@ pub(super) fn parameters(call: &Call<'_>) -> Result<Plan, Response> {
 }
 
 /// The Third-party Copy page behind its header (SPC-4, 7.8.17).
-pub(super) fn page() -> Vec<u8> {
+pub(super) fn page(block_bytes: u32) -> Vec<u8> {
     let mut commands = vec![0];
     for opcode in [0x83, 0x84] {
         let actions = opcode::with(opcode).iter().filter_map(|command| command.action);
@@ -175,7 +173,7 @@ pub(super) fn page() -> Vec<u8> {
     let mut operations = vec![0; 32];
     operations[3] = COPIES_MAX;
     operations[7] = COPIES_MAX;
-    operations[12] = GRANULARITY;
+    operations[12] = block_bytes.ilog2() as u8; // DATA SEGMENT GRANULARITY
     [
         descriptor(0x0001, commands),
         descriptor(0x0004, limits),

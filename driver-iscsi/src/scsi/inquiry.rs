@@ -1,12 +1,12 @@
 //! What the disk tells of itself: INQUIRY with its pages, READ CAPACITY, REPORT LUNS, REQUEST SENSE.
 
-use super::limits::{self, LOGICAL_BLOCK_BYTES, PHYSICAL_BLOCK_EXPONENT};
 use super::opcode::Command;
 use super::sense::{Sense, SenseKey, code};
 use super::state::State;
 use super::task::Plan;
 use super::unit::Call;
-use super::{Cdb, NexusId, Response, copy_results};
+use super::{Cdb, NexusId, Response, copy_results, limits};
+use ashlar_types::BLOCK_BYTES;
 
 const VENDOR: &[u8; 8] = b"ASHLAR  ";
 const SERIAL_BYTES_MAX: usize = 64;
@@ -16,7 +16,7 @@ pub(super) fn inquiry(call: &Call<'_>) -> Result<Plan, Response> {
     let (has_page, page) = (call.cdb.0[1] & 1 != 0, call.cdb.0[2]);
     let data = match (has_page, page) {
         (false, 0) => standard(0),
-        (true, _) => vpd(page, &call.unit.state(), call.nexus).ok_or(Sense::cdb(2, 7))?,
+        (true, _) => vpd(page, &call.unit.state(), call.nexus, call.unit.block_bytes).ok_or(Sense::cdb(2, 7))?,
         _ => return Err(Sense::cdb(2, 7).into()),
     };
     Ok(Plan::ready(data, u32::from(call.cdb.u16(3))))
@@ -45,7 +45,7 @@ fn standard(peripheral: u8) -> Vec<u8> {
 }
 
 /// Vital product data (SPC-4, 7.8).
-fn vpd(page: u8, state: &State, nexus: NexusId) -> Option<Vec<u8>> {
+fn vpd(page: u8, state: &State, nexus: NexusId, block_bytes: u32) -> Option<Vec<u8>> {
     const PAGES: [u8; 9] = [0x00, 0x80, 0x83, 0x86, 0x87, 0x8f, 0xb0, 0xb1, 0xb2];
     let content = match page {
         0x00 => PAGES.to_vec(),
@@ -54,8 +54,8 @@ fn vpd(page: u8, state: &State, nexus: NexusId) -> Option<Vec<u8>> {
         0x86 => extended(),
         // One set of mode pages for each target port, but for Logical Block Provisioning.
         0x87 => vec![0x1c, 0x02, 0, 0, 0x3f, 0xff, 0x01, 0],
-        0x8f => copy_results::page(),
-        0xb0 => limits::page(),
+        0x8f => copy_results::page(block_bytes),
+        0xb0 => limits::page(block_bytes),
         0xb1 => characteristics(),
         0xb2 => vec![0, 0xe4, 0x02, 1], // LBPU, LBPWS, LBPWS10, LBPRZ; thin; thresholds in steps of 1 percent
         _ => return None,
@@ -126,16 +126,16 @@ fn padded(name: &str) -> Vec<u8> {
 pub(super) fn read_capacity_10(call: &Call<'_>) -> Result<Plan, Response> {
     call.look();
     let last = u32::try_from(call.unit.state().blocks.saturating_sub(1)).unwrap_or(u32::MAX);
-    Ok(Plan::ready([last.to_be_bytes(), LOGICAL_BLOCK_BYTES.to_be_bytes()].concat(), 8))
+    Ok(Plan::ready([last.to_be_bytes(), call.unit.block_bytes.to_be_bytes()].concat(), 8))
 }
 
 /// READ CAPACITY (16) (SBC-4, 5.21).
 pub(super) fn read_capacity_16(call: &Call<'_>) -> Result<Plan, Response> {
     call.look();
     let last = call.unit.state().blocks.saturating_sub(1);
-    let mut data = [&last.to_be_bytes()[..], &LOGICAL_BLOCK_BYTES.to_be_bytes()].concat();
+    let mut data = [&last.to_be_bytes()[..], &call.unit.block_bytes.to_be_bytes()].concat();
     data.resize(32, 0);
-    data[13] = PHYSICAL_BLOCK_EXPONENT;
+    data[13] = (BLOCK_BYTES / call.unit.block_bytes).ilog2() as u8; // LOGICAL BLOCKS PER PHYSICAL BLOCK EXPONENT
     data[14] = 0x80 | 0x40; // LBPME, LBPRZ
     Ok(Plan::ready(data, call.cdb.u32(10)))
 }

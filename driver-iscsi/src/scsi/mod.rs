@@ -32,7 +32,7 @@ mod unit;
 mod verify;
 mod visit;
 
-pub use limits::{LOGICAL_BLOCK_BYTES, TRANSFER_BYTES_MAX};
+pub use limits::TRANSFER_BYTES_MAX;
 pub use sense::{Field, Sense, SenseKey, code};
 pub use task::Task;
 pub use unit::LogicalUnit;

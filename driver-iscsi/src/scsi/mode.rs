@@ -1,6 +1,6 @@
 //! MODE SENSE and MODE SELECT (SPC-4, 6.9 to 6.12 and 7.5; SBC-4, 6.5). What can be changed belongs to the target port, that is to one gateway, and ends with a reset.
 
-use super::limits::{LOGICAL_BLOCK_BYTES, SCARCE_PERCENT, THRESHOLD_AT};
+use super::limits::{SCARCE_PERCENT, THRESHOLD_AT};
 use super::sense::{Sense, SenseKey, code};
 use super::task::{Event, Plan, Work};
 use super::unit::{Call, Unit};
@@ -84,7 +84,11 @@ pub(super) fn mode_sense(call: &Call<'_>) -> Result<Plan, Response> {
         return Err(Sense::cdb(3, 7).into());
     }
     let is_long_lba = !is_short && cdb.0[1] & 0x10 != 0;
-    let descriptor = if cdb.0[1] & 0x08 != 0 { Vec::new() } else { block_descriptor(state.blocks, is_long_lba) };
+    let descriptor = if cdb.0[1] & 0x08 != 0 {
+        Vec::new()
+    } else {
+        block_descriptor(state.blocks, call.unit.block_bytes, is_long_lba)
+    };
     const DPOFUA: u8 = 0x10;
     let device = DPOFUA | if state.write_protection().is_some() { 0x80 } else { 0 };
     let descriptor_len = descriptor.len() as u8;
@@ -105,8 +109,8 @@ pub(super) fn mode_sense(call: &Call<'_>) -> Result<Plan, Response> {
 }
 
 /// SBC-4, 6.5.2
-fn block_descriptor(blocks: u64, is_long_lba: bool) -> Vec<u8> {
-    let length = LOGICAL_BLOCK_BYTES.to_be_bytes();
+fn block_descriptor(blocks: u64, block_bytes: u32, is_long_lba: bool) -> Vec<u8> {
+    let length = block_bytes.to_be_bytes();
     if is_long_lba {
         [&blocks.to_be_bytes()[..], &[0; 4], &length].concat()
     } else {
@@ -160,7 +164,8 @@ impl Select {
         let descriptor = data.get(header_len..at).ok_or(Sense::too_short())?;
         let mut state = unit.state();
         let is_long_lba = !self.is_short && header[4] & 1 != 0;
-        check_descriptor(descriptor, state.blocks, is_long_lba, header_len)?;
+        let now = block_descriptor(state.blocks, unit.block_bytes, is_long_lba);
+        check_descriptor(descriptor, &now, is_long_lba, header_len)?;
         let mut modes = state.modes;
         while at < data.len() {
             let page = next_page(&data[at..], modes, at)?;
@@ -179,12 +184,11 @@ impl Select {
 }
 
 /// A disk can't be given another size or block length. 0 blocks, and as many as can be said, mean "as it is".
-fn check_descriptor(descriptor: &[u8], blocks: u64, is_long_lba: bool, at: usize) -> Result<(), Sense> {
+fn check_descriptor(descriptor: &[u8], now: &[u8], is_long_lba: bool, at: usize) -> Result<(), Sense> {
     if descriptor.is_empty() {
         return Ok(());
     }
     let wrong = Err(Sense::parameter(at as u16));
-    let now = block_descriptor(blocks, is_long_lba);
     if descriptor.len() != now.len() {
         return wrong;
     }

@@ -1,6 +1,6 @@
 //! Thin provisioning: UNMAP, WRITE SAME and GET LBA STATUS, and the warning that space becomes scarce. What is given back reads as zeroes.
 
-use super::limits::{LOGICAL_BLOCK_BYTES, PLENTY_PERCENT, SCARCE_PERCENT, UNMAP_BLOCKS_MAX, UNMAP_RANGES_MAX};
+use super::limits::{PLENTY_PERCENT, SCARCE_PERCENT, UNMAP_BYTES_MAX, UNMAP_RANGES_MAX};
 use super::sense::{Sense, SenseKey, code};
 use super::task::{Event, Plan, Work, cut};
 use super::transfer::failure;
@@ -48,7 +48,7 @@ impl Work for Unmap {
     fn on(&mut self, unit: &Unit, event: Event) -> Progress {
         match event {
             Event::Begin(data) if data.len() < self.len => return Progress::fail(Sense::too_short()),
-            Event::Begin(data) => match ranges(&data[..self.len], unit.state().blocks) {
+            Event::Begin(data) => match ranges(&data[..self.len], unit.state().blocks, unit.block_bytes) {
                 Ok(ranges) => self.ranges = ranges,
                 Err(sense) => return Progress::fail(sense),
             },
@@ -64,7 +64,7 @@ impl Work for Unmap {
 }
 
 /// The ranges of an UNMAP parameter list; neighbours become one.
-fn ranges(list: &[u8], blocks: u64) -> Result<Vec<(u64, u64)>, Sense> {
+fn ranges(list: &[u8], blocks: u64, block_bytes: u32) -> Result<Vec<(u64, u64)>, Sense> {
     let (header, descriptors) = list.split_at_checked(8).ok_or(Sense::too_short())?;
     let len = usize::from(u16::from_be_bytes([header[2], header[3]])).min(descriptors.len());
     let (mut ranges, mut total): (Vec<(u64, u64)>, u64) = (Vec::new(), 0);
@@ -74,13 +74,13 @@ fn ranges(list: &[u8], blocks: u64) -> Result<Vec<(u64, u64)>, Sense> {
             |at: usize, len: usize| descriptor[at..at + len].iter().fold(0, |n, byte| n << 8 | u64::from(*byte));
         let (lba, count) = (number_at(0, 8), number_at(8, 4));
         total += count;
-        if number >= UNMAP_RANGES_MAX || total > u64::from(UNMAP_BLOCKS_MAX) {
+        if number >= UNMAP_RANGES_MAX || total > u64::from(UNMAP_BYTES_MAX / block_bytes) {
             return Err(Sense::parameter(u16::try_from(8 + 16 * number).unwrap_or(u16::MAX)));
         }
         if lba.checked_add(count).is_none_or(|end| end > blocks) {
             return Err(Sense::new(SenseKey::IllegalRequest, code::LBA_OUT_OF_RANGE));
         }
-        let (offset, len) = (lba * u64::from(LOGICAL_BLOCK_BYTES), count * u64::from(LOGICAL_BLOCK_BYTES));
+        let (offset, len) = (lba * u64::from(block_bytes), count * u64::from(block_bytes));
         match ranges.last_mut() {
             _ if count == 0 => {}
             Some((last, last_len)) if *last + *last_len == offset => *last_len += len,
@@ -98,12 +98,12 @@ pub(super) fn write_same(call: &Call<'_>) -> Result<Plan, Response> {
     call.writable()?;
     let ((lba, blocks), flags) = (call.cdb.blocks(), call.cdb.0[1]);
     let (offset, len) = call.range(lba, u64::from(blocks))?;
-    if !(1..=UNMAP_BLOCKS_MAX).contains(&blocks) {
+    if !(1..=UNMAP_BYTES_MAX / call.unit.block_bytes).contains(&blocks) {
         return Err(Sense::cdb(if call.cdb.0[0] == 0x41 { 7 } else { 10 }, 7).into());
     }
     let unmaps = flags & UNMAP != 0;
     // Old initiators send no block to be unmapped with; what could it say.
-    let data_out = if flags & NDOB != 0 || unmaps && call.sent == 0 { 0 } else { LOGICAL_BLOCK_BYTES };
+    let data_out = if flags & NDOB != 0 || unmaps && call.sent == 0 { 0 } else { call.unit.block_bytes };
     if call.sent != data_out {
         return Err(Sense::wrong_length().into());
     }
@@ -129,7 +129,7 @@ impl Work for Same {
             Event::Begin(block) if block.len() != self.data_out => return Progress::fail(Sense::wrong_length()),
             Event::Begin(block) if block.iter().all(|byte| *byte == 0) => {}
             Event::Begin(block) => {
-                let times = self.len.min(PATTERN_BYTES_MAX) / u64::from(LOGICAL_BLOCK_BYTES);
+                let times = self.len.min(PATTERN_BYTES_MAX) / block.len() as u64;
                 self.pattern = Some(block.repeat(times as usize).into());
             }
             Event::Reply(Ok(_)) => {}
@@ -156,7 +156,7 @@ impl Work for Same {
 pub(super) fn get_lba_status(call: &Call<'_>) -> Result<Plan, Response> {
     let (lba, allocation) = (call.cdb.u64(2), call.cdb.u32(10));
     let (offset, _) = call.range(lba, 1)?;
-    let size = call.unit.state().blocks * u64::from(LOGICAL_BLOCK_BYTES);
+    let size = call.unit.state().blocks * u64::from(call.unit.block_bytes);
     // At least one descriptor, even where it doesn't fit.
     let descriptors_max = (allocation.saturating_sub(8) / 16).clamp(1, 1024);
     let len = (size - offset).min(STATUS_BYTES_MAX);
@@ -173,11 +173,11 @@ struct Provisioning {
 }
 
 impl Work for Provisioning {
-    fn on(&mut self, _: &Unit, event: Event) -> Progress {
+    fn on(&mut self, unit: &Unit, event: Event) -> Progress {
         match event {
             Event::Begin(_) => Progress::Device(BlockOp::Extents { offset: self.offset, len: self.len }),
             Event::Reply(Ok(BlockReply::Extents(extents))) => {
-                let data = self.described(&extents);
+                let data = self.described(&extents, u64::from(unit.block_bytes));
                 Progress::Done(Response::good(vec![cut(data, self.allocation)]))
             }
             Event::Reply(Err(error)) => Progress::fail(failure(&error)),
@@ -188,7 +188,7 @@ impl Work for Provisioning {
 
 impl Provisioning {
     /// Neighbours with the same provisioning status become one.
-    fn described(&self, extents: &[Extent]) -> Vec<u8> {
+    fn described(&self, extents: &[Extent], block: u64) -> Vec<u8> {
         const DEALLOCATED: u8 = 1;
         let mut runs: Vec<(u64, bool)> = Vec::new();
         for extent in extents {
@@ -199,7 +199,6 @@ impl Provisioning {
                 _ => runs.push((extent.len, extent.allocated)),
             }
         }
-        let block = u64::from(LOGICAL_BLOCK_BYTES);
         let mut data = (4 + 16 * runs.len() as u32).to_be_bytes().to_vec();
         data.extend_from_slice(&[0; 4]);
         let mut lba = self.offset / block;

@@ -5,9 +5,7 @@ use super::mode::Modes;
 use super::opcode::{Command, Needs};
 use super::reserve::Rights;
 use super::sense::{Sense, SenseKey, code};
-use super::{
-    Access, Identity, LOGICAL_BLOCK_BYTES, LastReset, Nexus, NexusId, Reservations, Reset, Response, Status, TargetPort,
-};
+use super::{Access, Identity, LastReset, Nexus, NexusId, Reservations, Reset, Response, Status, TargetPort};
 use ashlar_types::DeviceInfo;
 use std::collections::BTreeMap;
 
@@ -44,10 +42,10 @@ struct Seat {
 }
 
 impl State {
-    pub fn new(identity: Identity, reservations: Reservations, info: &DeviceInfo) -> State {
+    pub fn new(identity: Identity, reservations: Reservations, info: &DeviceInfo, block_bytes: u32) -> State {
         State {
             identity,
-            blocks: info.size / u64::from(LOGICAL_BLOCK_BYTES),
+            blocks: info.size / u64::from(block_bytes),
             read_only: info.read_only,
             is_here: true,
             is_scarce: false,

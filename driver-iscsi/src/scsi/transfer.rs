@@ -1,6 +1,6 @@
 //! READ, WRITE and WRITE ATOMIC, and the commands about caches, which ask for nothing here: a write that has completed is durable.
 
-use super::limits::{ATOMIC_BLOCKS, LOGICAL_BLOCK_BYTES, TRANSFER_BYTES_MAX};
+use super::limits::{ATOMIC_BYTES, TRANSFER_BYTES_MAX};
 use super::sense::{Sense, SenseKey, code};
 use super::task::{Event, Plan, Work};
 use super::unit::{Call, Unit};
@@ -36,10 +36,11 @@ pub(super) fn write_atomic(call: &Call<'_>) -> Result<Plan, Response> {
     call.writable()?;
     let (lba, blocks) = (call.cdb.u64(2), u32::from(call.cdb.u16(12)));
     let (offset, len) = call.range(lba, u64::from(blocks))?;
-    if blocks > ATOMIC_BLOCKS || !blocks.is_multiple_of(ATOMIC_BLOCKS) {
+    let atomic_blocks = ATOMIC_BYTES / call.unit.block_bytes;
+    if blocks > atomic_blocks || !blocks.is_multiple_of(atomic_blocks) {
         return Err(Sense::cdb(12, 7).into());
     }
-    if !lba.is_multiple_of(u64::from(ATOMIC_BLOCKS)) {
+    if !lba.is_multiple_of(u64::from(atomic_blocks)) {
         return Err(Sense::cdb(2, 7).into());
     }
     let len = len as u32;
@@ -72,9 +73,9 @@ struct Write {
 }
 
 impl Work for Write {
-    fn on(&mut self, _: &Unit, event: Event) -> Progress {
+    fn on(&mut self, unit: &Unit, event: Event) -> Progress {
         match event {
-            Event::Begin(data) if !is_whole_blocks(&data) || self.whole.is_some_and(|len| len != data.len()) => {
+            Event::Begin(data) if !is_whole_blocks(unit, &data) || self.whole.is_some_and(|len| len != data.len()) => {
                 Progress::fail(Sense::wrong_length())
             }
             Event::Begin(data) if data.is_empty() => Progress::good(),
@@ -87,8 +88,8 @@ impl Work for Write {
 }
 
 /// An initiator may send less than its CDB says, and learns of it by the residual count. But no part of a block can be written.
-pub(super) fn is_whole_blocks(data: &Bytes) -> bool {
-    data.len().is_multiple_of(LOGICAL_BLOCK_BYTES as usize)
+pub(super) fn is_whole_blocks(unit: &Unit, data: &Bytes) -> bool {
+    data.len().is_multiple_of(unit.block_bytes as usize)
 }
 
 pub(super) fn data_of(reply: BlockReply) -> Vec<Bytes> {

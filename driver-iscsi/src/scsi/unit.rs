@@ -4,10 +4,8 @@ use super::opcode::{self, Command};
 use super::sense::{Sense, SenseKey, code};
 use super::state::State;
 use super::task::{Plan, Task};
-use super::{
-    Cdb, Concern, Identity, LOGICAL_BLOCK_BYTES, Nexus, NexusId, PortGroup, Reservations, Reset, Response, inquiry,
-};
-use ashlar_types::DeviceInfo;
+use super::{Cdb, Concern, Identity, Nexus, NexusId, PortGroup, Reservations, Reset, Response, inquiry};
+use ashlar_types::{DeviceInfo, SectorSize};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -19,6 +17,8 @@ pub struct LogicalUnit {
 
 #[derive(Debug)]
 pub(super) struct Unit {
+    /// The length of a logical block: the volume's sector size.
+    pub block_bytes: u32,
     state: Mutex<State>,
     /// Grows whenever someone may do less than before, so that commands notice without the lock.
     restrictions: AtomicU64,
@@ -40,10 +40,21 @@ pub(super) struct Call<'a> {
 }
 
 impl LogicalUnit {
-    pub fn new(identity: Identity, reservations: Reservations, info: &DeviceInfo) -> LogicalUnit {
-        let state = State::new(identity, reservations, info);
+    pub fn new(
+        identity: Identity,
+        reservations: Reservations,
+        info: &DeviceInfo,
+        sector_size: SectorSize,
+    ) -> LogicalUnit {
+        let block_bytes = sector_size.bytes();
+        let state = State::new(identity, reservations, info, block_bytes);
         let (state, restrictions, resets) = (Mutex::new(state), AtomicU64::new(0), AtomicU64::new(0));
-        LogicalUnit { unit: Arc::new(Unit { state, restrictions, resets }) }
+        LogicalUnit { unit: Arc::new(Unit { block_bytes, state, restrictions, resets }) }
+    }
+
+    /// The length of a logical block.
+    pub fn block_bytes(&self) -> u32 {
+        self.unit.block_bytes
     }
 
     /// An I_T nexus begins: a session has logged in. Its first command gets a unit attention.
@@ -168,7 +179,7 @@ impl Unit {
     }
 
     pub fn observe(&self, info: &DeviceInfo) {
-        let blocks = info.size / u64::from(LOGICAL_BLOCK_BYTES);
+        let blocks = info.size / u64::from(self.block_bytes);
         let mut state = self.state();
         if state.blocks != blocks {
             state.blocks = blocks;
@@ -233,7 +244,7 @@ impl Call<'_> {
                 return Err(Sense::new(SenseKey::IllegalRequest, code::LBA_OUT_OF_RANGE));
             }
         }
-        let block = u64::from(LOGICAL_BLOCK_BYTES);
+        let block = u64::from(self.unit.block_bytes);
         Ok((lba * block, blocks * block))
     }
 

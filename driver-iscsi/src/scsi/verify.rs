@@ -1,6 +1,5 @@
 //! VERIFY and WRITE AND VERIFY: blocks are read back, so that the store checks them, and compared if BYTCHK says so.
 
-use super::limits::LOGICAL_BLOCK_BYTES;
 use super::sense::{Sense, SenseKey, code};
 use super::task::{Event, Plan, Work};
 use super::transfer::{data_of, failure, is_whole_blocks};
@@ -39,7 +38,7 @@ pub(super) fn verify(call: &Call<'_>) -> Result<Plan, Response> {
     let (against, data_out) = match call.cdb.0[1] >> 1 & 3 {
         0 => (Against::Nothing, 0),
         1 => (Against::Data, len),
-        3 => (Against::Block, len.min(LOGICAL_BLOCK_BYTES)),
+        3 => (Against::Block, len.min(call.unit.block_bytes)),
         _ => return Err(Sense::cdb(1, 2).into()),
     };
     let work = Verify { offset, len, is_written: false, against, data: Bytes::new(), done: 0 };
@@ -60,11 +59,11 @@ pub(super) fn write_and_verify(call: &Call<'_>) -> Result<Plan, Response> {
 }
 
 impl Work for Verify {
-    fn on(&mut self, _: &Unit, event: Event) -> Progress {
+    fn on(&mut self, unit: &Unit, event: Event) -> Progress {
         match event {
-            Event::Begin(data) => self.begin(data),
+            Event::Begin(data) => self.begin(unit, data),
             Event::Reply(Ok(BlockReply::Done)) => self.read_on(),
-            Event::Reply(Ok(reply)) => match self.compare(&data_of(reply)) {
+            Event::Reply(Ok(reply)) => match self.compare(&data_of(reply), unit.block_bytes) {
                 Ok(()) => self.read_on(),
                 Err(at) => {
                     let sense = Sense::new(SenseKey::Miscompare, code::MISCOMPARE_DURING_VERIFY);
@@ -78,9 +77,9 @@ impl Work for Verify {
 }
 
 impl Verify {
-    fn begin(&mut self, data: Bytes) -> Progress {
-        let is_one_block = data.len() == self.len.min(LOGICAL_BLOCK_BYTES) as usize;
-        if !is_whole_blocks(&data) || self.against == Against::Block && !is_one_block {
+    fn begin(&mut self, unit: &Unit, data: Bytes) -> Progress {
+        let is_one_block = data.len() == self.len.min(unit.block_bytes) as usize;
+        if !is_whole_blocks(unit, &data) || self.against == Against::Block && !is_one_block {
             return Progress::fail(Sense::wrong_length());
         }
         if self.is_written || self.against == Against::Data {
@@ -102,13 +101,13 @@ impl Verify {
     }
 
     /// The error is where in the data-out the first difference is.
-    fn compare(&mut self, pieces: &[Bytes]) -> Result<(), u64> {
+    fn compare(&mut self, pieces: &[Bytes], block_bytes: u32) -> Result<(), u64> {
         for piece in pieces {
             let mut rest = &piece[..];
             while !rest.is_empty() {
                 // Block by block, as one may have to stand for each; pieces can end anywhere.
-                let within = self.done % LOGICAL_BLOCK_BYTES;
-                let (found, later) = rest.split_at(rest.len().min((LOGICAL_BLOCK_BYTES - within) as usize));
+                let within = self.done % block_bytes;
+                let (found, later) = rest.split_at(rest.len().min((block_bytes - within) as usize));
                 let at = if self.against == Against::Block { within } else { self.done } as usize;
                 if self.against != Against::Nothing {
                     let mut pairs = found.iter().zip(&self.data[at..at + found.len()]);

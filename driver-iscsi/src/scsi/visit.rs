@@ -2,7 +2,7 @@
 //! (S1, S2).
 
 use super::opcode::Needs;
-use super::{LOGICAL_BLOCK_BYTES, LogicalUnit, NexusId, Unreached};
+use super::{LogicalUnit, NexusId, Unreached};
 use ashlar_types::{BlockOp, DeviceInfo};
 
 impl LogicalUnit {
@@ -11,15 +11,21 @@ impl LogicalUnit {
         self.unit.state().nexus(nexus).map(|nexus| nexus.initiator.name.clone())
     }
 
-    /// The session in whose name a copy of this initiator may ask all of this now. `look` as for [`LogicalUnit::admit`].
+    /// The session in whose name a copy of this initiator may ask all of this now. `block_bytes` is the logical block length with which the copy
+    /// computed its ranges. `look` as for [`LogicalUnit::admit`].
     pub fn receive(
         &self,
         initiator: &str,
+        block_bytes: u32,
         ops: &[BlockOp],
         look: &dyn Fn() -> DeviceInfo,
     ) -> Result<NexusId, Unreached> {
+        // The ranges would lie at the wrong offsets. After this error the host copies the data itself.
+        if block_bytes != self.unit.block_bytes {
+            return Err(Unreached::NotHere);
+        }
         let end = ops.iter().map(end).try_fold(0, |last, end| Some(end?.max(last))).ok_or(Unreached::Refused)?;
-        let blocks = end.div_ceil(u64::from(LOGICAL_BLOCK_BYTES));
+        let blocks = end.div_ceil(u64::from(block_bytes));
         if blocks > self.unit.state().blocks {
             self.observe(&look());
         }

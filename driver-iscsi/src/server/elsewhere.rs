@@ -100,6 +100,7 @@ impl OpenTarget {
     fn receive(
         self: &Arc<Self>,
         initiator: &str,
+        block_bytes: u32,
         disk: &Disk,
         ops: Vec<BlockOp>,
         answer: impl FnOnce(Result<Vec<Answer>, Unreached>) + Send + 'static,
@@ -107,7 +108,7 @@ impl OpenTarget {
         let entered = {
             // Whoever keeps the session out from now on finds this when he looks for what it has here.
             let mut under_way = self.visits.under_way();
-            let host = self.unit.receive(initiator, &ops, &|| disk.device.info());
+            let host = self.unit.receive(initiator, block_bytes, &ops, &|| disk.device.info());
             host.map(|host| {
                 let number = under_way.last_key_value().map_or(0, |(last, _)| last + 1);
                 under_way.insert(number, (host, Vec::new()));
@@ -179,7 +180,7 @@ impl Service {
             });
             return;
         }
-        target.receive(&initiator, &disk, ops, answer);
+        target.receive(&initiator, seat.target.unit.block_bytes(), &disk, ops, answer);
         self.work(task).is_at_device = true;
     }
 

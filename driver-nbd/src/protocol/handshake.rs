@@ -11,7 +11,7 @@ use super::option_reply::{answer, describe, refuse, transmission_flags};
 use super::reply::{Headers, ReplyStyle, clip};
 use super::session::Event;
 use super::spec::*;
-use ashlar_types::DeviceInfo;
+use ashlar_types::{DeviceInfo, SectorSize};
 use bytes::{Buf, BufMut, BytesMut};
 
 /// The client broke a rule in a way that leaves only closing the connection ("Termination of the session").
@@ -77,9 +77,20 @@ pub struct Offer {
     /// The canonical one, which need not be the one that was asked for.
     pub name: String,
     pub device: DeviceInfo,
+    pub sector_size: SectorSize,
     pub is_resizable: bool,
     /// Looked at only where [`Event::Open`] asked for them.
     pub snapshots: Vec<Snapshot>,
+}
+
+impl Offer {
+    /// The minimum block size. NBD has no other way to announce a sector size.
+    pub(super) fn block_size_min(&self) -> u32 {
+        match self.sector_size {
+            SectorSize::Bytes512 => BLOCK_SIZE_MIN,
+            SectorSize::Bytes4096 => self.sector_size.bytes(),
+        }
+    }
 }
 
 /// Of the specification's modes we have "NOTLS" and "FORCEDTLS": with the third, whoever is on the path chooses plain text.
@@ -348,6 +359,11 @@ impl Handshake {
 
     pub fn is_choosing(&self) -> bool {
         matches!(&self.stage, Stage::Opening { purpose, .. } if purpose.is_final())
+    }
+
+    /// Whether the client that is opening an export has asked for its block sizes, and so has promised to obey them.
+    pub fn obeys_block_size(&self) -> bool {
+        matches!(&self.stage, Stage::Opening { purpose: Purpose::Info { wanted, .. }, .. } if wanted.block_size)
     }
 
     /// The answer to [`Event::List`]: names and descriptions.

@@ -38,8 +38,9 @@ pub(super) fn describe(option: u32, wanted: Wanted, offer: &Offer, flags: u16, o
     if wanted.description && !info.description.is_empty() {
         tell(NBD_INFO_DESCRIPTION, [clip(&info.description, STRING_BYTES_MAX).as_bytes(), &[], &[]]);
     }
-    if wanted.block_size {
-        let (min, preferred, max) = (BLOCK_SIZE_MIN, BLOCK_SIZE_PREFERRED, PAYLOAD_BYTES_MAX);
+    // Constraints other than the default are sent unasked.
+    if wanted.block_size || offer.block_size_min() != BLOCK_SIZE_MIN {
+        let (min, preferred, max) = (offer.block_size_min(), BLOCK_SIZE_PREFERRED, PAYLOAD_BYTES_MAX);
         tell(NBD_INFO_BLOCK_SIZE, [&min.to_be_bytes(), &preferred.to_be_bytes(), &max.to_be_bytes()]);
     }
 }

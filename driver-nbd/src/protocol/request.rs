@@ -182,14 +182,20 @@ fn decode_filter(filter: &[u8], selected: &[Context]) -> Option<(u64, ContextIds
 pub(super) struct Rights {
     pub may_write: bool,
     pub may_resize: bool,
+    /// A power of two that offsets and lengths must be multiples of.
+    pub alignment: u32,
 }
 
 /// What of a request does not depend on the device's size.
 pub(super) fn check(header: &Header, request: &Request, rights: Rights) -> Result<(), Failure> {
     let is_too_long = request.len > PAYLOAD_BYTES_MAX.into();
+    let is_unaligned = (request.offset | request.len) & u64::from(rights.alignment - 1) != 0;
     let (error, message) = match request.command {
         Command::Write | Command::Trim | Command::WriteZeroes { .. } | Command::Resize if !rights.may_write => {
             (NBD_EPERM, "the export is read-only")
+        }
+        Command::Read { .. } | Command::Write | Command::Trim | Command::WriteZeroes { .. } if is_unaligned => {
+            (NBD_EINVAL, "the request is not aligned to the export's 4096-byte sectors")
         }
         // "SHOULD NOT return `NBD_EOVERFLOW` except [..] when `NBD_CMD_FLAG_DF`".
         Command::Read { whole: true } if is_too_long => (NBD_EOVERFLOW, "a read of more than 32 MiB"),

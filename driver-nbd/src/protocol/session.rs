@@ -84,9 +84,9 @@ impl Session {
         Session { state: State::Handshake(Handshake::new(tls, out)), shutting_down: false }
     }
 
-    /// In the transmission phase, before a request: another session has negotiated `style`.
+    /// In the transmission phase, before a request: another session has negotiated `style`. Any alignment is served.
     pub fn resume(style: ReplyStyle, offer: &Offer) -> Session {
-        Session { state: State::transmitting(style, offer), shutting_down: false }
+        Session { state: State::transmitting(style, offer, BLOCK_SIZE_MIN), shutting_down: false }
     }
 
     /// Whether the input that is left begins with a request, so that [`Session::resume`] could go on with it.
@@ -130,9 +130,11 @@ impl Session {
             unreachable!("exports are opened in the handshake");
         };
         let offer = opened.as_ref().ok().copied();
+        let obeys_block_size = handshake.obeys_block_size();
         let style = handshake.on_opened(opened, out)?;
         if let (Some(style), Some(offer)) = (&style, offer) {
-            self.state = State::transmitting(style.clone(), offer);
+            let alignment = if obeys_block_size { offer.block_size_min() } else { BLOCK_SIZE_MIN };
+            self.state = State::transmitting(style.clone(), offer, alignment);
         }
         Ok(style)
     }
@@ -166,8 +168,8 @@ impl Session {
 }
 
 impl State {
-    fn transmitting(style: ReplyStyle, offer: &Offer) -> State {
-        let rights = Rights { may_write: !offer.device.read_only, may_resize: offer.is_resizable };
+    fn transmitting(style: ReplyStyle, offer: &Offer, alignment: u32) -> State {
+        let rights = Rights { may_write: !offer.device.read_only, may_resize: offer.is_resizable, alignment };
         State::Transmission(Transmission { style, rights, size: offer.device.size, awaits: Awaits::Header })
     }
 }

@@ -139,6 +139,6 @@ pub const SKIPPED_BYTES_MAX: u32 = 64 << 20;
 pub const DESCRIPTORS_MAX: usize = 16 << 10;
 
 /// "Block size constraints". The smallest is 1: the device takes any alignment, so a client that asks for single bytes gets
-/// them instead of an error. 4096 is the block of checksums and sharing, below which a write is a read-modify-write.
+/// them instead of an error. Only a volume with 4096-byte sectors announces more. 4096 is the block of checksums and sharing, below which a write is a read-modify-write.
 pub const BLOCK_SIZE_MIN: u32 = 1;
 pub const BLOCK_SIZE_PREFERRED: u32 = 4096;

@@ -6,7 +6,7 @@ mod tls;
 
 use super::spec::*;
 use super::*;
-use ashlar_types::{DeviceInfo, LayerId};
+use ashlar_types::{DeviceInfo, LayerId, SectorSize};
 use bytes::{BufMut, BytesMut};
 
 const READ: Command = Command::Read { whole: false };
@@ -20,7 +20,13 @@ fn hex(text: &str) -> Vec<u8> {
 
 fn disk(read_only: bool) -> Offer {
     let device = DeviceInfo { size: 0x10_0000, read_only, description: "a disk".to_owned() };
-    Offer { name: "d".to_owned(), device, is_resizable: false, snapshots: Vec::new() }
+    Offer {
+        name: "d".to_owned(),
+        device,
+        sector_size: SectorSize::Bytes512,
+        is_resizable: false,
+        snapshots: Vec::new(),
+    }
 }
 
 fn style(headers: Headers, contexts: &[Context]) -> ReplyStyle {
@@ -458,4 +464,21 @@ fn a_resizable_export_says_so_and_takes_a_size_beyond_its_end() {
     let resize = Request { cookie: 0xc00c1e, command: Command::Resize, offset: 1 << 40, len: 0 };
     assert_eq!(event(&mut session, request(0, NBD_CMD_RESIZE, 1 << 40, 0), 0), Event::Request(resize));
     assert_eq!(error_of(&event(&mut session, request(0, NBD_CMD_RESIZE, 1 << 40, 1), 0)), NBD_EINVAL);
+}
+
+#[test]
+fn large_sectors_are_announced_to_all_clients_and_enforced_on_those_that_asked() {
+    let offer = Offer { sector_size: SectorSize::Bytes4096, ..disk(false) };
+    for (wanted, is_enforced) in [(vec![0, 1, 0, 3], true), (vec![0, 0], false)] {
+        let (mut session, _) = haggling(3);
+        let (_, out) = opened(&mut session, NBD_OPT_GO, &[string("d"), wanted].concat(), &offer);
+        let sizes = hex("0003 00001000 00001000 02000000");
+        assert!(out.windows(sizes.len()).any(|bytes| bytes == &sizes[..]));
+        let mut is_refused = |offset, len| {
+            let event = event(&mut session, request(0, NBD_CMD_READ, offset, len), offer.device.size);
+            matches!(event, Event::Refused { failure: Failure { error: NBD_EINVAL, .. }, .. })
+        };
+        assert!(!is_refused(4096, 8192));
+        assert_eq!([is_refused(512, 4096), is_refused(4096, 512)], [is_enforced; 2]);
+    }
 }

@@ -64,7 +64,9 @@ pub trait Export: Send + Sync {
 }
 
 pub(super) fn offer(export: &dyn Export, snapshots: Vec<Snapshot>) -> Offer {
-    Offer { name: export.name(), device: export.device().info(), is_resizable: export.is_resizable(), snapshots }
+    let device = export.device();
+    let (device, sector_size) = (device.info(), device.sector_size());
+    Offer { name: export.name(), device, sector_size, is_resizable: export.is_resizable(), snapshots }
 }
 
 /// What is known of a client, by the kernel's word or a verified certificate's.

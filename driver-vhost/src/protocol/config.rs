@@ -1,7 +1,7 @@
 //! Feature bits (5.2.3, 6) and the configuration space (5.2.4).
 
 use super::SECTOR_BYTES;
-use ashlar_types::BLOCK_BYTES;
+use ashlar_types::{BLOCK_BYTES, SectorSize};
 
 const SIZE_MAX: u64 = 1 << 1;
 const SEG_MAX: u64 = 1 << 2;
@@ -53,6 +53,8 @@ const SPACE_BYTES: usize = 256;
 pub struct Config {
     /// Bytes.
     pub size: u64,
+    /// The logical block size. Positions in requests are in units of 512 bytes all the same.
+    pub sector_size: SectorSize,
     pub read_only: bool,
     /// Whether the guest takes the disk for one with a volatile cache, and so sends flushes. A completed write is durable either way.
     pub writeback: bool,
@@ -66,14 +68,15 @@ impl Config {
     /// `None` if that is not inside the space.
     pub fn read(&self, offset: usize, len: usize) -> Option<Vec<u8>> {
         let block_sectors = BLOCK_BYTES / SECTOR_BYTES as u32;
+        let logical_blocks = BLOCK_BYTES / self.sector_size.bytes();
         let mut space = [0; SPACE_BYTES];
         let mut put = |at: usize, bytes: &[u8]| space[at..at + bytes.len()].copy_from_slice(bytes);
         put(0, &(self.size / SECTOR_BYTES).to_le_bytes()); // capacity
         put(8, &SEGMENT_BYTES_MAX.to_le_bytes()); // size_max
         put(12, &SEGMENTS_MAX.to_le_bytes()); // seg_max
-        put(20, &(SECTOR_BYTES as u32).to_le_bytes()); // blk_size
-        put(24, &[block_sectors.ilog2() as u8]); // physical_block_exp
-        put(26, &(block_sectors as u16).to_le_bytes()); // min_io_size
+        put(20, &self.sector_size.bytes().to_le_bytes()); // blk_size
+        put(24, &[logical_blocks.ilog2() as u8]); // physical_block_exp
+        put(26, &(logical_blocks as u16).to_le_bytes()); // min_io_size
         put(WRITEBACK_AT, &[self.writeback.into()]);
         put(34, &QUEUES_MAX.to_le_bytes()); // num_queues
         put(36, &DISCARD_SECTORS_MAX.to_le_bytes()); // max_discard_sectors

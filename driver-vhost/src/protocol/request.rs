@@ -116,17 +116,16 @@ impl Request {
 
 fn transfer(disk: &Config, sector: u64, len: u64) -> Result<(u64, u32), Status> {
     match u32::try_from(len) {
-        Ok(short) if short <= DATA_BYTES_MAX && len.is_multiple_of(SECTOR_BYTES) => {
-            Ok((offset_of(disk, sector, len)?, short))
-        }
+        Ok(short) if short <= DATA_BYTES_MAX => Ok((offset_of(disk, sector, len)?, short)),
         _ => Err(Status::IoError),
     }
 }
 
-/// Of a range that is inside the disk. An empty one is done at once.
+/// Of a range of whole logical blocks inside the disk. An empty one is done at once.
 fn offset_of(disk: &Config, sector: u64, len: u64) -> Result<u64, Status> {
     let offset = sector.checked_mul(SECTOR_BYTES).ok_or(Status::IoError)?;
     match offset.checked_add(len) {
+        _ if !disk.sector_size.divides(offset | len) => Err(Status::IoError),
         Some(end) if end <= disk.size && len == 0 => Err(Status::Ok),
         Some(end) if end <= disk.size => Ok(offset),
         _ => Err(Status::IoError),
@@ -136,8 +135,10 @@ fn offset_of(disk: &Config, sector: u64, len: u64) -> Result<u64, Status> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ashlar_types::SectorSize;
 
-    const DISK: Config = Config { size: 4 << 30, read_only: false, writeback: false };
+    const DISK: Config =
+        Config { size: 4 << 30, sector_size: SectorSize::Bytes512, read_only: false, writeback: false };
     const END: u64 = DISK.size / SECTOR_BYTES;
     const FAILS: Command = Command::Answer(Status::IoError);
     const UNSUPPORTED: Command = Command::Answer(Status::Unsupported);
@@ -176,6 +177,22 @@ mod tests {
             (request(14, 0, 16, 0), UNSUPPORTED),
         ] {
             assert_eq!(request.command(&DISK), command, "{request:?}");
+        }
+    }
+
+    #[test]
+    fn large_sectors_are_announced_and_requests_must_cover_whole_ones() {
+        let disk = Config { sector_size: SectorSize::Bytes4096, ..DISK };
+        assert_eq!(disk.read(0, 8), Some(END.to_le_bytes().to_vec()));
+        assert_eq!(disk.read(20, 8), Some(vec![0, 0x10, 0, 0, 0, 0, 1, 0]));
+        for (request, command) in [
+            (request(IN, 8, 0, 4096), Command::Read { offset: 4096, len: 4096 }),
+            (request(IN, 1, 0, 4096), FAILS),
+            (request(OUT, 8, 512, 0), FAILS),
+            (ranged(DISCARD, 8, 16, 0), Command::Discard { offset: 4096, len: 8192 }),
+            (ranged(WRITE_ZEROES, 8, 3, 0), FAILS),
+        ] {
+            assert_eq!(request.command(&disk), command, "{request:?}");
         }
     }
 

@@ -8,7 +8,7 @@ pub use totals::{Totals, Transfers};
 
 use crate::report::{Report, SLOW_MS, Who};
 use ashlar_types::control::ControlRequest;
-use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo, Wait};
+use ashlar_types::{BlockDevice, BlockError, BlockReply, BlockRequest, Completions, DeviceInfo, SectorSize, Wait};
 use ashlar_wire_control::ControlClient;
 use ledger::Ledger;
 use std::collections::BTreeMap;
@@ -206,6 +206,10 @@ impl ashlar_driver_iscsi::Tap for Meter {
 impl BlockDevice for Metered {
     fn info(&self) -> DeviceInfo {
         self.device.info()
+    }
+
+    fn sector_size(&self) -> SectorSize {
+        self.device.sector_size()
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

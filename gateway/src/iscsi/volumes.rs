@@ -129,7 +129,12 @@ impl Volumes {
         if !device.policy().allow.is_empty() {
             return Err(Refusal::NotAuthorized);
         }
-        let seen = Observation { asked: Instant::now(), info: device.info(), is_here: true };
+        let seen = Observation {
+            asked: Instant::now(),
+            info: device.info(),
+            sector_size: device.sector_size(),
+            is_here: true,
+        };
         self.opened(target, self.use_volume(target, seen).device(Some(device))).await
     }
 
@@ -165,7 +170,10 @@ impl Volumes {
         let (asked, is_here) = (Instant::now(), target.is_at(&self.portal.name));
         let request = ControlRequest::VolumeShow { name: target.volume_name.clone() };
         match self.portal.control.request(request).await {
-            Ok(ControlReply::Volume(volume)) => Ok(Observation { asked, info: device_info(&volume), is_here }),
+            Ok(ControlReply::Volume(volume)) => {
+                let (info, sector_size) = (device_info(&volume), volume.properties.sector_size);
+                Ok(Observation { asked, info, sector_size, is_here })
+            }
             Ok(reply) => Err(silence(&GatewayError::unexpected("volume show", &reply))),
             Err(ControlClientError::Refused(ControlError::NotFound { .. })) => Err(Refusal::NotFound),
             Err(error) => Err(silence(&error.into())),

@@ -5,7 +5,9 @@
 
 use ashlar_client::OpenVolume;
 use ashlar_types::qos::Limits;
-use ashlar_types::{BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo, Wait};
+use ashlar_types::{
+    BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo, SectorSize, Wait,
+};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// As the longest write.
@@ -26,6 +28,10 @@ impl InPieces {
 impl BlockDevice for InPieces {
     fn info(&self) -> DeviceInfo {
         self.0.info()
+    }
+
+    fn sector_size(&self) -> SectorSize {
+        self.0.sector_size()
     }
 
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {

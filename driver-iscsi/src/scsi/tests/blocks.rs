@@ -187,3 +187,28 @@ fn failures_of_the_device_are_told_in_scsis_words() {
         assert_eq!(sense(&bench.run(a, &cdb(READS[1], 0, 1), &[])), (key, code));
     }
 }
+
+#[test]
+fn a_disk_with_large_sectors_counts_everything_in_them() {
+    let bench = Bench::with_sectors(OWN, SectorSize::Bytes4096);
+    let a = bench.join("a");
+    assert_eq!(bench.read(a, &[0x25, 0, 0, 0, 0, 0, 0, 0, 0, 0]), [0, 0, 0x0f, 0xff, 0, 0, 0x10, 0]);
+    let capacity = bench.read(a, &[0x9e, 0x10, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 32, 0, 0]);
+    assert_eq!(capacity[6..14], [0x0f, 0xff, 0, 0, 0x10, 0, 0, 0]);
+    let limits = bench.read(a, &[0x12, 1, 0xb0, 0, 64, 0]);
+    assert_eq!(limits[6..12], [0, 1, 0, 0, 0x20, 0], "a granularity of one block, and 32 MiB at most");
+
+    let block = [7; 4096];
+    bench.ok(a, &cdb(WRITES[1], 3, 1), &block);
+    assert_eq!(bench.disk.contents(3 * 4096, 4096), block);
+    assert_eq!(bench.read(a, &cdb(READS[1], 3, 1)), block);
+    assert_eq!(bench.run(a, &cdb(WRITES[1], 3, 1), &block[..512]).status, Status::CheckCondition);
+    assert_eq!(sense(&bench.run(a, &cdb(READS[1], 4096, 1), &[])), (SenseKey::IllegalRequest, 0x2100));
+
+    bench.ok(a, &cdb((0x41, 5, 8), 4, 2), &block);
+    assert_eq!(bench.disk.contents(4 * 4096, 8193), [&block[..], &block[..], &[0u8][..]].concat());
+    bench.ok(a, &cdb((0x89, 9, 13), 5, 1), &[block, [9; 4096]].concat());
+    let unmap = [0, 22, 0, 16, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 2, 0, 0, 0, 0];
+    bench.ok(a, &[0x42, 0, 0, 0, 0, 0, 0, 0, 24, 0], &unmap);
+    assert_eq!(bench.disk.contents(3 * 4096, 3 * 4096), [[0u8; 4096], [0; 4096], [9; 4096]].concat());
+}

@@ -195,3 +195,19 @@ fn operating_parameters_say_the_same_as_the_page() {
     assert_eq!(page[4..16], [0, 1, 0, 12, 8, 0x83, 1, 0, 0x84, 3, 0, 3]);
     assert!(page.windows(8).any(|window| window == &data[8..16]));
 }
+
+#[test]
+fn nothing_is_copied_between_disks_with_different_sector_sizes() {
+    let other = Bench::of(OTHER);
+    other.join("a");
+    let bench = Bench { neighbour: Some(Box::new(other)), ..Bench::with_sectors(OWN, SectorSize::Bytes4096) };
+    let a = bench.join("a");
+    bench.ok(a, &[0x2a, 0, 0, 0, 0, 1, 0, 0, 1, 0], &[7; 4096]);
+    let without_block_length = |naa| [&disk(naa)[..28], &[0u8; 4][..]].concat();
+    let disks = [without_block_length(OWN), without_block_length(OTHER)];
+    assert_eq!(copy(&bench, a, 3, &disks, &[segment(0, 0, 1, 1, 2)]).status, Status::Good);
+    assert_eq!(bench.disk.contents(2 * 4096, 4096), [7; 4096]);
+    assert_eq!(sense(&copy(&bench, a, 3, &disks, &[segment(0, 1, 1, 1, 2)])), (SenseKey::CopyAborted, 0x0d02));
+    let stated = copy(&bench, a, 3, &[disks[0].clone(), disk(OTHER)], &[segment(0, 1, 1, 1, 2)]);
+    assert_eq!(sense(&stated), (SenseKey::IllegalRequest, 0x2600));
+}

@@ -10,7 +10,7 @@ mod space;
 
 use super::*;
 use ashlar_memory_disk::{Completing, MemoryDevice};
-use ashlar_types::{BLOCK_BYTES, BlockDevice, BlockError, BlockReply, BlockRequest, Completions};
+use ashlar_types::{BLOCK_BYTES, BlockDevice, BlockError, BlockReply, BlockRequest, Completions, SectorSize};
 use std::sync::{Arc, Mutex};
 
 const SIZE: u64 = 16 << 20;
@@ -49,6 +49,10 @@ impl Bench {
     }
 
     fn of(naa: Naa) -> Bench {
+        Bench::with_sectors(naa, SectorSize::Bytes512)
+    }
+
+    fn with_sectors(naa: Naa, sector_size: SectorSize) -> Bench {
         let disk = MemoryDevice::new(SIZE, false, Completing::AtOnce);
         let identity = Identity {
             naa,
@@ -63,7 +67,7 @@ impl Bench {
         Bench {
             naa,
             neighbour: None,
-            unit: LogicalUnit::new(identity, Reservations::default(), &disk.info()),
+            unit: LogicalUnit::new(identity, Reservations::default(), &disk.info(), sector_size),
             disk,
             kept: Mutex::default(),
             drained: Mutex::default(),
@@ -112,7 +116,7 @@ impl Bench {
         let Some(naa) = disk else { return all(&self.disk, ops) };
         let other = self.neighbour.as_ref().filter(|other| other.naa == naa).ok_or(Unreached::NotHere)?;
         let initiator = self.unit.initiator(by).expect("it is logged in");
-        other.unit.receive(&initiator, &ops, &|| other.disk.info())?;
+        other.unit.receive(&initiator, self.unit.block_bytes(), &ops, &|| other.disk.info())?;
         all(&other.disk, ops)
     }
 
