@@ -7,18 +7,21 @@ mod decompress;
 mod error;
 mod opened;
 mod options;
+mod parts;
 mod qemu;
 mod scratch;
+mod table;
 #[cfg(test)]
 mod tests;
 mod unpack;
+mod vhdx;
 
 pub use error::SourceError;
 pub use options::{Expect, Input, Options, Watch};
 
 use super::qcow2::{Header, HeaderError};
 use super::{Content, ImageFormat, Layer, PIECE_BYTES, Piece, TransferError, split_zeroes};
-use ashlar_types::format_bytes;
+use ashlar_types::{SectorSize, format_bytes};
 use bytes::Bytes;
 use imago::file::File as ImageFile;
 use imago::qcow2::Qcow2;
@@ -30,6 +33,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use table::{TABLE_BYTES, Table};
 
 type Reader = Box<dyn Read + Send>;
 
@@ -40,6 +44,8 @@ pub struct Source {
     size: u64,
     format: ImageFormat,
     kind: Kind,
+    parts: usize,
+    table: Option<Table>,
 }
 
 enum Kind {
@@ -70,11 +76,40 @@ impl std::fmt::Debug for Kind {
 
 impl Source {
     /// Identifies, unpacks and checks an image. Blocks, for long if the image has to be copied to a temporary file or converted.
-    /// Only a raw stream is not read before this returns: its faults show in [`Source::read_all`].
+    /// Only a raw stream is not read to its end before this returns: its faults show in [`Source::read_all`].
     pub fn open(input: Input, options: &Options) -> Result<Source, SourceError> {
-        let source = unpack::open(input, options)?;
+        let mut source = unpack::open(input, options)?;
         source.check_size(options.volume_bytes)?;
+        source.table = Table::of(&source.head()?);
+        let least = source.table.map_or(0, Table::least_bytes);
+        if source.parts > 0 && least > source.size {
+            let problem = format!(
+                "its partition table needs {least} bytes, but the parts that were found hold {}; a later one is missing",
+                source.size
+            );
+            return Err(SourceError::Split { path: source.path, problem });
+        }
         Ok(source)
+    }
+
+    fn new(path: PathBuf, size: u64, format: ImageFormat, kind: Kind) -> Source {
+        Source { path, size, format, kind, parts: 0, table: None }
+    }
+
+    /// The start of the disk. It is empty if a file cannot be read there, which [`Source::read_all`] then reports.
+    fn head(&mut self) -> Result<Vec<u8>, SourceError> {
+        let mut head = vec![0; self.size.min(TABLE_BYTES as u64) as usize];
+        let is_read = match &mut self.kind {
+            Kind::Raw(file) => file.read_exact_at(&mut head, 0).is_ok(),
+            Kind::Qcow2 { image, .. } => image.read(&mut head[..], 0).is_ok(),
+            Kind::Stream { from, .. } => {
+                head = read_piece(&self.path, from, TABLE_BYTES as u64)?.to_vec();
+                let rest = std::mem::replace(from, Box::new(io::empty()));
+                *from = Box::new(io::Cursor::new(head.clone()).chain(rest));
+                true
+            }
+        };
+        Ok(if is_read { head } else { Vec::new() })
     }
 
     /// Runs [`Source::open`] in a thread. Dropping the future stops the thread and its `qemu-img`.
@@ -87,7 +122,7 @@ impl Source {
 
     fn of_file(image: Opened, format: ImageFormat, options: &Options) -> Result<Source, SourceError> {
         if format == ImageFormat::Raw {
-            return Ok(Source { path: image.path, size: image.length, format, kind: Kind::Raw(image.file) });
+            return Ok(Source::new(image.path, image.length, format, Kind::Raw(image.file)));
         }
         if format == ImageFormat::Qcow2 {
             let header = read_header(&image)?;
@@ -97,7 +132,7 @@ impl Source {
             }
         }
         let (raw, size) = convert::to_raw(&image, format, options)?;
-        Ok(Source { path: image.path, size, format, kind: Kind::Raw(raw) })
+        Ok(Source::new(image.path, size, format, Kind::Raw(raw)))
     }
 
     /// Bytes.
@@ -107,6 +142,22 @@ impl Source {
 
     pub fn format(&self) -> ImageFormat {
         self.format
+    }
+
+    /// The number of parts that were joined: 0 for an image that is not split, and 1 for a file that is named like a
+    /// first part and has no other beside it.
+    pub fn parts(&self) -> usize {
+        self.parts
+    }
+
+    /// The sector size that the disk's partition table was written for. `None` if it has none, or that does not tell.
+    pub fn sector_size(&self) -> Option<SectorSize> {
+        self.table?.sector_size(self.size, self.is_4kn_device())
+    }
+
+    /// Whether the image is a block device with 4096-byte logical sectors.
+    pub fn is_4kn_device(&self) -> bool {
+        matches!(&self.kind, Kind::Raw(file) if rustix::fs::ioctl_blksszget(file) == Ok(4096))
     }
 
     /// The size of the disk: what was asked for must hold what there is.
@@ -184,7 +235,7 @@ fn open_qcow2(image: Opened, header: Header, options: &Options) -> Result<Source
     size_to_hold(&path, size, options.volume_bytes)?;
     let format = ImageFormat::Qcow2;
     let kind = Kind::Qcow2 { image, header, file_len };
-    let source = Source { path, size, format, kind };
+    let source = Source::new(path, size, format, kind);
     source.check_clusters()?;
     Ok(source)
 }

@@ -26,6 +26,7 @@ pub async fn open_source(args: &ImportArgs) -> Result<Source, CopyError> {
         expect: args.format.map_or(Expect::ByName, Expect::from),
         volume_bytes: args.volume_bytes(),
         allows_backing: args.allow_backing,
+        joins_parts: !args.no_join,
         member: args.member.clone(),
         window_bytes_max: WINDOW_BYTES_MAX,
         ..Options::new(scratch.map_or(SCRATCH.into(), PathBuf::from))

@@ -4,7 +4,7 @@
 //! C3: it reads zeroes beyond the end of a file, so we compare its map of each layer with the file's length.
 
 use super::qemu::{INPUT, OUTPUT, Qemu};
-use super::{Opened, Options, SourceError, read_header, scratch, size_to_hold};
+use super::{Opened, Options, SourceError, read_header, scratch, size_to_hold, vhdx};
 use crate::identify::VHD_COOKIE;
 use crate::{ImageFormat, Layer, qcow2};
 use serde::Deserialize;
@@ -137,6 +137,11 @@ fn check_header(
             if is_differencing(&head) || is_differencing(&image.tail()?) {
                 return Err(unsupported(path, "it is a differencing VHD; merge it with its parent first"));
             }
+        }
+        ImageFormat::Vhdx if vhdx::logical_sector_bytes(image) == Some(4096) => {
+            let detail = "it is a VHDX with 4096-byte logical sectors, which qemu-img cannot read; get its raw disk \
+                          with another tool, such as vhdimount, and import that with --sector-size 4096";
+            return Err(unsupported(path, detail));
         }
         ImageFormat::Raw | ImageFormat::Vmdk | ImageFormat::Vhdx | ImageFormat::Vdi => {}
     }

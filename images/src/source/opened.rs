@@ -58,7 +58,8 @@ impl Opened {
         self.read(self.length.saturating_sub(512), 512)
     }
 
-    fn read(&self, at: u64, most: u64) -> Result<Vec<u8>, SourceError> {
+    /// Returns fewer than `most` bytes only at the end of the file, within which `at` must lie.
+    pub fn read(&self, at: u64, most: u64) -> Result<Vec<u8>, SourceError> {
         let mut bytes = vec![0; usize::try_from(most.min(self.length - at)).expect("a few sectors")];
         self.file.read_exact_at(&mut bytes, at).map_err(|source| SourceError::reading(&self.path, source))?;
         Ok(bytes)

@@ -41,6 +41,8 @@ pub struct Options {
     pub volume_bytes: Option<u64>,
     /// Whether the backing files and VMDK extents that a local image names are read.
     pub allows_backing: bool,
+    /// Whether a name such as `disk.img.000` stands for all parts of a split image.
+    pub joins_parts: bool,
     /// The file to take from an archive.
     pub member: Option<String>,
     /// The directory for temporary files.
@@ -57,6 +59,7 @@ impl Options {
             expect: Expect::ByName,
             volume_bytes: None,
             allows_backing: false,
+            joins_parts: true,
             member: None,
             scratch,
             window_bytes_max: 128 << 20,

@@ -32,15 +32,26 @@ pub fn may_go_on(file: &File, options: &Options) -> Result<(), SourceError> {
 /// Copies a stream into a temporary file, and returns that with its length.
 pub fn spool(path: &Path, from: &mut dyn Read, options: &Options) -> Result<(File, u64), SourceError> {
     let file = create(options)?;
-    let mut length = 0;
+    let length = append(&file, 0, path, from, options)?;
+    Ok((file, length))
+}
+
+/// Copies a stream to the end of a temporary file of `length` bytes, and returns the new length.
+pub fn append(
+    file: &File,
+    mut length: u64,
+    path: &Path,
+    from: &mut dyn Read,
+    options: &Options,
+) -> Result<u64, SourceError> {
     loop {
         let data = read_piece(path, from, PIECE_BYTES.into())?;
         if data.is_empty() {
             file.set_len(length).map_err(|source| failed(options, source))?;
-            return Ok((file, length));
+            return Ok(length);
         }
         options.check_unpacked(path, length + data.len() as u64)?;
-        may_go_on(&file, options)?;
+        may_go_on(file, options)?;
         for piece in split_zeroes(length, &data) {
             if let Content::Data(data) = piece.content {
                 file.write_all_at(&data, piece.offset).map_err(|source| failed(options, source))?;

@@ -2,6 +2,7 @@
 //! compared with what the name or the caller claims.
 
 use super::decompress::Decompressed;
+use super::parts::{self, Part};
 use super::{Expect, Input, Kind, Opened, Options, Reader, Source, SourceError, archive, read_piece, scratch};
 use crate::identify::{Compression, HEAD_BYTES};
 use crate::{ImageFormat, Layer};
@@ -30,10 +31,17 @@ struct Unpacker<'a> {
     directory: Option<PathBuf>,
     wrappers: usize,
     is_from_archive: bool,
+    /// See [`Source::parts`].
+    parts: usize,
 }
 
 pub fn open(input: Input, options: &Options) -> Result<Source, SourceError> {
+    let mut parts = 0;
     let (path, data, directory) = match input {
+        Input::Stream { name, .. } if options.joins_parts && Part::of(&name).is_some_and(|part| part.is_evident()) => {
+            let problem = "only local files are joined; pipe all parts into `ashlar volume import -`".to_owned();
+            return Err(SourceError::Split { path: name.into(), problem });
+        }
         Input::Stream { name, from, length } => (name.into(), Data::Stream { from, length }, None),
         Input::Path(path) if std::fs::metadata(&path).is_ok_and(|found| found.file_type().is_fifo()) => {
             let pipe = File::open(&path).map_err(|source| SourceError::reading(&path, source))?;
@@ -42,11 +50,19 @@ pub fn open(input: Input, options: &Options) -> Result<Source, SourceError> {
         Input::Path(path) => {
             let opened = Opened::at(&path)?;
             let directory = opened.directory.clone();
-            (path, Data::File(opened), directory)
+            let joined = if options.joins_parts { parts::join(&opened)? } else { None };
+            parts = joined.as_ref().map_or(0, |joined| joined.count);
+            match joined.filter(|joined| joined.count > 1) {
+                Some(joined) => {
+                    let (whole, length) = (joined.whole.clone(), Some(joined.length));
+                    (whole, Data::Stream { from: Box::new(joined), length }, directory)
+                }
+                None => (path, Data::File(opened), directory),
+            }
         }
     };
     let mut unpacker =
-        Unpacker { options, path, claims: VecDeque::new(), directory, wrappers: 0, is_from_archive: false };
+        Unpacker { options, path, claims: VecDeque::new(), directory, wrappers: 0, is_from_archive: false, parts };
     match options.expect {
         Expect::ByName => unpacker.claims = Layer::claimed_by(&unpacker.path.to_string_lossy()).into(),
         Expect::Verbatim => return unpacker.finish(data, ImageFormat::Raw),
@@ -151,6 +167,7 @@ impl Unpacker<'_> {
             self.claims = Layer::claimed_by(&member.name).into();
         }
         (self.directory, self.is_from_archive) = (None, true);
+        self.parts = self.parts.max(member.parts);
         Opened::unnamed(&self.path, member.file).map(Data::File)
     }
 
@@ -168,14 +185,15 @@ impl Unpacker<'_> {
         if self.options.member.is_some() && !self.is_from_archive {
             return Err(SourceError::NoArchive { path: self.path });
         }
-        match self.stream_bytes(&data) {
+        let parts = self.parts;
+        let source = match self.stream_bytes(&data) {
             Some((least, size)) if format == ImageFormat::Raw => {
                 let checks_footer = self.options.expect == Expect::ByName;
-                let kind = Kind::Stream { from: data.into_reader(), least, checks_footer };
-                Ok(Source { path: self.path, size, format, kind })
+                Source::new(self.path, size, format, Kind::Stream { from: data.into_reader(), least, checks_footer })
             }
-            _ => Source::of_file(self.spool(data)?, format, self.options),
-        }
+            _ => Source::of_file(self.spool(data)?, format, self.options)?,
+        };
+        Ok(Source { parts, ..source })
     }
 }
 

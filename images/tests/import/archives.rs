@@ -25,6 +25,20 @@ fn the_only_disk_of_an_archive_is_imported() {
 }
 
 #[test]
+fn one_disk_is_found_among_other_files() {
+    let Some(bench) = bench() else { return };
+    bench.write_gpt("disk.raw", 512);
+    bench.sh("echo text >README; echo config >vm.vmx; cp disk.raw box.img; cp disk.raw sda; cp disk.raw initrd.img
+         qemu-img convert -f raw -O vmdk -o subformat=monolithicFlat disk.raw esx.vmdk
+         tar -cf box.tar README initrd.img box.img vm.vmx; tar -cf unnamed.tar README sda
+         tar -cf esx.tar vm.vmx esx.vmdk esx-flat.vmdk; mkdir etc; cp README etc; tar -cf system.tar etc box.img");
+    for name in ["box.tar", "unnamed.tar", "esx.tar"] {
+        bench.assert_is_the_disk(name);
+    }
+    bench.assert_refused("system.tar", &bench.options(), "not of one disk image");
+}
+
+#[test]
 fn one_of_several_disks_is_imported_only_by_its_name() {
     let Some(bench) = bench() else { return };
     bench.sh("qemu-img create -f vmdk blank.vmdk 1M; tar -cf two.ova vm.ovf blank.vmdk vm.vmdk");

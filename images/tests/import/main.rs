@@ -4,6 +4,8 @@ mod archives;
 mod compression;
 mod formats;
 mod other_files;
+mod parts;
+mod sectors;
 
 use ashlar_images::{Content, Input, Options, Source, SourceError};
 use std::fs::File;
