@@ -45,7 +45,8 @@ def connect(api: Api, volume: Volume, connector: Json) -> Json:
         if current.status in COPYING:
             _copies.add(claim)
     # Cinder adds encryption, caching and front-end QoS from its own volume type.
-    target = {key: value for key, value in data.items() if key.startswith(("target_", "auth_"))}
+    kept = ("target_", "auth_", "logical_block_size", "physical_block_size")
+    target = {key: value for key, value in data.items() if key.startswith(kept)}
     return {"driver_volume_type": "iscsi", "data": {**target, "volume_id": volume.id, "discard": True}}
 
 

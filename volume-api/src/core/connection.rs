@@ -2,6 +2,7 @@
 
 use super::attachment::{Attachment, initiator};
 use super::{State, Volume, qos, volume_type};
+use ashlar_types::SectorSize;
 use ashlar_types::iscsi::{IscsiGateway, IscsiTarget};
 use serde_json::{Map, Value, json};
 
@@ -25,6 +26,12 @@ pub fn info(state: &State, attachment: &Attachment) -> Option<(&'static str, Map
         "discard": true,
         "qos_specs": qos::of_connection(state, volume),
     });
+    // Nova copies these into the domain's <blockio>, without which the guest sees 512-byte sectors.
+    if attachment.sector_size != SectorSize::Bytes512 {
+        for key in ["logical_block_size", "physical_block_size"] {
+            data[key] = attachment.sector_size.to_string().into();
+        }
+    }
     data.as_object_mut()?.extend(common.as_object()?.clone());
     match data {
         Value::Object(data) => Some((driver, data)),

@@ -89,6 +89,7 @@ pub fn initialize(
         host_name: None,
         address: None,
         is_tls: false,
+        sector_size: Default::default(),
         target: None,
         attached_at: None,
         created_at: draft.now(),
@@ -195,6 +196,7 @@ pub fn attach(draft: &mut Draft<'_>, caller: &Caller, id: &str, attachment: Uuid
         connector: connected.and_then(|a| a.connector.clone()),
         address: connected.and_then(|a| a.address.clone()),
         is_tls: connected.is_some_and(|a| a.is_tls),
+        sector_size: connected.map(|a| a.sector_size).unwrap_or_default(),
         target: connected.and_then(|a| a.target.clone()),
         attached_at: Some(draft.now()),
         created_at: connected.map_or(draft.now(), |a| a.created_at),
@@ -261,6 +263,7 @@ pub fn hand_over(draft: &mut Draft<'_>, old: &Volume, new: &Volume, there: InClu
             connector: connected.and_then(|a| a.connector.clone()),
             address: connected.and_then(|a| a.address.clone()),
             is_tls: connected.is_some_and(|a| a.is_tls),
+            sector_size: connected.map(|a| a.sector_size).unwrap_or_default(),
             target: connected.and_then(|a| a.target.clone()),
             attached_at: Some(draft.now()),
             ..(**attachment).clone()

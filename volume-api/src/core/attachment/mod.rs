@@ -20,7 +20,8 @@ use super::listing::{Listed, Value};
 use super::volume::{self, InCluster, Status};
 use super::{Caller, Document, Draft, Fault, State, Time, Volume};
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlRequest};
-use ashlar_types::{ClusterId, DiskName};
+use ashlar_types::tagged::is_default;
+use ashlar_types::{ClusterId, DiskName, SectorSize};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -69,6 +70,9 @@ pub struct Attachment {
     /// Whether the gateway required TLS at `address` when the host connected.
     #[serde(default)]
     pub is_tls: bool,
+    /// The volume's, known once the host is connected.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sector_size: SectorSize,
     /// The name of the target, where it connects over iSCSI.
     #[serde(default)]
     pub target: Option<String>,
@@ -159,6 +163,7 @@ pub fn create(
         host_name: None,
         address: None,
         is_tls: false,
+        sector_size: SectorSize::default(),
         target: None,
         attached_at: None,
         created_at: draft.now(),
@@ -345,7 +350,8 @@ pub fn open_way(
             (Some(served.nbd_address.clone()), None)
         }
     };
-    let attachment = Attachment { address, is_tls, target, ..attachment.clone() };
+    let attachment =
+        Attachment { address, is_tls, sector_size: served.terms.sector_size, target, ..attachment.clone() };
     draft.put(&attachment);
     Ok(attachment)
 }

@@ -17,7 +17,8 @@ use crate::keystone::AskError;
 use crate::service::tasks::{Held, StepError};
 use crate::service::{ChangeError, Disks};
 use ashlar_client::AttachError;
-use ashlar_images::{ImageFormat, TransferError};
+use ashlar_images::{ImageFormat, Source, TransferError};
+use ashlar_types::SectorSize;
 use std::time::Duration;
 
 const TRIES: u32 = 6;
@@ -34,6 +35,8 @@ enum CopyError {
     NoVolume,
     #[error("the image's format has been changed to {0}, which cannot be written")]
     Unwritable(ImageFormat),
+    #[error("the image's partition table is for {0}-byte sectors, which the volume does not have")]
+    Sectors(SectorSize),
     #[error("the operation did not finish in time")]
     Overdue,
     #[error(transparent)]
@@ -72,6 +75,14 @@ impl CopyError {
             }
             _ => false,
         }
+    }
+}
+
+/// A guest would find no partitions on the volume.
+fn check_sectors(source: &Source, of_volume: SectorSize) -> Result<(), CopyError> {
+    match source.sector_size() {
+        Some(needed) if needed != of_volume => Err(CopyError::Sectors(needed)),
+        _ => Ok(()),
     }
 }
 

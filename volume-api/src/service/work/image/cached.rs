@@ -2,7 +2,7 @@
 //! Whatever keeps the cache from serving it, the volume gets a download of its own, which retries and reports a bad image to the user.
 
 use super::download::until_deleted;
-use super::{CopyError, parts, token};
+use super::{CopyError, check_sectors, parts, token};
 use crate::core::image::{Asker, Image};
 use crate::core::image_cache::{self, Entry, Limits, Status};
 use crate::core::task::Task;
@@ -11,9 +11,9 @@ use crate::service::tasks::{Held, StepError};
 use crate::service::work::snapshot;
 use crate::service::{ChangeError, Service};
 use ashlar_images::{Before, Source};
-use ashlar_types::Name;
 use ashlar_types::control::{ControlRequest, Provision};
 use ashlar_types::owner::gibibytes;
+use ashlar_types::{Name, SectorSize};
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
@@ -155,6 +155,7 @@ async fn fill(held: &Held, claimed: &Entry, image: &Image, gib_max: u64) -> Resu
     let _place = images.place().await;
     let input = images.download(&token(held, images, &claimed.used_by).await?, image).await?;
     let source = Source::load(input, images.options(image.format().map_err(CopyError::Format)?, gib_max << 30)).await?;
+    check_sectors(&source, SectorSize::default())?;
     let size = gibibytes(source.size()).max(1);
     let created = held.change(|draft| {
         let entry = Entry { size, ..draft.find::<Entry>(claimed.id())?.clone() };

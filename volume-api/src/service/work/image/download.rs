@@ -1,6 +1,6 @@
 //! An image becomes what a volume holds.
 
-use super::{CopyError, gateway, parts, token, try_often, verdict};
+use super::{CopyError, check_sectors, gateway, parts, token, try_often, verdict};
 use crate::core::compute::{self, Event};
 use crate::core::image::{Asker, Image};
 use crate::core::message::{Action, Detail};
@@ -84,6 +84,10 @@ fn event(error: &CopyError, is_new: bool) -> (Action, Detail) {
         CopyError::Transfer(TransferError::Source(SourceError::TooSmall { .. } | SourceError::Long { .. })) => {
             Detail::IMAGE_TOO_LARGE
         }
+        CopyError::Sectors(_) => Detail::other(
+            "The image is partitioned for another sector size than the volume has. An operator can import it with \
+             `ashlar volume import` and manage the new volume.",
+        ),
         CopyError::Format(_) => Detail::IMAGE_FORMAT,
         CopyError::Transfer(TransferError::Source(error)) if is_about_the_image(error) => Detail::IMAGE_FORMAT,
         CopyError::NoVolume => Detail::CREATE_FAILED,
@@ -117,6 +121,7 @@ async fn copy_in(held: &Held, name: &Name, image: &str, asker: &Asker) -> Result
 async fn write(images: &Images, token: &str, image: &Image, format: ImageFormat, disk: &Disk) -> Result<(), CopyError> {
     let input = images.download(token, image).await?;
     let source = Source::load(input, images.options(format, disk.size())).await?;
+    check_sectors(&source, disk.sector_size())?;
     let before = Before::of(disk).await.map_err(|source| TransferError::Volume { offset: 0, source })?;
     fill(disk, source, before, |_| {}).await?;
     Ok(())
