@@ -1,5 +1,6 @@
 //! The size that a volume is changed to: `20GiB`, or `+1GiB` for so much more than it has.
 
+use ashlar_types::control::VolumeInfo;
 use ashlar_types::{SizeError, parse_size};
 use std::str::FromStr;
 
@@ -16,6 +17,11 @@ impl NewSize {
             NewSize::Total(size) => size,
             NewSize::More(more) => now.saturating_add(more),
         }
+    }
+
+    /// The same, rounded up to the volume's sector size.
+    pub fn for_volume(self, volume: &VolumeInfo) -> u64 {
+        volume.properties.sector_size.round_up(self.given(volume.size))
     }
 }
 

@@ -36,7 +36,7 @@ pub struct ReserveArgs {
 }
 
 #[derive(Debug, Args)]
-#[group(id = "change", required = true, multiple = true, args = ["provision", "size", "disk_mode", "wipe_freed"])]
+#[group(id = "change", required = true, multiple = true, args = ["provision", "size", "disk_mode", "sector_size", "wipe_freed"])]
 pub struct VolumeSetArgs {
     /// Volume name
     #[arg(value_parser = super::name)]
@@ -47,6 +47,9 @@ pub struct VolumeSetArgs {
     /// Disk mode; cannot be changed while the volume is attached
     #[arg(long, value_name = "MODE")]
     pub disk_mode: Option<super::DiskModeArg>,
+    /// Logical sector size: 512 or 4096; cannot be changed once the volume has been used
+    #[arg(long, value_name = "BYTES")]
+    pub sector_size: Option<ashlar_types::SectorSize>,
     /// Overwrite blocks on every OSD soon after the volume frees them
     #[arg(long, value_name = "on|off")]
     pub wipe_freed: Option<super::SwitchArg>,

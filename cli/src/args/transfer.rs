@@ -2,7 +2,7 @@
 
 use super::{DiskModeArg, ProvisionArg, disk, name};
 use ashlar_images::{Expect, ImageFormat};
-use ashlar_types::{DiskName, Name, SECTOR_BYTES, parse_bytes};
+use ashlar_types::{DiskName, Name, SECTOR_BYTES, SectorSize, parse_bytes};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 pub struct ImportArgs {
     /// Disk image, block device, pipe, HTTP(S) URL, or `-` for standard input
     ///
-    /// The image may be compressed with gzip, xz, lzma, zstd, bzip2 or lz4.
+    /// The image may be compressed with gzip, xz, lzma, zstd, bzip2 or lz4. Of a split image, name the first part.
     pub file: PathBuf,
     /// Name of the new volume
     #[arg(value_parser = name)]
@@ -29,6 +29,9 @@ pub struct ImportArgs {
     /// Disk mode after the import [default: dependent]
     #[arg(long, value_name = "MODE")]
     pub disk_mode: Option<DiskModeArg>,
+    /// Logical sector size: 512 or 4096 [default: the one that the image's partition table needs, or 512]
+    #[arg(long, value_name = "BYTES")]
+    pub sector_size: Option<SectorSize>,
     /// Image format; `raw` copies the bytes without decompressing them [default: detected]
     #[arg(long, ignore_case = true)]
     pub format: Option<ImportFormat>,
@@ -37,6 +40,9 @@ pub struct ImportArgs {
     /// An image can name any file on this host.
     #[arg(long)]
     pub allow_backing: bool,
+    /// Import only the named file, even if its name marks it as a part of a split image
+    #[arg(long)]
+    pub no_join: bool,
     /// Disk to import from an OVA or tar archive [default: its only disk]
     #[arg(long, value_name = "NAME")]
     pub member: Option<String>,

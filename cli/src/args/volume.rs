@@ -9,7 +9,7 @@ use crate::error::CliError;
 use crate::name_template::NameTemplate;
 use ashlar_types::export::{ExportPolicy, Principal};
 use ashlar_types::qos::{Limits, Setting};
-use ashlar_types::{DiskName, Name};
+use ashlar_types::{DiskName, Name, SectorSize};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -35,6 +35,9 @@ pub enum VolumeCommand {
         /// Disk mode
         #[arg(long, value_name = "MODE", default_value = "dependent")]
         disk_mode: DiskModeArg,
+        /// Logical sector size: 512 or 4096
+        #[arg(long, value_name = "BYTES", default_value = "512")]
+        sector_size: SectorSize,
         /// Overwrite blocks on every OSD soon after a write, discard or deletion frees them
         #[arg(long)]
         wipe_freed: bool,
@@ -67,7 +70,7 @@ pub enum VolumeCommand {
     ///
     /// Data that clones depend on is kept for as long as they need it.
     Delete(DeleteArgs),
-    /// Change a volume's size, provisioning mode, disk mode or wiping
+    /// Change a volume's size, provisioning mode, disk mode, sector size or wiping
     Set(VolumeSetArgs),
     /// Rename a volume; refused while it or one of its snapshots is attached
     Rename {

@@ -19,7 +19,7 @@ use crate::up::nbd_tls;
 use ashlar_gateway::documents;
 use ashlar_types::control::{AttachMode, AttachmentInfo, ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::{Condition, RecordsChange};
-use ashlar_types::{Generation, Name};
+use ashlar_types::{Generation, Name, SectorSize};
 use ashlar_wire_control::ControlClientError;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
@@ -70,9 +70,20 @@ async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Ou
     };
     let output = describe(&attachment, is_tls, certificates);
     if !args.libvirt {
+        note_sector_size(attachment.terms.sector_size);
         return Ok(output);
     }
     Ok(libvirt::with_xml(output, libvirt::nbd(&args, control.view().await?.cluster, &attachment, is_tls)))
+}
+
+/// QEMU does not pass the sector size of an NBD or iSCSI disk on to its guest.
+fn note_sector_size(size: SectorSize) {
+    if size != SectorSize::Bytes512 {
+        note(&format!(
+            "the volume has {size}-byte sectors; give QEMU's device logical_block_size={size},physical_block_size={size}, \
+             and nbd-client -block-size {size}"
+        ));
+    }
 }
 
 /// Without a policy it is a request that clusters below level 3 know too.

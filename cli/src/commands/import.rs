@@ -1,17 +1,17 @@
 //! `ashlar volume import`: makes a volume of a file.
 
 use super::volume::ask_volume;
-use super::{job, mirrored, mode, reserve};
+use super::{job, mirrored, mode, reserve, sectors};
 use crate::args::{ImportArgs, JobArgs};
 use crate::control::Control;
 use crate::error::{CliError, reasons};
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::transfer::{CopyError, Disk, Progress, attach, interrupts, open_source};
-use ashlar_images::{Before, TransferError, fill};
+use ashlar_images::{Before, Source, TransferError, fill};
 use ashlar_types::control::{
     AttachMode, ControlError, ControlReply, ControlRequest, DiskMode, Provision, VolumeInfo, VolumeState,
 };
-use ashlar_types::{BlockError, DiskName, Name, format_bytes};
+use ashlar_types::{BlockError, DiskName, Name, SectorSize, format_bytes};
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
 use std::time::Duration;
@@ -47,12 +47,19 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
     let size = source
         .check_size(args.volume_bytes())
         .map_err(|error| failed(&TransferError::from(error).into(), String::new()))?;
+    let wanted = args.sector_size.or(source.sector_size());
+    let sector_size = match resume {
+        true => resumed_sector_size(control, &name, wanted).await?,
+        false => wanted.unwrap_or_default(),
+    };
+    warn_of_doubts(&source, sector_size, args.sector_size.is_some());
+    let (size, parts) = (sector_size.round_up(size), source.parts());
     if resume {
         check_volume(control, &name, size, pool.as_ref()).await?;
         // Half an import would replace the replica's last good point.
         mirrored::check_not_mirrored(control, &name, "import into").await?;
     } else {
-        create(control, &name, size, pool, provision.unwrap_or_default()).await?;
+        create(control, &name, size, sector_size, pool, provision.unwrap_or_default()).await?;
     }
     if let Some(provision) = provision.filter(|_| resume) {
         set_provision(control, &name, before_copy(provision)).await?;
@@ -97,13 +104,57 @@ pub async fn run(control: &Control, args: ImportArgs) -> Result<Output, CliError
         mode::set_new(control, volume, mode.into(), PATIENCE).await?;
     }
     let seconds = progress.elapsed().as_secs_f64();
+    let joined = if parts > 1 { format!(" in {parts} parts") } else { String::new() };
     let text = format!(
-        "volume {name} imported from a {format} image: {}, {} written, in {seconds:.1} s",
+        "volume {name} imported from a {format} image{joined}: {}{}, {} written, in {seconds:.1} s",
         format_bytes(size),
+        sectors::clause(sector_size),
         format_bytes(written)
     );
-    let value = ImportJson { name, size, format: format.to_string(), written_bytes: written, seconds };
+    let value = ImportJson {
+        name,
+        size,
+        sector_size,
+        format: format.to_string(),
+        parts: parts.max(1),
+        written_bytes: written,
+        seconds,
+    };
     Ok(Output::new(text, value))
+}
+
+/// The volume of an interrupted import keeps its sector size. Fails if another one is wanted.
+async fn resumed_sector_size(
+    control: &Control,
+    name: &Name,
+    wanted: Option<SectorSize>,
+) -> Result<SectorSize, CliError> {
+    let has = control.volume(name.clone()).await?.properties.sector_size;
+    match wanted.filter(|wanted| *wanted != has) {
+        None => Ok(has),
+        Some(wanted) => Err(CliError::Conflict {
+            what: format!(
+                "cannot resume the import: volume {name} has {has}-byte sectors, not {wanted}; import into a new \
+                 volume, or use --sector-size {has}"
+            ),
+        }),
+    }
+}
+
+fn warn_of_doubts(source: &Source, sector_size: SectorSize, is_given: bool) {
+    if source.parts() == 1 {
+        note("the image is named like the first part of a split image, but no other part was found");
+    }
+    match source.sector_size() {
+        Some(needed) if needed != sector_size => note(&format!(
+            "the image's partition table is for {needed}-byte sectors, so a guest will not find its partitions"
+        )),
+        _ if source.is_4kn_device() && sector_size == SectorSize::Bytes512 && !is_given => note(
+            "the device has 4096-byte sectors, but no partition table for them, so the volume gets 512-byte sectors; \
+             --sector-size 4096 overrides that",
+        ),
+        _ => {}
+    }
 }
 
 /// Spares a long download. Whatever else keeps the volume from being created is reported when that is tried.
@@ -131,9 +182,11 @@ async fn create(
     control: &Control,
     name: &Name,
     size: u64,
+    sector_size: SectorSize,
     pool: Option<Name>,
     provision: Provision,
 ) -> Result<(), CliError> {
+    sectors::check_level(control, sector_size).await?;
     let request = ControlRequest::VolumeCreate {
         name: name.clone(),
         size,
@@ -145,6 +198,7 @@ async fn create(
         ControlReply::Volume(volume) => volume,
         reply => return Err(CliError::unexpected("volume create", &reply)),
     };
+    let volume = sectors::set(control, volume, sector_size).await?;
     match reserve::wait(control, volume, PATIENCE).await {
         Ok(_) => Ok(()),
         Err(error) => {
@@ -202,7 +256,9 @@ async fn check_volume(control: &Control, name: &Name, size: u64, pool: Option<&N
 struct ImportJson {
     name: Name,
     size: u64,
+    sector_size: SectorSize,
     format: String,
+    parts: usize,
     written_bytes: u64,
     seconds: f64,
 }

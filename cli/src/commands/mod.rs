@@ -56,6 +56,7 @@ mod rename;
 mod reserve;
 pub mod schedule;
 pub mod scrub;
+mod sectors;
 mod set;
 pub mod settings;
 mod shrink;

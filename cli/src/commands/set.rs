@@ -2,7 +2,7 @@
 //! looks at what lies behind the new end and discards it, so that a volume that grows again reads as zeroes there.
 
 use super::volume::{ask_volume, if_reserved, provision_word, volume_json};
-use super::{job, mirrored, mode, reserve, shrink, wipe_freed};
+use super::{job, mirrored, mode, reserve, sectors, shrink, wipe_freed};
 use crate::args::{SwitchArg, VolumeSetArgs};
 use crate::control::Control;
 use crate::error::CliError;
@@ -18,16 +18,30 @@ use std::time::Duration;
 const STEP_BYTES: u64 = 1 << 30;
 
 pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliError> {
-    let VolumeSetArgs { name, provision, disk_mode, wipe_freed, size, shrink: may_shrink, force, reserve, job: how } =
-        args;
+    let VolumeSetArgs {
+        name,
+        provision,
+        disk_mode,
+        sector_size,
+        wipe_freed,
+        size,
+        shrink: may_shrink,
+        force,
+        reserve,
+        job: how,
+    } = args;
     job::check(provision.map(Into::into), may_shrink, how)?;
     let patience = Duration::from_secs(reserve.timeout);
     let mut volume = ask_volume(control, "volume show", ControlRequest::VolumeShow { name: name.clone() }).await?;
     mirrored::check_disk_mode(control, &name, disk_mode.map(Into::into)).await?;
-    match size.map(|size| size.given(volume.size)) {
+    match size.map(|size| size.for_volume(&volume)) {
         Some(size) if size < volume.size => mirrored::check_not_mirrored(control, &name, "shrink").await?,
         Some(_) => mirrored::check_not_replica(control, &name, "extend").await?,
         None => {}
+    }
+    // Before anything that counts as use.
+    if let Some(sector_size) = sector_size {
+        volume = sectors::set(control, volume, sector_size).await?;
     }
     let mut shrinking = None;
     // Before anything that frees something.
@@ -40,7 +54,7 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
     if let Some(mode) = mode.filter(|_| !is_last) {
         volume = mode::set(control, volume, mode, patience).await?;
     }
-    if let Some(size) = size.map(|size| size.given(volume.size)) {
+    if let Some(size) = size.map(|size| size.for_volume(&volume)) {
         volume = match size < volume.size {
             true if may_shrink && shrink::is_in_use(&volume) => {
                 let (now, job) = shrink::run(control, &volume, size, force, how).await?;
@@ -96,7 +110,9 @@ pub async fn run(control: &Control, args: VolumeSetArgs) -> Result<Output, CliEr
     };
     let and = disk_mode.map_or(String::new(), |_| format!(" and {}", volume.disk_mode.word()));
     let begun = shrinking.map_or(String::new(), |job| format!("; {job} is shrinking it"));
-    let text = format!("volume {} is now {how}{and}, size {size}{}{wipes}{begun}", volume.name, if_reserved(&volume));
+    let sectors = sector_size.map_or(String::new(), |size| format!(", with {size}-byte sectors"));
+    let text =
+        format!("volume {} is now {how}{and}, size {size}{}{sectors}{wipes}{begun}", volume.name, if_reserved(&volume));
     Ok(Output::new(text, volume_json(&volume)))
 }
 

@@ -9,10 +9,10 @@ pub use json::{attachment_json, origin_json, volume_json};
 use super::merges::{self, Merging};
 use super::mirror::MirrorSummary;
 use super::{
-    access, attach, bin, clone, detach, diff, export, flatten, import, job, migrate, mirrored, mode, qos, reserve, set,
-    snapshot, space, tree, wipe_freed,
+    access, attach, bin, clone, detach, diff, export, flatten, import, job, migrate, mirrored, mode, qos, reserve,
+    sectors, set, snapshot, space, tree, wipe_freed,
 };
-use crate::args::{NewSize, VolumeCommand};
+use crate::args::VolumeCommand;
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, to_value};
@@ -22,7 +22,7 @@ use ashlar_types::control::{
     AttachmentInfo, ControlReply, ControlRequest, OriginInfo, Provision, SnapshotInfo, SpaceUse, VolumeInfo,
     VolumeState,
 };
-use ashlar_types::{Name, format_bytes};
+use ashlar_types::{Name, SectorSize, format_bytes};
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -36,6 +36,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             volume_type: None,
             provision,
             disk_mode,
+            sector_size,
             wipe_freed,
             reserve,
             job: how,
@@ -43,14 +44,24 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             job::check(Some(provision.into()), false, how)?;
             mode::check(provision.into(), disk_mode.into())?;
             let patience = Duration::from_secs(reserve.timeout);
-            let provision = provision.into();
+            sectors::check_level(control, sector_size).await?;
+            // Zeroing counts as use, so it has to wait until the sector size is set.
+            let zeroes_later = Provision::from(provision) == Provision::Eager && sector_size != SectorSize::default();
+            let provision = if zeroes_later { Provision::Lazy } else { provision.into() };
+            let size = sector_size.round_up(size);
             let request = ControlRequest::VolumeCreate { name, size, pool, provision, wipe_freed };
             let volume = ask_volume(control, "volume create", request).await?;
-            let volume = reserve::wait(control, volume, patience).await?;
+            let volume = sectors::set(control, volume, sector_size).await?;
+            let mut volume = reserve::wait(control, volume, patience).await?;
+            if zeroes_later {
+                let request = ControlRequest::VolumeSet { name: volume.name, provision: Provision::Eager };
+                volume = ask_volume(control, "volume create", request).await?;
+            }
             let volume = mode::set_new(control, volume, disk_mode.into(), patience).await?;
             let volume = job::zeroed(control, volume, how).await?;
             let (size, how) = (format_bytes(volume.size), if_reserved(&volume));
-            let text = format!("volume {} created: {size} in pool {}{how}", volume.name, volume.pool_name);
+            let sectors = sectors::clause(sector_size);
+            let text = format!("volume {} created: {size} in pool {}{how}{sectors}", volume.name, volume.pool_name);
             Ok(Output::new(text, volume_json(&volume)))
         }
         VolumeCommand::Flatten(args) => flatten::run(control, args).await,
@@ -69,13 +80,7 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
         VolumeCommand::Tree { name } => tree::run(control, name).await,
         VolumeCommand::Delete(args) => bin::delete(control, args).await,
         VolumeCommand::Extend { name, size } => {
-            let size = match size {
-                NewSize::Total(size) => size,
-                NewSize::More(_) => {
-                    let show = ControlRequest::VolumeShow { name: name.clone() };
-                    size.given(ask_volume(control, "volume show", show).await?.size)
-                }
-            };
+            let size = size.for_volume(&control.volume(name.clone()).await?);
             let volume = ask_volume(control, "volume extend", ControlRequest::VolumeExtend { name, size }).await?;
             let text = format!(
                 "volume {} extended to {}; clients see the new size when they reconnect",
@@ -170,6 +175,7 @@ fn describe(volume: &VolumeInfo, snapshots: &[SnapshotInfo], merges: &[Merging],
         let _ = writeln!(text, "identity    {identity}");
     }
     let _ = writeln!(text, "size        {} ({} bytes)", format_bytes(volume.size), volume.size);
+    let _ = writeln!(text, "sector size {} bytes", volume.properties.sector_size);
     let _ = writeln!(text, "pool        {}", volume.pool_name);
     let _ = writeln!(text, "state       {}", state_word(volume.state));
     let being = if volume.is_reserving { ", being reserved" } else { "" };

@@ -76,6 +76,7 @@ mod rollbacks;
 mod same_host;
 mod schedules;
 mod scrub;
+mod sectors;
 mod setup;
 mod shrinks;
 mod snapshots;

@@ -87,12 +87,13 @@ pub async fn run(control: &Control, gateway: String, args: AttachArgs) -> Result
     barrier::wait_until_passed(control, &args.name, volume.id, "attached").await?;
     let output = describe(&volume, &target, &known, &entry, args.read_only);
     if !args.libvirt {
+        super::note_sector_size(volume.properties.sector_size);
         return Ok(output);
     }
     // Hosts that share the volume through different gateways would move it back and forth.
     let owner = known.iter().find(|gateway| target.is_at(&gateway.name) && !gateway.address.is_empty());
     let portal = &owner.unwrap_or(&chosen).address;
-    Ok(libvirt::with_xml(output, libvirt::iscsi(&args, cluster, volume.first_id, &target.name, portal)))
+    Ok(libvirt::with_xml(output, libvirt::iscsi(&args, cluster, &volume, &target.name, portal)))
 }
 
 /// Who shares a volume at the gateway that has it gets the same attachment.
@@ -200,6 +201,7 @@ fn describe(
         portals: portals.iter().copied().cloned().collect(),
         target: target.name.clone(),
         lun: 0,
+        sector_size: volume.properties.sector_size,
         chap_user: login.map(|login| login.user.clone()),
         chap_secret: login.map(|login| login.secret.clone()),
         chap_mutual_user: mutual.map(|login| login.user.clone()),
@@ -302,6 +304,7 @@ struct IscsiAttachmentJson {
     portals: Vec<String>,
     target: String,
     lun: u16,
+    sector_size: ashlar_types::SectorSize,
     chap_user: Option<String>,
     chap_secret: Option<String>,
     chap_mutual_user: Option<String>,

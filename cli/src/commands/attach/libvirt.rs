@@ -4,9 +4,9 @@ use crate::args::AttachArgs;
 use crate::error::CliError;
 use crate::output::{Output, note};
 use ashlar_gateway::vhost_socket;
-use ashlar_types::control::AttachmentInfo;
+use ashlar_types::control::{AttachmentInfo, VolumeInfo};
 use ashlar_types::export::Principal;
-use ashlar_types::{ClusterId, VolumeId};
+use ashlar_types::{ClusterId, SectorSize, VolumeId};
 use std::fmt::{self, Write};
 
 /// How long QEMU holds NBD requests while the gateway is away, before the guest gets errors.
@@ -41,11 +41,11 @@ pub(super) fn nbd(args: &AttachArgs, cluster: ClusterId, attachment: &Attachment
     };
     let attributes = format!("protocol='nbd' name='{}'{tls}", Escaped(&attachment.name));
     let source = element("source", &attributes, &[host, format!("<reconnect delay='{RECONNECT_SECONDS}'/>")]);
-    network_disk(args, cluster, attachment.first_id, source)
+    network_disk(args, cluster, attachment.first_id, attachment.terms.sector_size, source)
 }
 
 /// QEMU's initiator has no multipath, so the disk has one portal.
-pub(super) fn iscsi(args: &AttachArgs, cluster: ClusterId, volume: VolumeId, target: &str, portal: &str) -> String {
+pub(super) fn iscsi(args: &AttachArgs, cluster: ClusterId, volume: &VolumeInfo, target: &str, portal: &str) -> String {
     let mut children = vec![tcp_host(portal)];
     if let Some(user) = &args.chap {
         let secret = format!("<secret type='iscsi' usage='ashlar-{}'/>", Escaped(&args.name));
@@ -55,7 +55,7 @@ pub(super) fn iscsi(args: &AttachArgs, cluster: ClusterId, volume: VolumeId, tar
         children.push(format!("<initiator><iqn name='{}'/></initiator>", Escaped(initiator)));
     }
     let source = element("source", &format!("protocol='iscsi' name='{}/0'", Escaped(target)), &children);
-    network_disk(args, cluster, volume, source)
+    network_disk(args, cluster, volume.first_id, volume.properties.sector_size, source)
 }
 
 /// libvirt rejects `<serial>`, `<readonly>` and `<shareable>` here. The gateway reports the first two to the guest.
@@ -75,11 +75,21 @@ pub(super) fn vhost_user(args: &AttachArgs, socket: &str) -> Result<String, CliE
     Ok(element("disk", "type='vhostuser' device='disk' snapshot='no'", &[driver, source, target(args)]))
 }
 
-fn network_disk(args: &AttachArgs, cluster: ClusterId, volume: VolumeId, source: String) -> String {
+fn network_disk(
+    args: &AttachArgs,
+    cluster: ClusterId,
+    volume: VolumeId,
+    sector_size: SectorSize,
+    source: String,
+) -> String {
     let driver = "<driver name='qemu' type='raw' cache='none' discard='unmap'/>".to_owned();
     // The same as over vhost-user, so that a guest's fstab survives a change of protocol.
     let serial = vhost_socket::serial(cluster, volume, &args.name);
     let mut children = vec![driver, source, target(args), format!("<serial>{}</serial>", serial.0.escape_ascii())];
+    // QEMU shows a guest 512-byte sectors, whatever the server announces.
+    if sector_size != SectorSize::Bytes512 {
+        children.push(format!("<blockio logical_block_size='{sector_size}' physical_block_size='{sector_size}'/>"));
+    }
     if args.read_only || args.name.snapshot.is_some() {
         children.push("<readonly/>".to_owned());
     } else if args.shared {

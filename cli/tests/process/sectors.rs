@@ -1,0 +1,47 @@
+//! Volumes with 4096-byte sectors, and imports of 4Kn and split disks.
+
+use crate::images::path;
+use crate::support::Cluster;
+use crate::support::tools::{missing, run_ok};
+use std::process::Command;
+
+#[test]
+fn a_4kn_disk_in_parts_becomes_one_volume_with_its_sector_size() {
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let mut disk: Vec<u8> = (0..3_u32 << 20).map(|n| (n % 251) as u8).collect();
+    disk[4096..4104].copy_from_slice(b"EFI PART");
+    disk[4128..4136].copy_from_slice(&767_u64.to_le_bytes());
+    for (number, part) in disk.chunks(1 << 20).enumerate() {
+        std::fs::write(path(&cluster, &format!("disk.img.{number:03}")), part).expect("written");
+    }
+    let refusal = cluster.fails(&["volume", "import", &path(&cluster, "disk.img.001"), "v"]);
+    assert!(refusal.contains("name the first part"), "{refusal}");
+    let told = cluster.ok(&["volume", "import", &path(&cluster, "disk.img.000"), "v"]);
+    assert!(told.contains("in 3 parts: 3MiB, with 4096-byte sectors"), "{told}");
+    cluster.ok(&["volume", "export", "v", &path(&cluster, "out.raw")]);
+    assert!(std::fs::read(path(&cluster, "out.raw")).expect("exported") == disk);
+    assert!(cluster.fails(&["volume", "set", "v", "--sector-size", "512"]).contains("it has been used"));
+    assert_eq!(cluster.json(&["volume", "extend", "v", "--size", "+512"])["size"], (3 << 20) + 4096);
+}
+
+#[test]
+fn clients_learn_the_sector_size() {
+    if missing("clients_learn_the_sector_size", &["nbdinfo", "iscsi-readcapacity16"]) {
+        return;
+    }
+    let cluster = Cluster::up(&["--osds", "1"]);
+    let created =
+        cluster.json(&["volume", "create", "v", "--size", "1MB", "--sector-size", "4k", "--provision", "eager"]);
+    assert_eq!((&created["size"], &created["sector_size"]), (&1_003_520.into(), &4096.into()));
+    assert_eq!(created["provision"], "eager");
+
+    let nbd = cluster.json(&["volume", "attach", "v", "--libvirt"]);
+    assert!(nbd["libvirt_xml"].as_str().expect("XML").contains("<blockio logical_block_size='4096'"), "{nbd}");
+    let info = run_ok(Command::new("nbdinfo").arg(nbd["uri"].as_str().expect("a URI")));
+    assert!(info.contains("block_size_minimum: 4096"), "{info}");
+    cluster.ok(&["volume", "detach", "v"]);
+
+    let iscsi = cluster.json(&["volume", "attach", "v", "--iscsi"]);
+    let capacity = run_ok(Command::new("iscsi-readcapacity16").arg(iscsi["uri"].as_str().expect("a URI")));
+    assert!(capacity.contains("LOGICAL BLOCK LENGTH IN BYTES:4096") && capacity.contains("size:1003520"), "{capacity}");
+}
