@@ -22,10 +22,13 @@ pub(super) struct Wall {
 impl MetadataNode {
     pub(super) fn on_wall_clock(&mut self, unix: u64) {
         self.wall.unix = Some(unix);
+        if self.is_leader() && self.state.is_bin_clock_due(unix) {
+            self.propose_own(Command::BinClock { now: unix });
+        }
         // A clock that was set back looks again at once.
         let is_due = unix.abs_diff(self.wall.looked) >= LOOK_SECONDS;
         let window = self.state.settings().bin_window.unwrap_or(self.config.bin_window);
-        if !self.is_leader() || !is_due || !window.contains(unix) {
+        if !self.is_leader() || !is_due || !window.contains(unix) || self.state.bin_clock_step(unix).is_some() {
             return;
         }
         self.wall.looked = unix;
@@ -45,7 +48,9 @@ impl MetadataNode {
         deadline: Tick,
         actions: &mut Vec<NodeAction>,
     ) {
-        let Some(now) = self.wall.unix else { return self.reply(id, Err(ControlError::Busy), actions) };
+        let Some(now) = self.wall.unix.filter(|now| self.state.bin_clock_step(*now).is_none()) else {
+            return self.reply(id, Err(ControlError::Busy), actions);
+        };
         if !self.state.is_expired(volume, now) {
             return self.reply(id, Ok(ControlReply::Bin(Vec::new())), actions);
         }

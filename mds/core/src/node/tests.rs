@@ -246,6 +246,26 @@ fn what_has_expired_by_the_leaders_clock_is_purged() {
 }
 
 #[test]
+fn a_step_of_the_clock_leaves_a_volume_its_time_in_the_bin() {
+    const YEAR: u64 = 365 * 24 * 3600;
+    // The times that the clock shows, and when the volume then expires.
+    let cases: [(&[u64], u64); 3] =
+        [(&[YEAR], YEAR + 100), (&[1_040, YEAR], YEAR + 60), (&[1_040, YEAR, 1_050], 1_110)];
+    for (times, expiry) in cases {
+        let (mut node, mut give) = alone_with_a_bin("00:00-24:00");
+        let secure_purge = ControlRequest::BinPurgeExpired { volume: ashlar_types::VolumeId(1), secure: true };
+        for unix in times.iter().copied().chain([expiry - 5]) {
+            give(&mut node, NodeEvent::WallClock { unix });
+            give(&mut node, NodeEvent::Request { id: 100, request: secure_purge.clone() });
+            assert_eq!(node.state().bin_usage().0, 1, "at {unix} of {times:?}");
+        }
+        assert_eq!(ClusterState::decode(&node.state().encode()).as_ref(), Ok(node.state()));
+        give(&mut node, NodeEvent::WallClock { unix: expiry });
+        assert_eq!(node.state().bin_usage().0, 0, "{times:?}");
+    }
+}
+
+#[test]
 fn what_has_expired_waits_for_the_window() {
     let (mut node, mut give) = alone_with_a_bin("01:00-02:00");
     for (unix, left) in [(3_599, 1), (7_200, 1), (86_400 + 3_599, 1), (86_400 + 3_600, 0)] {

@@ -3,15 +3,21 @@
 //! It keeps its reservation, so that bringing it back meets no full disk, and counts for what its pool has promised. A job on it rests.
 //! B1: who is in the bin has no name and no attachments, nobody works on it, and it isn't hidden. B2: it expires after it was deleted.
 //! No clock here: who puts one in says when that is, and the leader says what time it is when it purges.
+//! B3: from level 6 on, a step of that clock leaves each entry the time that it had left.
 
 use super::volume::VolumeRecord;
 use super::{ClusterState, Outcome, invalid, not_found};
 use ashlar_types::control::{BinInfo, ControlError, ControlReply};
-use ashlar_types::{Name, PoolId, VolumeId};
+use ashlar_types::{Level, Name, PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// Ten years, in seconds: who keeps something longer than that doesn't delete it.
 pub(super) const RETENTION_MAX: u64 = 3650 * 24 * 60 * 60;
+
+/// While the bin has entries, the leader records its time this often, in seconds.
+const CLOCK_PERIOD: u64 = 600;
+/// A longer gap between two recorded times is a step of the clock, or an outage, which cannot be told apart.
+const CLOCK_GAP_MAX: u64 = 3600;
 
 /// Seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,10 +41,50 @@ impl ClusterState {
     /// take it out again.
     pub(super) fn renew_bin(&mut self, now: u64) {
         const GRACE_SECONDS: u64 = 24 * 60 * 60;
+        self.follow_bin_clock(now);
         for record in self.volumes.values_mut().filter_map(|volume| volume.bin.as_mut()) {
             let grace = record.expires_at.saturating_sub(record.deleted_at).min(GRACE_SECONDS);
             record.expires_at = record.expires_at.max(now.saturating_add(grace));
         }
+    }
+
+    /// Whether the leader has to record its time.
+    pub(crate) fn is_bin_clock_due(&self, now: u64) -> bool {
+        let is_outdated = self.bin_clock.is_none_or(|recorded| recorded.abs_diff(now) >= CLOCK_PERIOD);
+        self.level >= Level::SIX && !self.census.binned.is_empty() && is_outdated
+    }
+
+    /// B3: the last known time, if the clock has stepped from there to `now`. Nothing may expire until that is recorded.
+    pub(crate) fn bin_clock_step(&self, now: u64) -> Option<u64> {
+        if !self.is_bin_clock_due(now) {
+            return None;
+        }
+        let last_deletion = || self.census.binned.iter().filter_map(|id| Some(self.bin_record(*id)?.deleted_at)).max();
+        self.bin_clock.or_else(last_deletion).filter(|known| known.abs_diff(now) > CLOCK_GAP_MAX)
+    }
+
+    pub(super) fn bin_clock_set(&mut self, now: u64) -> Outcome {
+        self.advance_bin_clock(now);
+        self.done()
+    }
+
+    /// For commands that bring their own time. Only a leader starts the clock.
+    fn follow_bin_clock(&mut self, now: u64) {
+        if self.bin_clock.is_some() {
+            self.advance_bin_clock(now);
+        }
+    }
+
+    fn advance_bin_clock(&mut self, now: u64) {
+        if let Some(before) = self.bin_clock_step(now) {
+            for id in &self.census.binned {
+                if let Some(record) = self.volumes.get_mut(id).and_then(|volume| volume.bin.as_mut()) {
+                    record.expires_at = now.saturating_add(record.expires_at.saturating_sub(before));
+                    record.deleted_at = record.deleted_at.min(now);
+                }
+            }
+        }
+        self.bin_clock = Some(now);
     }
 
     pub(super) fn is_in_bin(&self, volume: VolumeId) -> bool {
@@ -86,6 +132,7 @@ impl ClusterState {
         }
         self.check_free(volume)?;
         let id = volume.id;
+        self.follow_bin_clock(at);
         self.touch_owned(id);
         self.census.binned.insert(id);
         self.volume_mut(id).bin = Some(BinRecord { deleted_at: at, expires_at: at.saturating_add(retention) });

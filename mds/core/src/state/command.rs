@@ -29,6 +29,8 @@ pub enum Command {
     JobTake { job: JobId, replaces: Option<SessionId>, gateway: String, boot: BootId },
     /// The leader's clock says that it is `now`, in seconds since 1970: these are purged, as far as they are in the bin and have expired.
     BinExpire { volumes: Vec<VolumeId>, now: u64 },
+    /// Records the leader's time, in seconds since 1970. If that has stepped, the bin's expiry times move with it.
+    BinClock { now: u64 },
     /// PGs exchange members, each only if its epoch is still this one.
     PgsMove { moves: Vec<(PgMove, Epoch)> },
     /// This process has been down for too long: its PGs move to other OSDs. Ignored unless it still is, and unless most OSDs stay.

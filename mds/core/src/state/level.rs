@@ -35,6 +35,7 @@ impl Command {
             C::Request(request) => request.properties().level,
             C::Audited { command, .. } => command.level().max(Level::TWO),
             C::Seeded { command, .. } => command.level().max(Level::SIX),
+            C::BinClock { .. } => Level::SIX,
             C::OsdDown { .. }
             | C::OsdUp { .. }
             | C::Rebalance { .. }

@@ -159,6 +159,9 @@ pub struct ClusterState {
     volumes: BTreeMap<VolumeId, VolumeRecord>,
     #[serde(default, skip_serializing_if = "is_default")]
     seeds: Option<identity::Seeds>,
+    /// The leader's time when it last recorded it for the bin, in seconds since 1970 (B3).
+    #[serde(default, skip_serializing_if = "is_default")]
+    bin_clock: Option<u64>,
     layers: BTreeMap<LayerId, LayerRecord>,
     groups: Groups,
     reserves: Reserves,
@@ -216,6 +219,7 @@ impl ClusterState {
             pgs: PgTable::default(),
             volumes: BTreeMap::new(),
             seeds: None,
+            bin_clock: None,
             volume_names: BTreeMap::new(),
             layers: BTreeMap::new(),
             gateways: BTreeMap::new(),
@@ -284,6 +288,7 @@ impl ClusterState {
             Command::Rebalance { pgs } => self.rebalance(&pgs),
             Command::ReserveJudged(verdict) => self.reserve_judged(&verdict),
             Command::JobTake { job, replaces, gateway, boot } => self.job_take(job, replaces, gateway, boot),
+            Command::BinClock { now } => self.bin_clock_set(now),
             Command::BinExpire { volumes, now } => self.bin_expire(&volumes, now),
             Command::PoolGrow { pool, pgs } => self.pool_grow(pool, pgs),
             Command::PgsMove { moves } => self.pgs_move(&moves),

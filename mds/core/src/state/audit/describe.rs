@@ -129,6 +129,7 @@ impl Command {
             // Repeated for as long as a fault lasts; its end is recorded.
             Command::FaultsReported { .. } => return None,
             Command::EraBegin { .. }
+            | Command::BinClock { .. }
             | Command::MarksRecord { .. }
             | Command::MergesDefer { .. }
             | Command::ScrubsSchedule { .. }
