@@ -98,11 +98,16 @@ impl Backups {
         let mut volumes = ask!(self, ControlRequest::VolumeList, Volumes)?;
         volumes.retain(|volume| volume.name.as_str().starts_with(prefix));
         for volume in volumes {
-            if let Some(gateway) = restoring_gateway(&volume) {
-                if_found(self.detach(&volume.name, gateway).await)?;
-            }
-            // A schedule for the whole pool may have taken snapshots of it.
-            if_found(self.request(ControlRequest::VolumeDelete { name: volume.name, with_snapshots: true }).await)?;
+            let request = match restoring_gateway(&volume) {
+                // Only the restore has written to it. A schedule for the whole pool may have taken snapshots of it.
+                Some(gateway) => {
+                    if_found(self.detach(&volume.name, gateway).await)?;
+                    ControlRequest::VolumeDelete { name: volume.name, with_snapshots: true }
+                }
+                // An operator may have accepted the partial data, and used the volume.
+                None => ControlRequest::clean_up_to_bin(volume.name, crate::now()),
+            };
+            if_found(self.request(request).await)?;
         }
         Ok(())
     }
@@ -140,8 +145,9 @@ impl Restore<'_> {
         self.check(&volume).await?;
         self.task.unless_cancelled(self.verify()).await?;
         // Verifying can take hours.
-        let (first_id, volume) = (volume.first_id, self.backups.volume(&volume.name).await?);
-        if volume.first_id != first_id {
+        let before = volume;
+        let volume = self.backups.volume(&before.name).await?;
+        if !volume.is_same_volume(&before) {
             return Err(BackupError::Refused(format!("another volume has taken the name {}", volume.name)));
         }
         self.check(&volume).await?;

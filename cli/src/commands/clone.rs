@@ -1,5 +1,6 @@
 //! `ashlar volume clone`: one, or many by a template.
 
+use super::scrub::unix_now;
 use super::volume::{ask_volume, if_reserved, volume_json};
 use super::{job, mode, reserve};
 use crate::args::{CloneArgs, JobArgs};
@@ -71,18 +72,26 @@ async fn reserve_all(
     Ok(())
 }
 
-/// Nobody has had the time to keep anything in them.
 async fn undone(control: &Control, clones: &[VolumeInfo], source: CliError) -> CliError {
     let mut left = Vec::new();
     for volume in clones {
-        let request = ControlRequest::VolumeDelete { name: volume.name.clone(), with_snapshots: false };
-        match control.ask(request).await {
-            Ok(_) | Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => {}
+        match discard(control, volume).await {
+            Ok(()) | Err(CliError::Control(ControlClientError::Refused(ControlError::NotFound { .. }))) => {}
             // Why there are none is more to the point than what this met.
             Err(_) => left.push(volume.name.to_string()),
         }
     }
     CliError::NotCloned { left, source: Box::new(source) }
+}
+
+/// Reserving can take minutes, so a clone may have been used meanwhile. It then goes to the bin, as all do below level 6.
+async fn discard(control: &Control, clone: &VolumeInfo) -> Result<(), CliError> {
+    if control.ask(ControlRequest::VolumeDeleteUnused { volume: clone.id }).await.is_err()
+        && show(control, clone).await?.is_same_volume(clone)
+    {
+        control.ask(ControlRequest::clean_up_to_bin(clone.name.clone(), unix_now())).await?;
+    }
+    Ok(())
 }
 
 /// Zeroes would hide what a clone reads from its origin, so it is flattened before it is zeroed. All jobs are begun before the first is waited for.

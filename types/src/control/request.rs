@@ -91,6 +91,10 @@ pub enum ControlRequest {
         name: Name,
         with_snapshots: bool,
     },
+    /// Deletes a volume for good if it has never been attached, snapshotted or worked on, and is refused otherwise.
+    VolumeDeleteUnused {
+        volume: VolumeId,
+    },
     VolumeExtend {
         name: Name,
         size: u64,
@@ -841,6 +845,7 @@ impl ControlRequest {
             R::VolumeClone { .. } => logged(1, Volumes).with_records(),
             R::VolumeCreate { .. } => logged(1, Volumes).with_records(),
             R::VolumeDelete { .. } => logged(1, Volumes).with_records(),
+            R::VolumeDeleteUnused { .. } => logged(6, Volumes).with_records(),
             R::VolumeExtend { .. } => logged(1, ByRule).repeatable().with_records(),
             R::VolumeFlatten { .. } => logged(1, Volumes).repeatable().with_records(),
             R::VolumeList => read(1, Volumes),

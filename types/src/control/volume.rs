@@ -1,6 +1,6 @@
 //! Volumes as the metadata service tells of them: their settings, what a clone stands on, and those in the bin.
 
-use super::{AttachmentInfo, SnapshotInfo, VolumeProperties};
+use super::{AttachmentInfo, ControlRequest, SnapshotInfo, VolumeProperties};
 use crate::owner::Owner;
 use crate::qos::Qos;
 use crate::{LayerId, Name, PoolId, StackRevision, VolumeId, VolumeIdentity};
@@ -134,4 +134,12 @@ pub struct BinInfo {
     /// As it would be shown if it were in the list, under the name that it had. `None`: the leader is of a version that doesn't tell.
     pub volume: Option<Box<VolumeInfo>>,
     pub own: Vec<SnapshotInfo>,
+}
+
+impl ControlRequest {
+    /// The deletion for automatic clean-ups of a volume that may hold a user's data. The volume stays in the bin for a
+    /// week, with its snapshots, whatever its pool's retention is. `at` is in seconds since 1970.
+    pub fn clean_up_to_bin(name: Name, at: u64) -> ControlRequest {
+        ControlRequest::VolumeToBin { name, with_snapshots: true, retention: Some(7 * 24 * 60 * 60), at }
+    }
 }

@@ -111,6 +111,7 @@ async fn try_delete(cluster: &dyn Cluster, volume: &Name) -> Result<(), ControlC
         unreachable!("the control client gives each request its own kind of answer")
     };
     let Some(record) = page.records.into_iter().find(|record| record.key.as_str() == key) else { return Ok(()) };
+    let status = serde_json::from_slice::<Entry>(&record.value).ok().map(|entry| entry.status);
     let mut change = RecordsChange {
         conditions: vec![Condition::At { key: record.key.clone(), revision: record.revision }],
         delete: vec![record.key],
@@ -133,9 +134,26 @@ async fn try_delete(cluster: &dyn Cluster, volume: &Name) -> Result<(), ControlC
                 Err(error) => return Err(error),
             }
         }
-        change.command = Some(ControlRequest::VolumeDelete { name: volume.clone(), with_snapshots: true });
+        change.command = Some(match is_copy_of_image(cluster, volume, status).await? {
+            true => ControlRequest::VolumeDelete { name: volume.clone(), with_snapshots: true },
+            false => ControlRequest::clean_up_to_bin(volume.clone(), Service::now().unix()),
+        });
     }
     cluster.request(ControlRequest::RecordsChange(Box::new(change))).await.map(drop)
+}
+
+/// Whether the volume is still the one that the entry describes. An operator may have given its name to another.
+async fn is_copy_of_image(
+    cluster: &dyn Cluster,
+    volume: &Name,
+    status: Option<Status>,
+) -> Result<bool, ControlClientError> {
+    let question = ControlRequest::SnapshotShow { volume: volume.clone(), name: snapshot_name() };
+    Ok(match (status, if_found(cluster.request(question).await)?) {
+        (Some(Status::Filling { .. }), _) | (Some(Status::Evicted), Some(_)) => true,
+        (Some(Status::Ready { snapshot }), Some(ControlReply::Snapshot(found))) => found.id == snapshot,
+        _ => false,
+    })
 }
 
 fn if_found(reply: Result<ControlReply, ControlClientError>) -> Result<Option<ControlReply>, ControlClientError> {

@@ -341,6 +341,7 @@ impl ClusterState {
             R::VolumeUpdate { name, changes } => self.volume_update(&name, changes),
             R::VolumeSet { name, provision } => self.volume_set(&name, provision),
             R::VolumeDelete { name, with_snapshots } => self.volume_delete(&name, with_snapshots),
+            R::VolumeDeleteUnused { volume } => self.volume_delete_unused(volume),
             R::VolumeExtend { name, size } => self.volume_extend(&name, size),
             R::VolumeShrink { name, size, gateway } => self.volume_shrink(&name, size, &gateway),
             R::SnapshotCreate { volume, name, taken_at, thin } => self.snapshot_create(&volume, name, taken_at, thin),

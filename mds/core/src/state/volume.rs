@@ -9,7 +9,8 @@ use super::reserve::Reserve;
 use super::snapshot::SnapshotRecord;
 use super::{ClusterState, Outcome, exists, invalid, limit, not_found, unavailable, wrong_state};
 use ashlar_types::control::{
-    BaseLayer, ControlError, ControlReply, PropertyChange, Provision, VolumeInfo, VolumeProperties, VolumeState,
+    BaseLayer, ControlError, ControlReply, ControlRequest, PropertyChange, Provision, VolumeInfo, VolumeProperties,
+    VolumeState,
 };
 use ashlar_types::owner::Owner;
 use ashlar_types::tagged::is_default;
@@ -277,6 +278,16 @@ impl ClusterState {
         self.check_delete(volume, with_snapshots)?;
         self.end(volume.id);
         self.done()
+    }
+
+    pub(super) fn volume_delete_unused(&mut self, id: VolumeId) -> Outcome {
+        let volume = self.volumes.get(&id).filter(|volume| self.is_listed(volume));
+        let volume = volume.ok_or_else(|| not_found("volume", id))?;
+        let name = volume.name.clone();
+        if !volume.floor.closed && (self.was_ever_written(volume) || volume.owner.is_some()) {
+            return Err(wrong_state(format!("volume {name} has been used, so it may hold data")));
+        }
+        self.apply_request(ControlRequest::VolumeDelete { name, with_snapshots: false })
     }
 
     pub(super) fn check_delete(&self, volume: &VolumeRecord, with_snapshots: bool) -> Result<(), ControlError> {

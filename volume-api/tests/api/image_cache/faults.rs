@@ -110,5 +110,7 @@ async fn an_entry_that_an_operator_deleted_or_replaced_is_filled_again() {
         }
         assert_eq!(site.disks.content(&create(&cloud, &site.image).await), CONTENT);
         site.until_cached(&[&site.image]).await;
+        let Ok(ControlReply::Bin(bin)) = site.cluster.ask(ControlRequest::BinList) else { panic!("no list") };
+        assert_eq!(bin.len(), usize::from(is_replaced), "the operator's own volume can be restored");
     }
 }

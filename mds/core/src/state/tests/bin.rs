@@ -325,3 +325,19 @@ fn purging_begun_by_one_leader_and_begun_again_by_the_next_is_done_once() {
     assert!(cluster.state.volumes.is_empty());
     cluster.volume("v", 512).expect("the name was never lost");
 }
+
+#[test]
+fn only_a_volume_that_was_never_used_is_deleted_as_unused() {
+    let mut cluster = Cluster::with_volume(1, 1);
+    cluster.volume("fresh", 1 << 20).expect("created");
+    cluster.attach("g", AttachMode::Exclusive).expect("attached");
+    cluster.open("g", 1).expect("granted");
+    cluster.ask(ControlRequest::Detach { name: disk("v"), gateway: None }).expect("detached");
+    cluster.pass_barriers();
+    let mut delete = |id| cluster.ask(ControlRequest::VolumeDeleteUnused { volume: VolumeId(id) });
+    assert!(refusal(delete(1)).contains("may hold data"));
+    delete(2).expect("it was never used");
+    assert!(matches!(delete(3), Err(ControlError::NotFound { .. })));
+    cluster.pass_barriers();
+    assert_eq!((cluster.listed_volumes(), cluster.bin()), (vec!["v".to_owned()], Vec::new()));
+}
