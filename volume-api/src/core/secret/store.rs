@@ -108,7 +108,11 @@ pub fn store(draft: &mut Draft<'_>, caller: &Caller, new: &Store) -> Result<(), 
         created_at: now,
     };
     draft.put(&secret);
-    over.into_iter().take(FORGOTTEN_MAX).for_each(|secret| draft.delete::<Secret>(&secret.id));
+    // A clock that is ahead makes secrets look expired, so they are deleted only when their space is needed.
+    let expired: usize = over.iter().map(|secret| SECRET_BYTES + secret.sealed.bytes()).sum();
+    if taken + expired + SECRET_BYTES + len > PROJECT_BYTES_MAX {
+        over.into_iter().take(FORGOTTEN_MAX).for_each(|secret| draft.delete::<Secret>(&secret.id));
+    }
     Ok(())
 }
 
