@@ -1,6 +1,6 @@
 //! Why a backup or a restore failed.
 
-use crate::RepositoryError;
+use crate::{BackupId, RepositoryError};
 use ashlar_client::OpenError;
 use ashlar_types::{BlockError, DiskName, Name};
 use ashlar_wire_control::ControlClientError;
@@ -27,6 +27,8 @@ pub enum BackupError {
     Refused(String),
     #[error("snapshot {0} was deleted during the backup")]
     SnapshotGone(DiskName),
+    #[error("{0} is already the id of a backup of another volume, or from a copy of this cluster")]
+    IdInUse(BackupId),
     #[error("interrupted")]
     Cancelled,
     #[error("{source}; volume {name} is partly overwritten, and cannot be attached until you repeat the restore")]

@@ -18,7 +18,7 @@ pub use cluster::{Backups, CreateRequest, Created, RestoreRequest, Restored, is_
 pub use cutoff::BaseCutoff;
 pub use download::{Target, download};
 pub use error::{BackupError, TransferError};
-pub use record::{BackupId, BackupInfo, RecordError, SourceSnapshot, is_api_directory};
+pub use record::{BackupId, BackupInfo, Provenance, RecordError, SourceSnapshot, Span, is_api_directory};
 pub use repository::{
     Catalog, Checked, Freed, Removal, Repository, RepositoryError, S3Error, S3Options, Unreadable, Writer, Wrong,
 };

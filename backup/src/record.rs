@@ -2,7 +2,8 @@
 
 use crate::manifest::{Hash, PIECE_BYTES};
 use ashlar_types::control::SnapshotInfo;
-use ashlar_types::{ClusterId, Name, SnapshotId, VolumeId};
+use ashlar_types::history::Position;
+use ashlar_types::{ClusterId, Name, SnapshotId, VolumeId, VolumeIdentity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -68,6 +69,27 @@ pub struct BackupInfo {
     pub display_name: Option<String>,
     /// Set if the data is encrypted with a key of the volume API.
     pub encryption_key_id: Option<String>,
+    /// `None` in the records of 0.2.0, which ignores this field, and in those of the volume API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provenance: Option<Provenance>,
+}
+
+/// Tells whose backup this is. Its directory does not: a site that is rolled back or copied reuses volume ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Provenance {
+    /// `None` below level 6.
+    pub identity: Option<VolumeIdentity>,
+    /// The point in the metadata's history at which the backup was made.
+    pub position: Position,
+    /// The volume's backups that have no provenance.
+    pub adopted: Option<Span>,
+}
+
+/// A series of backups: the first and the last of their snapshots' ids and times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Span {
+    pub snapshots: (SnapshotId, SnapshotId),
+    pub times: (u64, u64),
 }
 
 /// Identifies the snapshot that was read. Its id alone could be reused by a cluster that was restored.
@@ -135,6 +157,7 @@ impl From<ApiRecord> for BackupInfo {
             project: Some(record.project_id),
             display_name: record.volume_name,
             encryption_key_id: record.encryption_key_id,
+            provenance: None,
         }
     }
 }
@@ -165,6 +188,11 @@ impl BackupInfo {
     /// The id of the cluster that made the backup. The volume API does not record it.
     pub fn cluster(&self) -> Option<ClusterId> {
         parse_directory(&self.directory)
+    }
+
+    /// The identity of the volume, if the backup has recorded it.
+    pub fn volume_identity(&self) -> Option<VolumeIdentity> {
+        self.provenance?.identity
     }
 
     pub(crate) fn was_read_from(&self, snapshot: &SnapshotInfo) -> bool {
@@ -199,6 +227,14 @@ mod tests {
     #[test]
     fn version_3_keeps_its_format() {
         assert_eq!(BackupInfo::decode("d", ID, GOLDEN).unwrap().encode(), GOLDEN.trim_end());
+    }
+
+    #[test]
+    fn a_provenance_is_one_more_field_of_version_3() {
+        let provenance = r#"{"identity":"00000000000000ff","position":{"revision":9,"era":18446744073709551615},"adopted":{"snapshots":[1,2],"times":[3,4]}}"#;
+        let record = format!(r#"{},"provenance":{provenance}}}"#, GOLDEN.trim_end().trim_end_matches('}'));
+        let backup = BackupInfo::decode("d", ID, &record).unwrap();
+        assert_eq!((backup.volume_identity(), backup.encode()), (Some(VolumeIdentity(255)), record));
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! Creates a backup. It reads without an attachment, so a killed process never blocks the volume.
 
 use super::bases::{candidates, keeps_base};
+use super::ownership::Owned;
 use super::source::Source;
 use super::{Backups, if_found};
 use crate::repository::unless_damaged;
-use crate::{BackupError, BackupId, BackupInfo, BaseCutoff, Plan, SourceSnapshot, Task, Upload, Uploaded, Writer, now};
+use crate::{
+    BackupError, BackupId, BackupInfo, BaseCutoff, Plan, Provenance, SourceSnapshot, Task, Upload, Uploaded, Writer,
+    now,
+};
 use ashlar_client::{Cluster, SnapshotReader};
 use ashlar_types::control::{SnapshotInfo, VolumeInfo};
 use ashlar_types::{DiskName, Name};
@@ -102,7 +106,18 @@ impl Creation<'_> {
 
     async fn existing(&self) -> Result<Option<Created>, BackupError> {
         let record = self.backups.repository.record(&self.directory, &self.request.id.to_string()).await;
-        Ok(unless_damaged(record)?.map(Created::Existing))
+        let Some(backup) = unless_damaged(record)? else { return Ok(None) };
+        if backup.provenance.is_some()
+            && self.backups.owned(&self.volume, vec![backup.clone()]).await?.backups.is_empty()
+        {
+            return Err(BackupError::IdInUse(backup.id));
+        }
+        Ok(Some(Created::Existing(backup)))
+    }
+
+    async fn earlier(&self) -> Result<Owned, BackupError> {
+        let all = self.backups.repository.intact(&self.directory).await?;
+        self.backups.owned(&self.volume, all).await
     }
 
     async fn write(&mut self, writer: &mut Writer, source: &Source) -> Result<Created, BackupError> {
@@ -121,7 +136,7 @@ impl Creation<'_> {
             }
         };
         let snapshot = task.unless_cancelled(backups.available_snapshot(&self.volume.name, &name)).await?;
-        let earlier = backups.repository.intact(&self.directory).await?;
+        let Owned { backups: earlier, provenance } = self.earlier().await?;
         let uploaded = task.unless_cancelled(self.upload(writer, &snapshot, &earlier)).await?;
         if let Some(existing) = self.existing().await? {
             return Ok(existing);
@@ -129,13 +144,13 @@ impl Creation<'_> {
         // Only a record makes a snapshot a base. Without one, every later run would read all data again.
         if request.skip_unchanged && (uploaded.is_incremental || !self.keeps_snapshot()) {
             // Read again, because a backup may have been deleted during the upload.
-            let current = backups.repository.intact(&self.directory).await?;
+            let current = self.earlier().await?.backups;
             let newest = current.into_iter().rfind(|backup| backup.schedule == request.schedule);
             if let Some(same) = newest.filter(|backup| backup.root == uploaded.root) {
                 return Ok(Created::Unchanged(same));
             }
         }
-        let backup = self.describe(snapshot, &uploaded).await?;
+        let backup = self.describe(snapshot, &uploaded, provenance).await?;
         writer.commit(backup.root, &backup.encode()).await?;
         Ok(Created::New { backup, read_bytes: uploaded.read_bytes, stored_bytes: uploaded.stored_bytes })
     }
@@ -170,11 +185,17 @@ impl Creation<'_> {
         Ok(uploaded?)
     }
 
-    async fn describe(&self, snapshot: SnapshotInfo, uploaded: &Uploaded) -> Result<BackupInfo, BackupError> {
+    async fn describe(
+        &self,
+        snapshot: SnapshotInfo,
+        uploaded: &Uploaded,
+        provenance: Provenance,
+    ) -> Result<BackupInfo, BackupError> {
         let (request, volume) = (self.request, &self.volume);
         Ok(BackupInfo {
             encryption_key_id: self.backups.encryption_key_id(volume).await?,
             id: request.id,
+            provenance: Some(provenance),
             directory: self.directory.clone(),
             volume: volume.name.to_string(),
             size: snapshot.size,

@@ -13,6 +13,7 @@ macro_rules! ask {
 
 mod bases;
 mod create;
+mod ownership;
 mod restore;
 mod source;
 
@@ -41,11 +42,12 @@ impl Backups {
         Backups { control, repository, cluster_id: Arc::default() }
     }
 
-    /// The backups of an existing volume under any of its names, oldest first. It omits damaged records and the volume
-    /// API's backups.
+    /// The backups of an existing volume under any of its names, oldest first. It omits damaged records, the volume
+    /// API's backups, and those that this cluster cannot show to be the volume's, such as after a rollback.
     pub async fn list(&self, volume: &Name) -> Result<Vec<BackupInfo>, BackupError> {
-        let directory = self.directory(&self.volume(volume).await?).await?;
-        Ok(self.repository.intact(&directory).await?)
+        let volume = self.volume(volume).await?;
+        let all = self.repository.intact(&self.directory(&volume).await?).await?;
+        Ok(self.owned(&volume, all).await?.backups)
     }
 
     /// Deletes a backup, the data that only it needs, and its base snapshot. It may be repeated.

@@ -4,9 +4,11 @@ use crate::support::Cluster;
 use crate::support::nbd::{CMD_TRIM, Nbd};
 use crate::support::rest::Project;
 use crate::support::sites::{SMALL, Sites};
-use crate::support::tools::wait_until;
+use crate::support::tools::{run_ok, wait_until};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -100,6 +102,42 @@ fn snapshots_and_backups_follow_changes_across_a_crash() {
         assert_eq!(ask(cluster, &format!("schedule delete {schedule} --snapshots"))["snapshots_kept"], 0);
     }
     assert_eq!(ask(cluster, "snapshot list").as_array().map(Vec::len), Some(1), "db@mine stays");
+}
+
+#[test]
+fn a_site_that_was_rolled_back_keeps_the_backups_of_its_lost_volumes() {
+    let (cluster, aside) = (&Cluster::up(SMALL), tempfile::tempdir().expect("a temporary directory"));
+    let (image, repository) = (aside.path().join("image"), aside.path().join("backups"));
+    let copy = |from: &Path, to: &Path| run_ok(Command::new("cp").args(["-aT", "--sparse=always"]).args([from, to]));
+    let backups = |volume: &str| ask(cluster, &format!("backup list {volume}"))["backups"].take();
+    let fill = |volume: &str| {
+        let created = ask(cluster, &format!("volume create {volume} --size 8MiB"));
+        for byte in [1, 2] {
+            write(cluster, volume, byte);
+            next_run(cluster, "vault");
+        }
+        created
+    };
+    ask(cluster, "schedule create vault --backup --pool default --every 1s --keep-last 1");
+    cluster.ok(&["down"]);
+    copy(cluster.dir(), &image);
+    cluster.up_again(&[]);
+    let orders = fill("orders");
+    let saved = backups("orders");
+    assert!(orders["identity"].is_string() && saved[0]["volume_identity"] == orders["identity"], "{saved}");
+
+    cluster.ok(&["down"]);
+    copy(&cluster.dir().join("backups"), &repository);
+    std::fs::remove_dir_all(cluster.dir()).expect("removed");
+    copy(&image, cluster.dir());
+    copy(&repository, &cluster.dir().join("backups"));
+    cluster.up_again(&[]);
+    let scratch = fill("scratch");
+    assert!(scratch["id"] == orders["id"] && scratch["identity"] != orders["identity"], "{scratch}");
+    assert_eq!(backups("orders"), saved);
+    assert_eq!(backups("scratch").as_array().map(Vec::len), Some(1), "its own backups expire");
+    ask(cluster, &format!("backup restore {} found", saved[0]["id"].as_str().expect("an id")));
+    assert_eq!(read(cluster, "found"), 2);
 }
 
 #[test]

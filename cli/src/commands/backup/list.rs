@@ -5,18 +5,22 @@ use crate::commands::time::utc;
 use crate::error::{CliError, reasons};
 use crate::output::{Output, Table};
 use ashlar_backup::{BackupId, BackupInfo, Catalog, is_api_directory, is_base_snapshot};
-use ashlar_types::{Name, format_bytes};
+use ashlar_types::{Name, VolumeIdentity, format_bytes};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub async fn list(opened: &Opened, volume: Option<&str>) -> Result<Output, CliError> {
     let Catalog { mut backups, unreadable } = opened.catalog("").await?;
     if let Some(name) = volume {
-        // By directory, to include the backups from before a rename.
+        // By directory and identity, to include the backups from before a rename.
         let named =
             backups.iter().filter(|backup| backup.volume == name || backup.display_name.as_deref() == Some(name));
-        let directories: BTreeSet<String> = named.map(|backup| backup.directory.clone()).collect();
-        backups.retain(|backup| directories.contains(&backup.directory));
+        let volumes: BTreeSet<_> = named.map(|backup| (backup.directory.clone(), backup.volume_identity())).collect();
+        backups.retain(|backup| {
+            volumes.iter().any(|(directory, identity)| {
+                *directory == backup.directory && identity.zip(backup.volume_identity()).is_none_or(|(a, b)| a == b)
+            })
+        });
     }
     let mut table = Table::new(&["ID", "VOLUME", "TAKEN", "SIZE", "DATA", "ORIGIN", "GROUP", "DESCRIPTION"]);
     for backup in &backups {
@@ -50,6 +54,7 @@ pub async fn show(opened: &Opened, id: &str) -> Result<Output, CliError> {
     let fields = [
         ("id", Some(backup.id.to_string())),
         ("volume", Some(backup.volume.clone())),
+        ("identity", backup.volume_identity().map(String::from)),
         ("snapshot", json.snapshot.map(Name::to_string)),
         ("taken", Some(utc(backup.data_at))),
         ("created", Some(utc(backup.created_at))),
@@ -97,6 +102,7 @@ fn printable(text: &str) -> String {
 pub struct BackupJson<'a> {
     id: BackupId,
     volume: &'a str,
+    volume_identity: Option<VolumeIdentity>,
     snapshot: Option<&'a Name>,
     taken_at: u64,
     created_at: u64,
@@ -120,6 +126,7 @@ impl BackupJson<'_> {
         BackupJson {
             id: backup.id,
             volume: &backup.volume,
+            volume_identity: backup.volume_identity(),
             snapshot: backup.snapshot.as_ref().map(|source| &source.name).filter(|name| !is_base_snapshot(name)),
             taken_at: backup.data_at,
             created_at: backup.created_at,
