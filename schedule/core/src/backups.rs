@@ -48,8 +48,9 @@ impl<H: Host> Attempt<'_, H> {
                 Ok(backups) => backups,
                 Err(reason) => return Ok(Err(reason)),
             };
-            // The current backup comes first even if a wrong clock has dated others later.
-            backups.sort_by_key(|backup| Reverse((backup.taken_at == snapshot.taken_at, backup.taken_at)));
+            // Newest first, but not by date: backups that a wrong clock has dated ahead would push out the recent ones.
+            backups.reverse();
+            backups.sort_by_key(|backup| Reverse(backup.taken_at == snapshot.taken_at));
             if backups.first().is_none_or(|backup| backup.taken_at != snapshot.taken_at) {
                 return Ok(Err("the repository does not list the new backup".into()));
             }

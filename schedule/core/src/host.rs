@@ -59,7 +59,7 @@ pub trait Repository {
     /// Backs the snapshot up unless that has been done, and returns whether the backup is new.
     async fn save(&self, schedule: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, String>;
 
-    /// The complete backups that this schedule has made of the volume.
+    /// The complete backups that this schedule has made of the volume, in the order of their snapshots' ids.
     async fn list(&self, schedule: &Schedule, volume: &Name) -> Result<Vec<Backup<Self::Handle>>, String>;
 
     async fn delete(&self, backup: &Self::Handle) -> Result<(), String>;

@@ -60,8 +60,9 @@ impl Repository for Store {
 
     async fn list(&self, schedule: &Schedule, volume: &Name) -> Result<Vec<Backup<BackupInfo>>, String> {
         let (all, mark) = (self.0.list(volume).await.map_err(|error| error.to_string())?, Some(mark(schedule)));
-        let own = all.into_iter().filter(|backup| backup.schedule == mark);
-        Ok(own.map(|backup| Backup { taken_at: backup.data_at, handle: backup }).collect())
+        let mut own: Vec<_> = all.into_iter().filter(|backup| backup.schedule == mark).collect();
+        own.sort_by_key(|backup| backup.snapshot.as_ref().map(|snapshot| snapshot.id));
+        Ok(own.into_iter().map(|backup| Backup { taken_at: backup.data_at, handle: backup }).collect())
     }
 
     async fn delete(&self, backup: &BackupInfo) -> Result<(), String> {

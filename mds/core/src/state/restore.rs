@@ -115,7 +115,6 @@ impl ClusterState {
         self.renew_bin(now);
         self.next.osd += SHORT_IDS_SKIPPED;
         self.next.pool += SHORT_IDS_SKIPPED;
-        self.next.snapshot += IDS_SKIPPED;
         self.restore_mirrors(surveys, &findings, &adopted.keys().copied().collect(), now);
         for id in adopted.into_keys().chain(emptied).collect::<BTreeSet<_>>() {
             let retired = &fences[&self.volumes[&id].pool].retired;
@@ -167,10 +166,15 @@ impl ClusterState {
         let mut findings: Vec<Finding> = (unknown > 0).then_some(Finding::UnknownLayers(unknown)).into_iter().collect();
         let volumes =
             fences.values().flat_map(|f| f.gone.ranges().map(|(_, last)| last).chain(f.floors.keys().copied()));
-        self.next.volume = volumes.map(|id| id.0).fold(self.next.volume, u64::max) + IDS_SKIPPED;
+        let last_volume = volumes.map(|id| id.0).fold(self.next.volume, u64::max);
         let layers = fences.values().flat_map(|f| f.retired.ranges().map(|(_, last)| last)).chain(ends.keys().copied());
         let layers = layers.chain(self.layers.keys().next_back().copied());
-        self.next.layer = layers.map(|id| id.0).fold(self.next.layer, u64::max) + IDS_SKIPPED;
+        // Each volume and snapshot takes a layer, and layers leave traces more reliably. So a second restore of one backup
+        // also skips the ids that were given out after the first.
+        let skipped = layers.map(|id| id.0).fold(self.next.layer, u64::max) - self.next.layer + IDS_SKIPPED;
+        self.next.layer += skipped;
+        self.next.snapshot += skipped;
+        self.next.volume = (self.next.volume + skipped).max(last_volume + IDS_SKIPPED);
         adopted.iter().for_each(|(id, stack)| self.settle_adopted(*id, stack));
         for id in self.volumes.keys().copied().collect::<Vec<_>>() {
             if let Some(fences) = fences.get(&self.volumes[&id].pool) {

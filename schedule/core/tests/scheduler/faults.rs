@@ -104,9 +104,7 @@ impl Simulation<'_> {
         for volume in (1..=VOLUMES.len() as u64).map(VolumeId) {
             let now: Vec<_> = self.copies(volume).iter().rev().take(KEEP).map(|copy| copy.id).collect();
             let before = self.newest.insert(volume, now.clone()).unwrap_or_default();
-            // Backups before the current one are ordered by their dates, which a jumping clock can swap.
-            let ordered = if self.action == Action::Snapshot { KEEP } else { 1 };
-            let is_newer = now.iter().zip(&before).take(ordered).all(|(now, before)| now >= before);
+            let is_newer = now.iter().zip(&before).all(|(now, before)| now >= before);
             assert!(now.len() >= before.len() && is_newer, "a good copy of {volume} expired too early");
         }
     }

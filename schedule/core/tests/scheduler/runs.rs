@@ -54,6 +54,21 @@ fn a_clock_that_was_far_ahead_is_reported_and_does_not_confuse_the_retention() {
 }
 
 #[test]
+fn a_backup_that_is_dated_ahead_expires_in_its_turn() {
+    let world = World::new(1, &["a"]);
+    world.create("s", pool(), policy(Action::Backup, 2));
+    let hours = || Vec::from_iter(world.backups.borrow().values().map(|backup| (backup.taken_at - START) / HOUR));
+    world.run_at(0, &["a"]);
+    world.run_at(90_000, &["a"]);
+    assert_eq!(hours(), [0, 90_000], "a step of the clock expires nothing by itself");
+    assert_eq!(world.run_at(2, &["a"]), None);
+    world.edit(&world.stored(), |_| {});
+    world.run_at(2, &["a"]);
+    world.run_at(3, &["a"]);
+    assert_eq!(hours(), [2, 3]);
+}
+
+#[test]
 fn writes_resizes_and_reverts_are_changes_and_renames_are_not() {
     let world = hourly(&["a", "b"], 9);
     assert_eq!(counts(world.run_at(1, &["a"])), [1, 1, 0, 0]);
