@@ -3,7 +3,7 @@
 
 use crate::caller::Caller;
 use crate::node_thread::NodeHandle;
-use ashlar_mds_core::state::ClusterState;
+use ashlar_mds_core::state::{ClusterState, FormatError};
 use ashlar_schedule_types::{METADATA_PREFIX, Outcome, Schedule, ScheduleId, Stored, Target, Zone};
 use ashlar_trust::unix_now;
 use ashlar_types::Level;
@@ -150,7 +150,27 @@ impl Files {
         runs.sort_by_key(|at| Reverse((*at == self.started_at, *at)));
         let policy = &self.schedule.policy;
         let keeps = policy.keep.keeps(&Zone::named(&policy.zone)?, runs.iter().copied());
-        Ok(runs.into_iter().zip(keeps).filter(|(_, is_kept)| !is_kept).map(|(at, _)| self.path(at)).collect())
+        let mut expired: Vec<_> =
+            runs.into_iter().zip(keeps).filter(|(_, is_kept)| !is_kept).map(|(at, _)| self.path(at)).collect();
+        if !expired.is_empty() {
+            let current = ClusterState::decode(&fs::read(self.path(self.started_at))?)?;
+            expired.retain(|path| !is_foreign(path, &current));
+        }
+        Ok(expired)
+    }
+}
+
+/// A copy of the cluster, or the history that a rollback has lost, has the same schedule and so the same file names.
+fn is_foreign(path: &Path, current: &ClusterState) -> bool {
+    match fs::read(path).map(|bytes| ClusterState::decode(&bytes)) {
+        Ok(Ok(state)) => !current.has_passed(state.position()),
+        Ok(Err(FormatError::Short { .. } | FormatError::Magic { .. } | FormatError::Checksum { .. })) => false,
+        // A newer version has written it.
+        Ok(Err(_)) => true,
+        Err(error) => {
+            tracing::warn!(path = %path.display(), %error, "cannot read an expired metadata backup; keeping it");
+            true
+        }
     }
 }
 
@@ -160,5 +180,28 @@ fn remove(path: &Path) -> Fallible<()> {
             Err(format!("cannot delete the expired backup {}: {error}", path.display()).into())
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_mds_core::state::Command;
+    use ashlar_types::ClusterId;
+
+    #[test]
+    fn only_files_of_this_history_and_damaged_ones_expire() {
+        let in_era = |mut state: ClusterState, id| {
+            state.apply(state.applied() + 1, Command::EraBegin { id }).expect("never refused");
+            state
+        };
+        let image = in_era(ClusterState::new(ClusterId(1)), 1);
+        let (lost, current) = (in_era(image.clone(), 2), in_era(image.clone(), 3));
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("backup.mds");
+        for (bytes, expected) in [(image.encode(), false), (lost.encode(), true), (b"torn".to_vec(), false)] {
+            fs::write(&path, bytes).expect("written");
+            assert_eq!(is_foreign(&path, &current), expected);
+        }
     }
 }

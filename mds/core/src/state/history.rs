@@ -67,7 +67,13 @@ impl ClusterState {
         self.history.marks.keys().copied().filter(|osd| matches!(self.place(*osd).out, None | Some(Out::Silent)))
     }
 
-    pub(crate) fn has_passed(&self, position: Position) -> bool {
+    /// This state's point in the history. It is the default below level 5.
+    pub fn position(&self) -> Position {
+        self.history.eras.last().map(|era| Position { revision: self.view_revision, era: era.id }).unwrap_or_default()
+    }
+
+    /// Whether the history of this state has passed through the position.
+    pub fn has_passed(&self, position: Position) -> bool {
         position.is_in(&self.history.eras, self.view_revision)
     }
 
