@@ -40,9 +40,6 @@ impl InCluster {
     }
 }
 
-/// Of volumes with snapshots that the API doesn't know.
-const BIN_SECONDS: u64 = 7 * 24 * 60 * 60;
-
 /// `task`: for the waiting, if there is any.
 pub fn delete(
     draft: &mut Draft<'_>,
@@ -102,8 +99,8 @@ pub fn remove(draft: &mut Draft<'_>, volume: &Volume, cascade: bool, there: InCl
             draft.command(ControlRequest::VolumeDelete { name, with_snapshots: cascade });
         }
         InCluster::WithSnapshots => {
-            let (retention, at) = (Some(BIN_SECONDS), draft.now().unix());
-            draft.command(ControlRequest::VolumeToBin { name, with_snapshots: true, retention, at });
+            let at = draft.now().unix();
+            draft.command(ControlRequest::clean_up_to_bin(name, at));
         }
         InCluster::Yes | InCluster::No => {}
     }
