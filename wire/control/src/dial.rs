@@ -3,10 +3,12 @@
 use crate::resolver;
 use ashlar_trust::{Credentials, Distrust, JoinToken, Role, TrustError, server_name, unix_now};
 use hyper_util::rt::TokioIo;
+use socket2::SockRef;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsConnector, rustls};
 use tonic::transport::{Channel, Endpoint};
@@ -16,6 +18,8 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 /// A node that is stopped but not closed is given up after both of these, which leaves half a second of two to find its successor.
 const PING_AFTER: Duration = Duration::from_millis(500);
 const PING_LIMIT: Duration = Duration::from_secs(1);
+/// Fits IPv6's smallest MTU of 1,280 bytes.
+const SEGMENT_BYTES_MAX: u32 = 1220;
 
 /// As whom to connect.
 #[derive(Clone, Debug)]
@@ -97,13 +101,25 @@ async fn connect(address: &str) -> io::Result<TcpStream> {
     let limit = CONNECT_LIMIT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to an address");
     for candidate in candidates {
-        match tokio::time::timeout(limit, TcpStream::connect(candidate)).await {
+        match tokio::time::timeout(limit, connect_with_small_packets(candidate)).await {
             Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),
             Ok(Err(error)) => failure = error,
             Err(elapsed) => failure = elapsed.into(),
         }
     }
     Err(failure)
+}
+
+/// Limits the packets of both directions, so that views, reports and Raft's log cross a path with a wrong MTU. Otherwise
+/// heartbeats would pass it, and the first long message would block them.
+async fn connect_with_small_packets(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if !address.ip().is_loopback()
+        && let Err(error) = SockRef::from(&socket).set_tcp_mss(SEGMENT_BYTES_MAX)
+    {
+        tracing::debug!(%error, "cannot limit the size of TCP segments");
+    }
+    socket.connect(address).await
 }
 
 fn classify(error: io::Error) -> DialError {
