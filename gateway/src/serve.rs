@@ -76,7 +76,13 @@ pub async fn serve(
         ..defaults
     };
     let clients = crate::clients::Clients::default();
-    let metrics = GatewayMetrics::new(gateway.clone(), clients.clone(), tls.as_ref(), config.metrics_volumes_max);
+    let metrics = GatewayMetrics::new(
+        gateway.clone(),
+        control.clone(),
+        clients.clone(),
+        tls.as_ref(),
+        config.metrics_volumes_max,
+    );
     let clearances = Clearances::new(control.clone(), config.name.clone());
     let in_use = InUse::new(gateway.clone(), control.clone());
     let volumes = Volumes {

@@ -14,6 +14,7 @@ use crate::message::{
     Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk,
     ReportedWrite, ReservedGrant, ReservedRequest, RetryId, Scope, SignedHello, SignedStack, Stack, WriteMeta,
 };
+use crate::probe::Probe;
 use ashlar_types::capability::{Secret, Signature};
 use ashlar_types::view::{Fences, PgConfig};
 use ashlar_types::{
@@ -33,6 +34,7 @@ pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
         Message::SignedStack(m) => m.put(out),
         Message::Renew(m) => m.put(out),
         Message::Close => {}
+        Message::Probe(m) | Message::ProbeReply(m) => m.put(out),
         Message::HelloReply(m) => m.put(out),
         Message::IoRequest(m) => {
             m.put(out);
@@ -112,6 +114,8 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
         Kind::SignedStack => Message::SignedStack(Field::get(from)?),
         Kind::Renew => Message::Renew(Field::get(from)?),
         Kind::Close => Message::Close,
+        Kind::Probe => Message::Probe(Field::get(from)?),
+        Kind::ProbeReply => Message::ProbeReply(Field::get(from)?),
         Kind::HelloReply => Message::HelloReply(Field::get(from)?),
         Kind::IoRequest => Message::IoRequest(told_apart(IoRequest { payload, ..IoRequest::get(from)? })),
         Kind::IoReply => Message::IoReply(IoReply { payload, ..IoReply::get(from)? }),
@@ -387,6 +391,7 @@ layout! {
     Scope { pool: PoolId, layers_only: bool }
     SignedHello { hello: Hello, scope: Option<Scope>, signature: Signature }
     SignedStack { stack: Stack, signature: Signature }
+    Probe { padding: Vec<u8> }
 
     IoRequest {
         op: OpId, lowest_unanswered: OpNumber, pg: PgId, epoch: Epoch, volume: VolumeId, attachment: AttachmentId,

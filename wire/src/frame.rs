@@ -31,7 +31,7 @@ pub enum DataVersion {
     /// `CodedPush`, `ShardRequest`, `ShardReply`, `DestageRequest`, `DestageGrant`: erasure-coded pools.
     V6 = 6,
     /// Sent only from level 6. `Progress`: a busy disk is working. `Close`, and any frame on a [`Channel`]: shared
-    /// connections. `BriefPromise`, `BriefPromiseReply`: floor digests.
+    /// connections. `BriefPromise`, `BriefPromiseReply`: floor digests. `Probe`, `ProbeReply`: tests of a path.
     V7 = 7,
 }
 
@@ -108,10 +108,12 @@ pub enum Kind {
     Close = 42,
     BriefPromise = 43,
     BriefPromiseReply = 44,
+    Probe = 45,
+    ProbeReply = 46,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 44] = [
+    pub const ALL: [Kind; 46] = [
         Kind::Hello,
         Kind::HelloReply,
         Kind::IoRequest,
@@ -156,6 +158,8 @@ impl Kind {
         Kind::Close,
         Kind::BriefPromise,
         Kind::BriefPromiseReply,
+        Kind::Probe,
+        Kind::ProbeReply,
     ];
 
     #[inline]
@@ -174,6 +178,8 @@ impl Kind {
             Message::SignedStack(_) => Kind::SignedStack,
             Message::Renew(_) => Kind::Renew,
             Message::Close => Kind::Close,
+            Message::Probe(_) => Kind::Probe,
+            Message::ProbeReply(_) => Kind::ProbeReply,
             Message::IoRequest(_) => Kind::IoRequest,
             Message::IoReply(_) => Kind::IoReply,
             Message::Prepare(_) => Kind::Prepare,
@@ -226,6 +232,7 @@ impl Kind {
                 DataVersion::V6
             }
             Kind::Progress | Kind::Close | Kind::BriefPromise | Kind::BriefPromiseReply => DataVersion::V7,
+            Kind::Probe | Kind::ProbeReply => DataVersion::V7,
             _ => DataVersion::V1,
         }
     }

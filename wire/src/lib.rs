@@ -15,6 +15,7 @@ mod fences;
 mod field;
 mod frame;
 mod message;
+mod probe;
 #[cfg(test)]
 mod tests;
 
@@ -37,3 +38,4 @@ pub use message::{
     ReportedWrite, ReservedGrant, ReservedRequest, RetryId, STACKS_KEPT, Scope, SignedHello, SignedStack, Stack,
     WriteMeta,
 };
+pub use probe::{PathTest, Probe};

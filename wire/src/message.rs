@@ -23,6 +23,7 @@ pub use repair::*;
 pub use write::*;
 
 use crate::coded::{CodedPush, ShardReply, ShardRequest};
+use crate::probe::Probe;
 use ashlar_types::capability::Signature;
 use ashlar_types::{Epoch, Version};
 
@@ -35,6 +36,8 @@ pub enum Message {
     Renew(Signature),
     /// Ends one channel of a shared connection, from either side. Has no reply. Only shells send and handle it.
     Close,
+    Probe(Probe),
+    ProbeReply(Probe),
 
     IoRequest(IoRequest),
     IoReply(IoReply),
@@ -89,6 +92,7 @@ impl Message {
         match self {
             Message::Hello(_)
             | Message::SignedHello(_)
+            | Message::Probe(_)
             | Message::IoRequest(_)
             | Message::OverRequest(_)
             | Message::LayersRequest(_)
@@ -113,6 +117,7 @@ impl Message {
             | Message::Renew(_)
             | Message::Close
             | Message::HelloReply(_)
+            | Message::ProbeReply(_)
             | Message::IoReply(_)
             | Message::OverReply(_)
             | Message::LayersReply(_)

@@ -30,6 +30,10 @@ pub(super) enum LinkState {
     Greeting {
         deadline: Tick,
     },
+    /// Awaits the return of a probe, because the previous connection has fallen silent.
+    Probing {
+        deadline: Tick,
+    },
     Up,
 }
 

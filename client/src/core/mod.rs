@@ -48,6 +48,7 @@ pub use size::{KnownSize, SizeMark};
 pub(crate) use trouble::cut;
 
 use ashlar_types::control::{AttachGrant, BaseLayer};
+use ashlar_types::monitoring::{STUCK_AFTER, Stall};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BlockError, BlockOp, BlockReply, BlockRequest, BootId, OpNumber, OsdId, Tick, VolumeId, Wait};
 use ashlar_wire::{Message, OverReply};
@@ -151,6 +152,8 @@ pub struct VolumeClient {
     fenced: bool,
     /// A hold was asked for, and not yet said to be there.
     awaits_hold: bool,
+    /// The lowest unanswered number at the last sample, and since when samples have found it.
+    oldest: Option<(OpNumber, Tick)>,
 }
 
 impl VolumeClient {
@@ -169,7 +172,8 @@ impl VolumeClient {
     pub fn resume(grant: AttachGrant, limits: ClientLimits, progress: SessionProgress) -> VolumeClient {
         let requests = Requests::new(grant.size, grant.read_only, grant.base, &limits);
         let base = Base::new(grant.base);
-        VolumeClient { requests, base, router: Router::new(grant, limits, progress), fenced: false, awaits_hold: false }
+        let router = Router::new(grant, limits, progress);
+        VolumeClient { requests, base, router, fenced: false, awaits_hold: false, oldest: None }
     }
 
     /// Chooses the copies that serve later reads. A new client has [`ReadPolicy::Primary`].
@@ -210,8 +214,24 @@ impl VolumeClient {
     }
 
     /// Takes the delays since the previous call, including those in the session's `limiter`.
-    pub(crate) fn take_delays(&mut self, limiter: &mut Limiter) -> Delays {
-        Delays { pool: self.router.grant().pool, throttled: limiter.take_delay(), osds: self.router.take_round_trips() }
+    pub(crate) fn take_delays(&mut self, now: Tick, limiter: &mut Limiter) -> Delays {
+        let (pool, stall) = (self.router.grant().pool, self.sample_stall(now));
+        Delays { pool, throttled: limiter.take_delay(), osds: self.router.take_round_trips(), stall }
+    }
+
+    /// The lowest unanswered number stands still only while a request hangs. It also rises during a long request of many
+    /// parts, and needs no timestamp in each request.
+    fn sample_stall(&mut self, now: Tick) -> Option<Stall> {
+        let lowest = self.router.window().lowest();
+        let since = self.oldest.filter(|(number, _)| *number == lowest).map_or(now, |(_, since)| since);
+        self.oldest = (!self.is_idle()).then_some((lowest, since));
+        let waited = now - since;
+        (!self.is_idle() && waited >= STUCK_AFTER).then(|| self.router.stall(waited.as_micros() / 1_000_000))
+    }
+
+    /// The OSDs that answer this session's hellos, but do not return its probes.
+    pub fn osds_dropping_large_packets(&self, now: Tick) -> Vec<OsdId> {
+        self.router.osds_dropping_large_packets(now)
     }
 
     /// The parts that have a number and no answer (R10), lowest first.
@@ -298,6 +318,10 @@ impl VolumeClient {
             Message::LayersReply(reply) => self.router.on_layers_reply(now, from, &reply, actions),
             Message::HelloReply(reply) => {
                 self.router.on_hello_reply(now, from, &reply, actions);
+                None
+            }
+            Message::ProbeReply(probe) => {
+                self.router.on_probe_reply(now, from, &probe, actions);
                 None
             }
             // Nothing else is for a client.

@@ -6,6 +6,7 @@ mod keepers;
 mod layers;
 mod migration;
 mod model;
+mod paths;
 mod renewal;
 mod replicas;
 mod routes;
@@ -110,6 +111,9 @@ struct Rig {
     links: Vec<OsdId>,
     hellos: Vec<(OsdId, ashlar_wire::Hello)>,
     stacks: Vec<(OsdId, ashlar_wire::Stack)>,
+    probes: Vec<ashlar_wire::Probe>,
+    /// The OSDs of each report.
+    unreachable: Vec<OsdId>,
     /// Each signature that was sent, by its message and its key.
     signed: Vec<(ashlar_wire::Kind, u64)>,
     requests: Vec<(OsdId, IoRequest)>,
@@ -135,6 +139,8 @@ impl Rig {
             links: Vec::new(),
             hellos: Vec::new(),
             stacks: Vec::new(),
+            probes: Vec::new(),
+            unreachable: Vec::new(),
             signed: Vec::new(),
             requests: Vec::new(),
             over: Vec::new(),
@@ -188,10 +194,15 @@ impl Rig {
                 ClientAction::LinkSend(osd, Message::IoRequest(request)) => self.requests.push((osd, request)),
                 ClientAction::LinkSend(osd, Message::OverRequest(request)) => self.over.push((osd, request)),
                 ClientAction::LinkSend(osd, Message::LayersRequest(asked)) => self.layers.push((osd, asked.request)),
+                ClientAction::LinkSend(_, Message::Probe(probe)) => self.probes.push(probe),
                 ClientAction::LinkSend(_, message) => panic!("a client doesn't send {message:?}"),
                 ClientAction::ReadBase { key, op } => self.base_reads.push((key, op)),
                 ClientAction::Complete(tag, result) => self.completed.push((tag, result)),
-                ClientAction::WantView | ClientAction::Unreachable(_) => self.views_wanted += 1,
+                ClientAction::WantView => self.views_wanted += 1,
+                ClientAction::Unreachable(osds) => {
+                    self.unreachable.extend(osds);
+                    self.views_wanted += 1;
+                }
                 ClientAction::WantStack => self.stacks_wanted += 1,
                 ClientAction::Held => self.holds += 1,
                 ClientAction::ChangedOver(base) => self.changes.push(base),

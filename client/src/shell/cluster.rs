@@ -9,7 +9,7 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{ClusterId, OsdId, Revision};
 use ashlar_wire_control::ControlClientError;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::WeakUnboundedSender;
@@ -22,6 +22,8 @@ const LEADER_PATIENCE: Duration = Duration::from_millis(200);
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 /// Between two warnings of one kind.
 const WARN_EVERY: Duration = Duration::from_secs(10);
+/// How long a path that has dropped large packets is remembered, so that it is reported even if the volume closes.
+const DROPS_KEPT: Duration = Duration::from_secs(15);
 
 /// A handle; clones are the same cluster. The watch ends with the last of them and of the volumes.
 #[derive(Clone)]
@@ -47,6 +49,8 @@ struct State {
     volumes: Vec<WeakUnboundedSender<Command>>,
     /// Still to be reported.
     unreachable: BTreeSet<OsdId>,
+    /// When a session last found that large packets do not reach each OSD, or do not come back.
+    drops_large_packets: BTreeMap<OsdId, Instant>,
     /// Since when the leader owes the view.
     asked_at: Option<Instant>,
     is_asking_all: bool,
@@ -86,6 +90,7 @@ impl Cluster {
             view: Arc::from(view),
             volumes: Vec::new(),
             unreachable: BTreeSet::new(),
+            drops_large_packets: BTreeMap::new(),
             asked_at: None,
             is_asking_all: false,
             osd_warning: Warning::default(),
@@ -118,6 +123,21 @@ impl Cluster {
     /// Sets the policy of volumes that are opened later. The default is [`ReadPolicy::Local`] with this machine's name.
     pub fn set_read_policy(&self, policy: ReadPolicy) {
         self.inner.lock().read_policy = policy;
+    }
+
+    /// The OSDs that sessions have recently reached with small packets, but not with large ones.
+    pub fn osds_dropping_large_packets(&self) -> Vec<OsdId> {
+        let state = self.inner.lock();
+        state.drops_large_packets.iter().filter(|(_, at)| at.elapsed() < DROPS_KEPT).map(|(osd, _)| *osd).collect()
+    }
+
+    pub(super) fn note_dropped_packets(&self, osds: Vec<OsdId>) {
+        for osd in osds {
+            let last = self.inner.lock().drops_large_packets.insert(osd, Instant::now());
+            if last.is_none_or(|at| at.elapsed() >= DROPS_KEPT) {
+                tracing::warn!(%osd, "the path to an OSD drops large packets; check the MTU of hosts and switches");
+            }
+        }
     }
 
     pub(super) fn read_policy(&self) -> ReadPolicy {

@@ -261,7 +261,11 @@ impl Engine {
                 self.step(ClientEvent::Release(size));
             }
             Command::TellWaits => self.owes_waits = true,
-            Command::TakeDelays(reply) => _ = reply.send(self.core.take_delays(&mut self.throttle.limiter)),
+            Command::TakeDelays(reply) => {
+                let now = self.now();
+                // The caller may have gone.
+                let _ = reply.send(self.core.take_delays(now, &mut self.throttle.limiter));
+            }
             Command::View(view, routes) => self.on_view(view, routes),
             // Who told of a smaller size last was late: without a hold volumes only grow.
             Command::Resized(size) if size <= self.core.size() => {}
@@ -456,7 +460,10 @@ impl Engine {
             },
             ClientAction::Complete(key, result) => self.waiting.complete(key, result),
             ClientAction::WantView => self.cluster.want_view(),
-            ClientAction::Unreachable(osds) => self.cluster.report_unreachable(osds),
+            ClientAction::Unreachable(osds) => {
+                self.cluster.note_dropped_packets(self.core.osds_dropping_large_packets(self.now()));
+                self.cluster.report_unreachable(osds);
+            }
             ClientAction::WantStack => self.ask_for_stack(),
             ClientAction::ChangedOver(base) => {
                 tracing::info!(

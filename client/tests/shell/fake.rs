@@ -416,6 +416,7 @@ async fn serve(mut stream: TcpStream, osd: OsdId, boot: BootId, store: SharedSto
                     Some(Message::HelloReply(HelloReply { osd, boot, status: HelloStatus::Welcome }))
                 }
                 Message::Stack(_) => None,
+                Message::Probe(probe) => Some(Message::ProbeReply(probe)),
                 Message::IoRequest(request) => {
                     handle(&request, Asked::Io(request.kind), &store, epoch()).map(Message::IoReply)
                 }

@@ -2,6 +2,7 @@
 //! sessions are added up by volume.
 
 mod counters;
+mod paths;
 mod volumes;
 
 use crate::clients::{Activity, Clients};
@@ -11,6 +12,7 @@ use ashlar_driver_nbd::TlsServer;
 use ashlar_metrics::{Page, Source};
 use ashlar_types::iscsi::target_name;
 use ashlar_types::monitoring::{DaemonReport, LOAD_OSDS_MAX, LOAD_VOLUMES_MAX, Load, OsdLoad, VolumeLoad};
+use ashlar_wire_control::ControlClient;
 use counters::Counters;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,6 +24,7 @@ const VOLUMES_DEFAULT: usize = 500;
 
 pub struct GatewayMetrics {
     gateway: Gateway,
+    control: ControlClient,
     clients: Clients,
     /// `notBefore` and `notAfter` of the NBD certificate.
     validity: Option<(u64, u64)>,
@@ -33,6 +36,7 @@ struct State {
     total: Counters,
     volumes: Volumes,
     clients: BTreeMap<String, usize>,
+    stuck_volumes: usize,
 }
 
 struct Sample {
@@ -44,14 +48,21 @@ struct Sample {
 impl GatewayMetrics {
     pub fn new(
         gateway: Gateway,
+        control: ControlClient,
         clients: Clients,
         tls: Option<&TlsServer>,
         volumes_max: Option<usize>,
     ) -> GatewayMetrics {
         let validity = tls.and_then(|tls| ashlar_trust::validity(tls.certificate()).ok());
         let volumes = Volumes::new(volumes_max.unwrap_or(VOLUMES_DEFAULT));
-        let state = State { sampled: Instant::now(), total: Counters::default(), volumes, clients: BTreeMap::new() };
-        GatewayMetrics { gateway, clients, validity, state: Mutex::new(state) }
+        let state = State {
+            sampled: Instant::now(),
+            total: Counters::default(),
+            volumes,
+            clients: BTreeMap::new(),
+            stuck_volumes: 0,
+        };
+        GatewayMetrics { gateway, control, clients, validity, state: Mutex::new(state) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -117,6 +128,8 @@ impl Source for GatewayMetrics {
         let state = self.state();
         state.total.collect(page, "gateway", &[]);
         state.volumes.collect(page);
+        page.gauge("gateway_stuck_volumes", "Volumes whose oldest request has had no reply for 15 seconds.")
+            .add(&[], state.stuck_volumes as f64);
         let clients = page.gauge("gateway_clients", "Connections and iSCSI sessions.");
         for protocol in ["nbd", "iscsi", "vhost-user"] {
             clients.add(&[("protocol", protocol)], state.clients.get(protocol).copied().unwrap_or(0) as f64);
@@ -132,6 +145,7 @@ impl Source for GatewayMetrics {
         let mut increase = sum(exports.into_values());
         samples.iter().for_each(|sample| increase.merge(&sample.increase));
         self.record(&samples, &increase);
+        self.report_paths(&report.id, &samples);
         samples.retain(|sample| sample.increase.activity() > 0);
         samples.sort_by_cached_key(|sample| Reverse(sample.increase.activity()));
         let volumes = samples.iter().take(LOAD_VOLUMES_MAX).map(Sample::load).collect();

@@ -3,8 +3,10 @@
 //! N2: requests to another OSD leave only on a ready link, after the hello was answered by the boot that was meant.
 //! N3: a link on which something was asked and nothing at all is heard is given up. A frame whose length was damaged on the way makes its
 //! receiver wait for megabytes that nobody sends; whatever comes behind it would be lost in there.
+//! N6: from level 6, the link that follows one given up for silence is ready only when its probes have come back.
 //! Called by `Osd`. Knows nothing of placement groups.
 
+mod probing;
 mod signed;
 
 use crate::keys::Admission;
@@ -17,7 +19,8 @@ use ashlar_types::{
     Tick, VolumeId,
 };
 use ashlar_wire::{
-    ClientHello, Hello, HelloReply, HelloStatus, IoReply, Message, PeerHello, STACKS_KEPT, Scope, Stack,
+    ClientHello, Hello, HelloReply, HelloStatus, IoReply, Message, PathTest, PeerHello, Probe, STACKS_KEPT, Scope,
+    Stack,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -96,6 +99,7 @@ enum LinkState {
     Idle { retry_at: Tick },
     Connecting { since: Tick },
     Greeting { since: Tick },
+    Probing { until: Tick },
     Ready,
 }
 
@@ -107,6 +111,18 @@ struct Link {
     asked: Option<Tick>,
     /// The same over all connections to this process, hellos included.
     unheard: Option<Tick>,
+    /// The test that the path has yet to pass (N6).
+    test: Option<PathTest>,
+    /// Whether a ping is to follow the next write.
+    times_next_write: bool,
+    /// When the last such ping left.
+    timed_at: Option<Tick>,
+}
+
+impl Link {
+    fn new(boot: BootId, state: LinkState) -> Link {
+        Link { boot, state, asked: None, unheard: None, test: None, times_next_write: false, timed_at: None }
+    }
 }
 
 #[derive(Debug)]
@@ -335,6 +351,7 @@ impl Net {
                 LinkState::Connecting { since } | LinkState::Greeting { since } if now < since + LINK_PATIENCE => {
                     return Some(since + LINK_PATIENCE);
                 }
+                LinkState::Probing { until } if now < until => return Some(until),
                 LinkState::Idle { retry_at } if now < retry_at => return Some(retry_at),
                 _ => {}
             },
@@ -347,10 +364,9 @@ impl Net {
     fn open(&mut self, info: &OsdInfo, now: Tick, actions: &mut Vec<Action>) {
         let older = self.links.get(&info.id).filter(|link| link.boot == info.boot);
         let unheard = older.and_then(|link| link.unheard).or(Some(now));
-        self.links.insert(
-            info.id,
-            Link { boot: info.boot, state: LinkState::Connecting { since: now }, asked: None, unheard },
-        );
+        let test = older.and_then(|link| link.test);
+        self.links
+            .insert(info.id, Link { unheard, test, ..Link::new(info.boot, LinkState::Connecting { since: now }) });
         actions.push(Action::Link { osd: info.id, boot: info.boot, address: info.address.clone() });
     }
 
@@ -379,12 +395,21 @@ impl Net {
     }
 
     /// Returns whether the link is ready now.
-    pub(crate) fn on_hello_reply(&mut self, osd: OsdId, reply: &HelloReply, now: Tick) -> bool {
+    pub(crate) fn on_hello_reply(
+        &mut self,
+        osd: OsdId,
+        reply: &HelloReply,
+        now: Tick,
+        actions: &mut Vec<Action>,
+    ) -> bool {
         let Some(link) = self.links.get_mut(&osd) else { return false };
-        if !matches!(link.state, LinkState::Greeting { .. }) {
+        let LinkState::Greeting { since } = link.state else { return false };
+        let right = reply.status == HelloStatus::Welcome && reply.osd == osd && reply.boot == link.boot;
+        if right && let Some(test) = &mut link.test {
+            test.begin(now, now - since);
+            link.probe(osd, Probe::first(), now, actions);
             return false;
         }
-        let right = reply.status == HelloStatus::Welcome && reply.osd == osd && reply.boot == link.boot;
         link.unheard = link.unheard.filter(|_| !right);
         link.state = if right { LinkState::Ready } else { LinkState::Idle { retry_at: now + LINK_RETRY } };
         right
@@ -405,6 +430,9 @@ impl Net {
             }
             if !self.touched.contains(&osd) {
                 self.touched.push(osd);
+            }
+            if link.times_next_write && matches!(message, Message::Prepare(_)) {
+                return link.send_timed(osd, message, now, actions);
             }
             actions.push(Action::LinkSend(osd, message));
         }
@@ -482,8 +510,7 @@ mod tests {
 
     fn ready_link() -> Net {
         let mut net = Net::new(OsdId(1), BootId(1), ClusterId(1));
-        let link = Link { boot: BootId(2), state: LinkState::Ready, asked: None, unheard: None };
-        net.links.insert(PEER, link);
+        net.links.insert(PEER, Link::new(BootId(2), LinkState::Ready));
         net
     }
 

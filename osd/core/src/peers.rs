@@ -5,7 +5,8 @@
 use crate::env::Env;
 use crate::policy::Policy;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::{Duration, OsdId, Tick};
+use ashlar_types::monitoring::{Bottleneck, PATH_OSDS_MAX, PathReport};
+use ashlar_types::{Duration, Level, OsdId, Tick};
 use ashlar_wire::{LeaseRequest, Message};
 use std::collections::BTreeMap;
 
@@ -26,12 +27,30 @@ const TRIAL: Duration = Duration::from_millis(5000);
 const TRIAL_WRITES_MIN: u64 = 20;
 /// Unless it is found slow again meanwhile.
 const SLOW_FOR: Duration = Duration::from_millis(30_000);
+/// Writes are timed once a trial has lasted this long and so many have lagged. Most trials end before.
+const TIMED_AFTER: Duration = Duration::from_millis(1000);
+const TIMED_AFTER_LAGGED: u64 = 5;
+const TIMED_WRITES_MIN: u64 = 3;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Trial {
     since: Tick,
     writes: u64,
     lagged: u64,
+    /// The sum of the times of the writes that lagged.
+    lagged_micros: u64,
+    /// The pings that have followed a write, and the sum of their round trips.
+    pings: u64,
+    ping_micros: u64,
+}
+
+impl Trial {
+    /// A ping behind a write takes as long as the write, less the time at the member's disk.
+    fn bottleneck(&self) -> Option<Bottleneck> {
+        let ping = self.ping_micros.checked_div(self.pings).filter(|_| self.pings >= TIMED_WRITES_MIN)?;
+        let write = self.lagged_micros.checked_div(self.lagged)?;
+        Some(if ping * 2 >= write { Bottleneck::Link } else { Bottleneck::Disk })
+    }
 }
 
 #[derive(Debug, Default)]
@@ -41,8 +60,8 @@ pub(crate) struct Peers {
     /// Since when each owes an answer, and at how many looks it did.
     silent: BTreeMap<OsdId, (Tick, u32)>,
     trials: BTreeMap<OsdId, Trial>,
-    /// Until when. This OSD may be among them.
-    slow: BTreeMap<OsdId, Tick>,
+    /// Until when, and why, if that is known. This OSD may be among them.
+    slow: BTreeMap<OsdId, (Tick, Option<Bottleneck>)>,
 }
 
 impl Peers {
@@ -50,7 +69,9 @@ impl Peers {
     pub(crate) fn on_prepared(&mut self, member: OsdId, took: Duration, others: Option<Duration>, now: Tick) {
         let lags = others.is_some_and(|others| took.0 >= (others.0 * LAG_FACTOR).max(others.0 + LAG_MIN.0));
         if lags {
-            self.trials.entry(member).or_insert(Trial { since: now, writes: 0, lagged: 0 }).lagged += 1;
+            let trial = self.trials.entry(member).or_insert(Trial { since: now, ..Trial::default() });
+            trial.lagged += 1;
+            trial.lagged_micros += took.0;
         }
         let Some(trial) = self.trials.get_mut(&member) else { return };
         trial.writes += 1;
@@ -60,8 +81,15 @@ impl Peers {
         if trial.lagged * 2 <= trial.writes {
             self.trials.remove(&member);
         } else if trial.since + TRIAL <= now && lags {
+            self.slow.insert(member, (now + SLOW_FOR, trial.bottleneck()));
             self.trials.remove(&member);
-            self.slow.insert(member, now + SLOW_FOR);
+        }
+    }
+
+    pub(crate) fn on_timed_ping(&mut self, member: OsdId, round_trip: Duration) {
+        if let Some(trial) = self.trials.get_mut(&member) {
+            trial.pings += 1;
+            trial.ping_micros += round_trip.0;
         }
     }
 
@@ -100,7 +128,12 @@ impl<P: Policy> Env<P> {
             let looks = before.get(&osd).filter(|(known, _)| *known == since).map_or(0, |(_, looks)| *looks);
             self.peers.silent.insert(osd, (since, looks.saturating_add(1)));
         }
-        self.peers.slow.retain(|_, until| now < *until);
+        self.peers.slow.retain(|_, (until, _)| now < *until);
+        for (osd, trial) in &self.peers.trials {
+            if trial.lagged >= TIMED_AFTER_LAGGED && trial.since + TIMED_AFTER <= now {
+                self.net.time_next_write(*osd);
+            }
+        }
         self.ping();
         self.report_peers();
         !self.peers.slow.is_empty() || !self.peers.silent_for(LOOKS_TO_GIVE_UP).is_empty()
@@ -133,8 +166,27 @@ impl<P: Policy> Env<P> {
         let is_due = self.peers.report_at <= self.now || self.peers.has_just_reached(LOOKS_TO_REPORT);
         if is_due && !(unreachable.is_empty() && self.peers.slow.is_empty()) {
             self.peers.report_at = self.now + REPORT_EVERY;
+            self.report_causes(&unreachable);
             let (from, slow) = (self.me(), self.peers.slow.keys().copied().collect());
             self.control(ControlRequest::PeersFailing { from, slow, unreachable });
+        }
+    }
+
+    fn report_causes(&mut self, unreachable: &[OsdId]) {
+        let (me, now) = (self.me(), self.now);
+        let dropping = unreachable.iter().copied().filter(|osd| self.net.drops_large_packets(*osd, now));
+        // This OSD's own writes cross no link.
+        let slow = self.peers.slow.iter().filter_map(|(osd, (_, bottleneck))| {
+            (if *osd == me { Some(Bottleneck::Disk) } else { *bottleneck }).map(|bottleneck| (*osd, bottleneck))
+        });
+        let report = PathReport {
+            from: me.into(),
+            drops_large_packets: dropping.take(PATH_OSDS_MAX).collect(),
+            slow: slow.take(PATH_OSDS_MAX).collect(),
+            stuck: Vec::new(),
+        };
+        if !report.is_empty() && self.view.has_level(Level::SIX) {
+            self.control(ControlRequest::PathReport(Box::new(report)));
         }
     }
 }
@@ -160,5 +212,19 @@ mod tests {
         assert!(!is_found_slow(|_| (1000, 20)), "a network away");
         assert!(!is_found_slow(|write| (if write % 3 == 0 { 50_000 } else { 200 }, 200)), "now and then");
         assert!(!is_found_slow(|write| (if write < 400 { 50_000 } else { 200 }, 200)), "for four seconds");
+    }
+
+    #[test]
+    fn the_link_is_blamed_if_pings_behind_writes_take_most_of_their_time() {
+        let bottleneck = |ping: Option<u64>| {
+            let mut peers = Peers::default();
+            for write in 0..100 {
+                peers.on_prepared(OsdId(1), Duration(100_000), Some(Duration(1000)), Tick(write * 100_000));
+                ping.into_iter().for_each(|micros| peers.on_timed_ping(OsdId(1), Duration(micros)));
+            }
+            peers.slow[&OsdId(1)].1
+        };
+        let found = [Some(95_000), Some(300), None].map(bottleneck);
+        assert_eq!(found, [Some(Bottleneck::Link), Some(Bottleneck::Disk), None]);
     }
 }

@@ -11,7 +11,7 @@ use crate::erasure::Code;
 use crate::export::ExportPolicy;
 use crate::layout::{FailureDomain, OsdChange, PoolSpec, Scope, Supposition};
 use crate::mirror::{MirrorChange, MirrorContact, MirrorQuery};
-use crate::monitoring::{DaemonId, DaemonReport, EventCursor};
+use crate::monitoring::{DaemonId, DaemonReport, EventCursor, PathReport};
 use crate::operations::SettingChange;
 use crate::qos::Qos;
 use crate::records::{RecordKey, RecordsChange};
@@ -617,6 +617,8 @@ pub enum ControlRequest {
     },
     /// Kept in the leader's memory. The leader stores the parts that have changed and must survive it.
     DaemonReport(Box<DaemonReport>),
+    /// Kept in the leader's memory for a few seconds.
+    PathReport(Box<PathReport>),
     /// Stops monitoring a gateway or an API instance until it reports again. Refused while it is up.
     DaemonForget {
         daemon: DaemonId,
@@ -789,6 +791,7 @@ impl ControlRequest {
             R::OsdStopping { .. } => logged(1, ByRule).repeatable(),
             R::OsdsUnreachable { .. } => leader(2, ByRule).repeatable(),
             // Soon out of date; the sender repeats what still holds.
+            R::PathReport(_) => leader(6, ByRule),
             R::PeersFailing { .. } => leader(2, ByRule),
             R::PerfStatus => leader(1, Monitor).repeatable(),
             R::PgChange { .. } => logged(1, ByRule).repeatable(),

@@ -6,12 +6,14 @@
 mod daemon_id;
 mod event;
 mod load;
+mod paths;
 mod report;
 mod status;
 
 pub use daemon_id::{DaemonId, DaemonIdError, DaemonKind};
 pub use event::{EVENT_PAGE_MAX, EVENTS_MAX, Event, EventCursor, EventPage, EventSeverity};
 pub use load::{DaemonLoad, IoLoad, LOAD_OSDS_MAX, LOAD_VOLUMES_MAX, Load, OpLoad, OsdLoad, VolumeLoad};
+pub use paths::{Bottleneck, PATH_OSDS_MAX, PathReport, STUCK_AFTER, STUCK_VOLUMES_MAX, Stall, StuckVolume};
 pub use report::{CERTIFICATES_MAX, CertificateInfo, DaemonInfo, DaemonReport, MediaCounts};
 pub use status::{
     Capacity, CapacitySample, DaemonState, DaemonStatus, MUTE_SECONDS_MAX, MUTES_MAX, MediaErrors, MonitorStatus, Mute,

@@ -1,6 +1,6 @@
 //! The leader's evidence for health checks and service discovery.
 
-use super::{DaemonId, DaemonInfo, MediaCounts};
+use super::{DaemonId, DaemonInfo, MediaCounts, PathReport};
 use crate::tagged::is_default;
 use crate::{Name, OsdId, PoolId};
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,9 @@ pub struct MonitorStatus {
     /// The mutes that have not expired.
     pub mutes: Vec<Mute>,
     pub pools: BTreeMap<PoolId, PoolVolumes>,
+    /// The recent reports. Empty below level 6.
+    #[serde(skip_serializing_if = "is_default")]
+    pub paths: Vec<PathReport>,
     /// The OSDs that are down and whose new process is mounting its store.
     #[serde(skip_serializing_if = "is_default")]
     pub starting: BTreeMap<OsdId, Startup>,

@@ -226,6 +226,8 @@ pub(crate) fn message(kind: Kind, rng: &mut Rng) -> Message {
             Message::SignedStack(signed)
         }
         Kind::Close => Message::Close,
+        Kind::Probe => Message::Probe(Sample::sample(rng)),
+        Kind::ProbeReply => Message::ProbeReply(Sample::sample(rng)),
         Kind::HelloReply => Message::HelloReply(Sample::sample(rng)),
         Kind::IoRequest => {
             let bytes = rng.below(rng.list_max * u64::from(BLOCK_BYTES)) as usize;

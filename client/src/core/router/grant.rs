@@ -49,7 +49,9 @@ impl Router {
             if is_renewed || has_other_layers {
                 link.told.clear();
             }
-            if is_renewed && matches!(link.state, LinkState::Greeting { .. } | LinkState::Up) {
+            if is_renewed
+                && matches!(link.state, LinkState::Greeting { .. } | LinkState::Probing { .. } | LinkState::Up)
+            {
                 actions.push(ClientAction::LinkSend(*osd, Message::Renew(capability.session)));
             }
         }

@@ -8,7 +8,7 @@ use crate::core::ClientAction;
 use crate::core::link::LinkState;
 use ashlar_types::capability::Capability;
 use ashlar_types::{OsdId, Tick};
-use ashlar_wire::{ClientHello, Hello, HelloReply, HelloStatus, Message, PeerHello, Scope, SignedHello};
+use ashlar_wire::{ClientHello, Hello, HelloReply, HelloStatus, Message, PeerHello, Probe, Scope, SignedHello};
 
 impl Router {
     pub(in crate::core) fn on_link_up(&mut self, now: Tick, osd: OsdId, actions: &mut Vec<ClientAction>) {
@@ -52,10 +52,14 @@ impl Router {
         actions: &mut Vec<ClientAction>,
     ) {
         let Some(link) = self.links.get_mut(&from) else { return };
-        let LinkState::Greeting { .. } = link.state else { return };
-        self.reach.trust(from);
+        let LinkState::Greeting { deadline } = link.state else { return };
         // R7: another process than the view names can't serve; dialling again gives the view time to catch up.
         let expected = reply.osd == from && reply.boot == link.boot;
+        let round_trip = (now + self.limits.connect_timeout) - deadline;
+        if expected && reply.status == HelloStatus::Welcome && self.reach.begin_test(from, now, round_trip) {
+            return self.send_probe(now, from, Probe::first(), actions);
+        }
+        self.reach.trust(from);
         match reply.status {
             HelloStatus::Welcome if expected => {
                 link.state = LinkState::Up;
@@ -79,6 +83,30 @@ impl Router {
         self.pump_all(now, actions);
     }
 
+    fn send_probe(&mut self, now: Tick, osd: OsdId, probe: Probe, actions: &mut Vec<ClientAction>) {
+        let deadline = now + self.reach.probe_timeout(osd);
+        self.links.entry(osd).or_default().state = LinkState::Probing { deadline };
+        self.wake_by(deadline);
+        actions.push(ClientAction::LinkSend(osd, Message::Probe(probe)));
+    }
+
+    pub(in crate::core) fn on_probe_reply(
+        &mut self,
+        now: Tick,
+        from: OsdId,
+        probe: &Probe,
+        actions: &mut Vec<ClientAction>,
+    ) {
+        let Some(link) = self.links.get_mut(&from) else { return };
+        let LinkState::Probing { .. } = link.state else { return };
+        if let Some(probe) = probe.following() {
+            return self.send_probe(now, from, probe, actions);
+        }
+        (link.state, link.heard_at) = (LinkState::Up, now);
+        self.reach.trust(from);
+        self.pump_all(now, actions);
+    }
+
     pub(super) fn on_heard(&mut self, now: Tick, from: OsdId) {
         if let Some(link) = self.links.get_mut(&from) {
             link.heard_at = now;
@@ -96,7 +124,7 @@ impl Router {
                 assert!(link.boot == info.boot, "T3: a link that is up leads to the process that the view names");
                 return true;
             }
-            LinkState::Dialing { .. } | LinkState::Greeting { .. } => {}
+            LinkState::Dialing { .. } | LinkState::Greeting { .. } | LinkState::Probing { .. } => {}
             LinkState::Closed { not_before } if now < not_before => self.wake_by(not_before),
             LinkState::Closed { .. } => {
                 let deadline = now + self.limits.connect_timeout;
@@ -130,7 +158,10 @@ impl Router {
         let mut slow = Vec::new();
         let mut next = None;
         for (osd, link) in &self.links {
-            if let LinkState::Dialing { deadline } | LinkState::Greeting { deadline } = link.state {
+            if let LinkState::Dialing { deadline }
+            | LinkState::Greeting { deadline }
+            | LinkState::Probing { deadline } = link.state
+            {
                 if deadline <= now {
                     slow.push(*osd);
                 } else {

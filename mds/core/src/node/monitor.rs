@@ -3,13 +3,15 @@
 
 mod load;
 mod observe;
+mod paths;
 mod registry;
 
 use super::MetadataNode;
 use crate::state::check_text;
 use ashlar_types::control::{ControlError, ControlReply};
 use ashlar_types::monitoring::{
-    CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus, PoolVolumes,
+    CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus, PathReport,
+    PoolVolumes,
 };
 use ashlar_types::{Duration, Level, PoolId, Tick};
 use std::collections::{BTreeMap, VecDeque};
@@ -31,6 +33,8 @@ pub(super) struct Monitor {
     /// The last reading of the wall clock, in milliseconds since 1970.
     clock: Option<(Tick, u64)>,
     heard: BTreeMap<DaemonId, Heard>,
+    /// With the time of their arrival.
+    paths: BTreeMap<DaemonId, (Tick, PathReport)>,
     summary: Option<VolumeSummary>,
 }
 
@@ -145,6 +149,7 @@ impl MetadataNode {
         self.check_up_to_date()?;
         let (now, ran) = (self.monitor.unix_ms(now)? / 1000, self.detector.ran());
         let pools = self.pool_volumes();
+        let paths = self.recent_path_reports();
         let stored = self.state.monitoring();
         let daemons = self.daemon_records(now).into_iter().map(|(id, record)| {
             let heard = self.monitor.heard.get(&id);
@@ -168,6 +173,7 @@ impl MetadataNode {
             samples: stored.samples.clone(),
             mutes: stored.mutes_at(now).cloned().collect(),
             pools,
+            paths,
             starting: self.starting_osds(),
             scrubs_since: self.state.scrubs_since().clone(),
         })))

@@ -100,6 +100,22 @@ fn a_new_leader_notices_a_vanished_daemon_and_an_operator_can_forget_it() {
 }
 
 #[test]
+fn a_path_report_is_shown_until_it_is_no_longer_repeated() {
+    let mut cluster = Monitored::new();
+    let of = |from: &str| {
+        let drops_large_packets = vec![ashlar_types::OsdId(2)];
+        PathReport { from: from.parse().unwrap(), drops_large_packets, slow: vec![], stuck: vec![] }
+    };
+    cluster.ask(R::PathReport(Box::new(of("osd.1"))));
+    let unknown = cluster.group.request(R::PathReport(Box::new(of("gateway.unknown"))));
+    assert!(matches!(unknown, Err(ControlError::NotFound { .. })), "{unknown:?}");
+    cluster.pass(2, &[]);
+    assert_eq!(cluster.status().paths, [of("osd.1")]);
+    cluster.pass(5, &[]);
+    assert!(cluster.status().paths.is_empty());
+}
+
+#[test]
 fn a_clean_stop_outlasts_a_late_report_and_the_leader_and_expires_after_a_day() {
     let mut cluster = Monitored::new();
     cluster.pass(1, &[DaemonReport { is_stopping: true, ..report("api.a", 1) }]);

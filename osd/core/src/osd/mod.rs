@@ -26,7 +26,7 @@ use crate::wiping::Wiping;
 use crate::wiping_freed::WipingFreed;
 use crate::{Action, ConnId, Event};
 use ashlar_types::control::{ControlReply, OsdUsage};
-use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, PgId, Revision, Tick};
+use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, Level, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
 use idle::IdleWatch;
 use views::Views;
@@ -156,6 +156,9 @@ impl<P: Policy> Osd<P> {
         self.env.store.set_time(self.env.now);
         for osd in self.env.net.silent(now) {
             self.env.warn(format!("{osd} is not responding; reconnecting"));
+            if self.env.view.has_level(Level::SIX) {
+                self.env.net.require_test(osd);
+            }
             self.on_link_down(osd);
         }
         if self.env.look_at_peers() {
@@ -374,6 +377,7 @@ impl<P: Policy> Osd<P> {
                 self.env.net.on_hello(conn, hello, Some((scope, signature)), mounted, now, actions);
             }
             (Some(_), Message::Renew(signature)) => self.env.net.on_renew(conn, signature),
+            (Some(_), Message::Probe(probe)) => self.env.reply(conn, Message::ProbeReply(probe)),
             (Some(Peer::Client(_)), Message::IoRequest(request)) => self.on_io_request(conn, request, Form::Plain),
             (Some(Peer::Client(_)), Message::OverRequest(OverRequest { request, base })) => {
                 self.on_io_request(conn, request, Form::Over(base));

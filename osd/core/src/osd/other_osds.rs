@@ -95,11 +95,15 @@ impl<P: Policy> Osd<P> {
     }
 
     pub(super) fn on_reply(&mut self, from: OsdId, message: Message) {
-        if let Message::HelloReply(reply) = &message {
-            if self.env.net.on_hello_reply(from, reply, self.env.now) {
-                for pg in self.pgs.values_mut() {
-                    pg.on_link_ready(from, &mut self.env);
-                }
+        let (now, net, actions) = (self.env.now, &mut self.env.net, &mut self.env.actions);
+        let is_link_ready = match &message {
+            Message::HelloReply(reply) => Some(net.on_hello_reply(from, reply, now, actions)),
+            Message::ProbeReply(probe) => Some(net.on_probe_reply(from, probe, now, actions)),
+            _ => None,
+        };
+        if let Some(is_ready) = is_link_ready {
+            if is_ready {
+                self.pgs.values_mut().for_each(|pg| pg.on_link_ready(from, &mut self.env));
             }
             return;
         }
@@ -111,6 +115,9 @@ impl<P: Policy> Osd<P> {
             return self.env.on_progress(from, report);
         }
         if let Message::LeaseGrant(grant) = &message {
+            if grant.pgs.is_empty() && self.env.net.take_timed_ping(from, grant.asked_at) {
+                self.env.peers.on_timed_ping(from, now - grant.asked_at);
+            }
             for (pg, epoch) in &grant.pgs {
                 if let Some(pg) = self.pgs.get_mut(pg) {
                     pg.on_lease_grant(from, grant, *epoch, &mut self.env);

@@ -19,6 +19,7 @@ mod leaving;
 mod many_pgs;
 mod merge_batches;
 mod merges;
+mod paths;
 mod perf;
 mod repairs;
 mod replica_reads;

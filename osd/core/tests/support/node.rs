@@ -96,6 +96,7 @@ pub fn good_answers(message: &Message) -> Vec<Message> {
             Message::Prepared(Prepared { pg: m.pg, epoch: m.epoch, chunk, version, outcome: Outcome::Ok })
         }
         Message::LeaseRequest(m) => Message::LeaseGrant(LeaseGrant { asked_at: m.asked_at, pgs: m.pgs.clone() }),
+        Message::Probe(probe) => Message::ProbeReply(probe.clone()),
         Message::CreditRequest(m) if !m.is_return => {
             let (wanted_total, granted_total) = (m.wanted_total, m.wanted_total);
             let (pg, epoch) = (m.pg, m.epoch);

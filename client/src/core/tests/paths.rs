@@ -1,0 +1,91 @@
+//! Paths that carry hellos but no data, and requests that are stuck.
+
+use super::*;
+use ashlar_types::Duration;
+use ashlar_types::layout::Layout;
+use bytes::Bytes;
+
+const OSD: OsdId = OsdId(0);
+
+fn write(rig: &mut Rig) -> IoRequest {
+    rig.submit(1, BlockOp::Write { offset: 0, data: Bytes::from(vec![1; 4096]) });
+    rig.sent().pop().expect("it is sent at once")
+}
+
+/// A session at level 6 whose write has got no reply, and whose next hello was welcomed.
+fn after_a_silence() -> Rig {
+    let mut rig = Rig::connected(MIB);
+    let layout = Some(Layout { level: Some(ashlar_types::Level::SIX), ..Layout::default() });
+    rig.step(ClientEvent::View(Arc::new(ClusterView { layout, ..view(2, 1, 1, Some(0)) })));
+    write(&mut rig);
+    assert!(rig.probes.is_empty(), "a path that works is not probed");
+    while rig.links.is_empty() {
+        rig.sleep();
+    }
+    rig.welcome(0);
+    rig
+}
+
+/// Welcomes every hello meanwhile.
+fn pass(rig: &mut Rig, millis: u64) {
+    let end = rig.now + Duration::from_millis(millis);
+    while rig.wake.is_some_and(|at| at <= end) {
+        rig.sleep();
+        if !rig.links.is_empty() {
+            rig.welcome(0);
+        }
+    }
+    rig.now = end;
+}
+
+fn return_probe(rig: &mut Rig) {
+    let probe = rig.probes.pop().expect("a probe was sent");
+    rig.step(ClientEvent::Received(OSD, Message::ProbeReply(probe)));
+}
+
+#[test]
+fn an_osd_that_only_answers_hellos_is_reported_until_its_probes_return() {
+    let mut rig = after_a_silence();
+    for _ in 0..10 {
+        pass(&mut rig, 2000);
+        assert!(std::mem::take(&mut rig.unreachable).contains(&OSD));
+        assert!(rig.sent().is_empty());
+    }
+    // The newest probe may have just left.
+    let is_named = [0, 200].map(|later| rig.client.osds_dropping_large_packets(rig.now + Duration::from_millis(later)));
+    assert!(is_named.contains(&vec![OSD]));
+    return_probe(&mut rig);
+    assert!(rig.sent().is_empty(), "the longer probe has not returned");
+    return_probe(&mut rig);
+    let request = rig.sent().pop().expect("the write is sent again");
+    rig.reply(0, ok(&request));
+    pass(&mut rig, 5000);
+    assert!(rig.unreachable.is_empty() && rig.client.osds_dropping_large_packets(rig.now).is_empty());
+}
+
+#[test]
+fn probes_that_return_slowly_cause_no_report() {
+    let mut rig = after_a_silence();
+    for _ in 0..2 {
+        pass(&mut rig, 700);
+        return_probe(&mut rig);
+    }
+    assert_eq!((rig.sent().len(), rig.unreachable.len()), (1, 0));
+}
+
+#[test]
+fn a_session_is_stuck_only_while_its_oldest_request_stays_the_same() {
+    let mut rig = Rig::connected(MIB);
+    let sample = |rig: &mut Rig, seconds: u64| {
+        rig.now = rig.now + Duration::from_millis(seconds * 1000);
+        rig.client.sample_stall(rig.now)
+    };
+    assert_eq!([0, 60].map(|seconds| sample(&mut rig, seconds)), [None, None], "an idle session");
+    let first = write(&mut rig);
+    assert_eq!([0, 14].map(|seconds| sample(&mut rig, seconds)), [None, None]);
+    let stall = Stall { seconds: 15, pg: Some(PgId { pool: POOL, index: 0 }), osd: Some(OSD) };
+    assert_eq!(sample(&mut rig, 1), Some(stall));
+    rig.reply(0, ok(&first));
+    write(&mut rig);
+    assert_eq!(sample(&mut rig, 1), None);
+}
