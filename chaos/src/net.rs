@@ -6,8 +6,12 @@
 //! N3: a cut is in one direction. What is sent into it waits (TCP repeats it) until the cut ends or the sender gives the
 //! connection up; the other end may learn of that much later.
 //! N4: what is said travels as the bytes of its frames. Who cannot read them drops the connection, as the daemons do.
+//! N5: a link may drop large packets, or be slow (`net/impaired.rs`).
 
 mod frames;
+mod impaired;
+
+pub use impaired::Impairment;
 
 use crate::clock::{Instant, MS};
 use crate::queue::Queue;
@@ -61,6 +65,15 @@ enum Item {
     End,
     /// The receiver's own patience has ended: no message, so no cut stops it.
     TimedOut,
+}
+
+impl Item {
+    fn bytes(&self) -> usize {
+        match self {
+            Item::Bytes(pieces) => pieces.iter().map(bytes::Bytes::len).sum(),
+            Item::Established | Item::End | Item::TimedOut => 0,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -120,6 +133,7 @@ pub struct Net {
     conns: BTreeMap<u64, Conn>,
     links: BTreeMap<(ProcId, OsdId), u64>,
     cuts: BTreeSet<(ProcId, ProcId)>,
+    impaired: impaired::Links,
     last_conn: u64,
     /// Whom to tell what.
     pub told: Vec<(ProcId, NetEvent)>,
@@ -140,6 +154,7 @@ impl Net {
             conns: BTreeMap::new(),
             links: BTreeMap::new(),
             cuts: BTreeSet::new(),
+            impaired: impaired::Links::default(),
             last_conn: 0,
             told: Vec::new(),
             flipped: 0,
@@ -177,6 +192,11 @@ impl Net {
                 }
             }
         }
+    }
+
+    /// Replaces any impairment of this direction.
+    pub fn impair(&mut self, from: ProcId, to: ProcId, impairment: Impairment, until: Instant) {
+        self.impaired.set((from, to), impairment, until);
     }
 
     pub fn cuts(&self) -> Vec<(ProcId, ProcId)> {
@@ -333,11 +353,12 @@ impl Net {
     fn push(&mut self, now: Instant, id: u64, way: Way, item: Item) {
         let delay = self.rng.delay(self.profile.delay);
         let Some(conn) = self.conns.get_mut(&id) else { return };
+        let ends = conn.ends(way);
         let stream = conn.stream(way);
         if stream.is_deaf {
             return;
         }
-        let at = (now + delay).max(stream.last_arrival);
+        let at = (self.impaired.transmit(now, ends, item.bytes()) + delay).max(stream.last_arrival);
         stream.last_arrival = at;
         stream.items.push_back((at, item));
         self.timers.push((at, NetTimer::Pump(id, way)));
@@ -384,6 +405,11 @@ impl Net {
                     stream.is_giving_up = true;
                     self.timers.push((now + self.profile.patience, NetTimer::GiveUp(id, way)));
                 }
+                return;
+            }
+            let bytes = stream.items.front().map_or(0, |(_, item)| item.bytes());
+            if let Some(until) = self.impaired.drops_until(now, (from, to), bytes) {
+                self.timers.push((until, NetTimer::Pump(id, way)));
                 return;
             }
             let Some((_, item)) = stream.items.pop_front() else { break };

@@ -7,6 +7,7 @@
 mod clones;
 mod cluster;
 mod episodes;
+mod links;
 mod lost_shards;
 mod migrations;
 mod modes;
@@ -163,6 +164,8 @@ pub struct Faults {
     move_permille: u64,
     /// Draws when volumes migrate beside what a seed aims at.
     migrations: Rng,
+    /// Draws which links are slow or drop large packets; `None` in seeds without such links.
+    links: Option<Rng>,
     rollbacks: rollbacks::Rollbacks,
     /// Weights of uniform faults: each seed its own mix.
     mix: [u64; UNIFORM_KINDS],
@@ -218,6 +221,7 @@ impl Faults {
         let move_permille = moves::draw_permille(&mut moves, aim);
         Faults {
             migrations: rng.clone().fork(MIGRATION_STREAM),
+            links: links::draw(&rng, aim),
             rollbacks: Default::default(),
             moves,
             move_permille,
@@ -258,6 +262,7 @@ impl Faults {
         if self.rng.permille(self.background_permille) {
             self.uniform(world);
         }
+        self.impair_links(world);
         if self.rng.permille(self.churn_permille) && world.is_operator_idle() {
             world.churn();
         }

@@ -88,6 +88,26 @@ fn what_is_sent_into_a_cut_waits_and_arrives_when_it_heals() {
 }
 
 #[test]
+fn a_large_frame_blocks_its_connection_for_as_long_as_the_link_drops_it() {
+    let (mut net, mut queue) = connected(profile());
+    net.impair(CLIENT, ProcId::Osd(SERVER), Impairment::DropsAbove { bytes: 1500 }, 20 * SECOND);
+    for message in [message(1), Message::Probe(ashlar_wire::Probe::first()), message(2)] {
+        net.send_on_link(SECOND, CLIENT, SERVER, &message);
+    }
+    let mut arrived = |end| run(&mut net, &mut queue, end).iter().map(|(_, event)| number(event)).collect::<Vec<_>>();
+    assert_eq!(arrived(19 * SECOND), [Some(1)]);
+    assert_eq!(arrived(21 * SECOND), [None, Some(2)]);
+}
+
+#[test]
+fn a_slow_link_delivers_at_its_rate() {
+    let (mut net, mut queue) = connected(profile());
+    net.impair(CLIENT, ProcId::Osd(SERVER), Impairment::Slow { bytes_per_second: 5120 }, 20 * SECOND);
+    (0..50).for_each(|n| net.send_on_link(SECOND, CLIENT, SERVER, &message(n)));
+    assert_eq!(run(&mut net, &mut queue, 3 * SECOND + 50 * MS).len(), 20, "ten frames of 512 bytes a second");
+}
+
+#[test]
 fn a_sender_gives_up_and_the_receiver_hears_of_it_later() {
     let (mut net, mut queue) = connected(profile());
     net.cut(CLIENT, ProcId::Osd(SERVER));

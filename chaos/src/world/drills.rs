@@ -3,6 +3,7 @@
 
 mod coded;
 mod idle;
+mod links;
 mod merges;
 mod monitoring;
 mod operations;

@@ -53,7 +53,7 @@ pub use shape::Shape;
 use crate::check::{ClientNumber, History};
 use crate::clock::{Clock, Instant, MS, SECOND};
 use crate::faults::Faults;
-use crate::net::{Net, NetProfile, NetTimer, ProcId};
+use crate::net::{Impairment, Net, NetProfile, NetTimer, ProcId};
 use crate::plant::Plant;
 use crate::queue::Queue;
 use crate::rng::{Rng, mix};
@@ -191,6 +191,10 @@ pub struct Stats {
     /// A bit for each kind of blow at each step that has come (`steps`).
     pub ambushes: u64,
     pub shard_requests: u64,
+    /// The reports of OSDs that blame large packets, a slow link and a slow disk.
+    pub mtu_reports: u64,
+    pub slow_link_reports: u64,
+    pub slow_disk_reports: u64,
     /// Reads that gateways have sent to a replica other than the primary: on their own host, and on another.
     pub local_reads: u64,
     pub spread_reads: u64,
@@ -484,6 +488,12 @@ impl World {
     pub fn cut_both(&mut self, a: ProcId, b: ProcId, span: Instant) {
         self.cut(a, b, span);
         self.cut(b, a, span);
+    }
+
+    /// Ends with the load at the latest.
+    pub fn impair(&mut self, from: ProcId, to: ProcId, impairment: Impairment, span: Instant) {
+        self.trace(|| format!("link {from:?} -> {to:?} is impaired for {} ms: {impairment:?}", span / MS));
+        self.net.impair(from, to, impairment, (self.now + span).min(self.phase_until));
     }
 
     pub fn tick_of(&mut self, id: ProcId) -> Tick {

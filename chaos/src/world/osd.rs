@@ -15,6 +15,7 @@ use ashlar_osd_core::{Action, ConnId, DiskOp, Event, Honest, IoId, OsdConfig, Sp
 use ashlar_sim_disk::SimDisk;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, OsdHeartbeat};
 use ashlar_types::history::{self, DiskEvidence};
+use ashlar_types::monitoring::Bottleneck;
 use ashlar_types::perf::PerfReport;
 use ashlar_types::{BootId, OsdId};
 use ashlar_wire::Message;
@@ -347,6 +348,12 @@ impl World {
             }
             Action::Control(number, request) => {
                 self.trace(|| format!("{osd} -> mds: {request:?}"));
+                if let ControlRequest::PathReport(report) = &request {
+                    let blames = |cause: Bottleneck| u64::from(report.slow.iter().any(|(_, found)| *found == cause));
+                    self.stats.mtu_reports += u64::from(!report.drops_large_packets.is_empty());
+                    self.stats.slow_link_reports += blames(Bottleneck::Link);
+                    self.stats.slow_disk_reports += blames(Bottleneck::Disk);
+                }
                 self.call(me, Purpose::Core(number), request);
             }
             Action::WakeAt(tick) => self.wake_at(me, tick),

@@ -34,6 +34,7 @@ pub fn brief(message: &Message) -> String {
         Message::FetchReply(m) => m.payload = Bytes::new(),
         Message::CodedPush(m) => m.push.payload = Bytes::new(),
         Message::ShardReply(m) => m.payload = Bytes::new(),
+        Message::Probe(m) | Message::ProbeReply(m) => m.padding.clear(),
         _ => {}
     }
     format!("{message:?}")
