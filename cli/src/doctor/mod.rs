@@ -2,6 +2,7 @@
 
 mod files;
 mod finding;
+mod mtu;
 mod network;
 mod system;
 

@@ -1,6 +1,7 @@
 //! Checks that this host's daemons listen, and that it reaches the metadata service and the OSDs.
 
 use super::finding::{Finding, summarize};
+use super::mtu;
 use super::system::tool;
 use crate::control::Control;
 use crate::error::CliError;
@@ -39,7 +40,9 @@ pub async fn check(place: &Place, installation: &Installation) -> Vec<Finding> {
         }
         Err(error) => findings.push(Finding::error("metadata", error.one_line(), "see docs/recover.md")),
     }
+    let addresses = peers.iter().map(|peer| peer.address.clone()).collect();
     findings.extend(probe("network", "every metadata node and running OSD is reachable", peers).await);
+    findings.extend(mtu::check(addresses).await);
     findings
 }
 
