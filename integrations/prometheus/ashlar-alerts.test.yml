@@ -116,6 +116,34 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="NETWORK_MTU_MISMATCH",subject="a,b",severity="warning",muted="false"}
+        values: _ 1x2
+    alert_rule_test:
+      - { alertname: AshlarMtuMismatch, eval_time: 1m, exp_alerts: [] }
+      - alertname: AshlarMtuMismatch
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: NETWORK_MTU_MISMATCH, subject: "a,b", severity: warning }
+            exp_annotations:
+              summary: "A path drops large packets: a,b"
+              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#network_mtu_mismatch
+
+  - interval: 1m
+    input_series:
+      - series: ashlar_health_check{cluster="c",code="REQUESTS_STUCK",subject="db",severity="error",muted="false"}
+        values: _ 1x1
+    alert_rule_test:
+      - { alertname: AshlarRequestsStuck, eval_time: 0m, exp_alerts: [] }
+      - alertname: AshlarRequestsStuck
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: REQUESTS_STUCK, subject: db, severity: critical }
+            exp_annotations:
+              summary: "Requests of a volume are stuck: db"
+              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#requests_stuck
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="PG_UNAVAILABLE",subject="default",severity="error",muted="false"}
         values: _ 1x2
     alert_rule_test:

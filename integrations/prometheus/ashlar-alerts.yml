@@ -66,6 +66,19 @@ groups:
           summary: "OSDs cannot reach each other{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
+      - alert: AshlarMtuMismatch
+        expr: ashlar:problems{code="NETWORK_MTU_MISMATCH"}
+        for: 1m
+        annotations:
+          summary: "A path drops large packets{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
+      - alert: AshlarRequestsStuck
+        expr: ashlar:problems{code="REQUESTS_STUCK"}
+        annotations:
+          summary: "Requests of a volume are stuck{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarPoolUnavailable
         expr: ashlar:problems{code=~"PG_UNAVAILABLE|PG_READ_ONLY"}
         for: 1m
@@ -87,7 +100,7 @@ groups:
           runbook_url: *runbook
 
       - alert: AshlarOsdSlow
-        expr: ashlar:problems{code="OSD_SLOW"}
+        expr: ashlar:problems{code=~"OSD_SLOW|OSD_SLOW_LINK"}
         for: 5m
         annotations:
           summary: "An OSD is slow{{ with $labels.subject }}: {{ . }}{{ end }}"

@@ -132,6 +132,19 @@ impl Network {
         to.iter().try_for_each(|host| self.hosts[host].script(&rule))
     }
 
+    /// Gives all hosts jumbo frames. Only connections that are made later use them.
+    pub fn use_jumbo_frames(&self) -> Result<()> {
+        self.hosts.iter().try_for_each(|(host, namespace)| {
+            self.switch.script(&format!("ip link set dev {host} mtu 9000"))?;
+            namespace.script("ip link set dev eth0 mtu 9000")
+        })
+    }
+
+    /// Like [`Network::cut`], for packets of more than 1,500 bytes.
+    pub fn drop_large_packets(&self, from: Host, to: Host) -> Result<()> {
+        self.hosts[&to].script(&format!("nft 'add rule ip cuts input ip saddr {} meta length > 1500 drop'", from.ip()))
+    }
+
     /// Ends all cuts.
     pub fn heal(&self) -> Result<()> {
         self.hosts.values().try_for_each(|host| host.script("nft flush chain ip cuts input"))

@@ -100,6 +100,24 @@ fn a_suspended_gateway_a_killed_gateway_and_a_killed_api_instance_are_named() {
 }
 
 #[test]
+fn a_stuck_request_is_named_with_its_volume_and_gateway() {
+    let cluster = healthy(&["--osds", "1"]);
+    let mut nbd = Nbd::connect(&cluster.volume("db", "1GiB").address, "db").expect("served");
+    assert!(nbd.write(0, &[1; 4096]).expect("connected").is_ok());
+    freeze(pid(&cluster, "osd.1"));
+    let writer = std::thread::spawn(move || nbd.write(0, &[2; 4096]).expect("connected").is_ok());
+    wait_until("the stuck request is not named", TIMEOUT, || {
+        let text = cluster.run(&["health"]).stdout;
+        let names_all =
+            |line: &str| line.contains("volume db on gateway gateway.1 are stuck") && line.contains("osd.1");
+        text.lines().any(names_all).then_some(()).ok_or(text)
+    });
+    signal(pid(&cluster, "osd.1"), Signal::CONT);
+    assert!(writer.join().expect("no panic"));
+    cluster.wait_healthy();
+}
+
+#[test]
 fn a_hung_metadata_service_is_named() {
     let cluster = healthy(&["--osds", "1"]);
     freeze(pid(&cluster, "mds.1"));
@@ -278,5 +296,32 @@ fn each_fault_of_a_host_or_the_network_is_one_problem() -> ashlar_hosts::Result<
     let follower = Host::Storage(cluster.leader()? % 3 + 1);
     cluster.network.cut(&[Host::Gateway(1)], &[follower])?;
     only_problem(cluster, "NETWORK_PARTITION", &follower.to_string())?;
+    guest.finish()
+}
+
+#[test]
+fn a_path_that_drops_jumbo_frames_is_avoided_and_named() -> ashlar_hosts::Result<()> {
+    let Ok(network) = Network::new() else {
+        skipped("a_path_that_drops_jumbo_frames", "it needs root, iproute2 and nftables");
+        return Ok(());
+    };
+    network.use_jumbo_frames()?;
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let disks: Vec<_> = (1..=6).map(|id| folder.path().join(format!("disk-{id}"))).collect();
+    for disk in &disks {
+        std::fs::File::create(disk).and_then(|file| file.set_len(1024 * MIB)).expect("a sparse file");
+    }
+    let cluster = &mut ashlar_hosts::Cluster::new(network, &binary(), folder.path(), &disks)?;
+    let mut guest = Guest::start(cluster, 1, 1, Load::Mixed)?;
+    let (gateway, storage) = (Host::Gateway(1), Host::Storage(cluster.leader()? % 3 + 1));
+    for (from, to) in [(gateway, storage), (storage, gateway)] {
+        guest.wait_for(200)?;
+        cluster.network.drop_large_packets(from, to)?;
+        guest.wait_for(200)?;
+        let doctor = cluster.on_host(gateway, "doctor").output().expect("it runs");
+        let said = String::from_utf8_lossy(&doctor.stdout);
+        assert!(said.contains(&format!("MTU mismatch: {} answers", storage.ip())), "{said}");
+        only_problem(cluster, "NETWORK_MTU_MISMATCH", &format!("{gateway},{storage}"))?;
+    }
     guest.finish()
 }

@@ -13,11 +13,13 @@ mod host_space;
 mod hosts;
 mod metadata;
 mod mirrors;
+mod paths;
 mod peers;
 mod redundancy;
 mod rollbacks;
 mod schedules;
 mod scrubs;
+mod stuck;
 mod work;
 
 pub use scrubs::is_scrub_overdue;
@@ -43,9 +45,10 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
             None => problems.push(outage),
         }
     }
-    problems.extend(peers::check(&cx));
+    problems.extend(paths::explain(&cx, peers::check(&cx)));
     let unexplained = redundancy::attribute(&cx, &mut problems);
     work::add_waiting(&cx, &mut problems);
+    stuck::add(&cx, &mut problems);
     problems.extend(unexplained);
 
     problems.extend(damage::check(&cx));

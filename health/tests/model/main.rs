@@ -3,6 +3,7 @@
 mod data;
 mod fixture;
 mod outages;
+mod paths;
 mod protection;
 mod space;
 mod upkeep;
