@@ -89,9 +89,10 @@ pub use wipe_freed::SwitchArg;
 
 use crate::place::Place;
 use crate::version;
-use ashlar_types::{DiskName, Name, PgId, PoolId, parse_size};
+use ashlar_types::{DiskName, Name, PgId, PoolId, parse_seconds, parse_size};
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueHint};
 use osd::osd;
+use std::ops::RangeInclusive;
 
 /// Run and manage Ashlar, a distributed block storage system
 #[derive(Debug, Parser)]
@@ -277,6 +278,15 @@ fn pg(text: &str) -> Result<PgId, PgError> {
     Ok(PgId { pool: PoolId(pool), index })
 }
 
+/// Returns a parser for a number of seconds, or a duration such as `5m`, within `range`.
+fn seconds_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone + Send + Sync + 'static {
+    move |text: &str| match parse_seconds(text) {
+        Ok(seconds) if range.contains(&seconds) => Ok(seconds),
+        Ok(seconds) => Err(format!("{seconds} is not in {range:?} seconds")),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
 fn size(text: &str) -> Result<u64, ashlar_types::SizeError> {
     parse_size(text)
 }
@@ -386,6 +396,7 @@ mod tests {
             "ashlar volume tree v --json",
             "ashlar snapshot create v s",
             "ashlar snapshot create v@s --timeout 5",
+            "ashlar snapshot create v@s --timeout 1m30s",
             "ashlar snapshot list",
             "ashlar snapshot list v --json",
             "ashlar snapshot show v@s",

@@ -7,6 +7,7 @@ mod block_device;
 mod busy_poll;
 mod checksum;
 mod disk_name;
+mod duration_text;
 mod flat_map;
 mod geometry;
 mod histogram;
@@ -58,6 +59,7 @@ pub use block_device::{
 pub use busy_poll::BusyPoll;
 pub use checksum::Crc;
 pub use disk_name::DiskName;
+pub use duration_text::{DurationError, deserialize_seconds, parse_duration, parse_seconds};
 pub use flat_map::FlatMap;
 pub use geometry::{
     BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, CHUNK_BYTES, ChunkSlice, SECTOR_BYTES, STACK_LAYERS_MAX,

@@ -59,11 +59,11 @@ impl From<DailyWindow> for String {
 
 fn minute(text: &str) -> Result<u16, WindowError> {
     let (hour, minute) = text.split_once(':').ok_or(WindowError)?;
-    let number = |text: &str| match text.len() == 2 && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        true => text.parse::<u16>().map_err(|_| WindowError),
-        false => Err(WindowError),
+    let number = |text: &str, digits_min: usize| {
+        let is_number = (digits_min..=2).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
+        text.parse::<u16>().ok().filter(|_| is_number).ok_or(WindowError)
     };
-    let (hour, minute) = (number(hour)?, number(minute)?);
+    let (hour, minute) = (number(hour, 1)?, number(minute, 2)?);
     let minutes = hour * 60 + minute;
     if minute < 60 && minutes <= DAY_MINUTES { Ok(minutes) } else { Err(WindowError) }
 }
@@ -90,6 +90,7 @@ mod tests {
         assert!(open("22:30-04:00", "23:00") && open("22:30-04:00", "03:59") && !open("22:30-04:00", "12:00"));
         assert!(open("00:00-24:00", "00:00") && open("00:00-24:00", "23:59"));
         assert_eq!("00:00-24:00".parse(), Ok(DailyWindow::WHOLE_DAY));
+        assert_eq!("1:00-5:30".parse::<DailyWindow>().expect("a window").to_string(), "01:00-05:30");
         for text in ["01:00-05:00", "22:30-04:00", "00:00-24:00"] {
             assert_eq!(text.parse::<DailyWindow>().expect("a window").to_string(), text);
         }
@@ -101,7 +102,7 @@ mod tests {
             "",
             "01:00",
             "01:00-",
-            "1:00-5:00",
+            "1:0-5:0",
             "01:00-25:00",
             "01:60-02:00",
             "05:00-05:00",

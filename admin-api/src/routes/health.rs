@@ -16,6 +16,7 @@ pub struct NewMute {
     code: String,
     /// The default is all subjects.
     subject: Option<String>,
+    #[serde(deserialize_with = "ashlar_types::deserialize_seconds")]
     seconds: u64,
     #[serde(default)]
     reason: String,

@@ -14,6 +14,7 @@ use utoipa::ToSchema;
 #[serde(deny_unknown_fields)]
 pub struct Maintenance {
     /// The duration, at most a week.
+    #[serde(deserialize_with = "ashlar_types::deserialize_seconds")]
     seconds: u64,
     /// Skips the check that the metadata service keeps its majority without the host.
     #[serde(default)]

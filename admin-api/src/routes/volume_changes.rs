@@ -62,6 +62,7 @@ pub struct Deletion {
     snapshots: bool,
     /// The seconds for which the bin keeps the volume; 0 deletes it permanently. The default is the pool's.
     /// Tenants have no bin.
+    #[serde(default, deserialize_with = "ashlar_types::deserialize_seconds")]
     retention: Option<u64>,
 }
 

@@ -1,7 +1,7 @@
 //! Deleting volumes, and the bin that keeps some of them.
 
 use super::name;
-use ashlar_types::Name;
+use ashlar_types::{DurationError, Name, parse_duration};
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Args)]
@@ -13,7 +13,7 @@ pub struct DeleteArgs {
     #[arg(long)]
     pub snapshots: bool,
     /// Time to keep the volume in the bin, such as 12h or 7d [default: the pool's setting]
-    #[arg(long, value_name = "TIME", value_parser = span, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", value_parser = retention, allow_hyphen_values = true)]
     pub defer: Option<u64>,
     /// Delete permanently, bypassing the bin
     #[arg(long, conflicts_with = "defer")]
@@ -64,8 +64,8 @@ pub struct PurgeArgs {
 
 #[derive(Debug, thiserror::Error)]
 pub enum SpanError {
-    #[error("{0:?} is not a time; write it as 90s, 30m, 12h or 7d")]
-    Unit(String),
+    #[error(transparent)]
+    Unreadable(#[from] DurationError),
     #[error("{0:?} is too long: the time can be at most {DAYS_MAX}d")]
     Long(String),
 }
@@ -73,21 +73,10 @@ pub enum SpanError {
 /// As the metadata service has it; here, so that a pool isn't made before its time is refused.
 const DAYS_MAX: u64 = 3650;
 
-/// Seconds.
-fn span(text: &str) -> Result<u64, SpanError> {
-    // humantime has more units, and would read 30M as months.
-    let digits = text.strip_suffix(['s', 'm', 'h', 'd']).unwrap_or_default();
-    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(SpanError::Unit(text.to_owned()));
-    }
-    let seconds = humantime::parse_duration(text).ok().map(|duration| duration.as_secs());
-    let is_kept = |seconds: &u64| *seconds <= DAYS_MAX * 24 * 60 * 60;
-    seconds.filter(is_kept).ok_or_else(|| SpanError::Long(text.to_owned()))
-}
-
-/// Of a pool: also `0`, for none.
+/// Reads a duration with a unit, or `0`, as seconds.
 pub fn retention(text: &str) -> Result<u64, SpanError> {
-    if text == "0" { Ok(0) } else { span(text) }
+    let seconds = parse_duration(text)?;
+    if seconds <= DAYS_MAX * 24 * 60 * 60 { Ok(seconds) } else { Err(SpanError::Long(text.to_owned())) }
 }
 
 #[cfg(test)]
@@ -122,15 +111,10 @@ mod tests {
 
     #[test]
     fn times_have_a_unit() {
-        let spans = ["1s", "2m", "3h", "4d"].map(|text| span(text).expect("a time"));
-        assert_eq!(spans, [1, 120, 3 * 3600, 4 * 86_400]);
-        for text in
-            ["", "7", "d", "7w", "-1d", "1.5h", "7 d", "7D", "99999999999999999999d", "18446744073709551615d", "7é"]
-        {
-            assert!(span(text).is_err(), "{text}");
-        }
-        assert!(span("3650d").is_ok() && span("3651d").expect_err("too long").to_string().contains("at most 3650d"));
-        assert!(retention("0").is_ok_and(|seconds| seconds == 0) && retention("1").is_err());
+        let spans = ["0", "1s", "2m", "1h30m", "1w"].map(|text| retention(text).expect("a time"));
+        assert_eq!(spans, [0, 1, 120, 5400, 7 * 86_400]);
+        assert!(retention("1").is_err() && retention("3650d").is_ok());
+        assert!(retention("3651d").expect_err("too long").to_string().contains("at most 3650d"));
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub enum SnapshotGroupCommand {
         #[arg(long, value_name = "A,B,...", required = true, value_delimiter = ',', value_parser = name)]
         volumes: Vec<Name>,
         /// Seconds to wait for the snapshots to become available
-        #[arg(long, value_name = "SECONDS", default_value_t = SNAPSHOT_SECONDS, value_parser = clap::value_parser!(u64).range(..=TIMEOUT_SECONDS_MAX))]
+        #[arg(long, value_name = "SECONDS", default_value_t = SNAPSHOT_SECONDS, value_parser = super::seconds_in(0..=TIMEOUT_SECONDS_MAX))]
         timeout: u64,
     },
     /// List the snapshot groups

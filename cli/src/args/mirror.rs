@@ -138,7 +138,7 @@ pub struct MirrorBatch {
 #[derive(Debug, Args)]
 pub struct StallArgs {
     /// Seconds without progress after which the command stops waiting
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = super::seconds_in(1..=TIMEOUT_SECONDS_MAX))]
     pub timeout: u64,
 }
 

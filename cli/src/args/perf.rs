@@ -12,7 +12,7 @@ pub struct PerfArgs {
     #[arg(long, value_name = "ID")]
     pub osd: Option<u32>,
     /// Interval between repeated reports [default: one report since each OSD started]
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=WATCH_SECONDS_MAX), allow_hyphen_values = true)]
+    #[arg(long, value_name = "SECONDS", value_parser = super::seconds_in(1..=WATCH_SECONDS_MAX), allow_hyphen_values = true)]
     pub watch: Option<u64>,
     /// Number of reports [default: until interrupted]
     #[arg(long, value_name = "N", requires = "watch", value_parser = clap::value_parser!(u64).range(1..), allow_hyphen_values = true)]

@@ -31,7 +31,7 @@ const RESERVE_SECONDS: u64 = 60;
 #[derive(Clone, Copy, Debug, Args)]
 pub struct ReserveArgs {
     /// Seconds to wait for the space reservation
-    #[arg(long, value_name = "SECONDS", default_value_t = RESERVE_SECONDS, value_parser = clap::value_parser!(u64).range(..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value_t = RESERVE_SECONDS, value_parser = super::seconds_in(0..=super::TIMEOUT_SECONDS_MAX))]
     pub timeout: u64,
 }
 

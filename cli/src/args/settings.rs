@@ -1,8 +1,7 @@
 //! The arguments of `ashlar config`.
 
-use super::bin::retention;
 use ashlar_types::operations::SettingChange;
-use ashlar_types::{DailyWindow, parse_bytes};
+use ashlar_types::{DailyWindow, parse_bytes, parse_seconds};
 use clap::{Subcommand, ValueEnum};
 
 #[derive(Debug, Subcommand)]
@@ -49,10 +48,8 @@ impl SettingKey {
             let parsed = value.map(str::parse::<DailyWindow>).transpose();
             parsed.map_err(|_| "a daily window in UTC, such as 22:00-04:00, or 00:00-24:00 for the whole day")
         };
-        let seconds = |text: &str| {
-            let parsed = text.parse().ok().or_else(|| retention(text).ok());
-            parsed.ok_or("a number of seconds, or a duration such as 30m, 2h or 1d")
-        };
+        let seconds =
+            |text: &str| parse_seconds(text).map_err(|_| "a number of seconds, or a duration such as 30m, 2h or 1d");
         let rate = |text: &str| match text {
             "0" => Ok(0),
             _ => parse_bytes(text.trim_end_matches("/s")).map_err(|_| "bytes per second, such as 64MiB, or 0"),

@@ -20,7 +20,7 @@ pub enum SnapshotCommand {
         #[arg(long)]
         thin_snapshots: bool,
         /// Seconds to wait for the snapshot to become available
-        #[arg(long, value_name = "SECONDS", default_value_t = SNAPSHOT_SECONDS, value_parser = clap::value_parser!(u64).range(..=TIMEOUT_SECONDS_MAX))]
+        #[arg(long, value_name = "SECONDS", default_value_t = SNAPSHOT_SECONDS, value_parser = super::seconds_in(0..=TIMEOUT_SECONDS_MAX))]
         timeout: u64,
     },
     /// List snapshots

@@ -11,7 +11,7 @@ pub struct TopArgs {
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = value_parser!(u16).range(1..=1000), allow_hyphen_values = true)]
     pub limit: u16,
     /// Interval between updates
-    #[arg(long, value_name = "SECONDS", default_value_t = 1, value_parser = value_parser!(u64).range(1..=3600), allow_hyphen_values = true)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 1, value_parser = super::seconds_in(1..=3600), allow_hyphen_values = true)]
     pub interval: u64,
     /// Number of updates [default: until interrupted on a terminal, otherwise 1]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..), allow_hyphen_values = true)]

@@ -73,6 +73,6 @@ pub struct DownArgs {
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
     /// Seconds to wait for each daemon to exit before killing it
-    #[arg(long, value_name = "SECONDS", default_value_t = STOP_SECONDS, value_parser = clap::value_parser!(u64).range(..=TIMEOUT_SECONDS_MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = STOP_SECONDS, value_parser = super::seconds_in(0..=TIMEOUT_SECONDS_MAX))]
     pub timeout: u64,
 }

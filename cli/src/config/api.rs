@@ -129,7 +129,7 @@ pub struct KeystoneConfig {
     #[serde(default = "default_domain")]
     pub project_domain: String,
     /// How long a token counts as valid without asking again, 1 to 3600; it may be revoked meanwhile. Default 300.
-    #[serde(default = "default_remember")]
+    #[serde(default = "default_remember", deserialize_with = "ashlar_types::deserialize_seconds")]
     pub remember_seconds: u64,
 }
 

@@ -14,7 +14,7 @@ fn settings_change_live_survive_a_restart_and_refuse_bad_values() {
     let get = |key| cluster.ok(&["config", "get", key]).trim().to_owned();
     assert_eq!(get("osd_out_after"), "600");
     cluster.ok(&["config", "set", "osd_out_after", "30m"]);
-    cluster.ok(&["config", "set", "scrub_window", "22:00-04:00"]);
+    cluster.ok(&["config", "set", "scrub_window", "22:00-4:00"]);
     assert_eq!(get("recovery_rate_min"), "0");
     cluster.ok(&["config", "set", "recovery_rate_min", "64MiB"]);
     for (key, value, cause) in [

@@ -34,7 +34,7 @@ pub struct MdsConfig {
     pub bin_window: String,
     /// After how many seconds an OSD that is down is given up: other OSDs get its copies. 600 unless given, at most a year; 0: never. The same at all
     /// nodes, since the leader's counts.
-    #[serde(default = "osd_out_after_default")]
+    #[serde(default = "osd_out_after_default", deserialize_with = "ashlar_types::deserialize_seconds")]
     pub osd_out_after: u64,
     /// The file with this node's key and certificate; the CA's key lies beside it. Without it there is no TLS, and everybody may do everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]

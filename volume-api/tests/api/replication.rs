@@ -48,7 +48,7 @@ async fn a_retype_starts_changes_and_ends_replication() {
     east.add_type("plain", json!({"replication_enabled": "<is> False"})).await;
     let specs = json!({
         "capabilities:replication_enabled": "<is> true", "ashlar:replication_peer": "west", "ashlar:replication_pool": "cold",
-        "ashlar:replication_rpo_seconds": "7", "ashlar:replication_keep": "3",
+        "ashlar:replication_rpo_seconds": "0m7s", "ashlar:replication_keep": "3",
     });
     east.add_type("tight", specs).await;
     let id = east.add_volume(json!({"volume_type": "plain"})).await;
@@ -73,7 +73,7 @@ async fn a_retype_starts_changes_and_ends_replication() {
 #[tokio::test]
 async fn types_that_cannot_be_replicated_are_refused() {
     let Sites { east, .. } = &Sites::new().await;
-    for (key, value) in [("rpo_seconds", "4"), ("rpo_seconds", "1m"), ("keep", "0"), ("peer", "a b"), ("rpo", "30")] {
+    for (key, value) in [("rpo_seconds", "4"), ("rpo_seconds", "1M"), ("keep", "0"), ("peer", "a b"), ("rpo", "30")] {
         let key = format!("ashlar:replication_{key}");
         let body = json!({"volume_type": {"name": "bad", "extra_specs": {&key: value}}});
         east.refuses(ADMIN, "POST /v3/types", body, &key).await;

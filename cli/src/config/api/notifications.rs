@@ -23,6 +23,7 @@ pub struct NotificationsConfig {
     pub exchange: String,
     pub topics: Vec<String>,
     pub queue_type: QueueType,
+    #[serde(deserialize_with = "ashlar_types::deserialize_seconds")]
     pub audit_seconds: u32,
     pub backlog_mib_max: usize,
 }

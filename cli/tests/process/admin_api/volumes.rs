@@ -100,7 +100,7 @@ fn a_projects_quota_and_records_follow_every_change() {
         client.refused(&format!("POST {gift}/snapshots"), json!({"name": "more"}), "limit");
     }
 
-    admin.ok(&format!("DELETE {volume}?retention=3600"), NONE);
+    admin.ok(&format!("DELETE {volume}?retention=1h"), NONE);
     assert_eq!(used(), [2, 1, 3]);
     assert!(audited_as(&admin, "RecordsChange").ends_with("for itself"));
     let entry = &admin.get("/bin?search=shop")["items"][0];

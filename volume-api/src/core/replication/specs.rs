@@ -2,8 +2,8 @@
 
 use crate::core::volume_type::{self, VolumeType};
 use crate::core::{Fault, State, Volume};
-use ashlar_types::Name;
 use ashlar_types::mirror::MirrorSettings;
+use ashlar_types::{Name, parse_seconds};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -31,7 +31,13 @@ pub fn check_spec(key: &str, value: &str) -> Result<(), Fault> {
     };
     let checked = match key {
         PEER | POOL => Name::new(value.trim()).map(drop).map_err(|error| format!("is not a valid name: {error}")),
-        RPO => number(MirrorSettings::RPO_SECONDS_MIN, MirrorSettings::RPO_SECONDS_MAX),
+        RPO => {
+            let (min, max) = (MirrorSettings::RPO_SECONDS_MIN, MirrorSettings::RPO_SECONDS_MAX);
+            match parse_seconds(value) {
+                Ok(seconds) if (min..=max).contains(&seconds) => Ok(()),
+                _ => Err(format!("must be {min} to {max} seconds, as a number or a duration such as 15m")),
+            }
+        }
         KEEP => number(1, MirrorSettings::KEEP_MAX.into()),
         _ if key.starts_with("ashlar:replication") => Err(format!("is unknown; use {PEER}, {RPO}, {KEEP} or {POOL}")),
         _ => Ok(()),
@@ -83,7 +89,7 @@ pub(super) fn settings_of(state: &State, volumes: &[&Arc<Volume>]) -> Result<(Na
     for volume_type in volumes.iter().filter_map(|volume| volume_type::of_volume(state, volume)) {
         let peer = peer_of(state, volume_type)?;
         let own = MirrorSettings {
-            rpo_seconds: value(volume_type, RPO).unwrap_or(RPO_SECONDS_DEFAULT),
+            rpo_seconds: volume_type.spec(RPO).and_then(|text| parse_seconds(text).ok()).unwrap_or(RPO_SECONDS_DEFAULT),
             keep: value(volume_type, KEEP).unwrap_or(1),
             pool: value(volume_type, POOL),
             notes: BTreeMap::new(),
