@@ -14,6 +14,7 @@ mod histogram;
 mod id_set;
 mod identity;
 mod ids;
+mod label;
 mod level;
 mod name;
 mod payload;
@@ -72,6 +73,7 @@ pub use ids::{
     AttachmentId, BootId, ChunkId, ChunkIndex, ClusterId, Generation, JobId, KeyNumber, LayerId, MdsId, OpId, OpNumber,
     OsdId, PgId, PoolId, Revision, SessionId, SnapshotId, StackRevision, VolumeId, WipeId,
 };
+pub use label::{Label, parse_labels};
 pub use level::Level;
 pub use name::{Name, NameError};
 pub use payload::aligned_payload;

@@ -1,6 +1,7 @@
 //! An immutable list that can be searched and paged, and that shows tenants only their project's items.
 
 use super::trigrams::Trigrams;
+use ashlar_types::parse_labels;
 use ashlar_volume_api::core::Caller;
 use quick_cache::sync::Cache;
 use std::collections::HashMap;
@@ -60,7 +61,8 @@ impl<T: Indexed> Index<T> {
         Index { items, keywords, trigrams, scopes, searches: Cache::new(SEARCHES_CACHED) }
     }
 
-    /// Returns the positions of the caller's items that contain `text`, ignoring case.
+    /// Returns the positions of the caller's items that contain `text`, or each label of a list such as `a=b,c=d`,
+    /// ignoring case.
     pub fn search(&self, caller: &Caller, text: &str, pool: Option<&str>) -> Arc<Vec<usize>> {
         let project = (!caller.sees_all()).then(|| caller.project_id.clone());
         let scope = self.scopes.get(&project).cloned().unwrap_or_default();
@@ -71,6 +73,7 @@ impl<T: Indexed> Index<T> {
         if let Some(found) = self.searches.get(&search) {
             return found;
         }
+        let terms = terms(&search.text);
         let matches = |position: &usize| {
             let (keywords, public) = &self.keywords[*position];
             let keywords = match search.project.as_deref() {
@@ -78,11 +81,19 @@ impl<T: Indexed> Index<T> {
                 own if self.items[*position].project() == own => &keywords[..*public],
                 _ => return false,
             };
-            keywords.contains(search.text.as_str()) && (pool.is_none() || self.items[*position].pool() == pool)
+            terms.iter().all(|term| keywords.contains(term.as_str()))
+                && (pool.is_none() || self.items[*position].pool() == pool)
         };
-        let candidates = self.trigrams.candidates(&search.text).map_or(scope, Arc::new);
+        let candidates = self.trigrams.candidates(&terms[0]).map_or(scope, Arc::new);
         let found = Arc::new(candidates.iter().copied().filter(matches).collect::<Vec<_>>());
         self.searches.insert(search, found.clone());
         found
     }
+}
+
+/// Returns at least one text.
+fn terms(text: &str) -> Vec<String> {
+    let pairs: Option<Vec<String>> =
+        parse_labels(text).into_iter().map(|label| Some(format!("{}={}", label.key, label.value?))).collect();
+    pairs.filter(|pairs| pairs.len() > 1).unwrap_or_else(|| vec![text.to_owned()])
 }

@@ -9,7 +9,7 @@ use crate::error::CliError;
 use crate::name_template::NameTemplate;
 use ashlar_types::export::{ExportPolicy, Principal};
 use ashlar_types::qos::{Limits, Setting};
-use ashlar_types::{DiskName, Name, SectorSize};
+use ashlar_types::{DiskName, Name, SectorSize, parse_labels};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -86,11 +86,11 @@ pub enum VolumeCommand {
         /// Volume name
         #[arg(value_parser = name)]
         name: Name,
-        /// Labels to set
-        #[arg(value_name = "KEY=VALUE", value_parser = label)]
-        set: Vec<(String, String)>,
-        /// Label to remove; may be repeated
-        #[arg(long, value_name = "KEY")]
+        /// Labels to set, separated by spaces or commas; a backslash before a comma keeps it in the value
+        #[arg(value_name = "KEY=VALUE", value_parser = labels)]
+        set: Vec<LabelList>,
+        /// Labels to remove, separated by commas; may be repeated
+        #[arg(long, value_name = "KEY", value_delimiter = ',')]
         remove: Vec<String>,
     },
     /// Copy the parent's data into a clone to make the clone independent
@@ -186,9 +186,13 @@ impl CloneArgs {
     }
 }
 
-fn label(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("write a label as KEY=VALUE")?;
-    Ok((key.to_owned(), value.to_owned()))
+/// The keys and values in one argument.
+#[derive(Clone, Debug)]
+pub struct LabelList(pub Vec<(String, String)>);
+
+fn labels(text: &str) -> Result<LabelList, &'static str> {
+    let pairs: Option<_> = parse_labels(text).into_iter().map(|label| Some((label.key, label.value?))).collect();
+    pairs.map(LabelList).ok_or("write a label as KEY=VALUE")
 }
 
 fn initiator(text: &str) -> Result<String, String> {

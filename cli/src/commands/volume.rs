@@ -76,7 +76,9 @@ pub async fn run(control: &Control, place: &Place, command: VolumeCommand, json:
             let volume = ask_volume(control, "volume rename", ControlRequest::VolumeRename { name, to }).await?;
             Ok(Output::new(text, volume_json(&volume)))
         }
-        VolumeCommand::Label { name, set, remove } => label::run(control, name, set, remove).await,
+        VolumeCommand::Label { name, set, remove } => {
+            label::run(control, name, set.into_iter().flat_map(|list| list.0).collect(), remove).await
+        }
         VolumeCommand::Tree { name } => tree::run(control, name).await,
         VolumeCommand::Delete(args) => bin::delete(control, args).await,
         VolumeCommand::Extend { name, size } => {

@@ -153,6 +153,7 @@ fn the_metadata_backs_itself_up_and_bad_input_changes_nothing() {
         ("create s --volumes db --every 1h", "--keep-last"),
         ("create s --volumes db --every 1h --keep-last 501", "1 to 500"),
         ("create s --label =x --every 1h --keep-last 1", "invalid label key"),
+        ("create s --label a=b,c=d --every 1w --keep-last 1", "one label"),
         ("set meta --cron 5", "needs 5 fields"),
         ("set meta --every 0s", "1 second"),
         ("set meta --timezone Berlin", "Europe/Berlin"),

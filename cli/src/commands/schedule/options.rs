@@ -6,14 +6,18 @@ use crate::commands::volume_group;
 use crate::control::Control;
 use crate::error::CliError;
 use ashlar_schedule_types::{Member, Policy, Retention, Target, Timing};
+use ashlar_types::{Label, parse_labels};
 
 pub async fn target(control: &Control, given: &ScheduleOptions) -> Result<Option<Target>, CliError> {
     if let Some(directory) = given.metadata.clone() {
         return Ok(Some(Target::Metadata { directory }));
     }
     if let Some(label) = &given.label {
-        let (key, value) = label.split_once('=').map_or((label.as_str(), None), |(key, value)| (key, Some(value)));
-        return Ok(Some(Target::Label { key: key.into(), value: value.map(Into::into) }));
+        let Ok([Label { key, value }]) = <[Label; 1]>::try_from(parse_labels(label)) else {
+            let what = "a schedule selects by one label; write a comma within its value as \\,".to_owned();
+            return Err(CliError::Conflict { what });
+        };
+        return Ok(Some(Target::Label { key, value }));
     }
     if let Some(name) = &given.pool {
         let pool = control.pools().await?.into_iter().find(|pool| pool.name == *name);

@@ -1,0 +1,72 @@
+//! Lists of labels and label selectors as people write them: `tier=gold,site=east`.
+
+use std::collections::BTreeMap;
+
+/// A label, or as a selector also a key with any value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Label {
+    pub key: String,
+    pub value: Option<String>,
+}
+
+impl Label {
+    /// Whether a volume with these labels is selected.
+    pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+        labels.get(&self.key).is_some_and(|found| self.value.as_ref().is_none_or(|value| value == found))
+    }
+}
+
+/// Splits a list into at least one label. Keys and values are not checked.
+///
+/// A comma within a value ends it only if a `=` follows before the next comma, so `note=a,b` is one label. A comma
+/// after a backslash never does: `dn=cn=a\,ou=b` is one label too.
+pub fn parse_labels(text: &str) -> Vec<Label> {
+    let mut labels: Vec<Label> = Vec::new();
+    for piece in text.split(',') {
+        match labels.last_mut().and_then(|label| label.value.as_mut()) {
+            Some(value) if value.ends_with('\\') || !piece.contains('=') => {
+                if value.ends_with('\\') {
+                    value.pop();
+                }
+                value.push(',');
+                value.push_str(piece);
+            }
+            _ => {
+                let (key, value) = piece.split_once('=').map_or((piece, None), |(key, value)| (key, Some(value)));
+                labels.push(Label { key: key.trim_start().to_owned(), value: value.map(str::to_owned) });
+            }
+        }
+    }
+    labels
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(text: &str) -> Vec<String> {
+        let show = |label: Label| match label.value {
+            Some(value) => format!("{}: {value}", label.key),
+            None => label.key,
+        };
+        parse_labels(text).into_iter().map(show).collect()
+    }
+
+    #[test]
+    fn a_comma_separates_labels_unless_it_can_only_belong_to_a_value() {
+        assert_eq!(parsed("a=b,c=d"), ["a: b", "c: d"]);
+        assert_eq!(parsed("a=, c=d=e"), ["a: ", "c: d=e"]);
+        assert_eq!(parsed("a,b,c=d"), ["a", "b", "c: d"]);
+        assert_eq!(parsed("note=one, two,,c=d,"), ["note: one, two,", "c: d,"]);
+        assert_eq!(parsed(r"dn=cn=a\,ou=b,c=d"), ["dn: cn=a,ou=b", "c: d"]);
+        assert_eq!(parsed(r"path=a\b\\,c"), [r"path: a\b\,c"]);
+        assert_eq!(parsed(""), [""]);
+    }
+
+    #[test]
+    fn a_selector_without_a_value_matches_any() {
+        let labels = BTreeMap::from([("tier".to_owned(), "gold".to_owned())]);
+        let selects = |text| parse_labels(text).iter().all(|label| label.selects(&labels));
+        assert_eq!(["tier", "tier=gold", "tier=", "tier=gold,site=east"].map(selects), [true, true, false, false]);
+    }
+}
