@@ -19,10 +19,36 @@ const FIELDS: [&str; 5] =
 pub enum Timing {
     /// Seconds.
     Every(u64),
+    /// In the library's dialect, which every release reads alike. [`Timing::cron`] converts to it.
     Cron(String),
 }
 
 impl Timing {
+    /// The timing of a crontab's expression. To Vixie cron, a day field that begins with `*`, such as `*/2`, makes both
+    /// day fields apply. The library lets either apply, unless the weekday has a `+` in front.
+    pub fn cron(typed: &str) -> Timing {
+        // An expression that was copied from a file or a web page may have tabs, a line end or no-break spaces.
+        let mut fields: Vec<String> = typed.split_whitespace().map(str::to_owned).collect();
+        if let [_, _, day, _, weekday] = &mut fields[..]
+            && has_stepped_star(day, weekday)
+            && !weekday.starts_with('+')
+        {
+            weekday.insert(0, '+');
+        }
+        Timing::Cron(fields.join(" "))
+    }
+
+    /// The cron expression as it was typed.
+    pub fn expression(&self) -> Option<String> {
+        let Timing::Cron(text) = self else { return None };
+        Some(match text.split(' ').collect::<Vec<_>>()[..] {
+            [_, _, day, _, weekday] if has_stepped_star(day, weekday.trim_start_matches('+')) => {
+                text.replace(" +", " ")
+            }
+            _ => text.clone(),
+        })
+    }
+
     /// The first time after `now`. Intervals count from `due`, so that late runs do not make a schedule drift.
     pub fn next(&self, zone: &Zone, due: u64, now: u64) -> Result<u64, Invalid> {
         match self {
@@ -31,11 +57,17 @@ impl Timing {
             }
             Timing::Every(_) => Err(Invalid(format!("the interval must be 1 second to {INTERVAL_DAYS_MAX} days"))),
             Timing::Cron(text) => next_match(text, zone.local(now)).map_err(|why| {
-                let shown: String = text.chars().take(60).collect();
+                let shown: String = self.expression().unwrap_or_default().chars().take(60).collect();
                 Invalid(format!("invalid cron expression {shown:?}: {why}"))
             }),
         }
     }
+}
+
+/// Whether both day fields are restricted, and one of them begins with `*` all the same.
+fn has_stepped_star(day: &str, weekday: &str) -> bool {
+    let is_restricted = |field: &str| !matches!(field.split(',').next(), Some("*" | "?"));
+    is_restricted(day) && is_restricted(weekday) && (day.starts_with('*') || weekday.starts_with('*'))
 }
 
 fn next_match(text: &str, after: Zoned) -> Result<u64, String> {
@@ -79,7 +111,12 @@ impl fmt::Display for Timing {
                 let (size, unit) = units.into_iter().find(|(size, _)| seconds % size == 0).unwrap_or((1, 's'));
                 write!(f, "every {}{unit}", seconds / size)
             }
-            Timing::Cron(text) => f.write_str(text),
+            Timing::Cron(text) => {
+                let typed = self.expression().unwrap_or_default();
+                // Release 0.2.0 stored such an expression as it was typed, and the schedule keeps its days.
+                let differs = Timing::cron(text) != *self;
+                write!(f, "{typed}{}", if differs { " on days that match either day field" } else { "" })
+            }
         }
     }
 }

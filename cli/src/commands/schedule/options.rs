@@ -36,9 +36,7 @@ pub async fn target(control: &Control, given: &ScheduleOptions) -> Result<Option
 }
 
 pub fn timing(given: &ScheduleOptions) -> Option<Timing> {
-    // An expression that was copied from a file or a web page may have tabs, a line end or no-break spaces.
-    let cron = given.cron.as_ref().map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "));
-    given.every.map(Timing::Every).or(cron.map(Timing::Cron))
+    given.every.map(Timing::Every).or(given.cron.as_deref().map(Timing::cron))
 }
 
 pub fn policy(old: Policy, given: &ScheduleOptions) -> Policy {

@@ -118,7 +118,7 @@ fn json(schedule: &Schedule) -> ScheduleJson<'_> {
     let (policy, now) = (&schedule.policy, unix_now());
     let (every_seconds, cron) = match &policy.timing {
         Timing::Every(seconds) => (Some(*seconds), None),
-        Timing::Cron(text) => (None, Some(text.as_str())),
+        cron => (None, cron.expression()),
     };
     let target = match &schedule.target {
         Target::Volumes { group, members } => {
@@ -156,7 +156,7 @@ struct ScheduleJson<'a> {
     target: TargetJson<'a>,
     peer: Option<&'a Name>,
     every_seconds: Option<u64>,
-    cron: Option<&'a str>,
+    cron: Option<String>,
     timezone: &'a str,
     keep: Retention,
     paused: bool,

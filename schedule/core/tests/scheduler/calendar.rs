@@ -8,9 +8,13 @@ fn at(time: &str) -> u64 {
 }
 
 fn runs(cron: &str, zone: &str, after: &str) -> [String; 3] {
+    runs_of(&Timing::cron(cron), zone, after)
+}
+
+fn runs_of(timing: &Timing, zone: &str, after: &str) -> [String; 3] {
     let (zone, mut now) = (Zone::named(zone).unwrap(), at(after));
     [(); 3].map(|()| {
-        now = Timing::Cron(cron.into()).next(&zone, now, now).unwrap();
+        now = timing.next(&zone, now, now).unwrap();
         zone.format(now)[5..].replace(":00 ", " ")
     })
 }
@@ -40,6 +44,25 @@ fn days_follow_the_rules_of_cron() {
     for sunday in ["0 0 * * 0", "0 0 * * 7", "@weekly"] {
         assert_eq!(days(sunday), ["01-03", "01-10", "01-17"]);
     }
+}
+
+#[test]
+fn a_day_field_that_begins_with_a_star_makes_both_apply_unless_the_schedule_is_older() {
+    let days = |timing: &Timing| runs_of(timing, "UTC", "2027-01-02T00:00Z").map(|run| run[..5].to_owned());
+    for (typed, expected) in [
+        ("0 0 */2 * MON", ["01-11", "01-25", "02-01"]),
+        ("0 0 1-7 * */7", ["01-03", "02-07", "03-07"]),
+        ("0 0 1-31/2 * MON", ["01-03", "01-04", "01-05"]),
+        ("0 0 */10 * *", ["01-11", "01-21", "01-31"]),
+        ("0 0 * * */3", ["01-03", "01-06", "01-09"]),
+    ] {
+        let timing = Timing::cron(typed);
+        assert_eq!(days(&timing), expected, "{typed}");
+        assert_eq!(timing.to_string(), typed);
+    }
+    let stored = Timing::Cron("0 0 */2 * MON".into());
+    assert_eq!(days(&stored), ["01-03", "01-04", "01-05"]);
+    assert_eq!(stored.to_string(), "0 0 */2 * MON on days that match either day field");
 }
 
 #[test]
