@@ -17,8 +17,8 @@ pub struct ScrubArgs {
     #[arg(long, value_parser = pg, conflicts_with = "osd")]
     pub pg: Option<PgId>,
     /// OSD whose placement groups are scrubbed
-    #[arg(long, value_name = "ID")]
-    pub osd: Option<u32>,
+    #[arg(long, value_name = "ID", value_parser = super::osd::osd)]
+    pub osd: Option<OsdId>,
     /// Wait for the result, and exit with 1 if inconsistencies remain
     #[arg(long)]
     pub wait: bool,
@@ -32,7 +32,7 @@ impl ScrubArgs {
         match (&self.pool, self.pg, self.osd) {
             (Some(pool), ..) => ScrubTarget::Pool(pool.clone()),
             (None, Some(pg), _) => ScrubTarget::Pgs(vec![pg]),
-            (None, None, Some(osd)) => ScrubTarget::Osd(OsdId(osd)),
+            (None, None, Some(osd)) => ScrubTarget::Osd(osd),
             (None, None, None) => ScrubTarget::All,
         }
     }

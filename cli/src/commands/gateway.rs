@@ -101,7 +101,7 @@ fn best<'a>(view: &ClusterView, caller: &str, able: &'a [GatewayInfo], holders: 
     able.iter().min_by_key(rank).map(|gateway| gateway.name.as_str())
 }
 
-async fn all(control: &Control) -> Result<Vec<GatewayInfo>, CliError> {
+pub async fn all(control: &Control) -> Result<Vec<GatewayInfo>, CliError> {
     match control.ask(ControlRequest::GatewayList).await? {
         ControlReply::Gateways(gateways) => Ok(gateways),
         reply => Err(CliError::unexpected("gateway list", &reply)),

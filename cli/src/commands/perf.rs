@@ -15,13 +15,13 @@ use std::time::Duration;
 
 pub async fn run(control: &Control, args: &PerfArgs, as_json: bool) -> Result<Output, CliError> {
     let Some(seconds) = args.watch else {
-        return Ok(look(control, args.osd()).await?.output(None));
+        return Ok(look(control, args.osd).await?.output(None));
     };
-    let mut before = look(control, args.osd()).await?;
+    let mut before = look(control, args.osd).await?;
     let mut shown = 0;
     loop {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        let now = look(control, args.osd()).await?;
+        let now = look(control, args.osd).await?;
         let mut output = now.since(&before).output(Some(seconds));
         if shown > 0 {
             output.human.insert(0, '\n');

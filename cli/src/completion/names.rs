@@ -1,13 +1,16 @@
 //! Fetches the names of volumes and other objects for completion.
 
-use crate::commands::{mirrored, snapshot};
+use crate::commands::{gateway, mirrored, snapshot};
 use crate::control::Control;
 use crate::dispatch::block_on;
 use crate::error::CliError;
 use crate::place::Place;
+use ashlar_gateway::documents::{self, Kept};
 use ashlar_trust::Role;
-use ashlar_types::Name;
+use ashlar_trust::hosts::{HOSTS, Host};
+use ashlar_types::{Name, OsdId};
 use clap::Arg;
+use std::any::TypeId;
 use std::time::Duration;
 
 /// The shell is blocked while the request runs.
@@ -15,6 +18,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
+    Host,
+    /// `host=NAME`
+    HostSetting,
+    /// `osd.3`, or `3` once a digit has been typed.
+    Osd,
+    Gateway,
     Pool,
     Mirror,
     Peer,
@@ -29,7 +38,11 @@ impl Kind {
     pub fn of(path: &str, arg: &Arg) -> Option<Kind> {
         let (noun, verb) = path.split_once(' ').unwrap_or((path, ""));
         match (noun, verb, arg.get_id().as_str()) {
-            (_, "create" | "clone" | "import", "name") => None,
+            _ if arg.get_value_parser().type_id() == TypeId::of::<OsdId>() => Some(Kind::Osd),
+            (_, "create" | "clone" | "import", "name") | ("host", "add", "name") => None,
+            (_, _, "host" | "lose_host") | ("host", _, "name") => Some(Kind::Host),
+            ("what-if", _, "lose") => Some(Kind::HostSetting),
+            ("volume" | "qos", _, "gateway") => Some(Kind::Gateway),
             // That pool is in the peer's cluster.
             ("mirror", "enable" | "set", "pool") | ("mirror", "peer add" | "peer token", "name") => None,
             ("mirror", _, "peer") | ("mirror", "peer set" | "peer remove", "name") => Some(Kind::Peer),
@@ -54,6 +67,7 @@ pub fn starting_with(place: &Place, kind: Kind, prefix: &str) -> Vec<String> {
     let mut names = block_on(bounded).unwrap_or_default();
     names.retain(|name| name.starts_with(prefix));
     names.sort_unstable();
+    names.dedup();
     names
 }
 
@@ -61,6 +75,19 @@ async fn fetch(place: &Place, kind: Kind, prefix: &str) -> Result<Vec<String>, C
     let control = Control::new(place.mds_addresses()?, place.credentials(Role::Admin)?.as_deref())?;
     let volume = prefix.split_once('@').and_then(|(volume, _)| Name::new(volume).ok());
     Ok(match (kind, volume) {
+        (Kind::Host, _) => hosts(&control).await?,
+        (Kind::HostSetting, _) => hosts(&control).await?.iter().map(|host| format!("host={host}")).collect(),
+        (Kind::Osd, _) => {
+            let is_bare = prefix.starts_with(|c: char| c.is_ascii_digit());
+            control
+                .view()
+                .await?
+                .osds
+                .keys()
+                .map(|id| if is_bare { id.0.to_string() } else { id.to_string() })
+                .collect()
+        }
+        (Kind::Gateway, _) => gateway::all(&control).await?.into_iter().map(|gateway| gateway.name).collect(),
         (Kind::Pool, _) => control.pools().await?.iter().map(|pool| pool.name.to_string()).collect(),
         (Kind::Mirror, _) => {
             mirrored::list(&control, Default::default()).await?.mirrors.iter().map(|one| one.name.to_string()).collect()
@@ -75,4 +102,11 @@ async fn fetch(place: &Place, kind: Kind, prefix: &str) -> Result<Vec<String>, C
             snapshot::list(&control, volume).await?.iter().map(|found| snapshot::disk_name(found).to_string()).collect()
         }
     })
+}
+
+/// The hosts of the OSDs, and those that have joined. A cluster without a CA records none of the latter.
+async fn hosts(control: &Control) -> Result<Vec<String>, CliError> {
+    let joined: Vec<Kept<Host>> = documents::all(control.client(), HOSTS).await.unwrap_or_default();
+    let of_osds = control.view().await?.osds.into_values().map(|osd| osd.host);
+    Ok(of_osds.chain(joined.into_iter().map(|host| host.value.name.to_string())).collect())
 }

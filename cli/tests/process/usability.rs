@@ -135,6 +135,10 @@ fn names_are_completed_from_the_selected_cluster() {
         ("volume create ", &[]),
         ("volume create v --pool=d", &["--pool=default"]),
         ("pool show ", &["default"]),
+        ("osd out ", &["osd.1"]),
+        ("scrub --osd 1", &["1"]),
+        ("host add ", &[]),
+        ("volume detach db --gateway g", &["gateway.1"]),
         ("volume attach db@", &["db@monday"]),
         ("volume clone ", &["db@monday"]),
         ("snapshot revert d", &["db@monday"]),
@@ -144,6 +148,11 @@ fn names_are_completed_from_the_selected_cluster() {
         ("--api volume show ", &[]),
     ] {
         assert_eq!(complete(&cluster, line), expected, "{line}");
+    }
+    let osds = cluster.json(&["osd", "list"]);
+    let host = osds[0]["host"].as_str().expect("a name").to_owned();
+    for line in ["host maintenance enter ", "host revoke ", "what-if --lose-host "] {
+        assert!(complete(&cluster, line).contains(&host), "{line}");
     }
     assert_eq!(complete(&Cluster::nothing(), &format!("--cluster {} volume show w", cluster.dir().display())), ["web"]);
 
