@@ -163,7 +163,7 @@ pub async fn serve(
             None
         }
     };
-    let monitor = start_monitor(&config, &control, advertised, metrics).await;
+    let monitor = start_monitor(&config, &control, advertised, metrics, adopting.is_some()).await;
     let door = invocation.and_then(|invocation| Door::open(&config, invocation));
     // Last, since `up` takes it for a sign that the gateway is up: by then the cluster knows its addresses.
     // A socket file that a killed process left is ours: the pid file, or the service manager, allows one process.
@@ -233,10 +233,12 @@ async fn start_monitor(
     control: &ControlClient,
     address: String,
     metrics: GatewayMetrics,
+    is_restarted_in_place: bool,
 ) -> Monitor {
     let id = DaemonId::new(DaemonKind::Gateway, &config.name);
     let host = config.host.clone().unwrap_or_else(host_name);
-    let daemon = Daemon { id, host, address, listen: config.metrics_listen.clone(), control: control.clone() };
+    let (listen, control) = (config.metrics_listen.clone(), control.clone());
+    let daemon = Daemon { id, host, address, listen, control, follows_clean_stop: is_restarted_in_place };
     Monitor::start(daemon, Arc::new(metrics)).await
 }
 

@@ -3,12 +3,11 @@
 use crate::endpoint::Endpoint;
 use crate::listen::Listen;
 use crate::{Daemon, Source};
-use ashlar_types::BootId;
 use ashlar_types::control::ControlRequest;
-use ashlar_types::monitoring::{DaemonInfo, DaemonKind, DaemonReport};
+use ashlar_types::monitoring::{DaemonInfo, DaemonReport};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::sync::Notify;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
@@ -19,13 +18,14 @@ const PERIOD: Duration = Duration::from_secs(1);
 #[must_use]
 pub struct Monitor {
     tasks: JoinSet<()>,
-    stop: Arc<Notify>,
+    /// Requests the last report, and says whether the daemon ends cleanly.
+    stop: oneshot::Sender<bool>,
 }
 
 impl Monitor {
     /// Never fails, and does not wait for the metadata service.
     pub async fn start(daemon: Daemon, source: Arc<impl Source>) -> Monitor {
-        let (mut tasks, stop) = (JoinSet::new(), Arc::new(Notify::new()));
+        let (mut tasks, (stop, stopped)) = (JoinSet::new(), oneshot::channel());
         let endpoint = Endpoint::new(daemon, source, unix_time().as_secs());
         match Listen::configured(endpoint.daemon.listen.as_deref()) {
             Ok(Some(listen)) => {
@@ -36,29 +36,39 @@ impl Monitor {
             Ok(None) => {}
             Err(error) => tracing::error!(%error, "cannot serve metrics"),
         }
-        tasks.spawn(send_reports(endpoint, stop.clone()));
+        tasks.spawn(send_reports(endpoint, stopped));
         Monitor { tasks, stop }
     }
 
     /// Sends a last report, so that the daemon's silence does not count as a failure. Takes a second at most.
-    pub async fn stop(mut self) {
-        self.stop.notify_one();
+    pub async fn stop(self) {
+        self.end(true).await;
+    }
+
+    /// Like [`Monitor::stop`], for a daemon that does not end cleanly. Its end counts as a crash.
+    pub async fn fail(self) {
+        self.end(false).await;
+    }
+
+    async fn end(self, is_clean: bool) {
+        let Monitor { mut tasks, stop } = self;
+        let _ = stop.send(is_clean);
         // Only the reporting task ever finishes.
-        let _ = tokio::time::timeout(PERIOD, self.tasks.join_next()).await;
+        let _ = tokio::time::timeout(PERIOD, tasks.join_next()).await;
     }
 }
 
-async fn send_reports(endpoint: Arc<Endpoint<impl Source>>, stop: Arc<Notify>) {
+async fn send_reports(endpoint: Arc<Endpoint<impl Source>>, mut stopped: oneshot::Receiver<bool>) {
     let Endpoint { daemon, source, address, .. } = &*endpoint;
-    let boot = BootId(unix_time().as_nanos() as u64);
+    let boot = DaemonReport::boot_id(unix_time().as_nanos() as u64, daemon.follows_clean_stop);
     let mut ticker = tokio::time::interval(PERIOD);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut is_last = false;
-    while !is_last {
-        is_last = tokio::select! {
+    let mut ends_cleanly: Option<bool> = None;
+    while ends_cleanly.is_none() {
+        ends_cleanly = tokio::select! {
             biased;
-            () = stop.notified() => true,
-            _ = ticker.tick() => false,
+            is_clean = &mut stopped => Some(is_clean.unwrap_or(false)),
+            _ = ticker.tick() => None,
         };
         let info = DaemonInfo {
             // The leader would refuse the whole report for a control character.
@@ -70,7 +80,7 @@ async fn send_reports(endpoint: Arc<Endpoint<impl Source>>, stop: Arc<Notify>) {
         };
         let mut report = DaemonReport::new(daemon.id.clone(), boot, info, 0);
         source.report(&mut report).await;
-        report.is_stopping = is_last && matches!(daemon.id.kind, DaemonKind::Gateway | DaemonKind::Api);
+        report.is_stopping = ends_cleanly == Some(true);
         // Read last, because the leader takes any delay for clock skew.
         report.unix_ms = unix_time().as_millis() as u64;
         // Failures are normal during an election, and with a leader of an older version.

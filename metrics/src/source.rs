@@ -13,6 +13,8 @@ pub struct Daemon {
     /// The setting `metrics_listen`.
     pub listen: Option<String>,
     pub control: ControlClient,
+    /// Whether the previous process is known to have ended cleanly, although it sent no last report.
+    pub follows_clean_stop: bool,
 }
 
 pub trait Source: Send + Sync + 'static {

@@ -2,9 +2,9 @@
 //! so that is asked for each request and each message of a stream.
 
 use ashlar_mds_core::state::ClusterState;
-use ashlar_trust::hosts::REVOKED;
+use ashlar_trust::hosts::{HOSTS, Host, REVOKED};
 use ashlar_trust::{Certificate, Distrust, Identity, Role, unix_now};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -62,6 +62,16 @@ impl Revocations {
         let names = state.records_below(REVOKED).map(|(name, record)| (name.to_owned(), lowest(&record.value)));
         Revocations(Arc::new(names.collect()))
     }
+}
+
+/// The hosts that were revoked and have not joined again.
+pub(crate) fn revoked_hosts(state: &ClusterState) -> BTreeSet<String> {
+    let has_joined = |name: &str| {
+        let record = state.record(&format!("{HOSTS}{name}"));
+        record
+            .is_some_and(|record| serde_json::from_slice(&record.value).is_ok_and(|host: Host| !host.roles.is_empty()))
+    };
+    state.records_below(REVOKED).filter(|(name, _)| !has_joined(name)).map(|(name, _)| name.to_owned()).collect()
 }
 
 /// A revocation that is not readable lets nobody in.

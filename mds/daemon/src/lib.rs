@@ -15,6 +15,7 @@ mod listener;
 mod metrics;
 mod node_thread;
 mod rotation;
+mod run_marker;
 mod scheduled_backup;
 mod server;
 mod store;
@@ -126,6 +127,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     let node = MetadataNode::restore(opened.node_config.clone(), opened.durable)?;
     // Bound before the node starts: a node that cannot be reached must not take part in elections.
     let incoming = bind(settings.listen)?;
+    let marker = run_marker::RunMarker::create(&settings.data_dir);
     tracing::info!(mds = settings.id.0, %cluster, listen = %settings.listen, "starting the metadata node");
 
     let book = Arc::new(transport::AddressBook::default());
@@ -162,7 +164,8 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     tasks.spawn(client.clone().keep_renewed());
     tasks.spawn(scheduled_backup::run(handle.clone()));
     let address = settings.peers[&settings.id].clone();
-    tasks.spawn(metrics::run(settings.id, address, config.metrics_listen.clone(), client, handle.clone()));
+    let listen = config.metrics_listen.clone();
+    tasks.spawn(metrics::run(settings.id, address, listen, client, handle.clone(), marker.follows_clean_stop));
     if let Some(credentials) = &config.credentials {
         tasks.spawn(bootstrap::run(handle.clone(), Bootstrap::path_beside(credentials), imported));
     }
@@ -175,6 +178,9 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
             Ok(Ok(())) | Err(_) => Err(MdsError::Panicked),
         }),
     };
+    if ended.is_none() {
+        marker.remove();
+    }
     // The node first: its end ends the calls that wait for it, and those would keep the server.
     handle.stop();
     let result = match ended {

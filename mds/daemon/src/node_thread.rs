@@ -4,7 +4,7 @@
 
 use crate::MdsError;
 use crate::access::{self, Refusal};
-use crate::caller::{Caller, Denial, Revocations};
+use crate::caller::{Caller, Denial, Revocations, revoked_hosts};
 use crate::rotation::Rotation;
 use crate::store::{Guarded, SpaceStatus, Store};
 use crate::transport::Outgoing;
@@ -358,7 +358,10 @@ impl Driver {
                 let osds = self.node.view_since(Revision(0)).osds.into_keys().collect();
                 self.rotations.push((Rotation::new(revision, osds, now()), answer));
             }
-            (_, result) => {
+            (_, mut result) => {
+                if let Ok(ControlReply::Monitor(status)) = &mut result {
+                    status.revoked_hosts = revoked_hosts(self.node.state());
+                }
                 let _ = answer.send(Ok(result));
             }
         }

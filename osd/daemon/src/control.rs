@@ -176,17 +176,22 @@ impl Control {
                 _ = stop.wait_for(|stop| *stop) => break Ending::Shutdown,
             }
         };
+        let mut is_clean = false;
         if let Some(heartbeats) = alive.filter(|_| !matches!(ending, Ending::Refused(_))) {
             heartbeats.abort();
-            if self.say_goodbye().await && matches!(ending, Ending::Shutdown) {
+            is_clean = self.say_goodbye().await && matches!(ending, Ending::Shutdown);
+            if is_clean {
                 // Without it the successors wait for the leases to run out, which takes no longer.
                 let _ = tokio::time::timeout(HANDOVER_LIMIT, self.hand_over(&mut views)).await;
                 let _ = tokio::time::timeout(HANDOVER_LIMIT, self.report_last_mark(&mut inbox)).await;
             }
         }
-        // The error that has ended the OSD may be newer than its last report.
-        if let Some(monitor) = monitor.filter(|_| self.metrics.media().total() > 0) {
-            monitor.stop().await;
+        match monitor {
+            // An OSD that fails says goodbye too, so only this report tells a clean stop from a crash.
+            Some(monitor) if is_clean => monitor.stop().await,
+            // The error that has ended the OSD may be newer than its last report.
+            Some(monitor) if self.metrics.media().total() > 0 => monitor.fail().await,
+            _ => {}
         }
         match ending {
             Ending::Shutdown | Ending::DataThreadEnded => Ok(()),
@@ -196,7 +201,8 @@ impl Control {
 
     async fn start_monitor(&self) -> Monitor {
         let Identity { osd, address, host, metrics_listen: listen, .. } = self.identity.clone();
-        let daemon = Daemon { id: osd.into(), host, address, listen, control: self.client.clone() };
+        let daemon =
+            Daemon { id: osd.into(), host, address, listen, control: self.client.clone(), follows_clean_stop: false };
         Monitor::start(daemon, self.metrics.clone()).await
     }
 

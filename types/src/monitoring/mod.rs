@@ -16,6 +16,6 @@ pub use load::{DaemonLoad, IoLoad, LOAD_OSDS_MAX, LOAD_VOLUMES_MAX, Load, OpLoad
 pub use paths::{Bottleneck, PATH_OSDS_MAX, PathReport, STUCK_AFTER, STUCK_VOLUMES_MAX, Stall, StuckVolume};
 pub use report::{CERTIFICATES_MAX, CertificateInfo, DaemonInfo, DaemonReport, MediaCounts};
 pub use status::{
-    Capacity, CapacitySample, DaemonState, DaemonStatus, MUTE_SECONDS_MAX, MUTES_MAX, MediaErrors, MonitorStatus, Mute,
-    PoolVolumes, Startup,
+    CRASHES_KEPT_SECONDS, Capacity, CapacitySample, DaemonState, DaemonStatus, MUTE_SECONDS_MAX, MUTES_MAX,
+    MediaErrors, MonitorStatus, Mute, PoolVolumes, Startup,
 };

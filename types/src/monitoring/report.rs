@@ -1,10 +1,13 @@
 //! The report that every daemon sends to the leader once a second.
 
-use super::{DaemonId, Load};
+use super::{DaemonId, DaemonKind, Load};
 use crate::BootId;
 use serde::{Deserialize, Serialize};
 
 pub const CERTIFICATES_MAX: usize = 8;
+/// A flag in the boot id, because older leaders refuse a report with a new field. Older daemons never set it: their
+/// boot id is their start time in nanoseconds.
+const FOLLOWS_CLEAN_STOP: u64 = 1 << 63;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DaemonReport {
@@ -19,7 +22,7 @@ pub struct DaemonReport {
     /// The verdict of `smartctl` on an OSD's disk, if there is one.
     pub smart_passed: Option<bool>,
     pub load: Option<Load>,
-    /// Set in the last report of a gateway or an API instance that shuts down cleanly.
+    /// Set in the last report of a daemon that shuts down cleanly. A metadata node sends no such report.
     pub is_stopping: bool,
 }
 
@@ -28,6 +31,17 @@ impl DaemonReport {
     pub fn new(id: DaemonId, boot: BootId, info: DaemonInfo, unix_ms: u64) -> DaemonReport {
         let media = MediaCounts::default();
         DaemonReport { id, boot, info, unix_ms, media, smart_passed: None, load: None, is_stopping: false }
+    }
+
+    /// The boot id of a daemon other than an OSD. `follows_clean_stop` says that the previous process did not crash,
+    /// although it sent no last report.
+    pub fn boot_id(started_unix_ns: u64, follows_clean_stop: bool) -> BootId {
+        BootId((started_unix_ns & !FOLLOWS_CLEAN_STOP) | if follows_clean_stop { FOLLOWS_CLEAN_STOP } else { 0 })
+    }
+
+    /// See [`DaemonReport::boot_id`]. The boot id of an OSD is random, and has no flag.
+    pub fn follows_clean_stop(&self) -> bool {
+        self.id.kind != DaemonKind::Osd && self.boot.0 & FOLLOWS_CLEAN_STOP != 0
     }
 }
 

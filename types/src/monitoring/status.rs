@@ -4,11 +4,13 @@ use super::{DaemonId, DaemonInfo, MediaCounts, PathReport};
 use crate::tagged::is_default;
 use crate::{Name, OsdId, PoolId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub const MUTES_MAX: usize = 256;
 /// A year.
 pub const MUTE_SECONDS_MAX: u64 = 366 * 24 * 60 * 60;
+/// How long a daemon's crashes are remembered.
+pub const CRASHES_KEPT_SECONDS: u64 = 60 * 60;
 
 /// Below level 5 nothing is stored, so this has only what the current leader has heard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +37,12 @@ pub struct MonitorStatus {
     /// The OSDs that are down and whose new process is mounting its store.
     #[serde(skip_serializing_if = "is_default")]
     pub starting: BTreeMap<OsdId, Startup>,
+    /// When each daemon came back from a crash within [`CRASHES_KEPT_SECONDS`], oldest first. Empty below level 6.
+    #[serde(skip_serializing_if = "is_default")]
+    pub crashes: BTreeMap<DaemonId, Vec<u64>>,
+    /// The hosts that were revoked and have not joined again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub revoked_hosts: BTreeSet<String>,
     /// Since when each pool's scrubs are scheduled; none is overdue for the time before. Empty below level 6.
     #[serde(skip_serializing_if = "is_default")]
     pub scrubs_since: BTreeMap<PoolId, u64>,

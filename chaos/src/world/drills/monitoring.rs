@@ -70,6 +70,8 @@ impl Oracle {
             let states: Vec<_> = events.filter_map(announced_state).collect();
             assert!(states.windows(2).all(|pair| pair[0] != pair[1]), "{id} has an event twice: {states:?}");
             assert_eq!(states.last(), Some(&record.state), "{id}");
+            let boots = self.errors.keys().filter(|(osd, _)| id.osd() == Some(*osd)).count();
+            assert!(record.crashes.len() <= boots.saturating_sub(1), "a crash of {id} is counted twice");
         }
         last.events.clone().into()
     }

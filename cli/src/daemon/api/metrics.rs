@@ -20,7 +20,8 @@ pub(super) async fn start(
     let name = format!("{host}:{}", config.listen.port());
     let address = if config.listen.ip().is_unspecified() { name.clone() } else { config.listen.to_string() };
     let (id, listen) = (DaemonId::new(DaemonKind::Api, name), config.metrics_listen.clone());
-    Monitor::start(Daemon { id, host, address, listen, control }, Arc::new(ApiSource { metrics, https })).await
+    let daemon = Daemon { id, host, address, listen, control, follows_clean_stop: false };
+    Monitor::start(daemon, Arc::new(ApiSource { metrics, https })).await
 }
 
 struct ApiSource {

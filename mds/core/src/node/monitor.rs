@@ -1,6 +1,7 @@
 //! Receives the daemons' reports and answers monitoring requests. Reports stay in the leader's memory, and ages count
 //! only the time in which it ran (F1). See docs/internals/control-plane.md#monitoring.
 
+mod crashes;
 mod load;
 mod observe;
 mod paths;
@@ -48,6 +49,8 @@ struct Heard {
     clock_offsets: VecDeque<i64>,
     /// When the reported media errors last rose, in seconds since 1970.
     media_changed: u64,
+    /// Those of the daemon's record, and those that this leader has counted since.
+    crashes: Vec<u64>,
 }
 
 struct VolumeSummary {
@@ -86,7 +89,13 @@ impl MetadataNode {
         self.check_reporter(&report)?;
         let unix_ms = self.monitor.unix_ms(now)?;
         let (mut clock_offsets, mut media_changed, mut was_stopping) = (VecDeque::new(), unix_ms / 1000, false);
-        if let Some(last) = self.monitor.heard.remove(&report.id).filter(|last| last.report.boot == report.boot) {
+        let last = self.monitor.heard.remove(&report.id);
+        let has_crashed = self.follows_crash(last.as_ref(), &report);
+        let stored = self.state.monitoring().daemons.get(&report.id).map(|record| &record.crashes);
+        let known = last.as_ref().map(|last| &last.crashes).or(stored);
+        let mut crashes = known.map(|known| crashes::recent(known, unix_ms / 1000)).unwrap_or_default();
+        crashes.extend(has_crashed.then_some(unix_ms / 1000));
+        if let Some(last) = last.filter(|last| last.report.boot == report.boot) {
             // The reports of one process can arrive out of order.
             was_stopping = last.report.is_stopping;
             report.is_stopping |= was_stopping;
@@ -106,10 +115,10 @@ impl MetadataNode {
         let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
         clock_offsets.push_front(signed(report.unix_ms) - signed(unix_ms));
         let begins_to_stop = report.is_stopping && !was_stopping;
-        let heard = Heard { report, at: self.detector.ran(), received: now, clock_offsets, media_changed };
+        let heard = Heard { report, at: self.detector.ran(), received: now, clock_offsets, media_changed, crashes };
         self.monitor.heard.insert(heard.report.id.clone(), heard);
-        // This report is not repeated, and the leader's own host may be shutting down.
-        if begins_to_stop {
+        // A last report is not repeated, and the leader's own host may be shutting down, or about to crash again.
+        if begins_to_stop || has_crashed {
             self.observe(unix_ms / 1000);
         }
         Ok(ControlReply::Done { revision: self.state.view_revision() })
@@ -151,7 +160,10 @@ impl MetadataNode {
         let pools = self.pool_volumes();
         let paths = self.recent_path_reports();
         let stored = self.state.monitoring();
-        let daemons = self.daemon_records(now).into_iter().map(|(id, record)| {
+        let records = self.daemon_records(now);
+        let crashed = records.iter().filter(|(_, record)| !record.crashes.is_empty());
+        let crashes = crashed.map(|(id, record)| (id.clone(), record.crashes.clone())).collect();
+        let daemons = records.into_iter().map(|(id, record)| {
             let heard = self.monitor.heard.get(&id);
             DaemonStatus {
                 since: stored.daemons.get(&id).filter(|old| old.state == record.state).map(|_| record.since),
@@ -175,6 +187,9 @@ impl MetadataNode {
             pools,
             paths,
             starting: self.starting_osds(),
+            crashes,
+            // The daemon fills this in, since only it can read the records of hosts.
+            revoked_hosts: Default::default(),
             scrubs_since: self.state.scrubs_since().clone(),
         })))
     }

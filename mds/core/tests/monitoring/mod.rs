@@ -129,6 +129,34 @@ fn a_clean_stop_outlasts_a_late_report_and_the_leader_and_expires_after_a_day() 
 }
 
 #[test]
+fn crashes_are_counted_once_outlast_the_leader_and_expire() {
+    let mut cluster = Monitored::new();
+    let after = |cluster: &mut Monitored, report: DaemonReport| {
+        let id = report.id.clone();
+        cluster.pass(2, &[report]);
+        cluster.status().crashes.get(&id).map_or(0, Vec::len)
+    };
+    let clean = |id, started| report(id, DaemonReport::boot_id(started, true).0);
+    assert_eq!(after(&mut cluster, report("api.a", 1)), 0);
+    assert_eq!(after(&mut cluster, report("api.a", 2)), 1);
+    assert_eq!(after(&mut cluster, DaemonReport { is_stopping: true, ..report("api.a", 2) }), 1);
+    assert_eq!(after(&mut cluster, report("api.a", 3)), 1, "a clean restart");
+    assert_eq!(after(&mut cluster, clean("api.a", 4)), 1, "a restart in place");
+    assert_eq!(after(&mut cluster, report("mds.1", 1)), 0);
+
+    cluster.restart_all();
+    cluster.pass(1, &[]);
+    assert_eq!(after(&mut cluster, report("api.a", 5)), 1, "no leader may have been there for its last report");
+    assert_eq!(after(&mut cluster, report("mds.1", 2)), 1, "a metadata node knows how it has ended");
+    assert_eq!(after(&mut cluster, clean("mds.1", 3)), 1);
+    assert_eq!(after(&mut cluster, report("api.a", 6)), 2);
+
+    cluster.epoch_ms += CRASHES_KEPT_SECONDS * 1000;
+    cluster.pass(2, &[]);
+    assert!(cluster.status().crashes.is_empty());
+}
+
+#[test]
 fn media_errors_are_counted_once_across_restarts_and_stay_cleared() {
     let mut cluster = Monitored::new();
     let counted = |cluster: &mut Monitored, boot, repaired_blocks| {

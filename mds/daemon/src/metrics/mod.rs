@@ -42,12 +42,20 @@ struct ClusterState {
 }
 
 /// Serves metrics and sends reports until it is dropped.
-pub(crate) async fn run(id: MdsId, address: String, listen: Option<String>, control: ControlClient, node: NodeHandle) {
+pub(crate) async fn run(
+    id: MdsId,
+    address: String,
+    listen: Option<String>,
+    control: ControlClient,
+    node: NodeHandle,
+    follows_clean_stop: bool,
+) {
     let certified = control.credentials().map(|credentials| credentials.identity().name.to_string());
     let host = certified.unwrap_or_else(ashlar_trust::hosts::host_name);
     let (cache, protection) = Default::default();
     let metrics = Arc::new(MdsMetrics { node, control: control.clone(), cache, protection });
-    let _monitor = Monitor::start(Daemon { id: id.into(), host, address, listen, control }, metrics.clone()).await;
+    let daemon = Daemon { id: id.into(), host, address, listen, control, follows_clean_stop };
+    let _monitor = Monitor::start(daemon, metrics.clone()).await;
     loop {
         tokio::time::sleep(REFRESH_PERIOD).await;
         if metrics.cache().scraped.is_some_and(|scraped| scraped.elapsed() < REFRESH_FOR) {

@@ -139,7 +139,9 @@ fn open_db(path: &Path) -> Result<DB, StoreError> {
             || name.ends_with(".dbtmp")
     };
     // The root of a new ext4 file system has `lost+found`.
-    let is_expected = |n: &std::ffi::OsString| n == "lost+found" || n == ashlar_host_space::RESERVE_NAME;
+    let is_expected = |n: &std::ffi::OsString| {
+        n == "lost+found" || n == ashlar_host_space::RESERVE_NAME || n == crate::run_marker::NAME
+    };
     if !has_db && names.any(|n| !of_rocksdb(&n) && !is_expected(&n)) {
         return Err(StoreError::NotOurs { path: path.to_owned() });
     }

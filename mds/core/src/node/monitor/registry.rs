@@ -1,5 +1,6 @@
 //! Combines the stored records of daemons and disks with what this leader has heard since.
 
+use super::crashes::recent;
 use crate::node::MetadataNode;
 use crate::state::{DaemonRecord, MediaRecord};
 use ashlar_types::monitoring::DaemonState::{Silent, Stopped, Up};
@@ -73,12 +74,12 @@ impl MetadataNode {
     fn daemon_record(&self, id: &DaemonId, state: DaemonState, now: u64) -> DaemonRecord {
         let stored = self.state.monitoring().daemons.get(id);
         let since = stored.filter(|record| record.state == state).map_or(now, |record| record.since);
-        let (info, boot) = match (self.monitor.heard.get(id), stored) {
-            (Some(heard), _) => (heard.report.info.clone(), heard.report.boot),
-            (None, Some(record)) => (record.info.clone(), record.boot),
-            (None, None) => (Default::default(), BootId(0)),
+        let (info, boot, crashes) = match (self.monitor.heard.get(id), stored) {
+            (Some(heard), _) => (heard.report.info.clone(), heard.report.boot, recent(&heard.crashes, now)),
+            (None, Some(record)) => (record.info.clone(), record.boot, recent(&record.crashes, now)),
+            (None, None) => (Default::default(), BootId(0), Vec::new()),
         };
-        DaemonRecord { info, boot, state, since }
+        DaemonRecord { info, boot, state, since, crashes }
     }
 
     pub(super) fn media_records(&self) -> BTreeMap<OsdId, MediaRecord> {

@@ -7,6 +7,7 @@ use crate::state::{ClusterState, Outcome};
 use ashlar_types::monitoring::{
     CapacitySample, DaemonId, DaemonInfo, DaemonState, EVENTS_MAX, Event, EventSeverity, MediaCounts, MediaErrors,
 };
+use ashlar_types::tagged::is_default;
 use ashlar_types::{BootId, OsdId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,6 +29,9 @@ pub struct DaemonRecord {
     pub boot: BootId,
     pub state: DaemonState,
     pub since: u64,
+    /// When it came back from its recent crashes, oldest first. Empty below level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub crashes: Vec<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

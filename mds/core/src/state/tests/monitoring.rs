@@ -52,7 +52,8 @@ fn golden_bytes_of_monitoring() {
     let certificates = vec![CertificateInfo { what: "ca".into(), not_before: 1, not_after: 2 }];
     let info = DaemonInfo { certificates, ..DaemonInfo::default() };
     let states = [DaemonState::Up, DaemonState::Stopped, DaemonState::Silent, DaemonState::Silent];
-    let records = states.map(|state| Some(DaemonRecord { info: info.clone(), boot: BootId(3), state, since: 4 }));
+    let records = states
+        .map(|state| Some(DaemonRecord { info: info.clone(), boot: BootId(3), state, since: 4, crashes: Vec::new() }));
     let capacity = Capacity { used: 5, total: 6 };
     let ending = Some(notice(EventSeverity::Info));
     let observation = Box::new(Observation {
