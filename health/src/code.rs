@@ -48,6 +48,7 @@ codes! {
     GatewayDown = "GATEWAY_DOWN",
     ApiDown = "API_DOWN",
     NetworkMtuMismatch = "NETWORK_MTU_MISMATCH",
+    DaemonCrashing = "DAEMON_CRASHING",
     NetworkPartition = "NETWORK_PARTITION",
     DiskSmartFailed = "DISK_SMART_FAILED",
     DiskMediaErrors = "DISK_MEDIA_ERRORS",

@@ -107,7 +107,9 @@ pub(crate) fn if_understood(reply: Result<Reply, ControlClientError>) -> Result<
 
 fn unheard(snapshot: &Snapshot) -> BTreeSet<String> {
     let daemons = roster::of(snapshot).into_iter().filter(|daemon| daemon.can_be_probed);
-    let unheard = daemons.filter(|daemon| matches!(daemon.condition, Condition::Late | Condition::Silent));
+    let unheard = daemons.filter(|daemon| {
+        matches!(daemon.condition, Condition::Late | Condition::Silent | Condition::Stopped | Condition::LockedOut)
+    });
     unheard.map(|daemon| daemon.address.to_owned()).collect()
 }
 

@@ -18,6 +18,7 @@ mod report;
 mod roster;
 pub mod schedules;
 mod snapshot;
+pub mod space;
 pub mod text;
 
 pub use checks::{evaluate, evaluate_leaderless, is_scrub_overdue, unverified_wipe};

@@ -1,7 +1,8 @@
 //! The state of each placement group, from the cluster view.
 
-use ashlar_types::OsdId;
+use crate::PoolState;
 use ashlar_types::view::{ClusterView, PgConfig};
+use ashlar_types::{OsdId, PgId, PoolId};
 use serde::Serialize;
 
 /// How many placement groups are in which state; a group counts once, in the worst that applies.
@@ -62,6 +63,17 @@ pub fn pg_state(pg: &PgConfig, view: &ClusterView) -> PgState {
 
 pub(crate) fn wanted_copies(pg: &PgConfig, view: &ClusterView) -> usize {
     view.pools.get(&pg.pg.pool).map_or(0, |pool| usize::from(pool.replicas))
+}
+
+/// The state of a pool's worst placement group.
+pub fn pool_state(view: &ClusterView, pool: PoolId) -> PoolState {
+    let pgs = view.pgs.range(PgId { pool, index: 0 }..=PgId { pool, index: u32::MAX });
+    match pgs.map(|(_, pg)| pg_state(pg, view)).max() {
+        None | Some(PgState::Active) => PoolState::Ok,
+        Some(PgState::Degraded) => PoolState::Degraded,
+        Some(PgState::BelowMinSize) => PoolState::ReadOnly,
+        Some(PgState::TooFewShards | PgState::WithoutPrimary) => PoolState::Unavailable,
+    }
 }
 
 pub fn summarize(view: &ClusterView) -> PgSummary {

@@ -118,6 +118,20 @@ pub fn parts(view: &ClusterView, scope: &Scope, domain: FailureDomain) -> usize 
     view.osds.values().filter(takes).map(|osd| part(view, osd, domain)).collect::<BTreeSet<_>>().len()
 }
 
+/// The domain by which the planner separates a pool's copies: the wanted one, or the largest smaller one of which there
+/// are enough. Like the planner, it also counts OSDs that are down or out.
+pub(crate) fn enforced_domain(view: &ClusterView, pool: PoolId) -> FailureDomain {
+    let Apart { wanted, replicas, .. } = apart(view, pool);
+    let usable = || view.osds.values().filter(|osd| osd.boot.0 != 0 && admits(view, pool, osd.id));
+    let has_enough = |domain| usable().map(|osd| part(view, osd, domain)).collect::<BTreeSet<_>>().len() >= replicas;
+    DOMAINS.into_iter().rfind(|domain| *domain <= wanted && has_enough(*domain)).unwrap_or(FailureDomain::Osd)
+}
+
+/// Whether the OSD is within the pool's scope.
+pub(crate) fn admits(view: &ClusterView, pool: PoolId, osd: OsdId) -> bool {
+    view.layout.as_ref().is_none_or(|layout| layout.admits(pool, osd))
+}
+
 /// Whether two of these OSDs share one.
 pub fn is_shared(view: &ClusterView, osds: &[OsdId], domain: FailureDomain) -> bool {
     let mut seen = BTreeSet::new();
@@ -125,7 +139,7 @@ pub fn is_shared(view: &ClusterView, osds: &[OsdId], domain: FailureDomain) -> b
 }
 
 /// Which host, rack or zone it is in, by a name that no other one has.
-fn part(view: &ClusterView, osd: &OsdInfo, domain: FailureDomain) -> (String, String) {
+pub(crate) fn part(view: &ClusterView, osd: &OsdInfo, domain: FailureDomain) -> (String, String) {
     let OsdPlace { rack, zone, .. } = place(view, osd.id);
     match domain {
         FailureDomain::Osd => (osd.id.to_string(), String::new()),

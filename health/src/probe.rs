@@ -1,4 +1,4 @@
-//! Tells a dead daemon from a hung one and from one that is cut off, by connecting to its port.
+//! Tells a daemon that does not listen from a hung one and from one that is cut off, by connecting to its port.
 //!
 //! The probe sends nothing and closes its side. The kernel accepts a connection even for a process that hangs, but
 //! only a running process closes the other side. That holds for every protocol and version, and needs no credentials.

@@ -98,6 +98,17 @@ pub enum PoolState {
     Unavailable,
 }
 
+impl PoolState {
+    pub fn word(self) -> &'static str {
+        match self {
+            PoolState::Ok => "ok",
+            PoolState::Degraded => "degraded",
+            PoolState::ReadOnly => "read-only",
+            PoolState::Unavailable => "unavailable",
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub struct PoolHealth {
     #[schema(value_type = u32)]

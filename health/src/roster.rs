@@ -2,9 +2,11 @@
 
 use crate::probe::is_host_local;
 use crate::{Probe, Snapshot};
-use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState, DaemonStatus};
-use std::collections::BTreeMap;
+use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState, DaemonStatus, MonitorStatus};
+use std::collections::{BTreeMap, BTreeSet};
 
+/// The purpose of the certificate with which a daemon connects to the others.
+pub(crate) const CLUSTER_CERTIFICATE: &str = "cluster";
 /// Daemons report once a second.
 const LATE_AFTER_MS: u64 = 1500;
 
@@ -16,7 +18,11 @@ pub(crate) enum Condition {
     Stopped,
     /// An OSD that is mounting its store.
     Starting,
-    Dead,
+    /// Nothing listens at its last address. The process may still run: a daemon that waits for its disk or for the
+    /// metadata service does not listen yet, and a restarted OSD may have another port.
+    NotListening,
+    /// Its certificate has expired, so the leader would not hear it even if it ran.
+    LockedOut,
     Hung,
     /// It runs, but the leader does not hear it.
     CutOff,
@@ -54,23 +60,54 @@ impl Daemon<'_> {
 }
 
 pub(crate) fn of(snapshot: &Snapshot) -> Vec<Daemon<'_>> {
+    use Condition::{CutOff, Hung, Late, LockedOut, NotListening, Silent, Stopped, Unreachable, Up};
     let mut daemons = as_reported(snapshot);
     let probe = |daemon: &Daemon| snapshot.probes.get(daemon.address).copied().filter(|_| daemon.can_be_probed);
+    let in_use: BTreeSet<&str> = daemons.iter().filter(|it| it.condition == Up).map(|it| it.address).collect();
+    let statuses = snapshot.monitor.daemons.iter();
+    let locked_out: BTreeSet<&DaemonId> =
+        statuses.filter(|status| is_locked_out(&snapshot.monitor, status)).map(|status| &status.id).collect();
     for index in 0..daemons.len() {
         let daemon = &daemons[index];
-        daemons[index].condition = match (daemon.condition, probe(daemon)) {
-            (Condition::Late | Condition::Silent, Some(Probe::Refused)) => Condition::Dead,
-            (Condition::Silent, Some(Probe::Hangs)) => Condition::Hung,
-            (Condition::Silent, Some(Probe::Responds)) => Condition::CutOff,
+        // Another daemon may have got the port since.
+        let answer = probe(daemon).filter(|_| !in_use.contains(daemon.address));
+        let runs = snapshot.local_processes.contains(&daemon.id);
+        let condition = match (daemon.condition, answer) {
+            (Late, Some(Probe::Refused)) if runs => Late,
+            (Silent | Stopped, Some(Probe::Refused)) if runs => CutOff,
+            (Late | Silent, Some(Probe::Refused)) => NotListening,
+            (Silent, Some(Probe::Hangs)) => Hung,
+            (Silent | Stopped, Some(Probe::Responds)) => CutOff,
             // The listen queue of a hung process fills up, and the kernel then ignores connections to that port.
-            (Condition::Silent, Some(Probe::Unreachable)) => match daemon.witness(&daemons).and_then(probe) {
-                Some(Probe::Responds) => Condition::Hung,
-                _ => Condition::Unreachable,
+            (Silent, Some(Probe::Unreachable)) => match daemon.witness(&daemons).and_then(probe) {
+                Some(Probe::Responds) => Hung,
+                _ => Unreachable,
             },
             (condition, _) => condition,
         };
+        let may_run = matches!(condition, NotListening | Silent | Stopped);
+        daemons[index].condition = if may_run && locked_out.contains(&daemon.id) { LockedOut } else { condition };
     }
     daemons
+}
+
+/// Whether a daemon is missing and cannot return, because its certificate has expired.
+pub(crate) fn is_locked_out(monitor: &MonitorStatus, daemon: &DaemonStatus) -> bool {
+    let has_expired = |status: &DaemonStatus| {
+        let own = status.info.certificates.iter().find(|it| it.what == CLUSTER_CERTIFICATE);
+        own.map(|it| it.not_after < monitor.now)
+    };
+    // A host's daemons of one kind share their certificate, and the host of a metadata node can renew all its own.
+    let renews_it = |other: &DaemonStatus| {
+        (other.state, &other.info.host, has_expired(other)) == (DaemonState::Up, &daemon.info.host, Some(false))
+            && (other.id.kind == daemon.id.kind || other.id.kind == DaemonKind::Mds)
+    };
+    let is_missing = match daemon.state {
+        DaemonState::Up => false,
+        DaemonState::Stopped => daemon.id.kind == DaemonKind::Osd,
+        DaemonState::Silent => true,
+    };
+    is_missing && has_expired(daemon) == Some(true) && !monitor.daemons.iter().any(renews_it)
 }
 
 /// Whether the cluster listens on loopback only, and so runs on the caller's machine.

@@ -1,16 +1,16 @@
 //! The evidence that the health checks work from.
 
 use crate::Protection;
-use ashlar_types::OsdId;
 use ashlar_types::control::{HostSpace, MdsNode, OsdUsage, SpaceReport};
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::history::Rollback;
 use ashlar_types::job::JobInfo;
-use ashlar_types::monitoring::{DaemonKind, DaemonState, MonitorStatus};
+use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState, MonitorStatus};
 use ashlar_types::recovery::RecoveryStatus;
 use ashlar_types::view::ClusterView;
 use ashlar_types::wipe::WipeInfo;
-use std::collections::BTreeMap;
+use ashlar_types::{DiskName, OsdId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The parts come from separate requests, so they may be moments apart.
@@ -36,6 +36,12 @@ pub struct Snapshot {
     pub probes: BTreeMap<String, Probe>,
     /// The log directory of `ashlar up`, which only a caller on that machine can measure.
     pub local_logs: Option<LocalDirectory>,
+    /// The daemons of `ashlar up` whose process exists, which only a caller on that machine can know.
+    pub local_processes: BTreeSet<DaemonId>,
+    /// Whether the caller knows that the cluster was created with `ashlar init`.
+    pub is_of_init: bool,
+    /// For gateways that are down: a volume that is attached there, if the caller may list them.
+    pub stranded: BTreeMap<String, DiskName>,
 }
 
 impl Snapshot {

@@ -25,6 +25,15 @@ pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// Quotes a name for the shell if it needs that. Daemons choose their own names and those of their hosts.
+pub(crate) fn quote(name: impl Display) -> String {
+    let name = name.to_string();
+    match !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-:@".contains(c)) {
+        true => name,
+        false => format!("'{}'", name.replace('\'', r"'\''")),
+    }
+}
+
 /// Rounds a duration down to the largest unit of which it has at least two.
 pub fn span(seconds: u64) -> String {
     let unit = [(DAY, "day"), (HOUR, "hour"), (60, "minute")].into_iter().find(|(length, _)| seconds >= 2 * length);

@@ -32,6 +32,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="DAEMON_CRASHING",subject="osd.2",severity="warning",muted="false"}
+        values: _ 1x1
+    alert_rule_test:
+      - { alertname: AshlarDaemonCrashing, eval_time: 0m, exp_alerts: [] }
+      - alertname: AshlarDaemonCrashing
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: DAEMON_CRASHING, subject: osd.2, severity: warning }
+            exp_annotations:
+              summary: "A daemon keeps crashing: osd.2"
+              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#daemon_crashing
+
+  - interval: 1m
+    input_series:
       - series: ashlar_health_check{cluster="c",code="HOST_DOWN",subject="host-3",severity="warning",muted="false"}
         values: _ 1x2
     alert_rule_test:

@@ -59,6 +59,12 @@ groups:
           summary: "An API instance is unavailable{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
+      - alert: AshlarDaemonCrashing
+        expr: ashlar:problems{code="DAEMON_CRASHING"}
+        annotations:
+          summary: "A daemon keeps crashing{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
       - alert: AshlarNetworkPartition
         expr: ashlar:problems{code="NETWORK_PARTITION"}
         for: 1m

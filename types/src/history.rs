@@ -139,8 +139,8 @@ impl Rollback {
                  If the disk comes from a copy of this cluster, stop {osd} and restart the metadata leader"
             ),
             Rollback::NodeOlder { node } => format!(
-                "stop {node} and put its current directory back, or replace it with `ashlar mds add` and \
-                 `ashlar mds remove`"
+                "stop {node} and put its current directory back, or add another node and run `ashlar mds remove {}`",
+                node.0
             ),
             Rollback::Unconfirmed => {
                 "start the existing OSDs; if all their disks are lost, run `ashlar osd out ID` for each".into()

@@ -57,6 +57,8 @@ impl Cluster {
         cluster.install(disks)?;
         cluster.wait_in_sync()?;
         cluster.ask("pool create default --replicas 3 --failure-domain rack")?;
+        // Tests and benchmarks kill the same daemons many times, and wait for health in between.
+        cluster.ask("health mute DAEMON_CRASHING --for 1d")?;
         cluster.wait_healthy()?;
         Ok(cluster)
     }

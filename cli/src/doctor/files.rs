@@ -4,7 +4,7 @@ use super::finding::{Finding, summarize};
 use crate::config::OsdDaemonConfig;
 use crate::error::reasons;
 use crate::installation::{Config, Daemon, Installation};
-use ashlar_trust::{Credentials, span, unix_now};
+use ashlar_trust::{Authority, Credentials, span, unix_now};
 use ashlar_types::format_bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
@@ -44,7 +44,16 @@ fn config(daemon: &Daemon) -> Result<(), Finding> {
 fn certificate(path: &Path) -> Result<(), Finding> {
     let invalid = |error| Finding::error("certificates", reasons(&error), "check the clock, and see docs/security.md");
     let (credentials, now) = (Credentials::load(path).map_err(invalid)?, unix_now());
-    credentials.check_time(now).map_err(invalid)?;
+    credentials.check_time(now).map_err(|error| {
+        let host = credentials.identity().name;
+        let renew = match Authority::path_beside(path).exists() {
+            true => "start its daemon, which renews it with this host's CA key".to_owned(),
+            false => format!(
+                "run `ashlar host add {host}` on an administrator's host, and paste the token into `ashlar join -` here"
+            ),
+        };
+        Finding::error("certificates", reasons(&error), format!("check the clock; if it is right, {renew}"))
+    })?;
     let certificate = credentials.certificate();
     let left = certificate.expires_at.saturating_sub(now);
     // Renewal begins when two thirds are left, so by now it has been failing for a long time.

@@ -67,7 +67,9 @@ fn local_targets(place: &Place, installation: &Installation, view: Option<&Clust
         Some(Target {
             name: daemon.name.clone(),
             address,
-            remedy: format!("read its log, and start it with `{start}`"),
+            remedy: format!(
+                "read its log; unless it runs and waits for its disk or the metadata service, run `{start}`"
+            ),
         })
     });
     targets.collect()

@@ -1,18 +1,21 @@
 //! Injects real faults, and checks that `ashlar health` names the true cause first and clears after the repair.
 
 use crate::health::{TIMEOUT, first_problem};
+use crate::metrics::{address_of, eventually};
 use crate::scrub::{disk_of, flip, place_of, written};
 use crate::support::cluster::{Daemons, binary, free_port, freeze, kill, signal};
 use crate::support::nbd::Nbd;
 use crate::support::tools::{skipped, wait_until};
 use crate::support::{Cluster, missing, run_ok};
 use ashlar_hosts::{Daemon, Guest, Host, Load, Network};
+use ashlar_types::OsdId;
 use ashlar_types::control::{ControlReply, ControlRequest};
-use ashlar_types::monitoring::MonitorStatus;
+use ashlar_types::monitoring::{DaemonId, DaemonKind, MonitorStatus};
 use ashlar_wire_control::ControlClient;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::process::Command;
+use std::time::Instant;
 
 const MIB: u64 = 1 << 20;
 
@@ -64,6 +67,78 @@ fn a_killed_a_stopped_and_a_suspended_osd_are_told_apart() {
 
     signal(pid(&cluster, "osd.3"), Signal::TERM);
     first_problem(&cluster, "OSD_STOPPED", "osd.3");
+}
+
+#[test]
+fn a_daemon_that_keeps_crashing_is_named_and_clean_restarts_do_not_count() {
+    let cluster = healthy(&["--osds", "1"]);
+    // The leader counts the crash of a process only if it has heard that process.
+    let wait_for_reports = || {
+        let began = Instant::now();
+        wait_for_monitor(&cluster, "a daemon has not reported", |status| {
+            let age_max = began.elapsed().as_millis() as u64 / 2;
+            status.daemons.iter().filter(|daemon| daemon.silent_ms.is_some_and(|age| age < age_max)).count()
+                == DaemonKind::ALL.len()
+        });
+    };
+    wait_for_reports();
+    cluster.ok(&["gateway", "restart"]);
+    let osd = pid(&cluster, "osd.1");
+    signal(osd, Signal::TERM);
+    wait_until("the OSD still runs", TIMEOUT, || cluster.pid("osd.1").map_or(Ok(()), |pid| Err(pid.to_string())));
+    kill(osd);
+    cluster.ok(&["osd", "start", "1"]);
+    wait_for_reports();
+
+    let id = DaemonId::from(OsdId(1));
+    for crashes in 1..=4 {
+        cluster.ok(&["osd", "kill", "1"]);
+        cluster.ok(&["osd", "start", "1"]);
+        wait_for_monitor(&cluster, "the crashes are miscounted", |status| {
+            status.crashes.len() == 1 && status.crashes.get(&id).is_some_and(|times| times.len() == crashes)
+        });
+    }
+    assert_says(&first_problem(&cluster, "DAEMON_CRASHING", "osd.1"), "4 times");
+    crate::metrics::wait_for(&address_of(&cluster, "mds"), r#"daemon_recent_crashes{daemon="osd.1"}"#, |n| n == 4.0);
+}
+
+#[test]
+fn a_metadata_node_tells_its_crash_from_a_clean_stop() {
+    let cluster = healthy(&["--osds", "1"]);
+    let wait_for_crashes = |expected: usize| {
+        wait_for_monitor(&cluster, "the crashes are miscounted", |status| {
+            let is_heard = status.daemons.iter().any(|it| it.id.kind == DaemonKind::Mds && it.silent_ms.is_some());
+            is_heard && status.crashes.values().map(Vec::len).sum::<usize>() == expected
+        })
+    };
+    // A clean stop of the gateway stores what the leader has heard, so the next leader knows this process.
+    wait_for_crashes(0);
+    cluster.ok(&["down"]);
+    cluster.up_again(&[]);
+    wait_for_crashes(0);
+    kill(pid(&cluster, "mds.1"));
+    cluster.up_again(&[]);
+    wait_for_crashes(1);
+}
+
+#[test]
+fn a_gateway_that_runs_with_a_wrong_clock_is_not_called_dead() {
+    if missing("a_gateway_that_runs_with_a_wrong_clock", &["faketime"]) {
+        return;
+    }
+    let cluster = healthy(&["--osds", "1"]);
+    wait_for_monitor(&cluster, "the gateway has not reported", |status| {
+        status.daemons.iter().any(|daemon| daemon.id.kind == DaemonKind::Gateway)
+    });
+    kill(pid(&cluster, "gateway"));
+    assert_says(&first_problem(&cluster, "GATEWAY_DOWN", "gateway.")["what"], "nothing listens");
+    let library = run_ok(Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]));
+    let mut command = cluster.command(&["gateway", "--config"]);
+    command.arg(cluster.dir().join("gateway/config.toml")).arg("--pid-file").arg(cluster.dir().join("run/gateway.pid"));
+    command.envs([("LD_PRELOAD", library.trim()), ("FAKETIME", "-30d"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]);
+    let mut daemons = Daemons::default();
+    daemons.start("gateway", &mut command);
+    assert_says(&first_problem(&cluster, "GATEWAY_CUT_OFF", "gateway.")["what_to_do"], "its clock");
 }
 
 #[test]
@@ -152,7 +227,12 @@ fn a_pool_that_refuses_writes_is_full() {
     let cluster = healthy(&["--osd-size", "256MiB"]);
     let mut nbd = Nbd::connect(&cluster.volume("db", "1GiB").address, "db").expect("served");
     let data = vec![1; MIB as usize];
-    assert!((0..1024).any(|mib| nbd.write(mib * MIB, &data).expect("connected").is_err()));
+    let available = eventually("df has no figure", || {
+        let usage = cluster.json(&["df"]);
+        usage["pools"][0]["available"].as_u64().ok_or_else(|| usage.to_string())
+    });
+    let written = (0..1024).find(|mib| nbd.write(mib * MIB, &data).expect("connected").is_err()).expect("it fills up");
+    assert!(available.abs_diff(written * MIB) <= available / 4, "df said {available} bytes; {written} MiB fit");
     assert_eq!(first_problem(&cluster, "POOL_FULL", "default")["severity"], "error");
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "db"]);

@@ -1,23 +1,23 @@
 //! Pools and OSDs that are full, will be soon, or have promised more than they hold.
 
-use super::{Context, file_under};
+use super::{Context, file_under, remedies};
 use crate::text::{DAY, span};
 use crate::{Code, PoolHealth, Problem};
 use ashlar_types::control::{OsdUsage, PoolSpace};
 use ashlar_types::{OsdId, PoolId, format_bytes};
 
 /// With less than this fraction free, an OSD receives no new replicas.
-const NEARLY_FULL_DIVISOR: u64 = 8;
+pub(super) const NEARLY_FULL_DIVISOR: u64 = 8;
 /// Writes fail before free space reaches zero, because primaries take space ahead of their writes.
 const FULL_BYTES: u64 = 8 << 20;
 const PROVISIONED_WARN_PERCENT: u64 = 80;
 /// Enough time to order and add disks.
 const FILLING_WARN_DAYS: f64 = 14.0;
-const MAKE_ROOM: &str = "add OSDs, delete unneeded data, or empty the bin: `ashlar bin purge`";
+const OVER_COMMIT_MAX: u64 = 10_000;
 
 pub(super) fn check(cx: &Context) -> Vec<Problem> {
     let mut osds: Vec<Problem> = cx.current_usage().filter_map(|(osd, usage)| full_osd(cx, osd, usage)).collect();
-    let mut problems: Vec<Problem> = cx.pools.iter().filter_map(|pool| full_pool(pool, &osds)).collect();
+    let mut problems: Vec<Problem> = cx.pools.iter().filter_map(|pool| full_pool(cx, pool, &osds)).collect();
     osds.retain(|osd| !problems.iter().any(|pool| pool.osds.contains(&osd.osds[0])));
     problems.extend(osds);
     for filling in cx.pools.iter().filter_map(|pool| filling(cx, pool)) {
@@ -26,6 +26,18 @@ pub(super) fn check(cx: &Context) -> Vec<Problem> {
     problems.extend(cx.current_usage().filter_map(|(osd, usage)| short_reservation(cx, osd, usage)));
     problems.extend(cx.snapshot.space.pools.iter().filter_map(|(pool, space)| over_committed(cx, *pool, space)));
     problems.into_iter().map(|problem| problem.command("ashlar df")).collect()
+}
+
+fn make_room(cx: &Context) -> String {
+    format!("{}, or delete unneeded data{}", remedies::add_osds(cx.snapshot, 1), purge_bin(cx))
+}
+
+/// The end of the advice to delete data; empty if no pool has a bin that keeps it.
+pub(super) fn purge_bin(cx: &Context) -> &'static str {
+    match cx.snapshot.space.pools.iter().any(|(_, pool)| pool.in_bin > 0 || pool.retention > 0) {
+        true => " and empty the bin (`ashlar bin list`, `ashlar bin purge --all`)",
+        false => "",
+    }
 }
 
 fn full_osd(cx: &Context, osd: OsdId, usage: &OsdUsage) -> Option<Problem> {
@@ -42,11 +54,11 @@ fn full_osd(cx: &Context, osd: OsdId, usage: &OsdUsage) -> Option<Problem> {
             .of_osd(Code::OsdNearlyFull, osd, format!("{osd} is nearly full: {free}"))
             .means("the OSD receives no new replicas; once it is full, writes to its volumes fail"),
     };
-    Some(problem.advice(MAKE_ROOM))
+    Some(problem.advice(make_room(cx)))
 }
 
 /// One full OSD points to an imbalance; several mean that the pool lacks space.
-fn full_pool(pool: &PoolHealth, full_osds: &[Problem]) -> Option<Problem> {
+fn full_pool(cx: &Context, pool: &PoolHealth, full_osds: &[Problem]) -> Option<Problem> {
     let own: Vec<&Problem> = full_osds.iter().filter(|osd| osd.pools.contains(pool)).collect();
     let worst = own.iter().max_by_key(|osd| osd.severity).filter(|_| own.len() > 1)?;
     let (code, state, means) = match worst.code {
@@ -55,7 +67,7 @@ fn full_pool(pool: &PoolHealth, full_osds: &[Problem]) -> Option<Problem> {
     };
     let mut problem = Problem::new(code, &pool.name, format!("pool {} is {state}", pool.name))
         .means(means)
-        .advice(MAKE_ROOM)
+        .advice(make_room(cx))
         .on_osds(own.iter().map(|osd| osd.osds[0]));
     own.into_iter().for_each(|osd| problem.absorb(osd.clone()));
     Some(problem.affects(vec![pool.clone()]))
@@ -67,7 +79,7 @@ fn filling(cx: &Context, pool: &PoolHealth) -> Option<Problem> {
     let growth = format_bytes(pool.growth_per_day?);
     let problem = Problem::new(Code::PoolFilling, &pool.name, what)
         .means(format!("its OSDs take {growth} more each day; writes fail once the first of them is full"));
-    Some(problem.advice(MAKE_ROOM).affects(vec![pool.clone()]))
+    Some(problem.advice(make_room(cx)).affects(vec![pool.clone()]))
 }
 
 fn short_reservation(cx: &Context, osd: OsdId, usage: &OsdUsage) -> Option<Problem> {
@@ -75,7 +87,7 @@ fn short_reservation(cx: &Context, osd: OsdId, usage: &OsdUsage) -> Option<Probl
         let what = format!("{osd} lacks {} of the space reserved on it", format_bytes(usage.unfilled - usage.free));
         cx.of_osd(Code::ReservationShort, osd, what)
             .means("writes to thick volumes may run out of space despite their reservation")
-            .advice("delete unneeded data, or make volumes thin: `ashlar volume set NAME --provision thin`")
+            .advice("delete unneeded data, or make thick volumes thin (see `ashlar volume set --help`)")
     })
 }
 
@@ -84,14 +96,17 @@ fn over_committed(cx: &Context, pool: PoolId, space: &PoolSpace) -> Option<Probl
     let name = &cx.view.pools.get(&pool)?.name;
     let purge = match space.in_bin {
         0 => String::new(),
-        bytes => format!("empty the bin, which holds {} (`ashlar bin purge`), ", format_bytes(bytes)),
+        bytes => format!("empty the bin, which holds {} (`ashlar bin purge --all`), ", format_bytes(bytes)),
     };
+    // The lowest whole ratio that ends the warning.
+    let share = (space.capacity / 100 * PROVISIONED_WARN_PERCENT).max(1);
+    let ratio = (space.provisioned / share).saturating_add(1).min(OVER_COMMIT_MAX);
     let (provisioned, limit) = (format_bytes(space.provisioned), format_bytes(limit));
     let what = format!("pool {name} has provisioned {provisioned} of its over-commit limit of {limit}");
     let problem = Problem::new(Code::PoolOverCommitted, name, what)
         .means("volumes that exceed the limit cannot be created")
         .advice(format!(
-            "{purge}add OSDs, delete volumes, or raise the limit: `ashlar pool set {name} --over-commit RATIO`"
+            "{purge}add OSDs, delete volumes, or raise the limit: `ashlar pool set {name} --over-commit {ratio}`"
         ));
     Some(problem.affects(cx.pool(pool)))
 }

@@ -1,14 +1,13 @@
 //! Certificates that have expired, or that should have been renewed by now.
 
-use super::Context;
+use super::{Context, remedies};
+use crate::roster::{CLUSTER_CERTIFICATE as CLUSTER, is_locked_out};
 use crate::text::{DAY, span, utc};
 use crate::{Code, Problem, Severity};
-use ashlar_types::monitoring::{CertificateInfo, DaemonState};
+use ashlar_types::monitoring::{CertificateInfo, DaemonKind, DaemonState};
 use std::collections::BTreeMap;
 
 const WARN_BEFORE: u64 = 14 * DAY;
-/// The purpose of the certificate with which a daemon connects to the others.
-const CLUSTER: &str = "cluster";
 
 pub(super) fn check(cx: &Context) -> Vec<Problem> {
     let now = cx.snapshot.monitor.now;
@@ -16,15 +15,14 @@ pub(super) fn check(cx: &Context) -> Vec<Problem> {
     for daemon in &cx.snapshot.monitor.daemons {
         let matters = |certificate: &&CertificateInfo| match daemon.state {
             DaemonState::Up => is_overdue(certificate, now),
-            DaemonState::Silent => certificate.what == CLUSTER && certificate.not_after < now,
-            DaemonState::Stopped => false,
+            _ => certificate.what == CLUSTER && is_locked_out(&cx.snapshot.monitor, daemon),
         };
         for CertificateInfo { what, not_after, .. } in daemon.info.certificates.iter().filter(matters) {
             let end = earliest.entry((&daemon.info.host, what)).or_insert(*not_after);
             *end = (*end).min(*not_after);
         }
     }
-    earliest.into_iter().map(|((host, purpose), end)| problem(host, purpose, end, now)).collect()
+    earliest.into_iter().map(|((host, purpose), end)| problem(cx, host, purpose, end)).collect()
 }
 
 /// A short-lived certificate is always near its end, so it counts only in the last third of its lifetime. The
@@ -45,7 +43,23 @@ pub(super) fn locks_out(problem: &Problem, host: &str) -> bool {
         && problem.subject == subject(host, CLUSTER)
 }
 
-fn problem(host: &str, purpose: &str, end: u64, now: u64) -> Problem {
+/// The advice and the next command.
+fn renewal(cx: &Context, host: &str, has_expired: bool) -> (String, String) {
+    let has_ca = cx.snapshot.monitor.daemons.iter().any(|it| it.id.kind == DaemonKind::Mds && it.info.host == host);
+    if has_ca && remedies::is_of_up(cx.snapshot) {
+        let advice = "start the daemons that are down with `ashlar up`; if they run, their logs say why renewal fails";
+        (advice.to_owned(), "ashlar doctor".to_owned())
+    } else if has_ca || !has_expired {
+        let advice = format!("run `ashlar host refresh` on {host}; the daemons' logs say why their renewal fails");
+        (advice, "ashlar host refresh".to_owned())
+    } else {
+        let advice = format!("{}; running daemons then reconnect by themselves", remedies::rejoin(host));
+        (advice, remedies::invite_command(host))
+    }
+}
+
+fn problem(cx: &Context, host: &str, purpose: &str, end: u64) -> Problem {
+    let now = cx.snapshot.monitor.now;
     let when = match end.checked_sub(now) {
         Some(left) => format!("expires in {}, at {}", span(left), utc(end)),
         None => format!("expired at {}", utc(end)),
@@ -54,13 +68,13 @@ fn problem(host: &str, purpose: &str, end: u64, now: u64) -> Problem {
     let problem =
         Problem::new(Code::CertificateExpiring, subject(host, purpose), what).error_if(end < now).on_host(host);
     match purpose {
-        CLUSTER => problem
-            .means("automatic renewal has failed, and the cluster rejects daemons whose certificate has expired")
-            .advice(format!(
-                "run `ashlar host refresh` on {host}; if the certificate has expired, get a token with `ashlar host \
-                 add`, and run `ashlar join` there"
-            ))
-            .command("ashlar host refresh"),
+        CLUSTER => {
+            let (advice, command) = renewal(cx, host, end < now);
+            problem
+                .means("automatic renewal has failed, and the cluster rejects daemons whose certificate has expired")
+                .advice(advice)
+                .command(command)
+        }
         _ => problem
             .means("clients reject a server whose certificate has expired")
             .advice(format!("replace the certificate file that the daemon's configuration on {host} names")),

@@ -1,7 +1,7 @@
 //! What all checks share: the snapshot, and the state of each pool.
 
-use crate::pgs::{PgState, pg_state, spare_members};
-use crate::{Code, PoolHealth, PoolState, Problem, Snapshot, forecast};
+use crate::pgs::{pool_state, spare_members};
+use crate::{Code, PoolHealth, Problem, Snapshot, forecast};
 use ashlar_types::control::OsdUsage;
 use ashlar_types::view::{ClusterView, PgConfig, PoolInfo};
 use ashlar_types::{OsdId, PgId, PoolId};
@@ -43,12 +43,7 @@ impl<'a> Context<'a> {
                 (None, 1) => "1 copy".into(),
                 (None, copies) => format!("{copies} copies"),
             },
-            state: match pgs.iter().map(|pg| pg_state(pg, view)).max() {
-                None | Some(PgState::Active) => PoolState::Ok,
-                Some(PgState::Degraded) => PoolState::Degraded,
-                Some(PgState::BelowMinSize) => PoolState::ReadOnly,
-                Some(PgState::TooFewShards | PgState::WithoutPrimary) => PoolState::Unavailable,
-            },
+            state: pool_state(view, id),
             failures_to_spare: spare(view.data_shards(id)),
             failures_to_spare_for_writes: spare(pool.min_size),
             volumes: volumes.map(|volumes| volumes.count),

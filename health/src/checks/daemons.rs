@@ -1,8 +1,9 @@
 //! Describes one missing daemon: how it is missing, what follows from that, and what helps.
 
-use super::Context;
-use crate::roster::{Condition, Daemon, is_one_machine};
-use crate::text::{count, span};
+use super::remedies::{self, start_command};
+use super::{Context, rebuild};
+use crate::roster::{Condition, Daemon};
+use crate::text::{count, quote, span};
 use crate::{Code, Problem, placement};
 use ashlar_types::layout::Out;
 use ashlar_types::monitoring::{DaemonId, DaemonKind, Startup};
@@ -16,17 +17,25 @@ pub(super) fn title(id: &DaemonId) -> String {
     }
 }
 
-pub(super) fn check_network(host: &str) -> String {
-    format!(
-        "check cables, routes and firewalls between {host} and the metadata nodes, in both directions; the logs \
-         there show whether connections fail or are rejected"
-    )
+pub(super) fn host_title(host: &str) -> String {
+    if host.is_empty() { "its host".to_owned() } else { format!("host {host}") }
+}
+
+/// Like [`outage`], for a daemon whose host is not the cause.
+pub(super) fn own_outage(cx: &Context, daemon: &Daemon) -> Problem {
+    let mut problem = outage(cx, daemon);
+    let may_be_lost = matches!(daemon.condition, Condition::NotListening | Condition::Unreachable | Condition::Silent);
+    let awaits_rebuild = |osd: &OsdId| cx.copies_on(*osd) > 0 && placement::place(cx.view, *osd).out.is_none();
+    if let Some(osd) = daemon.id.osd().filter(|osd| may_be_lost && awaits_rebuild(osd)) {
+        problem.what_to_do += &format!("; {}", rebuild::if_lost(cx, &[osd]));
+    }
+    problem
 }
 
 pub(super) fn outage(cx: &Context, daemon: &Daemon) -> Problem {
     let (id, problem) = (&daemon.id, diagnosis(cx, daemon));
     let or_else = |alternative: String| problem.clone().advice(format!("{}; {alternative}", problem.what_to_do));
-    let retired = || or_else(format!("if it is no longer needed, run `ashlar health forget {id}`"));
+    let retired = || or_else(format!("if it is no longer needed, run `ashlar health forget {}`", quote(id)));
     match (id.osd(), id.kind) {
         (Some(osd), _) => of_osd(cx, osd, problem),
         (_, DaemonKind::Mds) => {
@@ -38,7 +47,7 @@ pub(super) fn outage(cx: &Context, daemon: &Daemon) -> Problem {
                 Condition::CutOff => "stalls if the gateway cannot reach the OSDs either, or once an OSD fails",
                 _ => "is blocked, unless the clients have a path through another gateway",
             };
-            or_else("`ashlar volume attach NAME --force` moves a volume to another gateway".into())
+            or_else(move_volumes(cx, &id.name))
                 .error()
                 .means(format!("I/O of {} {effect}", count(daemon.attachments, "attached volume")))
         }
@@ -47,21 +56,46 @@ pub(super) fn outage(cx: &Context, daemon: &Daemon) -> Problem {
     }
 }
 
+fn move_volumes(cx: &Context, gateway: &str) -> String {
+    let others = cx.snapshot.gateways.iter().filter(|other| other.up && other.name != gateway);
+    let Some(other) = others.min_by_key(|other| other.attachments) else {
+        return "no other gateway is up to take over its volumes".to_owned();
+    };
+    let options = format!("--gateway {} --force", quote(&other.name));
+    match cx.snapshot.stranded.get(gateway) {
+        Some(disk) => format!(
+            "to move a volume that `ashlar attach list` shows there, attach it again with its own options, as in \
+             `ashlar volume attach {disk} {options}`"
+        ),
+        None => format!("to move a volume that `ashlar attach list` shows there, attach it again with `{options}`"),
+    }
+}
+
+/// Says only what was observed. No probe can show that a process does not exist.
 fn diagnosis(cx: &Context, daemon: &Daemon) -> Problem {
     let Daemon { id, address, .. } = daemon;
-    let host = if daemon.host.is_empty() { "its host".to_owned() } else { format!("host {}", daemon.host) };
+    let host = host_title(daemon.host);
     if let Some(startup) = id.osd().and_then(|osd| cx.snapshot.monitor.starting.get(&osd)) {
         return starting(id, &host, startup).command("ashlar osd list").on_host(daemon.host);
     }
-    let start = format!("run `{}` on {host}", start_command(cx, id));
+    let (start, read_log) = (start_command(cx.snapshot, id), remedies::read_log(cx.snapshot, id));
+    let if_running = "if it runs, it waits for something that `ashlar doctor` checks there: its disk, the clock, its \
+                      certificate or the network";
     let (state, advice) = match daemon.condition {
         Condition::Stopped => (
-            format!("is down: it was shut down cleanly on {host}"),
-            format!("find out who stopped it, since work on it may be in progress; afterwards, {start}"),
+            format!("is down: it shut down on {host}, and has not registered since"),
+            format!(
+                "find out who stopped it, since work on it may be in progress, or else {read_log}; afterwards, run \
+                 `{start}` on {host}; {if_running}"
+            ),
         ),
-        Condition::Dead => (
-            format!("is down: its process on {host} is not running"),
-            format!("check its log to see why it ended, then {start}"),
+        Condition::NotListening => (
+            format!("is down: nothing listens at {address} on {host}"),
+            format!("{read_log}; if it has ended, run `{start}` on {host}; {if_running}"),
+        ),
+        Condition::LockedOut => (
+            format!("is locked out: whether or not it runs on {host}, its certificate has expired"),
+            "renew the certificate".to_owned(),
         ),
         Condition::Hung => (
             format!("is hung: its process on {host} holds {address}, but does not respond"),
@@ -70,16 +104,17 @@ fn diagnosis(cx: &Context, daemon: &Daemon) -> Problem {
              look for a firewall on that port"
                 .to_owned(),
         ),
-        Condition::CutOff => {
-            (format!("is cut off: it runs on {host}, but the metadata leader does not hear it"), check_network(&host))
-        }
+        Condition::CutOff => (
+            format!("is cut off: it runs on {host}, but the metadata leader does not hear it"),
+            remedies::reconnect(&host),
+        ),
         _ => (
             format!("is down, hung or cut off: it is silent, and this machine cannot reach it on {host}"),
             format!("check on {host} whether it runs; if so, check its state and the network, and otherwise its log"),
         ),
     };
     let problem = Problem::new(code(id.kind, daemon.condition), id, format!("{} {state}", title(id)));
-    let command = if daemon.condition == Condition::Dead { start_command(cx, id) } else { "ashlar events".into() };
+    let command = if daemon.condition == Condition::NotListening { start } else { "ashlar events".into() };
     problem.advice(advice).command(command).on_host(daemon.host)
 }
 
@@ -106,25 +141,15 @@ fn code(kind: DaemonKind, condition: Condition) -> Code {
     match (kind, condition) {
         (DaemonKind::Osd, Condition::Stopped) => Code::OsdStopped,
         (DaemonKind::Osd, Condition::Hung) => Code::OsdHung,
-        (DaemonKind::Osd, Condition::CutOff) => Code::OsdCutOff,
+        (DaemonKind::Osd, Condition::CutOff | Condition::LockedOut) => Code::OsdCutOff,
         (DaemonKind::Osd, _) => Code::OsdDown,
         (DaemonKind::Mds, Condition::Hung) => Code::MdsHung,
-        (DaemonKind::Mds, Condition::CutOff) => Code::MdsCutOff,
+        (DaemonKind::Mds, Condition::CutOff | Condition::LockedOut) => Code::MdsCutOff,
         (DaemonKind::Mds, _) => Code::MdsDown,
         (DaemonKind::Gateway, Condition::Hung) => Code::GatewayHung,
-        (DaemonKind::Gateway, Condition::CutOff) => Code::GatewayCutOff,
+        (DaemonKind::Gateway, Condition::CutOff | Condition::LockedOut) => Code::GatewayCutOff,
         (DaemonKind::Gateway, _) => Code::GatewayDown,
         (DaemonKind::Api, _) => Code::ApiDown,
-    }
-}
-
-/// A cluster on loopback addresses is taken for one of `ashlar up`; any other runs under systemd.
-fn start_command(cx: &Context, id: &DaemonId) -> String {
-    match (is_one_machine(cx.snapshot), id.osd()) {
-        (true, Some(osd)) => format!("ashlar osd start {}", osd.0),
-        (true, None) => "ashlar up".to_owned(),
-        (false, Some(osd)) => format!("systemctl start ashlar-osd@{}", osd.0),
-        (false, None) => format!("systemctl start ashlar-{}", id.kind.word()),
     }
 }
 
@@ -140,10 +165,16 @@ fn of_osd(cx: &Context, osd: OsdId, problem: Problem) -> Problem {
     let mut problem = problem.on_osds([osd]).affects(cx.pools_on(&[osd])).means(missing_copies(cx, osd));
     match placement::place(cx.view, osd).out {
         Some(Out::Silent) => {
-            problem.what_to_do += &format!("; if its disk is lost, run `{remove}` once it holds no copies");
+            let (data, first) = match rebuild::obstacle(cx, &[osd]) {
+                None => ("its data is rebuilt on other OSDs".to_owned(), String::new()),
+                Some(obstacle) => (
+                    format!("its data cannot be rebuilt, because {}", obstacle.reason()),
+                    format!("{}, and ", remedies::add_osds(cx.snapshot, 1)),
+                ),
+            };
+            problem.what_to_do += &format!("; if its disk is lost, {first}run `{remove}` once it holds no copies");
             problem.means(format!(
-                "{osd} was marked out because it was down for too long; its data is rebuilt on other OSDs, and it \
-                 receives data again when it returns"
+                "{osd} was marked out because it was down for too long; {data}; it receives data again when it returns"
             ))
         }
         Some(_) if cx.copies_on(osd) == 0 => Problem { what: format!("{osd} is empty and down"), ..problem }
@@ -157,10 +188,15 @@ pub(super) fn never_started(cx: &Context) -> Vec<Problem> {
     let osds = cx.view.osds.values().filter(|osd| osd.boot.0 == 0 && !osd.up).map(|osd| osd.id);
     osds.filter(|osd| !cx.snapshot.monitor.starting.contains_key(osd))
         .map(|osd| {
-            let start = start_command(cx, &osd.into());
+            let start = start_command(cx.snapshot, &osd.into());
             cx.of_osd(Code::OsdNeverStarted, osd, format!("{osd} was never started"))
                 .means(missing_copies(cx, osd))
-                .advice(format!("run `{start}` on its host; if it is not needed, run `ashlar osd remove {}`", osd.0))
+                .advice(format!(
+                    "run `{start}` on {}, or `ashlar doctor` if it runs already; if it is not needed, run `ashlar osd \
+                     remove {}`",
+                    host_title(cx.host_of(osd)),
+                    osd.0
+                ))
                 .command(start)
         })
         .collect()

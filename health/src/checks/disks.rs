@@ -1,6 +1,6 @@
 //! Disks that have returned damaged data or I/O errors, or that predict their own failure.
 
-use super::Context;
+use super::{Context, rebuild};
 use crate::text::{count, join, utc};
 use crate::{Code, Problem};
 use ashlar_types::OsdId;
@@ -15,8 +15,11 @@ pub(super) fn check(cx: &Context) -> Vec<Problem> {
 }
 
 fn of_disk(cx: &Context, osd: OsdId, media: &MediaErrors) -> Option<Problem> {
-    let (disk, drain) =
-        (format!("the disk of {osd} on host {}", cx.host_of(osd)), format!("ashlar osd drain {}", osd.0));
+    if media.counts.total() == 0 && media.smart_passed != Some(false) {
+        return None;
+    }
+    let disk = format!("the disk of {osd} on host {}", cx.host_of(osd));
+    let (drain, command) = rebuild::drain(cx, osd);
     let errors = (media.counts.total() > 0).then(|| {
         let last = media.last_error_at.map(|at| format!("; the last error was at {}", utc(at))).unwrap_or_default();
         let smart = if media.smart_passed == Some(true) { "; its SMART self-assessment still passes" } else { "" };
@@ -24,9 +27,9 @@ fn of_disk(cx: &Context, osd: OsdId, media: &MediaErrors) -> Option<Problem> {
             .error_if(media.counts.total() >= FAILING_FROM)
             .means(format!("a disk that has damaged data is likely to damage more{last}{smart}"))
             .advice(format!(
-                "run `{drain}` and replace the disk; to keep it, reset the counts with `ashlar health clear {osd}`"
+                "{drain}, and replace the disk; to keep it, reset the counts with `ashlar health clear {osd}`"
             ))
-            .command(&drain)
+            .command(&command)
     });
     if media.smart_passed != Some(false) {
         return errors;
@@ -35,8 +38,8 @@ fn of_disk(cx: &Context, osd: OsdId, media: &MediaErrors) -> Option<Problem> {
         .of_osd(Code::DiskSmartFailed, osd, format!("{disk} fails its SMART self-assessment"))
         .error()
         .means("the disk predicts its own failure")
-        .advice(format!("run `{drain}` now, and replace the disk"))
-        .command(drain);
+        .advice(format!("{drain}, and replace the disk now"))
+        .command(command);
     errors.into_iter().for_each(|errors| problem.absorb(errors));
     Some(problem)
 }

@@ -1,6 +1,6 @@
 //! The hosts' own file systems, under OSD files, metadata directories and logs.
 
-use super::Context;
+use super::{Context, capacity};
 use crate::text::join;
 use crate::{Code, LocalDirectory, Problem};
 use ashlar_types::control::HostSpace;
@@ -34,10 +34,10 @@ pub(super) fn check(cx: &Context) -> Vec<Problem> {
     let osds = shared.into_iter().map(|((host, _), (osds, space))| {
         low(host, &format!("the disk files of {} on host {host}", join(&osds)), space)
             .means("while it is full, writes fail with ENOSPC; reads, discards and deletions still work")
-            .advice(
-                "delete other files there, enlarge the file system, or delete volumes and snapshots and empty the \
-                 bin (`ashlar bin purge`)",
-            )
+            .advice(format!(
+                "delete other files there, enlarge the file system, or delete volumes and snapshots{}",
+                capacity::purge_bin(cx)
+            ))
             .affects(cx.pools_on(&osds))
             .on_osds(osds)
             .on_host(host)

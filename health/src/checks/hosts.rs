@@ -1,9 +1,10 @@
 //! Decides whether missing daemons have failed one by one or together with their host.
 
-use super::{Context, daemons};
+use super::{Context, daemons, rebuild, remedies};
 use crate::roster::{self, Condition, Daemon};
-use crate::text::{name_some, utc};
-use crate::{Code, Problem};
+use crate::text::{name_some, quote, utc};
+use crate::{Code, Problem, placement};
+use ashlar_types::OsdId;
 use std::collections::BTreeMap;
 
 pub(super) fn outages(cx: &Context) -> Vec<Problem> {
@@ -15,11 +16,12 @@ pub(super) fn outages(cx: &Context) -> Vec<Problem> {
         if out.is_empty() {
             continue;
         }
-        let singly = out.iter().map(|daemon| daemons::outage(cx, daemon));
-        let Some(cause) = in_maintenance(cx, host).or_else(|| whole_host(host, all, &out)) else {
-            problems.extend(singly);
+        let cause = revoked(cx, host, &out).or_else(|| in_maintenance(cx, host));
+        let Some(cause) = cause.or_else(|| whole_host(cx, host, all, &out)) else {
+            problems.extend(out.iter().map(|daemon| daemons::own_outage(cx, daemon)));
             continue;
         };
+        let singly = out.iter().map(|daemon| daemons::outage(cx, daemon));
         let mut cause = cause
             .means(format!(
                 "the cluster runs without {}",
@@ -33,19 +35,37 @@ pub(super) fn outages(cx: &Context) -> Vec<Problem> {
     problems
 }
 
+fn revoked(cx: &Context, host: &str, out: &[&Daemon]) -> Option<Problem> {
+    cx.snapshot.monitor.revoked_hosts.contains(host).then(|| {
+        let what = format!("host {host} is revoked: the cluster refuses its daemons, whether or not they run");
+        let advice = format!("to admit it again, {}{}", remedies::rejoin(host), if_lost(cx, out));
+        Problem::new(Code::HostCutOff, host, what).advice(advice).command("ashlar host list")
+    })
+}
+
+/// The end of a host's advice; empty if its OSDs hold nothing.
+fn if_lost(cx: &Context, out: &[&Daemon]) -> String {
+    let osds: Vec<OsdId> =
+        out.iter().filter_map(|daemon| daemon.id.osd()).filter(|osd| cx.copies_on(*osd) > 0).collect();
+    let is_rebuilding = || {
+        osds.iter().all(|osd| placement::place(cx.view, *osd).out.is_some()) && rebuild::obstacle(cx, &osds).is_none()
+    };
+    if is_rebuilding() { String::new() } else { format!("; {}", rebuild::if_lost(cx, &osds)) }
+}
+
 fn in_maintenance(cx: &Context, host: &str) -> Option<Problem> {
     let until = utc(*cx.view.layout.as_ref()?.operations.maintenance.get(host)?);
     let problem = Problem::new(Code::HostMaintenance, host, format!("host {host} is in maintenance until {until}"));
     let advice = format!(
         "its data is not rebuilt until then; when the work is done, start its daemons and run `ashlar host \
-         maintenance exit {host}`"
+         maintenance exit {}`",
+        quote(host)
     );
     Some(problem.advice(advice).command("ashlar host maintenance list"))
 }
 
-fn whole_host(host: &str, all: &[Daemon], out: &[&Daemon]) -> Option<Problem> {
-    use Condition::{CutOff, Dead, Hung, Silent, Starting, Stopped, Unreachable, Up};
-    const IF_LOST: &str = "if it is lost, `ashlar osd out ID` rebuilds the data of each of its OSDs elsewhere";
+fn whole_host(cx: &Context, host: &str, all: &[Daemon], out: &[&Daemon]) -> Option<Problem> {
+    use Condition::{CutOff, Hung, NotListening, Silent, Starting, Stopped, Unreachable, Up};
     if host.is_empty() || all.iter().any(|daemon| matches!(daemon.condition, Up | Starting)) {
         return None;
     }
@@ -59,23 +79,25 @@ fn whole_host(host: &str, all: &[Daemon], out: &[&Daemon]) -> Option<Problem> {
         return None;
     } else if any(CutOff) && only(&[CutOff, Unreachable]) {
         let what = "is cut off: its daemons run, but the metadata leader does not hear them";
-        (Code::HostCutOff, what, daemons::check_network(host))
+        (Code::HostCutOff, what, remedies::reconnect(host))
     } else if any(Hung) && only(&[Hung, Unreachable]) {
         let what = "is hung: it accepts connections, but none of its daemons responds";
         (Code::HostDown, what, format!("check the memory, the disks and the kernel log of {host}, or reboot it"))
-    } else if any(Stopped) && only(&[Stopped, Dead]) {
+    } else if any(Stopped) && only(&[Stopped, NotListening]) {
         let advice = format!("start the services on {host} when the work on it is done");
         (Code::HostDown, "is down: its daemons were shut down", advice)
-    } else if any(Dead) && only(&[Dead]) {
-        let advice = format!("run `ashlar doctor` on {host}, read the daemons' logs there, and start the services");
-        (Code::HostDown, "is down: the machine is reachable, but none of its daemons is running", advice)
+    } else if any(NotListening) && only(&[NotListening]) {
+        let advice = format!(
+            "run `ashlar doctor` on {host}, which checks its clock and certificates too, read the daemons' logs there, \
+             and start the services that have ended"
+        );
+        (Code::HostDown, "is down: the machine is reachable, but none of its daemons listens", advice)
     } else if only(&[]) {
         let advice = format!("check the power, the network link and the services of {host}");
         (Code::HostDown, "is down: the metadata leader hears none of its daemons", advice)
     } else {
         return None;
     };
-    let may_have_lost_osds = code == Code::HostDown && out.iter().any(|daemon| daemon.id.osd().is_some());
-    let advice = if may_have_lost_osds { format!("{advice}; {IF_LOST}") } else { advice };
+    let advice = if code == Code::HostDown { advice + &if_lost(cx, out) } else { advice };
     Some(Problem::new(code, host, format!("host {host} {what}")).advice(advice).command("ashlar events"))
 }

@@ -14,14 +14,18 @@ pub(super) fn no_leader(nodes: &[(String, Option<Probe>)]) -> Problem {
         .means("attached volumes work until an OSD fails; nothing can be created, attached or recovered")
         .advice(
             "bring back a majority of the metadata nodes, and check the network to them and between them; if they \
-             are permanently lost, use `ashlar mds restore` (see docs/recover.md)",
+             are permanently lost, follow \"Restoring the metadata\" in docs/recover.md",
         )
         .command("ashlar doctor");
     for (address, probe) in nodes {
         let (code, state, advice) = match probe {
-            Some(Probe::Refused) => (Code::MdsDown, "is not running", "check its log, and start it"),
+            Some(Probe::Refused) => (Code::MdsDown, "does not listen", "check its log, and start it if it has ended"),
             Some(Probe::Hangs) => (Code::MdsHung, "is hung", "resume or restart its process"),
-            Some(Probe::Responds) => (Code::MdsCutOff, "runs, but has no leader", "check its log and the other nodes"),
+            Some(Probe::Responds) => (
+                Code::MdsCutOff,
+                "runs, but has no leader",
+                "check its log, its clock, its certificate and the other nodes",
+            ),
             Some(Probe::Unreachable) | None => {
                 (Code::MdsDown, "is unreachable or hung", "check its host, its process and the network")
             }
@@ -34,6 +38,8 @@ pub(super) fn no_leader(nodes: &[(String, Option<Probe>)]) -> Problem {
 
 pub(super) fn stale_backup(monitor: &MonitorStatus) -> Option<Problem> {
     const BACK_UP: &str = "ashlar mds backup metadata.bak";
+    const SCHEDULE: &str =
+        "ashlar schedule create metadata --metadata /var/lib/ashlar/metadata-backups --every 1h --keep-last 24";
     let age = monitor.now.saturating_sub(monitor.last_backup.or(monitor.recording_since)?);
     (age > BACKUP_AGE_MAX).then(|| {
         let what = match monitor.last_backup {
@@ -42,8 +48,9 @@ pub(super) fn stale_backup(monitor: &MonitorStatus) -> Option<Problem> {
         };
         Problem::new(Code::MetadataBackupStale, "", what)
             .means("if all metadata nodes are lost, so is the record of every volume and snapshot that no backup has")
-            .advice(format!("run `{BACK_UP}` now and `ashlar schedule create metadata --metadata DIR --every 1h --keep-last 24` for \
-                 the future, and keep the files outside the cluster"))
+            .advice(format!(
+                "run `{BACK_UP}` now and `{SCHEDULE}` for the future, and keep the files outside the cluster"
+            ))
             .command(BACK_UP)
     })
 }

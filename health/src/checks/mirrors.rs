@@ -58,9 +58,10 @@ fn outage(Shared { link, state, silent_seconds, mirrors, .. }: &Shared) -> Optio
     let means = format!("{affected} had no contact for {time}, while primary volumes keep working");
     let problem = match (state, &link.trouble) {
         (LinkState::Unreachable, Some(why)) => {
-            let mut advice = format!("check the network to {peer}, and that `ashlar api` runs there");
-            if mirrors.iter().any(|mirror| mirror.role == MirrorRole::Replica) {
-                advice += "; if that site is lost, `ashlar mirror failover NAME` shows what a failover would lose";
+            let mut advice = format!("check the network to {peer}, and that an API instance runs there");
+            if let Some(replica) = mirrors.iter().find(|mirror| mirror.role == MirrorRole::Replica) {
+                let failover = format!("ashlar mirror failover {}", replica.name);
+                advice += &format!("; if that site is lost, `{failover}` shows what a failover would lose");
             }
             Problem::new(Code::MirrorPeerUnreachable, peer, format!("peer {peer} is unreachable"))
                 .means(format!("{means}; the last error: {why}"))
@@ -71,7 +72,7 @@ fn outage(Shared { link, state, silent_seconds, mirrors, .. }: &Shared) -> Optio
             let what = format!("no API instance runs the mirrors with peer {peer}");
             Problem::new(Code::MirrorNotRunning, peer, what)
                 .means(means)
-                .advice("start `ashlar api`; if it is running, check its log, its version and its host's clock")
+                .advice("start an API instance; if one is running, check its log, its version and its host's clock")
                 .command("ashlar events")
         }
         _ => return None,
@@ -118,10 +119,10 @@ fn failing(mirrors: &[&Mirror], why: &str) -> Problem {
         .advice("fix the cause; the step is retried automatically")
 }
 
-/// The matching mirrors, if there are any, and the argument that stands for them in a command.
+/// The matching mirrors, if there are any, and the name of the first, as the example in a command.
 fn select<'a>(mirrors: &[&'a Mirror], matches: impl Fn(&Mirror) -> bool) -> Option<(Vec<&'a Mirror>, &'a str)> {
     let found: Vec<&Mirror> = mirrors.iter().copied().filter(|mirror| matches(mirror)).collect();
-    let name = if found.len() > 1 { "NAME" } else { found.first()?.name.as_str() };
+    let name = found.first()?.name.as_str();
     Some((found, name))
 }
 

@@ -6,6 +6,7 @@ mod capacity;
 mod certificates;
 mod clocks;
 mod context;
+mod crashes;
 mod daemons;
 mod damage;
 mod disks;
@@ -15,7 +16,9 @@ mod metadata;
 mod mirrors;
 mod paths;
 mod peers;
+mod rebuild;
 mod redundancy;
+mod remedies;
 mod rollbacks;
 mod schedules;
 mod scrubs;
@@ -34,7 +37,8 @@ use std::cmp::Reverse;
 pub fn evaluate(snapshot: &Snapshot) -> Report {
     let cx = Context::new(snapshot);
     // First come the problems that can take an OSD out of its PGs, since only those can explain the state of a PG.
-    let mut problems: Vec<Problem> = snapshot.rollbacks.iter().map(rollbacks::problem).collect();
+    let mut problems: Vec<Problem> =
+        snapshot.rollbacks.iter().map(|rollback| rollbacks::in_cluster(&cx, rollback)).collect();
     problems.extend(certificates::check(&cx));
     for outage in hosts::outages(&cx) {
         match problems.iter_mut().find(|cause| shuts_out(cause, &outage)) {
@@ -51,11 +55,12 @@ pub fn evaluate(snapshot: &Snapshot) -> Report {
     stuck::add(&cx, &mut problems);
     problems.extend(unexplained);
 
+    problems.extend(crashes::check(snapshot));
     problems.extend(damage::check(&cx));
     problems.extend(disks::check(&cx));
     problems.extend(host_space::check(&cx));
     problems.extend(capacity::check(&cx));
-    problems.extend(redundancy::empty_cluster(cx.view));
+    problems.extend(redundancy::empty_cluster(snapshot));
     problems.extend(cx.view.pools.values().filter_map(|pool| redundancy::too_few_domains(&cx, pool)));
     problems.extend(work::check(&cx));
     add_protection(snapshot, &mut problems);

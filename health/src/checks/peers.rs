@@ -1,6 +1,6 @@
 //! OSDs that send heartbeats, but that their peers or a gateway find slow or unreachable.
 
-use super::Context;
+use super::{Context, rebuild};
 use crate::text::join;
 use crate::{Code, Problem};
 use ashlar_types::OsdId;
@@ -57,8 +57,8 @@ fn slow(cx: &Context, osd: OsdId) -> Problem {
     cx.of_osd(Code::OsdSlow, osd, what)
         .means("other OSDs serve its reads; writes still wait for it, unless their pool can spare a copy")
         .advice(format!(
-            "check the disk's latency with `ashlar perf`; if the disk is slow, run `ashlar osd drain {}` and replace it",
-            osd.0
+            "check the disk's latency with `ashlar perf`; if the disk is slow, {}, and replace it",
+            rebuild::drain(cx, osd).0
         ))
         .command("ashlar perf")
 }

@@ -1,16 +1,14 @@
 //! Placement groups that lack copies, and pools that cannot be placed as they are configured.
 
-use super::Context;
-use crate::pgs::{PgState, is_serving, pg_state, spare_members, wanted_copies};
+use super::{Context, rebuild, remedies};
+use crate::pgs::{PgState, is_serving, pg_state, spare_members};
 use crate::text::join;
-use crate::{Code, Problem, placement};
-use ashlar_types::OsdId;
-use ashlar_types::layout::{FailureDomain, Out};
-use ashlar_types::view::{ClusterView, PgConfig, PoolInfo};
+use crate::{Code, Problem, Snapshot, placement};
+use ashlar_types::layout::{FailureDomain, Out, Scope};
+use ashlar_types::view::{PgConfig, PoolInfo};
+use ashlar_types::{OsdId, PoolId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-
-const ADD_OSDS: &str = "add OSDs: `ashlar up --osds N`, or `ashlar osd create --disk PATH`";
 
 /// Files each PG that lacks a copy under every cause that holds one of its missing members. Returns the problems of
 /// the PGs that no cause explains.
@@ -35,7 +33,7 @@ pub(super) fn attribute(cx: &Context, causes: &mut [Problem]) -> Vec<Problem> {
     }
     let mut unexplained = Vec::new();
     for ((cause, Reverse(state)), pgs) in groups {
-        let problem = of_pgs(view, state, &pgs).affects(cx.pools_of(pgs.iter().map(|pg| pg.pg)));
+        let problem = of_pgs(cx, state, &pgs).affects(cx.pools_of(pgs.iter().map(|pg| pg.pg)));
         match cause {
             Some(index) => causes[*index].absorb(problem),
             None => unexplained.push(problem.command("ashlar balance")),
@@ -44,14 +42,26 @@ pub(super) fn attribute(cx: &Context, causes: &mut [Problem]) -> Vec<Problem> {
     unexplained
 }
 
-fn of_pgs(view: &ClusterView, state: PgState, pgs: &[&PgConfig]) -> Problem {
+fn of_pgs(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Problem {
     const BLOCKED: &str = "reads and writes to these placement groups are blocked";
-    let (first, min_size) = (pgs[0].pg, pgs[0].min_size);
+    let (view, first, min_size) = (cx.view, pgs[0].pg, pgs[0].min_size);
     let problem = |code, what: &str| {
         Problem::new(code, "", format!("{} of {} placement groups {what} (first: {first})", pgs.len(), view.pgs.len()))
     };
-    let eligible = view.osds.keys().filter(|osd| !placement::place(view, **osd).takes_nothing()).count();
-    let awaited = awaited(view, state, pgs);
+    let pools: BTreeSet<PoolId> = pgs.iter().map(|pg| pg.pg.pool).collect();
+    // The advice if the scope of a pool has fewer OSDs than it needs.
+    let add_osds = |needed: fn(&PoolInfo) -> u8| {
+        let lacking = pools.iter().filter_map(|pool| view.pools.get(pool)).map(|pool| {
+            let takes = |osd: &&OsdId| {
+                placement::admits(view, pool.id, **osd) && !placement::place(view, **osd).takes_nothing()
+            };
+            (usize::from(needed(pool)).saturating_sub(view.osds.keys().filter(takes).count()), pool)
+        });
+        let (more, pool) = lacking.filter(|(more, _)| *more > 0).max_by_key(|(more, _)| *more)?;
+        let (add, scope) = (remedies::add_osds(cx.snapshot, more), placement::scope(view, pool.id));
+        Some(format!("{add}; pool {} uses {scope}, and needs {more} more", pool.name))
+    };
+    let awaited = awaited(cx, state, pgs);
     let advice = match awaited.is_empty() {
         true => "wait for recovery to finish; `ashlar balance` shows its progress".to_owned(),
         false => format!("bring back {}", join(&awaited)),
@@ -61,12 +71,12 @@ fn of_pgs(view: &ClusterView, state: PgState, pgs: &[&PgConfig]) -> Problem {
             problem(Code::PgUnavailable, "have no primary").error().means(BLOCKED).advice(advice)
         }
         PgState::TooFewShards => {
-            let advice = match awaited.is_empty() {
-                true if eligible < min_size.into() => ADD_OSDS.into(),
-                true => advice,
-                false => format!(
-                    "{advice}; if a disk is permanently lost, `ashlar osd remove ID --force` reports which data \
-                     would be lost"
+            let advice = match awaited.first() {
+                None => add_osds(|pool| pool.min_size).unwrap_or(advice),
+                Some(osd) => format!(
+                    "{advice}; if the disk of {osd} is permanently lost, `ashlar osd remove {} --force` reports which \
+                     data would be lost",
+                    osd.0
                 ),
             };
             let what = format!("have fewer than {min_size} shards up");
@@ -77,9 +87,9 @@ fn of_pgs(view: &ClusterView, state: PgState, pgs: &[&PgConfig]) -> Problem {
             .means("writes to these placement groups are blocked; reads still work")
             .advice(advice),
         PgState::Degraded | PgState::Active => {
-            let degraded = match pgs.iter().any(|pg| eligible < wanted_copies(pg, view)) {
-                true => problem(Code::PgDegraded, "need more copies than there are eligible OSDs").advice(ADD_OSDS),
-                false => problem(Code::PgDegraded, "are degraded").advice(advice),
+            let degraded = match add_osds(|pool| pool.replicas) {
+                Some(add) => problem(Code::PgDegraded, "need more copies than there are eligible OSDs").advice(add),
+                None => problem(Code::PgDegraded, "are degraded").advice(advice),
             };
             match pgs.iter().filter(|pg| spare_members(pg, view.data_shards(pg.pg.pool), view) == 0).count() {
                 0 => degraded.means("reads and writes work, but redundancy is reduced"),
@@ -92,10 +102,17 @@ fn of_pgs(view: &ClusterView, state: PgState, pgs: &[&PgConfig]) -> Problem {
 }
 
 /// The down members whose return would help, those with the most PGs first.
-fn awaited(view: &ClusterView, state: PgState, pgs: &[&PgConfig]) -> Vec<OsdId> {
+fn awaited(cx: &Context, state: PgState, pgs: &[&PgConfig]) -> Vec<OsdId> {
+    let view = cx.view;
+    let members: BTreeSet<OsdId> = pgs.iter().flat_map(|pg| pg.members.iter().copied()).collect();
+    let mut rebuilt = Vec::from_iter(members);
+    rebuilt.retain(|osd| !cx.is_up(*osd) && placement::place(view, *osd).out == Some(Out::Silent));
+    if !rebuilt.is_empty() && rebuild::obstacle(cx, &rebuilt).is_some() {
+        rebuilt.clear();
+    }
     let helps = |pg: &PgConfig, osd: OsdId| match state {
-        // The copies of an OSD that was marked out are being rebuilt.
-        PgState::Degraded => placement::place(view, osd).out != Some(Out::Silent),
+        // The copies of an OSD that was marked out are being rebuilt, if they have anywhere to go.
+        PgState::Degraded => !rebuilt.contains(&osd),
         // Members that left earlier have outdated shards, and cannot join until the others are back or removed.
         PgState::TooFewShards => pg.is_in_sync(osd) || pg.in_sync.len() < pg.min_size.into(),
         _ => true,
@@ -110,17 +127,22 @@ fn awaited(view: &ClusterView, state: PgState, pgs: &[&PgConfig]) -> Vec<OsdId> 
     osds
 }
 
-pub(super) fn empty_cluster(view: &ClusterView) -> Option<Problem> {
-    const CREATE: &str = "ashlar pool create default --replicas 3";
+pub(super) fn empty_cluster(snapshot: &Snapshot) -> Option<Problem> {
+    const REPLICAS: usize = 3;
+    let view = &snapshot.view;
     if view.osds.is_empty() {
-        let advice =
-            "add disks: `ashlar up --osds 3`, or `ashlar osd create --disk PATH` and `ashlar osd --config FILE`";
         let problem = Problem::new(Code::NoOsds, "", "there are no OSDs").means("nothing can be stored");
-        return Some(problem.advice(advice).command("ashlar disk list"));
+        return Some(problem.advice(remedies::add_osds(snapshot, REPLICAS)).command("ashlar disk list"));
     }
     view.pools.is_empty().then(|| {
         let problem = Problem::new(Code::NoPool, "", "there is no pool").means("no volume can be created");
-        problem.advice(format!("`{CREATE}`")).command(CREATE)
+        let osds = placement::parts(view, &Scope::default(), FailureDomain::Osd).clamp(1, REPLICAS);
+        let create = format!("ashlar pool create default --replicas {osds}");
+        if osds == REPLICAS {
+            return problem.advice(format!("run `{create}`")).command(create);
+        }
+        let add = remedies::add_osds(snapshot, REPLICAS - osds);
+        problem.advice(format!("{add} for {REPLICAS} copies, or accept fewer: `{create}`")).command("ashlar osd list")
     })
 }
 
@@ -132,17 +154,25 @@ pub(super) fn too_few_domains(cx: &Context, pool: &PoolInfo) -> Option<Problem> 
         return None;
     }
     let (name, word, many) = (&pool.name, apart.wanted.word(), placement::plural(apart.wanted));
-    let locate = match apart.wanted {
-        FailureDomain::Osd | FailureDomain::Host => String::new(),
-        _ => format!(", set the OSDs' locations (`ashlar osd place ID --{word} NAME`)"),
+    let is_unplaced = |osd: &&OsdId| match apart.wanted {
+        FailureDomain::Osd | FailureDomain::Host => false,
+        FailureDomain::Rack => placement::place(cx.view, **osd).rack.is_empty(),
+        FailureDomain::Zone => placement::place(cx.view, **osd).zone.is_empty(),
     };
+    let locate = cx.view.osds.keys().find(is_unplaced).map_or_else(String::new, |osd| {
+        format!(", or set the OSDs' locations, as in `ashlar osd place {0} --{word} {word}-{0}`", osd.0)
+    });
+    let scope = placement::scope(cx.view, pool.id);
+    let possible = [FailureDomain::Rack, FailureDomain::Host, FailureDomain::Osd]
+        .into_iter()
+        .find(|domain| *domain < apart.wanted && placement::parts(cx.view, &scope, *domain) >= apart.replicas);
+    let relax = possible.map_or_else(String::new, |domain| {
+        format!(", or use a smaller failure domain: `ashlar pool set {name} --failure-domain {domain}`")
+    });
     let (members, parts) = (apart.members(), apart.parts);
     let what = format!("pool {name} needs {members} on different {many}, but eligible OSDs exist in only {parts}");
     let problem = Problem::new(Code::PoolTooFewDomains, name, what)
         .means(format!("the failure of one {word} may destroy more than one copy, or lost copies cannot be rebuilt"))
-        .advice(format!(
-            "add OSDs on more {many}{locate}, or use a smaller failure domain: `ashlar pool set {name} \
-             --failure-domain osd`"
-        ));
+        .advice(format!("add OSDs on more {many}{locate}{relax}"));
     Some(problem.command("ashlar osd list").affects(cx.pool(pool.id)))
 }

@@ -1,5 +1,7 @@
 //! Metadata and disks that are, or may be, older than the rest of the cluster.
 
+use super::Context;
+use crate::text::name_some;
 use crate::{Code, Problem};
 use ashlar_types::history::Rollback;
 
@@ -13,6 +15,17 @@ pub(super) fn problem(rollback: &Rollback) -> Problem {
         }
         Rollback::NodeOlder { node } => problem(node.to_string()).error(),
         Rollback::Unconfirmed => problem(String::new()),
+    }
+}
+
+/// Like [`problem`], with the cluster's own OSDs in the advice.
+pub(super) fn in_cluster(cx: &Context, rollback: &Rollback) -> Problem {
+    match rollback {
+        Rollback::Unconfirmed if !cx.view.osds.is_empty() => problem(rollback).advice(format!(
+            "bring back an OSD ({}); only if all their disks are lost, mark each of them out",
+            name_some(cx.view.osds.keys())
+        )),
+        _ => problem(rollback),
     }
 }
 

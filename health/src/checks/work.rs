@@ -1,6 +1,6 @@
 //! Barriers, merges, jobs and wipes that do not finish.
 
-use super::{Context, file_under, share_an_osd};
+use super::{Context, file_under, rebuild, share_an_osd};
 use crate::pgs::{PgState, is_serving, pg_state};
 use crate::text::{doing, join, name_some};
 use crate::{Code, Problem, Severity};
@@ -36,11 +36,12 @@ pub(super) fn check(cx: &Context) -> Vec<Problem> {
     problems.extend(first_few(cx.snapshot.wipes.iter().filter_map(unverified_wipe), |problem| problem));
     for (osd, usage) in cx.snapshot.usage.iter().filter(|(_, usage)| usage.wipe_unverified > 0) {
         let what = format!("{osd} overwrote {} and could not read it back", format_bytes(usage.wipe_unverified));
+        let (drain, command) = rebuild::drain(cx, *osd);
         let problem = cx
             .of_osd(Code::WipeUnverified, *osd, what)
             .means("data freed by volumes with --wipe-freed may still be on this disk")
-            .advice("replace and destroy the disk");
-        problems.push(problem.command(format!("ashlar osd drain {}", osd.0)));
+            .advice(format!("{drain}, and replace and destroy the disk"));
+        problems.push(problem.command(command));
     }
     problems
 }

@@ -55,7 +55,7 @@ fn a_domain_that_cannot_be_met_is_a_problem_but_not_on_one_machine() {
     assert_eq!(Cluster::on(&["a"; 3]).codes(), []);
     let mut cluster = Cluster::of_three();
     cluster.layout().domains.insert(POOL, FailureDomain::Rack);
-    assert!(cluster.only(Code::PoolTooFewDomains).what_to_do.contains("ashlar osd place ID --rack NAME"));
+    assert!(cluster.only(Code::PoolTooFewDomains).what_to_do.contains("`ashlar osd place 1 --rack rack-1`"));
 }
 
 #[test]

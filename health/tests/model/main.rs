@@ -1,5 +1,6 @@
 //! The health model on constructed evidence. cli/tests/process/health_faults.rs injects real faults.
 
+mod advice;
 mod data;
 mod fixture;
 mod outages;

@@ -143,3 +143,40 @@ fn a_mounting_osd_is_starting_until_it_is_stuck_or_keeps_crashing() {
         assert_eq!(symptoms(&cluster.only(code)), [Code::PgDegraded]);
     }
 }
+
+#[test]
+fn a_closed_port_does_not_prove_that_the_process_has_ended() {
+    let mut cluster = Cluster::of_three();
+    cluster.fail(3, Probe::Refused);
+    assert_eq!(cluster.only(Code::OsdDown).what, "osd.3 is down: nothing listens at c:3 on host c");
+    cluster.0.local_processes.insert(OsdId(3).into());
+    cluster.only(Code::OsdCutOff);
+    cluster.0.monitor.revoked_hosts.insert("c".into());
+    assert!(cluster.only(Code::HostCutOff).what_to_do.contains("`ashlar host add c`"));
+}
+
+#[test]
+fn an_osd_that_was_stopped_and_cannot_register_again_is_cut_off() {
+    let mut cluster = Cluster::of_three();
+    cluster.fail(3, Probe::Responds);
+    cluster.daemon("osd.3").state = DaemonState::Stopped;
+    cluster.only(Code::OsdCutOff);
+}
+
+#[test]
+fn four_crashes_are_a_problem_until_the_daemon_has_run_for_a_while() {
+    for id in ["osd.2", "mds.1", "gateway.g", "api.a"] {
+        let mut cluster = Cluster::of_three();
+        if id != "osd.2" {
+            cluster.add_daemon(id, "a");
+        }
+        let (daemon, now) = (cluster.daemon(id).id.clone(), cluster.0.monitor.now);
+        cluster.0.monitor.crashes.insert(daemon.clone(), vec![now; 3]);
+        assert_eq!(cluster.codes(), []);
+        cluster.0.monitor.crashes.insert(daemon, vec![now; 4]);
+        cluster.0.monitor.now += 15 * 60 - 1;
+        assert_eq!(cluster.only(Code::DaemonCrashing).subject, id);
+        cluster.0.monitor.now += 1;
+        assert_eq!(cluster.codes(), []);
+    }
+}

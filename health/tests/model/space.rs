@@ -1,9 +1,12 @@
 //! Capacity and its forecast.
 
-use crate::fixture::{Cluster, DAY, GIB, NOW, POOL, symptoms};
+use crate::fixture::{Cluster, DAY, GIB, NOW, PG, POOL, symptoms};
 use ashlar_health::{Code, Severity, evaluate};
 use ashlar_types::control::{HostSpace, OverCommit, PoolSpace};
+use ashlar_types::erasure::Coding;
 use ashlar_types::monitoring::{Capacity, CapacitySample};
+use ashlar_types::view::PgConfig;
+use ashlar_types::{OsdId, PgId};
 
 #[test]
 fn one_full_osd_is_named_and_several_are_symptoms_of_their_pool() {
@@ -78,4 +81,43 @@ fn a_single_import_or_shrinking_usage_raises_no_warning() {
     for history in [&[][..], &[1200], &[1400, 1300, 1200]] {
         assert_eq!(evaluate(&with_history(history).0).pools[0].full_in_days, None, "{history:?}");
     }
+}
+
+/// In whole GiB, with the OSD that sets the limit. The index takes just under 1 %.
+fn available(cluster: &Cluster) -> Option<(u64, u32)> {
+    ashlar_health::space::available(&cluster.0.view, &cluster.0.usage, POOL).map(|it| (it.bytes / GIB, it.limited_by.0))
+}
+
+#[test]
+fn a_pool_can_store_what_its_fullest_osd_has_left_beside_reservations() {
+    let mut cluster = Cluster::on(&["a", "b", "c", "d"]);
+    cluster.usage(4).free = 0;
+    assert_eq!(available(&cluster), Some((396, 1)), "osd.4 has no PG of the pool");
+    cluster.usage(2).unfilled = 300 * GIB;
+    assert_eq!(available(&cluster), Some((99, 2)));
+    let coding = Coding { code: "2+1".parse().unwrap(), positions: [].into(), is_salvaged: false };
+    cluster.0.view.codings.insert(PG, coding);
+    assert_eq!(available(&cluster), Some((195, 2)), "each OSD stores half of the data");
+    cluster.usage(3).free = 8 << 20;
+    assert_eq!(available(&cluster), Some((0, 3)));
+    cluster.0.usage.remove(&OsdId(1));
+    assert_eq!(available(&cluster), None, "osd.1 may be fuller still");
+}
+
+#[test]
+fn an_osd_limits_a_pool_by_its_share_of_the_pgs_and_by_its_file_system() {
+    let mut cluster = Cluster::on(&["a"; 6]);
+    cluster.0.view.pools.get_mut(&POOL).unwrap().pg_count = 3;
+    // PG 1 has not split yet, and gets as much data as the other two.
+    for (index, members) in [(1, [4, 5, 6]), (2, [1, 2, 3])] {
+        let pg = PgId { pool: POOL, index };
+        let config = PgConfig { pg, members: members.map(OsdId).to_vec(), ..cluster.pg().clone() };
+        cluster.0.view.pgs.insert(pg, config);
+    }
+    cluster.usage(5).free = 100 * GIB;
+    assert_eq!(available(&cluster), Some((198, 5)));
+    (1..=6).for_each(|osd| {
+        cluster.usage(osd).host = Some(HostSpace { total: 90 * GIB, available: 30 * GIB, is_full: false })
+    });
+    assert_eq!(available(&cluster), Some((9, 1)), "three copies share 30 GiB");
 }

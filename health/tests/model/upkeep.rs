@@ -2,7 +2,7 @@
 
 use crate::fixture::{Cluster, DAY, NOW, PG, POOL, symptoms};
 use ashlar_health::{Code, Probe, evaluate};
-use ashlar_types::monitoring::{CertificateInfo, Mute};
+use ashlar_types::monitoring::{CertificateInfo, DaemonState, Mute};
 use ashlar_types::scrub::{PgScrub, ScrubReport};
 
 #[test]
@@ -36,6 +36,22 @@ fn an_expired_certificate_explains_a_daemon_that_seems_cut_off() {
     let mut cluster = with_certificate(90 * DAY, NOW - 1);
     cluster.fail(3, Probe::Responds);
     assert_eq!(symptoms(&cluster.only(Code::CertificateExpiring)), [Code::OsdCutOff, Code::PgDegraded]);
+}
+
+#[test]
+fn an_expired_certificate_explains_a_closed_port_unless_the_host_has_renewed_it() {
+    for state in [DaemonState::Silent, DaemonState::Stopped] {
+        let mut cluster = with_certificate(90 * DAY, NOW - 1);
+        cluster.fail(3, Probe::Refused);
+        cluster.daemon("osd.3").state = state;
+        let problem = cluster.only(Code::CertificateExpiring);
+        assert_eq!(symptoms(&problem), [Code::OsdCutOff, Code::PgDegraded]);
+        assert_eq!(problem.command.as_deref(), Some("ashlar host add c"));
+
+        let valid = CertificateInfo { what: "cluster".into(), not_before: NOW - DAY, not_after: NOW + 90 * DAY };
+        cluster.add_daemon("mds.1", "c").info.certificates.push(valid);
+        cluster.only(if state == DaemonState::Stopped { Code::OsdStopped } else { Code::OsdDown });
+    }
 }
 
 #[test]

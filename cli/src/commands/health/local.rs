@@ -1,10 +1,13 @@
-//! Measures the file systems of this machine that no running daemon reports.
+//! What this machine shows and no daemon reports: its file systems, and the processes of `ashlar up`.
 
 use crate::cluster_file::ClusterFile;
 use crate::config::{self, MdsConfig};
 use crate::layout::{Layout, Service};
 use crate::place::Place;
+use crate::process;
 use ashlar_health::LocalDirectory;
+use ashlar_types::monitoring::{DaemonId, DaemonKind, MonitorStatus};
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -22,6 +25,25 @@ pub fn measure(place: &Place) -> Local {
     let (metadata, logs) = directories(place).unwrap_or_default();
     let logs = logs.filter(|logs| metadata.iter().all(|path| device(path) != device(logs)));
     Local { metadata: metadata.iter().filter_map(measure).collect(), logs: logs.as_ref().and_then(measure) }
+}
+
+/// The daemons whose process exists, if `place` is a directory of `ashlar up`.
+pub fn processes(place: &Place, monitor: &MonitorStatus) -> Option<BTreeSet<DaemonId>> {
+    let Place::Folder(folder) = place else { return None };
+    let layout = Layout::new(folder).ok()?;
+    let cluster = ClusterFile::load(&layout).ok()??;
+    let id_of = |service: Service| match service {
+        Service::Mds(id) => Some(DaemonId::from(id)),
+        Service::Osd(id) => Some(DaemonId::from(id)),
+        Service::Gateway(number) => Some(DaemonId::new(DaemonKind::Gateway, &cluster.gateway(number).name)),
+        Service::Api => {
+            let address = &cluster.api.as_ref()?.address;
+            let own = monitor.daemons.iter().find(|it| it.id.kind == DaemonKind::Api && it.info.address == *address);
+            own.map(|status| status.id.clone())
+        }
+    };
+    let runs = |service: &Service| matches!(process::running(&layout.pid_file(*service)), Ok(Some(_)));
+    Some(cluster.services().into_iter().filter(runs).filter_map(id_of).collect())
 }
 
 /// The data directories of this machine's metadata nodes, and the directory of logs.

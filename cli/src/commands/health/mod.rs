@@ -3,6 +3,8 @@
 mod local;
 mod mutes;
 pub mod show;
+#[cfg(test)]
+mod tests;
 
 use super::plan::count;
 use crate::args::{HealthAction, HealthArgs};
@@ -11,10 +13,12 @@ use crate::error::CliError;
 use crate::output::Output;
 use crate::place::Place;
 use ashlar_health::{GatherError, Leaderless, ProtectionCache, Report, Snapshot};
-use ashlar_types::OsdId;
-use ashlar_types::control::ControlRequest;
+use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::daemon::GatewayInfo;
+use ashlar_types::{DiskName, OsdId};
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 pub async fn run(control: &Control, place: &Place, args: HealthArgs) -> Result<Output, CliError> {
     match args.action {
@@ -43,7 +47,25 @@ pub async fn run(control: &Control, place: &Place, args: HealthArgs) -> Result<O
 /// Adds what only this machine shows to the cluster's evidence.
 pub async fn snapshot(control: &Control, place: &Place) -> Result<Snapshot, GatherError> {
     let snapshot = ashlar_health::gather(control.client(), control.timeout(), &ProtectionCache::default()).await?;
-    Ok(Snapshot { local_logs: local::measure(place).logs, ..snapshot })
+    Ok(Snapshot {
+        local_logs: local::measure(place).logs,
+        local_processes: local::processes(place, &snapshot.monitor).unwrap_or_default(),
+        is_of_init: matches!(place, Place::Host(_)),
+        stranded: stranded(control, &snapshot.gateways).await,
+        ..snapshot
+    })
+}
+
+/// Finds a volume of each gateway that is down. The advice does without it if the request fails.
+async fn stranded(control: &Control, gateways: &[GatewayInfo]) -> BTreeMap<String, DiskName> {
+    const GATEWAYS_MAX: usize = 10;
+    let mut found = BTreeMap::new();
+    for gateway in gateways.iter().filter(|gateway| !gateway.up && gateway.attachments > 0).take(GATEWAYS_MAX) {
+        let request = ControlRequest::AttachmentList { gateway: Some(gateway.name.clone()) };
+        let Ok(ControlReply::Attachments(attachments)) = control.ask(request).await else { break };
+        found.extend(attachments.into_iter().next().map(|first| (gateway.name.clone(), first.name)));
+    }
+    found
 }
 
 async fn report(control: &Control, place: &Place) -> Result<Report, GatherError> {

@@ -1,0 +1,54 @@
+//! Advice that depends on how the cluster was set up.
+
+use crate::Snapshot;
+use crate::roster::is_one_machine;
+use crate::text::quote;
+use ashlar_types::monitoring::DaemonId;
+
+/// A cluster on loopback addresses is taken for one of `ashlar up`; any other runs under systemd.
+pub(super) fn is_of_up(snapshot: &Snapshot) -> bool {
+    !snapshot.is_of_init && is_one_machine(snapshot)
+}
+
+fn unit(id: &DaemonId) -> String {
+    id.osd().map_or_else(|| format!("ashlar-{}", id.kind.word()), |osd| format!("ashlar-osd@{}", osd.0))
+}
+
+pub(super) fn start_command(snapshot: &Snapshot, id: &DaemonId) -> String {
+    match (is_of_up(snapshot), id.osd()) {
+        (true, Some(osd)) => format!("ashlar osd start {}", osd.0),
+        (true, None) => "ashlar up".to_owned(),
+        (false, _) => format!("systemctl start {}", unit(id)),
+    }
+}
+
+pub(super) fn read_log(snapshot: &Snapshot, id: &DaemonId) -> String {
+    match is_of_up(snapshot) {
+        true => "read its log in the cluster directory's logs/".to_owned(),
+        false => format!("read its log (`journalctl -u {}`)", unit(id)),
+    }
+}
+
+pub(super) fn add_osds(snapshot: &Snapshot, more: usize) -> String {
+    match is_of_up(snapshot) {
+        true => format!("add OSDs (`ashlar up --osds {}`)", snapshot.view.osds.len() + more),
+        false => "add OSDs (`ashlar disk list` shows a host's unused disks)".to_owned(),
+    }
+}
+
+pub(super) fn invite_command(host: &str) -> String {
+    format!("ashlar host add {}", quote(host))
+}
+
+/// How a host gets new certificates when the cluster refuses its old ones.
+pub(super) fn rejoin(host: &str) -> String {
+    format!("run `{}`, and paste its token into `ashlar join -` on {host}", invite_command(host))
+}
+
+/// What to do about a daemon that runs, and that the leader does not hear.
+pub(super) fn reconnect(host: &str) -> String {
+    format!(
+        "run `ashlar doctor` on {host}, which checks its clock, its certificates and the network to the metadata \
+         nodes; the logs there show whether connections fail or are rejected"
+    )
+}

@@ -1,0 +1,65 @@
+//! Advice that fits the cluster.
+
+use crate::fixture::{Cluster, GIB, POOL, name};
+use ashlar_health::{Code, Probe};
+use ashlar_types::OsdId;
+use ashlar_types::layout::{Out, Scope};
+use ashlar_types::monitoring::MediaErrors;
+
+/// Loses host c, which has only osd.3.
+fn advice_for_a_lost_host(cluster: &mut Cluster) -> String {
+    cluster.fail(3, Probe::Unreachable);
+    let advice = cluster.only(Code::HostDown).what_to_do;
+    assert!(advice.contains("osd out") != advice.contains("cannot be rebuilt"), "{advice}");
+    advice
+}
+
+#[test]
+fn marking_out_is_advised_only_if_the_data_has_somewhere_to_go() {
+    let with_fourth_on = |host| Cluster::on(&["a", "b", "c", host]);
+    assert!(advice_for_a_lost_host(&mut with_fourth_on("d")).contains("`ashlar osd out 3`"));
+    assert!(advice_for_a_lost_host(&mut Cluster::of_three()).contains("needs 3 different hosts"));
+    assert!(advice_for_a_lost_host(&mut with_fourth_on("a")).contains("needs 3 different hosts"));
+
+    let mut cluster = with_fourth_on("d");
+    cluster.layout().scopes.insert(POOL, Scope { class: Some(name("ssd")), zone: None });
+    cluster.layout().classes.extend((1..=3).map(|osd| (OsdId(osd), name("ssd"))));
+    assert!(advice_for_a_lost_host(&mut cluster).contains("among the OSDs of class ssd"));
+
+    // osd.4 has 400 GiB free, of which it keeps 100.
+    for (data, words) in [(300, "osd out 3"), (301, "lack the space")] {
+        let mut cluster = with_fourth_on("d");
+        (1..=3).for_each(|osd| cluster.usage(osd).data = data * GIB);
+        assert!(advice_for_a_lost_host(&mut cluster).contains(words), "{data} GiB");
+    }
+}
+
+#[test]
+fn on_one_machine_any_other_osd_can_take_the_data() {
+    let mut cluster = Cluster::on(&["a"; 4]);
+    cluster.fail(3, Probe::Refused);
+    assert!(cluster.only(Code::OsdDown).what_to_do.contains("`ashlar osd out 3`"));
+    (1..=2).for_each(|osd| cluster.fail(osd, Probe::Refused));
+    assert!(!format!("{:?}", cluster.problems()).contains("osd out"), "there is no copy to rebuild from");
+}
+
+#[test]
+fn no_rebuild_is_promised_for_an_osd_that_is_out_with_nowhere_to_go() {
+    let mut cluster = Cluster::on(&["a", "b", "c", "a"]);
+    cluster.fail(3, Probe::Refused);
+    cluster.layout().osds.entry(OsdId(3)).or_default().out = Some(Out::Silent);
+    let problem = cluster.only(Code::OsdDown);
+    assert!(problem.means.contains("cannot be rebuilt"), "{problem:#?}");
+    assert_eq!(problem.symptoms[0].what_to_do, "bring back osd.3");
+}
+
+#[test]
+fn a_failing_disk_needs_a_place_for_its_data_before_it_is_drained() {
+    for (hosts, command) in
+        [(&["a", "b", "c"][..], "ashlar disk list"), (&["a", "b", "c", "b"][..], "ashlar osd drain 2")]
+    {
+        let mut cluster = Cluster::on(hosts);
+        cluster.0.monitor.media.insert(OsdId(2), MediaErrors { smart_passed: Some(false), ..MediaErrors::default() });
+        assert_eq!(cluster.only(Code::DiskSmartFailed).command.as_deref(), Some(command));
+    }
+}
