@@ -10,7 +10,7 @@ use axum::Json;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// Sizes are raw: they include all replicas and parity.
+/// Sizes other than `available` are raw: they include all replicas and parity.
 #[derive(Serialize, ToSchema)]
 pub struct Pool {
     name: String,
@@ -25,6 +25,8 @@ pub struct Pool {
     used: u64,
     reserved: u64,
     provisioned: u64,
+    /// The data that volumes can still write, until the first OSD is full. Null until the OSDs have reported.
+    available: Option<u64>,
     /// The seconds for which the bin keeps deleted volumes.
     retention: u64,
     full_in_days: Option<f64>,
@@ -50,6 +52,7 @@ pub async fn list_pools(call: Call) -> Result<Json<Vec<Pool>>> {
             used: used_bytes(&space.used),
             reserved: space.used.reserved,
             provisioned: space.provisioned,
+            available: ashlar_health::space::available(view, &cluster.snapshot.usage, pool.id).map(|it| it.bytes),
             retention: space.retention,
             full_in_days: pool.full_in_days,
         }

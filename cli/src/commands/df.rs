@@ -1,4 +1,4 @@
-//! `ashlar df`: the raw capacity and usage of the cluster and of each pool.
+//! `ashlar df`: the raw capacity and usage of the cluster and of each pool, and what each pool can still store.
 
 use super::space;
 use crate::control::Control;
@@ -33,6 +33,10 @@ struct PoolUsage {
     reserved: u64,
     provisioned: u64,
     provisioned_max: Option<u64>,
+    /// What volumes can still write, without replicas or parity. Null until the pool's OSDs have reported.
+    available: Option<u64>,
+    /// The OSD that is full first.
+    limited_by: Option<OsdId>,
 }
 
 pub async fn run(control: &Control) -> Result<Output, CliError> {
@@ -44,8 +48,10 @@ impl Usage {
     fn new(view: &ClusterView, report: &SpaceReport) -> Usage {
         let mut counted: BTreeMap<OsdId, &OsdUsage> = report.osds.iter().map(|(id, usage)| (*id, usage)).collect();
         counted.retain(|id, usage| usage.total > 0 && view.osds.get(id).is_some_and(|osd| osd.up));
+        let reported: BTreeMap<OsdId, OsdUsage> = report.osds.iter().copied().collect();
         let pools = report.pools.iter().filter_map(|(id, pool)| {
             let info = view.pools.get(id)?;
+            let available = ashlar_health::space::available(view, &reported, *id);
             Some(PoolUsage {
                 name: info.name.clone(),
                 replicas: info.replicas,
@@ -55,6 +61,8 @@ impl Usage {
                 reserved: pool.used.reserved,
                 provisioned: pool.provisioned,
                 provisioned_max: pool.provisioned_max(),
+                available: available.map(|available| available.bytes),
+                limited_by: available.map(|available| available.limited_by),
             })
         });
         Usage {
@@ -71,16 +79,31 @@ impl Usage {
         let mut cluster = Table::new(&["CAPACITY", "USED", "RESERVED", "AVAILABLE", "USE%"]);
         let sizes = [self.capacity, self.used, self.reserved, self.available].map(format_bytes);
         cluster.row(sizes.into_iter().chain([percent(self.used, self.capacity)]));
-        let mut pools = Table::new(&["POOL", "REPLICAS", "CAPACITY", "USED", "RESERVED", "PROVISIONED", "USE%"]);
+        let mut pools = Table::new(&[
+            "POOL",
+            "REPLICAS",
+            "CAPACITY",
+            "USED",
+            "RESERVED",
+            "PROVISIONED",
+            "USE%",
+            "MAX AVAIL",
+            "LIMITED BY",
+        ]);
         for pool in &self.pools {
             let replicas = pool.ec.as_ref().map_or_else(|| pool.replicas.to_string(), |code| format!("ec {code}"));
             let sizes = [pool.capacity, pool.used, pool.reserved, pool.provisioned].map(format_bytes);
-            pools.row(
-                [pool.name.to_string(), replicas].into_iter().chain(sizes).chain([percent(pool.used, pool.capacity)]),
-            );
+            let limit = [pool.available.map(format_bytes), pool.limited_by.map(|osd| osd.to_string())];
+            let cells =
+                [pool.name.to_string(), replicas].into_iter().chain(sizes).chain([percent(pool.used, pool.capacity)]);
+            pools.row(cells.chain(limit.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))));
         }
-        let mut text =
-            format!("{}\n{}\nSizes are raw: they include all replicas and parity.\n", cluster.render(), pools.render());
+        let mut text = format!(
+            "{}\n{}\nMAX AVAIL is the data that volumes can still write to a pool, until the first of its OSDs is full.\n\
+             All other sizes are raw: they include all replicas and parity.\n",
+            cluster.render(),
+            pools.render()
+        );
         if !self.osds_not_counted.is_empty() {
             let names = self.osds_not_counted.iter().map(OsdId::to_string).collect::<Vec<_>>().join(", ");
             text += &style::warning(format!("The totals omit OSDs that are down or have not reported yet: {names}."));

@@ -64,6 +64,11 @@ fn daemons(page: &mut Page, snapshot: &Snapshot) {
         gauge(page, "raft_peer_up", "Whether the leader hears the node.", labels, node.heard.into());
         gauge(page, "raft_peer_lag_entries", "Log entries that the node has not confirmed.", labels, node.behind);
     }
+    for daemon in &snapshot.monitor.daemons {
+        let name = daemon.id.to_string();
+        let crashes = snapshot.monitor.crashes.get(&daemon.id).map_or(0, Vec::len) as u64;
+        gauge(page, "daemon_recent_crashes", "Crashes in the last hour.", &[("daemon", name.as_str())], crashes);
+    }
     for gateway in &snapshot.gateways {
         let labels = &[("gateway", gateway.name.as_str())];
         gauge(page, "gateway_up", "Whether the leader hears the gateway.", labels, gateway.up.into());
@@ -106,7 +111,7 @@ fn fragmentation(page: &mut Page, osd: &Labels<'_>, of: &Fragmentation) {
     page.counter("osd_rewritten_bytes", "Data moved by the background rewrite.").add(osd, of.rewritten_bytes as f64);
 }
 
-fn pools(page: &mut Page, Snapshot { view, space, monitor, .. }: &Snapshot) {
+fn pools(page: &mut Page, Snapshot { view, usage, space, monitor, .. }: &Snapshot) {
     for (id, pool) in &view.pools {
         let label = ("pool", pool.name.as_str());
         if let Some((_, space)) = space.pools.iter().find(|(of, _)| of == id) {
@@ -115,6 +120,10 @@ fn pools(page: &mut Page, Snapshot { view, space, monitor, .. }: &Snapshot) {
             gauge(page, "pool_capacity_bytes", "Size of the pool's OSDs.", &[label], space.capacity);
             gauge(page, "pool_used_bytes", "Stored data, with all copies.", &[label], used);
             gauge(page, "pool_provisioned_bytes", "Size of the volumes, with all copies.", &[label], space.provisioned);
+        }
+        if let Some(available) = ashlar_health::space::available(view, usage, *id) {
+            let help = "Data that volumes can still write, without replicas or parity.";
+            gauge(page, "pool_available_bytes", help, &[label], available.bytes);
         }
         let pgs: Vec<&PgConfig> = view.pgs.values().filter(|config| config.pg.pool == *id).collect();
         placement_groups(page, label, &pgs, view);
