@@ -39,6 +39,7 @@ test("a dead host is one problem, and is marked on the map", async ({ page, ui, 
   await ui.inspect("broken overview");
   await ui.open("pools");
   await expect(ui.region("default")).toContainText("Degraded");
+  await expect(ui.region("default")).toContainText(/Can still store\s*[\d.,]+ [MGT]iB/);
   await ui.inspect("broken pools");
   await ui.open("hosts");
   await ui.click("Dark theme");

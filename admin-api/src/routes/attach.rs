@@ -28,6 +28,8 @@ pub struct Attachment {
     protocol: &'static str,
     read_only: bool,
     active: bool,
+    /// Whether the metadata leader does not hear the gateway.
+    gateway_down: bool,
     /// The attached snapshot's id, or null for the volume itself.
     snapshot: Option<String>,
     /// Only for NBD, and only with `change_volumes`.
@@ -46,6 +48,8 @@ pub struct NewAttachment {
 pub async fn of_volume(call: &Call, entry: &Entry, info: &VolumeInfo) -> Vec<Attachment> {
     let target = iscsi_target(call, info);
     let records = entry.record.as_ref().map(|volume| records(call, volume)).unwrap_or_default();
+    let cluster = if info.attachments.is_empty() { None } else { call.admin.monitor.cluster().await.ok() };
+    let is_down = |name: &str| cluster.iter().flat_map(|it| &it.snapshot.gateways).any(|it| it.name == name && !it.up);
     let mut attachments = Vec::new();
     for attachment in info.attachments.iter().filter(|it| call.caller.sees_all() || it.name.snapshot.is_none()) {
         let is_volume = attachment.name.snapshot.is_none();
@@ -66,6 +70,7 @@ pub async fn of_volume(call: &Call, entry: &Entry, info: &VolumeInfo) -> Vec<Att
             protocol,
             read_only: attachment.read_only,
             active: attachment.active,
+            gateway_down: is_down(&attachment.gateway),
             snapshot: attachment.name.snapshot.as_ref().map(Name::to_string),
             connection,
         });

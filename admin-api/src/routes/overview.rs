@@ -8,6 +8,7 @@ use crate::monitor::index::Indexed;
 use crate::monitor::load::{Load, Traffic};
 use crate::tenant::{self, Quota};
 use ashlar_health::{Report, Snapshot};
+use ashlar_types::job::JobState;
 use axum::Json;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -110,7 +111,7 @@ fn describe(state: &ClusterState) -> Cluster {
             read_only: pgs.below_min_size,
             unavailable: pgs.without_primary + pgs.too_few_shards,
         },
-        jobs: jobs.len() + recovery.jobs.len(),
+        jobs: jobs.iter().filter(|job| job.state != JobState::Failed).count() + recovery.jobs.len(),
     }
 }
 

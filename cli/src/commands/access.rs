@@ -43,9 +43,10 @@ pub async fn find(control: &Control, name: &DiskName, gateway: Option<&str>) -> 
 pub async fn set_policy(control: &Control, of: &AttachmentInfo, policy: ExportPolicy) -> Result<Output, CliError> {
     let (name, policy) = (of.name.clone(), Box::new(policy));
     match control.ask(ControlRequest::AttachmentSetPolicy { name, attachment: of.id, policy }).await? {
-        ControlReply::Attachment(now) => {
-            Ok(Output::new(format!("{}: {}", now.name, describe_attachment(&now)), attachment_json(&now)))
-        }
+        ControlReply::Attachment(now) => Ok(Output::new(
+            format!("{}: {}", now.name, describe_attachment(&now, &Default::default())),
+            attachment_json(&now),
+        )),
         reply => Err(CliError::unexpected("a change of policy", &reply)),
     }
 }

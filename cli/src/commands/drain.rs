@@ -28,9 +28,8 @@ pub async fn run(control: &Control, id: OsdId, wait: bool) -> Result<Output, Cli
     if stay > 0 {
         let what = format!(
             "cannot drain {id}: no other OSD can take {stay} of its {}, because its pools need more OSDs, hosts, racks or zones; \
-             add some, or mark it out anyway with `ashlar osd out {}`",
-            count(copies, "copy", "copies"),
-            id.0
+             add some first",
+            count(copies, "copy", "copies")
         );
         return Err(CliError::Conflict { what });
     }
@@ -63,7 +62,7 @@ async fn attend(control: &Control, id: OsdId, view: ClusterView) -> Result<Outpu
 }
 
 /// How many copies would be left on it.
-async fn staying(control: &Control, id: OsdId) -> Result<u32, CliError> {
+pub async fn staying(control: &Control, id: OsdId) -> Result<u32, CliError> {
     let plan = plan::ask(control, vec![Supposition::Change(id, OsdChange::Out(true))]).await?;
     Ok(plan.copies.get(&id).map_or(0, |(_, then)| *then))
 }

@@ -17,6 +17,8 @@ use ashlar_types::iscsi::{GATEWAYS, IscsiGateway};
 use ashlar_types::view::ClusterView;
 use ashlar_wire_control::ControlClientError;
 use serde::Serialize;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 pub async fn list(control: &Control) -> Result<Output, CliError> {
     let gateways = all(control).await?;
@@ -51,6 +53,25 @@ pub async fn restart(place: Option<Place>, args: RestartArgs) -> Result<Output, 
         values.push(RestartJson { gateway: name, connections, vhost_user_connections, milliseconds });
     }
     Ok(Output::new(lines.join("\n"), values))
+}
+
+/// The gateways that the leader does not hear, for lists that mention them. Empty if a new leader cannot say yet, or
+/// if the caller may not ask.
+pub async fn down(control: &Control) -> BTreeSet<String> {
+    const TIMEOUT: Duration = Duration::from_millis(500);
+    match control.client().request_within(ControlRequest::GatewayList, TIMEOUT).await {
+        Ok(ControlReply::Gateways(gateways)) => down_among(&gateways),
+        _ => BTreeSet::new(),
+    }
+}
+
+pub fn down_among(gateways: &[GatewayInfo]) -> BTreeSet<String> {
+    gateways.iter().filter(|gateway| !gateway.up).map(|gateway| gateway.name.clone()).collect()
+}
+
+/// What follows a gateway's name or address in a list.
+pub fn down_mark(down: &BTreeSet<String>, gateway: &str) -> &'static str {
+    if down.contains(gateway) { " (down)" } else { "" }
 }
 
 /// Refuses a mistyped name before a volume is taken from its holder for it.

@@ -84,9 +84,12 @@ async fn list(control: &Control, own: &Credentials) -> Result<Output, CliError> 
     if hosts.is_empty() {
         hosts.push(founder(own));
     }
-    let (mut table, mut values) = (Table::new(&["HOST", "STATE", "ROLES", "JOBS", "TOKEN"]), Vec::new());
-    let now = unix_now();
+    let (mut table, mut values) = (Table::new(&["HOST", "STATE", "ROLES", "JOBS", "DAEMONS", "TOKEN"]), Vec::new());
+    let (now, daemons) = (unix_now(), super::metrics::daemons_in_service(control).await);
     for host in hosts {
+        let on_host = daemons.iter().filter(|(on, _)| on == host.name.as_str());
+        let (daemons_up, daemons_total) = (on_host.clone().filter(|(_, is_up)| *is_up).count(), on_host.count());
+        let heard = if daemons_total == 0 { "-".to_owned() } else { format!("{daemons_up} of {daemons_total} up") };
         let state = match (host.roles.is_empty(), &host.invitation) {
             (false, _) => "joined",
             (true, Some(_)) => "invited",
@@ -98,13 +101,15 @@ async fn list(control: &Control, own: &Credentials) -> Result<Output, CliError> 
             None => "expired".to_owned(),
         });
         let jobs = if host.takes_jobs { "yes" } else { "no" };
-        table.row([host.name.to_string(), state.into(), words(&host.roles), jobs.into(), token]);
+        table.row([host.name.to_string(), state.into(), words(&host.roles), jobs.into(), heard, token]);
         let token = open.map(|token| TokenJson { roles: token.roles.clone(), expires_at: token.expires_at });
         values.push(HostJson {
             name: host.name.clone(),
             state,
             roles: host.roles.clone(),
             jobs: host.takes_jobs,
+            daemons_up,
+            daemons_total,
             token,
         });
     }
@@ -272,6 +277,8 @@ struct HostJson {
     state: &'static str,
     roles: BTreeSet<Role>,
     jobs: bool,
+    daemons_up: usize,
+    daemons_total: usize,
     token: Option<TokenJson>,
 }
 

@@ -1,9 +1,10 @@
 //! `ashlar iscsi`: targets, who is logged in, and what initiators have reserved.
 
+use super::gateway::{self, down_mark};
 use crate::args::IscsiCommand;
 use crate::control::Control;
 use crate::error::CliError;
-use crate::output::{Output, Table};
+use crate::output::{Output, Table, note};
 use ashlar_driver_iscsi::scsi::{Nexus, Reservations};
 use ashlar_gateway::documents;
 use ashlar_types::Name;
@@ -33,14 +34,16 @@ async fn portals(control: &Control) -> Result<BTreeMap<String, String>, CliError
 }
 
 async fn targets(control: &Control) -> Result<Output, CliError> {
-    let portals = portals(control).await?;
+    let (portals, down) = (portals(control).await?, gateway::down(control).await);
     let mut table = Table::new(&["VOLUME", "TARGET", "PORTALS", "INITIATORS"]);
     let mut values = Vec::new();
     for target in known(control).await? {
         let at = target.gateways.iter().map(|gateway| portals.get(gateway).cloned().unwrap_or_else(|| gateway.clone()));
         let at: Vec<String> = at.collect();
         let who: Vec<String> = target.initiators.iter().map(describe_initiator).collect();
-        table.row([target.volume_name.to_string(), target.name.clone(), at.join(","), who.join(",")]);
+        let marked = at.iter().zip(&target.gateways).map(|(at, gateway)| format!("{at}{}", down_mark(&down, gateway)));
+        let marked: Vec<String> = marked.collect();
+        table.row([target.volume_name.to_string(), target.name.clone(), marked.join(","), who.join(",")]);
         values.push(TargetJson {
             volume: target.volume_name.clone(),
             target: target.name.clone(),
@@ -69,8 +72,14 @@ async fn sessions(control: &Control) -> Result<Output, CliError> {
     let names: BTreeMap<String, Name> = known(control).await?.into_iter().map(|t| (t.name, t.volume_name)).collect();
     let mut table = Table::new(&["VOLUME", "INITIATOR", "ADDRESS", "GATEWAY"]);
     let mut values = Vec::new();
+    let down = gateway::down(control).await;
     for kept in documents::all::<IscsiSessions>(control.client(), SESSIONS).await? {
         let IscsiSessions { gateway, sessions, total, .. } = kept.value;
+        // A gateway's record outlasts its process.
+        if total > 0 && down.contains(&gateway) {
+            note(&format!("gateway {gateway:?} is down, so the sessions that it last reported are not listed"));
+            continue;
+        }
         let left_out = total.saturating_sub(sessions.len() as u64);
         for session in sessions {
             let volume = names.get(&session.target).map_or_else(|| session.target.clone(), Name::to_string);

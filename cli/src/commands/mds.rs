@@ -152,9 +152,15 @@ fn describe(nodes: &[MdsNode]) -> String {
         table.row([node.id.to_string(), role.into(), heard.into(), node.behind.to_string(), node.address.clone()]);
     }
     let voters = nodes.iter().filter(|node| node.votes).count();
-    let borne = voters.saturating_sub(1) / 2;
+    let down = nodes.iter().filter(|node| node.votes && !node.heard && !node.leads).count();
+    let spare = (voters.saturating_sub(1) / 2).saturating_sub(down);
     let noun = if voters == 1 { "voter" } else { "voters" };
-    let mut text = format!("{}\n{voters} {noun}, so {borne} may fail.", table.render());
+    let outlook = match (down, spare) {
+        (0, _) => format!(", so {spare} may fail"),
+        (_, 0) => format!(" with {down} down, so the next failure stops the metadata service"),
+        _ => format!(" with {down} down, so {spare} more may fail"),
+    };
+    let mut text = format!("{}\n{voters} {noun}{outlook}.", table.render());
     if voters % 2 == 0 {
         text.push_str(&format!(" A group of {} tolerates as many failures: add a node, or remove one.", voters - 1));
     }
@@ -210,6 +216,14 @@ mod tests {
             heard: true,
             host: None,
         }
+    }
+
+    #[test]
+    fn voters_that_are_down_count_as_failed() {
+        let mut all = [1, 2, 3, 4, 5].map(|id| node(id, true));
+        all[1].heard = false;
+        assert!(describe(&all).ends_with("5 voters with 1 down, so 1 more may fail."));
+        assert!(describe(&all[..3]).ends_with("3 voters with 1 down, so the next failure stops the metadata service."));
     }
 
     #[test]

@@ -23,6 +23,14 @@ struct Endpoint {
     url: Option<String>,
 }
 
+/// The host of each daemon that was not retired, and whether the daemon is up. Empty if the leader is too old to know.
+pub async fn daemons_in_service(control: &Control) -> Vec<(String, bool)> {
+    let Ok(ControlReply::Monitor(status)) = control.ask(ControlRequest::MonitorStatus).await else { return Vec::new() };
+    let daemons =
+        status.daemons.into_iter().filter(|it| it.state != DaemonState::Stopped || it.id.kind == DaemonKind::Osd);
+    daemons.map(|daemon| (daemon.info.host, daemon.state == DaemonState::Up)).collect()
+}
+
 pub async fn run(control: &Control) -> Result<Output, CliError> {
     let status = match control.ask(ControlRequest::MonitorStatus).await? {
         ControlReply::Monitor(status) => status,

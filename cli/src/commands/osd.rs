@@ -49,7 +49,9 @@ pub fn osd_table(view: &ClusterView, service: &ServiceStatus, starting: &Startin
     ]);
     for osd in view.osds.values() {
         let usage = service.usage.get(&osd.id);
-        let used = usage.map_or("-".to_owned(), |usage| format_bytes(usage.used));
+        // The leader keeps the last report of an OSD that is down.
+        let age = if osd.up { "" } else { " (last seen)" };
+        let used = usage.map_or("-".to_owned(), |usage| format_bytes(usage.used) + age);
         let place = placement::place(view, osd.id);
         let copies = placement::copies_on(view, osd.id).to_string();
         let cells = [

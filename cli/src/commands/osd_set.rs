@@ -28,8 +28,15 @@ pub async fn out(control: &Control, id: OsdId) -> Result<Output, CliError> {
     let (view, service) = (control.view().await?, control.status().await?);
     let copies = placement::copies_on(&view, id);
     let bytes = copies as u64 * CopyBytes::new(&view, &service.usage).of_osd(id);
+    // The OSD is out already, also for a caller that may not ask for a plan.
+    let stuck = if copies > 0 { super::drain::staying(control, id).await.unwrap_or(0) } else { 0 };
     let text = match copies {
         0 => format!("{id} is out and empty"),
+        _ if stuck > 0 => format!(
+            "{id} is out, but no other OSD can take {stuck} of its {}; add OSDs, or undo this with `ashlar osd in {}`",
+            count(copies, "replica", "replicas"),
+            id.0
+        ),
         _ => format!(
             "{id} is out: moving {} (about {}) to other OSDs; undo this with `ashlar osd in {}`",
             count(copies, "replica", "replicas"),

@@ -6,6 +6,8 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::placement;
+use ashlar_health::PoolState;
+use ashlar_health::pgs::pool_state;
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::erasure::Code;
 use ashlar_types::layout::{FailureDomain, PoolSpec, Scope};
@@ -20,7 +22,7 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
         PoolCommand::Create(args) => create(control, args).await,
         PoolCommand::List => {
             let view = control.view().await?;
-            let mut table = Table::new(&["NAME", "REPLICAS", "MIN-SIZE", "PGS", "FAILURE-DOMAIN"]);
+            let mut table = Table::new(&["NAME", "REPLICAS", "MIN-SIZE", "PGS", "FAILURE-DOMAIN", "STATE"]);
             for pool in view.pools.values() {
                 let numbers = [u32::from(pool.replicas), u32::from(pool.min_size), pool.pg_count];
                 let mut numbers = numbers.map(|number| number.to_string());
@@ -30,7 +32,8 @@ pub async fn run(control: &Control, command: PoolCommand) -> Result<Output, CliE
                     true => apart.wanted.to_string(),
                     false => format!("{}, not met: {}", apart.wanted, apart.now),
                 };
-                table.row([pool.name.to_string()].into_iter().chain(numbers).chain([domain]));
+                let state = pool_state(&view, pool.id).word().to_owned();
+                table.row([pool.name.to_string()].into_iter().chain(numbers).chain([domain, state]));
             }
             Ok(Output::new(table.render(), view.pools.values().map(|pool| pool_json(pool, &view)).collect::<Vec<_>>()))
         }
@@ -196,6 +199,7 @@ fn describe(pool: &PoolInfo, view: &ClusterView) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "name        {}", pool.name);
     let _ = writeln!(text, "id          {}", pool.id);
+    let _ = writeln!(text, "state       {}", pool_state(view, pool.id).word());
     let _ = match view.code_of(pool.id) {
         Some(code) => writeln!(text, "code        {code}, reads and writes need {} shards", pool.min_size),
         None => writeln!(text, "replicas    {}, writes need {}", pool.replicas, pool.min_size),
@@ -231,6 +235,7 @@ pub fn pool_json(pool: &PoolInfo, view: &ClusterView) -> PoolJson {
         pgs_fixed: growth::target(view, pool).is_fixed,
         failure_domain: apart.wanted.word(),
         failure_domain_met: apart.is_met(),
+        state: pool_state(view, pool.id),
     }
 }
 
@@ -254,6 +259,7 @@ pub struct PoolJson {
     pgs_fixed: bool,
     failure_domain: &'static str,
     failure_domain_met: bool,
+    state: PoolState,
 }
 
 /// The result of `pool set`, which leaves out settings that were not given.

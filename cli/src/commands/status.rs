@@ -6,7 +6,7 @@ use super::maintenance::Maintenance;
 use super::osd::{Starting, osd_table, osds_json};
 use super::pool::pool_json;
 use super::volume::{attachment_json, describe_attachment};
-use super::{balance, health, job, move_job, scrub, upgrade, wipe, wipe_freed};
+use super::{balance, gateway, health, job, move_job, scrub, upgrade, wipe, wipe_freed};
 use crate::cluster_file::GatewayEntry;
 use crate::control::{Control, ServiceStatus};
 use crate::error::CliError;
@@ -15,8 +15,8 @@ use crate::place::Place;
 use crate::placement::{self, Moving};
 use crate::style;
 use crate::up::describe_gateway;
-use ashlar_health::pgs::{PgState, PgSummary, summarize};
-use ashlar_health::{PoolHealth, Problem, Report, Severity, Snapshot};
+use ashlar_health::pgs::{PgState, PgSummary, pool_state, summarize};
+use ashlar_health::{PoolHealth, PoolState, Problem, Report, Severity, Snapshot};
 use ashlar_types::control::{AttachmentInfo, VolumeInfo};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::job::{JobInfo, JobState};
@@ -26,7 +26,7 @@ use ashlar_types::wipe::{WipeInfo, WipeState};
 use ashlar_types::{Level, OsdId, format_bytes};
 use serde::Serialize;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 /// `ashlar job list` shows all.
@@ -49,6 +49,8 @@ struct Facts {
     protection: protection::Summary,
     /// Of this machine's folder, and whether they run; `None` where the cluster is known by its addresses only.
     gateways: Option<Vec<(GatewayEntry, bool)>>,
+    /// Of the whole cluster.
+    gateways_down: BTreeSet<String>,
 }
 
 impl Facts {
@@ -67,6 +69,7 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let snapshot = health::snapshot(control, place).await?;
     let report = ashlar_health::evaluate(&snapshot);
     let protection = protection::Summary::of(&snapshot);
+    let gateways_down = gateway::down_among(&snapshot.gateways);
     let Snapshot { view, usage, mut jobs, recovery, wipes, monitor, .. } = snapshot;
     let volumes = control.volumes().await?;
     let service = ServiceStatus { usage, ..control.status().await? };
@@ -76,7 +79,22 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let (pgs, moving) = (summarize(&view), placement::moving(&view));
     let level = upgrade::level(control).await?;
     let (moves, starting) = (recovery.jobs, monitor.starting);
-    Ok(Facts { level, pgs, moving, report, service, starting, view, volumes, jobs, moves, wipes, protection, gateways })
+    Ok(Facts {
+        level,
+        pgs,
+        moving,
+        report,
+        service,
+        starting,
+        view,
+        volumes,
+        jobs,
+        moves,
+        wipes,
+        protection,
+        gateways,
+        gateways_down,
+    })
 }
 
 fn attachments(volumes: &[VolumeInfo]) -> impl Iterator<Item = &AttachmentInfo> {
@@ -104,10 +122,17 @@ fn for_people(facts: &Facts) -> String {
     }
     for (nth, (gateway, runs)) in facts.gateways.iter().flatten().enumerate() {
         let label = if nth == 0 { "gateways" } else { "        " };
-        let state = if *runs { describe_gateway(gateway) } else { "down; start it with `ashlar up`".to_owned() };
+        let state = match (*runs, facts.gateways_down.contains(&gateway.name)) {
+            (true, false) => describe_gateway(gateway),
+            (true, true) => "its process exists, but the metadata leader does not hear it".to_owned(),
+            (false, _) => "down; start it with `ashlar up`".to_owned(),
+        };
         let _ = writeln!(text, "{label} {}: {state}", gateway.name);
     }
-    let describe_pool = |id| placement::apart(view, id).describe();
+    let describe_pool = |id| match pool_state(view, id) {
+        PoolState::Ok => placement::apart(view, id).describe(),
+        state => format!("{}; {} now", placement::apart(view, id).describe(), state.word()),
+    };
     let pools: Vec<String> =
         view.pools.values().map(|pool| format!("{} ({})", pool.name, describe_pool(pool.id))).collect();
     let _ = writeln!(text, "pools    {}", if pools.is_empty() { "none".to_owned() } else { pools.join(", ") });
@@ -145,7 +170,8 @@ fn for_people(facts: &Facts) -> String {
     };
     let _ = writeln!(text, "\nvolumes  {}, {} in total{kept}{in_bin}", facts.volumes.len(), format_bytes(bytes));
     for attachment in attachments(&facts.volumes) {
-        let _ = writeln!(text, "         {}: {}", attachment.name, describe_attachment(attachment));
+        let _ =
+            writeln!(text, "         {}: {}", attachment.name, describe_attachment(attachment, &facts.gateways_down));
     }
     let _ = write!(text, "{}", facts.protection);
     if !facts.jobs.is_empty() || !facts.moves.is_empty() {
@@ -197,8 +223,8 @@ fn describe_forecast(pool: &PoolHealth) -> Option<String> {
     Some(format!("pool {} is full in {days:.1} days, at {growth} of raw space a day", pool.name))
 }
 
-fn gateway_json((gateway, runs): &(GatewayEntry, bool)) -> GatewayStatusJson {
-    GatewayStatusJson { gateway: crate::up::gateway_json(gateway), up: *runs }
+fn gateway_json((gateway, runs): &(GatewayEntry, bool), down: &BTreeSet<String>) -> GatewayStatusJson {
+    GatewayStatusJson { gateway: crate::up::gateway_json(gateway), up: *runs && !down.contains(&gateway.name) }
 }
 
 /// By OSD and by reason.
@@ -235,7 +261,10 @@ fn for_programs(facts: &Facts) -> StatusJson {
         level: facts.level,
         mds_leader: facts.service.leader.clone(),
         osds: osds_json(view, &facts.service, &facts.starting),
-        gateways: facts.gateways.as_ref().map(|all| all.iter().map(gateway_json).collect::<Vec<_>>()),
+        gateways: facts
+            .gateways
+            .as_ref()
+            .map(|all| all.iter().map(|it| gateway_json(it, &facts.gateways_down)).collect::<Vec<_>>()),
         pools: view.pools.values().map(|pool| pool_json(pool, view)).collect(),
         pgs: facts.pgs,
         overlay: (!view.codings.is_empty()).then(|| overlay(facts)).map(|(bytes, most)| OverlayJson {

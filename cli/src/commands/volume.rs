@@ -9,8 +9,8 @@ pub use json::{attachment_json, origin_json, volume_json};
 use super::merges::{self, Merging};
 use super::mirror::MirrorSummary;
 use super::{
-    access, attach, bin, clone, detach, diff, export, flatten, import, job, migrate, mirrored, mode, qos, reserve,
-    sectors, set, snapshot, space, tree, wipe_freed,
+    access, attach, bin, clone, detach, diff, export, flatten, gateway, import, job, migrate, mirrored, mode, qos,
+    reserve, sectors, set, snapshot, space, tree, wipe_freed,
 };
 use crate::args::VolumeCommand;
 use crate::control::Control;
@@ -23,6 +23,7 @@ use ashlar_types::control::{
     VolumeState,
 };
 use ashlar_types::{Name, SectorSize, format_bytes};
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -107,7 +108,8 @@ async fn show(control: &Control, name: Name) -> Result<Output, CliError> {
     let used = space::of_volume(control, &volume.name, volume.id).await?;
     let work = job::of_volume(control, volume.id).await?;
     let waiting = if volume.wipe_freed { Some(wipe_freed::waiting(&view, &control.status().await?)) } else { None };
-    let mut text = describe(&volume, &snapshots, &merges, &used);
+    let down = if volume.attachments.is_empty() { BTreeSet::new() } else { gateway::down(control).await };
+    let mut text = describe(&volume, &snapshots, &merges, &used, &down);
     if let Some(waiting) = &waiting {
         let _ = writeln!(text, "wipe freed  on; {}", wipe_freed::describe(waiting));
     }
@@ -166,7 +168,13 @@ pub fn if_reserved(volume: &VolumeInfo) -> &'static str {
     }
 }
 
-fn describe(volume: &VolumeInfo, snapshots: &[SnapshotInfo], merges: &[Merging], used: &SpaceUse) -> String {
+fn describe(
+    volume: &VolumeInfo,
+    snapshots: &[SnapshotInfo],
+    merges: &[Merging],
+    used: &SpaceUse,
+    down: &BTreeSet<String>,
+) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "name        {}", volume.name);
     let _ = writeln!(text, "id          {}", volume.id);
@@ -214,7 +222,7 @@ fn describe(volume: &VolumeInfo, snapshots: &[SnapshotInfo], merges: &[Merging],
     }
     for attachment in &volume.attachments {
         let of = attachment.name.snapshot.as_ref().map_or_else(String::new, |_| format!("{}: ", attachment.name));
-        let _ = writeln!(text, "attachment  {of}{}", describe_attachment(attachment));
+        let _ = writeln!(text, "attachment  {of}{}", describe_attachment(attachment, down));
     }
     text
 }
@@ -229,14 +237,16 @@ pub fn describe_origin(origin: &OriginInfo) -> String {
     }
 }
 
-pub fn describe_attachment(attachment: &AttachmentInfo) -> String {
-    let mut text = format!("{} at {}, {}", attachment.id, attachment.gateway, attachment.generation);
+/// `down` has the gateways that are down.
+pub fn describe_attachment(attachment: &AttachmentInfo, down: &BTreeSet<String>) -> String {
+    let mark = gateway::down_mark(down, &attachment.gateway);
+    let mut text = format!("{} at {}{mark}, {}", attachment.id, attachment.gateway, attachment.generation);
     let policy = &attachment.terms.policy;
     for (is_so, word) in [
         (attachment.shared, "shared"),
         (attachment.read_only, "read-only"),
         (policy.resizable, "resizable"),
-        (attachment.active, "in use"),
+        (attachment.active && mark.is_empty(), "in use"),
     ] {
         if is_so {
             text.push_str(", ");

@@ -34,6 +34,7 @@ function PoolCard({ pool }: { pool: Pool }) {
             ) : (
               <Badge tone="error">No more OSDs</Badge>
             ),
+          "Can still store": bytes(pool.available),
           Contents: <a href={`#/volumes?pool=${encodeURIComponent(pool.name)}`}>{count(pool.volumes, "volume")}</a>,
           Provisioned: bytes(pool.provisioned),
           Reserved: bytes(pool.reserved),
@@ -48,7 +49,10 @@ function PoolCard({ pool }: { pool: Pool }) {
 export function PoolsPage() {
   const resource = usePoll<Pool[]>("/pools");
   return (
-    <Page title="Pools" subtitle="Sizes include replicas and parity. Pools on the same OSDs share their capacity.">
+    <Page
+      title="Pools"
+      subtitle="Sizes include replicas and parity, except what a pool can still store. Pools on the same OSDs share their capacity."
+    >
       <Loaded from={resource}>
         {(pools) =>
           pools.length === 0 ? (

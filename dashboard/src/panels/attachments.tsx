@@ -21,7 +21,7 @@ const CLIENT_COLUMNS: Column<Client>[] = [
 ];
 
 function AttachmentDetails({ attachment, inUse }: { attachment: Attachment; inUse: boolean }) {
-  const { gateway, protocol, read_only, active, snapshot, connection } = attachment;
+  const { gateway, gateway_down, protocol, read_only, active, snapshot, connection } = attachment;
   return (
     <div class="stack tight">
       <p class="row">
@@ -30,6 +30,7 @@ function AttachmentDetails({ attachment, inUse }: { attachment: Attachment; inUs
         </span>
         {snapshot !== null && <Badge>Snapshot {snapshot}</Badge>}
         {read_only && <Badge>Read-only</Badge>}
+        {gateway_down && <Badge tone="error">Gateway down</Badge>}
         {!active && <Badge tone="warning">Pending</Badge>}
       </p>
       {connection && (

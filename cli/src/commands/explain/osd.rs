@@ -66,7 +66,8 @@ fn describe(facts: &Facts<'_>) -> String {
     let _ =
         writeln!(text, "copies  {copies} of about {each} each, primary for {leads}; its target share is {share:.1}");
     if let Some(usage) = facts.service.usage.get(&info.id) {
-        let _ = writeln!(text, "space   {} of {} used", format_bytes(usage.used), format_bytes(usage.total));
+        let age = if info.up { "" } else { " when it was last seen" };
+        let _ = writeln!(text, "space   {} of {} used{age}", format_bytes(usage.used), format_bytes(usage.total));
     }
     let _ = writeln!(text, "moving  {arriving} copies incoming, {leaving} outgoing");
     let come = facts.planned.iter().filter(|next| next.to == Some(info.id)).count();

@@ -66,8 +66,13 @@ fn describe(view: &ClusterView, config: &PgConfig, future: &Future) -> String {
         text.push_str("next    no moves are planned\n");
     }
     for (osd, to) in &future.substitutes {
-        let who =
-            to.map_or_else(|| "no other OSD could get its copy".to_owned(), |to| format!("{to} would get its copy"));
+        let who = match to {
+            None => "no other OSD could get its copy".to_owned(),
+            Some(to) if view.osds.get(to).is_some_and(|info| !info.up) => {
+                format!("{to} would get its copy, but is down itself")
+            }
+            Some(to) => format!("{to} would get its copy"),
+        };
         let _ = writeln!(text, "if      {osd} were out or lost, {who}");
     }
     text

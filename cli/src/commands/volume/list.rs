@@ -2,7 +2,7 @@
 
 use super::json::VolumeJson;
 use super::{describe_origin, state_word};
-use crate::commands::space;
+use crate::commands::{gateway, space};
 use crate::control::Control;
 use crate::error::CliError;
 use crate::output::{Output, Table};
@@ -27,6 +27,8 @@ pub async fn run(control: &Control) -> Result<Output, CliError> {
     let (report, view) = tokio::try_join!(space::of_all_volumes(control), control.view())?;
     let has_reports = report.osds.iter().any(|(_, usage)| usage.total > 0);
     let usage: BTreeMap<_, _> = report.volumes.into_iter().collect();
+    let is_attached = volumes.iter().any(|volume| !volume.attachments.is_empty());
+    let down = if is_attached { gateway::down(control).await } else { Default::default() };
     let has_owners = volumes.iter().any(|volume| volume.owner.is_some());
     let mut head = vec!["NAME", "SIZE", "POOL", "STATE", "GATEWAYS", "CLONE OF", "RAW USED", "RAW PROVISIONED"];
     if has_owners {
@@ -37,7 +39,8 @@ pub async fn run(control: &Control) -> Result<Output, CliError> {
         let used = usage.get(&volume.id).filter(|_| has_reports).map(space::total);
         let provisioned = raw_size(volume, &view);
         let own = volume.attachments.iter().filter(|attachment| attachment.name.snapshot.is_none());
-        let gateways: Vec<&str> = own.map(|attachment| attachment.gateway.as_str()).collect();
+        let gateways: Vec<String> =
+            own.map(|it| format!("{}{}", it.gateway, gateway::down_mark(&down, &it.gateway))).collect();
         let cells = [
             Some(volume.name.to_string()),
             Some(format_bytes(volume.size)),
