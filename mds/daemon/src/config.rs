@@ -19,7 +19,7 @@ pub struct MdsConfig {
     /// `IP:PORT` to listen on, for clients and for the other nodes; port 0 is refused. No default.
     pub listen: String,
     /// Nodes of the group, this one included. A new group begins with these, 1, 3 or 5, the same at all of them; later it knows its nodes by itself, and
-    /// only this node's own address counts. No default.
+    /// the other nodes' addresses are only a fallback. No default.
     pub peers: Vec<PeerConfig>,
     /// A new node joins the group that `ashlar mds add` has told of it, and begins with nothing. Without effect where the data folder has a node already.
     #[serde(default)]

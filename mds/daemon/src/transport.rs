@@ -45,6 +45,8 @@ struct Addresses {
     listed: String,
     /// By the peer itself, which knows best.
     told: String,
+    /// From this node's configuration. It is the only current one after all nodes have moved at once.
+    configured: String,
 }
 
 /// Where peers are reached.
@@ -73,9 +75,14 @@ impl AddressBook {
     /// The best first.
     fn of(&self, peer: MdsId) -> Vec<String> {
         let book = self.lock();
-        let Some(Addresses { listed, told }) = book.get(&peer) else { return Vec::new() };
-        let listed = if listed == told { "" } else { listed };
-        [told, listed].into_iter().filter(|address| !address.is_empty()).map(str::to_owned).collect()
+        let Some(Addresses { listed, told, configured }) = book.get(&peer) else { return Vec::new() };
+        let mut addresses = Vec::new();
+        for address in [told, listed, configured] {
+            if !address.is_empty() && !addresses.contains(address) {
+                addresses.push(address.clone());
+            }
+        }
+        addresses
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<MdsId, Addresses>> {
@@ -109,6 +116,9 @@ impl Outgoing {
     /// Has to be called within a tokio runtime.
     pub(crate) fn new(config: &NodeConfig, book: Arc<AddressBook>, door: Door, space: Arc<SpaceStatus>) -> Outgoing {
         let address = config.peers.get(&config.id).and_then(|address| address.parse().ok());
+        for (peer, at) in &config.peers {
+            book.set(*peer, at, |addresses| &mut addresses.configured);
+        }
         let us = Sender { door, id: config.id, cluster: config.cluster, address, book, space };
         let (runtime, peers) = (Handle::current(), BTreeMap::new());
         Outgoing { us, node: Arc::default(), runtime, peers, tasks: JoinSet::new() }

@@ -208,6 +208,12 @@ impl MetadataNode {
         if let Some(address) = own.filter(|address| members.address(self.config.id) != Some(address.as_str())) {
             return Some(members::moving(self.config.id, address));
         }
+        // Only voters: for a learner, the same entry would be a promotion.
+        for node in members.voters().filter(|node| *node != self.config.id && self.is_heard(*node)) {
+            if let Some(address) = self.reported_address(node).filter(|new| members.address(node) != Some(*new)) {
+                return Some(members::moving(node, address));
+            }
+        }
         // G2
         let wanted = if members.voters().count().is_multiple_of(2) { 1 } else { 2 };
         let ready: Vec<MdsId> = self.ready_learners().take(wanted).collect();

@@ -14,7 +14,7 @@ use ashlar_types::monitoring::{
     CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus, PathReport,
     PoolVolumes,
 };
-use ashlar_types::{Duration, Level, PoolId, Tick};
+use ashlar_types::{Duration, Level, MdsId, PoolId, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 const API_INSTANCES_MAX: usize = 1024;
@@ -122,6 +122,13 @@ impl MetadataNode {
             self.observe(unix_ms / 1000);
         }
         Ok(ControlReply::Done { revision: self.state.view_revision() })
+    }
+
+    /// The address that a running metadata node has in its own configuration.
+    pub(super) fn reported_address(&self, node: MdsId) -> Option<&str> {
+        let heard = self.monitor.heard.get(&DaemonId::from(node))?;
+        let is_current = !heard.report.is_stopping && self.detector.ran() - heard.at <= REPORT_AGE_MAX;
+        Some(heard.report.info.address.as_str()).filter(|address| is_current && !address.is_empty())
     }
 
     fn check_reporter(&self, DaemonReport { id, boot, .. }: &DaemonReport) -> Result<(), ControlError> {

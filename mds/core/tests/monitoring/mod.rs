@@ -116,6 +116,20 @@ fn a_path_report_is_shown_until_it_is_no_longer_repeated() {
 }
 
 #[test]
+fn the_leader_records_the_new_address_of_a_follower() {
+    let mut cluster = Monitored::new();
+    let leader = cluster.group.wait_for_leader();
+    let follower = MdsId(leader.0 % 3 + 1);
+    let mut moved = report(&follower.to_string(), 1);
+    moved.info.address = "moved:7400".into();
+    cluster.pass(2, &[moved]);
+    let ControlReply::MdsNodes(nodes) = cluster.ask(R::MdsList) else { panic!("wrong reply") };
+    assert_eq!(nodes.iter().filter(|node| node.votes).count(), 3);
+    let at_new_address = nodes.iter().filter(|node| node.address == "moved:7400").map(|node| node.id);
+    assert_eq!(at_new_address.collect::<Vec<_>>(), [follower]);
+}
+
+#[test]
 fn a_clean_stop_outlasts_a_late_report_and_the_leader_and_expires_after_a_day() {
     let mut cluster = Monitored::new();
     cluster.pass(1, &[DaemonReport { is_stopping: true, ..report("api.a", 1) }]);
