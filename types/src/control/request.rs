@@ -170,6 +170,10 @@ pub enum ControlRequest {
         nbd_address: String,
         nbd_socket: String,
     },
+    /// Deletes the registration of a gateway, if there is one. Refused while a volume is attached to the gateway.
+    GatewayRemove {
+        gateway: String,
+    },
     /// Gives out the next OSD id to a new disk (before `mkfs`).
     OsdCreate {
         host: String,
@@ -746,6 +750,7 @@ impl ControlRequest {
             R::EventList { .. } => read(5, Monitor),
             R::GatewayHeartbeat { .. } => leader(2, ByRule).repeatable(),
             R::GatewayList => leader(2, Monitor).repeatable(),
+            R::GatewayRemove { .. } => logged(6, Admin).repeatable(),
             R::HealthMute { .. } => logged(5, Operate).repeatable(),
             R::HealthUnmute { .. } => logged(5, Operate),
             R::IdleReport(_) => leader(5, ByRule).repeatable(),

@@ -140,7 +140,9 @@ impl MetadataNode {
                 self.on_gateway_asks(now, &gateway);
                 return self.on_job_take(id, (gateway, boot), shrinks_only, deadline, actions);
             }
-            ControlRequest::RegisterGateway { ref gateway, .. } => self.on_gateway_starts(gateway),
+            ControlRequest::RegisterGateway { ref gateway, .. } | ControlRequest::GatewayRemove { ref gateway } => {
+                self.forget_gateway_process(gateway);
+            }
             ControlRequest::PoolCreate { spec, code: None } if self.state.level() >= Level::TWO || spec.has_rule() => {
                 return self.propose_pool(id, self.state.plan_pool(*spec), deadline, actions);
             }

@@ -48,8 +48,8 @@ impl MetadataNode {
         }
     }
 
-    /// Another process, perhaps of another program.
-    pub(super) fn on_gateway_starts(&mut self, gateway: &str) {
+    /// Called when a gateway is removed, or starts again, perhaps with another version.
+    pub(super) fn forget_gateway_process(&mut self, gateway: &str) {
         self.roster.gateways.remove(gateway);
         self.roster.clients.remove(gateway);
     }

@@ -326,6 +326,13 @@ impl ClusterState {
         self.done()
     }
 
+    pub(super) fn gateway_remove(&mut self, gateway: &str) -> Outcome {
+        if let Some(attachment) = self.attachment_list(Some(gateway)).first() {
+            return Err(attached(&attachment.name, gateway));
+        }
+        if self.gateways.remove(gateway).is_some() { self.done() } else { self.unchanged() }
+    }
+
     pub(super) fn attachment_list(&self, gateway: Option<&str>) -> Vec<AttachmentInfo> {
         let wanted = |a: &AttachmentRecord| gateway.is_none_or(|g| a.gateway == g);
         let all = self.attached_volumes().flat_map(|v| v.attachments.values().map(move |a| (v, a)));

@@ -392,6 +392,7 @@ impl ClusterState {
             R::RegisterGateway { gateway, boot, nbd_address, nbd_socket } => {
                 self.register_gateway(gateway, boot, nbd_address, nbd_socket)
             }
+            R::GatewayRemove { gateway } => self.gateway_remove(&gateway),
             R::OsdCreate { host } => self.osd_create(host),
             R::OsdRegister { osd, boot, address, host, capacity } => {
                 self.osd_register(OsdProcess { osd, boot, address, host, capacity })

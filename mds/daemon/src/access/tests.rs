@@ -283,6 +283,7 @@ fn the_api_monitors_and_drains_but_cannot_remove_an_osd_or_erase_evidence() {
         R::OsdRemove { osd },
         R::MediaErrorsClear { osd },
         R::DaemonForget { daemon: of("api.x") },
+        R::GatewayRemove { gateway: "h1".into() },
         R::MdsBackup,
         R::MdsBackupDone { at: 0 },
     ] {

@@ -227,6 +227,22 @@ fn attachments_show_where_their_gateway_listens() {
 }
 
 #[test]
+fn a_gateway_is_removed_only_when_nothing_is_attached_to_it() {
+    let mut cluster = Cluster::with_volume(1, 1);
+    let (nbd_address, nbd_socket) = Default::default();
+    let register = ControlRequest::RegisterGateway { gateway: "a".into(), boot: BootId(1), nbd_address, nbd_socket };
+    let remove = ControlRequest::GatewayRemove { gateway: "a".into() };
+    cluster.ask(register).expect("registered");
+    cluster.attach("a", AttachMode::Exclusive).expect("free");
+    assert!(matches!(cluster.ask(remove.clone()), Err(ControlError::Attached { .. })));
+    assert!(cluster.state.has_gateway("a"));
+    cluster.detach(None).expect("attached");
+    cluster.ask(remove.clone()).expect("removed");
+    cluster.ask(remove).expect("a repetition succeeds");
+    assert!(cluster.state.gateway_list().is_empty());
+}
+
+#[test]
 fn an_attachment_that_moves_stays_the_same_and_fences_who_had_it() {
     let mut cluster = Cluster::with_volume(3, 3);
     let mut floor = ashlar_types::view::Floor::default();
