@@ -58,6 +58,7 @@ impl Disk {
             FileType::RegularFile => false,
             _ => return Err(OsdError::NotADisk { disk: path.to_owned() }),
         };
+        check_not_zoned(path)?;
         let (file, is_direct) = open_patiently(path, is_block_device).map_err(|e| match e {
             Errno::BUSY | Errno::WOULDBLOCK => OsdError::InUse { disk: path.to_owned() },
             Errno::ROFS | Errno::ACCESS | Errno::PERM if fs::access(path, fs::Access::READ_OK).is_ok() => {
@@ -70,10 +71,9 @@ impl Disk {
         if !is_direct {
             tracing::warn!(disk = %path.display(), "the file system does not support direct I/O; using the page cache");
         }
-        let sysfs = format!("/sys/dev/block/{}:{}", fs::major(status.st_rdev), fs::minor(status.st_rdev));
-        let has_volatile_cache = !(is_block_device && is_direct && is_write_through(Path::new(&sysfs)));
-        let is_rotational =
-            is_block_device && queue_setting(Path::new(&sysfs), "rotational").is_some_and(|it| it == "1");
+        let sysfs = sysfs_directory(&status);
+        let has_volatile_cache = !(is_block_device && is_direct && is_write_through(&sysfs));
+        let is_rotational = is_block_device && queue_setting(&sysfs, "rotational").is_some_and(|it| it == "1");
         if !has_volatile_cache {
             // The store will not flush what it finds at mount.
             fs::fdatasync(&file).map_err(|e| failed("flushed", e))?;
@@ -193,6 +193,24 @@ fn direct_alignment(file: impl std::os::fd::AsFd) -> (usize, usize) {
     }
 }
 
+/// Refuses a host-managed zoned device, which fails every write that is not at the write pointer of its zone. A
+/// host-aware device accepts writes anywhere.
+pub fn check_not_zoned(path: &Path) -> Result<(), OsdError> {
+    let device = fs::stat(path).ok().filter(|status| FileType::from_raw_mode(status.st_mode) == FileType::BlockDevice);
+    if device.is_some_and(|status| is_host_managed(&sysfs_directory(&status))) {
+        return Err(OsdError::Zoned { disk: path.to_owned() });
+    }
+    Ok(())
+}
+
+fn sysfs_directory(device: &fs::Stat) -> PathBuf {
+    format!("/sys/dev/block/{}:{}", fs::major(device.st_rdev), fs::minor(device.st_rdev)).into()
+}
+
+fn is_host_managed(base: &Path) -> bool {
+    queue_setting(base, "zoned").is_some_and(|model| model == "host-managed")
+}
+
 /// Whether the block device with this sysfs directory is known to have no volatile cache. The kernel sends such a device no flushes.
 fn is_write_through(base: &Path) -> bool {
     queue_setting(base, "write_cache").is_some_and(|setting| setting == "write through")
@@ -233,6 +251,16 @@ mod tests {
         for (setting, expected) in [("write back\n", false), ("", false), ("write through\n", true)] {
             std::fs::write(queue.join("write_cache"), setting).expect("written");
             assert_eq!([device.path(), &partition].map(is_write_through), [expected; 2], "{setting}");
+        }
+    }
+
+    #[test]
+    fn only_a_host_managed_device_needs_sequential_writes() {
+        let device = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(device.path().join("queue")).expect("created");
+        for (model, expected) in [("none\n", false), ("host-aware\n", false), ("host-managed\n", true)] {
+            std::fs::write(device.path().join("queue/zoned"), model).expect("written");
+            assert_eq!(is_host_managed(device.path()), expected, "{model}");
         }
     }
 

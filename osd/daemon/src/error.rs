@@ -16,6 +16,9 @@ pub enum OsdError {
     Disk { disk: PathBuf, action: &'static str, source: io::Error },
     #[error("disk {}: is neither a block device nor a regular file", disk.display())]
     NotADisk { disk: PathBuf },
+    #[error("disk {}: is a host-managed zoned device (SMR or ZNS), which accepts only sequential writes; use a \
+             conventional disk", disk.display())]
+    Zoned { disk: PathBuf },
     #[error("disk {}: is read-only", disk.display())]
     ReadOnly { disk: PathBuf },
     #[error("disk {}: another process uses it (a running OSD, a mounted file system, LVM, or RAID)", disk.display())]

@@ -29,6 +29,7 @@ mod tls;
 pub use config::OsdDaemonConfig;
 pub use control::Shutdown;
 pub use counters::Counters;
+pub use disk::check_not_zoned;
 pub use error::OsdError;
 pub use locate::{locate, owner, why_disk_is_absent};
 pub use mkfs::{check_disk, check_size, create_disk_file, mkfs};
