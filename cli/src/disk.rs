@@ -1,8 +1,10 @@
 //! Disks of OSDs: block devices, or files that stand in for them.
 
 pub mod grant;
+pub mod guard;
 pub mod inventory;
 pub mod names;
+mod users;
 
 use crate::commands::inspect;
 use crate::config::OsdDaemonConfig;
@@ -29,8 +31,8 @@ pub fn bytes(path: &Path) -> io::Result<u64> {
     File::open(path)?.seek(SeekFrom::End(0))
 }
 
-/// Refuses what [`prepare`] would refuse, and writes nothing: an id that was taken for a disk can't be given back. The ids in
-/// `config` don't matter.
+/// Refuses what [`prepare`] would refuse, and writes nothing: an id that was taken for a disk can't be given back. The OSD id in
+/// `config` doesn't matter. The caller deals with OSDs of its own cluster ([`guard::check_unneeded`]).
 pub async fn check(config: OsdDaemonConfig, new: NewDisk) -> Result<(), CliError> {
     aside(move || check_now(&config, &new)).await
 }
@@ -55,6 +57,7 @@ fn check_now(config: &OsdDaemonConfig, new: &NewDisk) -> Result<(), CliError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(source) => return Err(CliError::File { action: "find", path: path.clone(), source }),
     };
+    guard::check_free(path, config.cluster, new.force)?;
     match (new.bytes, found) {
         (Some(_), Some(found)) if !found.is_file() => {
             Err(CliError::Conflict { what: format!("cannot use --size: {} is not a regular file", path.display()) })

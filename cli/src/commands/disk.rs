@@ -7,14 +7,13 @@ use crate::config::{self, OsdDaemonConfig};
 use crate::control::Control;
 use crate::disk::inventory::{self, State};
 use crate::disk::names::is_same;
-use crate::disk::{self, NewDisk, grant};
+use crate::disk::{self, NewDisk, grant, guard};
 use crate::error::CliError;
 use crate::host_folder::HostFolder;
 use crate::keyring::Keyring;
 use crate::layout::{Layout, Service};
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::place::Place;
-use crate::placement;
 use crate::setup::account::Account;
 use crate::setup::osd_journal::Journal;
 use crate::setup::{plan, services, systemd};
@@ -24,6 +23,7 @@ use ashlar_trust::plan::DefaultPool;
 use ashlar_types::control::ControlRequest;
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, ClusterId, OsdId};
+use ashlar_wire_control::ControlClientError::Denied;
 use serde::Serialize;
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -91,7 +91,8 @@ pub async fn create(control: &Control, place: &Place, args: OsdCreateArgs) -> Re
     Ok(if args.disk.len() == 1 { Output::new(text, &osds[0]) } else { Output::new(text, osds) })
 }
 
-fn distinct(typed: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
+/// Makes the paths absolute, and refuses two names for one disk.
+pub fn distinct(typed: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
     let mut paths: Vec<PathBuf> = Vec::new();
     for path in typed {
         let path = std::path::absolute(path).map_err(|source| CliError::File {
@@ -139,6 +140,19 @@ impl<'a> Creation<'a> {
     fn available_disks(&self) -> Result<Vec<PathBuf>, CliError> {
         self.place.host_for("--all-available")?;
         let mut disks = inventory::list()?;
+        let can_adopt = disks.iter().any(|disk| match disk.state {
+            State::Osd(cluster, id) => {
+                cluster == self.view.cluster
+                    && self.view.osds.contains_key(&id)
+                    && self.stage_of(&disk.path, (cluster, id)).is_none()
+            }
+            _ => false,
+        });
+        if can_adopt {
+            note(
+                "Some disks hold OSDs of this cluster that are not set up on this host; `ashlar osd adopt` does that.",
+            );
+        }
         disks.retain(|disk| match disk.state {
             State::Osd(cluster, id) => self.stage_of(&disk.path, (cluster, id)).is_some() && !self.is_stopped(id),
             _ => disk.state == State::Blank,
@@ -178,28 +192,36 @@ impl<'a> Creation<'a> {
 
     /// Refuses a disk that cannot be used. Writes nothing.
     async fn check(&self, path: &Path, all: &[PathBuf]) -> Result<Stage, CliError> {
-        let refused = |why: String| Err(CliError::Conflict { what: format!("disk {} holds {why}", path.display()) });
-        if let Some((cluster, id)) = disk::owner(path) {
-            match self.stage_of(path, (cluster, id)) {
-                // Repeating a command with --wipe must not destroy the OSD that it created.
-                Some(stage) if !self.args.wipe || !self.is_stopped(id) => return Ok(stage),
-                Some(_) if placement::copies_on(&self.view, id) > 0 => {
-                    return refused(format!(
-                        "{id}, which still has replicas; start it, or run `ashlar osd remove {}` first",
-                        id.0
-                    ));
-                }
-                None if !self.args.wipe => {
-                    return refused(format!("{id} of cluster {cluster}; use --wipe to destroy it"));
-                }
-                _ => {}
-            }
+        let own = disk::owner(path).filter(|(cluster, _)| *cluster == self.view.cluster);
+        // Repeating a command with --wipe must not destroy the OSD that it created.
+        if let Some(osd) = own
+            && let Some(stage) = self.stage_of(path, osd)
+            && !(self.args.wipe && self.is_stopped(osd.1))
+        {
+            return Ok(stage);
+        }
+        guard::check_unneeded(&self.view, path, None)?;
+        if let Some((_, id)) = own.filter(|_| !self.args.wipe) {
+            let what = if guard::is_removed(&self.view, id) {
+                format!("{id}, which was removed from the cluster; use --wipe to format it as a new OSD")
+            } else {
+                format!(
+                    "{id}, which has no replicas; run it on this host with `ashlar osd adopt --disk {}`, or use \
+                     --wipe to replace it with a new OSD",
+                    path.display()
+                )
+            };
+            return Err(guard::refusal(path, &what));
         }
         disk::check(self.config(path, OsdId(0)), self.new_disk()).await?;
         Ok(self.pending_id(path, all).map_or(Stage::New, Stage::Pending))
     }
 
     async fn format(&self, path: &Path, pending: Option<OsdId>) -> Result<OsdDaemonConfig, CliError> {
+        // Formatting the disks before this one may have taken minutes, so the cluster is asked again.
+        for old in guard::check_unneeded(&self.control.view().await?, path, pending)? {
+            self.remove(old).await?;
+        }
         let id = match pending {
             Some(id) => id,
             None => self.take_id().await?,
@@ -227,6 +249,17 @@ impl<'a> Creation<'a> {
             journal.finish(id)?;
         }
         Ok(config)
+    }
+
+    /// Removes an empty OSD whose disk is about to be formatted, so that the cluster does not wait for its return.
+    async fn remove(&self, id: OsdId) -> Result<(), CliError> {
+        match self.control.ask(ControlRequest::OsdRemove { osd: id }).await {
+            Err(CliError::Control(Denied { .. })) => {
+                note(&format!("The disk held {id}. Run `ashlar osd remove {}` on a host with the admin role.", id.0));
+            }
+            removed => drop(removed?),
+        }
+        self.journal.map_or(Ok(()), |journal| journal.retire((self.view.cluster, id)))
     }
 
     async fn take_id(&self) -> Result<OsdId, CliError> {

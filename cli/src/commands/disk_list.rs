@@ -59,6 +59,12 @@ fn describe(state: State, own_cluster: Option<&str>) -> (&'static str, String) {
         State::Virtual => ("virtual", explicit("virtual device")),
         State::Removable => ("removable", explicit("removable")),
         State::Multipath => ("multipath", explicit("one of several paths to a disk")),
+        State::Zoned { is_host_managed: true } => {
+            ("zoned", "host-managed zoned device (SMR or ZNS), which accepts only sequential writes".into())
+        }
+        State::Zoned { is_host_managed: false } => {
+            ("zoned", explicit("host-aware zoned device (SMR), which is slow at random writes"))
+        }
         State::TooSmall => ("too_small", "too small for an OSD".into()),
         State::InUse => ("in_use", "in use by another process".into()),
         State::Signature(found) => ("signature", format!("holds {found}")),

@@ -3,6 +3,7 @@
 use super::mirrored;
 use crate::args::{ExportArgs, ExportFormat};
 use crate::control::Control;
+use crate::disk::guard;
 use crate::error::{CliError, reasons};
 use crate::output::{Output, note};
 use crate::transfer::{CopyError, Disk, Progress, Sink, SinkError, attach, export_format, interrupts, is_stdout};
@@ -25,6 +26,12 @@ pub async fn run(control: &Control, args: ExportArgs) -> Result<Output, CliError
     let name = mirrored::readable(control, name).await?;
     let failed = |error: CopyError| CliError::Export { name: name.to_string(), reason: reasons(&error) };
     let format = export_format(&file, format).map_err(|error| failed(error.into()))?;
+    if !is_stdout(&file) {
+        ashlar_osd::check_not_zoned(&file)?;
+        if !guard::osds_on(&file)?.is_empty() {
+            guard::check_unneeded(&control.view().await?, &file, None)?;
+        }
+    }
     let mut interrupt = interrupts()?;
     let mode = if name.snapshot.is_some() { AttachMode::Shared } else { AttachMode::Exclusive };
     let disk =

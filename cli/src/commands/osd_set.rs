@@ -5,6 +5,7 @@ use super::osd::load;
 use super::plan::{CopyBytes, count};
 use crate::args::OsdPlaceArgs;
 use crate::control::Control;
+use crate::disk::{guard, owner};
 use crate::down::{self, STOP_SECONDS};
 use crate::error::CliError;
 use crate::layout::{Layout, Service};
@@ -141,6 +142,12 @@ pub async fn remove(
         return Ok(Output::new(text, RemovedJson { osd: id.0, removed: true, disk: None }));
     };
     let lock = process::lock_folder(&layout.lock_file(), layout.root(), FOLDER_PATIENCE)?;
+    // The file is deleted with the OSD's directory, and may have been swapped with another OSD's.
+    let file = layout.osd_disk(id);
+    if let Some((cluster, other)) = owner(&file).filter(|found| *found != (view.cluster, id)) {
+        let what = format!("{other} of cluster {cluster}, and would be deleted with {id}; move it away first");
+        return Err(guard::refusal(&file, &what));
+    }
     if copies > 0 {
         // It is down already, and a refusal must leave it able to start.
         give_up().await?;

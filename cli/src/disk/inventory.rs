@@ -1,6 +1,7 @@
 //! Lists this machine's whole disks, and decides which of them can become OSDs. Needs sysfs but not udev, and writes nothing.
 
 use super::owner;
+use super::users::{self, Storage};
 use crate::config::OsdDaemonConfig;
 use crate::error::CliError;
 use ashlar_osd::OsdError;
@@ -36,8 +37,11 @@ pub enum State {
     Osd(ClusterId, OsdId),
     Virtual,
     Removable,
-    /// Another device has the same WWID.
+    /// Another device has the same WWID, or the same backing file.
     Multipath,
+    Zoned {
+        is_host_managed: bool,
+    },
     TooSmall,
     InUse,
     Signature(String),
@@ -45,13 +49,38 @@ pub enum State {
 }
 
 pub fn list() -> Result<Vec<Disk>, CliError> {
-    let mut nodes = BTreeMap::new();
-    for path in entries(Path::new("/dev")) {
-        if let Some(node) = path.symlink_metadata().ok().filter(|node| node.file_type().is_block_device()) {
-            nodes.entry(format!("{}:{}", major(node.rdev()), minor(node.rdev()))).or_insert(path);
-        }
+    Machine::local().disks()
+}
+
+/// The names of the loop devices that store their data in this file or device.
+pub fn loops_over(path: &Path) -> Vec<String> {
+    if path.exists() { Machine::local().loops().over(path) } else { Vec::new() }
+}
+
+/// The device nodes of a disk's partitions. A file has none.
+pub fn partitions(path: &Path) -> Vec<PathBuf> {
+    let Some(Storage::Device(number)) = Storage::at(path) else { return Vec::new() };
+    let (machine, sys) = (Machine::local(), format!("/sys/dev/block/{}:{}", major(number), minor(number)));
+    partitions_of(Path::new(&sys)).iter().filter_map(|partition| machine.node(partition).cloned()).collect()
+}
+
+/// What each attached loop device stores its data in, by name; `None` if that cannot be found out.
+struct Loops(BTreeMap<String, Option<Storage>>);
+
+impl Loops {
+    fn over(&self, path: &Path) -> Vec<String> {
+        let Some(storage) = Storage::at(path) else { return Vec::new() };
+        self.0.iter().filter(|(_, behind)| **behind == Some(storage)).map(|(name, _)| name.clone()).collect()
     }
-    Machine { root: "/".into(), nodes }.disks()
+
+    /// Whether it is a loop device on anything but a regular file, and so only another name for that storage.
+    fn is_alias(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|behind| !matches!(behind, Some(Storage::File { .. })))
+    }
+
+    fn has_twin(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|own| self.0.values().filter(|behind| *behind == own).count() > 1)
+    }
 }
 
 struct Machine {
@@ -61,19 +90,40 @@ struct Machine {
 }
 
 impl Machine {
+    fn local() -> Machine {
+        let mut nodes = BTreeMap::new();
+        for path in entries(Path::new("/dev")) {
+            if let Some(node) = path.symlink_metadata().ok().filter(|node| node.file_type().is_block_device()) {
+                nodes.entry(format!("{}:{}", major(node.rdev()), minor(node.rdev()))).or_insert(path);
+            }
+        }
+        Machine { root: "/".into(), nodes }
+    }
+
+    fn loops(&self) -> Loops {
+        let attached = entries(&self.root.join("sys/block")).into_iter().filter_map(|sys| {
+            let path = Some(text(&sys, "loop/backing_file")).filter(|path| !path.is_empty())?;
+            let behind = self.node(&sys).and_then(|node| Storage::behind_loop(node));
+            Some((name(&sys), behind.or_else(|| Storage::at(Path::new(&path)))))
+        });
+        Loops(attached.collect())
+    }
+
     fn disks(&self) -> Result<Vec<Disk>, CliError> {
         let path = self.root.join("sys/block");
         path.read_dir().map_err(|source| CliError::File { action: "read", path: path.clone(), source })?;
         let mut all = entries(&path);
         all.retain(|sys| self.node(sys).is_some());
-        Ok(all.iter().filter_map(|sys| self.disk(sys, &all)).collect())
+        let others =
+            Surroundings { all, loops: self.loops(), written: users::open_for_writing(&self.root.join("proc")) };
+        Ok(others.all.iter().filter_map(|sys| self.disk(sys, &others)).collect())
     }
 
     fn node(&self, sys: &Path) -> Option<&PathBuf> {
         self.nodes.get(&text(sys, "dev"))
     }
 
-    fn disk(&self, sys: &Path, all: &[PathBuf]) -> Option<Disk> {
+    fn disk(&self, sys: &Path, others: &Surroundings) -> Option<Disk> {
         let device = self.node(sys)?.clone();
         // Sysfs counts in units of 512 bytes, whatever the sector size.
         let size = text(sys, "size").parse::<u64>().ok().filter(|sectors| *sectors > 0)?.checked_mul(512)?;
@@ -82,7 +132,7 @@ impl Machine {
             model: text(sys, "device/model"),
             size,
             is_rotational: text(sys, "queue/rotational") == "1",
-            state: self.use_by_kernel(sys).unwrap_or_else(|| examine(sys, all, &device, size)),
+            state: self.use_by_kernel(sys).unwrap_or_else(|| examine(sys, others, &device, size)),
             device,
         })
     }
@@ -95,8 +145,7 @@ impl Machine {
     }
 
     fn use_by_kernel(&self, sys: &Path) -> Option<State> {
-        let mut partitions = entries(sys);
-        partitions.retain(|entry| entry.join("partition").exists());
+        let partitions = partitions_of(sys);
         let (mounts, swaps) = (text(&self.root, "proc/self/mountinfo"), text(&self.root, "proc/swaps"));
         for part in [sys].into_iter().chain(partitions.iter().map(PathBuf::as_path)) {
             let number = text(part, "dev");
@@ -118,22 +167,47 @@ impl Machine {
     }
 }
 
-fn examine(sys: &Path, all: &[PathBuf], device: &Path, size: u64) -> State {
+/// What else decides whether a disk is free.
+struct Surroundings {
+    /// The sysfs directories of all disks.
+    all: Vec<PathBuf>,
+    loops: Loops,
+    written: Vec<Storage>,
+}
+
+fn partitions_of(sys: &Path) -> Vec<PathBuf> {
+    entries(sys).into_iter().filter(|entry| entry.join("partition").exists()).collect()
+}
+
+fn examine(sys: &Path, others: &Surroundings, device: &Path, size: u64) -> State {
+    let Surroundings { all, loops, written } = others;
+    let (holders, zones) = (loops.over(device), text(sys, "queue/zoned"));
     let wwid = |sys: &Path| text(sys, "wwid") + &text(sys, "device/wwid");
     let is_kind = |kinds: &[&str]| kinds.iter().any(|kind| name(sys).starts_with(kind));
     // Reading a network device whose server is gone would hang.
-    if text(sys, "device/vendor").eq_ignore_ascii_case("ashlar") || (is_kind(&VIRTUAL) && !is_kind(&["dm-", "md"])) {
+    if text(sys, "device/vendor").eq_ignore_ascii_case("ashlar")
+        || (is_kind(&VIRTUAL) && !is_kind(&["dm-", "md"]))
+        || loops.is_alias(&name(sys))
+    {
         State::Virtual
+    } else if !holders.is_empty() {
+        State::Holders(holders)
     } else if text(sys, "ro") == "1" {
         State::ReadOnly
     } else if let Some((cluster, osd)) = owner(device) {
         State::Osd(cluster, osd)
+    } else if zones.starts_with("host-") {
+        State::Zoned { is_host_managed: zones == "host-managed" }
     } else if is_kind(&VIRTUAL) {
         State::Virtual
     } else if text(sys, "removable") == "1" {
         State::Removable
-    } else if !wwid(sys).is_empty() && all.iter().any(|other| other != sys && wwid(other) == wwid(sys)) {
+    } else if loops.has_twin(&name(sys))
+        || (!wwid(sys).is_empty() && all.iter().any(|other| other != sys && wwid(other) == wwid(sys)))
+    {
         State::Multipath
+    } else if Storage::at(device).is_some_and(|storage| written.contains(&storage)) {
+        State::InUse
     } else if rustix::fs::access(device, Access::READ_OK | Access::WRITE_OK).is_err() {
         State::NoPermission
     } else {
@@ -205,9 +279,16 @@ mod tests {
             format!("1 0 9:1 / /boot rw - ext4 /dev/root rw\n2 1 0:33 / /srv rw shared:1 - btrfs {dev}/sdb rw");
         machine.write("proc/self/mountinfo", &mounts);
         machine.write("proc/swaps", &format!("Filename Type\n{dev}/sdc partition"));
+        let [own, shared, held] = ["own", "shared", "sdp"].map(|name| format!("{dev}/{name}"));
+        machine.write("dev/own", "");
+        machine.write("dev/shared", "");
         let cases = [
             ("dm-0", "", vec![], State::Virtual),
-            ("loop0", "", vec![], State::Blank),
+            ("loop0", "", vec![("loop/backing_file", own.as_str())], State::Blank),
+            ("loop1", "", vec![("loop/backing_file", shared.as_str())], State::Multipath),
+            ("loop2", "", vec![("loop/backing_file", shared.as_str())], State::Multipath),
+            ("loop3", "", vec![("loop/backing_file", "/of/another/namespace")], State::Virtual),
+            ("loop4", "", vec![("loop/backing_file", held.as_str()), ("ro", "1")], State::ReadOnly),
             ("nbd0", "", vec![], State::Virtual),
             ("sda", "", vec![("sda1/partition", "1"), ("sda1/dev", "9:1")], State::Mounted("/boot".into())),
             ("sdb", "", vec![], State::Mounted("/srv".into())),
@@ -221,7 +302,10 @@ mod tests {
             ("sdj", "", vec![("size", "2048")], State::TooSmall),
             ("sdk", "XFSB", vec![], State::Signature("an XFS file system".into())),
             ("sdl", "", vec![("device/vendor", "ASHLAR  ")], State::Virtual),
-            ("sdm", "", vec![("device/wwid", "naa.2")], State::Blank),
+            ("sdm", "", vec![("device/wwid", "naa.2"), ("queue/zoned", "none")], State::Blank),
+            ("sdn", "", vec![("queue/zoned", "host-managed")], State::Zoned { is_host_managed: true }),
+            ("sdo", "", vec![("queue/zoned", "host-aware")], State::Zoned { is_host_managed: false }),
+            ("sdp", "", vec![], State::Holders(vec!["loop4".into()])),
         ];
         for (name, contents, attributes, _) in &cases {
             machine.add(name, contents, attributes);

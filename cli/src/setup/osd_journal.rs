@@ -3,6 +3,7 @@
 //! `osd-id.requested` exists while an id is being requested. `osd-ID.pending` is the configuration of an OSD whose disk
 //! may not be formatted yet; it is renamed to `osd-ID.toml` once the disk is.
 
+use super::systemd;
 use crate::config::{self, ConfigFile as _, OsdDaemonConfig};
 use crate::error::CliError;
 use crate::host_folder::HostFolder;
@@ -53,6 +54,18 @@ impl Journal<'_> {
         let path = self.config(id);
         let done = std::fs::rename(self.pending_file(id), &path).and_then(|()| File::open(self.0.root())?.sync_all());
         done.map_err(|source| CliError::File { action: "write", path, source })
+    }
+
+    /// Disables the unit of an OSD that has left this host, and deletes its configuration. The disk is not touched.
+    pub fn retire(self, osd: (ClusterId, OsdId)) -> Result<(), CliError> {
+        if self.finished(osd).is_none() {
+            return Ok(());
+        }
+        if self.0.is_default() {
+            systemd::disable(&format!("osd-{}", osd.1.0));
+        }
+        let path = self.config(osd.1);
+        std::fs::remove_file(&path).map_err(|source| CliError::File { action: "remove", path, source })
     }
 
     fn config(self, id: OsdId) -> PathBuf {

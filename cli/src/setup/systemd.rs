@@ -55,6 +55,24 @@ pub fn start(daemon: &str) -> Result<Starting, CliError> {
     Ok(Starting { restarts: state.get("NRestarts").into(), unit })
 }
 
+/// Whether a unit runs now or at the next boot.
+pub fn is_in_use(daemon: &str) -> bool {
+    let unit = unit(daemon);
+    ["is-enabled", "is-active"].into_iter().any(|query| run("systemctl", &[query, unit.as_str(), "--quiet"]).is_ok())
+}
+
+/// Stops a unit, and waits until it has ended.
+pub fn stop(daemon: &str) -> Result<(), CliError> {
+    let unit = unit(daemon);
+    let stopped = run("systemctl", &["stop", &unit, "--no-ask-password"]);
+    stopped.map(drop).map_err(|why| failure(&unit, &format!("failed to stop ({why})")))
+}
+
+/// Stops and disables a unit. A failure is ignored, because the host need not use systemd.
+pub fn disable(daemon: &str) {
+    let _ = run("systemctl", &["disable", &unit(daemon), "--now", "--quiet", "--no-ask-password"]);
+}
+
 impl Starting {
     /// Waits until `probe` succeeds, and returns the unit's name. The probe's error says what is still missing.
     pub async fn wait(self, probe: impl AsyncFn() -> Result<(), String>) -> Result<String, CliError> {

@@ -4,7 +4,7 @@
 //! U2: a disk that can't be an OSD's is said, and keeps nothing else from coming up, now or later.
 
 pub mod configs;
-mod gateways;
+pub mod gateways;
 pub mod inventory;
 mod metadata;
 mod mirror;
@@ -167,16 +167,12 @@ async fn check_disk(layout: &Layout, cluster: &ClusterFile, pending: &PendingOsd
     let path = pending.disk.clone().unwrap_or_else(|| layout.osd_disk(NO_OSD));
     let config = configs::osd_config(layout, cluster, NO_OSD, &path, "127.0.0.1:0")?;
     // Devices change their names at boot, and the same `up --wipe` may be run again.
-    if let Some((owner, id)) = disk::owner(&path)
-        && owner == config.cluster
-        && pending.id != Some(id)
-    {
-        let what = format!(
-            "disk {} holds {id} of this cluster; to reuse the disk, remove that OSD and run `ashlar osd create \
-             --wipe`",
-            path.display()
-        );
-        return Err(CliError::Conflict { what });
+    for (part, found) in disk::guard::osds_on(&path)? {
+        let id = found.identity.osd;
+        if found.identity.cluster == config.cluster && pending.id != Some(id) {
+            let way = "to reuse the disk, remove that OSD and run `ashlar osd create --wipe`";
+            return Err(disk::guard::refusal(&part, &format!("{id} of this cluster; {way}")));
+        }
     }
     match disk::check(config, new_disk(pending)).await {
         Err(CliError::Osd(OsdError::Failed { reason, .. })) if pending.disk.is_none() => {
@@ -306,7 +302,11 @@ fn is_refusal(failure: &CliError) -> bool {
     let CliError::Osd(failure) = failure else { return false };
     matches!(
         failure,
-        OsdError::Occupied { .. } | OsdError::NotADisk { .. } | OsdError::TooSmall { .. } | OsdError::Failed { .. }
+        OsdError::Occupied { .. }
+            | OsdError::NotADisk { .. }
+            | OsdError::Zoned { .. }
+            | OsdError::TooSmall { .. }
+            | OsdError::Failed { .. }
     )
 }
 

@@ -1,6 +1,6 @@
 //! OSDs on block devices and preallocated files, and the names by which their disks are found.
 
-use crate::support::cluster::Daemons;
+use crate::support::cluster::{Daemons, binary};
 use crate::support::nbd::{CMD_TRIM, Nbd};
 use crate::support::tools::{missing, skipped, wait_until};
 use crate::support::{Cluster, run, run_ok};
@@ -198,4 +198,33 @@ fn the_units_osd_waits_for_a_late_disk() {
     });
     std::fs::rename(&away, &disk).expect("ours");
     assert_served(&address);
+}
+
+#[test]
+fn devices_under_and_behind_a_loop_device_and_zoned_ones_are_not_taken() {
+    const SCRIPT: &str = r#"
+        mkdir dev; mount -t tmpfs none dev; cp -a /dev/null /dev/urandom "$@" dev; mount --bind dev /dev
+        echo host-managed >model; mount --bind model "/sys/block/${3#/dev/}/queue/zoned"
+        "$ASHLAR" disk list --json
+        for disk in "$1" "$3"; do if "$ASHLAR" up --disk "$disk" --wipe >&2; then exit 1; fi; done
+    "#;
+    let test = "devices_under_and_behind_a_loop_device";
+    let cluster = new_cluster();
+    let Some(volume) = Loop::over(test, &sparse(&cluster, "volume")) else { return };
+    if missing(test, &["unshare"]) || !run(Command::new("unshare").args(["--mount", "true"])).ok {
+        return skipped(test, "it needs a mount namespace");
+    }
+    let held = Loop::over(test, Path::new(&volume.0)).expect("a second device");
+    let zoned = Loop::over(test, &sparse(&cluster, "zoned")).expect("a third device");
+    // Only these devices are visible, so that no other disk of the machine is opened.
+    let mut shell = Command::new("unshare");
+    shell.args(["--mount", "sh", "-ec", SCRIPT, "sh"]).args([&volume.0, &held.0, &zoned.0]).current_dir(cluster.dir());
+    let ran = run(shell.env("ASHLAR", binary()).env("ASHLAR_CLUSTER", cluster.dir()));
+    assert!(ran.ok, "{ran:?}");
+    let listed: Vec<serde_json::Value> = serde_json::from_str(&ran.stdout).expect("JSON");
+    for (device, state) in [(&volume, "holders"), (&held, "virtual"), (&zoned, "zoned")] {
+        let disk = listed.iter().find(|disk| disk["device"] == device.0.as_str()).expect("listed");
+        assert!(disk["state"] == state && disk["usable"] == false, "{disk}");
+    }
+    assert!(ran.stderr.contains("in use by the loop device") && ran.stderr.contains("host-managed"), "{ran:?}");
 }
