@@ -57,7 +57,7 @@ pub use gateway::{GatewayAction, GatewayCommand, RestartArgs, TakeOverArgs};
 pub use generate::{GenerateCommand, Shell};
 pub use group::SnapshotGroupCommand;
 pub use health::{CheckArgs, HealthAction, HealthArgs};
-pub use host::{HostAddArgs, HostCommand, InitArgs, JoinArgs, SiteArgs};
+pub use host::{HostAddArgs, HostCommand, HostRenameArgs, HostReplaceArgs, InitArgs, JoinArgs, SiteArgs};
 pub use identity::{IdentityCommand, RestoreAdminArgs};
 pub use image_cache::ImageCacheCommand;
 pub use iscsi::IscsiCommand;
@@ -68,7 +68,7 @@ pub use mirror::{MirrorBatch, MirrorCommand, MirrorEnableArgs, MirrorSelection, 
 pub use mirror_peer::PeerCommand;
 pub use mode::DiskModeArg;
 pub use new_size::NewSize;
-pub use osd::{FsckArgs, InspectArgs, InspectKind, OsdAction, OsdCommand, OsdCreateArgs, OsdPlaceArgs};
+pub use osd::{FsckArgs, InspectArgs, InspectKind, OsdAction, OsdAdoptArgs, OsdCommand, OsdCreateArgs, OsdPlaceArgs};
 pub use perf::PerfArgs;
 pub use placement::{BalanceArgs, BalanceCommand, ExplainCommand, FailureDomainArg, WhatIfArgs};
 pub use pool::{PoolCommand, PoolCreateArgs, PoolSetArgs};

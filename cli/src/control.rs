@@ -53,6 +53,11 @@ impl Control {
         Ok(Control { client: ControlClient::with_credentials(mds.to_vec(), credentials)?, patience: PATIENCE })
     }
 
+    /// Connects to these nodes afresh, with the credentials that the same file holds now.
+    pub fn reconnect(&self, addresses: Vec<String>) -> Result<Control, CliError> {
+        Control::new(addresses, self.client.credentials().map(Credentials::path))
+    }
+
     /// For those who ask by themselves.
     pub fn client(&self) -> &ControlClient {
         &self.client

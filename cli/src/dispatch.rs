@@ -141,6 +141,9 @@ fn osd_action(place: Option<Place>, action: OsdAction) -> Result<Output, CliErro
         OsdAction::Create(args) => {
             ask_as(Role::Osd, place, async |control, place| commands::disk::create(control, place, args).await)
         }
+        OsdAction::Adopt(args) => {
+            ask_as(Role::Osd, place, async |control, place| commands::adopt::run(control, place, args).await)
+        }
         OsdAction::GrantDisk { config, check } => disk::grant::run(config, check),
         OsdAction::Inspect(args) => commands::inspect::inspect(&args),
         OsdAction::Survey { disk, file } => mds_backup::survey(&disk, &file),

@@ -1,5 +1,5 @@
 //! The folder of one host of a cluster, as `ashlar init` and `ashlar join` make it: `host.toml`, credentials, and a configuration file for each
-//! daemon. Those are the operator's once they are written: only their list of metadata nodes is ever changed.
+//! daemon. Those are the operator's once they are written: commands change only their addresses and the host's name.
 
 use crate::cluster_file::{from_toml, to_toml};
 use crate::error::CliError;
@@ -19,6 +19,10 @@ use std::path::{Path, PathBuf};
 pub const FOLDER_DEFAULT: &str = "/etc/ashlar";
 pub const DATA_DEFAULT: &str = "/var/lib/ashlar";
 const HOST_FILE: &str = "host.toml";
+/// The name of `host.toml` among [`HostFolder::tables`].
+const HOST: &str = "host";
+/// The configuration keys whose value can be the host's name.
+pub const NAME_KEYS: [&str; 3] = ["name", "host", "gateway"];
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -113,6 +117,10 @@ impl HostFolder {
         if path.exists() { Ok(()) } else { write_readable(&path, text) }
     }
 
+    pub fn replace_config(&self, daemon: &str, text: &str) -> Result<(), CliError> {
+        write_readable(&self.config(daemon), text)
+    }
+
     pub fn start_command(&self, daemon: &str) -> String {
         if self.is_default() {
             return format!("systemctl enable --now {}", systemd::unit(daemon));
@@ -123,22 +131,49 @@ impl HostFolder {
 
     /// Corrects the key `mds` in `host.toml`, and in the files of the daemons that have their credentials from here.
     pub fn set_mds(&self, mds: &[String]) -> Result<(), CliError> {
-        let failed = |source| CliError::File { action: "read", path: self.0.clone(), source };
         known_nodes::save(&self.keyring().authority(), mds)?;
         let mds = toml::Value::from(mds.to_vec());
-        for entry in std::fs::read_dir(&self.0).map_err(failed)? {
-            let path = entry.map_err(failed)?.path();
-            if path.extension().is_none_or(|extension| extension != "toml") {
-                continue;
-            }
-            let mut table: toml::Table = read(&path)?;
-            let credentials = table.get("credentials").and_then(toml::Value::as_str).map(Path::new);
-            let is_ours = path.ends_with(HOST_FILE) || credentials.is_some_and(|file| file.starts_with(&self.0));
-            if is_ours && table.insert("mds".into(), mds.clone()).is_some_and(|old| old != mds) {
-                write_readable(&path, &to_toml(&table))?;
+        for (name, mut table) in self.tables()? {
+            if table.insert("mds".into(), mds.clone()).is_some_and(|old| old != mds) {
+                self.replace_config(&name, &to_toml(&table))?;
             }
         }
         Ok(())
+    }
+
+    /// Changes the host's name in the daemons' files, and then in `host.toml`, which marks this step as complete.
+    pub fn rename(&self, old: &Name, new: &Name) -> Result<(), CliError> {
+        let mut tables = self.tables()?;
+        tables.sort_by_key(|(name, _)| name == HOST);
+        for (name, mut table) in tables {
+            let before = table.clone();
+            for key in NAME_KEYS {
+                if let Some(value) = table.get_mut(key).filter(|value| value.as_str() == Some(old.as_str())) {
+                    *value = new.as_str().into();
+                }
+            }
+            if table != before {
+                self.replace_config(&name, &to_toml(&table))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `host.toml` and the files of the daemons that have their credentials from here, by names such as `osd-3`.
+    pub fn tables(&self) -> Result<Vec<(String, toml::Table)>, CliError> {
+        let failed = |source| CliError::File { action: "read", path: self.0.clone(), source };
+        let mut tables = Vec::new();
+        for entry in std::fs::read_dir(&self.0).map_err(failed)? {
+            let file = entry.map_err(failed)?.file_name();
+            let Some(name) = file.to_str().and_then(|file| file.strip_suffix(".toml")) else { continue };
+            let table: toml::Table = read(&self.config(name))?;
+            let credentials = table.get("credentials").and_then(toml::Value::as_str).map(Path::new);
+            if name == HOST || credentials.is_some_and(|file| file.starts_with(&self.0)) {
+                tables.push((name.to_owned(), table));
+            }
+        }
+        tables.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(tables)
     }
 }
 

@@ -47,6 +47,9 @@ pub struct JoinArgs {
     /// Management address of this host, for its metadata node [default: the address that routes to the cluster, port 7400]
     #[arg(long, value_name = "IP[:PORT]", value_parser = address)]
     pub address: Option<SocketAddr>,
+    /// Give this host the name in the token, which `ashlar host rename` has printed
+    #[arg(long)]
+    pub rename: bool,
     #[command(flatten)]
     pub site: SiteArgs,
 }
@@ -78,6 +81,39 @@ pub enum HostCommand {
     ///
     /// The token replaces any earlier token for the same name.
     Add(HostAddArgs),
+    /// Remove a host: move its data away, remove its OSDs, metadata node and gateway, and revoke its certificates
+    ///
+    /// Nothing is changed if data or the metadata majority would be lost, or if volumes are attached to its gateway. The command waits for the data to move. If it is interrupted, run it again.
+    Remove {
+        /// Name of the host
+        #[arg(value_parser = name)]
+        name: Name,
+        /// Accept less redundancy: remove OSDs that are down without rebuilding first, and let replicas share a failure domain
+        #[arg(long)]
+        force: bool,
+    },
+    /// Revoke a dead or reinstalled host, and create a token for the machine that takes its name and roles
+    ///
+    /// The host's metadata node is removed, and `ashlar join` adds a new one. Its OSDs stay in the cluster for `ashlar osd adopt`.
+    Replace(HostReplaceArgs),
+    /// Change the name of a host, its certificates and its gateway
+    ///
+    /// On the host itself, this does everything. For another host, whose daemons must be stopped, it prints a token for `ashlar join --rename`.
+    Rename(HostRenameArgs),
+    /// Replace an IP address in this host's configuration
+    ///
+    /// Run it on the host whose address changes. It works without the metadata service.
+    Readdress {
+        /// Previous IP address
+        #[arg(value_parser = ip)]
+        old: IpAddr,
+        /// New IP address
+        #[arg(value_parser = ip)]
+        new: IpAddr,
+        /// Restart the daemons whose configuration has the new address with systemd, and wait until they serve
+        #[arg(long)]
+        restart: bool,
+    },
     /// Revoke a host's certificates and token, and fence its gateway
     Revoke {
         /// Name of the host
@@ -96,7 +132,7 @@ pub enum HostCommand {
         #[arg(value_parser = osd)]
         osd: OsdId,
     },
-    /// Renew this host's certificates and update its lists of metadata nodes
+    /// Renew this host's certificates, update its lists of metadata nodes, and delete the configuration of OSDs that have left
     Refresh,
     /// Take a host out of service temporarily, without rebuilding its data
     #[command(subcommand)]
@@ -121,6 +157,32 @@ pub struct HostAddArgs {
     /// Lifetime of the token
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = lifetime)]
     pub expires: u64,
+}
+
+#[derive(Debug, Args)]
+pub struct HostReplaceArgs {
+    /// Name of the host
+    #[arg(value_parser = name)]
+    pub name: Name,
+    /// Remove the host's OSDs too; refused if other OSDs do not have all their data
+    #[arg(long)]
+    pub disks_lost: bool,
+    /// Lifetime of the token
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = lifetime)]
+    pub expires: u64,
+}
+
+#[derive(Debug, Args)]
+pub struct HostRenameArgs {
+    /// Current name of the host
+    #[arg(value_parser = name)]
+    pub name: Name,
+    /// New name
+    #[arg(value_parser = name)]
+    pub new_name: Name,
+    /// Restart this host's daemons with systemd, and wait until they serve
+    #[arg(long)]
+    pub restart: bool,
 }
 
 fn node_count(text: &str) -> Result<usize, &'static str> {

@@ -108,6 +108,10 @@ pub enum OsdAction {
     ///
     /// All disks are checked before any is formatted. If the command is interrupted, run it again: this host's existing OSDs are left unchanged.
     Create(OsdCreateArgs),
+    /// Set up existing OSDs on this host, after a reinstallation or after their disks were moved here
+    ///
+    /// Each disk is identified by its superblock, and nothing is written to it. A disk from another host needs the admin role, or `ashlar host assign` first.
+    Adopt(OsdAdoptArgs),
     /// Show the on-disk structures of an OSD (read-only)
     Inspect(InspectArgs),
     /// Check the disk of a stopped OSD for errors (read-only)
@@ -181,9 +185,19 @@ pub struct OsdCreateArgs {
     /// Placement weight, in percent of the OSD's capacity-based share
     #[arg(long, value_name = "PERCENT", default_value_t = OsdPlace::WEIGHT, value_parser = weight_range(), allow_hyphen_values = true)]
     pub weight: u32,
-    /// Format the disk even if it holds other data, which is destroyed
+    /// Format the disk even if it holds other data, which is destroyed; refused for an OSD that this cluster still needs
     #[arg(long, alias = "force")]
     pub wipe: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct OsdAdoptArgs {
+    /// Block device or file of an OSD; repeat for several disks [default: all whole disks with an OSD of this cluster]
+    #[arg(long, value_name = "PATH")]
+    pub disk: Vec<PathBuf>,
+    /// Enable and start the OSDs with systemd, and wait until they are up
+    #[arg(long)]
+    pub start: bool,
 }
 
 #[derive(Debug, Args)]

@@ -17,6 +17,7 @@ use crate::setup::{address, join_attempt, plan, services, systemd};
 use crate::up::{API_PORT, MDS_PORT, NBD_PORT, host_name, random_u128};
 use ashlar_trust::plan::{Bootstrap, DefaultPool, Plan};
 use ashlar_trust::{Credentials, JoinToken, Role, known_nodes, span, unix_now};
+use ashlar_types::view::OsdInfo;
 use ashlar_types::{ClusterId, Name};
 use serde::Serialize;
 use serde_json::json;
@@ -166,9 +167,11 @@ pub async fn join(args: JoinArgs) -> Result<Output, CliError> {
     let (folder, present, _lock) = open(&args.site)?;
     let SiteArgs { storage_address, rack, zone, start, .. } = args.site;
     let (keyring, cluster, name) = (folder.keyring(), token.cluster.to_string(), token.host.clone());
-    if let Some(other) = present.as_ref().filter(|present| present.cluster != cluster || present.name != name) {
+    let is_other = |present: &&HostFile| present.cluster != cluster || (present.name != name && !args.rename);
+    if let Some(other) = present.as_ref().filter(is_other) {
         return Err(taken(&folder, other));
     }
+    let old_name = present.as_ref().map(|present| present.name.clone()).filter(|old| *old != name);
     keyring.check_cluster(token.cluster)?;
     let listen =
         args.address.map_or_else(|| address::towards(&token.mds).map(|ip| SocketAddr::new(ip, MDS_PORT)), Ok)?;
@@ -179,6 +182,9 @@ pub async fn join(args: JoinArgs) -> Result<Output, CliError> {
     let mut host = HostFile { cluster, name, mds: token.mds.clone(), storage_address, rack, zone };
 
     join_attempt::redeem(&keyring, &token).await?;
+    if let Some(old) = &old_name {
+        folder.rename(old, &host.name)?;
+    }
     let control = connect(&folder, &host)?;
     let has_role = |role| keyring.path(role).exists();
     let is_node = || folder.config("mds").exists();
@@ -203,7 +209,16 @@ pub async fn join(args: JoinArgs) -> Result<Output, CliError> {
     if start && has_role(Role::Gateway) {
         started.push(services::start_gateway(&control, &folder).await?);
     }
+    if start && args.rename {
+        let daemons: Vec<String> = folder.tables()?.into_iter().map(|(daemon, _)| daemon).collect();
+        started.extend(services::start_known_osds(&control, &daemons).await?);
+    }
     let mut next = next_steps(&folder, start);
+    let lacks_config =
+        |osd: &OsdInfo| osd.host == host.name.as_str() && !folder.config(&format!("osd-{}", osd.id.0)).exists();
+    if control.view().await.is_ok_and(|view| view.osds.values().any(lacks_config)) {
+        next.insert(0, format!("ashlar osd adopt{}", start_option(start)));
+    }
     if has_role(Role::Mds) && !is_node() && wanted == 0 {
         next.insert(0, format!("ashlar mds add ID {listen}{}", start_option(start)));
     }

@@ -1,21 +1,32 @@
-//! `ashlar host list|add|revoke|assign|refresh`: which hosts the cluster lets in (`ashlar_trust::hosts`).
+//! `ashlar host list|add|revoke|assign|refresh`: which hosts the cluster lets in (`ashlar_trust::hosts`). The modules
+//! hold the commands that change a host as a whole.
+
+mod inventory;
+mod readdress;
+mod remove;
+mod rename;
+mod replace;
 
 use super::{barrier, data_path, maintenance, mds};
 use crate::args::{HostAddArgs, HostCommand};
 use crate::control::Control;
+use crate::disk;
 use crate::error::CliError;
+use crate::host_folder::HostFolder;
 use crate::output::{Output, Table, note};
 use crate::place::Place;
-use crate::setup::{invitations, plan};
+use crate::setup::osd_journal::Journal;
+use crate::setup::{invitations, plan, services};
+use crate::up::gateways;
 use ashlar_gateway::documents::{self, Kept};
 use ashlar_trust::hosts::{HOSTS, Host, MOVED_OSDS, REVOKED};
 use ashlar_trust::{Credentials, JoinToken, Role, span, unix_now};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{AttachmentInfo, ControlError, ControlReply, ControlRequest};
 use ashlar_types::records::RecordsChange;
-use ashlar_types::{Name, OsdId};
+use ashlar_types::{Name, OsdId, Revision};
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Previous, current and next. An OSD's host knows them all, and they are in a backup of the metadata.
 const KEYS_VALID: usize = 3;
@@ -25,12 +36,16 @@ pub async fn run(control: &Control, place: &Place, command: HostCommand) -> Resu
         HostCommand::Maintenance(command) => maintenance::run(control, command).await,
         HostCommand::List => list(control, credentials(control).await?).await,
         HostCommand::Add(args) => add(control, credentials(control).await?, args).await,
-        HostCommand::Revoke { name, force } => revoke(control, credentials(control).await?, &name, force).await,
+        HostCommand::Remove { name, force } => remove::run(control, place, &name, force).await,
+        HostCommand::Replace(args) => replace::run(control, place, args).await,
+        HostCommand::Rename(args) => rename::run(control, place, args).await,
+        HostCommand::Readdress { old, new, restart } => readdress::run(control, place, old, new, restart).await,
+        HostCommand::Revoke { name, force } => revoke(control, &name, force).await,
         HostCommand::Assign { name, osd } => {
             record_founder(control, credentials(control).await?).await?;
             known(control, &name).await?;
             assign(control, name.as_str(), osd).await?;
-            let text = format!("{osd} is now assigned to {name}; set `host` and `credentials` in its configuration");
+            let text = format!("{osd} is now assigned to {name}; run `ashlar osd adopt` there");
             Ok(Output::new(text, MovedOsdJson { osd: osd.0, host: name }))
         }
         HostCommand::Refresh => refresh(control, place).await,
@@ -55,8 +70,28 @@ async fn find(control: &Control, name: &Name) -> Result<Option<Kept<Host>>, CliE
 }
 
 async fn known(control: &Control, name: &Name) -> Result<Kept<Host>, CliError> {
-    let unknown = || CliError::Conflict { what: format!("there is no host {name}; see `ashlar host list`") };
-    find(control, name).await?.ok_or_else(unknown)
+    find(control, name).await?.ok_or_else(|| unknown(name))
+}
+
+fn unknown(name: &Name) -> CliError {
+    CliError::Conflict { what: format!("there is no host {name}; see `ashlar host list`") }
+}
+
+/// The lowest generation of certificates that is accepted for a name. It outlasts the removal of the host, and is 0
+/// for a name that was never revoked.
+pub async fn generation(control: &Control, name: &Name) -> Result<u64, CliError> {
+    let found: Option<Kept<u64>> = documents::one(control.client(), &format!("{REVOKED}{name}")).await?;
+    Ok(found.map_or(0, |kept| kept.value))
+}
+
+/// Refuses to revoke the credentials that the command itself uses.
+fn check_not_own(control: &Control, name: &Name, verb: &str) -> Result<(), CliError> {
+    if control.client().credentials().is_some_and(|own| own.identity().name == *name) {
+        let what =
+            format!("{name} is this host, and would lock itself out; {verb} it from another host with the admin role");
+        return Err(CliError::Conflict { what });
+    }
+    Ok(())
 }
 
 /// The host that made the CA did so before there was a cluster that could keep a record of it.
@@ -123,6 +158,7 @@ async fn add(control: &Control, own: &Credentials, args: HostAddArgs) -> Result<
     let all: Vec<Host> = documents::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
     let (revision, host) = find(control, &name).await?.map(|kept| (kept.revision, kept.value)).unzip();
     let mut host = host.unwrap_or_else(|| Host::new(name.clone()));
+    host.generation = host.generation.max(generation(control, &name).await?);
     host.takes_jobs |= jobs;
     let invited = invitations::invite(&mut host, &token, roles, expires, plan::read(control).await?, &all);
     documents::change(control.client(), documents::put(&format!("{HOSTS}{name}"), revision, &host)?).await?;
@@ -133,25 +169,16 @@ async fn add(control: &Control, own: &Credentials, args: HostAddArgs) -> Result<
     Ok(Output::new(invited.token.clone(), invited))
 }
 
-async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) -> Result<Output, CliError> {
-    if own.identity().name == *name {
-        let what =
-            format!("{name} is this host, and would lock itself out; revoke it from another host with the admin role");
-        return Err(CliError::Conflict { what });
-    }
+async fn revoke(control: &Control, name: &Name, force: bool) -> Result<Output, CliError> {
+    credentials(control).await?;
+    check_not_own(control, name, "revoke")?;
     let Kept { revision, value: host } = known(control, name).await?;
     let had_authority = host.roles.contains(&Role::Mds);
     if had_authority && !force {
         check_spare_node(control, name).await?;
     }
-    // A second revocation can't tell which roles the first took, and that one may have been interrupted.
-    let is_again = host.roles.is_empty() && host.generation > 0;
-    // Only a mere gateway has nothing but the grants of its own attachments, which the fence ends.
-    let reaches_further = is_again || host.takes_jobs || host.roles.iter().any(|role| *role != Role::Gateway);
-    let host = host.revoked();
-    let mut change = documents::put(&format!("{HOSTS}{name}"), Some(revision), &host)?;
-    change.put.extend(documents::put(&format!("{REVOKED}{name}"), None, &host.generation)?.put);
-    documents::change(control.client(), change).await?;
+    let reaches_further = needs_new_keys(&host);
+    save_revoked(control, revision, &host.revoked()).await?;
     // Side by side, since a PG that is down holds the fence up, and a silent OSD the keys.
     let keys = async { if reaches_further { replace_keys(control, name.as_str()).await } else { Ok(Vec::new()) } };
     let (osds_down, fenced) = tokio::join!(keys, fence(control, name.as_str()));
@@ -177,6 +204,20 @@ async fn revoke(control: &Control, own: &Credentials, name: &Name, force: bool) 
     }
     let value = RevocationJson { name: name.clone(), revoked: true, fenced, osds_down, had_authority };
     Ok(Output::new(text, value))
+}
+
+fn needs_new_keys(host: &Host) -> bool {
+    // A second revocation can't tell which roles the first took, and that one may have been interrupted.
+    let is_again = host.roles.is_empty() && host.generation > 0;
+    // Only a mere gateway has nothing but the grants of its own attachments, which the fence ends.
+    is_again || host.takes_jobs || host.roles.iter().any(|role| *role != Role::Gateway)
+}
+
+/// Stores a host's record in place of the one of `revision`, and refuses all certificates of earlier generations.
+async fn save_revoked(control: &Control, revision: Revision, host: &Host) -> Result<(), CliError> {
+    let mut change = documents::put(&format!("{HOSTS}{}", host.name), Some(revision), host)?;
+    change.put.extend(documents::put(&format!("{REVOKED}{}", host.name), None, &host.generation)?.put);
+    Ok(documents::change(control.client(), change).await.map(drop)?)
 }
 
 /// Ends all capabilities of today. Gives the OSDs of other hosts that are down: one that is merely cut off still accepts them.
@@ -212,10 +253,16 @@ async fn check_spare_node(control: &Control, name: &Name) -> Result<(), CliError
 /// I/O doesn't pass the metadata service, so the grants that the gateway holds must end at the OSDs. Volumes stay attached: a detach would
 /// drop what was written to a non-persistent one.
 async fn fence(control: &Control, gateway: &str) -> Result<Vec<String>, CliError> {
-    let attachments = match control.ask(ControlRequest::AttachmentList { gateway: Some(gateway.into()) }).await? {
-        ControlReply::Attachments(attachments) => attachments,
-        reply => return Err(CliError::unexpected("attachment list", &reply)),
-    };
+    let attachments = begin_fence(control, gateway).await?;
+    for attachment in &attachments {
+        barrier::wait_until_passed(control, &attachment.name, attachment.volume, "taken from the revoked host").await?;
+    }
+    Ok(attachments.iter().map(|attachment| attachment.name.to_string()).collect())
+}
+
+/// Starts the barriers that fence a gateway, and returns its attachments.
+async fn begin_fence(control: &Control, gateway: &str) -> Result<Vec<AttachmentInfo>, CliError> {
+    let attachments = gateways::attachments(control, gateway).await?;
     for name in attachments.iter().map(|attachment| attachment.name.clone()) {
         let request = match name.snapshot {
             Some(_) => ControlRequest::Detach { name, gateway: Some(gateway.into()) },
@@ -227,10 +274,26 @@ async fn fence(control: &Control, gateway: &str) -> Result<Vec<String>, CliError
             done => drop(done?),
         }
     }
-    for attachment in &attachments {
-        barrier::wait_until_passed(control, &attachment.name, attachment.volume, "taken from the revoked host").await?;
+    Ok(attachments)
+}
+
+/// The hosts to which OSDs were assigned. Any other OSD belongs to the host on which it ran last.
+pub async fn assignments(control: &Control) -> Result<BTreeMap<OsdId, String>, CliError> {
+    let (mut found, mut after) = (BTreeMap::new(), None);
+    loop {
+        let page = match control.ask(ControlRequest::RecordsOf { prefix: MOVED_OSDS.into(), after }).await? {
+            ControlReply::Records(page) => page,
+            reply => return Err(CliError::unexpected("records", &reply)),
+        };
+        for record in &page.records {
+            let id = record.key.as_str().rsplit('.').next().and_then(|id| id.parse().ok()).map(OsdId);
+            found.extend(id.zip(serde_json::from_slice::<String>(&record.value).ok()));
+        }
+        after = page.records.last().filter(|_| page.more).map(|record| record.key.clone());
+        if after.is_none() {
+            return Ok(found);
+        }
     }
-    Ok(attachments.iter().map(|attachment| attachment.name.to_string()).collect())
 }
 
 pub async fn assign(control: &Control, host: &str, osd: OsdId) -> Result<(), CliError> {
@@ -255,8 +318,26 @@ async fn refresh(control: &Control, place: &Place) -> Result<Output, CliError> {
         outcome = outcome.and(ControlClient::with_credentials(mds.clone(), Some(credentials))?.renew().await);
     }
     outcome?;
-    let text = format!("renewed the certificates for {}; the metadata nodes are {}", words(&roles), mds.join(", "));
+    let mut text = format!("renewed the certificates for {}; the metadata nodes are {}", words(&roles), mds.join(", "));
+    for osd in retire_departed_osds(control, folder).await? {
+        text.push_str(&format!("\n{osd} has left this host, so its configuration was deleted"));
+    }
     Ok(Output::new(text, RenewalJson { renewed: roles, mds }))
+}
+
+/// Deletes the configuration of OSDs that were removed, or that run on another host and whose disks are not here.
+async fn retire_departed_osds(control: &Control, folder: &HostFolder) -> Result<Vec<OsdId>, CliError> {
+    let (view, journal, mut retired) = (control.view().await?, Journal(folder), Vec::new());
+    for id in folder.tables()?.iter().filter_map(|(name, _)| services::osd_of(name)) {
+        let Some(config) = journal.finished((view.cluster, id)) else { continue };
+        let runs_elsewhere = view.osds.get(&id).is_some_and(|osd| osd.up && osd.host != config.host);
+        let is_absent = || ashlar_osd::locate(&config).is_ok_and(|at| disk::owner(&at) != Some((view.cluster, id)));
+        if disk::guard::is_removed(&view, id) || (runs_elsewhere && is_absent()) {
+            journal.retire((view.cluster, id))?;
+            retired.push(id);
+        }
+    }
+    Ok(retired)
 }
 
 #[derive(Serialize)]

@@ -1,6 +1,7 @@
 //! The admin commands: each asks the metadata service and says the answer to people or to programs.
 
 pub mod access;
+pub mod adopt;
 pub mod attach;
 pub mod attach_list;
 pub mod audit;

@@ -17,7 +17,8 @@ use ashlar_types::Name;
 use serde::{Deserialize, Serialize};
 
 const FILE_NAME: &str = "invitations.json";
-const LIFETIME: u64 = 60 * 60;
+/// Of tokens, in seconds.
+pub const LIFETIME: u64 = 60 * 60;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Invited {
@@ -92,7 +93,15 @@ pub async fn while_running(
     plan::update(control, new).await?;
     let before: Vec<Kept<Host>> = documents::all(control.client(), HOSTS).await?;
     let mut hosts: Vec<Host> = before.iter().map(|kept| kept.value.clone()).collect();
-    let invited = invite_all(&own, &mds::addresses(control).await?, names, plan::read(control).await?, &mut hosts)?;
+    let mut wanted = Vec::new();
+    for name in names {
+        if hosts.iter().all(|known| known.name != *name) && host::generation(control, name).await? > 0 {
+            note(&format!("{name} was removed. To let it join again, run `ashlar host add {name}`."));
+        } else {
+            wanted.push(name.clone());
+        }
+    }
+    let invited = invite_all(&own, &mds::addresses(control).await?, &wanted, plan::read(control).await?, &mut hosts)?;
     for host in &hosts {
         let old = before.iter().find(|kept| kept.value.name == host.name);
         if old.is_none_or(|kept| kept.value != *host) {

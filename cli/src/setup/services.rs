@@ -63,3 +63,46 @@ pub async fn start_osds(control: &Control, ids: &[OsdId]) -> Result<Vec<String>,
     }
     Ok(units)
 }
+
+/// The OSD that a daemon such as `osd-3` runs.
+pub fn osd_of(daemon: &str) -> Option<OsdId> {
+    daemon.strip_prefix("osd-")?.parse().ok().map(OsdId)
+}
+
+/// Keeps those of these names that are daemons, and whose units run or are enabled.
+pub fn in_use(names: impl IntoIterator<Item = String>) -> Vec<String> {
+    let is_daemon = |name: &str| ["mds", "gateway", "api"].contains(&name) || osd_of(name).is_some();
+    names.into_iter().filter(|name| is_daemon(name) && systemd::is_in_use(name)).collect()
+}
+
+/// Stops all but the metadata node, which the others need while they stop.
+pub fn stop_all_but_mds(daemons: &[String]) -> Result<(), CliError> {
+    daemons.iter().filter(|daemon| *daemon != "mds").try_for_each(|daemon| systemd::stop(daemon))
+}
+
+pub async fn restart(control: &Control, folder: &HostFolder, daemons: &[String]) -> Result<Vec<String>, CliError> {
+    let has = |name: &str| daemons.iter().any(|daemon| daemon == name);
+    stop_all_but_mds(daemons)?;
+    let mut units = Vec::new();
+    if has("mds") {
+        systemd::stop("mds")?;
+        units.push(start_mds(control, folder).await?);
+    }
+    // One bad disk must not keep the front ends down.
+    let osds = start_known_osds(control, daemons).await;
+    if has("gateway") {
+        units.push(start_gateway(control, folder).await?);
+    }
+    if has("api") {
+        units.push(systemd::start("api")?.wait(async || Ok(())).await?);
+    }
+    units.extend(osds?);
+    Ok(units)
+}
+
+/// Starts the OSDs among `daemons`, except those that were removed from the cluster.
+pub async fn start_known_osds(control: &Control, daemons: &[String]) -> Result<Vec<String>, CliError> {
+    let view = control.view().await?;
+    let ids = daemons.iter().filter_map(|daemon| osd_of(daemon)).filter(|id| view.osds.contains_key(id));
+    start_osds(control, &ids.collect::<Vec<_>>()).await
+}

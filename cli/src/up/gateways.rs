@@ -74,10 +74,7 @@ pub async fn take_away(
         down::stop(layout, &[Service::Gateway(number)], STOP_PATIENCE)?;
         // Somebody may have come to it until a moment ago. If so, it is started again with the others.
         check_free(control, wanted, &name).await?;
-        forget_paths(control, &name).await?;
-        let keys = [GATEWAYS, SESSIONS].map(|kind| documents::key(&format!("{kind}{name}")));
-        let delete = keys.into_iter().collect::<Result<_, _>>()?;
-        documents::change(control.client(), RecordsChange { delete, ..RecordsChange::default() }).await?;
+        forget_portal(control, &name).await?;
         cluster.more_gateways.pop();
         cluster.save(layout)?;
     }
@@ -97,7 +94,16 @@ async fn check_free(control: &Control, wanted: u8, name: &str) -> Result<(), Cli
     Err(CliError::Conflict { what: format!("--gateways {wanted}: {disk} is attached to {name}{others}; {way}") })
 }
 
-async fn attachments(control: &Control, gateway: &str) -> Result<Vec<AttachmentInfo>, CliError> {
+/// Deletes a gateway's iSCSI portal and sessions, and takes it out of the paths of all targets.
+pub async fn forget_portal(control: &Control, name: &str) -> Result<(), CliError> {
+    forget_paths(control, name).await?;
+    let keys = [GATEWAYS, SESSIONS].map(|kind| documents::key(&format!("{kind}{name}")));
+    let delete = keys.into_iter().collect::<Result<_, _>>()?;
+    documents::change(control.client(), RecordsChange { delete, ..RecordsChange::default() }).await?;
+    Ok(())
+}
+
+pub async fn attachments(control: &Control, gateway: &str) -> Result<Vec<AttachmentInfo>, CliError> {
     match control.ask(ControlRequest::AttachmentList { gateway: Some(gateway.to_owned()) }).await? {
         ControlReply::Attachments(attachments) => Ok(attachments),
         other => Err(CliError::unexpected("attachment list", &other)),

@@ -36,6 +36,7 @@ mod golden;
 mod groups;
 mod health;
 mod health_faults;
+mod host_life;
 mod hosts;
 mod image_sources;
 mod images;

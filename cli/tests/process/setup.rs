@@ -13,25 +13,25 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Host {
-    cli: Cluster,
-    mds: String,
-    nbd: String,
+pub struct Host {
+    pub cli: Cluster,
+    pub mds: String,
+    pub nbd: String,
 }
 
 impl Host {
-    fn new() -> Host {
+    pub fn new() -> Host {
         let [mds, nbd] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
         let host = Host { cli: Cluster::nothing(), mds, nbd };
         ["logs", "run"].iter().for_each(|name| fs::create_dir(host.path(name)).expect("created"));
         host
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.cli.dir().join(name)
     }
 
-    fn read(&self, name: &str) -> String {
+    pub fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).expect(name)
     }
 
@@ -43,11 +43,11 @@ impl Host {
         format!("init --name h1 --dir {} --address {} {options}", self.cli.dir().display(), self.mds)
     }
 
-    fn join(&self, token: &str) -> String {
+    pub fn join(&self, token: &str) -> String {
         format!("join {token} --dir {} --address {}", self.cli.dir().display(), self.mds)
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub fn command(&self, line: &str) -> Command {
         let path = format!("{}/tests/process/setup:/usr/bin:/bin", env!("CARGO_MANIFEST_DIR"));
         let mut command = self.cli.command(&line.split_whitespace().collect::<Vec<_>>());
         command.current_dir(self.cli.dir()).env("PATH", path).env("TEST_BINARY", binary()).env("TEST_NBD", &self.nbd);
@@ -55,29 +55,29 @@ impl Host {
     }
 
     #[track_caller]
-    fn ok(&self, line: &str) -> String {
+    pub fn ok(&self, line: &str) -> String {
         let output = self.command(line).output().expect("it runs");
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stdout).expect("UTF-8")
     }
 
     #[track_caller]
-    fn json(&self, line: &str) -> Value {
+    pub fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.ok(&format!("{line} --json"))).expect("JSON")
     }
 
     /// One field of each element of the command's result.
     #[track_caller]
-    fn column(&self, line: &str, field: &str) -> Value {
+    pub fn column(&self, line: &str, field: &str) -> Value {
         self.json(line).as_array().expect("a list").iter().map(|one| one[field].clone()).collect()
     }
 
     #[track_caller]
-    fn refuses(&self, line: &str, reason: &str) {
+    pub fn refuses(&self, line: &str, reason: &str) {
         assert_refused(&mut self.command(line), reason);
     }
 
-    fn power_off(&self) {
+    pub fn power_off(&self) {
         self.cli.kill_everything();
         wait_until("the units are inactive", TIMEOUT, || {
             let mut files = self.path("run").read_dir().expect("listed").flatten().map(|entry| entry.path());
@@ -97,7 +97,7 @@ fn assert_refused(command: &mut Command, reason: &str) {
 }
 
 /// The arguments of each join command that `init` printed.
-fn tokens(printed: &str) -> Vec<String> {
+pub fn tokens(printed: &str) -> Vec<String> {
     printed.lines().filter_map(|line| line.strip_prefix("ashlar join ")).map(str::to_owned).collect()
 }
 

@@ -13,6 +13,8 @@ pub const HOSTS: &str = "trust-host/";
 pub const REVOKED: &str = "trust-revoked/";
 /// By OSD, as `osd.7`: the name of the host that may run it, in the place of the one that did last.
 pub const MOVED_OSDS: &str = "trust-osd/";
+/// By old name: the new name of a host, while `ashlar host rename` is unfinished.
+pub const RENAMED: &str = "trust-renamed/";
 
 /// Seconds by which the clock of a host that joins may differ from the leader's.
 pub const CLOCK_SKEW_MAX: u64 = 5 * 60;

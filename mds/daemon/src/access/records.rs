@@ -2,7 +2,7 @@
 
 use super::{Asker, Refusal, Verdict, allow};
 use ashlar_schedule_types as schedules;
-use ashlar_trust::Role::{Admin, Api, Gateway, Mds};
+use ashlar_trust::Role::{Admin, Api, Gateway, Mds, Osd};
 use ashlar_trust::{Identity, hosts, plan};
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::iscsi::{GATEWAYS, IscsiGateway, IscsiSessions, IscsiTarget, RESERVATIONS, SESSIONS, TARGETS};
@@ -17,6 +17,10 @@ impl Asker<'_> {
     pub(super) fn may_read(&self, prefix: &str) -> Verdict {
         // The leader checks the health of schedules for its metrics.
         if prefix == plan::PLAN || (self.role == Mds && prefix.starts_with(schedules::KEY_PREFIX)) {
+            return Ok(());
+        }
+        // `osd adopt` checks whether an administrator has assigned the disk to its host.
+        if self.role == Osd && prefix.starts_with(hosts::MOVED_OSDS) {
             return Ok(());
         }
         let is_of_iscsi = [TARGETS, GATEWAYS, RESERVATIONS].iter().any(|kind| prefix.starts_with(kind));

@@ -1,0 +1,74 @@
+//! `ashlar host replace`: shuts a dead host out, and invites another machine to take its name and roles.
+
+use super::inventory::Inventory;
+use super::{
+    begin_fence, check_not_own, credentials, needs_new_keys, remove, replace_keys, save_revoked, unknown, words,
+};
+use crate::args::HostReplaceArgs;
+use crate::commands::mds;
+use crate::control::Control;
+use crate::error::CliError;
+use crate::output::{Output, note};
+use crate::place::Place;
+use crate::setup::{invitations, plan};
+use ashlar_health::text::name_some;
+use ashlar_trust::hosts::Host;
+use ashlar_trust::plan::Plan;
+use ashlar_trust::{JoinToken, Role, span};
+
+pub async fn run(control: &Control, place: &Place, args: HostReplaceArgs) -> Result<Output, CliError> {
+    let HostReplaceArgs { name, disks_lost, expires } = args;
+    let own = credentials(control).await?;
+    check_not_own(control, &name, "replace")?;
+    let host = Inventory::take(control, &name).await?;
+    let record = host.record.clone().ok_or_else(|| unknown(&name))?;
+    if !host.running.is_empty() {
+        let why = format!(
+            "it is not dead, since it runs {}; stop the host first, or use `ashlar host remove`",
+            name_some(host.running.iter())
+        );
+        return Err(host.refusal("replace", &why));
+    }
+    host.check_quorum("replace")?;
+    if disks_lost {
+        host.check_data_survives("replace")?;
+    }
+
+    // With this plan, `join` adds a node on the new machine.
+    if !host.nodes.is_empty() && plan::read(control).await?.mds_nodes < host.all_nodes.len() {
+        plan::update(control, Plan { mds_nodes: host.all_nodes.len(), ..Plan::default() }).await?;
+    }
+    let control = &remove::remove_nodes(control, place, &host).await?;
+    if disks_lost {
+        remove::remove_osds(control, &host, true).await?;
+    }
+    // One change revokes and invites, so that an interruption cannot lose the roles.
+    let token = JoinToken::draw(own, name.clone(), mds::addresses(control).await?)?;
+    let mut successor = Host { takes_jobs: record.value.takes_jobs, ..record.value.clone().revoked() };
+    let invited = invitations::invite(&mut successor, &token, roles_of(&record.value), expires, Plan::default(), &[]);
+    save_revoked(control, record.revision, &successor).await?;
+
+    // The barriers are not waited for: they may need the very disks that the new machine brings back.
+    let mut failure = begin_fence(control, name.as_str()).await.err();
+    if needs_new_keys(&record.value) {
+        failure = failure.or(replace_keys(control, name.as_str()).await.err());
+    }
+    let disks = match (invited.roles.contains(&Role::Osd), disks_lost || host.osds.is_empty()) {
+        (false, _) => "",
+        (true, false) => ", and then `ashlar osd adopt --start`",
+        (true, true) => ", and then `ashlar osd create`",
+    };
+    note(&format!(
+        "The old certificates of {name} are revoked. Within {}, run `ashlar join TOKEN --start` on the new \
+         machine{disks}. Keep the token secret: it grants the roles {}.",
+        span(expires),
+        words(&invited.roles)
+    ));
+    Ok(Output::new(invited.token.clone(), invited).failed(failure.map(|error| error.one_line())))
+}
+
+/// The roles that a host has, or else those that its token grants.
+pub fn roles_of(host: &Host) -> Vec<Role> {
+    let invited = host.invitation.as_ref().filter(|_| host.roles.is_empty());
+    invited.map_or(&host.roles, |invitation| &invitation.roles).iter().copied().collect()
+}
