@@ -35,7 +35,8 @@ pub struct InvalidProxy(&'static str);
 
 impl Proxies {
     pub fn from_env() -> Proxies {
-        Proxies::from_variables(|name| std::env::var(name).ok())
+        // A value that is not UTF-8 must not count as unset, or requests would go around the proxy.
+        Proxies::from_variables(|name| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned()))
     }
 
     /// A variable in lower case takes precedence over the same in upper case, as with curl and Python.

@@ -9,14 +9,20 @@ use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
+use socket2::SockRef;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep};
 use tower::{Service, ServiceExt};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Without this limit the kernel takes megabytes at once, and a slow upload would then look like a stalled one.
+const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
 /// The transport below the TLS session with the destination.
 #[derive(Clone, Debug)]
@@ -24,30 +30,32 @@ pub struct ProxyConnector {
     proxies: Arc<Proxies>,
     direct: HttpConnector,
     to_proxy: https::Connector,
+    stall_timeout: Duration,
 }
 
 impl ProxyConnector {
-    /// Returns a connector for http and https that uses `tls` for destinations, and for proxies with an https URL.
-    pub fn with_tls(proxies: Arc<Proxies>, tls: ClientConfig) -> HttpsConnector<ProxyConnector> {
+    /// Returns a connector for http and https that uses `tls` for destinations, and for proxies with an https URL. A
+    /// connection fails once no data has moved on it for `stall_timeout`.
+    pub fn with_tls(proxies: Arc<Proxies>, tls: ClientConfig, stall_timeout: Duration) -> HttpsConnector<ProxyConnector> {
         let builder = || https::connector_builder(tls.clone());
         let mut direct = HttpConnector::new();
         direct.enforce_http(false);
-        builder().wrap_connector(ProxyConnector { proxies, direct, to_proxy: builder().build() })
+        builder().wrap_connector(ProxyConnector { proxies, direct, to_proxy: builder().build(), stall_timeout })
     }
 
     async fn connect(self, destination: Uri) -> Result<Stream, BoxError> {
         let Some(proxy) = self.proxies.route(&destination)?.cloned() else {
             let io = MaybeHttpsStream::Http(self.direct.oneshot(destination).await?);
-            return Ok(Stream { io, is_forwarded: false });
+            return Ok(Stream::new(io, false, self.stall_timeout));
         };
         if !is_https(&destination) {
-            return Ok(Stream { io: self.to_proxy.oneshot(proxy.uri).await?, is_forwarded: true });
+            return Ok(Stream::new(self.to_proxy.oneshot(proxy.uri).await?, true, self.stall_timeout));
         }
         let mut tunnel = Tunnel::new(proxy.uri, self.to_proxy);
         if let Some(authorization) = proxy.authorization {
             tunnel = tunnel.with_auth(authorization);
         }
-        Ok(Stream { io: tunnel.oneshot(destination).await?, is_forwarded: false })
+        Ok(Stream::new(tunnel.oneshot(destination).await?, false, self.stall_timeout))
     }
 }
 
@@ -61,8 +69,19 @@ impl Service<Uri> for ProxyConnector {
     }
 
     fn call(&mut self, destination: Uri) -> Self::Future {
-        Box::pin(self.clone().connect(destination))
+        let timeout = self.stall_timeout;
+        let connecting: Self::Future = Box::pin(self.clone().connect(destination));
+        Box::pin(async move {
+            match tokio::time::timeout(timeout, connecting).await {
+                Ok(connected) => connected,
+                Err(_) => Err(Box::new(stalled(timeout)) as BoxError),
+            }
+        })
     }
+}
+
+fn stalled(timeout: Duration) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("no data was sent or received for {} s", timeout.as_secs()))
 }
 
 /// A connection that tells hyper whether its requests need the whole URL, as a forwarding proxy does.
@@ -70,6 +89,30 @@ impl Service<Uri> for ProxyConnector {
 pub struct Stream {
     io: MaybeHttpsStream<TokioIo<TcpStream>>,
     is_forwarded: bool,
+    stall_timeout: Duration,
+    deadline: Pin<Box<Sleep>>,
+}
+
+impl Stream {
+    fn new(io: MaybeHttpsStream<TokioIo<TcpStream>>, is_forwarded: bool, stall_timeout: Duration) -> Stream {
+        let socket: &TcpStream = match &io {
+            MaybeHttpsStream::Http(plain) => plain.inner(),
+            MaybeHttpsStream::Https(tls) => tls.inner().get_ref().0.inner().inner(),
+        };
+        // Without the option, only very slow uploads fail.
+        let _ = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+        Stream { io, is_forwarded, stall_timeout, deadline: Box::pin(tokio::time::sleep(stall_timeout)) }
+    }
+
+    /// Takes the result of a read or a write. Progress in either direction postpones the deadline of both.
+    fn watch<T>(&mut self, context: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        let timeout = self.stall_timeout;
+        if polled.is_ready() {
+            self.deadline.as_mut().reset(Instant::now() + timeout);
+            return polled;
+        }
+        self.deadline.as_mut().poll(context).map(|()| Err(stalled(timeout)))
+    }
 }
 
 impl Connection for Stream {
@@ -84,13 +127,15 @@ impl Read for Stream {
         context: &mut Context<'_>,
         buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(context, buffer)
+        let polled = Pin::new(&mut self.io).poll_read(context, buffer);
+        self.watch(context, polled)
     }
 }
 
 impl Write for Stream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(context, buffer)
+        let polled = Pin::new(&mut self.io).poll_write(context, buffer);
+        self.watch(context, polled)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -83,6 +83,22 @@ async fn the_session_token_is_sent_and_follows_the_file() {
 }
 
 #[tokio::test]
+async fn a_listing_is_repeated_if_its_connection_closes_in_the_middle() {
+    let setup = Setup::new().await;
+    let repository = setup.repository("http", "*");
+    let serve = async {
+        let body = "<ListBucketResult></ListBucketResult>";
+        for sent in [0, 9, body.len()] {
+            let mut connection = accept(&setup.server).await.0;
+            let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{}", body.len(), &body[..sent]);
+            connection.write_all(response.as_bytes()).await.expect("the client listens");
+        }
+        Ok(())
+    };
+    assert!(tokio::try_join!(serve, repository.volumes()).expect("an empty list").1.is_empty());
+}
+
+#[tokio::test]
 async fn http_requests_go_to_the_proxy_unless_the_server_is_excepted() {
     let setup = Setup::new().await;
     let head = list(&setup.repository("http", ""), &setup.proxy).await;

@@ -1,6 +1,7 @@
 //! The credentials file of a bucket, in the format of `~/.aws/credentials`.
 
 use super::S3Error;
+use super::settings::is_header;
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 use std::collections::BTreeMap;
@@ -55,7 +56,12 @@ impl CredentialProvider for CredentialsFile {
 fn read(path: &Path) -> Result<AwsCredential, S3Error> {
     let text =
         std::fs::read_to_string(path).map_err(|source| S3Error::Credentials { path: path.to_owned(), source })?;
-    parse(&text).ok_or_else(|| S3Error::NoCredentials { path: path.to_owned() })
+    let credential = parse(&text).ok_or_else(|| S3Error::NoCredentials { path: path.to_owned() })?;
+    if !is_header(&credential.key_id) || !credential.token.as_deref().is_none_or(is_header) {
+        let setting = "the key id and the session token in `credentials_file`";
+        return Err(S3Error::Setting { setting, rule: "must not contain control characters" });
+    }
+    Ok(credential)
 }
 
 /// Takes all values from the first profile that has a key: a token is only valid with its own key.
@@ -100,5 +106,8 @@ mod tests {
         std::fs::write(&path, "[default]\naws_secret_access_key = hidden\n").expect("writable");
         let error = CredentialsFile::open(&path).expect_err("the key's id is missing").to_string();
         assert!(!error.contains("hidden"), "{error}");
+        std::fs::write(&path, "aws_access_key_id = a\x1bhidden\naws_secret_access_key = hidden\n").expect("writable");
+        let error = CredentialsFile::open(&path).expect_err("it cannot be a header").to_string();
+        assert!(error.contains("control characters") && !error.contains("hidden"), "{error}");
     }
 }

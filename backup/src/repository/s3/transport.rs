@@ -1,0 +1,213 @@
+//! Carries the requests of `object_store` over the HTTP client that this program has anyway.
+
+use super::super::MANIFEST_BYTES_MAX;
+use crate::manifest::PIECE_BYTES;
+use ashlar_http_client::https;
+use ashlar_http_client::proxy::{Proxies, ProxyConnector};
+use ashlar_types::error_text::reasons;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+use hyper::header::PROXY_AUTHORIZATION;
+use hyper::{Method, StatusCode};
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::Client;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,
+    HttpService,
+};
+use object_store::path::Path;
+use std::error::Error;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A request fails if no data has moved in either direction for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const IDLE_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Debug)]
+pub(super) struct Transport(pub Arc<Proxies>);
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        let setup = |source: io::Error| object_store::Error::Generic { store: "S3", source: source.into() };
+        Ok(HttpClient::new(Connections::new(self.0.clone(), STALL_TIMEOUT).map_err(setup)?))
+    }
+}
+
+#[derive(Debug)]
+struct Connections {
+    client: Client<HttpsConnector<ProxyConnector>, HttpRequestBody>,
+    proxies: Arc<Proxies>,
+}
+
+impl Connections {
+    fn new(proxies: Arc<Proxies>, stall_timeout: Duration) -> io::Result<Connections> {
+        let connector = ProxyConnector::with_tls(proxies.clone(), https::machine_trust()?, stall_timeout);
+        Ok(Connections { client: https::client_over(connector, IDLE_MAX), proxies })
+    }
+
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let authorization = self.proxies.authorization(request.uri());
+        if let Some(value) = authorization.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))? {
+            request.headers_mut().insert(PROXY_AUTHORIZATION, value);
+        }
+        let is_upload = *request.method() == Method::PUT;
+        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
+        let (head, body) = self.client.request(request).await.map_err(|error| retryable(&error))?.into_parts();
+        // The caller checks the length of a large object before it reads it, and resumes an interrupted read.
+        if body.size_hint().lower() > PIECE_BYTES as u64 {
+            let body = HttpResponseBody::new(body.map_err(|error| retryable(&error)));
+            return Ok(HttpResponse::from_parts(head, body));
+        }
+        let mut content = collect(body).await?;
+        if is_upload && is_out_of_space(head.status, &content) {
+            return Err(HttpError::new(HttpErrorKind::Unknown, io::Error::from(io::ErrorKind::StorageFull)));
+        }
+        if is_listing && let Ok(listing) = std::str::from_utf8(&content) {
+            let objects = without_invalid_names(listing, "Contents", "Key");
+            content = without_invalid_names(&objects, "CommonPrefixes", "Prefix").into_bytes();
+        }
+        Ok(HttpResponse::from_parts(head, HttpResponseBody::from(content)))
+    }
+}
+
+impl HttpService for Connections {
+    // This is the signature that `async_trait` generates.
+    fn call<'a, 'b>(
+        &'a self,
+        request: HttpRequest,
+    ) -> Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send + 'b>>
+    where
+        'a: 'b,
+        Self: 'b,
+    {
+        Box::pin(self.send(request))
+    }
+}
+
+/// Reads a body as part of its request, because `object_store` does not repeat a listing or a deletion whose body breaks off.
+async fn collect(mut body: Incoming) -> Result<Vec<u8>, HttpError> {
+    let mut content = Vec::with_capacity(body.size_hint().lower() as usize);
+    while let Some(frame) = body.frame().await {
+        if let Ok(data) = frame.map_err(|error| retryable(&error))?.into_data() {
+            content.extend_from_slice(&data);
+        }
+        if content.len() > MANIFEST_BYTES_MAX {
+            return Err(HttpError::new(HttpErrorKind::Decode, io::Error::other("the response is too large")));
+        }
+    }
+    Ok(content)
+}
+
+/// All requests of a repository are idempotent. Deletions are POST requests, which `object_store` repeats only after
+/// this kind of error.
+fn retryable(error: &dyn Error) -> HttpError {
+    // A schedule stores only the message, and hyper's own names no cause.
+    HttpError::new(HttpErrorKind::Request, io::Error::other(reasons(error)))
+}
+
+/// The text of the first element with this name.
+fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
+}
+
+/// S3 has no standard error for this. These codes cover Ceph's and MinIO's.
+fn is_out_of_space(status: StatusCode, body: &[u8]) -> bool {
+    let code = std::str::from_utf8(body).ok().and_then(|body| element(body, "Code")).unwrap_or_default();
+    status == StatusCode::INSUFFICIENT_STORAGE || code.ends_with("QuotaExceeded") || code.ends_with("StorageFull")
+}
+
+/// Drops the entries of a listing that are not valid paths, because `object_store` rejects the whole listing for one
+/// of them. No object of a repository has such a name.
+fn without_invalid_names(listing: &str, entry: &str, field: &str) -> String {
+    let (open, close) = (format!("<{entry}>"), format!("</{entry}>"));
+    let mut parts = listing.split(open.as_str());
+    let mut kept = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.split_once(close.as_str()) {
+            Some((fields, rest)) if element(fields, field).is_some_and(is_invalid_name) => kept.push_str(rest),
+            _ => kept.extend([open.as_str(), part]),
+        }
+    }
+    kept
+}
+
+/// `name` is still escaped as XML.
+fn is_invalid_name(name: &str) -> bool {
+    let is_control = |reference: &str| {
+        let number = reference.split(';').next().unwrap_or_default();
+        let code = number.strip_prefix('x').map_or_else(|| number.parse::<u8>(), |hex| u8::from_str_radix(hex, 16));
+        code.is_ok_and(|code| code.is_ascii_control())
+    };
+    Path::parse(name).is_err() || name.split("&#").skip(1).any(is_control)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpSocket};
+
+    fn listen() -> TcpListener {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(64 << 10).unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        socket.listen(1).unwrap()
+    }
+
+    async fn put(listener: &TcpListener, bytes: usize, stall_timeout: Duration) -> Result<HttpResponse, HttpError> {
+        let mut request = HttpRequest::new(HttpRequestBody::from(vec![0_u8; bytes]));
+        *request.method_mut() = Method::PUT;
+        *request.uri_mut() = format!("http://{}/bucket/key", listener.local_addr().unwrap()).parse().unwrap();
+        Connections::new(Arc::default(), stall_timeout).unwrap().send(request).await
+    }
+
+    #[tokio::test]
+    async fn a_response_that_stalls_is_an_error_that_is_retried() {
+        let listener = listen();
+        let server = async {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            connection.read_u8().await.unwrap();
+            connection.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf").await.unwrap();
+            std::future::pending::<()>().await;
+        };
+        let error = tokio::select! {
+            () = server => unreachable!("it never ends"),
+            result = put(&listener, 0, Duration::from_millis(100)) => result.unwrap_err(),
+        };
+        assert_eq!(error.kind(), HttpErrorKind::Request);
+    }
+
+    #[tokio::test]
+    async fn an_upload_may_take_longer_than_the_timeout_while_it_makes_progress() {
+        const STEPS: u32 = 64;
+        let (listener, timeout) = (listen(), Duration::from_secs(3));
+        let server = async {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            let mut part = vec![0_u8; PIECE_BYTES / STEPS as usize];
+            for _ in 0..STEPS {
+                tokio::time::sleep(timeout * 5 / 4 / STEPS).await;
+                connection.read_exact(&mut part).await.unwrap();
+            }
+            connection.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = server => unreachable!("it never ends"),
+            result = put(&listener, PIECE_BYTES, timeout) => assert_eq!(result.unwrap().status(), StatusCode::OK),
+        }
+    }
+
+    #[test]
+    fn only_names_that_are_no_paths_are_dropped_from_a_listing() {
+        let listing = |keys: &[&str]| {
+            let entries = keys.iter().map(|key| format!("<Contents><Key>{key}</Key><Size>0</Size></Contents>"));
+            format!("<Result>{}<Next>t</Next></Result>", Vec::from_iter(entries).concat())
+        };
+        let all = listing(&["a/Icon&#13;", "a/b", "a//", "a/Icon&#xD;", "it&#39;s/", "a/..", "a/Icon\r"]);
+        assert_eq!(without_invalid_names(&all, "Contents", "Key"), listing(&["a/b", "it&#39;s/"]));
+    }
+}
