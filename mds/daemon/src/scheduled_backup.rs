@@ -5,13 +5,14 @@ use crate::caller::Caller;
 use crate::node_thread::NodeHandle;
 use ashlar_mds_core::state::{ClusterState, FormatError};
 use ashlar_schedule_types::{METADATA_PREFIX, Outcome, Schedule, ScheduleId, Stored, Target, Zone};
-use ashlar_trust::unix_now;
+use ashlar_trust::{TrustError, unix_now};
 use ashlar_types::Level;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 use tokio::task::{AbortHandle, JoinSet};
@@ -79,13 +80,21 @@ async fn back_up(node: &NodeHandle, stored: Stored) -> Fallible<()> {
     };
 
     let host = ashlar_trust::hosts::host_name();
-    let files = Files { schedule: schedule.clone(), directory: directory.into(), started_at };
+    let is_known = schedule.progress.saved_on.contains(&host);
+    let files =
+        Files { schedule: schedule.clone(), directory: directory.into(), is_known, started_at, state: Arc::new(state) };
     let mut outcome = Outcome::default();
-    let mut result = files.on_thread(move |files| files.save(&state)).await;
+    let mut result = files.on_thread(Files::save).await;
+    // Otherwise a lower retention could never make room.
+    if result.as_ref().is_err_and(|error| is_out_of_space(&**error)) {
+        outcome.expired = expire(node, &claimed, &files).await.unwrap_or(0);
+        result = files.on_thread(Files::save).await;
+    }
     if result.is_ok() {
+        schedule.progress.saved_on.insert(host.clone());
         (outcome.created, outcome.file) = (1, Some(format!("{host}:{}", files.path(started_at).display())));
         ask(node, ControlRequest::MdsBackupDone { at: unix_now() }).await?;
-        result = expire(node, &claimed, &files).await.map(|count| outcome.expired = count);
+        result = expire(node, &claimed, &files).await.map(|count| outcome.expired += count);
     }
     if let Err(error) = result {
         tracing::warn!(schedule = %schedule.name, %error, "a scheduled metadata backup failed");
@@ -113,7 +122,11 @@ async fn ask(node: &NodeHandle, request: ControlRequest) -> Fallible<ControlRepl
 struct Files {
     schedule: Schedule,
     directory: PathBuf,
+    /// This host has saved a backup of the schedule there before.
+    is_known: bool,
     started_at: u64,
+    /// The encoded state that the run saves.
+    state: Arc<Vec<u8>>,
 }
 
 impl Files {
@@ -131,21 +144,46 @@ impl Files {
         self.directory.join(self.schedule.file_name(started_at))
     }
 
+    /// The names of the files carry the schedule's random id, and the newest never expires. So a directory without any
+    /// is not the one that this host has written to.
+    fn check_directory(&self) -> Fallible<()> {
+        if !self.is_known || (self.directory.try_exists()? && !self.runs()?.is_empty()) {
+            return Ok(());
+        }
+        let (name, directory) = (&self.schedule.name, self.directory.display());
+        Err(format!(
+            "the earlier backups are gone; mount or restore the directory, or start again there with \
+             `ashlar schedule set {name} --metadata {directory}`"
+        )
+        .into())
+    }
+
     /// Only a backup that can be read makes older ones expire. A resumed run keeps the file that it has written.
-    fn save(&self, state: &[u8]) -> Fallible<()> {
+    fn save(&self) -> Fallible<()> {
+        self.check_directory()?;
         let path = self.path(self.started_at);
         if fs::read(&path).is_ok_and(|present| ClusterState::decode(&present).is_ok()) {
             return Ok(());
         }
-        ClusterState::decode(state)?;
-        Ok(ashlar_trust::write_private(&path, state)?)
+        ClusterState::decode(&self.state)?;
+        Ok(ashlar_trust::write_private(&path, &self.state)?)
     }
 
-    fn expired(&self) -> Fallible<Vec<PathBuf>> {
+    /// The start times of the runs whose files exist.
+    fn runs(&self) -> Fallible<Vec<u64>> {
         let entries = fs::read_dir(&self.directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let entries = entries.map_err(|error| format!("cannot list old backups: {error}"))?;
         let runs = entries.iter().filter_map(|entry| self.schedule.run_of_file(entry.file_name().to_str()?));
-        let mut runs: Vec<u64> = runs.collect();
+        Ok(runs.collect())
+    }
+
+    fn expired(&self) -> Fallible<Vec<PathBuf>> {
+        let mut runs = self.runs()?;
+        if !runs.contains(&self.started_at) {
+            // This run has found no room, so foreign files must not push out the last of our own.
+            let current = ClusterState::decode(&self.state)?;
+            runs.retain(|at| !is_foreign(&self.path(*at), &current));
+        }
         // This run comes first even if a wrong clock has dated others later.
         runs.sort_by_key(|at| Reverse((*at == self.started_at, *at)));
         let policy = &self.schedule.policy;
@@ -153,7 +191,7 @@ impl Files {
         let mut expired: Vec<_> =
             runs.into_iter().zip(keeps).filter(|(_, is_kept)| !is_kept).map(|(at, _)| self.path(at)).collect();
         if !expired.is_empty() {
-            let current = ClusterState::decode(&fs::read(self.path(self.started_at))?)?;
+            let current = ClusterState::decode(&self.state)?;
             expired.retain(|path| !is_foreign(path, &current));
         }
         Ok(expired)
@@ -174,6 +212,11 @@ fn is_foreign(path: &Path, current: &ClusterState) -> bool {
     }
 }
 
+fn is_out_of_space(error: &(dyn Error + Send + Sync + 'static)) -> bool {
+    let Some(TrustError::File { source, .. }) = error.downcast_ref::<TrustError>() else { return false };
+    matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 fn remove(path: &Path) -> Fallible<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -187,7 +230,30 @@ fn remove(path: &Path) -> Fallible<()> {
 mod tests {
     use super::*;
     use ashlar_mds_core::state::Command;
+    use ashlar_schedule_types::{Action, Policy, Retention, Timing};
     use ashlar_types::ClusterId;
+
+    fn run_in(directory: &Path, is_known: bool, started_at: u64) -> Files {
+        let keep = Retention { last: 1, ..Retention::default() };
+        let policy =
+            Policy { action: Action::Backup, timing: Timing::Every(60), zone: "UTC".into(), keep, paused: false };
+        let target = Target::Metadata { directory: directory.display().to_string() };
+        let schedule = Schedule::new(ScheduleId(1), "meta".parse().expect("a name"), target, policy, 0).expect("valid");
+        let state = Arc::new(ClusterState::new(ClusterId(1)).encode());
+        Files { schedule, directory: directory.to_owned(), is_known, started_at, state }
+    }
+
+    #[test]
+    fn a_directory_that_has_lost_its_backups_is_refused() {
+        let (share, mount_point) = (tempfile::tempdir().expect("created"), tempfile::tempdir().expect("created"));
+        run_in(share.path(), false, 60).save().expect("the first backup");
+        run_in(share.path(), true, 120).save().expect("the first is there");
+        for directory in [mount_point.path().to_owned(), mount_point.path().join("below")] {
+            let error = run_in(&directory, true, 180).save().expect_err("nothing is mounted").to_string();
+            assert!(error.contains("`ashlar schedule set meta --metadata /"), "{error}");
+        }
+        assert_eq!(fs::read_dir(mount_point.path()).expect("listed").count(), 0);
+    }
 
     #[test]
     fn only_files_of_this_history_and_damaged_ones_expire() {

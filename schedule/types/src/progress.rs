@@ -4,6 +4,7 @@ use crate::timing::timestamp;
 use crate::{Invalid, Policy, Schedule, Target, Timing, Zone};
 use ashlar_types::Name;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The pauses before the failed parts of a run are tried again.
 const RETRY_SECONDS: [u64; 3] = [60, 300, 1800];
@@ -24,6 +25,9 @@ pub struct Progress {
     pub last: Option<Outcome>,
     /// When the last run without a failure finished.
     pub succeeded_at: Option<u64>,
+    /// The hosts that have saved a metadata backup in the schedule's directory, which must therefore still hold one there.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub saved_on: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -87,6 +87,7 @@ async fn set(control: &Control, service: &Service, name: &Name, given: &Schedule
                 *group = schedule.target.group().cloned();
             }
             (schedule.target, schedule.origin) = (target, None);
+            schedule.progress.saved_on.clear();
         }
         schedule.set_policy(options::policy(schedule.policy.clone(), given), unix_now())?;
         Ok(stored.replace(schedule))
