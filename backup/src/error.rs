@@ -37,6 +37,12 @@ pub enum BackupError {
     UnexpectedReply,
 }
 
+impl BackupError {
+    pub fn is_repository_full(&self) -> bool {
+        matches!(self, BackupError::Transfer(TransferError::Repository(RepositoryError::Full)))
+    }
+}
+
 impl From<RepositoryError> for BackupError {
     fn from(error: RepositoryError) -> BackupError {
         BackupError::Transfer(error.into())

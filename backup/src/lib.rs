@@ -11,6 +11,7 @@ mod error;
 pub mod manifest;
 mod record;
 mod repository;
+mod settings;
 mod task;
 mod upload;
 
@@ -20,8 +21,10 @@ pub use download::{Target, download};
 pub use error::{BackupError, TransferError};
 pub use record::{BackupId, BackupInfo, Provenance, RecordError, SourceSnapshot, Span, is_api_directory};
 pub use repository::{
-    Catalog, Checked, Freed, Removal, Repository, RepositoryError, S3Error, S3Options, Unreadable, Writer, Wrong,
+    Catalog, Checked, Freed, Initialized, Metadata, Removal, ReplyFuture, Repository, RepositoryError, S3Error,
+    S3Options, Unreadable, Writer, Wrong,
 };
+pub use settings::Settings;
 pub use task::{Phase, Progress, Task};
 pub use upload::{Plan, Upload, Uploaded};
 

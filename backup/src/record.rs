@@ -1,9 +1,12 @@
 //! The record that describes a backup: one line of JSON. Versions 1 and 2 are the volume API's exported records.
 
+use crate::Settings;
 use crate::manifest::{Hash, PIECE_BYTES};
 use ashlar_types::control::SnapshotInfo;
 use ashlar_types::history::Position;
-use ashlar_types::{ClusterId, Name, SnapshotId, VolumeId, VolumeIdentity};
+use ashlar_types::qos::Qos;
+use ashlar_types::tagged::is_default;
+use ashlar_types::{ClusterId, Name, SectorSize, SnapshotId, VolumeId, VolumeIdentity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -61,6 +64,11 @@ pub struct BackupInfo {
     pub pool: Option<Name>,
     pub labels: BTreeMap<String, String>,
     pub wipe_freed: bool,
+    /// Version 0.2.0 neither writes nor reads this field and the next.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub qos: Box<Qos>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sector_size: SectorSize,
     pub schedule: Option<String>,
     pub group: Option<String>,
     pub description: Option<String>,
@@ -134,6 +142,8 @@ struct ApiRecord {
     /// Microseconds.
     data_at: u64,
     created_at: u64,
+    #[serde(default)]
+    settings: Settings,
 }
 
 impl From<ApiRecord> for BackupInfo {
@@ -149,8 +159,10 @@ impl From<ApiRecord> for BackupInfo {
             created_at: record.created_at / 1_000_000,
             snapshot: None,
             pool: None,
-            labels: BTreeMap::new(),
-            wipe_freed: false,
+            labels: record.settings.labels,
+            wipe_freed: record.settings.wipe_freed,
+            qos: record.settings.qos,
+            sector_size: record.settings.sector_size,
             schedule: None,
             group: None,
             description: record.name,

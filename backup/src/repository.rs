@@ -5,6 +5,8 @@
 
 mod catalog;
 mod fence;
+mod identity;
+mod listing;
 mod lock;
 mod remove;
 mod s3;
@@ -12,6 +14,7 @@ mod verify;
 mod writer;
 
 pub use catalog::{Catalog, Unreadable};
+pub use identity::{Initialized, Metadata, ReplyFuture};
 pub use remove::{Freed, Removal};
 pub use s3::{S3Error, S3Options};
 pub use verify::{Checked, Wrong};
@@ -22,7 +25,7 @@ use crate::record::RecordError;
 use bytes::Bytes;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
@@ -41,6 +44,16 @@ pub enum RepositoryError {
     Full,
     #[error("this process was stalled, and its lock in the backup repository has expired; try again")]
     LockLost,
+    #[error(
+        "{place} no longer holds the cluster's backup repository; mount or restore it, or run `ashlar backup init` for \
+         it to start a new one"
+    )]
+    Gone { place: String },
+    #[error(
+        "{place} holds another backup repository than the one that the cluster has used there; mount or restore the \
+         right one, or run `ashlar backup init` for it to accept this one"
+    )]
+    Replaced { place: String },
     #[error("{path} is missing")]
     Missing { path: String },
     #[error("{path} is damaged: the hash of its content does not match its name")]
@@ -56,13 +69,17 @@ pub enum RepositoryError {
 impl RepositoryError {
     /// What is kept isn't what it was; it isn't that nobody can tell now.
     pub fn is_damage(&self) -> bool {
-        !matches!(self, RepositoryError::Full | RepositoryError::LockLost | RepositoryError::Store(_))
+        use RepositoryError as E;
+        matches!(self, E::Missing { .. } | E::Damaged { .. } | E::Record { .. } | E::Manifest(_))
     }
 
     /// For users, whom paths and addresses don't concern.
     pub fn in_short(&self) -> &'static str {
         match self {
             RepositoryError::Full => "the backup repository is full",
+            RepositoryError::Gone { .. } | RepositoryError::Replaced { .. } => {
+                "the backup repository is missing or has been replaced"
+            }
             RepositoryError::Missing { .. } => "some of the backup's data is missing",
             RepositoryError::Damaged { .. } | RepositoryError::Record { .. } | RepositoryError::Manifest(_) => {
                 "some of the backup's data is damaged"
@@ -95,6 +112,18 @@ fn is_full(error: &(dyn Error + 'static)) -> bool {
     false
 }
 
+/// Runs file I/O that `object_store` has no call for.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, RepositoryError> {
+    let result = tokio::task::spawn_blocking(work).await.map_err(|source| object_store::Error::JoinError { source })?;
+    result.map_err(file_error)
+}
+
+fn file_error(error: io::Error) -> RepositoryError {
+    object_store::Error::Generic { store: "LocalFileSystem", source: error.into() }.into()
+}
+
 /// Where in a volume's folder something is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shelf {
@@ -116,6 +145,8 @@ pub struct Repository {
     store: Arc<dyn ObjectStore>,
     /// Of a repository in files.
     folder: Option<PathBuf>,
+    /// The absolute path with its links unresolved, or the bucket's URL and server. It holds no secret.
+    place: String,
     room: Arc<Semaphore>,
     /// Derived from the location, so that each repository keeps its own base snapshots.
     pub(crate) tag: u32,
@@ -125,13 +156,15 @@ impl Repository {
     /// `path`: a folder that is there. What it has answered for is on stable storage.
     pub fn folder(path: &std::path::Path) -> Result<Repository, RepositoryError> {
         let store = LocalFileSystem::new_with_prefix(path)?.with_fsync(true).with_automatic_cleanup(true);
-        Ok(Repository { folder: Some(path.to_owned()), ..Repository::over(&store.to_string(), Arc::new(store)) })
+        let folder = Some(std::fs::canonicalize(path).map_err(file_error)?);
+        let place: PathBuf = std::path::absolute(path).map_err(file_error)?.components().collect();
+        Ok(Repository { folder, ..Repository::over(&store.to_string(), place.display().to_string(), Arc::new(store)) })
     }
 
     /// Anything that keeps objects by their paths.
-    fn over(location: &str, store: Arc<dyn ObjectStore>) -> Repository {
+    fn over(location: &str, place: String, store: Arc<dyn ObjectStore>) -> Repository {
         let tag = Hash::of(location.as_bytes()).short() as u32;
-        Repository { store, tag, folder: None, room: Arc::new(Semaphore::new(PIECES_MAX)) }
+        Repository { store, tag, folder: None, place, room: Arc::new(Semaphore::new(PIECES_MAX)) }
     }
 
     /// The path of a repository that is not in a bucket.
@@ -160,6 +193,12 @@ impl Repository {
         Ok(())
     }
 
+    /// Writes an empty file, and returns whether the store keeps deleted and overwritten versions of it.
+    async fn touch(&self, path: &Path) -> Result<bool, RepositoryError> {
+        let written = self.store.put(path, PutPayload::new()).await?;
+        Ok(written.version.is_some_and(|version| version != "null"))
+    }
+
     pub async fn get(&self, volume_id: &str, shelf: Shelf, hash: Hash) -> Result<Bytes, RepositoryError> {
         let path = Repository::path(volume_id, shelf, hash);
         let bytes_max = if shelf == Shelf::Manifests { MANIFEST_BYTES_MAX } else { PIECE_BYTES };
@@ -182,9 +221,8 @@ impl Repository {
 
     /// What a shelf has, with its length in bytes.
     pub async fn shelf(&self, volume_id: &str, shelf: Shelf) -> Result<BTreeMap<Hash, u64>, RepositoryError> {
-        let found = self.store.list_with_delimiter(Some(&shelf.path(volume_id))).await?;
-        let entry = |object: ObjectMeta| Some((object.location.filename()?.parse().ok()?, object.size));
-        Ok(found.objects.into_iter().filter_map(entry).collect())
+        let files = self.list(&shelf.path(volume_id)).await?.files;
+        Ok(files.iter().filter_map(|file| Some((file.name.parse::<Hash>().ok()?, file.bytes))).collect())
     }
 
     pub async fn manifest(&self, volume_id: &str, root: Hash) -> Result<Manifest, RepositoryError> {

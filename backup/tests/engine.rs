@@ -2,15 +2,21 @@
 
 use ashlar_backup::manifest::{Hash, PIECE_BYTES};
 use ashlar_backup::{
-    BackupId, Freed, Phase, Plan, Removal, Repository, RepositoryError, Target, Task, TransferError, Upload, Uploaded,
-    Writer, download,
+    BackupId, Freed, Metadata, Phase, Plan, Removal, ReplyFuture, Repository, RepositoryError, Target, Task,
+    TransferError, Upload, Uploaded, Writer, download,
 };
 use ashlar_client::Disk;
 use ashlar_memory_disk::{Completing, MemoryDevice};
+use ashlar_types::Revision;
+use ashlar_types::control::{ControlReply, ControlRequest};
+use ashlar_types::records::{Record, RecordKey, RecordsDelta};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::time::UNIX_EPOCH;
 use tempfile::TempDir;
 
@@ -132,7 +138,7 @@ async fn a_deletion_spares_the_data_that_a_running_backup_reuses() {
     store.back_up("old", &sector(1).await).await;
     let running = store.upload("new", &sector(1).await, false).await;
     assert_eq!(running.1.stored_bytes, 0);
-    assert_eq!(store.delete("old").await, Freed { bytes: 0, is_deferred: true });
+    assert_eq!(store.delete("old").await, Freed { is_deferred: true, ..Freed::default() });
     commit("new", running).await.unwrap();
     store.assert_holds("new", 1).await;
     store.delete("new").await;
@@ -146,7 +152,7 @@ async fn a_deletion_spares_the_data_of_a_running_restore() {
     store.back_up("old", &sector(1).await).await;
     let root = repository.record(VOLUME, &id("old")).await.unwrap().root;
     let restore = async {
-        assert_eq!(store.delete("old").await, Freed { bytes: 0, is_deferred: true });
+        assert_eq!(store.delete("old").await, Freed { is_deferred: true, ..Freed::default() });
         Ok(download(repository, VOLUME, &repository.manifest(VOLUME, root).await?, &target, &task).await?)
     };
     repository.protecting(VOLUME, &task, restore).await.unwrap();
@@ -234,9 +240,106 @@ async fn a_damaged_record_hides_no_other_and_keeps_its_data_until_it_is_deleted(
     let catalog = store.repository.catalog("").await.unwrap();
     assert_eq!(Vec::from_iter(catalog.backups.iter().map(|backup| backup.id.to_string())), [id("good")]);
     assert_eq!(catalog.unreadable[0].id, Some(id("bad")));
-    assert_eq!(store.delete("good").await, Freed { bytes: 0, is_deferred: true });
+    let freed = store.delete("good").await;
+    assert_eq!((freed.bytes, freed.is_deferred), (0, true));
+    assert!(freed.damage.as_ref().is_some_and(|damage| damage.contains(&id("bad"))), "{freed:?}");
     store.delete("bad").await;
     assert!(!store.path("").exists());
+}
+
+#[tokio::test]
+async fn stray_files_are_no_backups_and_stay() {
+    let store = Store::new();
+    store.back_up("old", &sector(1).await).await;
+    store.back_up("new", &sector(2).await).await;
+    let (fork, copy) = (format!("._{}", id("old")), format!("{}.bak", id("old")));
+    let names =
+        [".DS_Store", "Thumbs.db", "Icon\r", ".nfs0001", "#notes#", "garbage.txt", fork.as_str(), copy.as_str()];
+    let mut strays = Vec::new();
+    for directory in ["..", "", "0", "backups", "manifests"].map(|directory| store.path(directory)) {
+        strays.extend(names.map(|name| directory.join(name)));
+        strays.push(directory.join(OsStr::from_bytes(b"latin-\xe4")));
+        for name in ["@eaDir", "lost+found"] {
+            fs::create_dir(directory.join(name)).unwrap();
+        }
+        std::os::unix::fs::symlink("loop", directory.join("loop")).unwrap();
+    }
+    strays.iter().for_each(|path| fs::write(path, "stray").unwrap());
+
+    let catalog = store.repository.catalog("").await.unwrap();
+    assert_eq!((catalog.backups.len(), catalog.unreadable.len()), (2, 0));
+    let freed = store.delete("old").await;
+    assert!(freed.bytes > 512 && !freed.is_deferred, "{freed:?}");
+    store.assert_holds("new", 2).await;
+    assert!(strays.iter().all(|path| path.exists()));
+}
+
+/// The records of a cluster.
+#[derive(Default)]
+struct Records(Mutex<BTreeMap<RecordKey, Vec<u8>>>);
+
+impl Metadata for Records {
+    fn send(&self, request: ControlRequest) -> ReplyFuture<'_> {
+        let mut all = self.0.lock().unwrap();
+        let reply = match request {
+            ControlRequest::RecordsOf { prefix, .. } => {
+                let found = all.iter().filter(|(key, _)| key.as_str().starts_with(&prefix));
+                let records = found.map(|(key, value)| Record {
+                    key: key.clone(),
+                    revision: Revision(1),
+                    value: value.clone().into(),
+                });
+                ControlReply::Records(RecordsDelta { records: records.collect(), ..RecordsDelta::default() })
+            }
+            ControlRequest::RecordsChange(change) => {
+                all.extend(change.put);
+                ControlReply::RecordsChanged { revision: Revision(1), reply: None }
+            }
+            other => panic!("unexpected request {other:?}"),
+        };
+        Box::pin(std::future::ready(Ok(reply)))
+    }
+}
+
+async fn assert_refused(repository: &Repository, cluster: &Records, has_backups: bool, reason: &str) {
+    let error = repository.claim(cluster, has_backups).await.unwrap_err().to_string();
+    assert!(error.contains(reason) && error.contains("`ashlar backup init`"), "{error}");
+    assert_eq!(repository.check(cluster).await.unwrap_err().to_string(), error);
+}
+
+#[tokio::test]
+async fn a_cluster_accepts_an_emptied_or_replaced_repository_only_on_purpose() {
+    let (store, cluster, other_cluster) = (Store::new(), Records::default(), Records::default());
+    let (repository, root) = (&store.repository, store.directory.path());
+    assert!(!repository.exists().await.unwrap() && !repository.check(&cluster).await.unwrap());
+    repository.claim(&cluster, false).await.unwrap();
+    assert!(repository.exists().await.unwrap() && repository.check(&cluster).await.unwrap());
+
+    fs::remove_dir_all(root).and_then(|()| fs::create_dir(root)).unwrap();
+    assert_refused(repository, &cluster, false, "no longer holds").await;
+    assert_eq!(fs::read_dir(root).unwrap().count(), 0);
+    repository.claim(&other_cluster, false).await.unwrap();
+    assert_refused(repository, &cluster, false, "another backup repository").await;
+
+    assert!(!repository.init(&cluster).await.unwrap().is_new);
+    for each in [&cluster, &other_cluster] {
+        repository.claim(each, true).await.unwrap();
+    }
+    let elsewhere = Store::new();
+    elsewhere.repository.claim(&cluster, true).await.expect("the cluster has never used this place");
+}
+
+#[tokio::test]
+async fn a_repository_without_an_identity_is_adopted_and_not_replaced_by_its_mount_point() {
+    let (store, cluster) = (Store::new(), Records::default());
+    assert_refused(&store.repository, &cluster, true, "no longer holds").await;
+    assert_refused(&store.repository, &cluster, false, "no longer holds").await;
+    // As version 0.2.0 leaves it.
+    store.back_up("old", &sector(1).await).await;
+    store.repository.claim(&cluster, false).await.unwrap();
+    store.assert_holds("old", 1).await;
+    store.delete("old").await;
+    assert!(store.repository.check(&cluster).await.unwrap());
 }
 
 #[tokio::test]

@@ -65,8 +65,16 @@ impl Backups {
         Name::new(&format!("{PREFIX}{:08x}-{token:016x}", self.repository.tag)).expect("letters, digits and hyphens")
     }
 
+    /// Whether the volume has a base snapshot for this repository.
+    pub(super) async fn has_base(&self, volume: &Name) -> Result<bool, BackupError> {
+        let snapshots = self.snapshots(volume).await?;
+        Ok(snapshots.iter().filter_map(|snapshot| parse(&snapshot.name)).any(|(tag, _)| tag == self.repository.tag))
+    }
+
     /// Deletes the snapshots that killed and deleted backups have left on any volume, and returns their number.
     pub async fn prune_snapshots(&self) -> Result<usize, BackupError> {
+        // In the wrong repository, no base has a record.
+        self.check_repository().await?;
         let mut snapshots = ask!(self, ControlRequest::SnapshotList { volume: None }, Snapshots)?;
         snapshots.retain(|snapshot| is_base_snapshot(&snapshot.name));
         snapshots.dedup_by_key(|snapshot| snapshot.volume);

@@ -27,11 +27,22 @@ pub struct CreateRequest {
     pub full: bool,
     /// Creates nothing if the newest backup with the same `schedule` has the same contents.
     pub skip_unchanged: bool,
+    /// The caller has made backups before, so an empty repository is suspect. See [`Repository::claim`](crate::Repository::claim).
+    pub has_predecessors: bool,
 }
 
 impl CreateRequest {
     pub fn new(id: BackupId, source: DiskName) -> CreateRequest {
-        CreateRequest { id, source, schedule: None, group: None, description: None, full: false, skip_unchanged: false }
+        CreateRequest {
+            id,
+            source,
+            schedule: None,
+            group: None,
+            description: None,
+            full: false,
+            skip_unchanged: false,
+            has_predecessors: false,
+        }
     }
 }
 
@@ -73,7 +84,7 @@ impl Backups {
         let directory = self.directory(&volume).await?;
         let mut creation = Creation { backups: self, request, task, cluster, volume, directory, own_snapshot: None };
         let result = Box::pin(creation.run()).await;
-        if let Err(error) = creation.clean_up(result.as_ref().ok()).await {
+        if let Err(error) = creation.clean_up(result.as_ref()).await {
             tracing::warn!(volume = %request.source.volume, %error, "cannot clean up after a backup; the next one will retry");
         }
         result
@@ -83,7 +94,7 @@ impl Backups {
 impl Creation<'_> {
     async fn run(&mut self) -> Result<Created, BackupError> {
         if let Some(existing) = self.existing().await? {
-            return Ok(existing);
+            return self.claim_repository().await.map(|()| existing);
         }
         let (backups, volume) = (self.backups, self.volume.clone());
         let source = backups.source(&volume, self.request.source.snapshot.as_ref()).await?;
@@ -91,6 +102,7 @@ impl Creation<'_> {
             // A mistyped name should leave nothing in the repository.
             self.task.unless_cancelled(backups.available_snapshot(&volume.name, name)).await?;
         }
+        self.claim_repository().await?;
         let mut writer = backups.repository.writer(&self.directory, &self.request.id.to_string()).await?;
         let result = tokio::select! {
             result = self.write(&mut writer, &source) => result,
@@ -102,6 +114,12 @@ impl Creation<'_> {
             Err(error @ BackupError::SnapshotGone(_)) => self.existing().await?.ok_or(error),
             result => result,
         }
+    }
+
+    async fn claim_repository(&self) -> Result<(), BackupError> {
+        let backups = self.backups;
+        let has_backups = self.request.has_predecessors || backups.has_base(&self.volume.name).await?;
+        self.task.unless_cancelled(backups.repository.claim(&backups.control, has_backups)).await
     }
 
     async fn existing(&self) -> Result<Option<Created>, BackupError> {
@@ -207,6 +225,8 @@ impl Creation<'_> {
             pool: Some(volume.pool_name.clone()),
             labels: volume.properties.labels.clone(),
             wipe_freed: volume.wipe_freed,
+            qos: volume.qos.clone(),
+            sector_size: volume.properties.sector_size,
             schedule: request.schedule.clone(),
             group: request.group.clone().or(snapshot.group.map(String::from)),
             description: request.description.clone(),
@@ -215,17 +235,18 @@ impl Creation<'_> {
         })
     }
 
-    async fn clean_up(&self, created: Option<&Created>) -> Result<(), BackupError> {
+    async fn clean_up(&self, created: Result<&Created, &BackupError>) -> Result<(), BackupError> {
         let Backups { repository, .. } = self.backups;
         // This must work even if the repository has failed.
-        if let Some(own) = self.own_snapshot.as_ref().filter(|_| !matches!(created, Some(Created::New { .. }))) {
+        if let Some(own) = self.own_snapshot.as_ref().filter(|_| !matches!(created, Ok(Created::New { .. }))) {
             self.backups.delete_snapshot(&self.volume.name, own).await?;
         }
-        if created.is_some() {
+        if created.is_ok() {
             self.backups.prune_snapshots_of(&self.volume).await?;
-            if repository.has_garbage(&self.directory).await? {
-                repository.prune(&self.directory).await?.run(self.task).await?;
-            }
+            repository.reclaim(&self.directory, self.task).await?;
+        } else if created.is_err_and(BackupError::is_repository_full) {
+            // The part of a backup that does not fit would keep the backups of all other volumes out.
+            repository.prune(&self.directory).await?.run(self.task).await?;
         }
         Ok(())
     }

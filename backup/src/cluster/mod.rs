@@ -21,7 +21,7 @@ pub use bases::is_base_snapshot;
 pub use create::{CreateRequest, Created};
 pub use restore::{RestoreRequest, Restored, is_being_restored};
 
-use crate::{BackupError, BackupInfo, Freed, Repository, Task, is_api_directory, record};
+use crate::{BackupError, BackupInfo, Freed, Initialized, Repository, Task, is_api_directory, record};
 use ashlar_client::Cluster;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, SnapshotInfo, VolumeInfo};
 use ashlar_types::{ClusterId, Level, Name, Revision, owner};
@@ -51,9 +51,25 @@ impl Backups {
     }
 
     /// Deletes a backup, the data that only it needs, and its base snapshot. It may be repeated.
-    pub async fn delete(&self, backup: &BackupInfo) -> Result<(), BackupError> {
-        self.repository.delete_backup(&backup.directory, &backup.id.to_string(), &Task::default()).await?;
-        self.release_base(backup).await
+    pub async fn delete(&self, backup: &BackupInfo) -> Result<Freed, BackupError> {
+        let freed = self.repository.delete_backup(&backup.directory, &backup.id.to_string(), &Task::default()).await?;
+        self.release_base(backup).await.map(|()| freed)
+    }
+
+    /// Frees the data that earlier deletions of the volume's backups had to keep.
+    pub async fn reclaim(&self, volume: &Name) -> Result<Freed, BackupError> {
+        let directory = self.directory(&self.volume(volume).await?).await?;
+        Ok(self.repository.reclaim(&directory, &Task::default()).await?)
+    }
+
+    /// See [`Repository::check`].
+    pub async fn check_repository(&self) -> Result<bool, BackupError> {
+        self.repository.check(&self.control).await
+    }
+
+    /// See [`Repository::init`].
+    pub async fn init_repository(&self) -> Result<Initialized, BackupError> {
+        self.repository.init(&self.control).await
     }
 
     async fn request(&self, request: ControlRequest) -> Result<ControlReply, BackupError> {

@@ -5,9 +5,9 @@
 
 use super::{Backups, if_found};
 use crate::manifest::{Hash, Manifest};
-use crate::{BackupError, BackupInfo, Checked, Phase, Target, Task, download, random};
+use crate::{BackupError, BackupInfo, Checked, Phase, Settings, Target, Task, download, random};
 use ashlar_client::{Cluster, Disk};
-use ashlar_types::control::{AttachMode, ControlRequest, DiskMode, PropertyChange, Provision, VolumeInfo, VolumeState};
+use ashlar_types::control::{AttachMode, ControlRequest, DiskMode, Provision, VolumeInfo, VolumeState};
 use ashlar_types::mirror::Mirror;
 use ashlar_types::{BootId, DiskName, Name};
 
@@ -129,14 +129,9 @@ impl Restore<'_> {
             provision: Provision::Thin,
             wipe_freed: backup.wipe_freed,
         };
-        self.attach(&ask!(backups, create, Volume)?).await?;
-        let written_bytes = self.fill(name, true).await?;
-        // Labels select volumes for schedules, which a copy beside the original should not join.
-        if self.request.name.as_str() == backup.volume && !backup.labels.is_empty() {
-            let changes =
-                backup.labels.clone().into_iter().map(|(key, value)| PropertyChange::SetLabel { key, value }).collect();
-            backups.request(ControlRequest::VolumeUpdate { name: name.clone(), changes }).await?;
-        }
+        let volume = ask!(backups, create, Volume)?;
+        self.attach(&volume).await?;
+        let written_bytes = self.fill(&volume, true).await?;
         let rename = ControlRequest::VolumeRename { name: name.clone(), to: self.request.name.clone() };
         Ok(Restored { volume: ask!(backups, rename, Volume)?, written_bytes })
     }
@@ -152,7 +147,7 @@ impl Restore<'_> {
         }
         self.check(&volume).await?;
         self.attach(&volume).await?;
-        match self.fill(&volume.name, false).await {
+        match self.fill(&volume, false).await {
             Ok(written_bytes) => Ok(Restored { volume, written_bytes }),
             Err(error) => Err(BackupError::PartlyOverwritten { name: volume.name, source: Box::new(error) }),
         }
@@ -168,6 +163,9 @@ impl Restore<'_> {
             format!("is attached to {}; detach it first", user.gateway)
         } else if volume.size < self.manifest.size {
             format!("is smaller than the backup; extend it to {} bytes first", self.manifest.size)
+        } else if volume.properties.sector_size != self.backup.sector_size {
+            let (own, wanted) = (volume.properties.sector_size, self.backup.sector_size);
+            format!("has {own}-byte sectors, and the backup has {wanted}-byte sectors; restore to another name")
         } else if self.request.pool.as_ref().is_some_and(|pool| *pool != volume.pool_name) {
             format!("is in pool {}, and a restore does not move it", volume.pool_name)
         } else if volume.disk_mode == DiskMode::IndependentNonpersistent {
@@ -194,7 +192,11 @@ impl Restore<'_> {
         damage.map_or(Ok(()), |reason| Err(reason.into()))
     }
 
+    /// Gives the volume the backup's settings first.
     async fn attach(&self, volume: &VolumeInfo) -> Result<(), BackupError> {
+        for request in Settings::of_backup(self.backup).before_copy(volume) {
+            self.backups.request(request).await?;
+        }
         let (name, gateway) = (DiskName::from(volume.name.clone()), self.attempt.to_string());
         let request = match restoring_gateway(volume) {
             Some(from) => ControlRequest::MoveAttachment { name, from, to: gateway },
@@ -210,9 +212,9 @@ impl Restore<'_> {
     }
 
     /// Detaches the volume only if all data is written.
-    async fn fill(&self, volume: &Name, is_empty: bool) -> Result<u64, BackupError> {
+    async fn fill(&self, volume: &VolumeInfo, is_empty: bool) -> Result<u64, BackupError> {
         let copy = async {
-            let (name, boot) = (volume.clone().into(), BootId(random().max(1)));
+            let (name, boot) = (volume.name.clone().into(), BootId(random().max(1)));
             let disk =
                 Disk::open_attached(&self.cluster, &name, self.attempt.as_str(), boot).await.map_err(Box::new)?;
             self.task.begin(Phase::Copying, self.backup.data_bytes());
@@ -222,7 +224,10 @@ impl Restore<'_> {
                 .map_err(BackupError::from)
         };
         let written = self.task.unless_cancelled(copy).await?;
-        self.backups.detach(volume, self.attempt.to_string()).await?;
+        if let Some(request) = Settings::of_backup(self.backup).after_copy(volume) {
+            self.backups.request(request).await?;
+        }
+        self.backups.detach(&volume.name, self.attempt.to_string()).await?;
         Ok(written)
     }
 }

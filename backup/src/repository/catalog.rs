@@ -1,10 +1,11 @@
 //! Finds the backups in a repository. A record's file has two lines: the hash of the record, and the record.
 
-use super::{Repository, RepositoryError};
+use super::{Repository, RepositoryError, unless_damaged};
+use crate::Settings;
 use crate::manifest::{Hash, PIECE_BYTES};
-use crate::record::{BackupInfo, is_api_directory, parse_directory};
+use crate::record::{BackupId, BackupInfo, is_api_directory, parse_directory};
+use object_store::ObjectStoreExt;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt};
 use tokio::task::JoinSet;
 
 /// Records that are read at a time, because each takes a round trip to a bucket.
@@ -48,22 +49,36 @@ impl Repository {
         }
     }
 
-    /// The ids of a volume's backups that have a record.
+    /// The ids of a volume's backups that have a record. Any file that is named like one counts, however damaged it is.
     pub async fn backups(&self, volume_id: &str) -> Result<Vec<String>, RepositoryError> {
-        let found = self.store.list_with_delimiter(Some(&Repository::records(volume_id))).await?;
-        Ok(found.objects.iter().filter_map(|object| object.location.filename().map(str::to_owned)).collect())
+        let names = self.list(&Repository::records(volume_id)).await?.files.into_iter().map(|file| file.name);
+        Ok(names.filter(|name| name.contains('-') && name.parse::<BackupId>().is_ok()).collect())
     }
 
     /// The directories of all volumes that have any data here.
     pub async fn volumes(&self) -> Result<Vec<String>, RepositoryError> {
-        let found = self.store.list_with_delimiter(None).await?;
-        let ids = found.common_prefixes.iter().filter_map(|path| path.filename().map(str::to_owned));
+        let ids = self.list(&Path::ROOT).await?.directories.into_iter();
         Ok(ids.filter(|id| is_api_directory(id) || parse_directory(id).is_some()).collect())
     }
 
     /// Reads the records whose ids start with `prefix`.
     pub async fn catalog(&self, prefix: &str) -> Result<Catalog, RepositoryError> {
         Ok(self.catalog_of(self.volumes().await?, prefix).await)
+    }
+
+    /// The settings of the volume in the backup with this id, or else in the newest with the same contents, as for a
+    /// record that was imported under another id. `None` if no such record is intact.
+    pub async fn settings(
+        &self,
+        volume_id: &str,
+        backup_id: &str,
+        root: Hash,
+    ) -> Result<Option<Settings>, RepositoryError> {
+        let backup = match unless_damaged(self.record(volume_id, backup_id).await)? {
+            Some(own) => Some(own),
+            None => self.intact(volume_id).await?.into_iter().rfind(|backup| backup.root == root),
+        };
+        Ok(backup.as_ref().map(Settings::of_backup))
     }
 
     /// One volume's backups, oldest first, without those whose records are damaged.

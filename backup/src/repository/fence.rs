@@ -3,7 +3,7 @@
 //! The sweep names each file by a path through an empty directory of its own. Breaking the lock removes that directory,
 //! and the kernel then fails every later deletion.
 
-use super::RepositoryError;
+use super::{RepositoryError, blocking};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
@@ -19,7 +19,8 @@ impl Fence {
 
     pub async fn remove(&self) -> Result<(), RepositoryError> {
         let directory = self.0.clone();
-        blocking(move || ignoring(ErrorKind::NotFound, std::fs::remove_dir(directory))).await
+        // A file server may have put a file of its own into it.
+        blocking(move || ignoring(ErrorKind::NotFound, std::fs::remove_dir_all(directory))).await
     }
 
     /// The paths are relative to the volume's directory. This does nothing once the fence has been removed.
@@ -32,11 +33,6 @@ impl Fence {
 
 fn ignoring(kind: ErrorKind, result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
-}
-
-async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), RepositoryError> {
-    let result = tokio::task::spawn_blocking(work).await.map_err(|source| object_store::Error::JoinError { source })?;
-    Ok(result.map_err(|error| object_store::Error::Generic { store: "LocalFileSystem", source: error.into() })?)
 }
 
 #[cfg(test)]
@@ -57,6 +53,7 @@ mod tests {
         let fence = sweep.confirm_fenced().await.expect("held").expect("a directory has fences");
         fence.delete(vec!["0/first".into()]).await.expect("deleted");
         assert!(!volume.join("0/first").exists());
+        fs::create_dir(fence.0.join("@eaDir")).expect("created");
 
         for entry in fs::read_dir(&volume).expect("listed").flatten() {
             let long_ago = SystemTime::now() - Duration::from_secs(600);

@@ -3,13 +3,15 @@
 //! Each process creates its lock file and then lists the others, so of any two at least one sees the other. The files
 //! are empty, so that backups can be deleted from a full file system. A heartbeat is a separate file, because rewriting
 //! the lock would hide from its holder that it had been broken.
+//!
+//! A sweep that has no room even for its lock goes on without one. It then looks for writers before each deletion, and
+//! afterwards breaks the locks of those that began meanwhile, which makes them check their data before they commit.
 
 use super::fence::Fence;
 use super::{Repository, RepositoryError};
 use crate::manifest::Hash;
 use crate::{now, random};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use rustix::process::{Pid, test_kill_process};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -100,24 +102,26 @@ impl Locks {
 impl Repository {
     async fn locks(&self, volume_id: &str) -> Result<Locks, RepositoryError> {
         let mut locks = Locks::default();
-        let listing = self.store.list_with_delimiter(Some(&Path::from_iter([volume_id]))).await?;
+        let listing = self.list(&Path::from_iter([volume_id])).await?;
         // A fence without its lock counts as stale, so nobody goes on before it has been removed.
-        for name in listing.common_prefixes.iter().filter_map(Path::filename).filter(|_| self.folder.is_some()) {
+        for name in listing.directories.iter().map(String::as_str).filter(|_| self.folder.is_some()) {
             let holder =
                 name.strip_prefix("fence.").and_then(Holder::parse).filter(|holder| holder.file("fence") == name);
             locks.holders.extend(holder.map(|holder| (holder, Files::default())));
         }
-        for object in listing.objects {
-            let name = object.location.filename().unwrap_or_default();
+        for file in &listing.files {
+            let name = file.name.as_str();
             match name.split_once('.') {
-                Some(("garbage", _)) => locks.marks.push(object.location),
+                Some(("garbage", token)) if u64::from_str_radix(token, 16).is_ok() => {
+                    locks.marks.push(Path::from_iter([volume_id, name]));
+                }
                 Some((prefix @ ("lock" | "beat"), rest)) => {
                     let Some(holder) = Holder::parse(rest).filter(|holder| holder.file(prefix) == name) else {
                         continue;
                     };
                     let files = locks.holders.entry(holder).or_default();
                     files.has_lock |= prefix == "lock";
-                    files.touched_at = files.touched_at.max(object.last_modified.timestamp().try_into().unwrap_or(0));
+                    files.touched_at = files.touched_at.max(file.modified_at);
                 }
                 _ => {}
             }
@@ -153,11 +157,6 @@ impl Repository {
         }
         Ok(())
     }
-
-    async fn touch(&self, path: &Path) -> Result<(), RepositoryError> {
-        self.store.put(path, PutPayload::new()).await?;
-        Ok(())
-    }
 }
 
 /// Dropping it stops the heartbeat, so that the lock expires.
@@ -167,6 +166,10 @@ pub(super) struct Lock {
     pub volume_id: String,
     holder: Holder,
     announced_at: u64,
+    /// False while a sweep has found no room for its lock file.
+    pub is_announced: bool,
+    /// Whether the store keeps the versions of deleted files.
+    pub is_versioned: bool,
     heartbeat: JoinSet<()>,
 }
 
@@ -190,6 +193,8 @@ impl Lock {
             volume_id: volume_id.to_owned(),
             holder,
             announced_at: now(),
+            is_announced: false,
+            is_versioned: false,
             heartbeat: JoinSet::new(),
         };
         lock.announce_again().await?;
@@ -205,13 +210,19 @@ impl Lock {
         Ok(lock)
     }
 
-    pub async fn announce_again(&self) -> Result<(), RepositoryError> {
+    pub async fn announce_again(&mut self) -> Result<(), RepositoryError> {
         let path = self.path(&self.holder.file("lock"));
-        match self.repository.touch(&path).await {
+        let written = match self.repository.touch(&path).await {
             // Another process may have removed the empty directory while this one was creating it.
             Err(_) if self.repository.folder.is_some() => self.repository.touch(&path).await,
             result => result,
+        };
+        match written {
+            Ok(is_versioned) => (self.is_announced, self.is_versioned) = (true, is_versioned),
+            Err(RepositoryError::Full) if self.holder.kind == Kind::Sweep => {}
+            Err(error) => return Err(error),
         }
+        Ok(())
     }
 
     pub fn token(&self) -> u64 {
@@ -248,6 +259,10 @@ impl Lock {
 
     /// Deletes files of the volume, unless the lock has been broken.
     pub async fn delete(&self, paths: Vec<Path>) -> Result<(), RepositoryError> {
+        if !self.is_announced {
+            let deleted = self.repository.delete(paths).await;
+            return self.break_writers().await.and(deleted);
+        }
         let asked_at = now();
         let Some(fence) = self.confirm_fenced().await? else {
             // After a stall, the listing that confirmed the lock is outdated.
@@ -270,12 +285,26 @@ impl Lock {
     pub async fn others(&self) -> Result<Locks, RepositoryError> {
         loop {
             let mut locks = self.repository.locks(&self.volume_id).await?;
-            let now = locks.holders.remove(&self.holder).map_or(0, |own| own.touched_at);
-            let stale = locks.holders.iter().find(|(holder, files)| self.repository.is_stale(holder, files, now));
+            let own_time = locks.holders.remove(&self.holder).map_or(0, |own| own.touched_at);
+            // Without a lock file there is only the local clock. A writer whose lock it breaks too early notices that.
+            let writers_time = if self.is_announced { own_time } else { now() };
+            let stale = locks.holders.iter().find(|(holder, files)| {
+                let time = if holder.kind == Kind::Write { writers_time } else { own_time };
+                self.repository.is_stale(holder, files, time)
+            });
             let Some((holder, files)) = stale else { return Ok(locks) };
             // The heartbeat goes only after another listing, which shows whether its holder has just woken up.
             self.remove(holder, if files.has_lock { &["lock"] } else { &["beat"] }, true).await?;
         }
+    }
+
+    async fn break_writers(&self) -> Result<(), RepositoryError> {
+        for holder in self.repository.locks(&self.volume_id).await?.holders.keys() {
+            if holder.kind == Kind::Write {
+                self.remove(holder, &["lock", "beat"], true).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Breaks the locks of earlier attempts to create or delete the same backup.
@@ -290,11 +319,15 @@ impl Lock {
         Ok(())
     }
 
+    /// Notes that the directory may hold data that no backup needs, and returns whether that has succeeded.
+    pub async fn mark_garbage(&self) -> bool {
+        let marked = self.repository.touch(&self.path(&format!("garbage.{:x}", random()))).await;
+        marked.inspect_err(|error| tracing::warn!(%error, "cannot mark unused data in the backup repository")).is_ok()
+    }
+
     async fn remove(&self, holder: &Holder, prefixes: &[&str], leaves_garbage: bool) -> Result<(), RepositoryError> {
-        if leaves_garbage
-            && let Err(error) = self.repository.touch(&self.path(&format!("garbage.{:x}", random()))).await
-        {
-            tracing::warn!(%error, "cannot mark unused data in the backup repository");
+        if leaves_garbage {
+            self.mark_garbage().await;
         }
         if let Some(fence) = self.fence(holder) {
             fence.remove().await?;
@@ -306,5 +339,25 @@ impl Lock {
         self.heartbeat.shutdown().await;
         self.remove(&self.holder, &["beat"], leaves_garbage).await?;
         self.remove(&self.holder, &["lock"], false).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deletion_without_a_lock_breaks_that_of_a_writer_that_began_meanwhile() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let repository = Repository::folder(root.path()).expect("it exists");
+        let mut sweep = Lock::announce(&repository, "v", Kind::Sweep, "old").await.expect("locked");
+        // As if there had been no room for it.
+        sweep.remove(&sweep.holder, &["lock"], false).await.expect("removed");
+        sweep.is_announced = false;
+
+        let writer = Lock::announce(&repository, "v", Kind::Write, "new").await.expect("locked");
+        assert!(sweep.others().await.expect("listed").has(Kind::Write));
+        sweep.delete(vec!["v/0/piece".into()]).await.expect("deleted");
+        assert!(matches!(writer.confirm().await, Err(RepositoryError::LockLost)));
     }
 }

@@ -2,7 +2,7 @@
 //! rest, and nobody finds a backup that lacks a part.
 
 use super::lock::{Kind, Lock};
-use super::{Repository, RepositoryError, Shelf, unless_damaged};
+use super::{Repository, RepositoryError, Shelf};
 use crate::manifest::{Hash, Manifest};
 use crate::{BackupId, Task};
 use object_store::path::Path;
@@ -13,11 +13,35 @@ use tokio_stream::StreamExt;
 const BATCH: usize = 256;
 
 /// The result of freeing the data that no backup needs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Freed {
     pub bytes: u64,
     /// Some data was kept, because a running or damaged backup may need it. A later removal frees it.
     pub is_deferred: bool,
+    /// What is damaged, if that is why data was kept. Nothing frees that data until the damaged backup is deleted.
+    pub damage: Option<String>,
+    /// The bucket keeps the deleted objects as noncurrent versions, which only its lifecycle rules free.
+    pub is_versioned: bool,
+}
+
+impl Freed {
+    pub fn merge(&mut self, other: Freed) {
+        self.bytes += other.bytes;
+        self.is_deferred |= other.is_deferred;
+        self.damage = self.damage.take().or(other.damage);
+        self.is_versioned |= other.is_versioned;
+    }
+
+    /// Notes missing or damaged data and turns it into `None`, and passes on the other errors.
+    fn unless_damaged<T>(&mut self, found: Result<T, RepositoryError>) -> Result<Option<T>, RepositoryError> {
+        match found {
+            Err(error) if error.is_damage() => {
+                self.damage = Some(error.to_string());
+                Ok(None)
+            }
+            found => found.map(Some),
+        }
+    }
 }
 
 /// What is left to be deleted of a backup that nobody finds any more.
@@ -40,15 +64,18 @@ impl Removal {
         let locks = self.lock.others().await?;
         let others = match locks.has(Kind::Write) {
             true => None,
-            false => unless_damaged(self.repository.others(&self.volume_id, known).await)?,
+            false => {
+                let others = self.repository.others(&self.volume_id, known).await;
+                self.freed.unless_damaged(others)?
+            }
         };
         self.marks = locks.marks;
         let Some(others) = others else {
             self.freed.is_deferred = true;
             return Ok(());
         };
-        // Garbage from earlier work can be on any page.
-        let root = root.filter(|_| self.marks.is_empty() && !others.roots.is_empty());
+        // Garbage from earlier work can be on any page, and a full repository had no room to mark it.
+        let root = root.filter(|_| self.marks.is_empty() && self.lock.is_announced && !others.roots.is_empty());
         let pages = self.repository.doubtful(&self.volume_id, root, &others.manifests).await?;
         self.shelves = [Shelf::Manifests].into_iter().chain(pages.into_iter().map(Shelf::Page)).collect();
         self.others = others;
@@ -61,7 +88,8 @@ impl Removal {
         let kept = match shelf {
             Shelf::Manifests => Some(self.others.roots.clone()),
             Shelf::Page(at) => {
-                unless_damaged(self.repository.on_page(&self.volume_id, at, &self.others.manifests).await)?
+                let needed = self.repository.on_page(&self.volume_id, at, &self.others.manifests).await;
+                self.freed.unless_damaged(needed)?
             }
         };
         match kept {
@@ -73,10 +101,15 @@ impl Removal {
     }
 
     async fn sweep(&mut self, shelf: Shelf, kept: &BTreeSet<Hash>) -> Result<(), RepositoryError> {
-        let (repository, volume_id) = (&self.repository, &self.volume_id);
+        let (repository, volume_id) = (&self.repository.clone(), &self.volume_id.clone());
         let mut unused = Vec::from_iter(repository.shelf(volume_id, shelf).await?);
         unused.retain(|(hash, _)| !kept.contains(hash));
         for batch in unused.chunks(BATCH) {
+            if !self.lock.is_announced && !self.is_still_alone().await? {
+                self.freed.is_deferred = true;
+                self.shelves.clear();
+                return Ok(());
+            }
             self.lock.delete(batch.iter().map(|(hash, _)| Repository::path(volume_id, shelf, *hash)).collect()).await?;
             self.freed.bytes += batch.iter().map(|(_, bytes)| bytes).sum::<u64>();
         }
@@ -86,6 +119,18 @@ impl Removal {
         repository.delete_unfinished(&shelf.path(volume_id)).await
     }
 
+    /// For a sweep without a lock file: takes the lock if there is room by now, and returns whether no backup has begun
+    /// since the plan was made.
+    async fn is_still_alone(&mut self) -> Result<bool, RepositoryError> {
+        self.lock.announce_again().await?;
+        // The order matters: a writer has its lock until its record exists.
+        if self.lock.others().await?.has(Kind::Write) {
+            return Ok(false);
+        }
+        let ids = self.repository.backups(&self.volume_id).await?;
+        Ok(ids.iter().all(|id| self.others.ids.contains(id)))
+    }
+
     /// Releases the lock. Call it after an error too: it leaves the remaining steps to the next removal.
     pub async fn end(mut self) -> Result<Freed, RepositoryError> {
         self.freed.is_deferred |= !self.shelves.is_empty();
@@ -93,9 +138,13 @@ impl Removal {
             // A replaced worker may have taken its lock only after this removal began.
             self.lock.break_predecessors(false).await?;
         }
-        self.lock.release(self.freed.is_deferred).await?;
-        // A deferred removal has just left a newer mark.
-        self.repository.delete(self.marks).await?;
+        self.freed.is_versioned = self.lock.is_versioned;
+        // A deferred removal replaces the marks with a newer one.
+        let settles_marks = !self.freed.is_deferred || self.lock.mark_garbage().await;
+        self.lock.release(false).await?;
+        if settles_marks {
+            self.repository.delete(self.marks).await?;
+        }
         Ok(self.freed)
     }
 
@@ -112,6 +161,8 @@ impl Removal {
 /// What the volume's other backups need.
 #[derive(Debug, Default)]
 struct Others {
+    /// Of those that have a record.
+    ids: BTreeSet<String>,
     roots: BTreeSet<Hash>,
     manifests: Vec<Manifest>,
 }
@@ -133,6 +184,14 @@ impl Repository {
     /// imported backup may have no record there.
     pub async fn prune(&self, volume_id: &str) -> Result<Removal, RepositoryError> {
         self.removal(volume_id, &BackupId::random().to_string(), None, &BTreeMap::new()).await
+    }
+
+    /// Prunes a volume's directory if earlier work has marked unused data in it.
+    pub(crate) async fn reclaim(&self, volume_id: &str, task: &Task) -> Result<Freed, RepositoryError> {
+        if !self.has_garbage(volume_id).await? {
+            return Ok(Freed::default());
+        }
+        self.prune(volume_id).await?.run(task).await
     }
 
     async fn removal(
@@ -158,8 +217,9 @@ impl Repository {
     }
 
     async fn others(&self, volume_id: &str, known: &BTreeMap<String, Hash>) -> Result<Others, RepositoryError> {
-        let mut others = Others { roots: known.values().copied().collect(), manifests: Vec::new() };
-        for id in self.backups(volume_id).await?.iter().filter(|id| !known.contains_key(*id)) {
+        let ids = BTreeSet::from_iter(self.backups(volume_id).await?);
+        let mut others = Others { ids, roots: known.values().copied().collect(), manifests: Vec::new() };
+        for id in others.ids.iter().filter(|id| !known.contains_key(*id)) {
             others.roots.insert(self.record(volume_id, id).await?.root);
         }
         for root in &others.roots {
@@ -186,8 +246,8 @@ impl Repository {
                 Err(error) => return Err(error),
             }
         }
-        let found = self.store.list_with_delimiter(Some(&Path::from_iter([volume_id]))).await?;
-        Ok(found.common_prefixes.iter().filter_map(|path| path.filename()?.parse().ok()).collect())
+        let directories = self.list(&Path::from_iter([volume_id])).await?.directories;
+        Ok(directories.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
     /// What these have on a page, and the pages themselves.
@@ -226,7 +286,7 @@ impl Repository {
         let deleted = tokio::task::spawn_blocking(move || {
             // It went with the last thing that was in it.
             let Ok(entries) = std::fs::read_dir(&folder) else { return };
-            for entry in entries.flatten().filter(|entry| entry.file_name().to_string_lossy().contains('#')) {
+            for entry in entries.flatten().filter(|entry| is_unfinished(&entry.file_name().to_string_lossy())) {
                 let path = entry.path();
                 if let Err(error) = std::fs::remove_file(&path) {
                     tracing::warn!(path = %path.display(), %error, "cannot delete an unfinished file in the backup repository");
@@ -237,4 +297,9 @@ impl Repository {
         });
         deleted.await.map_err(|source| object_store::Error::JoinError { source }.into())
     }
+}
+
+/// Other names with a `#`, such as an editor's `#notes#`, are not ours to delete.
+fn is_unfinished(name: &str) -> bool {
+    name.split_once('#').is_some_and(|(_, number)| number.parse::<u64>().is_ok())
 }

@@ -13,6 +13,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use transport::Transport;
+use url::Url;
 
 /// What isn't said here is taken from the environment, as AWS's own tools do: `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_ACCESS_KEY_ID` and so on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +74,10 @@ impl Repository {
             "" => Arc::new(store),
             prefix => Arc::new(PrefixStore::new(store, prefix)),
         };
-        Ok(Repository::over(&location, store))
+        // The origin omits a user and a password.
+        let server = Url::parse(&endpoint).map(|url| format!(" at {}", url.origin().ascii_serialization()));
+        let place = format!("{}{}", options.url.trim_end_matches('/'), server.unwrap_or_default());
+        Ok(Repository::over(&location, place, store))
     }
 }
 

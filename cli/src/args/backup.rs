@@ -17,6 +17,12 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
+    /// Accept a new or replaced repository
+    ///
+    /// The first backup initializes a repository, and the cluster remembers its identity. Later backups fail if the
+    /// directory or bucket is empty or holds another repository, as when a share is not mounted. This command accepts
+    /// what is there now, and deletes nothing.
+    Init,
     /// Back up a volume or a snapshot
     ///
     /// The volume may be in use. A thin volume keeps one snapshot, named backup-base-*, so that the next backup reads
@@ -55,7 +61,7 @@ pub enum BackupCommand {
     Prune,
     /// Read backups and report missing or damaged data
     ///
-    /// The command changes nothing and does not need a running cluster.
+    /// The command changes nothing and does not need a running cluster. It fails if it finds no repository.
     Verify {
         /// ID of the backup to verify, or its first 8 or more characters [default: all]
         #[arg(value_name = "ID", value_parser = id)]

@@ -2,6 +2,7 @@
 
 mod copy;
 mod delete;
+mod init;
 mod list;
 mod repository;
 mod verify;
@@ -29,17 +30,21 @@ pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
         let control = Control::new(place.mds_addresses()?, place.credentials(Role::Admin)?.as_deref())?;
         Ok::<_, CliError>(Backups::new(control.client().clone(), opened.repository.clone()))
     };
-    let writes = matches!(args.command, BackupCommand::Create(_) | BackupCommand::Delete { .. } | BackupCommand::Prune);
+    let writes = matches!(
+        args.command,
+        BackupCommand::Init | BackupCommand::Create(_) | BackupCommand::Delete { .. } | BackupCommand::Prune
+    );
     let runtime = runtime(writes.then_some(&opened.repository))?;
     let output = runtime.block_on(async {
         match args.command {
+            BackupCommand::Init => init::init(&opened, &cluster()?).await,
             BackupCommand::Create(args) => copy::create(&opened, &cluster()?, args).await,
-            BackupCommand::List { volume } => list::list(&opened, volume.as_deref()).await,
+            BackupCommand::List { volume } => list::list(&opened, cluster().ok(), volume.as_deref()).await,
             BackupCommand::Show { id } => list::show(&opened, &id).await,
             BackupCommand::Restore(args) => copy::restore(&cluster()?, &opened.backup(&args.id).await?, args).await,
             BackupCommand::Delete { id } => delete::delete(&opened, cluster(), &id).await,
             BackupCommand::Prune => delete::prune(&opened, cluster()).await,
-            BackupCommand::Verify { backup } => verify::verify(&opened, backup.as_deref()).await,
+            BackupCommand::Verify { backup } => verify::verify(&opened, cluster().ok(), backup.as_deref()).await,
         }
     });
     // A thread may be stuck on a dead NFS mount.

@@ -12,10 +12,10 @@ const MIB: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A file system in memory, unmounted when dropped.
-struct Small(PathBuf);
+pub struct Small(PathBuf);
 
 impl Small {
-    fn mount(test: &str, path: &Path, size: &str) -> Option<Small> {
+    pub fn mount(test: &str, path: &Path, size: &str) -> Option<Small> {
         if !rustix::process::geteuid().is_root() {
             skipped(test, "mounting a small file system needs root");
             return None;

@@ -36,7 +36,11 @@ pub struct ProxyConnector {
 impl ProxyConnector {
     /// Returns a connector for http and https that uses `tls` for destinations, and for proxies with an https URL. A
     /// connection fails once no data has moved on it for `stall_timeout`.
-    pub fn with_tls(proxies: Arc<Proxies>, tls: ClientConfig, stall_timeout: Duration) -> HttpsConnector<ProxyConnector> {
+    pub fn with_tls(
+        proxies: Arc<Proxies>,
+        tls: ClientConfig,
+        stall_timeout: Duration,
+    ) -> HttpsConnector<ProxyConnector> {
         let builder = || https::connector_builder(tls.clone());
         let mut direct = HttpConnector::new();
         direct.enforce_http(false);

@@ -57,12 +57,22 @@ pub trait Repository {
     type Handle;
 
     /// Backs the snapshot up unless that has been done, and returns whether the backup is new.
-    async fn save(&self, schedule: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, String>;
+    async fn save(&self, schedule: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, SaveError>;
 
     /// The complete backups that this schedule has made of the volume, in the order of their snapshots' ids.
     async fn list(&self, schedule: &Schedule, volume: &Name) -> Result<Vec<Backup<Self::Handle>>, String>;
 
     async fn delete(&self, backup: &Self::Handle) -> Result<(), String>;
+
+    /// Frees the data that deletions of the volume's backups have left, and fails for as long as damage prevents that.
+    async fn reclaim(&self, volume: &Name) -> Result<(), String>;
+}
+
+#[derive(Clone, Debug)]
+pub struct SaveError {
+    pub reason: String,
+    /// The repository has no room for the backup.
+    pub is_full: bool,
 }
 
 #[derive(Clone, Debug)]

@@ -17,6 +17,6 @@ mod selection;
 mod snapshots;
 
 pub use carry::{Exchange, exchange, local_id};
-pub use host::{Backup, Host, Metadata, Repository, RequestError};
+pub use host::{Backup, Host, Metadata, Repository, RequestError, SaveError};
 pub use run::run;
 pub use selection::{Selection, select};

@@ -1,10 +1,11 @@
 //! Connects the scheduler to the backup repository of this API instance.
 
 use ashlar_backup::{BackupError, BackupId, BackupInfo, Backups, CreateRequest, Created, Task};
-use ashlar_schedule_core::{Backup, Repository};
+use ashlar_schedule_core::{Backup, Repository, SaveError};
 use ashlar_schedule_types::Schedule;
 use ashlar_types::control::ScheduledSnapshot;
 use ashlar_types::{DiskName, Name};
+use std::sync::Once;
 use std::time::Duration;
 
 /// Reads wait for as long as a PG is down, which must not hold up the other volumes for good.
@@ -25,8 +26,12 @@ impl Store {
         // With the time, because a metadata restore can reuse a snapshot's id.
         let seed = format!("{}/{}/{}", schedule.id, snapshot.id.0, snapshot.taken_at);
         let source = DiskName { volume: snapshot.volume_name.clone(), snapshot: Some(snapshot.name.clone()) };
-        let mut request =
-            CreateRequest { schedule: Some(mark(schedule)), ..CreateRequest::new(BackupId::derived(&seed), source) };
+        let has_predecessors = schedule.progress.last.as_ref().is_some_and(|last| last.created + last.unchanged > 0);
+        let mut request = CreateRequest {
+            schedule: Some(mark(schedule)),
+            has_predecessors,
+            ..CreateRequest::new(BackupId::derived(&seed), source)
+        };
         let mut alternates = (1..=ALTERNATE_IDS).map(|number| BackupId::derived(&format!("{seed}/{number}")));
         loop {
             match (Box::pin(self.0.create(&request, task)).await, alternates.next()) {
@@ -42,19 +47,28 @@ fn mark(schedule: &Schedule) -> String {
     format!("{}/{}", schedule.name, schedule.id)
 }
 
+fn save_error(error: BackupError) -> SaveError {
+    let is_full = error.is_repository_full();
+    let advice = if is_full { "; lower the schedule's retention, delete backups, or add space" } else { "" };
+    SaveError { reason: format!("{error}{advice}"), is_full }
+}
+
 impl Repository for Store {
     type Handle = BackupInfo;
 
-    async fn save(&self, schedule: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, String> {
+    async fn save(&self, schedule: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, SaveError> {
         let task = Task::default();
         let mut progress = task.progress();
         let limit = Duration::from_secs(STALL_MINUTES * 60);
         let stalled = async { while let Ok(Ok(())) = tokio::time::timeout(limit, progress.changed()).await {} };
         tokio::select! {
             created = self.create(schedule, snapshot, &task) => {
-                created.map(|created| matches!(created, Created::New { .. })).map_err(|error| error.to_string())
+                created.map(|created| matches!(created, Created::New { .. })).map_err(save_error)
             }
-            () = stalled => Err(format!("the backup made no progress for {STALL_MINUTES} minutes; see `ashlar status`")),
+            () = stalled => {
+                let reason = format!("the backup made no progress for {STALL_MINUTES} minutes; see `ashlar status`");
+                Err(SaveError { reason, is_full: false })
+            }
         }
     }
 
@@ -66,6 +80,25 @@ impl Repository for Store {
     }
 
     async fn delete(&self, backup: &BackupInfo) -> Result<(), String> {
-        Box::pin(self.0.delete(backup)).await.map_err(|error| error.to_string())
+        static VERSIONS_REPORTED: Once = Once::new();
+        if Box::pin(self.0.delete(backup)).await.map_err(|error| error.to_string())?.is_versioned {
+            VERSIONS_REPORTED.call_once(|| {
+                tracing::warn!(
+                    "the backup bucket is versioned, so expired backups take space until a lifecycle rule expires its \
+                     noncurrent versions"
+                );
+            });
+        }
+        Ok(())
+    }
+
+    async fn reclaim(&self, volume: &Name) -> Result<(), String> {
+        // Data that a running backup or restore protects is no error, because a later run frees it.
+        match Box::pin(self.0.reclaim(volume)).await.map_err(|error| error.to_string())?.damage {
+            Some(damage) => {
+                Err(format!("{damage}; find the damaged backup with `ashlar backup verify`, and delete it"))
+            }
+            None => Ok(()),
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! The metadata service, as an instance asks it.
 
+use super::Service;
+use ashlar_backup::{Metadata, ReplyFuture};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use std::future::Future;
@@ -14,6 +16,12 @@ pub trait Cluster: Send + Sync + 'static {
 impl Cluster for ControlClient {
     fn request(&self, request: ControlRequest) -> ClusterFuture<'_> {
         Box::pin(ControlClient::request(self, request))
+    }
+}
+
+impl Metadata for Service {
+    fn send(&self, request: ControlRequest) -> ReplyFuture<'_> {
+        self.cluster().request(request)
     }
 }
 

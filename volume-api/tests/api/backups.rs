@@ -1,4 +1,5 @@
 mod described;
+mod repositories;
 
 use crate::deaths::{HASTE, Mortal, PLACE, until_idle};
 use crate::messages::only_message;
@@ -87,10 +88,12 @@ impl Kept {
         room
     }
 
+    /// Without the repository's identity.
     fn files(&self) -> usize {
         fn count(path: &Path) -> usize {
             let entries = std::fs::read_dir(path).expect("a folder").map(|entry| entry.expect("an entry").path());
-            entries.map(|path| if path.is_dir() { count(&path) } else { 1 }).sum()
+            let is_identity = |path: &Path| path.file_stem().is_some_and(|stem| stem == "repository");
+            entries.map(|path| if path.is_dir() { count(&path) } else { usize::from(!is_identity(&path)) }).sum()
         }
         count(self.folder.path())
     }
@@ -479,7 +482,7 @@ async fn a_bucket_keeps_backups_as_a_folder_does() {
     kept.delete(&second).await;
     assert_eq!(kept.restored(&first).await, [(0, 1), (1023, 3)]);
     kept.delete(&first).await;
-    assert_eq!(bucket.keys(), Vec::<String>::new());
+    assert!(matches!(&bucket.keys()[..], [only] if only.starts_with("some/place/repository.")), "{:?}", bucket.keys());
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! `ashlar backup delete` and `prune`. They also work without a cluster, and then leave its snapshots alone.
 
-use super::repository::Opened;
+use super::repository::{Opened, Unused};
 use super::{failed, watched};
 use crate::error::CliError;
 use crate::output::{self, Output};
@@ -17,20 +17,23 @@ pub async fn delete(opened: &Opened, cluster: Result<Backups, CliError>, prefix:
         opened.repository.delete_backup(&directory, &id, task).await
     })
     .await?;
+    // An older version's repository must remain one without its last backup. The deletion has succeeded either way.
+    let _ = opened.repository.identify().await;
     if let Some(backup) = backup.filter(|backup| backup.snapshot.as_ref().is_some_and(|source| source.is_kept)) {
         in_cluster(cluster, async |backups| backups.release_base(&backup).await).await;
     }
-    let text = format!("backup {id} deleted, {}", describe(freed));
-    Ok(Output::new(text, DeletedJson { id, freed_bytes: freed.bytes, deferred: freed.is_deferred }))
+    let text = format!("backup {id} deleted, {}", describe(&freed));
+    Ok(Output::new(text, DeletedJson { id, freed: FreedJson::of(freed) }))
 }
 
 pub async fn prune(opened: &Opened, cluster: Result<Backups, CliError>) -> Result<Output, CliError> {
+    opened.confirm(cluster.as_ref().ok(), Unused::Accept).await?;
     let repository = &opened.repository;
     let pruned = watched("prune the repository".to_owned(), async |task| {
         let mut sum = Freed::default();
         for directory in repository.volumes().await?.iter().filter(|directory| !is_api_directory(directory)) {
             let freed = repository.prune(directory).await?.run(task).await?;
-            sum = Freed { bytes: sum.bytes + freed.bytes, is_deferred: sum.is_deferred || freed.is_deferred };
+            sum.merge(freed);
             if task.is_cancelled() {
                 return Err(BackupError::Cancelled);
             }
@@ -39,11 +42,8 @@ pub async fn prune(opened: &Opened, cluster: Result<Backups, CliError>) -> Resul
     });
     let freed = pruned.await?;
     let snapshots = in_cluster(cluster, async |backups| backups.prune_snapshots().await).await.unwrap_or(0);
-    let text = format!("{snapshots} snapshot{} deleted, {}", if snapshots == 1 { "" } else { "s" }, describe(freed));
-    Ok(Output::new(
-        text,
-        PrunedJson { deleted_snapshots: snapshots, freed_bytes: freed.bytes, deferred: freed.is_deferred },
-    ))
+    let text = format!("{snapshots} snapshot{} deleted, {}", if snapshots == 1 { "" } else { "s" }, describe(&freed));
+    Ok(Output::new(text, PrunedJson { deleted_snapshots: snapshots, freed: FreedJson::of(freed) }))
 }
 
 async fn in_cluster<T>(
@@ -58,21 +58,47 @@ async fn in_cluster<T>(
     result.inspect_err(|error| output::note(&format!("warning: {}", error.one_line()))).ok()
 }
 
-fn describe(freed: Freed) -> String {
-    let rest = "; to free the rest, run `ashlar backup prune` when no backup is running, damaged or being restored";
-    format!("{} freed{}", format_bytes(freed.bytes), if freed.is_deferred { rest } else { "" })
+fn describe(freed: &Freed) -> String {
+    let bytes = format_bytes(freed.bytes);
+    let done = match freed.is_versioned {
+        true => format!("{bytes} of data deleted, which the versioned bucket keeps until a lifecycle rule expires it"),
+        false => format!("{bytes} freed"),
+    };
+    match &freed.damage {
+        Some(damage) => format!(
+            "{done}; the rest is kept for a damaged backup ({damage}), so find it with `ashlar backup verify` and delete it"
+        ),
+        None if freed.is_deferred => {
+            format!("{done}; to free the rest, run `ashlar backup prune` when no backup is running or being restored")
+        }
+        None => done,
+    }
+}
+
+#[derive(Serialize)]
+struct FreedJson {
+    freed_bytes: u64,
+    deferred: bool,
+    damage: Option<String>,
+    versioned: bool,
+}
+
+impl FreedJson {
+    fn of(Freed { bytes, is_deferred, damage, is_versioned }: Freed) -> FreedJson {
+        FreedJson { freed_bytes: bytes, deferred: is_deferred, damage, versioned: is_versioned }
+    }
 }
 
 #[derive(Serialize)]
 struct DeletedJson {
     id: String,
-    freed_bytes: u64,
-    deferred: bool,
+    #[serde(flatten)]
+    freed: FreedJson,
 }
 
 #[derive(Serialize)]
 struct PrunedJson {
     deleted_snapshots: usize,
-    freed_bytes: u64,
-    deferred: bool,
+    #[serde(flatten)]
+    freed: FreedJson,
 }

@@ -1,15 +1,17 @@
-//! `ashlar backup list` and `show`, which read only the repository.
+//! `ashlar backup list` and `show`, which need no cluster.
 
-use super::repository::Opened;
+use super::repository::{Opened, Unused};
+use crate::commands::qos;
 use crate::commands::time::utc;
 use crate::error::{CliError, reasons};
 use crate::output::{Output, Table};
-use ashlar_backup::{BackupId, BackupInfo, Catalog, is_api_directory, is_base_snapshot};
+use ashlar_backup::{BackupId, BackupInfo, Backups, Catalog, is_api_directory, is_base_snapshot};
 use ashlar_types::{Name, VolumeIdentity, format_bytes};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub async fn list(opened: &Opened, volume: Option<&str>) -> Result<Output, CliError> {
+pub async fn list(opened: &Opened, cluster: Option<Backups>, volume: Option<&str>) -> Result<Output, CliError> {
+    opened.confirm(cluster.as_ref(), Unused::Accept).await?;
     let Catalog { mut backups, unreadable } = opened.catalog("").await?;
     if let Some(name) = volume {
         // By directory and identity, to include the backups from before a rename.
@@ -67,6 +69,9 @@ pub async fn show(opened: &Opened, id: &str) -> Result<Output, CliError> {
         ("cluster", json.cluster.clone()),
         ("pool", json.pool.map(Name::to_string)),
         ("labels", labels.reduce(|all, label| format!("{all}, {label}"))),
+        ("wipe freed", backup.wipe_freed.then(|| "on".to_owned())),
+        ("qos", Some(qos::describe(&backup.qos.settings())).filter(|settings| !settings.is_empty())),
+        ("sector size", Some(backup.sector_size.to_string())),
         ("project", backup.project.clone()),
         ("display name", backup.display_name.clone()),
         ("encrypted", encryption(&backup)),
@@ -115,6 +120,9 @@ pub struct BackupJson<'a> {
     cluster: Option<String>,
     pool: Option<&'a Name>,
     labels: &'a BTreeMap<String, String>,
+    wipe_freed: bool,
+    qos: serde_json::Value,
+    sector_size: u32,
     project: Option<&'a str>,
     display_name: Option<&'a str>,
     encryption_key_id: Option<&'a str>,
@@ -139,6 +147,9 @@ impl BackupJson<'_> {
             cluster: backup.cluster().map(|id| id.to_string()),
             pool: backup.pool.as_ref(),
             labels: &backup.labels,
+            wipe_freed: backup.wipe_freed,
+            qos: qos::settings_json(&backup.qos.settings()),
+            sector_size: backup.sector_size.bytes(),
             project: backup.project.as_deref(),
             display_name: backup.display_name.as_deref(),
             encryption_key_id: backup.encryption_key_id.as_deref(),

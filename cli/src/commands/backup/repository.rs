@@ -5,27 +5,45 @@ use crate::config::{self, ApiConfig};
 use crate::error::CliError;
 use crate::layout::Service;
 use crate::place::Place;
-use ashlar_backup::{BackupId, BackupInfo, Catalog, Repository, RepositoryError, S3Options, Unreadable};
+use ashlar_backup::{
+    BackupError, BackupInfo, Backups, Catalog, Repository, RepositoryError, S3Options, TransferError, Unreadable,
+};
 use std::error::Error;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Backups are often listed because the cluster is lost, so its answer is not awaited for long.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
+const NO_REPOSITORY: &str =
+    "it holds no backups and no repository identity; check the path, and that its share is mounted";
+
+/// What a command makes of the configured repository before the cluster's first backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Unused {
+    Accept,
+    Refuse,
+}
 
 pub struct Opened {
     /// For messages.
     pub name: String,
     pub repository: Repository,
+    is_configured: bool,
 }
 
 impl Opened {
     pub fn new(place: Option<Place>, args: &RepositoryArgs) -> Result<Opened, CliError> {
         if let Some(name) = &args.repository {
             let repository = open(name).map_err(|source| CliError::Repository { place: name.clone(), source })?;
-            return Ok(Opened { name: name.clone(), repository });
+            return Ok(Opened { name: name.clone(), repository, is_configured: false });
         }
         let path = args.config.clone().map_or_else(|| default_config(place), Ok)?;
         match config::load::<ApiConfig>(&path)?.repository()? {
-            Some(repository) => {
-                Ok(Opened { name: format!("the repository configured in {}", path.display()), repository })
-            }
+            Some(repository) => Ok(Opened {
+                name: format!("the repository configured in {}", path.display()),
+                repository,
+                is_configured: true,
+            }),
             None => {
                 let reason = "no backup repository is configured; set backup_folder or backup_s3, or use --repository";
                 Err(CliError::Config { path, reason: reason.to_owned() })
@@ -37,6 +55,23 @@ impl Opened {
         CliError::Repository { place: self.name.clone(), source: source.into() }
     }
 
+    /// Fails unless this place holds a repository. A configured one must also be the one that the cluster remembers,
+    /// if the cluster answers.
+    pub async fn confirm(&self, cluster: Option<&Backups>, unused: Unused) -> Result<(), CliError> {
+        let exists = self.repository.exists().await.map_err(|error| self.failed(error))?;
+        let checked = match cluster.filter(|_| self.is_configured) {
+            Some(cluster) if exists => tokio::time::timeout(CLUSTER_TIMEOUT, cluster.check_repository()).await.ok(),
+            Some(cluster) => Some(cluster.check_repository().await),
+            None => None,
+        };
+        match checked {
+            Some(Err(BackupError::Transfer(TransferError::Repository(error)))) => Err(self.failed(error)),
+            Some(Ok(is_remembered)) if is_remembered || unused == Unused::Accept => Ok(()),
+            _ if exists => Ok(()),
+            _ => Err(CliError::Repository { place: self.name.clone(), source: NO_REPOSITORY.into() }),
+        }
+    }
+
     pub async fn catalog(&self, prefix: &str) -> Result<Catalog, CliError> {
         self.repository.catalog(prefix).await.map_err(|error| self.failed(error))
     }
@@ -44,15 +79,15 @@ impl Opened {
     /// The only record whose id starts with `prefix`. An unreadable one has an id.
     pub async fn entry(&self, prefix: &str) -> Result<Result<BackupInfo, Unreadable>, CliError> {
         let Catalog { backups, unreadable } = self.catalog(prefix).await?;
-        let (mut records, mut directories): (Vec<_>, Vec<_>) =
-            unreadable.into_iter().partition(|entry| entry.id.is_some());
-        // A stray file such as ID.bak must not make the full id ambiguous.
-        records.retain(|entry| entry.id.as_ref().is_some_and(|id| id.parse::<BackupId>().is_ok()));
+        let (records, mut directories): (Vec<_>, Vec<_>) = unreadable.into_iter().partition(|entry| entry.id.is_some());
         let mut found: Vec<_> = backups.into_iter().map(Ok).chain(records.into_iter().map(Err)).collect();
         let what = match (found.len(), directories.pop()) {
             (1, _) => return Ok(found.remove(0)),
             (0, Some(unlisted)) => return Err(self.failed(unlisted.reason)),
-            (0, None) => format!("{} has no backup {prefix}", self.name),
+            (0, None) => match self.repository.exists().await {
+                Ok(false) => format!("{} has no backup {prefix}: {NO_REPOSITORY}", self.name),
+                Ok(true) | Err(_) => format!("{} has no backup {prefix}", self.name),
+            },
             (count, _) => format!("{count} backups have ids that start with {prefix}; give more of the id"),
         };
         Err(CliError::Conflict { what })

@@ -1,10 +1,10 @@
 //! `ashlar backup verify`: whether what is kept of backups is what was written.
 
-use super::repository::Opened;
+use super::repository::{Opened, Unused};
 use crate::error::{CliError, reasons};
 use crate::output::Output;
 use crate::transfer::Progress;
-use ashlar_backup::{BackupInfo, Catalog, Checked, Unreadable, Wrong};
+use ashlar_backup::{BackupInfo, Backups, Catalog, Checked, Unreadable, Wrong};
 use ashlar_types::format_bytes;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 /// Faults that are told one by one; where there are more, the whole place is gone.
 const TOLD_MAX: usize = 1000;
 
-pub async fn verify(opened: &Opened, id: Option<&str>) -> Result<Output, CliError> {
+pub async fn verify(opened: &Opened, cluster: Option<Backups>, id: Option<&str>) -> Result<Output, CliError> {
+    opened.confirm(cluster.as_ref(), Unused::Refuse).await?;
     let Catalog { mut backups, unreadable } = opened.catalog(id.unwrap_or_default()).await?;
     let mut report = Report { backups: backups.len() + unreadable.len(), ..Report::default() };
     for Unreadable { id, reason, .. } in unreadable {

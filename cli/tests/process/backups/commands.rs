@@ -1,5 +1,7 @@
 //! `ashlar backup` on real clusters.
 
+mod repositories;
+
 use super::{MIB, make, with_disk};
 use crate::support::Cluster;
 use crate::support::cluster::{freeze, signal};

@@ -140,6 +140,7 @@ impl Simulation<'_> {
 fn simulate(seed: u64, plant: fn(&mut RecordsChange)) -> usize {
     let mut world = World::new(1, &VOLUMES);
     world.plant = plant;
+    world.is_full.set(seed & 4 != 0);
     let world = &world;
     let action = if seed & 1 == 0 { Action::Snapshot } else { Action::Backup };
     let schedule = world.create("s", world.list((seed & 2 == 0).then_some("g"), &VOLUMES), policy(action, KEEP as u32));

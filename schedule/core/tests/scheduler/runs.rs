@@ -169,6 +169,36 @@ fn incomplete_backups_of_a_group_do_not_push_out_complete_ones() {
 }
 
 #[test]
+fn a_lower_retention_makes_room_in_a_full_repository() {
+    let world = World::new(1, &["a"]);
+    let hours = || Vec::from_iter(world.backups.borrow().values().map(|backup| (backup.taken_at - START) / HOUR));
+    world.capacity.set(3);
+    world.create("s", pool(), policy(Action::Backup, 3));
+    (0..3).for_each(|hour| assert_eq!(counts(world.run_at(hour, &["a"])), [1, 0, 0, 0]));
+    assert_eq!(counts(world.run_at(3, &["a"])), [0, 0, 0, 1]);
+    assert_eq!(hours(), [0, 1, 2], "no backup that the retention keeps is given up for a new one");
+
+    world.edit(&world.stored(), |policy| policy.keep.last = 2);
+    world.unreadable.set(Some(world.volume("a").id));
+    assert_eq!((counts(world.run_at(4, &["a"])), hours()), ([0, 0, 0, 1], vec![0, 1, 2]), "it is not known to be full");
+    world.unreadable.set(None);
+    assert_eq!((counts(world.run_at(5, &["a"])), hours()), ([1, 0, 0, 0], vec![2, 5]));
+}
+
+#[test]
+fn a_schedule_fails_for_as_long_as_its_expiry_frees_nothing() {
+    let world = World::new(1, &["a"]);
+    world.create("s", pool(), policy(Action::Backup, 1));
+    world.run_at(0, &["a"]);
+    world.is_damaged.set(true);
+    assert_eq!(counts(world.run_at(1, &["a"])), [0, 0, 0, 1]);
+    let idle = world.run_at(2, &[]).unwrap();
+    assert!(idle.failures[0].reason.ends_with("a record is damaged"), "{idle:?}");
+    world.is_damaged.set(false);
+    assert_eq!(counts(world.run_at(3, &[])), [0, 1, 0, 0]);
+}
+
+#[test]
 fn volumes_that_cannot_take_part_are_no_failures() {
     let world = World::new(1, &["a", "b", "restoring", "scratch"]);
     world.ok(R::VolumeSetMode { names: vec![of("scratch")], mode: DiskMode::IndependentNonpersistent });

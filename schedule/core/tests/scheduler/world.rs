@@ -2,7 +2,7 @@
 //! and after it happens, so that a test can interleave or drop schedulers there.
 
 use ashlar_mds_core::state::{ClusterState, Command};
-use ashlar_schedule_core::{Backup, Host, Metadata, Repository, RequestError, reads, run};
+use ashlar_schedule_core::{Backup, Host, Metadata, Repository, RequestError, SaveError, reads, run};
 use ashlar_schedule_types::{Action, Member, Outcome, Policy, Retention, Schedule, ScheduleId, Stored, Target, Timing};
 use ashlar_types::control::{
     ControlError, ControlReply, ControlRequest as R, Provision, ScheduledSnapshot, SnapshotInfo, VolumeInfo,
@@ -25,6 +25,12 @@ pub struct World {
     pub backups: RefCell<BTreeMap<SnapshotId, ScheduledSnapshot>>,
     /// The volume whose backups fail.
     pub unreadable: Cell<Option<VolumeId>>,
+    /// Whether they fail because the repository has no room for them.
+    pub is_full: Cell<bool>,
+    /// How many backups the repository can hold.
+    pub capacity: Cell<usize>,
+    /// Whether a damaged backup keeps deletions from freeing data.
+    pub is_damaged: Cell<bool>,
     /// The volume whose barriers do not pass.
     pub stuck: Cell<Option<VolumeId>>,
     pub loses_next_reply: Cell<bool>,
@@ -81,6 +87,9 @@ impl World {
             writes: Default::default(),
             backups: Default::default(),
             unreadable: None.into(),
+            is_full: false.into(),
+            capacity: usize::MAX.into(),
+            is_damaged: false.into(),
             stuck: None.into(),
             loses_next_reply: false.into(),
             delays_next_request: false.into(),
@@ -255,13 +264,16 @@ impl Host for World {
 impl Repository for World {
     type Handle = SnapshotId;
 
-    async fn save(&self, _: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, String> {
+    async fn save(&self, _: &Schedule, snapshot: &ScheduledSnapshot) -> Result<bool, SaveError> {
         let save = || {
             if self.unreadable.get() == Some(snapshot.volume) {
-                return Err("volume I/O failed".into());
+                return Err(SaveError { reason: "the backup failed".into(), is_full: self.is_full.get() });
+            }
+            if self.backups.borrow().keys().filter(|id| **id != snapshot.id).count() >= self.capacity.get() {
+                return Err(SaveError { reason: "the repository is full".into(), is_full: true });
             }
             let grant = R::SnapshotGrant { volume: snapshot.volume, snapshot: snapshot.id };
-            self.apply(grant).map_err(|error| error.to_string())?;
+            self.apply(grant).map_err(|error| SaveError { reason: error.to_string(), is_full: false })?;
             Ok(self.backups.borrow_mut().insert(snapshot.id, snapshot.clone()).is_none())
         };
         effect(save).await
@@ -279,5 +291,9 @@ impl Repository for World {
     async fn delete(&self, backup: &SnapshotId) -> Result<(), String> {
         effect(|| self.backups.borrow_mut().remove(backup)).await;
         Ok(())
+    }
+
+    async fn reclaim(&self, _: &Name) -> Result<(), String> {
+        if self.is_damaged.get() { Err("a record is damaged".into()) } else { Ok(()) }
     }
 }

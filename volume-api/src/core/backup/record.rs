@@ -4,6 +4,7 @@
 use super::{Backup, Status};
 use crate::core::secret::{self, Secret};
 use crate::core::{Document, Draft, Fault, State, quota};
+use ashlar_backup::Settings;
 use ashlar_backup::manifest::Hash;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -25,6 +26,9 @@ struct Exported {
     /// Of an encrypted one. Sealed: who has the record has nothing without the master key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<Secret>,
+    /// Of the cluster's volume. Only the record in the repository has them, and a restore reads them from there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    settings: Option<Settings>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -42,11 +46,11 @@ pub enum RecordError {
 }
 
 /// One line of JSON. `key`: of an encrypted backup.
-pub fn write(backup: &Backup, key: Option<&Secret>) -> String {
+pub fn write(backup: &Backup, key: Option<&Secret>, settings: Option<Settings>) -> String {
     // The cluster's snapshot says nothing elsewhere, where another may have its number.
     let backup = Backup { base: None, ..backup.clone() };
     let version = if key.is_some() { VERSION_ENCRYPTED } else { VERSION };
-    serde_json::to_string(&Exported { version, backup, key: key.cloned() })
+    serde_json::to_string(&Exported { version, backup, key: key.cloned(), settings })
         .expect("our own structures have a JSON form")
 }
 
@@ -76,7 +80,7 @@ fn read_with_key(record: &str) -> Result<(Backup, Option<Secret>), RecordError> 
 
 pub fn export(state: &State, backup: &Backup) -> Result<String, Fault> {
     match backup.status {
-        Status::Available => Ok(write(backup, backup.key(state))),
+        Status::Available => Ok(write(backup, backup.key(state), None)),
         _ => Err(Fault::bad_request("Invalid backup: Backup status must be available to export it.")),
     }
 }

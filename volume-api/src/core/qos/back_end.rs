@@ -35,7 +35,8 @@ fn of_type(state: &State, volume_type: &VolumeType) -> Qos {
     of_specs(volume_type.qos_specs_id.as_deref().and_then(|id| state.get::<QosSpecs>(id)).map(|specs| &**specs))
 }
 
-fn of_volume(state: &State, volume: &Volume) -> Qos {
+/// What the volume's type prescribes.
+pub fn of_volume(state: &State, volume: &Volume) -> Qos {
     volume_type::of_volume(state, volume).map(|volume_type| of_type(state, volume_type)).unwrap_or_default()
 }
 

@@ -17,10 +17,10 @@ use crate::core::{Draft, Snapshot, State, Volume, snapshot, volume};
 use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
 use ashlar_backup::manifest::ManifestError;
-use ashlar_backup::{RepositoryError, TransferError};
+use ashlar_backup::{BackupError, RepositoryError, TransferError};
 use ashlar_client::AttachError;
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
-use ashlar_types::{BlockError, DiskName};
+use ashlar_types::control::{ControlError, ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::{BlockError, DiskName, Name};
 use ashlar_wire_control::ControlClientError;
 use std::time::Duration;
 use uuid::Uuid;
@@ -41,6 +41,8 @@ enum CopyError {
     Refused(ControlError),
     #[error("cannot take a snapshot of the volume: {0}")]
     Snapshot(ChangeError),
+    #[error("cannot give the volume the settings of the backup: {0}")]
+    Settings(ChangeError),
     #[error("this API instance has no backup repository")]
     NoRepository,
     #[error("the source of the copy no longer exists")]
@@ -64,6 +66,16 @@ impl From<TransferError> for CopyError {
         match error {
             TransferError::Repository(error) => error.into(),
             TransferError::Disk(error) => error.into(),
+        }
+    }
+}
+
+/// For the checks of the repository's identity, in which only the repository and the metadata service can fail.
+impl From<BackupError> for CopyError {
+    fn from(error: BackupError) -> CopyError {
+        match error {
+            BackupError::Transfer(error) => error.into(),
+            error => StepError::Again(error.to_string()).into(),
         }
     }
 }
@@ -126,6 +138,13 @@ async fn ask(held: &Held, request: ControlRequest) -> Result<ControlReply, CopyE
         Ok(reply) => Ok(reply),
         Err(ControlClientError::Refused(error)) => Err(CopyError::Refused(error)),
         Err(error) => Err(StepError::Again(error.to_string()).into()),
+    }
+}
+
+async fn show_volume(held: &Held, name: &Name) -> Result<VolumeInfo, CopyError> {
+    match ask(held, ControlRequest::VolumeShow { name: name.clone() }).await? {
+        ControlReply::Volume(volume) => Ok(volume),
+        _ => unreachable!("the control client gives each request its own kind of answer"),
     }
 }
 

@@ -1,4 +1,5 @@
 //! A bucket, as far as backups ask for one: <https://docs.aws.amazon.com/AmazonS3/latest/API/>. It takes requests that are signed with its key.
+//! Like a bucket with Object Lock, it is versioned and requires a checksum with each upload.
 
 use axum::Router;
 use axum::body::{Bytes, to_bytes};
@@ -6,13 +7,14 @@ use axum::extract::{Query, Request, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 
 pub const KEY: &str = "bucketkey";
 
 #[derive(Clone, Default)]
-pub struct Bucket(Arc<Mutex<BTreeMap<String, Bytes>>>);
+pub struct Bucket(Arc<Mutex<BTreeMap<String, Bytes>>>, Arc<AtomicBool>);
 
 impl Bucket {
     /// With its address. It is served for as long as the test runs.
@@ -27,6 +29,16 @@ impl Bucket {
 
     pub fn keys(&self) -> Vec<String> {
         self.0.lock().expect("nobody panicked").keys().cloned().collect()
+    }
+
+    /// Stores an empty object, as another program would.
+    pub fn put(&self, key: &str) {
+        self.0.lock().expect("nobody panicked").insert(key.to_owned(), Bytes::new());
+    }
+
+    /// From now on it refuses all uploads, even empty ones.
+    pub fn exceed_quota(&self) {
+        self.1.store(true, Ordering::SeqCst);
     }
 
     fn list(&self, prefix: &str) -> String {
@@ -72,7 +84,7 @@ async fn answer(
     let body = to_bytes(body, 8 << 20).await.expect("a whole body");
     let Some(path) = head.uri.path().strip_prefix("/bucket") else { return StatusCode::NOT_FOUND.into_response() };
     let key = path.trim_start_matches('/').to_owned();
-    let marks = [("etag", "\"e\""), ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT")];
+    let marks = [("etag", "\"e\""), ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT"), ("x-amz-version-id", "v")];
     match head.method {
         Method::GET if key.is_empty() => {
             assert_eq!(query["delimiter"], "/");
@@ -82,6 +94,10 @@ async fn answer(
             Some(content) => (marks, content.clone()).into_response(),
             None => StatusCode::NOT_FOUND.into_response(),
         },
+        Method::PUT if !head.headers.contains_key("x-amz-checksum-sha256") => StatusCode::BAD_REQUEST.into_response(),
+        Method::PUT if bucket.1.load(Ordering::SeqCst) => {
+            (StatusCode::FORBIDDEN, "<Error><Code>QuotaExceeded</Code></Error>").into_response()
+        }
         Method::PUT => {
             bucket.0.lock().expect("nobody panicked").insert(key, body);
             marks.into_response()

@@ -2,7 +2,8 @@
 //! still has what that was read from. A new worker begins from the beginning and finds what is kept already, so it only reads again.
 
 use super::{
-    CopyError, ask, find, must_be_held, read, release_source, report_failure, take_back, verdict, wait_for_turn,
+    CopyError, ask, find, must_be_held, read, release_source, report_failure, show_volume, take_back, verdict,
+    wait_for_turn,
 };
 use crate::core::backup::{self, Backup, Release, Status};
 use crate::core::task::Task;
@@ -12,7 +13,7 @@ use crate::service::ChangeError;
 use crate::service::tasks::{Held, StepError};
 use crate::service::work::snapshot::{is_available, take};
 use ashlar_backup::manifest::Hash;
-use ashlar_backup::{BaseCutoff, Plan, Upload, Uploaded, Writer};
+use ashlar_backup::{BaseCutoff, Plan, Settings, Upload, Uploaded, Writer};
 use ashlar_client::Disk;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use ashlar_types::{DiskName, Name, SnapshotId};
@@ -83,19 +84,22 @@ async fn source(held: &Held, backup: &Backup) -> Result<Option<(Name, Name)>, St
 async fn copy_out(held: &Held, backup: &Backup) -> Result<Whole, CopyError> {
     let (disks, repository) = held.service.backups().ok_or(CopyError::NoRepository)?;
     let (volume, snapshot) = source(held, backup).await?.ok_or(CopyError::Gone)?;
+    let has_backups = read(held, |state| state.all::<Backup>().any(|other| other.root.is_some())).await?;
+    repository.claim(&*held.service, has_backups).await?;
     if backup.snapshot_id.is_none() {
         take(held, &volume, &snapshot).await?.map_err(CopyError::Snapshot)?;
     }
     if !is_available(held, &volume, &snapshot).await? {
         return Err(CopyError::Gone);
     }
+    let settings = Settings::of_volume(&show_volume(held, &volume).await?);
     let name = DiskName { volume, snapshot: Some(snapshot) };
     let disk = disks.open(&name, &gateway(backup)).await?;
     let mut writer = repository.writer(&backup.volume_id, &backup.id).await?;
     let stored = async {
         let whole = upload(held, backup, &mut writer, &name, &disk).await;
         disk.detach().await.map_err(|error| StepError::Again(error.to_string()))?;
-        commit(held, backup, &mut writer, whole?).await
+        commit(held, backup, &mut writer, whole?, settings).await
     };
     let stored = stored.await;
     writer.end(stored.is_err()).await;
@@ -139,12 +143,18 @@ async fn upload(
     Ok(Whole { root, pieces, base: own.id })
 }
 
-async fn commit(held: &Held, backup: &Backup, writer: &mut Writer, whole: Whole) -> Result<Whole, CopyError> {
+async fn commit(
+    held: &Held,
+    backup: &Backup,
+    writer: &mut Writer,
+    whole: Whole,
+    settings: Settings,
+) -> Result<Whole, CopyError> {
     must_be_held(held).await?;
     let key = read(held, |state| backup.key(state).cloned()).await?;
     let (status, root) = (Status::Available, Some(whole.root.to_string()));
     let complete = Backup { status, root, object_count: whole.pieces, ..backup.clone() };
-    writer.commit(whole.root, &backup::record::write(&complete, key.as_ref())).await?;
+    writer.commit(whole.root, &backup::record::write(&complete, key.as_ref(), Some(settings))).await?;
     Ok(whole)
 }
 

@@ -4,6 +4,7 @@ use super::{CopyError, find, must_be_held, read, report_failure, verdict, wait_f
 use crate::core::backup::{Backup, Release, Status};
 use crate::core::secret::Secret;
 use crate::service::tasks::{Held, StepError};
+use ashlar_backup::RepositoryError;
 use ashlar_backup::manifest::{Hash, ManifestError};
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -14,7 +15,10 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
     let Some(backup) = find(held, id).await? else { return held.end(|_| Ok(())).await };
     let released = held.service.release_snapshots(&backup.volume_id, Release::Unneeded { whole: None }).await;
     released.map_err(|fault| StepError::Again(fault.message))?;
-    let deleted = verdict((id, "cannot delete a backup"), remove_data(held, &backup).await)?;
+    let removed = remove_data(held, &backup).await;
+    let is_untouched =
+        matches!(removed, Err(CopyError::Repository(RepositoryError::Gone { .. } | RepositoryError::Replaced { .. })));
+    let deleted = verdict((id, "cannot delete a backup"), removed)?;
     let message_id = Uuid::new_v4();
     held.end(|draft| {
         match &deleted {
@@ -25,8 +29,8 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
             Err(reason) => {
                 report_failure(draft, id, Status::Deleting, reason, message_id);
                 if let Some(backup) = draft.state().get::<Backup>(id) {
-                    // Some of it may be gone.
-                    let (root, fail_reason) = (None, Some(reason.clone()));
+                    // Some of it may be gone, unless the repository was not there.
+                    let (root, fail_reason) = (backup.root.clone().filter(|_| is_untouched), Some(reason.clone()));
                     draft.put(&Backup { status: Status::Error, root, fail_reason, ..(**backup).clone() });
                 }
             }
@@ -42,6 +46,10 @@ async fn remove_data(held: &Held, backup: &Backup) -> Result<(), CopyError> {
         // It never had any.
         return if root.is_none() { Ok(()) } else { Err(CopyError::NoRepository) };
     };
+    // Otherwise the backup would be forgotten, and its data would stay for good.
+    if !repository.check(&*held.service).await? && root.is_some() && !repository.exists().await? {
+        return Err(repository.gone().into());
+    }
     let others = read(held, |state| {
         let others = state.of_parent::<Backup>(&backup.volume_id).filter(|other| other.id != backup.id);
         let root = |other: &Backup| Some(other.root.as_deref()?.parse::<Hash>().map(|root| (other.id.clone(), root)));
@@ -58,9 +66,11 @@ async fn remove_data(held: &Held, backup: &Backup) -> Result<(), CopyError> {
     };
     let (swept, freed) = (steps.await, removal.end().await);
     swept?;
-    if freed?.is_deferred {
+    let freed = freed?;
+    if freed.is_deferred {
         tracing::warn!(
             volume = backup.volume_id,
+            damage = freed.damage.as_deref(),
             "keeping the data of a deleted backup, because a damaged or running backup may refer to it"
         );
     }

@@ -1,14 +1,16 @@
 //! Writes backups to volumes, each piece after its hash was found right. A new worker writes all of it again.
 
 use super::{
-    CopyError, TURN_POLL, find, must_be_held, read, release_restored, report_restore_failure, take_back, verdict,
-    wait_for_turn,
+    CopyError, TURN_POLL, find, must_be_held, read, release_restored, report_restore_failure, show_volume, take_back,
+    verdict, wait_for_turn,
 };
 use crate::core::backup::{self, Backup};
+use crate::core::qos::back_end;
 use crate::core::{Draft, State, Volume, volume};
 use crate::service::tasks::{Held, StepError};
 use ashlar_backup::{Target, Task, download};
 use ashlar_types::Name;
+use ashlar_types::qos::Qos;
 use uuid::Uuid;
 
 pub(in crate::service::work) async fn restore(
@@ -23,7 +25,7 @@ pub(in crate::service::work) async fn restore(
     let gateway = format!("restore-{}", held.id);
     let copied = match (&backup, &name) {
         (Some(backup), Some(name)) => tokio::select! {
-            copied = copy_in(held, backup, name, &gateway) => copied,
+            copied = copy_in(held, backup, volume_id, name, &gateway) => copied,
             () = until_deleted(held, volume_id) => Err(CopyError::Gone),
             () = held.until_overdue() => Err(CopyError::Overdue),
         },
@@ -89,10 +91,30 @@ async fn until_deleted(held: &Held, volume_id: &str) {
     }
 }
 
-async fn copy_in(held: &Held, backup: &Backup, name: &Name, gateway: &str) -> Result<(), CopyError> {
+async fn copy_in(held: &Held, backup: &Backup, volume_id: &str, name: &Name, gateway: &str) -> Result<(), CopyError> {
     let (disks, repository) = held.service.backups().ok_or(CopyError::NoRepository)?;
     let root = backup.root.as_deref().ok_or(CopyError::Gone)?.parse()?;
-    let manifest = repository.manifest(&backup.volume_id, root).await?;
+    let manifest = repository.manifest(&backup.volume_id, root).await;
+    if manifest.is_err() {
+        // A missing repository is the more useful reason.
+        repository.check(&*held.service).await?;
+    }
+    let manifest = manifest?;
+    let settings = repository.settings(&backup.volume_id, &backup.id, root).await?;
+    let volume = show_volume(held, name).await?;
+    if settings.is_none() {
+        tracing::warn!(
+            backup = backup.id,
+            "restoring only the data of a backup, because its record is missing or damaged"
+        );
+    }
+    for request in settings.as_ref().map(|settings| settings.before_copy(&volume)).unwrap_or_default() {
+        let applied = held.change(|draft| {
+            draft.command(request.clone());
+            Ok(())
+        });
+        applied.await?.map_err(CopyError::Settings)?;
+    }
     held.check_names().await?;
     let disk = disks.open(&name.clone().into(), gateway).await?;
     let target = Target { disk, is_empty: false };
@@ -104,5 +126,15 @@ async fn copy_in(held: &Held, backup: &Backup, name: &Name, gateway: &str) -> Re
     };
     let detached = target.disk.detach().await;
     written?;
-    detached.map_err(|error| StepError::Again(error.to_string()).into())
+    detached.map_err(|error| StepError::Again(error.to_string()))?;
+    let Some(request) = settings.and_then(|settings| settings.after_copy(&volume)) else { return Ok(()) };
+    let applied = held.change(|draft| {
+        let state = draft.state();
+        // The QoS of the volume's type takes precedence, even if the cluster does not have it yet.
+        if state.get::<Volume>(volume_id).is_some_and(|target| back_end::of_volume(state, target) == Qos::default()) {
+            draft.command(request.clone());
+        }
+        Ok(())
+    });
+    applied.await?.map_err(CopyError::Settings)
 }

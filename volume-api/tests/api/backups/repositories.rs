@@ -1,0 +1,113 @@
+//! Repositories that are missing or full, and the settings that their records keep.
+
+use super::Kept;
+use crate::support::s3::{Bucket, KEY};
+use crate::support::{ADMIN, MEMBER};
+use ashlar_backup::{Settings, Task};
+use ashlar_types::control::{ControlReply, ControlRequest, PropertyChange};
+use ashlar_types::qos::{Qos, Share};
+use ashlar_types::{Name, SectorSize};
+use ashlar_volume_api::proxy::Proxies;
+use ashlar_volume_api::service::{Repository, S3Options};
+use serde_json::{Value, json};
+
+fn name(volume: &str) -> Name {
+    format!("volume-{volume}").parse().expect("a name")
+}
+
+impl Kept {
+    fn settings(&self, volume: &str) -> Settings {
+        match self.cloud.cluster.ask(ControlRequest::VolumeShow { name: name(volume) }) {
+            Ok(ControlReply::Volume(volume)) => Settings::of_volume(&volume),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn configure(&self, volume: &str, tier: &str, weight: u32) {
+        let changes = vec![PropertyChange::SetLabel { key: "tier".to_owned(), value: tier.to_owned() }];
+        let qos = Box::new(Qos { share: Share { weight, reserved_iops: 0 }, ..Qos::default() });
+        self.cloud.cluster.ask(ControlRequest::VolumeUpdate { name: name(volume), changes }).expect("labelled");
+        self.cloud.cluster.ask(ControlRequest::VolumeSetQos { names: vec![name(volume)], qos }).expect("set");
+    }
+
+    /// Returns the id of the volume once it is available.
+    async fn restore_to(&self, backup: &str, target: Value) -> String {
+        let path = format!("POST /v3/backups/{backup}/restore");
+        let begun = self.cloud.expect(202, MEMBER, &path, json!({ "restore": target })).await;
+        let volume = begun["restore"]["volume_id"].as_str().expect("an id").to_owned();
+        self.cloud.until("available", "volumes", &volume).await;
+        volume
+    }
+
+    async fn fail_reason(&self, backup: &str) -> Value {
+        self.cloud.until("error", "backups", backup).await["fail_reason"].clone()
+    }
+}
+
+#[tokio::test]
+async fn a_restored_volume_gets_the_settings_that_it_lacks() {
+    let kept = Kept::new();
+    let (source, existing) = (kept.volume(&[]).await, kept.volume(&[]).await);
+    for volume in [&source, &existing] {
+        let changes = vec![PropertyChange::SetSectorSize(SectorSize::Bytes4096)];
+        kept.cloud.cluster.ask(ControlRequest::VolumeUpdate { name: name(volume), changes }).expect("it is unused");
+    }
+    kept.configure(&source, "gold", 7);
+    kept.configure(&existing, "silver", 9);
+    kept.cloud.cluster.ask(ControlRequest::VolumeSetWipeFreed { names: vec![name(&source)], on: true }).expect("set");
+    let backup = kept.backup(json!({"volume_id": source}), "available").await;
+
+    let new = kept.restore_to(&backup, json!({})).await;
+    assert_eq!(kept.settings(&new), kept.settings(&source));
+    let before = kept.settings(&existing);
+    kept.restore_to(&backup, json!({"volume_id": existing})).await;
+    assert_eq!(kept.settings(&existing), Settings { wipe_freed: true, ..before });
+}
+
+#[tokio::test]
+async fn an_unmounted_repository_takes_no_backup_and_forgets_none() {
+    const REASON: &str = "the backup repository is missing or has been replaced";
+    let (kept, elsewhere) = (Kept::new(), tempfile::tempdir().expect("a directory"));
+    let volume = kept.volume(&[(0, 1)]).await;
+    let backup = kept.backup(json!({"volume_id": volume}), "available").await;
+    let (mount_point, share) = (kept.folder.path(), elsewhere.path().join("share"));
+    std::fs::rename(mount_point, &share).and_then(|()| std::fs::create_dir(mount_point)).expect("moved");
+
+    let failed = kept.backup(json!({"volume_id": volume}), "error").await;
+    assert_eq!(kept.fail_reason(&failed).await, REASON);
+    kept.cloud.expect(202, MEMBER, &format!("DELETE /v3/backups/{backup}"), Value::Null).await;
+    assert_eq!(kept.fail_reason(&backup).await, REASON);
+
+    std::fs::rename(&share, mount_point).expect("nothing was written to the mount point");
+    let reset = json!({"os-reset_status": {"status": "available"}});
+    kept.cloud.expect(202, ADMIN, &format!("POST /v3/backups/{backup}/action"), reset).await;
+    assert_eq!(kept.restored(&backup).await, [(0, 1)]);
+}
+
+#[tokio::test]
+async fn a_bucket_over_its_quota_frees_space_without_a_lock_and_despite_stray_objects() {
+    let (bucket, endpoint) = Bucket::serve().await;
+    let folder = tempfile::tempdir().expect("a directory");
+    let credentials = folder.path().join("credentials");
+    std::fs::write(&credentials, format!("aws_access_key_id={KEY}\naws_secret_access_key=s\n")).expect("ours");
+    let (url, endpoint, credentials_file) = ("s3://bucket".to_owned(), Some(endpoint), Some(credentials));
+    let options = S3Options { url, endpoint, region: None, credentials_file };
+    let kept = Kept::at(Repository::s3_through(&options, Proxies::default()).expect("valid"), folder);
+    let volume = kept.volume(&[(0, 1)]).await;
+    let first = kept.backup(json!({"volume_id": volume}), "available").await;
+    for stray in ["", "0/", "backups/", "backups//", "backups/Icon&#13;", "backups/.DS_Store"] {
+        bucket.put(&format!("{volume}/{stray}"));
+    }
+    let pruned = kept.repository.prune(&volume).await.expect("locked").run(&Task::default()).await.expect("pruned");
+    assert!(pruned.is_versioned && !pruned.is_deferred, "{pruned:?}");
+    let before = bucket.keys();
+    kept.disks.write(&volume, 0, 2);
+    let second = kept.backup(json!({"volume_id": volume}), "available").await;
+
+    bucket.exceed_quota();
+    let failed = kept.backup(json!({"volume_id": volume}), "error").await;
+    assert_eq!(kept.fail_reason(&failed).await, "the backup repository is full");
+    kept.delete(&second).await;
+    assert_eq!(bucket.keys(), before);
+    assert_eq!(kept.restored(&first).await, [(0, 1)]);
+}
