@@ -96,6 +96,15 @@ fn golden_bytes_of_mirrors() {
     }
 }
 
+#[test]
+fn golden_bytes_of_the_removal_of_a_gateway() {
+    let command = Command::Request(ControlRequest::GatewayRemove { gateway: "host-2".into() });
+    let golden = include_str!("../../../golden/gateway-remove.hex").trim_end();
+    assert_eq!(command.level(), Level::SIX);
+    assert_eq!(hex(&command.encode_at(Level::SIX)), golden);
+    assert_eq!(Command::decode(&bytes_of(golden)), Ok(command));
+}
+
 /// Renames an optional field, as if a newer binary had written another one.
 fn with_unknown_field(mut bytes: Vec<u8>, field: &str) -> Vec<u8> {
     let at = bytes.windows(field.len()).position(|window| window == field.as_bytes()).expect("the field is stored");
