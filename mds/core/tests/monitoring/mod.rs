@@ -130,6 +130,46 @@ fn the_leader_records_the_new_address_of_a_follower() {
 }
 
 #[test]
+fn all_nodes_agree_on_a_new_address_despite_lost_messages_and_crashes() {
+    for seed in 0..8 {
+        let mut cluster = Monitored::new();
+        let group = &mut cluster.group;
+        let follower = MdsId(group.wait_for_leader().0 % 3 + 1);
+        let mut moved = report(&follower.to_string(), 1);
+        moved.info.address = "moved:7400".into();
+        (group.dice, group.loss) = (support::Dice(seed), 10);
+        group.crash(follower);
+        group.machines.get_mut(&follower).unwrap().config.peers.insert(follower, moved.info.address.clone());
+        group.start(follower);
+        for _ in 0..4 {
+            // The crash comes before, during or after the change of the member list.
+            group.run(Duration::from_millis(300));
+            let leader = group.wait_for_leader();
+            group.send_request(leader, R::DaemonReport(Box::new(moved.clone())));
+            let (delay, victim) = (group.dice.roll(150), MdsId(1 + group.dice.roll(3)));
+            group.run(Duration::from_millis(delay));
+            group.crash(victim);
+            group.run(Duration::from_millis(500));
+            group.start(victim);
+            group.request(create_osd()).expect("decided");
+        }
+        group.loss = 0;
+        cluster.pass(4, &[moved]);
+        cluster.restart_all();
+        assert!(osd_count(&mut cluster.group) >= 5, "seed {seed}");
+        cluster.group.run(Duration::from_millis(2000));
+        for machine in cluster.group.machines.values() {
+            let members = machine.node.as_ref().expect("started").members();
+            assert_eq!(members.voters().count(), 3, "seed {seed}");
+            for node in (1..=3).map(MdsId) {
+                let expected = if node == follower { "moved:7400".to_owned() } else { support::address(node) };
+                assert_eq!(members.address(node), Some(expected.as_str()), "seed {seed}");
+            }
+        }
+    }
+}
+
+#[test]
 fn a_clean_stop_outlasts_a_late_report_and_the_leader_and_expires_after_a_day() {
     let mut cluster = Monitored::new();
     cluster.pass(1, &[DaemonReport { is_stopping: true, ..report("api.a", 1) }]);
