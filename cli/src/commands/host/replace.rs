@@ -11,8 +11,9 @@ use crate::error::CliError;
 use crate::output::{Output, note};
 use crate::place::Place;
 use crate::setup::{invitations, plan};
+use ashlar_gateway::documents;
 use ashlar_health::text::name_some;
-use ashlar_trust::hosts::Host;
+use ashlar_trust::hosts::{HOSTS, Host};
 use ashlar_trust::plan::Plan;
 use ashlar_trust::{JoinToken, Role, span};
 
@@ -45,7 +46,10 @@ pub async fn run(control: &Control, place: &Place, args: HostReplaceArgs) -> Res
     // One change revokes and invites, so that an interruption cannot lose the roles.
     let token = JoinToken::draw(own, name.clone(), mds::addresses(control).await?)?;
     let mut successor = Host { takes_jobs: record.value.takes_jobs, ..record.value.clone().revoked() };
-    let invited = invitations::invite(&mut successor, &token, roles_of(&record.value), expires, Plan::default(), &[]);
+    // A host that was revoked before has no roles left, and gets those that `host add` would give it.
+    let all: Vec<Host> = documents::all(control.client(), HOSTS).await?.into_iter().map(|kept| kept.value).collect();
+    let (roles, plan) = (roles_of(&record.value), plan::read(control).await?);
+    let invited = invitations::invite(&mut successor, &token, roles, expires, plan, &all);
     save_revoked(control, record.revision, &successor).await?;
 
     // The barriers are not waited for: they may need the very disks that the new machine brings back.
