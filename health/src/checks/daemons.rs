@@ -26,6 +26,11 @@ pub(super) fn own_outage(cx: &Context, daemon: &Daemon) -> Problem {
     let mut problem = outage(cx, daemon);
     let may_be_lost = matches!(daemon.condition, Condition::NotListening | Condition::Unreachable | Condition::Silent);
     let awaits_rebuild = |osd: &OsdId| cx.copies_on(*osd) > 0 && placement::place(cx.view, *osd).out.is_none();
+    let may_have_left = may_be_lost || daemon.condition == Condition::Stopped;
+    if daemon.id.osd().is_some() && may_have_left && remedies::has_joined(cx.snapshot, daemon.host) {
+        problem.what_to_do +=
+            "; after a reinstallation or a move of its disk, run `ashlar osd adopt` where the disk is";
+    }
     if let Some(osd) = daemon.id.osd().filter(|osd| may_be_lost && awaits_rebuild(osd)) {
         problem.what_to_do += &format!("; {}", rebuild::if_lost(cx, &[osd]));
     }

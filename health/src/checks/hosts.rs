@@ -38,15 +38,37 @@ pub(super) fn outages(cx: &Context) -> Vec<Problem> {
 fn revoked(cx: &Context, host: &str, out: &[&Daemon]) -> Option<Problem> {
     cx.snapshot.monitor.revoked_hosts.contains(host).then(|| {
         let what = format!("host {host} is revoked: the cluster refuses its daemons, whether or not they run");
-        let advice = format!("to admit it again, {}{}", remedies::rejoin(host), if_lost(cx, out));
+        let mut advice = format!("to admit it again, {}{}", remedies::rejoin(host), if_lost(cx, out));
+        if rebuild::obstacle(cx, &osds_with_data(cx, out)).is_none() {
+            advice += &format!("; {}", remedies::remove_host(host));
+        }
         Problem::new(Code::HostCutOff, host, what).advice(advice).command("ashlar host list")
     })
 }
 
+fn osds_with_data(cx: &Context, out: &[&Daemon]) -> Vec<OsdId> {
+    out.iter().filter_map(|daemon| daemon.id.osd()).filter(|osd| cx.copies_on(*osd) > 0).collect()
+}
+
+/// Names the commands for a host that does not come back as it was, except those that would be refused.
+fn if_replaced(cx: &Context, host: &str, out: &[&Daemon]) -> String {
+    if !remedies::has_joined(cx.snapshot, host) {
+        return String::new();
+    }
+    let replace = format!("ashlar host replace {}", quote(host));
+    let has_osds = out.iter().any(|daemon| daemon.id.osd().is_some());
+    let adopt = if has_osds { ", and `ashlar osd adopt` there after it has joined" } else { "" };
+    let otherwise = match rebuild::obstacle(cx, &osds_with_data(cx, out)) {
+        None => format!("; {}", remedies::remove_host(host)),
+        Some(rebuild::Obstacle::Target(_)) => format!("; if its disks are lost too, run `{replace} --disks-lost`"),
+        Some(rebuild::Obstacle::Source(_)) => String::new(),
+    };
+    format!("; if it was reinstalled or a new machine takes its place, run `{replace}`{adopt}{otherwise}")
+}
+
 /// The end of a host's advice; empty if its OSDs hold nothing.
 fn if_lost(cx: &Context, out: &[&Daemon]) -> String {
-    let osds: Vec<OsdId> =
-        out.iter().filter_map(|daemon| daemon.id.osd()).filter(|osd| cx.copies_on(*osd) > 0).collect();
+    let osds = osds_with_data(cx, out);
     let is_rebuilding = || {
         osds.iter().all(|osd| placement::place(cx.view, *osd).out.is_some()) && rebuild::obstacle(cx, &osds).is_none()
     };
@@ -98,6 +120,6 @@ fn whole_host(cx: &Context, host: &str, all: &[Daemon], out: &[&Daemon]) -> Opti
     } else {
         return None;
     };
-    let advice = if code == Code::HostDown { advice + &if_lost(cx, out) } else { advice };
+    let advice = if code == Code::HostDown { advice + &if_lost(cx, out) + &if_replaced(cx, host, out) } else { advice };
     Some(Problem::new(code, host, format!("host {host} {what}")).advice(advice).command("ashlar events"))
 }

@@ -45,6 +45,17 @@ pub(super) fn rejoin(host: &str) -> String {
     format!("run `{}`, and paste its token into `ashlar join -` on {host}", invite_command(host))
 }
 
+/// Whether a host comes from `init` or `join`, which `host replace` and `osd adopt` need.
+pub(super) fn has_joined(snapshot: &Snapshot, host: &str) -> bool {
+    let is_certified =
+        snapshot.monitor.daemons.iter().any(|it| it.info.host == host && !it.info.certificates.is_empty());
+    snapshot.is_of_init || (is_certified && !is_of_up(snapshot))
+}
+
+pub(super) fn remove_host(host: &str) -> String {
+    format!("if it is no longer needed, run `ashlar host remove {}`", quote(host))
+}
+
 /// What to do about a daemon that runs, and that the leader does not hear.
 pub(super) fn reconnect(host: &str) -> String {
     format!(

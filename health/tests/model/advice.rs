@@ -35,6 +35,23 @@ fn marking_out_is_advised_only_if_the_data_has_somewhere_to_go() {
 }
 
 #[test]
+fn a_lost_host_is_told_the_commands_that_would_not_be_refused() {
+    assert!(!advice_for_a_lost_host(&mut Cluster::of_three()).contains("host replace"), "it has never joined");
+    for (hosts, has_room) in [(&["a", "b", "c"][..], false), (&["a", "b", "c", "d"][..], true)] {
+        let mut cluster = Cluster::on(hosts);
+        cluster.0.is_of_init = true;
+        let advice = advice_for_a_lost_host(&mut cluster);
+        assert!(advice.contains("`ashlar host replace c`, and `ashlar osd adopt`"), "{advice}");
+        assert_eq!(advice.contains("`ashlar host remove c`"), has_room, "{advice}");
+        assert_eq!(advice.contains("`ashlar host replace c --disks-lost`"), !has_room, "{advice}");
+    }
+    let mut cluster = Cluster::on(&["a"; 4]);
+    cluster.0.is_of_init = true;
+    cluster.fail(3, Probe::Refused);
+    assert!(cluster.only(Code::OsdDown).what_to_do.contains("`ashlar osd adopt`"));
+}
+
+#[test]
 fn on_one_machine_any_other_osd_can_take_the_data() {
     let mut cluster = Cluster::on(&["a"; 4]);
     cluster.fail(3, Probe::Refused);
