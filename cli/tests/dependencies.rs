@@ -77,11 +77,13 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ),
     ("ashlar-images", &["ashlar-client", "ashlar-types"], &[]),
     // Asks the metadata service as any client does; its tests have the service's state machine in their own process.
+    // The free space of its pools is the figure of `ashlar df`.
     (
         "ashlar-volume-api",
         &[
             "ashlar-backup",
             "ashlar-client",
+            "ashlar-health",
             "ashlar-http-client",
             "ashlar-images",
             "ashlar-types",
