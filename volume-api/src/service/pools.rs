@@ -4,8 +4,8 @@ use super::{Service, unreachable};
 use crate::core::Fault;
 use crate::core::scheduler::Pool;
 use ashlar_types::Revision;
-use ashlar_types::control::{ControlReply, ControlRequest, PoolSpace};
-use ashlar_types::layout::Layout;
+use ashlar_types::control::{ControlReply, ControlRequest, PoolSpace, SpaceReport};
+use ashlar_types::view::{ClusterView, PoolInfo};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,10 +21,7 @@ pub(super) struct Report {
     at: Instant,
     pools: Arc<[Pool]>,
     /// Kept, so that only what has changed of the view is asked for.
-    layout: Layout,
-    codes: BTreeMap<ashlar_types::PoolId, ashlar_types::erasure::Code>,
-    hosts: BTreeMap<ashlar_types::OsdId, String>,
-    revision: Revision,
+    view: ClusterView,
 }
 
 impl Service {
@@ -48,25 +45,73 @@ impl Service {
         let ControlReply::Space(space) = ask(ControlRequest::SpaceUse { volume: None }).await? else {
             unreachable!("the control client gives each request its own kind of answer")
         };
-        let revision = reported.as_ref().map_or(Revision(0), |report| report.revision);
-        let ControlReply::View(view) = ask(ControlRequest::ViewSince { revision }).await? else {
+        let mut view = reported.take().map(|report| report.view).unwrap_or_default();
+        let newer = self.view_since(view.revision).await?;
+        // After a rollback of the metadata, a difference does not fit the view that was kept.
+        if newer.revision != view.revision && !view.apply(newer) {
+            view = self.view_since(Revision(0)).await?;
+        }
+        let pools = describe(&infos, &view, space, &peers);
+        *reported = Some(Report { at: Instant::now(), pools: pools.clone(), view });
+        Ok(pools)
+    }
+
+    async fn view_since(&self, revision: Revision) -> Result<ClusterView, Fault> {
+        let reply = self.cluster.request(ControlRequest::ViewSince { revision }).await;
+        let ControlReply::View(view) = reply.map_err(|error| unreachable(&error))? else {
             unreachable!("the control client gives each request its own kind of answer")
         };
-        let mut codes = reported.as_ref().map(|report| report.codes.clone()).unwrap_or_default();
-        codes.extend(view.codings.iter().map(|(pg, coding)| (pg.pool, coding.code)));
-        let mut hosts = reported.as_ref().map(|report| report.hosts.clone()).unwrap_or_default();
-        hosts.extend(view.osds.into_values().map(|osd| (osd.id, osd.host)));
-        let layout = view.layout.or_else(|| Some(reported.take()?.layout)).unwrap_or_default();
-        let spaces: BTreeMap<_, PoolSpace> = space.pools.into_iter().collect();
-        // One that was made between the two questions is there next time.
-        let pools = infos
-            .iter()
-            .filter_map(|info| {
-                Some(Pool::new(info, codes.get(&info.id).copied(), spaces.get(&info.id)?, &layout, &hosts, &peers))
-            })
-            .collect::<Arc<[Pool]>>();
-        *reported =
-            Some(Report { at: Instant::now(), pools: pools.clone(), layout, codes, hosts, revision: view.revision });
-        Ok(pools)
+        Ok(*view)
+    }
+}
+
+fn describe(infos: &[PoolInfo], view: &ClusterView, space: SpaceReport, peers: &[String]) -> Arc<[Pool]> {
+    let layout = view.layout.clone().unwrap_or_default();
+    let hosts: BTreeMap<_, String> = view.osds.values().map(|osd| (osd.id, osd.host.clone())).collect();
+    let spaces: BTreeMap<_, PoolSpace> = space.pools.into_iter().collect();
+    let usage: BTreeMap<_, _> = space.osds.into_iter().collect();
+    // One that was made between the two questions is there next time.
+    let pools = infos.iter().filter_map(|info| {
+        let mut pool = Pool::new(info, view.code_of(info.id), spaces.get(&info.id)?, &layout, &hosts, peers);
+        // The pool's own totals know nothing of other pools on its OSDs, or of an OSD that is fuller than the rest.
+        if let Some(available) = ashlar_health::space::available(view, &usage, info.id) {
+            pool.free = pool.free.min(available.bytes);
+        }
+        Some(pool)
+    });
+    pools.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ashlar_types::control::OsdUsage;
+    use ashlar_types::view::{OsdInfo, PgConfig};
+    use ashlar_types::{BootId, Epoch, OsdId, PgId, PoolId};
+
+    const GIB: u64 = 1 << 30;
+
+    #[test]
+    fn the_fullest_osd_limits_the_free_space_of_a_pool() {
+        let (pool, members) = (PoolId(1), vec![OsdId(1), OsdId(2)]);
+        let info = PoolInfo { id: pool, name: "p".parse().expect("a name"), replicas: 2, min_size: 1, pg_count: 1 };
+        let mut view = ClusterView::default();
+        view.pools.insert(pool, info.clone());
+        for &id in &members {
+            let (address, host) = (String::new(), id.to_string());
+            view.osds.insert(id, OsdInfo { id, boot: BootId(1), up: true, address, host, capacity: 100 * GIB });
+        }
+        let (pg, in_sync, primary, primary_boot) =
+            (PgId { pool, index: 0 }, members.clone(), Some(OsdId(1)), BootId(1));
+        view.pgs.insert(pg, PgConfig { pg, epoch: Epoch(1), members, in_sync, primary, primary_boot, min_size: 1 });
+        let free_gib = |osds: Vec<(OsdId, OsdUsage)>| {
+            let pools = vec![(pool, PoolSpace { capacity: 200 * GIB, ..PoolSpace::default() })];
+            let space = SpaceReport { pools, osds, ..SpaceReport::default() };
+            describe(std::slice::from_ref(&info), &view, space, &[])[0].free / GIB
+        };
+        let usage = |gib: u64| OsdUsage { total: 100 * GIB, free: gib * GIB, ..OsdUsage::default() };
+        assert_eq!(free_gib(Vec::new()), 100, "no OSD has reported yet");
+        // The index takes just under 1 %.
+        assert_eq!(free_gib(vec![(OsdId(1), usage(90)), (OsdId(2), usage(10))]), 9);
     }
 }
