@@ -22,7 +22,7 @@ pub async fn run(control: &Control, command: WipeCommand) -> Result<Output, CliE
             let wipes = list(control).await?;
             let mut table = Table::new(&["WIPE", "VOLUME", "SIZE", "POOL", "ASKED", "STATE", "OSDS"]);
             for wipe in &wipes {
-                let osds = format!("{} of {}", told(wipe).count(), wipe.parts.len());
+                let osds = format!("{} of {}{}", told(wipe).count(), wipe.parts.len(), obstacles(wipe));
                 let names = [wipe.id.to_string(), wipe.volume_name.to_string(), format_bytes(wipe.size)];
                 let rest = [wipe.pool_name.to_string(), utc(wipe.asked_at), state_word(wipe.state).to_owned(), osds];
                 table.row(names.into_iter().chain(rest));
@@ -128,6 +128,15 @@ fn told(wipe: &WipeInfo) -> impl Iterator<Item = &WipePart> {
 
 fn given_up(wipe: &WipeInfo) -> impl Iterator<Item = &WipePart> {
     wipe.parts.iter().filter(|part| part.given_up)
+}
+
+/// What follows the count of finished OSDs in the list. The state alone would hide a wipe that cannot end or is incomplete.
+fn obstacles(wipe: &WipeInfo) -> String {
+    let is_unverified = |part: &&WipePart| part.report.is_some_and(|report| report.unverified > 0);
+    let down = awaited(wipe).filter(|part| !part.up).map(|part| format!("; {} is down", part.osd));
+    let abandoned = given_up(wipe).map(|part| format!("; {} was abandoned", part.osd));
+    let unverified = told(wipe).filter(is_unverified).map(|part| format!("; {} is not verified", part.osd));
+    down.chain(abandoned).chain(unverified).collect()
 }
 
 fn state_word(state: WipeState) -> &'static str {
@@ -292,6 +301,14 @@ mod tests {
     fn the_summary_counts_the_osds_that_are_done() {
         let info = wipe(WipeState::Wiping, vec![part(1, true, Some(0)), part(2, true, None), part(3, false, None)]);
         assert_eq!(summary(&info), "volume v is being wiped: 1 of 3 OSDs are done (wipe.3)");
+    }
+
+    #[test]
+    fn the_list_names_the_osds_that_are_not_wiped() {
+        let abandoned = WipePart { given_up: true, ..part(4, false, None) };
+        let parts = vec![part(1, false, Some(0)), part(2, true, Some(4096)), part(3, false, None), abandoned];
+        let expected = "; osd.3 is down; osd.4 was abandoned; osd.2 is not verified";
+        assert_eq!(obstacles(&wipe(WipeState::Wiping, parts)), expected);
     }
 
     #[test]
