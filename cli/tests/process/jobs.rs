@@ -281,7 +281,7 @@ fn a_flatten_that_finds_no_room_waits_for_it() {
         text => Err(text),
     });
     let told = cluster.ok(&["job", "list"]);
-    for part in ["the pool is full (default)", "`ashlar bin purge`", "add OSDs", "`ashlar job cancel job.1`"] {
+    for part in ["the pool is full (default)", "`ashlar bin purge --all`", "add OSDs", "`ashlar job cancel job.1`"] {
         assert!(told.contains(part), "{told}");
     }
     cluster.ok(&["volume", "delete", "filler"]);

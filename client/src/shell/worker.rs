@@ -319,7 +319,7 @@ impl<'a> Filling<'a> {
         }
         let view = self.cluster.view();
         let pool = view.pools.get(&self.pool).map_or_else(|| self.pool.to_string(), |info| info.name.to_string());
-        let ways = "delete volumes, empty the bin (`ashlar bin purge`), add OSDs";
+        let ways = "delete volumes, empty the bin (`ashlar bin purge --all`), add OSDs";
         format!("{error} ({pool}): {ways}, or `ashlar job cancel {}`", self.job)
     }
 
