@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 /// After the last part, so many further names are tried, to find a gap.
 const GAP_MAX: usize = 25;
+/// The suffixes of raw disks. A first part of another format shows by its contents that it is incomplete.
+const RAW_SUFFIXES: [&str; 4] = ["img", "raw", "dd", "bin"];
 
 /// The name of a file that may be a part: `prefix`, `counter` and `tail` in a row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,14 +20,14 @@ pub struct Part {
     prefix: String,
     /// Digits, or lowercase letters.
     counter: String,
-    /// A suffix such as `.gz`, if each part is compressed by itself.
+    /// A suffix such as `.gz`, if each part is compressed by itself, or the `.img` of `disk.00.img`.
     tail: String,
 }
 
 impl Part {
     pub fn of(name: &str) -> Option<Part> {
-        let is_compressed = matches!(Layer::claimed_by(name)[..], [Layer::Compressed(_)]);
-        let (rest, tail) = name.split_at(name.rfind('.').filter(|_| is_compressed).unwrap_or(name.len()));
+        let has_tail = matches!(Layer::claimed_by(name)[..], [Layer::Compressed(_)]);
+        let (rest, tail) = name.split_at(name.rfind('.').filter(|_| has_tail).unwrap_or(name.len()));
         if has_image_suffix(rest) {
             return None;
         }
@@ -39,6 +41,22 @@ impl Part {
             let part = Part { prefix: prefix.to_owned(), counter: counter.to_owned(), tail: tail.to_owned() };
             part.is_plausible().then_some(part)
         })
+    }
+
+    /// Reads a name such as `disk.00.img`, which `split --additional-suffix` makes. Separate disks are named so too.
+    pub fn before_suffix(name: &str) -> Option<Part> {
+        let plain = if is_compressed(name) { name.rsplit_once('.')?.0 } else { name };
+        let (rest, _) = plain.rsplit_once('.').filter(|(_, suffix)| RAW_SUFFIXES.contains(suffix))?;
+        let width = Part::of(rest).filter(|part| part.tail.is_empty()).map(|part| part.counter.len());
+        let width = width.unwrap_or_else(|| rest.bytes().rev().take_while(u8::is_ascii_digit).count());
+        let (prefix, counter) = rest.split_at(rest.len() - width);
+        let part = Part { prefix: prefix.to_owned(), counter: counter.to_owned(), tail: name[rest.len()..].to_owned() };
+        (width > 0).then_some(part)
+    }
+
+    /// Whether the name alone suggests that this is the first of several parts.
+    pub fn looks_first(&self) -> bool {
+        self.is_plausible() && self.is_evident() && self.may_be_first()
     }
 
     /// `server01` and `ubuntu-24.01` are whole disks, and `disk.img.1` is a second download.
@@ -115,6 +133,10 @@ impl Part {
     }
 }
 
+fn is_compressed(name: &str) -> bool {
+    matches!(Layer::claimed_by(name).first(), Some(Layer::Compressed(_)))
+}
+
 fn has_image_suffix(name: &str) -> bool {
     !Layer::claimed_by(name).is_empty() || name.to_ascii_lowercase().ends_with(".img")
 }
@@ -156,8 +178,12 @@ pub fn join(file: &Opened) -> Result<Option<Joined>, SourceError> {
     if is_flat_extent(path, name) {
         return refuse("it is one extent of a split VMDK; import the descriptor file with --allow-backing".to_owned());
     }
-    let Some(part) = Part::of(name) else { return Ok(None) };
-    if matches!(Table::of(&file.read(0, TABLE_BYTES as u64)?), Some(Table::Gpt { end, .. }) if end == file.length) {
+    let suffixed = Part::before_suffix(name);
+    let needs_proof = suffixed.is_some();
+    let Some(part) = suffixed.or_else(|| Part::of(name)) else { return Ok(None) };
+    let table = Table::of(&file.read(0, TABLE_BYTES as u64)?);
+    let is_cut = table.is_some_and(|table| table.least_bytes() > file.length);
+    if matches!(table, Some(Table::Gpt { end, .. }) if end == file.length) || !(is_cut || part.is_plausible()) {
         return Ok(None);
     }
     let path_of = |part: &Part| path.with_file_name(part.name());
@@ -187,9 +213,16 @@ pub fn join(file: &Opened) -> Result<Option<Joined>, SourceError> {
     if series.len() == 1 && !part.is_evident() {
         return Ok(None);
     }
+    if series.len() > 1 && needs_proof && !is_cut {
+        return refuse(format!(
+            "no partition table shows whether {} continues it or is another disk; to join them, pipe all parts into \
+             `ashlar volume import -`",
+            series[1].name()
+        ));
+    }
     let lengths: Vec<u64> = series.iter().map(|part| length_of(part).unwrap_or(0)).collect();
     let is_odd = |at: &usize| lengths[*at] > file.length || (lengths[*at] < file.length && at + 1 < series.len());
-    if let Some(at) = (0..series.len()).find(is_odd).filter(|_| part.tail.is_empty()) {
+    if let Some(at) = (0..series.len()).find(is_odd).filter(|_| !is_compressed(name)) {
         return refuse(format!(
             "the part {} has {} bytes, but the first has {}; if that is intended, join them with `cat`",
             series[at].name(),
@@ -241,6 +274,24 @@ mod tests {
         }
         for name in ["disk.bin", "disk.vmdk.mf", "disk.img.asc", "backup.2024", "disk.img.1"] {
             assert!(Part::of(name).is_some_and(|part| !part.is_evident() && !part.may_be_first()), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_counter_may_stand_before_the_suffix_of_a_raw_disk() {
+        for (name, next, looks_first) in [
+            ("disk.00.img", "disk.01.img", true),
+            ("disk.001.raw.gz", "disk.002.raw.gz", true),
+            ("xaa.bin", "xab.bin", true),
+            ("disk-00.img", "disk-01.img", false),
+            ("os-24.01.img", "os-24.02.img", false),
+        ] {
+            let part = Part::before_suffix(name).expect(name);
+            let found = part.successors().next().expect(name).name();
+            assert_eq!((found.as_str(), part.looks_first()), (next, looks_first));
+        }
+        for name in ["disk.img", "disk.img.gz", "disk.img.00", "disk.00.qcow2", "é.img", ".img"] {
+            assert_eq!(Part::before_suffix(name), None, "{name}");
         }
     }
 

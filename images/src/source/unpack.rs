@@ -42,7 +42,12 @@ pub fn open(input: Input, options: &Options) -> Result<Source, SourceError> {
             let problem = "only local files are joined; pipe all parts into `ashlar volume import -`".to_owned();
             return Err(SourceError::Split { path: name.into(), problem });
         }
-        Input::Stream { name, from, length } => (name.into(), Data::Stream { from, length }, None),
+        Input::Stream { name, from, length } => {
+            // It may be a whole disk, so it is refused only if its partition table needs more.
+            let looks_first = Part::before_suffix(&name).is_some_and(|part| part.looks_first());
+            parts = usize::from(options.joins_parts && looks_first);
+            (name.into(), Data::Stream { from, length }, None)
+        }
         Input::Path(path) if std::fs::metadata(&path).is_ok_and(|found| found.file_type().is_fifo()) => {
             let pipe = File::open(&path).map_err(|source| SourceError::reading(&path, source))?;
             (path, Data::Stream { from: Box::new(pipe), length: None }, None)

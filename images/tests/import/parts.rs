@@ -42,6 +42,28 @@ fn an_incomplete_series_of_parts_is_refused() {
 }
 
 #[test]
+fn parts_with_a_suffix_are_joined_only_if_the_partition_table_needs_them() {
+    let Some(bench) = Bench::with(&["split"]) else { return };
+    let split = |to: &str| bench.sh(&format!("split -d -b 2M --additional-suffix=.img disk.raw {to}"));
+    split("bare.");
+    split("data-");
+    bench.write_gpt("disk.raw", 512);
+    split("dot.");
+    split("dash-");
+    for name in ["dot.00.img", "dash-00.img"] {
+        bench.assert_same(bench.file(name), &bench.options(), "disk.raw");
+    }
+    bench.assert_refused("dot.01.img", &bench.options(), "name the first part, dot.00.img");
+    bench.assert_refused("bare.00.img", &bench.options(), "whether bare.01.img continues it");
+    assert_eq!(Source::open(bench.file("data-00.img"), &bench.options()).expect("a disk").size(), 2 << 20);
+
+    let from = Box::new(std::fs::File::open(bench.path("dot.00.img")).expect("there"));
+    let download = Input::Stream { name: "http://host/dot.00.img".into(), from, length: Some(2 << 20) };
+    let refusal = bench.import(download, &bench.options()).expect_err("one part").to_string();
+    assert!(refusal.contains("a later one is missing"), "{refusal}");
+}
+
+#[test]
 fn the_chunks_of_an_ova_are_joined_or_refused() {
     let Some(bench) = Bench::with(&["split", "tar"]) else { return };
     bench.sh(
