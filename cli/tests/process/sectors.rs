@@ -2,7 +2,7 @@
 
 use crate::images::path;
 use crate::support::Cluster;
-use crate::support::tools::{missing, run_ok};
+use crate::support::tools::{missing, run, run_ok, skipped};
 use std::process::Command;
 
 #[test]
@@ -22,6 +22,36 @@ fn a_4kn_disk_in_parts_becomes_one_volume_with_its_sector_size() {
     assert!(std::fs::read(path(&cluster, "out.raw")).expect("exported") == disk);
     assert!(cluster.fails(&["volume", "set", "v", "--sector-size", "512"]).contains("it has been used"));
     assert_eq!(cluster.json(&["volume", "extend", "v", "--size", "+512"])["size"], (3 << 20) + 4096);
+}
+
+#[test]
+fn qemu_reads_over_iscsi_what_it_wrote_to_a_4kn_volume_over_nbd() {
+    let test = "qemu_reads_over_iscsi_what_it_wrote_to_a_4kn_volume_over_nbd";
+    if missing(test, &["qemu-img", "qemu-io"]) {
+        return;
+    }
+    let cluster = Cluster::up(&["--osds", "1"]);
+    cluster.ok(&["volume", "create", "v", "--size", "1MiB", "--sector-size", "4096"]);
+    let mut expected = vec![0_u8; 1 << 20];
+    // QEMU turns a write of part of a sector into whole ones only if it has learned their size.
+    let mut write_and_compare = |uri: &str, byte: u8, offset: usize| {
+        let write = format!("write -P {byte} {offset} 5120");
+        run_ok(Command::new("qemu-io").args(["-f", "raw", "-c", write.as_str(), uri]));
+        expected[offset..offset + 5120].fill(byte);
+        let image = path(&cluster, "expected.raw");
+        std::fs::write(&image, &expected).expect("written");
+        run_ok(Command::new("qemu-img").args(["compare", "-f", "raw", "-F", "raw", image.as_str(), uri]));
+    };
+    write_and_compare(&cluster.attach(&["v"]).uri, 1, 3 * 4096 + 512);
+    cluster.ok(&["volume", "detach", "v"]);
+
+    let iscsi = cluster.json(&["volume", "attach", "v", "--iscsi"]);
+    let uri = iscsi["uri"].as_str().expect("a URI");
+    let info = run(Command::new("qemu-img").args(["info", "-f", "raw", uri]));
+    if info.stderr.contains("Unknown protocol") || info.stderr.contains("Unable to load") {
+        return skipped(test, "this QEMU has no iSCSI block driver");
+    }
+    write_and_compare(uri, 2, (1 << 20) - 5120);
 }
 
 #[test]
