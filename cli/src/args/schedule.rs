@@ -108,12 +108,10 @@ pub struct ScheduleOptions {
     pub keep_monthly: Option<u32>,
 }
 
-/// A peer appends a dot and this site's name, so a name may have a dot only within a number, as in `every-1.5h`.
+/// The limit leaves room for the dot and the site's name that each peer appends.
 fn new_name(text: &str) -> Result<Name, String> {
-    let is_digit = |c: char| c.is_ascii_digit();
-    let is_decimal = |(at, _): (usize, &str)| text[..at].ends_with(is_digit) && text[at + 1..].starts_with(is_digit);
-    if text.len() > 64 || !text.match_indices('.').all(is_decimal) {
-        return Err("a schedule's name has up to 64 letters, digits, '_' and '-', and '.' only between digits".into());
+    if text.len() > 64 {
+        return Err("a schedule's name has up to 64 letters, digits, '.', '_' and '-'".into());
     }
     name(text).map_err(|error| error.to_string())
 }

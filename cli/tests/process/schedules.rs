@@ -154,7 +154,7 @@ fn the_metadata_backs_itself_up_and_bad_input_changes_nothing() {
         ("create s --volumes db --every 1h --keep-last 501", "1 to 500"),
         ("create s --label =x --every 1h --keep-last 1", "invalid label key"),
         ("create s1.5h --label a=b,c=d --every 1.5h --keep-last 1", "one label"),
-        ("create s.east --volumes db --every 1w --keep-last 1", "only between digits"),
+        ("create db.weekly --volumes nope --every 1w --keep-last 1", "\"nope\" does not exist"),
         ("set meta --cron 5", "needs 5 fields"),
         ("set meta --every 0s", "1 second"),
         ("set meta --timezone Berlin", "Europe/Berlin"),
@@ -233,6 +233,8 @@ fn a_schedule_follows_its_volume_through_failover_and_failback() {
     ask(east, "schedule create often --pool default --every 1s --keep-last 2");
     ask(east, "mirror enable db --peer west --rpo 5s --wait");
     wait_for(west, "often.east", |shown| shown["state"] == "standby");
+    let refusal = west.fails(&words("schedule create own.east --pool default --every 1h --keep-last 1"));
+    assert!(refusal.contains("reserved for the schedules of peer east"), "{refusal}");
     assert!(west.fails(&words("schedule delete often.east")).contains("comes from east"));
     ask(west, "mirror test-failover db");
     write(east, "db", 2);

@@ -43,6 +43,7 @@ async fn create(
     backup: bool,
     given: &ScheduleOptions,
 ) -> Result<Output, CliError> {
+    check_not_of_peer(control, &name).await?;
     let target = options::target(control, given).await?.expect("the parser requires a target");
     let defaults = Policy {
         action: if backup || given.metadata.is_some() { Action::Backup } else { Action::Snapshot },
@@ -69,6 +70,18 @@ async fn create(
     };
     notes.iter().for_each(|note| crate::output::note(note));
     Ok(show::changed(&schedule, "created"))
+}
+
+/// A peer's schedule arrives as `NAME.PEER`, and is left out if that name is taken.
+async fn check_not_of_peer(control: &Control, name: &Name) -> Result<(), CliError> {
+    if !name.as_str().contains('.') {
+        return Ok(());
+    }
+    let peers = ashlar_mirror_link::peers(control.client()).await?;
+    match peers.iter().map(|peer| &peer.name).find(|peer| name.as_str().ends_with(&format!(".{peer}"))) {
+        Some(peer) => Err(refuse(format!("names that end in .{peer} are reserved for the schedules of peer {peer}"))),
+        None => Ok(()),
+    }
 }
 
 async fn set(control: &Control, service: &Service, name: &Name, given: &ScheduleOptions) -> Result<Output, CliError> {
