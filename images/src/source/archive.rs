@@ -1,7 +1,7 @@
 //! Takes the disk out of an OVA or a tar archive. A member's name is only ever compared and shown: no file is created or opened by it, and links
 //! are not followed.
 
-use super::parts::Part;
+use super::parts::{Part, is_head_of_disk};
 use super::table::{TABLE_BYTES, Table};
 use super::{Options, Reader, SourceError, read_piece, scratch};
 use crate::{ImageFormat, Layer};
@@ -89,7 +89,10 @@ impl Contents {
         let part = Part::of(&name).filter(|_| is_file && options.joins_parts);
         let mut data = head.as_ref().chain(entry);
         let length = match (&mut self.chosen, &part) {
-            (Some(member), Some(part)) if member.goes_on_with(part) => member.append(part, path, &mut data, options)?,
+            // Separate disks may be numbered like parts.
+            (Some(member), Some(part)) if member.goes_on_with(part) && !is_head_of_disk(&head) => {
+                member.append(part, path, &mut data, options)?
+            }
             _ if is_file => self.take_file(path, &name, part, (&head[..], size), &mut data, options)?,
             _ => io::copy(&mut data, &mut io::sink()).map_err(failed)?,
         };
@@ -181,8 +184,8 @@ impl Contents {
         };
         match part.and_then(|part| self.strays.get(&part.zero())) {
             Some(stray) => Err(format!(
-                "with a split disk whose part {stray:?} does not follow the one before it; extract it, and import the \
-                 first part"
+                "with a split disk, or numbered disks, whose file {stray:?} does not continue the one before it; extract \
+                 it, and import the first file"
             )),
             None => Ok(()),
         }

@@ -236,8 +236,12 @@ pub fn join(file: &Opened) -> Result<Option<Joined>, SourceError> {
 
 /// If all files of a series do, they are separate disks.
 fn begins_like_a_disk(path: &Path) -> bool {
-    let Ok(head) = Opened::at(path).and_then(|file| file.read(0, TABLE_BYTES as u64)) else { return false };
-    Table::of(&head).is_some() || Layer::of(&head).format().is_some_and(|format| format != ImageFormat::Raw)
+    Opened::at(path).and_then(|file| file.read(0, TABLE_BYTES as u64)).is_ok_and(|head| is_head_of_disk(&head))
+}
+
+/// Whether these bytes begin with a partition table or an image header.
+pub fn is_head_of_disk(head: &[u8]) -> bool {
+    Table::of(head).is_some() || Layer::of(head).format().is_some_and(|format| format != ImageFormat::Raw)
 }
 
 /// Whether this is `disk-f001.vmdk` or the like, and not the only extent. Its contents are raw data.

@@ -79,5 +79,7 @@ fn the_chunks_of_an_ova_are_joined_or_refused() {
     bench.assert_refused("whole.ova", &member("vm.vmdk.000000002"), "split disk");
     bench.assert_refused("gap.ova", &bench.options(), "split disk");
     bench.assert_refused("mixed.ova", &bench.options(), "split disk");
+    bench.sh("cp vm.vmdk two.001; cp vm.vmdk two.002; tar -cf two.tar two.001 two.002");
+    bench.assert_refused("two.tar", &bench.options(), "numbered disks");
     assert!(bench.import(bench.file("short.ova"), &bench.options()).is_err());
 }
