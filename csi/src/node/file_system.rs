@@ -19,6 +19,8 @@ const E2FSCK_COULD_NOT_CHECK: [i32; 2] = [8, 12];
 const EXT4_STATE_OFFSET: u64 = 1024 + 0x3a;
 const EXT4_ERROR_FS: u8 = 2;
 const MKFS_XFS_USAGE: i32 = 1;
+/// The flag `sb_inprogress` in the superblock of XFS, which mkfs.xfs clears last.
+const XFS_IN_PROGRESS_OFFSET: u64 = 126;
 
 /// A volume moves between nodes, so its features must not depend on the age of the node that formats it.
 /// `none` drops that node's defaults, such as orphan_file, which e2fsck knows only from 1.47.
@@ -50,6 +52,21 @@ fn signature(device: &Path) -> Result<String> {
     Ok(String::from_utf8_lossy(&probe.stdout).trim().to_owned())
 }
 
+/// Whether the device looks as an interrupted mkfs leaves it. mke2fs writes its superblock last.
+pub fn is_unfinished(device: &Path) -> Result<bool> {
+    match signature(device)?.as_str() {
+        "" => Ok(true),
+        "xfs" => Ok(byte_at(device, XFS_IN_PROGRESS_OFFSET)? != 0),
+        _ => Ok(false),
+    }
+}
+
+fn byte_at(device: &Path, offset: u64) -> Result<u8> {
+    let mut byte = [0_u8];
+    File::open(device).and_then(|file| file.read_exact_at(&mut byte, offset)).map_err(cannot("read", device))?;
+    Ok(byte[0])
+}
+
 pub fn make_blank(device: &Path) -> Result<()> {
     let file = File::options().write(true).open(device);
     file.and_then(|mut file| file.write_all(&vec![0; BLANK_BYTES]).and_then(|()| file.sync_all()))
@@ -70,11 +87,7 @@ fn check_ext4(device: &Path) -> Result<()> {
         return Ok(());
     }
     let reason = format!("{:.1000}", String::from_utf8_lossy(&output.stderr).trim());
-    let mut state = [0_u8];
-    File::open(device)
-        .and_then(|file| file.read_exact_at(&mut state, EXT4_STATE_OFFSET))
-        .map_err(cannot("read", device))?;
-    if state[0] & EXT4_ERROR_FS != 0 {
+    if byte_at(device, EXT4_STATE_OFFSET)? & EXT4_ERROR_FS != 0 {
         return Err(Status::failed_precondition(format!(
             "the file system has errors, and this node's e2fsck cannot check it: {reason}"
         )));

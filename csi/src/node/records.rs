@@ -22,7 +22,7 @@ pub struct Record {
     pub target: Target,
     pub staging_path: PathBuf,
     pub staged: Use,
-    /// The device was blank, and holds nothing but what mkfs has written.
+    /// The device was blank when mkfs started, and mkfs is not known to have finished.
     pub is_formatting: bool,
     pub published: BTreeMap<PathBuf, Use>,
 }

@@ -1,6 +1,6 @@
 //! Staging: attaching a volume, and mounting its file system once for all pods of the node.
 
-use super::file_system::{is_blank, make_blank};
+use super::file_system::{is_blank, is_unfinished, make_blank};
 use super::records::{Record, Use};
 use super::{Node, mounts};
 use crate::access::Access;
@@ -83,6 +83,11 @@ impl Node {
         let Some(file_system) = record.staged.access.file_system else { return Ok(()) };
         let is_read_only = record.staged.is_read_only;
         if mounts::find(&record.staging_path)?.is_none() {
+            // The record may be outdated, for example after the node was rolled back, so the device has to agree.
+            if record.is_formatting && !is_unfinished(device)? {
+                record.is_formatting = false;
+                self.records.save(id, record)?;
+            }
             if record.is_formatting || (!is_read_only && is_blank(device)?) {
                 record.is_formatting = true;
                 self.records.save(id, record)?;
@@ -123,8 +128,9 @@ impl Node {
         }
         mounts::unmount(&record.staging_path)?;
         // The next node could neither mount nor format half a file system.
+        let clear = |device: &Path| if is_unfinished(device)? { make_blank(device) } else { Ok(()) };
         if record.is_formatting
-            && let Err(error) = self.device(record).and_then(|device| make_blank(&device))
+            && let Err(error) = self.device(record).and_then(|device| clear(&device))
         {
             tracing::warn!(volume = id, error = error.message(), "cannot remove an incomplete file system");
         }

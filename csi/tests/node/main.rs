@@ -160,6 +160,25 @@ fn an_interrupted_format_is_repeated_unless_another_node_may_have_had_the_volume
 }
 
 #[test]
+fn an_outdated_record_of_a_format_destroys_no_finished_file_system() {
+    let Some(host) = Host::new() else { return };
+    for (kind, unstages) in [("ext4", false), ("ext4", true), ("xfs", false), ("xfs", true)] {
+        let disk = host.volume(kind, SingleNodeWriter);
+        let file = format!("{}/file", disk.staging);
+        disk.stage().unwrap();
+        fs::write(&file, "data").unwrap();
+        run(&["umount", &disk.staging]);
+        let record = host.path(&format!("state/{}.json", disk.id));
+        run(&["sed", "-i", r#"s/"is_formatting":false/"is_formatting":true/"#, &record]);
+        if unstages {
+            disk.unstage().unwrap();
+        }
+        disk.stage().unwrap();
+        assert_eq!(fs::read(&file).unwrap(), b"data", "{kind}");
+    }
+}
+
+#[test]
 fn a_new_pod_does_not_get_a_fenced_mount() {
     let Some(host) = Host::new() else { return };
     let old = host.volume("xfs", SingleNodeMultiWriter);
