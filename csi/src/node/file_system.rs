@@ -27,9 +27,10 @@ const XFS_IN_PROGRESS_OFFSET: u64 = 126;
 const EXT4_FEATURES: &str = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,\
                              sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum";
 
-/// These turn off the features that mkfs.xfs has gained, or made its default, since Linux 5.4.
+/// These turn off the features that mkfs.xfs has gained, or made its default, since Linux 5.4. The exception is bigtime
+/// from Linux 5.10, without which timestamps end in 2038.
 const XFS_PORTABLE: [[&str; 2]; 7] = [
-    ["-m", "bigtime=0"],
+    ["-m", "bigtime=1"],
     ["-m", "inobtcount=0"],
     ["-m", "rmapbt=0"],
     ["-m", "metadir=0"],
@@ -75,7 +76,7 @@ pub fn make_blank(device: &Path) -> Result<()> {
 
 /// mkfs.xfs fails on an option that it does not know, so this selects those that its usage text lists.
 fn xfs_options(usage: &str) -> Vec<&'static str> {
-    XFS_PORTABLE.into_iter().filter(|option| usage.contains(option[1])).flatten().collect()
+    XFS_PORTABLE.into_iter().filter(|option| usage.contains(option[1].trim_end_matches(['0', '1']))).flatten().collect()
 }
 
 /// A file system from a newer node may be too new for this node's e2fsck. Without recorded errors, e2fsck would only
@@ -156,7 +157,7 @@ mod tests {
             "[-m rmapbt=0|1,inobtcount=0|1,bigtime=0|1,metadir=0|1] [-i nrext64=0|1,exchange=0|1] [-n parent=0|1]";
         assert_eq!(
             xfs_options(new).join(" "),
-            "-m bigtime=0 -m inobtcount=0 -m rmapbt=0 -m metadir=0 -i nrext64=0 -i exchange=0 -n parent=0"
+            "-m bigtime=1 -m inobtcount=0 -m rmapbt=0 -m metadir=0 -i nrext64=0 -i exchange=0 -n parent=0"
         );
     }
 }

@@ -119,8 +119,8 @@ fn new_file_systems_have_no_feature_that_older_nodes_lack() {
         })
     };
     assert_eq!(features("ext4", 1024 + 0x5c, u32::from_le_bytes), [0x3c, 0x2c2, 0x46b]);
-    // finobt and reflink; ftype and sparse inodes.
-    assert_eq!(features("xfs", 208, u32::from_be_bytes), [0, 0x5, 0x3]);
+    // finobt and reflink; ftype, sparse inodes and bigtime.
+    assert_eq!(features("xfs", 208, u32::from_be_bytes), [0, 0x5, 0xb]);
 }
 
 #[test]
