@@ -289,11 +289,25 @@ async fn add_pending(
     Ok(failures)
 }
 
-/// A file of `up`'s own on which no store fits would be in the way of the next OSD of this id. Nothing is on it.
+/// A file of `up`'s own on which no store fits would be in the way of the next OSD of this id.
 fn remove_if_too_small(layout: &Layout, pending: &PendingOsd, failure: &CliError) {
-    if let (None, Some(id), CliError::Osd(OsdError::Failed { .. })) = (&pending.disk, pending.id, failure) {
+    if let (None, Some(id), CliError::Osd(OsdError::Failed { .. })) = (&pending.disk, pending.id, failure)
+        && holds_only_zeros(&layout.osd_disk(id)).unwrap_or(false)
+    {
         // If it can't be removed, the next one is refused as this one was.
         let _ = std::fs::remove_file(layout.osd_disk(id));
+    }
+}
+
+fn holds_only_zeros(path: &Path) -> std::io::Result<bool> {
+    let mut file = std::fs::File::open(path)?;
+    let (mut buffer, zeros) = (vec![0_u8; 1 << 20], vec![0_u8; 1 << 20]);
+    loop {
+        match std::io::Read::read(&mut file, &mut buffer)? {
+            0 => return Ok(true),
+            len if buffer[..len] != zeros[..len] => return Ok(false),
+            _ => {}
+        }
     }
 }
 
