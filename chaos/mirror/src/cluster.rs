@@ -9,7 +9,8 @@ use ashlar_types::control::{
 use ashlar_types::layout::PoolSpec;
 use ashlar_types::mirror::Mirror;
 use ashlar_types::view::ClusterView;
-use ashlar_types::{BootId, ClusterId, LayerId, Level, Name, OsdId};
+use ashlar_types::{BootId, ClusterId, LayerId, Level, Name, OsdId, VolumeIdentity};
+use std::collections::BTreeSet;
 
 pub type Answer = Result<ControlReply, ControlError>;
 
@@ -86,6 +87,20 @@ impl Cluster {
             Ok(ControlReply::Volume(info)) if info.state != VolumeState::Deleting => Some(info),
             _ => None,
         }
+    }
+
+    /// The identities of all volumes, including those in the bin.
+    pub fn identities(&self) -> BTreeSet<VolumeIdentity> {
+        let (Ok(ControlReply::Volumes(listed)), Ok(ControlReply::Bin(bin))) =
+            (self.query(&ControlRequest::VolumeList), self.query(&ControlRequest::BinList))
+        else {
+            panic!("lists are never refused")
+        };
+        listed
+            .iter()
+            .chain(bin.iter().filter_map(|entry| entry.volume.as_deref()))
+            .filter_map(VolumeInfo::identity)
+            .collect()
     }
 
     pub fn snapshots(&self, volume: &Name) -> Vec<SnapshotInfo> {

@@ -12,6 +12,7 @@ pub enum Check {
     Bounded,
     OnlyDifferences,
     Guard,
+    Identity,
     Convergence,
     Panic,
 }

@@ -5,14 +5,15 @@ use crate::disks::Refusal;
 use crate::faults::Conditions;
 use crate::oracle::{Expected, Truth};
 use crate::plant::Plant;
-use crate::report::{Checked, Coverage, Failure};
+use crate::report::{Check, Checked, Coverage, Failure};
 use crate::tasks::{Scope, Tasks};
 use ashlar_mds_core::state::Command;
 use ashlar_sim_disk::Rng;
 use ashlar_types::control::{AttachGrant, ControlError, ControlReply, ControlRequest};
 use ashlar_types::mirror::Mirror;
-use ashlar_types::{BootId, ClusterId, Name};
+use ashlar_types::{BootId, ClusterId, Name, VolumeIdentity};
 use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
 use std::rc::Rc;
@@ -49,6 +50,8 @@ pub struct SiteState {
     pub cut_until: Cell<u64>,
     pub full_until: Cell<u64>,
     pub restored_at: Cell<Option<u64>>,
+    /// Those of all volumes that the site has created, even in histories that it has lost.
+    identities: RefCell<BTreeSet<VolumeIdentity>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +97,7 @@ impl Site {
             cut_until: Cell::default(),
             full_until: Cell::default(),
             restored_at: Cell::default(),
+            identities: RefCell::default(),
         });
         let world = World {
             tasks: Tasks::default(),
@@ -214,7 +218,16 @@ impl Site {
         };
         let before = change.and_then(|change| self.cluster().state.mirror(change.id).cloned());
         self.log(format_args!("{sender:?} {command:?}"));
+        let is_creation = matches!(
+            command,
+            Command::Request(ControlRequest::VolumeCreate { .. } | ControlRequest::VolumeClone { .. })
+        );
+        // A site that is down has no leader, whose era would renew the seed.
+        let identities = (self.is_up() && (is_creation || change.is_some())).then(|| self.cluster().identities());
         let answer = self.stored.borrow_mut().apply(&command);
+        if let Some(identities) = identities {
+            self.report(self.check_new_identities(&identities));
+        }
         if let Err(refusal) = &answer {
             self.log(format_args!("  refused: {refusal}"));
             return answer;
@@ -226,6 +239,16 @@ impl Site {
         self.report(self.check_records());
         self.start_osd_work();
         answer
+    }
+
+    /// A rollback or a restore repeats ids, but must never repeat an identity.
+    fn check_new_identities(&self, before: &BTreeSet<VolumeIdentity>) -> Checked {
+        let after = self.cluster().identities();
+        for identity in after.difference(before) {
+            let is_new = self.identities.borrow_mut().insert(*identity);
+            Check::Identity.require(is_new, || format!("a second volume has got the identity {identity}"))?;
+        }
+        Ok(())
     }
 
     /// An operator's request that takes effect at once.
