@@ -1,10 +1,12 @@
 //! When volumes get their space, what pools may promise, and where space is said to be.
 
 use crate::support::Cluster;
-use crate::support::cluster::{pool_code, raw_bytes, usual_osds};
+use crate::support::cluster::{freeze, pool_code, raw_bytes, signal, usual_osds};
 use crate::support::nbd::{CMD_TRIM, ENOSPC, Nbd};
 use crate::support::tools::wait_until;
+use rustix::process::Signal;
 use serde_json::Value;
+use std::process::Child;
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
@@ -137,6 +139,62 @@ fn a_pool_promises_no_more_than_it_is_allowed_to() {
         (&(3 * 3584 * MIB).into(), &Value::Null)
     );
     assert!(cluster.fails(&["pool", "show", "nothing"]).contains("\"nothing\" does not exist"));
+}
+
+/// A command that is killed when it is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// Stops `volume clone` while it waits for its reservation. Returns `None` if the command was faster.
+fn stop_while_reserving(cluster: &Cluster, name: &str) -> Option<Running> {
+    let is_reserving = || {
+        let volumes = cluster.json(&["volume", "list"]);
+        volumes.as_array().expect("a list").iter().any(|volume| volume["name"] == name && volume["reserving"] == true)
+    };
+    cluster.wait_healthy();
+    let osd = cluster.pid("osd.1").expect("it runs");
+    freeze(osd);
+    let mut command = cluster.command(&["volume", "clone", "golden@s", name, "--provision", "lazy"]);
+    let mut running = Running(command.spawn().expect("it starts"));
+    let mut has_ended = false;
+    while !has_ended && !is_reserving() {
+        has_ended = running.0.try_wait().expect("it is our child").is_some();
+    }
+    if !has_ended {
+        signal(running.0.id().cast_signed(), Signal::STOP);
+    }
+    let is_caught = !has_ended && is_reserving();
+    signal(osd, Signal::CONT);
+    cluster.wait_healthy();
+    is_caught.then_some(running)
+}
+
+#[test]
+fn a_clone_that_was_used_before_its_command_failed_goes_to_the_bin() {
+    let cluster = Cluster::up(&[]);
+    cluster.ok(&["volume", "create", "golden", "--size", "1MiB"]);
+    cluster.ok(&["snapshot", "create", "golden@s"]);
+    let caught = (0..10).find_map(|attempt| {
+        let name = format!("c{attempt}");
+        stop_while_reserving(&cluster, &name).map(|running| (name, running))
+    });
+    let (name, mut running) = caught.expect("a reservation waits for a frozen OSD");
+    let name = name.as_str();
+    let connect = || Nbd::connect(&cluster.attach(&[name]).address, name).expect("served");
+    assert_eq!(write(&mut connect(), 0, MIB, 7), Ok(()));
+    cluster.ok(&["volume", "detach", name]);
+    cluster.ok(&["volume", "set", name, "--provision", "thin"]);
+    signal(running.0.id().cast_signed(), Signal::CONT);
+    assert!(!running.0.wait().expect("it ends").success());
+
+    assert_eq!(cluster.json(&["bin", "list"])[0]["name"], name);
+    cluster.ok(&["bin", "restore", name]);
+    assert_eq!(connect().read(0, 4096).expect("connected").expect("read"), vec![7; 4096]);
 }
 
 #[test]

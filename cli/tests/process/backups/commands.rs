@@ -232,6 +232,35 @@ fn an_operator_and_a_tenant_do_not_disturb_each_other() {
 }
 
 #[test]
+fn a_partial_restore_that_an_operator_has_used_goes_to_the_bin() {
+    let cluster = &Cluster::up(SMALL);
+    run(cluster, &format!("volume create db --size {SIZE}"));
+    write(&mut connect(cluster, "db"), 0, 1);
+    let backup = run(cluster, "backup create db");
+    let restore = format!("backup restore {} copy", id(&backup));
+    let mut partial = String::new();
+    stalling(&largest_file(cluster, &backup, "0"), || {
+        let running = Running::start(cluster, &restore);
+        wait_until("the restore has attached no volume", Duration::from_secs(120), || {
+            let volumes = run(cluster, "volume list");
+            let is_partial = |volume: &&Value| volume["name"] != "db" && volume["attachments"] != json!([]);
+            let found = volumes.as_array().unwrap().iter().find(is_partial).ok_or_else(|| volumes.to_string())?;
+            partial = found["name"].as_str().unwrap().to_owned();
+            Ok(())
+        });
+        running.stop(Signal::KILL);
+    });
+    run(cluster, &format!("volume detach {partial}"));
+    write(&mut connect(cluster, &partial), 0, 2);
+    run(cluster, &format!("volume detach {partial}"));
+
+    run(cluster, &restore);
+    assert_holds(cluster, "copy", &[(0, 1)]);
+    run(cluster, &format!("bin restore {partial}"));
+    assert_holds(cluster, &partial, &[(0, 2)]);
+}
+
+#[test]
 fn a_replica_is_backed_up_and_no_partial_restore_is_mirrored() {
     let Sites { east, west } = &Sites::up();
     run(east, &format!("volume create db --size {SIZE}"));
