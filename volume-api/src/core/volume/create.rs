@@ -129,6 +129,9 @@ pub fn create(
     if let Some(image) = request.image.as_ref().filter(|_| request.uses_cache && pool.is_some()) {
         draft.begin(id, download(&volume, image, request));
     } else if let Some(pool) = pool {
+        // Zeroing counts as use, so it must wait until a restore has set the backup's sector size.
+        let is_restored = request.beginning != Beginning::Nothing;
+        let provision = if is_restored { volume_type::provision_at_first(volume_type) } else { provision };
         let (command, work) = begin(&volume, bytes, pool, provision, origin, draft.now(), &request.request_id);
         draft.command(command);
         if volume.status == Status::Creating {

@@ -21,7 +21,10 @@ pub(super) async fn settle(held: &Held, id: &str, request: &str) -> Result<(), S
     let is_there = is_made(held, &volume.cluster_name).await?;
     held.end(|draft| {
         if let Some(volume) = draft.state().get::<Volume>(id).filter(|volume| volume.is_placed()) {
-            let mut volume = Volume { status: Status::Available, ..(**volume).clone() };
+            // A volume that was created for a restore becomes available only with all of its data.
+            let is_of_restore = matches!(volume.status, Status::RestoringBackup | Status::ErrorRestoring);
+            let status = if is_of_restore { volume.status } else { Status::Available };
+            let mut volume = Volume { status, ..(**volume).clone() };
             if !is_there {
                 volume.status = Status::Error;
                 volume.pool.clear();

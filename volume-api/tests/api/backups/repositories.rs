@@ -2,9 +2,9 @@
 
 use super::Kept;
 use crate::support::s3::{Bucket, KEY};
-use crate::support::{ADMIN, MEMBER};
+use crate::support::{ADMIN, MEMBER, eventually};
 use ashlar_backup::{Settings, Task};
-use ashlar_types::control::{ControlReply, ControlRequest, PropertyChange};
+use ashlar_types::control::{ControlReply, ControlRequest, PropertyChange, Provision};
 use ashlar_types::qos::{Qos, Share};
 use ashlar_types::{Name, SectorSize};
 use ashlar_volume_api::proxy::Proxies;
@@ -62,6 +62,30 @@ async fn a_restored_volume_gets_the_settings_that_it_lacks() {
     let before = kept.settings(&existing);
     kept.restore_to(&backup, json!({"volume_id": existing})).await;
     assert_eq!(kept.settings(&existing), Settings { wipe_freed: true, ..before });
+}
+
+#[tokio::test]
+async fn a_4kn_backup_is_restored_to_a_new_eager_volume() {
+    let kept = Kept::new();
+    let source = kept.volume(&[]).await;
+    let changes = vec![PropertyChange::SetSectorSize(SectorSize::Bytes4096)];
+    kept.cloud.cluster.ask(ControlRequest::VolumeUpdate { name: name(&source), changes }).expect("it is unused");
+    kept.disks.write(&source, 0, 1);
+    let backup = kept.backup(json!({"volume_id": source}), "available").await;
+    let eager = json!({"volume_type": {"name": "eager", "extra_specs": {"ashlar:provision": "eager"}}});
+    kept.cloud.expect(200, ADMIN, "POST /v3/types", eager).await;
+
+    let body = json!({"volume": {"backup_id": backup, "volume_type": "eager"}});
+    let made = kept.cloud.expect(202, MEMBER, "POST /v3/volumes", body).await;
+    let new = made["volume"]["id"].as_str().expect("an id");
+    kept.cloud.until("available", "volumes", new).await;
+    assert_eq!(kept.settings(new).sector_size, SectorSize::Bytes4096);
+    assert_eq!(kept.disks.content(new), [(0, 1)]);
+    let is_eager = || {
+        let shown = kept.cloud.cluster.ask(ControlRequest::VolumeShow { name: name(new) });
+        matches!(shown, Ok(ControlReply::Volume(volume)) if volume.provision == Provision::Eager)
+    };
+    eventually("zero-filling", is_eager).await;
 }
 
 #[tokio::test]

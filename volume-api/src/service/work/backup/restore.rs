@@ -39,9 +39,13 @@ pub(in crate::service::work) async fn restore(
         must_be_held(held).await?;
         take_back(held, name.into(), gateway).await?;
     }
-    let message_id = Uuid::new_v4();
+    let (message_id, fill_id) = (Uuid::new_v4(), Uuid::new_v4());
     held.end(|draft| {
         let has_key = leave(draft, id, volume_id, copied.is_ok(), is_new, &held.id);
+        let target = draft.state().get::<Volume>(volume_id);
+        if let Some(target) = target.filter(|target| is_new && target.status != volume::Status::Deleting) {
+            volume::fill_if_eager(draft, target, fill_id);
+        }
         if !held.is_overdue(draft.state()) {
             let cause = copied.as_ref().err().map(String::as_str);
             if let Some(cause) = cause.or((!has_key).then_some("the backup's encryption key could not be copied")) {
