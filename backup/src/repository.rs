@@ -45,6 +45,11 @@ pub enum RepositoryError {
     #[error("this process was stalled, and its lock in the backup repository has expired; try again")]
     LockLost,
     #[error(
+        "backup {backup} was made while this deletion had no room for its lock, and has lost data; delete it, and back \
+         the volume up again"
+    )]
+    Overtaken { backup: String },
+    #[error(
         "{place} no longer holds the cluster's backup repository; mount or restore it, or run `ashlar backup init` for \
          it to start a new one"
     )]
@@ -85,6 +90,7 @@ impl RepositoryError {
                 "some of the backup's data is damaged"
             }
             RepositoryError::LockLost => "the lock in the backup repository has expired",
+            RepositoryError::Overtaken { .. } => "a backup that was made during the deletion has lost data",
             RepositoryError::Store(_) => "the backup repository returned an error",
         }
     }

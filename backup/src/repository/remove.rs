@@ -2,7 +2,7 @@
 //! rest, and nobody finds a backup that lacks a part.
 
 use super::lock::{Kind, Lock};
-use super::{Repository, RepositoryError, Shelf};
+use super::{Repository, RepositoryError, Shelf, unless_damaged};
 use crate::manifest::{Hash, Manifest};
 use crate::{BackupId, Task};
 use object_store::path::Path;
@@ -55,6 +55,9 @@ pub struct Removal {
     shelves: Vec<Shelf>,
     /// The garbage marks that this removal settles.
     marks: Vec<Path>,
+    /// The size of the next batch without a lock. It starts at one file, which often makes room for the lock, and
+    /// doubles, so that few files are deleted after a backup could have begun.
+    unlocked_batch: usize,
     freed: Freed,
 }
 
@@ -104,19 +107,40 @@ impl Removal {
         let (repository, volume_id) = (&self.repository.clone(), &self.volume_id.clone());
         let mut unused = Vec::from_iter(repository.shelf(volume_id, shelf).await?);
         unused.retain(|(hash, _)| !kept.contains(hash));
-        for batch in unused.chunks(BATCH) {
+        let mut rest = unused.as_slice();
+        while !rest.is_empty() {
             if !self.lock.is_announced && !self.is_still_alone().await? {
                 self.freed.is_deferred = true;
                 self.shelves.clear();
                 return Ok(());
             }
-            self.lock.delete(batch.iter().map(|(hash, _)| Repository::path(volume_id, shelf, *hash)).collect()).await?;
+            let count = if self.lock.is_announced { BATCH } else { self.unlocked_batch };
+            let (batch, later) = rest.split_at(count.min(rest.len()));
+            self.delete(batch.iter().map(|(hash, _)| Repository::path(volume_id, shelf, *hash)).collect()).await?;
             self.freed.bytes += batch.iter().map(|(_, bytes)| bytes).sum::<u64>();
+            rest = later;
         }
         if shelf == Shelf::Manifests {
             repository.delete_unfinished(&Repository::records(volume_id)).await?;
         }
         repository.delete_unfinished(&shelf.path(volume_id)).await
+    }
+
+    async fn delete(&mut self, paths: Vec<Path>) -> Result<(), RepositoryError> {
+        let deleted = self.lock.delete(paths).await;
+        if self.lock.is_announced {
+            return deleted;
+        }
+        self.unlocked_batch = (2 * self.unlocked_batch).min(BATCH);
+        // Running backups have lost their locks by now, and check their own data. One that has finished cannot.
+        let Removal { repository, volume_id, others, .. } = &*self;
+        for id in repository.backups(volume_id).await?.into_iter().filter(|id| !others.ids.contains(id)) {
+            let Some(backup) = unless_damaged(repository.record(volume_id, &id).await)? else { continue };
+            if unless_damaged(repository.is_complete(volume_id, backup.root).await)? != Some(true) {
+                return Err(RepositoryError::Overtaken { backup: id });
+            }
+        }
+        deleted
     }
 
     /// For a sweep without a lock file: takes the lock if there is room by now, and returns whether no backup has begun
@@ -208,6 +232,7 @@ impl Repository {
             others: Others::default(),
             shelves: Vec::new(),
             marks: Vec::new(),
+            unlocked_batch: 1,
             freed: Freed::default(),
         };
         match removal.plan(root, known).await {
@@ -302,4 +327,31 @@ impl Repository {
 /// Other names with a `#`, such as an editor's `#notes#`, are not ours to delete.
 fn is_unfinished(name: &str) -> bool {
     name.split_once('#').is_some_and(|(_, number)| number.parse::<u64>().is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deletion_without_a_lock_reports_a_backup_that_has_overtaken_it_and_lacks_data() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let repository = Repository::folder(directory.path()).expect("it exists");
+        let (volume, id) = (BackupId::random().to_string(), BackupId::random().to_string());
+        let mut removal = repository.prune(&volume).await.expect("planned");
+        // As if there had been no room for the lock.
+        removal.lock.is_announced = false;
+        let root = Hash::of(b"manifest");
+        let manifest = vec![Repository::path(&volume, Shelf::Manifests, root)];
+        removal.delete(manifest.clone()).await.expect("no backup needs it");
+
+        let record = serde_json::json!({
+            "version": 1, "id": id, "volume_id": volume, "project_id": "p", "size": 1, "root": root, "data_at": 0,
+            "created_at": 0,
+        });
+        let path = Repository::records(&volume).join(id.as_str());
+        repository.put_record(&path, &record.to_string()).await.expect("written");
+        let result = removal.delete(manifest).await;
+        assert!(matches!(&result, Err(RepositoryError::Overtaken { backup }) if *backup == id), "{result:?}");
+    }
 }

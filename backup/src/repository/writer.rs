@@ -23,6 +23,19 @@ impl Repository {
         Ok(Writer { lock, record: Repository::records(volume_id).join(backup_id), is_ready: false })
     }
 
+    /// Whether all pieces of a manifest exist. It reads none of them.
+    pub(super) async fn is_complete(&self, volume_id: &str, root: Hash) -> Result<bool, RepositoryError> {
+        let manifest = self.manifest(volume_id, root).await?;
+        for at in (0..manifest.pages.len()).filter(|at| manifest.pages[*at] != Hash::ZEROES) {
+            let stored = self.shelf(volume_id, Shelf::Page(at)).await?;
+            let pieces = self.page(volume_id, &manifest, at).await?;
+            if !pieces.iter().all(|piece| *piece == Hash::ZEROES || stored.contains_key(piece)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Runs `work` while deletions free none of the volume's data. If no lock can be created, `work` runs without one,
     /// because a read-only or full repository must still be restorable.
     pub async fn protecting<T>(
@@ -94,24 +107,12 @@ impl Writer {
         }
         self.lock.announce_again().await?;
         self.ready(&Task::default()).await?;
-        if unless_damaged(self.is_complete(root).await)? == Some(true) {
+        let (repository, volume_id) = self.place();
+        if unless_damaged(repository.is_complete(volume_id, root).await)? == Some(true) {
             Ok(())
         } else {
             Err(RepositoryError::LockLost)
         }
-    }
-
-    async fn is_complete(&self, root: Hash) -> Result<bool, RepositoryError> {
-        let (repository, volume_id) = self.place();
-        let manifest = repository.manifest(volume_id, root).await?;
-        for at in (0..manifest.pages.len()).filter(|at| manifest.pages[*at] != Hash::ZEROES) {
-            let stored = repository.shelf(volume_id, Shelf::Page(at)).await?;
-            let pieces = repository.page(volume_id, &manifest, at).await?;
-            if !pieces.iter().all(|piece| *piece == Hash::ZEROES || stored.contains_key(piece)) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// Releases the lock. A retry can reuse the data of a failed backup until the next removal frees it.
