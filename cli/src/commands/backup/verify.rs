@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 const TOLD_MAX: usize = 1000;
 
 pub async fn verify(opened: &Opened, cluster: Option<Backups>, id: Option<&str>) -> Result<Output, CliError> {
-    opened.confirm(cluster.as_ref(), Unused::Refuse).await?;
+    // A backup that is asked for by its id is found or not, so there is no need to wait for a cluster that is down.
+    opened.confirm(cluster.as_ref().filter(|_| id.is_none()), Unused::Refuse).await?;
     let Catalog { mut backups, unreadable } = opened.catalog(id.unwrap_or_default()).await?;
     let mut report = Report { backups: backups.len() + unreadable.len(), ..Report::default() };
     for Unreadable { id, reason, .. } in unreadable {
