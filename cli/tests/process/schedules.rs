@@ -1,11 +1,13 @@
 //! Schedules with real daemons. The tests wait for runs, and never count them.
 
+use crate::full_host::Small;
 use crate::support::Cluster;
 use crate::support::nbd::{CMD_TRIM, Nbd};
 use crate::support::rest::Project;
 use crate::support::sites::{SMALL, Sites};
 use crate::support::tools::{run_ok, wait_until};
 use serde_json::{Value, json};
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
@@ -138,6 +140,28 @@ fn a_site_that_was_rolled_back_keeps_the_backups_of_its_lost_volumes() {
     assert_eq!(backups("scratch").as_array().map(Vec::len), Some(1), "its own backups expire");
     ask(cluster, &format!("backup restore {} found", saved[0]["id"].as_str().expect("an id")));
     assert_eq!(read(cluster, "found"), 2);
+}
+
+#[test]
+fn a_lower_retention_makes_room_in_a_full_directory_of_metadata_backups() {
+    let cluster = &Cluster::up(SMALL);
+    let directory = cluster.dir().join("saved");
+    let Some(_small) = Small::mount("a_full_directory_of_metadata_backups", &directory, "4m") else { return };
+    let count = || std::fs::read_dir(&directory).expect("listed").count();
+    ask(cluster, &format!("schedule create meta --metadata {} --every 1s --keep-last 99", directory.display()));
+    // The newest of these files may still be a temporary one.
+    wait_for(cluster, "meta", |_| count() >= 5);
+    let filler = std::fs::File::create(directory.join("filler")).expect("created");
+    wait_for(cluster, "meta", |shown| {
+        (&filler).write_all(&vec![1; 4 << 20]).expect_err("it does not fit");
+        shown["last_run"].to_string().contains("No space left on device")
+    });
+    assert!(count() >= 5, "no backup that the retention keeps is given up");
+
+    ask(cluster, "schedule set meta --keep-last 1");
+    next_run(cluster, "meta");
+    wait_for(cluster, "meta", |_| count() == 2);
+    assert!(directory.join("filler").exists());
 }
 
 #[test]
