@@ -37,6 +37,7 @@ pub mod history;
 pub mod iscsi;
 pub mod job;
 pub mod layout;
+pub mod lineage;
 pub mod mirror;
 pub mod monitoring;
 pub mod operations;

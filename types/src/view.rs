@@ -261,8 +261,8 @@ pub struct Floor {
     pub lineage: Option<Lineage>,
 }
 
-/// The layers of a volume, as the metadata service encodes them. OSDs only store it, for a restore of the metadata
-/// (docs/decisions/061-restoring-metadata.md#lineage). Of two for one stack revision, the newer one sorts last.
+/// The layers of a volume, as an encoded [`StackRecord`](crate::lineage::StackRecord). Of two for one stack revision,
+/// the newer one sorts last.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lineage(pub Arc<[u8]>);
 

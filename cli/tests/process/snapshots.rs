@@ -1,9 +1,10 @@
 //! Snapshots through the programs that people use: what they hold, reverting, deleting, and what goes wrong.
 
 use crate::support::Cluster;
-use crate::support::cluster::{Export, raw_bytes, usual_osds};
+use crate::support::cluster::{Export, freeze, kill, raw_bytes, signal, usual_osds};
 use crate::support::nbd::{CMD_WRITE_ZEROES, EPERM, Nbd};
 use crate::support::tools::wait_until;
+use rustix::process::Signal;
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
@@ -29,6 +30,35 @@ fn assert_holds(export: &Export, name: &str, number: u8) {
         assert!(data == content(number), "{name} at {at}: {} instead of {number}", data[0]);
     }
     nbd.disconnect();
+}
+
+#[test]
+fn a_gateway_that_has_missed_snapshots_goes_on_without_the_metadata_service() {
+    let cluster = Cluster::up(&[]);
+    let connect = |export: Export, name: &str| Nbd::connect(&export.address, name).expect("served");
+    let mut writers = ["v", "a", "b"].map(|name| connect(cluster.volume(name, "64MiB"), name));
+    writers.iter_mut().for_each(|nbd| write_all(nbd, 1));
+    cluster.ok(&["snapshot", "create", "v@old"]);
+    cluster.ok(&["volume", "clone", "v@old", "c"]);
+    let mut readers = ["v@old", "c"].map(|name| connect(cluster.attach(&[name]), name));
+
+    let gateway = cluster.pid("gateway").expect("it runs");
+    freeze(gateway);
+    cluster.ok(&["snapshot", "create", "v@new"]);
+    cluster.ok(&["snapshot", "group", "create", "both", "--volumes", "a,b"]);
+    // The OSDs hear of this barrier after the end of the group's.
+    cluster.ok(&["snapshot", "create", "c@new"]);
+    kill(cluster.pid("mds.1").expect("it runs"));
+    signal(gateway, Signal::CONT);
+
+    writers.iter_mut().for_each(|nbd| write_all(nbd, 2));
+    for (connections, number) in [(&mut writers[..], 2), (&mut readers[..], 1)] {
+        for nbd in connections {
+            assert!(nbd.read(PLACES[3], BLOCK).expect("connected").expect("read") == content(number));
+        }
+    }
+    cluster.up_again(&[]);
+    assert_holds(&cluster.attach(&["a@both"]), "a@both", 1);
 }
 
 #[test]

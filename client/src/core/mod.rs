@@ -324,6 +324,10 @@ impl VolumeClient {
                 self.router.on_probe_reply(now, from, &probe, actions);
                 None
             }
+            Message::SignedStack(offer) => {
+                self.router.on_offer(now, from, offer, actions);
+                None
+            }
             // Nothing else is for a client.
             _ => None,
         };
@@ -396,7 +400,7 @@ impl VolumeClient {
             self.router.want_view(now, actions);
         }
         while self.router.has_room() {
-            let part = self.router.next_restart().or_else(|| self.requests.next_part(self.router.placement()));
+            let part = self.router.next_restart(now).or_else(|| self.requests.next_part(self.router.placement()));
             let Some(mut part) = part else { return };
             if self.router.has_base() {
                 self.base.guess(&mut part, actions);

@@ -4,9 +4,12 @@
 //! comes; and a write that is sent anew, under another number, is not there by the older one: the PG said so.
 
 use ashlar_types::capability::Signature;
-use ashlar_types::{LayerId, StackRevision};
+use ashlar_types::{Duration, LayerId, StackRevision, Tick};
 use ashlar_wire::{Message, STACKS_KEPT, SignedStack, Stack};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The metadata service usually grants a wanted stack well within this time.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(super) struct Stacks {
@@ -16,6 +19,8 @@ pub(super) struct Stacks {
     signatures: BTreeMap<StackRevision, Signature>,
     /// There is one of at least this revision.
     wanted: Option<StackRevision>,
+    /// When a refused part may next be sent with the outdated stack.
+    probe_at: Option<Tick>,
 }
 
 impl Stacks {
@@ -23,7 +28,12 @@ impl Stacks {
     /// Without a layer.
     pub(super) fn new(revision: StackRevision, layers: Vec<LayerId>) -> Stacks {
         assert!(!layers.is_empty(), "a volume has a layer");
-        Stacks { known: BTreeMap::from([(revision, layers)]), signatures: BTreeMap::new(), wanted: None }
+        Stacks {
+            known: BTreeMap::from([(revision, layers)]),
+            signatures: BTreeMap::new(),
+            wanted: None,
+            probe_at: None,
+        }
     }
 
     pub(super) fn newest(&self) -> StackRevision {
@@ -71,6 +81,12 @@ impl Stacks {
         self.wanted.is_some()
     }
 
+    /// Whether it is time to repeat a refused part, so that its primary can offer the wanted stack.
+    pub(super) fn take_probe(&mut self, now: Tick) -> bool {
+        self.probe_at.get_or_insert(now + PROBE_INTERVAL);
+        self.probe_at.take_if(|at| *at <= now).is_some()
+    }
+
     /// Takes over a newer one; an older one is late.
     pub(super) fn learn(&mut self, revision: StackRevision, layers: Vec<LayerId>) -> bool {
         if revision <= self.newest() || layers.is_empty() {
@@ -78,6 +94,7 @@ impl Stacks {
         }
         self.known.insert(revision, layers);
         self.wanted = self.wanted.filter(|wanted| *wanted > revision);
+        self.probe_at = None;
         true
     }
 

@@ -422,7 +422,8 @@ impl Engine {
     fn step(&mut self, event: ClientEvent) {
         let now = self.now();
         let mut actions = std::mem::take(&mut self.actions);
-        let (is_stack, volume) = (matches!(event, ClientEvent::Stack(_)), self.core.volume());
+        let is_stack = matches!(event, ClientEvent::Stack(_) | ClientEvent::Received(_, Message::SignedStack(_)));
+        let volume = self.core.volume();
         self.core.step(now, event, &mut actions);
         if is_stack {
             // Before anything is completed that was asked with it (X2 in core/presence.rs).

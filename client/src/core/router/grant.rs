@@ -7,8 +7,8 @@ use crate::core::link::LinkState;
 use crate::core::part::{Part, Wanted};
 use ashlar_types::capability::Capability;
 use ashlar_types::control::BaseLayer;
-use ashlar_types::{LayerId, OpNumber, StackRevision, Tick};
-use ashlar_wire::Message;
+use ashlar_types::{LayerId, OpNumber, OsdId, StackRevision, Tick};
+use ashlar_wire::{Message, SignedStack};
 
 impl Router {
     pub(in crate::core) fn on_stack(
@@ -29,10 +29,30 @@ impl Router {
             if base.is_none() && self.grant.base.take().is_some() {
                 self.flattened = Some(revision);
             }
-            let held = self.window.iter().filter_map(|(_, part)| part.stack).collect();
-            self.stacks.forget_but(&held);
-            self.pump_all(now, actions);
+            self.use_newest_stack(now, actions);
         }
+    }
+
+    /// A primary has offered a stack, which it does only while the rest of the grant is unchanged.
+    pub(in crate::core) fn on_offer(
+        &mut self,
+        now: Tick,
+        from: OsdId,
+        SignedStack { stack, signature }: SignedStack,
+        actions: &mut Vec<ClientAction>,
+    ) {
+        // An offer names no volume. One that was sent before a cutover finds no link here, and must not count.
+        let is_connected = self.links.get(&from).is_some_and(|link| matches!(link.state, LinkState::Up));
+        if is_connected && self.stacks.learn(stack.revision, stack.layers.clone()) {
+            self.stacks.sign_newest(stack.layers, signature);
+            self.use_newest_stack(now, actions);
+        }
+    }
+
+    fn use_newest_stack(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
+        let held = self.window.iter().filter_map(|(_, part)| part.stack).collect();
+        self.stacks.forget_but(&held);
+        self.pump_all(now, actions);
     }
 
     /// Of the newest stack. Open connections are renewed in place, so that no request waits.
@@ -75,9 +95,10 @@ impl Router {
         }
     }
 
-    /// A part that begins anew with the newest stack, once that is not the one that was too old.
-    pub(in crate::core) fn next_restart(&mut self) -> Option<Part> {
-        if self.stacks.is_wanted() { None } else { self.restarts.pop_front() }
+    /// A part that begins anew with the newest stack. While that is known to be too old, only a probe does so.
+    pub(in crate::core) fn next_restart(&mut self, now: Tick) -> Option<Part> {
+        let must_wait = self.stacks.is_wanted() && (self.restarts.is_empty() || !self.stacks.take_probe(now));
+        if must_wait { None } else { self.restarts.pop_front() }
     }
 
     /// Asks for a newer stack or capability if one is wanted.

@@ -1,7 +1,8 @@
 use super::*;
-use ashlar_types::BLOCK_BYTES;
+use ashlar_types::capability::{Secret, Signature};
 use ashlar_types::view::{Barrier, Floor};
-use ashlar_wire::Stack;
+use ashlar_types::{BLOCK_BYTES, KeyNumber};
+use ashlar_wire::{Kind, SignedStack, Stack};
 use bytes::Bytes;
 
 const OLD: StackRevision = StackRevision::FIRST;
@@ -97,6 +98,33 @@ fn what_is_refused_before_the_new_stack_is_known_waits_for_it() {
     assert_eq!(rig.stacks_wanted, 2, "and again after a while");
     rig.step(newer());
     assert_eq!(stacks_of(&rig.sent()), [(NEW, LayerId(8)); 2]);
+}
+
+#[test]
+fn without_a_grant_a_refused_part_is_repeated_until_its_primary_offers_the_stack() {
+    let offer = |osd| {
+        let stack = Stack { revision: NEW, layers: vec![LayerId(8), LayerId(7)] };
+        let signature = Signature { key: KeyNumber(4), tag: Secret([1; 32]) };
+        ClientEvent::Received(OsdId(osd), Message::SignedStack(SignedStack { stack, signature }))
+    };
+    let mut rig = Rig::connected(MIB);
+    rig.submit(1, write(0));
+    rig.submit(2, read(1));
+    for request in rig.sent() {
+        rig.reply(0, refusal(&request, IoStatus::StaleStack, 1));
+    }
+    // This OSD has no link.
+    rig.step(offer(1));
+    let until = rig.now + ashlar_types::Duration::from_millis(300);
+    while rig.now < until {
+        rig.sleep();
+    }
+    let probes = rig.sent();
+    assert_eq!(stacks_of(&probes), [(OLD, LayerId(7))]);
+    rig.step(offer(0));
+    rig.reply(0, refusal(&probes[0], IoStatus::StaleStack, 1));
+    assert_eq!(stacks_of(&rig.sent()), [(NEW, LayerId(8)); 2]);
+    assert_eq!(rig.signed, [(Kind::SignedStack, 4)]);
 }
 
 #[test]

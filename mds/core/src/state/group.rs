@@ -185,6 +185,12 @@ impl ClusterState {
         unsettled.barrier.map(|barrier| self.waiting_for(barrier))
     }
 
+    /// U2: the members of the cuts in progress that include this volume.
+    pub(super) fn cut_with(&self, volume: VolumeId) -> BTreeSet<VolumeId> {
+        let cuts = self.groups.cutting.iter().map(|group| &self.groups.by_name[group].members);
+        cuts.filter(|members| members.contains_key(&volume)).flat_map(|members| members.keys().copied()).collect()
+    }
+
     pub(super) fn assert_groups(&self) {
         for (name, group) in &self.groups.by_name {
             assert!(!group.members.is_empty(), "U1: group {name} has members");

@@ -1,40 +1,11 @@
-//! The description of a volume's stack that each barrier leaves on the OSDs, so that a restore can find the layers that
-//! are newer than its backup (docs/decisions/061-restoring-metadata.md#lineage).
+//! Describes a volume's stack in each barrier, for a restore of the metadata and for clients that cannot reach this service.
 
 use super::ClusterState;
+use super::volume::VolumeRecord;
+use ashlar_types::lineage::{OfferRule, StackRecord};
 use ashlar_types::view::{Barrier, Lineage};
-use ashlar_types::{LayerId, Level, STACK_LAYERS_MAX, StackRevision, VolumeId};
-use serde::{Deserialize, Serialize};
-
-/// Stored with postcard, so fields can only be appended.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StackRecord {
-    /// Big-endian, so that a newer record sorts last.
-    barrier: [u8; 8],
-    /// The top layer may hold a partial transfer of a mirror.
-    pub is_replica: bool,
-    pub is_nonpersistent: bool,
-    pub is_clone: bool,
-    pub size: u64,
-    top: LayerId,
-    /// The differences between the ids of neighbouring layers, which are shorter than the ids.
-    steps: Vec<u64>,
-}
-
-impl StackRecord {
-    pub fn decode(lineage: &Lineage) -> Option<StackRecord> {
-        postcard::from_bytes(&lineage.0).ok()
-    }
-
-    /// The layers, top first, or `None` if they do not form a stack.
-    pub fn layers(&self) -> Option<Vec<LayerId>> {
-        let mut layers = vec![self.top];
-        for step in &self.steps {
-            layers.push(LayerId(layers.last()?.0.checked_sub(*step).filter(|_| *step > 0)?));
-        }
-        (layers.len() <= STACK_LAYERS_MAX).then_some(layers)
-    }
-}
+use ashlar_types::{Level, StackRevision, VolumeId};
+use std::collections::BTreeSet;
 
 impl ClusterState {
     /// For a top layer that stops being temporary. A restore would discard it, so no PG may accept a write before it has
@@ -79,26 +50,19 @@ impl ClusterState {
             top: volume.top,
             steps: self.stack(volume.top).windows(2).map(|pair| pair[0].0 - pair[1].0).collect(),
         };
-        Some(postcard::to_stdvec(&record).expect("numbers always encode"))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn layers(tail: &[u8]) -> Option<Vec<u64>> {
-        let record =
-            StackRecord::decode(&Lineage([&[0, 0, 0, 0, 0, 0, 0, 5, 1, 0, 0, 0x80, 0x20], tail].concat().into()))?;
-        assert!(record.is_replica && !record.is_nonpersistent && !record.is_clone && record.size == 4096);
-        Some(record.layers()?.iter().map(|layer| layer.0).collect())
+        Some(record.encode(self.offer_rule(volume).as_ref()))
     }
 
-    #[test]
-    fn stored_bytes_keep_their_meaning_and_invalid_stacks_are_rejected() {
-        assert_eq!(layers(&[9, 2, 1, 5]), Some(vec![9, 8, 3]));
-        for invalid in [&[9, 2, 1, 0][..], &[9, 2, 1, 9], &[9, 2, 1]] {
-            assert_eq!(layers(invalid), None);
+    /// The conditions under which this service would grant the stack (A3, U2). A migration needs a whole new grant (T1).
+    fn offer_rule(&self, volume: &VolumeRecord) -> Option<OfferRule> {
+        if self.level() < Level::SIX || self.is_leaving(volume.id) {
+            return None;
         }
+        let attachments: Vec<_> = volume.own_attachments().map(|attachment| attachment.id).collect();
+        let mut waits_for = if attachments.is_empty() { BTreeSet::new() } else { self.cut_with(volume.id) };
+        if volume.own_attachments().any(|attachment| attachment.shared) {
+            waits_for.insert(volume.id);
+        }
+        Some(OfferRule { attachments, waits_for: waits_for.into_iter().collect() })
     }
 }

@@ -67,6 +67,14 @@ impl Net {
         Some(Claim::Osd { id: self.me, boot: self.boot, to }.sign(self.cluster, keys))
     }
 
+    /// Signs a stack for a client's session, as the metadata service would.
+    pub(crate) fn sign_stack(&self, conn: ConnId, stack: &Stack) -> Option<Signature> {
+        let (Admission::Signed(keys), Some(Peer::Client(client))) = (&self.admission, self.conns.get(&conn)) else {
+            return None;
+        };
+        Some(Claim::Stack(&client.hello, client.scope?, stack).sign(self.cluster, keys))
+    }
+
     /// This OSD's hello, in the form that the cluster demands.
     pub(super) fn greeting(&self, hello: Hello) -> Message {
         match self.sign_for(hello.to) {

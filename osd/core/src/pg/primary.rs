@@ -7,6 +7,7 @@
 mod admission;
 mod adopted;
 mod commits;
+mod offer;
 mod order;
 mod patience;
 

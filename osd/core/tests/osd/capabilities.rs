@@ -5,7 +5,8 @@ use crate::support::node::{CLUSTER, ME, Node, PG, in_layer};
 use ashlar_osd_core::{ConnId, Event};
 use ashlar_sim_disk::rng::Rng;
 use ashlar_types::capability::{KeyRing, Secret, Signature};
-use ashlar_types::view::{Floor, PgConfig};
+use ashlar_types::lineage::{OfferRule, StackRecord};
+use ashlar_types::view::{Floor, Lineage, PgConfig};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BootId, ClusterId, Epoch, Generation, IdSet, KeyNumber, LayerId, OpId, OpNumber, OsdId,
     PgId, PoolId, SessionId, StackRevision, VolumeId,
@@ -137,6 +138,24 @@ impl Rig {
         let floor = Floor { stack_revision: StackRevision::FIRST, generations, ..Floor::default() };
         self.node.raise_floor(floor, IdSet::default());
         assert!(self.node.has_passed(1));
+    }
+
+    /// Puts layer 9 on volume 1, whose only own attachment is number 1.
+    fn snapshot(&mut self, is_clone: bool, waits_for: Vec<VolumeId>) {
+        let (barrier, top, steps) = ([0; 8], LayerId(9), vec![8]);
+        let record =
+            StackRecord { barrier, is_replica: false, is_nonpersistent: false, is_clone, size: MIB, top, steps };
+        let rule = OfferRule { attachments: vec![AttachmentId(1)], waits_for };
+        let lineage = Some(Lineage(record.encode(Some(&rule)).into()));
+        self.node
+            .raise_floor(Floor { stack_revision: StackRevision(2), lineage, ..Floor::default() }, IdSet::default());
+    }
+
+    /// Reads through an outdated stack, and returns the session with the stack that is offered to it.
+    fn offered_to(&mut self, session: &Session) -> Option<Session> {
+        assert_eq!(self.attempt(session, IoKind::Read).1, Some(IoStatus::StaleStack));
+        let SignedStack { stack, signature } = self.node.offers.pop()?;
+        Some(Session { stack, stack_signature: Some(signature), ..session.clone() })
     }
 }
 
@@ -315,6 +334,35 @@ fn a_write_by_an_old_stack_whose_signature_has_expired_still_learns_its_fate() {
     let conn = rig.connect(&Session { stack_signature, ..session.clone() });
     assert_eq!(rig.send(conn, write), Some(IoStatus::Ok));
     assert_eq!(rig.ask(conn, &session, IoKind::Write), Some(IoStatus::StaleStack));
+}
+
+#[test]
+fn a_new_stack_is_offered_when_the_metadata_service_would_grant_it() {
+    for waits_for in [vec![], vec![VolumeId(1)]] {
+        let mut rig = Rig::new();
+        rig.snapshot(false, waits_for.clone());
+        assert_eq!(rig.offered_to(&Session::of(1)).is_some(), waits_for.is_empty());
+        rig.node.end_barriers();
+        let session = rig.offered_to(&Session::of(1)).expect("no barrier is pending");
+        assert_eq!(session.stack, Stack { revision: StackRevision(2), layers: vec![LayerId(9), LayerId(1)] });
+        assert_eq!(rig.attempt(&session, IoKind::Write), SERVED);
+    }
+    let mut rig = Rig::new();
+    rig.snapshot(true, vec![]);
+    assert!(rig.offered_to(&Session::of(1)).is_none(), "the client and the volume disagree about the base");
+}
+
+#[test]
+fn an_offer_gives_other_sessions_no_layer_that_they_were_not_granted() {
+    let (mut rig, mut other) = (Rig::new(), Session::of(1));
+    rig.snapshot(false, vec![VolumeId(1)]);
+    other.grant(|s| s.client.attachment = AttachmentId(2));
+    assert!(rig.offered_to(&other).is_none(), "a job's worker");
+    other.grant(|s| s.client.read_only = true);
+    let reader = rig.offered_to(&other).expect("a reader of a snapshot does not wait");
+    assert_eq!(reader.stack, Stack { revision: StackRevision(2), layers: vec![LayerId(1)] });
+    assert_eq!(rig.attempt(&reader, IoKind::Read), SERVED);
+    assert!(rig.offered_to(&Session { stack_signature: None, ..other }).is_none(), "its stack is unproven");
 }
 
 #[test]

@@ -61,6 +61,8 @@ pub struct Node {
     /// Replies to the scrubs of other primaries.
     pub digests: Vec<ashlar_wire::DigestReply>,
     pub brief_replies: Vec<ashlar_wire::BriefPromiseReply>,
+    /// The stacks that were offered to clients.
+    pub offers: Vec<ashlar_wire::SignedStack>,
     /// How hellos were answered.
     pub greeted: BTreeMap<ConnId, HelloStatus>,
     /// What the metadata service answers when it is asked for keys; `None`: nothing.
@@ -168,6 +170,7 @@ impl Node {
             layers: BTreeMap::new(),
             digests: Vec::new(),
             brief_replies: Vec::new(),
+            offers: Vec::new(),
             greeted: BTreeMap::new(),
             keys: None,
             warnings: vec![],
@@ -273,6 +276,12 @@ impl Node {
         self.view.revision = Revision(self.view.revision.0 + 1);
         self.step(Event::View(self.view.clone()));
         self.settle();
+    }
+
+    /// All PGs have passed their barriers.
+    pub fn end_barriers(&mut self) {
+        self.view.barriers.clear();
+        self.show_view();
     }
 
     /// The view wants a layer merged into another.
@@ -573,6 +582,7 @@ impl Node {
                 }
                 Action::Send(_, Message::DigestReply(reply)) => self.digests.push(reply),
                 Action::Send(_, Message::BriefPromiseReply(reply)) => self.brief_replies.push(reply),
+                Action::Send(_, Message::SignedStack(offer)) => self.offers.push(offer),
                 Action::Send(..) => {}
                 Action::Close(conn) => {
                     self.closed.insert(conn);

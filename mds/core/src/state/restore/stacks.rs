@@ -3,9 +3,9 @@
 use super::PoolFences;
 use crate::state::ClusterState;
 use crate::state::layer::LayerRecord;
-use crate::state::lineage::StackRecord;
 use crate::state::volume::VolumeRecord;
 use ashlar_types::control::DiskMode;
+use ashlar_types::lineage::StackRecord;
 use ashlar_types::view::Fences;
 use ashlar_types::{LayerId, VolumeId};
 use std::collections::BTreeMap;

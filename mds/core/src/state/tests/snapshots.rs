@@ -2,6 +2,7 @@
 
 use super::*;
 use ashlar_types::control::{SnapshotInfo, SnapshotState};
+use ashlar_types::lineage::StackRecord;
 use ashlar_types::view::Barrier;
 
 impl Cluster {
@@ -408,4 +409,41 @@ fn a_volume_with_snapshots_is_deleted_only_with_them_and_when_nobody_has_one() {
     }
     cluster.pass_barriers();
     assert!(cluster.show("v").is_err() && cluster.state.layers.is_empty());
+}
+
+#[test]
+fn a_barrier_lets_osds_offer_the_stack_under_the_conditions_of_a_grant() {
+    let rule = |cluster: &Cluster| {
+        let barrier = cluster.barriers().into_iter().find(|barrier| barrier.volume == VolumeId(1)).expect("pending");
+        let (_, rule) = StackRecord::decode_with_rule(&barrier.floor.lineage.expect("from level 5"))?;
+        Some((rule.attachments, rule.waits_for))
+    };
+    let attached = |mode| {
+        let mut cluster = Cluster::with_volume(1, 1);
+        cluster.attach("g", mode).expect("attached");
+        cluster
+    };
+    for (mode, waits_for) in [(AttachMode::Exclusive, vec![]), (AttachMode::Shared, vec![VolumeId(1)])] {
+        let mut cluster = attached(mode);
+        cluster.snapshot("v", "s").expect("taken");
+        assert_eq!(rule(&cluster), Some((vec![AttachmentId(1)], waits_for)));
+    }
+
+    // A later snapshot does not end the wait for a group.
+    let mut grouped = attached(AttachMode::Exclusive);
+    grouped.volume("w", 1 << 20).expect("created");
+    grouped.group("both", &["v", "w"]).expect("taken");
+    grouped.snapshot("v", "s").expect("taken");
+    assert_eq!(rule(&grouped), Some((vec![AttachmentId(1)], vec![VolumeId(1), VolumeId(2)])));
+
+    let mut leaving = attached(AttachMode::Exclusive);
+    leaving.pool("q", 1).expect("created");
+    let migrate = ControlRequest::VolumeMigrate { name: name("v"), pool: name("q"), provision: None, rate: None };
+    leaving.ask(migrate).expect("begun");
+    assert_eq!(rule(&leaving), None);
+
+    let mut older = attached(AttachMode::Exclusive);
+    older.state.level = Level::FIVE;
+    older.snapshot("v", "s").expect("taken");
+    assert_eq!(rule(&older), None);
 }

@@ -39,6 +39,10 @@ impl Pg {
                 if is_stale_write && self.is_repeated(conn, &request, env) {
                     return;
                 }
+                // Layer queries and fills can name a part of the stack, and do not show whether the client has a base.
+                if status == IoStatus::StaleStack && !is_layers && request.kind != IoKind::Fill {
+                    self.offer_stack(conn, &request, is_over, env);
+                }
                 // `StaleStack` promises that it was not done, and retry ids are dropped with their layer.
                 let is_retired =
                     || env.store.pg(self.id).is_some_and(|s| s.fences.retired.contains(request.chunk.layer));
