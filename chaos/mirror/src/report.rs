@@ -70,6 +70,7 @@ const SCENARIOS: &[&str] = &[
     "race: fenced worker",
     "race: late write in a point",
     "race: superseded step",
+    "restore: full copy over data",
     "restore: metadata with loss",
     "restore: metadata without loss",
     "restore: replica rebuilt",

@@ -17,6 +17,10 @@ impl Site {
             return self.limit_pool(None);
         }
         let Some(mirror) = self.mirror(group) else { return self.start_over(group) };
+        // The snapshots of a restored replica look like duplicates of its volumes.
+        if mirror.has_data_without_point() && self.one_in(2) {
+            mirror.kept.iter().for_each(|kept| self.delete_kept(group, kept));
+        }
         if let Some(action) = self.remedy(group, &mirror) {
             let _ = self.order(mirror.change(self.clock(), action));
         } else if is_told("ashlar volume flatten") {

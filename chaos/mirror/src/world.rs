@@ -217,6 +217,7 @@ impl Site {
             _ => None,
         };
         let before = change.and_then(|change| self.cluster().state.mirror(change.id).cloned());
+        let contents = before.as_ref().map(|mirror| self.data_without_point(mirror)).unwrap_or_default();
         self.log(format_args!("{sender:?} {command:?}"));
         let is_creation = matches!(
             command,
@@ -233,6 +234,7 @@ impl Site {
             return answer;
         }
         if let Some(change) = change {
+            self.report(self.check_data_without_point(&change.action, &contents));
             self.report(self.check_change(sender, change, before));
             self.maybe_crash_after(&change.action);
         }

@@ -105,7 +105,7 @@ pub enum MirrorCommand {
     Disable {
         #[command(flatten)]
         batch: MirrorBatch,
-        /// Also delete the peer's replica; its pool's bin retention applies
+        /// Also move the peer's replica to the bin, for its pool's retention or else for a week
         #[arg(long)]
         delete_replica: bool,
         /// Release a replica although its primary may still exist

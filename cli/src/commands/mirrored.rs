@@ -72,7 +72,7 @@ pub fn point_of(mirror: &Mirror, wanted: Option<PointId>) -> Result<&Point, Stri
     let name = &mirror.name;
     match wanted {
         Some(id) => mirror.point(id).ok_or_else(|| format!("it has no point {id}; see `ashlar mirror status {name}`")),
-        None => mirror.newest().ok_or_else(|| "its first copy is not complete".to_owned()),
+        None => mirror.newest().ok_or_else(|| mirror.why_no_point()),
     }
 }
 

@@ -37,6 +37,7 @@ fn mirror(number: u64) -> Mirror {
         revision: Revision(1),
         incoming: None,
         resync: None,
+        has_own_writes: false,
         claim_until: 0,
         wants_point: false,
         holds: Vec::new(),

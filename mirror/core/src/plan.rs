@@ -29,10 +29,11 @@ impl Round<'_> {
     pub(crate) fn observation(&self, own: &Mirror) -> Option<MirrorAction> {
         let other = self.remote.mirrors.get(&own.id);
         let view = other.map_or(PeerView::Missing, |other| {
+            let own_writes = other.has_own_writes.then_some(PointId::UNKNOWN);
             PeerView::Known(PeerState {
                 role: other.role,
                 term: other.term,
-                points: other.points.iter().map(|point| point.id).collect(),
+                points: other.points.iter().map(|point| point.id).chain(own_writes).collect(),
                 is_resyncing: other.resync.is_some(),
                 incoming_bytes: other.incoming.as_ref().map(|incoming| incoming.traffic.data_bytes),
                 trouble: other.trouble.as_deref().map(one_line),
@@ -46,8 +47,11 @@ impl Round<'_> {
     pub(crate) fn step(&self, own: &Mirror, random: &mut dyn FnMut() -> u64) -> Option<MirrorAction> {
         let forget = MirrorAction::Disable { delete_replica: false };
         let Some(other) = self.remote.mirrors.get(&own.id) else {
-            let has_no_data = own.role == MirrorRole::Replica && own.points.is_empty() && own.kept.is_empty();
-            return (has_no_data || own.role == MirrorRole::Ended).then_some(forget);
+            let is_unfinished_copy = own.role == MirrorRole::Replica
+                && own.points.is_empty()
+                && own.kept.is_empty()
+                && !own.has_data_without_point();
+            return (is_unfinished_copy || own.role == MirrorRole::Ended).then_some(forget);
         };
         match (own.role, other.role) {
             // That side has handed over, and becomes a replica when it sees this one.

@@ -137,9 +137,12 @@ pub struct BinInfo {
 }
 
 impl ControlRequest {
+    /// The seconds for which the bin keeps a volume that no user has deleted.
+    pub const CLEAN_UP_RETENTION: u64 = 7 * 24 * 60 * 60;
+
     /// The deletion for automatic clean-ups of a volume that may hold a user's data. The volume stays in the bin for a
     /// week, with its snapshots, whatever its pool's retention is. `at` is in seconds since 1970.
     pub fn clean_up_to_bin(name: Name, at: u64) -> ControlRequest {
-        ControlRequest::VolumeToBin { name, with_snapshots: true, retention: Some(7 * 24 * 60 * 60), at }
+        ControlRequest::VolumeToBin { name, with_snapshots: true, retention: Some(Self::CLEAN_UP_RETENTION), at }
     }
 }

@@ -57,7 +57,8 @@ pub enum MirrorAction {
     },
     /// Lets a side that is not the primary follow the peer. Its diverged points become ordinary snapshots.
     Resync(Resync),
-    /// Releases this side's volumes. A replica's have the contents of its newest point, and are deleted if they never had one.
+    /// Releases this side's volumes. A replica's have the contents of its newest point. Those of an unfinished first
+    /// copy go to the bin.
     Disable {
         delete_replica: bool,
     },

@@ -43,6 +43,9 @@ impl fmt::Display for PointId {
 }
 
 impl PointId {
+    /// Stands for a peer's data that is in no point. No point has this id.
+    pub const UNKNOWN: PointId = PointId(0);
+
     /// The name of the point's snapshot on each volume, in both clusters.
     pub fn snapshot(self) -> Name {
         Name::new(&format!("mirror-{self}")).expect("letters, digits and a hyphen")
@@ -79,6 +82,10 @@ pub struct Mirror {
     /// The operator has allowed this replica to follow a source from which it has diverged.
     #[serde(default, skip_serializing_if = "is_default")]
     pub resync: Option<Resync>,
+    /// A restore of the metadata has left this replica without points, and with writes that it accepted as a primary.
+    /// Only an operator's resync lets it follow the peer. From level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_own_writes: bool,
     /// Until this time, the replica asks the primary to hand its role over.
     #[serde(default, skip_serializing_if = "is_default")]
     pub claim_until: u64,

@@ -59,6 +59,24 @@ impl Mirror {
         self.members.iter().all(|member| member.volume.is_some())
     }
 
+    /// Whether a replica's volumes may hold data although it has no point, as they do after a restore of the metadata.
+    /// Only a full copy in progress proves that they hold nothing else, because it has begun by emptying them.
+    pub fn has_data_without_point(&self) -> bool {
+        self.role == MirrorRole::Replica && self.has_volumes() && self.points.is_empty() && self.incoming.is_none()
+    }
+
+    /// Explains in a refusal why this side has no point.
+    pub fn why_no_point(&self) -> String {
+        if !self.has_data_without_point() {
+            return "its first copy is not complete".to_owned();
+        }
+        format!(
+            "it has no point, as after a restore of the metadata; to use the data in its volumes, run `ashlar mirror \
+             disable {} --force`",
+            self.name
+        )
+    }
+
     pub fn answers_to(&self, name: &Name) -> bool {
         self.name == *name || self.members.iter().any(|member| member.name == *name)
     }
@@ -108,6 +126,7 @@ impl Mirror {
             (Ended, _) | (_, Ended) => return S::Ending,
             (Primary, Primary) => return S::SplitBrain,
             (Replica, Replica) => return S::NoPrimary,
+            (Replica, _) if self.has_own_writes => return S::Diverged,
             (Replica, source) => (source, self.resync.is_some(), own_newest.map(|id| peer.points.contains(&id))),
             (source, Replica) => (source, peer.is_resyncing, peer_newest.map(|id| self.point(id).is_some())),
             // The peer becomes a replica as soon as it sees this term.

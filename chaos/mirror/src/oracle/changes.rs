@@ -34,10 +34,12 @@ impl Site {
             }
             A::Disable { .. } => {
                 self.count_if(before.role == MirrorRole::Replica, "operator: disable a replica");
+                self.purge_deleted(&before)?;
                 self.check_data(group)?;
             }
             A::DeleteReplica => {
                 self.count("operator: delete replica");
+                self.purge_deleted(&before)?;
                 let has_kept = !self.expect(group).kept.is_empty();
                 Check::LostWrite
                     .require(!has_kept, || format!("{} was deleted with its diverged writes", group.name))?;

@@ -1,6 +1,7 @@
 //! What each volume and point must contain, derived from the applications' writes and the accepted commands.
 
 mod changes;
+mod deletions;
 mod invariants;
 
 use crate::cluster::Group;

@@ -118,14 +118,7 @@ pub async fn disable(
     force: bool,
 ) -> Result<Output, CliError> {
     let applies = |role| !delete_replica || matches!(role, Primary | Ended);
-    let describe = |Mirror { name, peer, role, points, .. }: &Mirror| match role {
-        _ if delete_replica => format!("disabled, and {peer} no longer holds a replica"),
-        Primary | Ended => {
-            format!("disabled; a complete replica stays until `ashlar mirror disable {name}` runs on {peer}")
-        }
-        _ if points.is_empty() => "disabled before its first copy was complete".to_owned(),
-        _ => "disabled; its volumes are now ordinary ones, with the data of the newest point".to_owned(),
-    };
+    let describe = |mirror: &Mirror| describe_disabled(mirror, delete_replica);
     Batch::new(control, "disable", args, &applies).await?.run(Stage::Disable { delete_replica, force }, &describe).await
 }
 
@@ -168,6 +161,27 @@ impl<'a> Batch<'a> {
             );
         }
         Ok(report.finish())
+    }
+}
+
+fn describe_disabled(mirror: &Mirror, delete_replica: bool) -> String {
+    let Mirror { name, peer, role, points, kept, .. } = mirror;
+    match (role, kept.is_empty()) {
+        _ if delete_replica => format!("disabled, and {peer} no longer holds a replica"),
+        (Primary | Ended, _) => {
+            format!("disabled; a complete replica stays until `ashlar mirror disable {name}` runs on {peer}")
+        }
+        _ if !points.is_empty() => {
+            "disabled; its volumes are now ordinary ones, with the data of the newest point".to_owned()
+        }
+        _ if mirror.has_data_without_point() => {
+            "disabled; its volumes are now ordinary ones, with the data that they had".to_owned()
+        }
+        (_, true) => "disabled before its first copy was complete".to_owned(),
+        (_, false) => format!(
+            "disabled during a full copy, so its volumes are empty; their earlier data is in the snapshots {}",
+            kept.iter().map(|snapshot| snapshot.as_str()).collect::<Vec<_>>().join(", ")
+        ),
     }
 }
 

@@ -76,6 +76,29 @@ fn a_failback_after_a_split_brain_sends_differences_and_keeps_the_losing_writes(
 }
 
 #[test]
+fn a_site_that_took_over_keeps_its_volume_when_older_metadata_makes_it_a_replica_again() {
+    let Sites { east, west } = &Sites::up();
+    let mut db = Model::create(east, "db", 2 * MIB);
+    db.write(east, 0, 64 * KIB);
+    ok(east, "mirror enable db --peer west --rpo 1h --wait");
+    let backup = west.dir().join("backup").display().to_string();
+    west.ok(&["mds", "backup", &backup]);
+    ok(west, "mirror failover db --force");
+    db.write(west, MIB, 64 * KIB);
+    west.kill_everything();
+    std::fs::remove_dir_all(west.dir().join("mds.1/data")).expect("ours");
+    west.ok(&["mds", "restore", &backup, "--accept-data-loss"]);
+    west.up_again(&[]);
+
+    [east, west].into_iter().for_each(|site| wait_for_state(site, "db", "diverged"));
+    for kept in status(west, "db")["kept_snapshots"].as_array().expect("a list") {
+        ok(west, &format!("snapshot delete db@{}", text(kept)));
+    }
+    assert!(ok(west, "mirror disable db --force").contains("with the data that they had"));
+    db.check(west);
+}
+
+#[test]
 fn a_primary_keeps_its_unsent_writes_when_old_metadata_is_restored() {
     let Sites { east, west } = &Sites::up();
     let mut db = Model::create(east, "db", 8 * MIB);

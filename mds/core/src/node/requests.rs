@@ -5,6 +5,7 @@ use crate::state::{Command, check_monitoring_texts};
 use ashlar_types::control::{
     ControlError, ControlReply, ControlRequest, Handling, OsdHeartbeat, ServiceStatus, SpaceReport,
 };
+use ashlar_types::mirror::MirrorAction;
 use ashlar_types::operations::Settings;
 use ashlar_types::scrub::ScrubReport;
 use ashlar_types::{Level, MdsId, Tick};
@@ -128,6 +129,9 @@ impl MetadataNode {
             return self.reply(id, Err(error), actions);
         }
         if let Err(error) = check_monitoring_texts(&request).and_then(|()| self.check_space(&request)) {
+            return self.reply(id, Err(error), actions);
+        }
+        if let Err(error) = self.state.check_restored_replica(&request) {
             return self.reply(id, Err(error), actions);
         }
         if self.requests.len() >= REQUESTS_MAX {
@@ -283,6 +287,12 @@ impl MetadataNode {
         ) = (&mut request, self.wall.unix)
         {
             *at = unix;
+        }
+        // These put replicas into the bin.
+        if let (R::MirrorChange(change), Some(unix)) = (&mut request, self.wall.unix)
+            && matches!(change.action, MirrorAction::Disable { .. } | MirrorAction::DeleteReplica)
+        {
+            change.at = unix.saturating_mul(1000);
         }
         request
     }

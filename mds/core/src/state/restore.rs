@@ -115,7 +115,8 @@ impl ClusterState {
         self.renew_bin(now);
         self.next.osd += SHORT_IDS_SKIPPED;
         self.next.pool += SHORT_IDS_SKIPPED;
-        self.restore_mirrors(surveys, &findings, &adopted.keys().copied().collect(), now);
+        let writable = adopted.iter().filter(|(_, stack)| !stack.record.is_replica).map(|(id, _)| *id).collect();
+        self.restore_mirrors(surveys, &findings, &adopted.keys().copied().collect(), &writable, now);
         for id in adopted.into_keys().chain(emptied).collect::<BTreeSet<_>>() {
             let retired = &fences[&self.volumes[&id].pool].retired;
             self.drop_deleted_snapshots(id, |layer| retired.contains(layer) || begun.contains_key(&layer));

@@ -4,7 +4,7 @@ use super::*;
 use crate::{Action, Driver, Listing, Outcome};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::mirror::MirrorRole::{Demoted, Ended, Primary, Replica};
-use ashlar_types::mirror::{Link, MirrorAction as A, MirrorContact, MirrorList};
+use ashlar_types::mirror::{Link, MirrorAction as A, MirrorContact, MirrorList, MirrorState};
 
 fn list(mirrors: &[Mirror]) -> MirrorList {
     MirrorList {
@@ -104,6 +104,25 @@ fn an_ended_mirror_waits_for_the_side_that_handed_over() {
     let ended = Mirror { term: 2, ..mirror(Ended, &[1]) };
     assert_eq!(Pair::new(ended.clone(), mirror(Demoted { hand_over: true }, &[1])).step(NOW), None);
     assert_eq!(Pair::new(ended, mirror(Primary, &[1])).step(NOW), Some(A::Disable { delete_replica: false }));
+}
+
+#[test]
+fn a_replica_without_points_is_forgotten_only_if_it_provably_has_no_data() {
+    let step = |own: Mirror| {
+        let local = list(&[Mirror { peer_view: PeerView::Missing, ..own }]);
+        Pair { local, remote: Listing { now: NOW, list: list(&[]) } }.step(NOW)
+    };
+    let restored = mirror(Replica, &[]);
+    let copying = Mirror { incoming: Some(incoming(1)), ..restored.clone() };
+    assert_eq!([step(restored), step(copying)], [None, Some(A::Disable { delete_replica: false })]);
+}
+
+#[test]
+fn both_sides_see_a_restored_replica_with_own_writes_as_diverged() {
+    let (restored, primary) = (Mirror { has_own_writes: true, ..mirror(Replica, &[]) }, mirror(Primary, &[1]));
+    for pair in [Pair::new(restored.clone(), primary.clone()), Pair::new(primary, restored)] {
+        assert_eq!((pair.local.mirrors[0].state(), pair.step(2 * NOW)), (MirrorState::Diverged, None));
+    }
 }
 
 #[test]

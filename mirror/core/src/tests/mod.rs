@@ -5,7 +5,9 @@ mod pages;
 mod transfer;
 
 use crate::{Page, Run};
-use ashlar_types::mirror::{Cursor, Member, Mirror, MirrorId, MirrorRole, MirrorSettings, PeerView, Point, PointId};
+use ashlar_types::mirror::{
+    Cursor, Incoming, Member, Mirror, MirrorId, MirrorRole, MirrorSettings, PeerView, Point, PointId,
+};
 use ashlar_types::{Name, Revision, VolumeId};
 
 const BLOCK: u64 = 4096;
@@ -32,6 +34,16 @@ fn point(id: u64) -> Point {
     Point { id: PointId(id), taken_at: NOW, sizes: vec![10 * BLOCK] }
 }
 
+fn incoming(id: u64) -> Incoming {
+    Incoming {
+        base: None,
+        point: point(id),
+        worker: "w".into(),
+        cursor: Cursor::default(),
+        traffic: Default::default(),
+    }
+}
+
 fn mirror(role: MirrorRole, points: &[u64]) -> Mirror {
     Mirror {
         id: MirrorId(1),
@@ -48,6 +60,7 @@ fn mirror(role: MirrorRole, points: &[u64]) -> Mirror {
         revision: Revision(5),
         incoming: None,
         resync: None,
+        has_own_writes: false,
         claim_until: 0,
         wants_point: false,
         holds: Vec::new(),

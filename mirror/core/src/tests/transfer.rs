@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::{PageError, Transfer};
-use ashlar_types::mirror::{Incoming, MirrorAction, Traffic};
+use ashlar_types::mirror::{MirrorAction, Traffic};
 
 fn transfer(cursor: Cursor) -> Transfer {
-    let incoming = Incoming { base: None, point: point(1), worker: "w".into(), cursor, traffic: Traffic::default() };
+    let incoming = Incoming { cursor, ..incoming(1) };
     Transfer::new(&Mirror { incoming: Some(incoming), ..mirror(MirrorRole::Replica, &[]) }, NOW).expect("it receives")
 }
 

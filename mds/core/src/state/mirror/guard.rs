@@ -70,7 +70,7 @@ impl ClusterState {
                 "read {}, or run `ashlar mirror test-failover {name}` or `ashlar mirror failover {name}`",
                 point.id.disk(volume)
             ),
-            None => "its first copy is not complete".to_owned(),
+            None => mirror.why_no_point(),
         };
         Err(wrong_state(format!("cannot {verb} volume {volume}: this side of its mirror is not the primary; {way}")))
     }

@@ -3,9 +3,9 @@
 use super::{Checked, check_primary, volumes_of};
 use crate::state::group::VOLUMES_PER_GROUP_MAX;
 use crate::state::{ClusterState, exists, invalid, limit, unavailable, wrong_state};
-use ashlar_types::control::ControlError;
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::mirror::{Member, Mirror, MirrorId, MirrorRole, MirrorSettings, PeerView, Traffic};
-use ashlar_types::{Name, Revision, VolumeId};
+use ashlar_types::{Level, Name, Revision, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MIRRORED_VOLUMES_MAX: usize = 5000;
@@ -51,6 +51,7 @@ impl ClusterState {
             revision: Revision(0),
             incoming: None,
             resync: None,
+            has_own_writes: false,
             claim_until: 0,
             wants_point: false,
             holds: Vec::new(),
@@ -100,16 +101,20 @@ impl ClusterState {
         &mut self,
         mut mirror: Mirror,
         delete_replica: bool,
+        at: u64,
     ) -> Result<Option<Mirror>, ControlError> {
         if delete_replica {
             check_primary(&mirror, "delete the replica of")?;
         }
-        let was_never_complete = mirror.role == MirrorRole::Replica && mirror.points.is_empty();
+        let is_unfinished_copy = mirror.role == MirrorRole::Replica
+            && mirror.points.is_empty()
+            && !self.protects_data_without_point(&mirror);
         let points = mirror.points.clone();
         for volume in self.release_volumes(&mut mirror)? {
-            let record = &self.volumes[&volume];
-            if was_never_complete && record.snapshots.is_empty() {
-                self.end(volume);
+            match is_unfinished_copy && self.volumes[&volume].snapshots.is_empty() {
+                true if self.level() < Level::SIX => self.end(volume),
+                true => self.put_replica_in_bin(volume, at),
+                false => {}
             }
         }
         // The points show the peer that its replica has nothing that this side never had.
@@ -129,16 +134,26 @@ impl ClusterState {
         if mirror.common_point() != mirror.newest() {
             return refuse("it has data that the primary lacks");
         }
+        if self.protects_data_without_point(&mirror) {
+            return refuse("it may have data that the primary lacks");
+        }
         if volumes_of(&mirror).any(|volume| self.volumes[&volume].snapshots.len() > mirror.points.len()) {
             return refuse("it has other snapshots");
         }
         for volume in self.release_volumes(&mut mirror)? {
-            let name = self.volumes[&volume].name.clone();
-            self.disown(volume);
-            // The pool's bin retention applies. If the bin refuses the volume, it stays as an ordinary one.
-            let _ = self.volume_to_bin(&name, false, None, at / 1000);
+            self.put_replica_in_bin(volume, at);
         }
         Ok(())
+    }
+
+    /// Below level 6, a pool that keeps nothing in the bin deletes the volume at once.
+    fn put_replica_in_bin(&mut self, volume: VolumeId, at: u64) {
+        let record = &self.volumes[&volume];
+        let needs_retention = self.level() >= Level::SIX && self.retention_of(record.pool) == 0;
+        let (name, retention) = (record.name.clone(), needs_retention.then_some(ControlRequest::CLEAN_UP_RETENTION));
+        self.disown(volume);
+        // If the bin refuses the volume, it stays as an ordinary one.
+        let _ = self.volume_to_bin(&name, false, retention, at / 1000);
     }
 
     /// Turns the members into ordinary volumes without the mirror's snapshots.

@@ -1,4 +1,4 @@
-//! Mirrors to other clusters. The rules M1 to M7 are in docs/internals/mirroring.md.
+//! Mirrors to other clusters. The rules M1 to M8 are in docs/internals/mirroring.md.
 //!
 //! A handler edits a copy of the mirror, which is stored only if it succeeds. It checks everything before it changes a
 //! volume (S3).
@@ -82,7 +82,7 @@ impl ClusterState {
         use MirrorAction as A;
         match action {
             A::Enable { .. } | A::Adopt { .. } => unreachable!("these create a mirror"),
-            A::Disable { delete_replica } => return self.disable_mirror(mirror, delete_replica),
+            A::Disable { delete_replica } => return self.disable_mirror(mirror, delete_replica, at),
             A::DeleteReplica => return self.delete_replica(mirror, at).map(|()| None),
             A::Set { rpo_seconds, keep, pool } => lifecycle::edit_settings(&mut mirror, |settings| {
                 settings.rpo_seconds = rpo_seconds.unwrap_or(settings.rpo_seconds);

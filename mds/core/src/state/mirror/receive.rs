@@ -26,7 +26,7 @@ impl ClusterState {
             if mirror.peer_state().is_some_and(|source| source.role == MirrorRole::Primary) {
                 self.check_merge_backlog(mirror, at)?;
             }
-            self.prepare_tops(mirror, &new)?;
+            self.prepare_tops(mirror, &new, at)?;
         }
         self.detach_members(mirror);
         for volume in volumes_of(mirror) {
@@ -61,7 +61,7 @@ impl ClusterState {
     }
 
     /// Makes the volumes equal to the base, at the sizes of the new point.
-    fn prepare_tops(&mut self, mirror: &Mirror, new: &NewPoint) -> Checked {
+    fn prepare_tops(&mut self, mirror: &mut Mirror, new: &NewPoint, at: u64) -> Checked {
         // A top layer that was a primary's is never reused. A metadata backup from that time would show the transfer.
         let is_at_base =
             |newest| mirror.incoming.is_none() && mirror.last_transfer.is_some() && new.base == Some(newest);
@@ -84,6 +84,7 @@ impl ClusterState {
             }
         }
         growth.into_iter().try_for_each(|(pool, bytes)| self.check_promise(pool, bytes))?;
+        self.keep_data_without_point(mirror, at / 1000);
         self.reset_members(mirror, new.base, Some(&new.point.sizes));
         Ok(())
     }

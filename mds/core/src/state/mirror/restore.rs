@@ -1,18 +1,21 @@
 //! Mirrors after a restore of the metadata, when the disks may be newer than the points that it names.
 
-use super::volumes_of;
-use crate::state::{ClusterState, Finding};
-use ashlar_types::mirror::{Mirror, MirrorRole, PeerView};
+use super::{Checked, volumes_of};
+use crate::state::{ClusterState, Finding, wrong_state};
+use ashlar_types::control::ControlRequest;
+use ashlar_types::mirror::{Mirror, MirrorAction, MirrorRole, PeerView};
 use ashlar_types::survey::Survey;
-use ashlar_types::{LayerId, Name, STACK_LAYERS_MAX, VolumeId};
+use ashlar_types::{LayerId, Level, Name, STACK_LAYERS_MAX, VolumeId};
 use std::collections::BTreeSet;
 
 impl ClusterState {
+    /// `rebuilt` has the volumes whose stacks come from the disks, and `writable` those of them that were not replicas.
     pub(in crate::state) fn restore_mirrors(
         &mut self,
         surveys: &[Survey],
         findings: &[Finding],
         rebuilt: &BTreeSet<VolumeId>,
+        writable: &BTreeSet<VolumeId>,
         now: u64,
     ) {
         let copies = surveys.iter().flat_map(|survey| &survey.pgs).map(|(_, copy)| copy);
@@ -45,6 +48,8 @@ impl ClusterState {
                 self.set_points_aside(&mut mirror, None);
                 mirror.current_at = None;
                 if mirror.role != MirrorRole::Primary {
+                    let was_source = mirror.role.is_source() || volumes_of(&mirror).any(|id| writable.contains(&id));
+                    mirror.has_own_writes |= was_source && self.level() >= Level::SIX;
                     mirror.role = MirrorRole::Replica;
                 }
             }
@@ -77,6 +82,42 @@ impl ClusterState {
                 // There is no room above the snapshot.
                 self.replace_top(id, Some(stack[2]), size);
             }
+        }
+    }
+
+    /// M8. Log entries below level 6 take a replica without points for an empty one.
+    pub(super) fn protects_data_without_point(&self, mirror: &Mirror) -> bool {
+        self.level() >= Level::SIX && mirror.has_data_without_point()
+    }
+
+    /// M8 below level 6: the leader does not propose the entries that would destroy such data.
+    pub(crate) fn check_restored_replica(&self, request: &ControlRequest) -> Checked {
+        use MirrorAction::{Begin, DeleteReplica, Disable};
+        if let ControlRequest::MirrorChange(change) = request
+            && matches!(change.action, Begin { .. } | DeleteReplica | Disable { .. })
+            && let Some(mirror) = self.mirror(change.id)
+            && self.level() < Level::SIX
+            && mirror.has_data_without_point()
+            && volumes_of(mirror).any(|id| self.volumes[&id].snapshots.is_empty())
+        {
+            return Err(wrong_state(format!(
+                "the replica {} may hold data that is in no point or snapshot, and this step would destroy it below \
+                 level 6; run `ashlar upgrade finish` first",
+                mirror.name
+            )));
+        }
+        Ok(())
+    }
+
+    /// M8: the operator may have deleted the snapshot of the restore as a duplicate of the volume.
+    pub(super) fn keep_data_without_point(&mut self, mirror: &mut Mirror, now: u64) {
+        let equals_a_snapshot = |id: VolumeId| {
+            let volume = &self.volumes[&id];
+            let below = self.chain(volume.top).nth(1);
+            volume.snapshots.values().any(|it| Some(it.layer) == below && it.revision == volume.stack_revision)
+        };
+        if self.protects_data_without_point(mirror) && !volumes_of(mirror).all(equals_a_snapshot) {
+            self.keep_contents(mirror, now);
         }
     }
 

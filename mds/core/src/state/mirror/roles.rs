@@ -3,9 +3,9 @@
 use super::lifecycle::check_settings;
 use super::{Checked, check_primary, check_trouble, volumes_of};
 use crate::state::{ClusterState, invalid, not_found, wrong_state};
-use ashlar_types::STACK_LAYERS_MAX;
 use ashlar_types::control::ControlError;
 use ashlar_types::mirror::{Mirror, MirrorRole, MirrorSettings, MirrorState, PeerView, PointId, Resync};
+use ashlar_types::{Level, STACK_LAYERS_MAX};
 
 impl ClusterState {
     /// M5: the final point and the end of all attachments are one log entry.
@@ -42,7 +42,7 @@ impl ClusterState {
         let newest = match (mirror.role, mirror.newest()) {
             (MirrorRole::Primary, _) => return refuse("this side is already the primary"),
             (MirrorRole::Ended, _) => return refuse("it has been disabled"),
-            (_, None) => return refuse("its first copy is not complete"),
+            (_, None) => return refuse(&mirror.why_no_point()),
             (_, Some(newest)) => newest.id,
         };
         let point = point.unwrap_or(newest);
@@ -97,7 +97,9 @@ impl ClusterState {
                 mirror.settings = settings;
             }
             // The source has gone back. If it stays idle, no other transfer will replace this one.
-            if mirror.incoming.as_ref().is_some_and(|incoming| !peer.points.contains(&incoming.point.id)) {
+            let is_gone = mirror.incoming.as_ref().is_some_and(|incoming| !peer.points.contains(&incoming.point.id));
+            // A first copy is always replaced, and until then shows that the volumes hold nothing else (M8).
+            if is_gone && !(mirror.points.is_empty() && self.level() >= Level::SIX) {
                 self.abort_transfer(mirror);
             }
         } else if mirror.role.is_source() && peer.role == MirrorRole::Replica {
@@ -151,7 +153,7 @@ pub(super) fn resync(mirror: &mut Mirror, how: Resync) -> Checked {
             refuse(format!("{peer} is not the primary"))
         }
         MirrorRole::Demoted { .. } | MirrorRole::Replica => {
-            (mirror.role, mirror.resync) = (MirrorRole::Replica, Some(how));
+            (mirror.role, mirror.resync, mirror.has_own_writes) = (MirrorRole::Replica, Some(how), false);
             mirror.term = mirror.term.max(mirror.peer_state().map_or(0, |peer| peer.term));
             Ok(())
         }

@@ -11,7 +11,7 @@ use ashlar_types::{LayerId, VolumeId};
 use std::collections::BTreeMap;
 
 pub(super) struct Adopted {
-    record: StackRecord,
+    pub(super) record: StackRecord,
     has_new_top: bool,
 }
 

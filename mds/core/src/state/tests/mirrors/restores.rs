@@ -2,7 +2,7 @@
 
 use super::*;
 use ashlar_types::survey::{PgSurvey, Survey};
-use ashlar_types::view::Floor;
+use ashlar_types::view::{Fences, Floor};
 use ashlar_types::{ChunkId, ChunkIndex, Seq, Version};
 
 impl Side {
@@ -14,6 +14,26 @@ impl Side {
         let survey = Survey { cluster: ClusterId(7), osd: OsdId(1), pgs, ..Survey::default() };
         self.0.state = self.0.state.clone().restored(&[survey], 1_800_000_000).expect("restored").0;
         self.0.register(1, 99).expect("started");
+    }
+
+    /// A replica that is restored to a backup from before the actions, and whose snapshots are then deleted.
+    fn restored_without_snapshots<const N: usize>(actions: [A; N]) -> Side {
+        let mut side = Side::replica();
+        let backup = side.0.state.clone();
+        side.run(actions);
+        let mut fences = Fences::default();
+        side.0.state.view_since(Revision(0)).barriers.iter().for_each(|barrier| fences.raise(&barrier.fences()));
+        side.0.state = backup;
+        side.restore(|copy, _| copy.fences = fences);
+        for kept in side.mirror().kept.clone() {
+            for volume in ["v", "w"] {
+                side.0
+                    .ask(ControlRequest::SnapshotDelete { volume: name(volume), name: kept.clone() })
+                    .expect("deleted");
+            }
+        }
+        assert!(side.points().is_empty() && side.volume().snapshots.is_empty());
+        side
     }
 }
 
@@ -70,4 +90,36 @@ fn no_intact_layer_is_merged_into_one_that_the_disks_have_retired() {
     side.restore(|copy, _| copy.fences.retired.insert(retired, retired));
     assert_eq!(side.0.layers(), layers);
     assert!(side.0.pairs().iter().all(|(_, into)| *into != retired.0));
+}
+
+#[test]
+fn a_restored_replica_keeps_its_volumes_when_its_mirror_ends() {
+    let mut side = Side::restored_without_snapshots([promote(true)]);
+    let (layers, disable) = (side.0.layers(), A::Disable { delete_replica: false });
+    side.refuses(change(promote(true)), "mirror disable g --force");
+    side.run([observe(Ended, 1, &[])]);
+    side.refuses(change(A::DeleteReplica), "may have data");
+
+    let mut older = side.0.state.clone();
+    assert_eq!(older.check_restored_replica(&change(disable.clone()).into()), Ok(()));
+    older.level = Level::FIVE;
+    assert!(older.check_restored_replica(&change(disable.clone()).into()).is_err());
+
+    side.run([disable]);
+    assert!(side.0.layers() == layers && !side.volume().floor.closed);
+}
+
+#[test]
+fn a_full_copy_keeps_a_restored_replica_s_data_and_waits_for_a_resync_if_it_was_promoted() {
+    let mut promoted = Side::restored_without_snapshots([promote(true)]);
+    promoted.run([observe(Primary, 1, &[3])]);
+    promoted.refuses(change(begin(None, 3)), "diverged");
+    promoted.run([A::Resync(Resync::Difference)]);
+    let mut plain = Side::restored_without_snapshots([begin(Some(1), 2), commit()]);
+    plain.run([observe(Primary, 1, &[3])]);
+    for mut side in [promoted, plain] {
+        let top = side.volume().top;
+        side.run([begin(None, 3), commit()]);
+        assert_eq!(side.volume().snapshots[&side.mirror().kept[0]].layer, top);
+    }
 }

@@ -87,6 +87,18 @@ fn diverged_points_need_a_resync_and_stay_as_snapshots() {
 }
 
 #[test]
+fn deleted_replicas_go_to_the_bin_although_their_pool_keeps_nothing() {
+    let mut complete = Side::replica();
+    complete.run([observe(Ended, 1, &[1]), A::DeleteReplica]);
+    let mut unfinished = Side(Cluster::with_pool(1, 1));
+    unfinished.run([adopt(), observe(Primary, 1, &[1]), begin(None, 1), observe(Primary, 1, &[7])]);
+    unfinished.run([A::Disable { delete_replica: false }]);
+    for Side(cluster) in [complete, unfinished] {
+        assert!(cluster.show("v").is_err() && cluster.state.bin_usage() == (2, 2 * SIZE));
+    }
+}
+
+#[test]
 fn a_transfer_is_never_staged_in_a_layer_that_was_a_primary_s_top() {
     let mut side = Side::replica();
     side.run([promote(true)]);
