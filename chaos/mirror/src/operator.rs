@@ -5,8 +5,9 @@ use crate::cluster::{Group, name};
 use crate::report::Check;
 use crate::world::{Sender, Site};
 use ashlar_types::Name;
-use ashlar_types::control::ControlRequest as R;
+use ashlar_types::control::{ControlRequest as R, PropertyChange};
 use ashlar_types::mirror::{Mirror, MirrorAction as A, MirrorRole, Point, PointId, Resync};
+use ashlar_types::qos::{Qos, Share};
 use std::rc::Rc;
 
 impl Site {
@@ -62,7 +63,7 @@ impl Site {
     fn change_volume(&self, group: &Group, mirror: &Mirror) {
         let member = self.between(0, group.volumes.len() as u64 - 1) as usize;
         let (volume, own) = (group.volumes[member].clone(), name(self.pick(&["own-a", "own-b"])));
-        match self.between(0, 7) {
+        match self.between(0, 8) {
             0..=1 => {
                 let size = self.expect(group).sizes[member] + CHUNK;
                 if self.order(R::VolumeExtend { name: volume, size }).is_ok() {
@@ -77,8 +78,26 @@ impl Site {
             4 => drop(self.order(R::SnapshotDelete { volume, name: own })),
             5 => drop(self.order(R::Detach { name: volume.into(), gateway: None })),
             6 => self.flatten(&volume),
+            7 if mirror.role == MirrorRole::Primary => self.change_settings(volume),
             _ => self.choose(&mirror.kept).into_iter().for_each(|kept| self.delete_kept(group, kept)),
         }
+    }
+
+    fn change_settings(&self, volume: Name) {
+        let key = self.pick(&["a", "b"]).to_owned();
+        let request = match self.between(0, 3) {
+            0 => R::VolumeSetWipeFreed { names: vec![volume], on: !self.one_in(3) },
+            1 => {
+                let share = Share { weight: self.between(1, 9) as u32, reserved_iops: 0 };
+                R::VolumeSetQos { names: vec![volume], qos: Box::new(Qos { share, ..Qos::default() }) }
+            }
+            2 => R::VolumeUpdate { name: volume, changes: vec![PropertyChange::RemoveLabel { key }] },
+            _ => {
+                let value = self.random().to_string();
+                R::VolumeUpdate { name: volume, changes: vec![PropertyChange::SetLabel { key, value }] }
+            }
+        };
+        self.count_if(self.order(request).is_ok(), "operator: settings");
     }
 
     pub fn delete_kept(&self, group: &Group, snapshot: &Name) {

@@ -66,6 +66,7 @@ const SCENARIOS: &[&str] = &[
     "operator: flatten",
     "operator: own snapshot",
     "operator: refused request",
+    "operator: settings",
     "race: fenced client",
     "race: fenced worker",
     "race: late write in a point",

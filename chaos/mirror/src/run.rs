@@ -114,11 +114,16 @@ impl Site {
                         && (Some(since + site.clock_offset.get())..=Some(site.clock())).contains(&mirror.current_at)
                 })
         };
+        let settings = |site: &Site| -> Vec<_> {
+            let volumes = group.volumes.iter().filter_map(|name| site.cluster().volume(name));
+            volumes.map(|volume| (volume.wipe_freed, volume.qos, volume.properties.labels)).collect()
+        };
         let peer = self.peer();
         let (own, other) = (self.expect(group), peer.expect(group));
         is_settled(self, MirrorRole::Primary)
             && is_settled(&peer, MirrorRole::Replica)
             && (own.tip(), &own.sizes) == (other.tip(), &other.sizes)
+            && settings(self) == settings(&peer)
     }
 
     fn check_leftovers(&self, group: &Group) -> Checked {

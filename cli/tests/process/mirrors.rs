@@ -6,6 +6,7 @@ mod flapping_link;
 mod interruptions;
 mod roles;
 mod runbook;
+mod settings;
 
 use crate::support::Cluster;
 use crate::support::nbd::{CMD_TRIM, Nbd};

@@ -26,7 +26,12 @@ fn mirror(number: u64) -> Mirror {
         id: MirrorId(number),
         name: volume.clone(),
         peer: name("west"),
-        members: vec![Member { name: volume, volume: Some(VolumeId(number)), labels: Default::default() }],
+        members: vec![Member {
+            name: volume,
+            volume: Some(VolumeId(number)),
+            labels: Default::default(),
+            settings: Default::default(),
+        }],
         settings: MirrorSettings { rpo_seconds: 60, keep: 1, pool: None, notes: Default::default() },
         role: MirrorRole::Primary,
         term: 1,

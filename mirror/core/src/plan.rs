@@ -1,10 +1,10 @@
 //! The next step of one side of a mirror, as a function of both sides' records.
 
 use crate::catalog::Catalog;
-use ashlar_types::Name;
 use ashlar_types::mirror::{
-    Mirror, MirrorAction, MirrorRole, MirrorState, NewPoint, PeerState, PeerView, Point, PointId, WORKER_PREFIX,
+    Member, Mirror, MirrorAction, MirrorRole, MirrorState, NewPoint, PeerState, PeerView, Point, PointId, WORKER_PREFIX,
 };
+use ashlar_types::{Name, SectorSize};
 
 const TROUBLE_CHARS_MAX: usize = 500;
 
@@ -53,6 +53,9 @@ impl Round<'_> {
                 && !own.has_data_without_point();
             return (is_unfinished_copy || own.role == MirrorRole::Ended).then_some(forget);
         };
+        if let Some(configure) = self.configuration(own, other) {
+            return Some(configure);
+        }
         match (own.role, other.role) {
             // That side has handed over, and becomes a replica when it sees this one.
             (MirrorRole::Ended, MirrorRole::Demoted { .. }) if other.term < own.term => None,
@@ -66,6 +69,35 @@ impl Round<'_> {
             (MirrorRole::Replica, _) => self.replica_step(own, other, random),
             _ => self.source_step(own, other, random),
         }
+    }
+
+    /// Why a new mirror must not start. A guest could not read a replica with other sectors.
+    pub(crate) fn obstacle(&self, own: &Mirror) -> Option<String> {
+        if self.remote.list.has_level_6 || own.role != MirrorRole::Primary || !own.points.is_empty() {
+            return None;
+        }
+        let member = own.members.iter().find(|member| member.settings.sector_size != SectorSize::Bytes512)?;
+        Some(one_line(&format!(
+            "{} needs level 6 for the {}-byte sectors of volume {}; upgrade it, and run `ashlar upgrade finish` there",
+            own.peer, member.settings.sector_size, member.name
+        )))
+    }
+
+    /// Comes before a replica's other steps, so that its settings are never older than its data.
+    fn configuration(&self, own: &Mirror, source: &Mirror) -> Option<MirrorAction> {
+        // A source below level 6 lists the default settings, whatever its volumes have.
+        let is_supported = self.local.list.has_level_6 && self.remote.list.has_level_6;
+        let differs = |(own, other): (&Member, &Member)| {
+            own.settings != other.settings || own.volume.is_some() && own.labels != other.labels
+        };
+        let is_due = is_supported
+            && own.role == MirrorRole::Replica
+            && own.members.iter().zip(&source.members).any(differs)
+            && (own.is_flowing() || own.state() == MirrorState::HandedOver);
+        is_due.then(|| MirrorAction::Configure {
+            labels: source.members.iter().map(|member| member.labels.clone()).collect(),
+            settings: source.members.iter().map(|member| member.settings).collect(),
+        })
     }
 
     fn source_step(&self, own: &Mirror, replica: &Mirror, random: &mut dyn FnMut() -> u64) -> Option<MirrorAction> {

@@ -775,6 +775,7 @@ impl ControlRequest {
             R::MdsRemove { .. } => leader(1, Admin),
             R::MediaErrorsClear { .. } => logged(5, Admin),
             R::MergeDone { .. } => logged(1, ByRule).repeatable(),
+            R::MirrorChange(change) if change.action.level() == crate::Level::SIX => logged(6, Volumes).with_records(),
             R::MirrorChange(_) => logged(5, Volumes).with_records(),
             R::MirrorContact { .. } => logged(5, Volumes).repeatable(),
             R::MirrorList(_) => read(5, Monitor),

@@ -1,8 +1,8 @@
 //! The commands that change a mirror.
 
-use super::{Cursor, Mirror, MirrorId, MirrorSettings, PeerView, Point, PointId, Resync, Traffic};
+use super::{Cursor, Mirror, MirrorId, MirrorSettings, PeerView, Point, PointId, Resync, Traffic, VolumeSettings};
 use crate::control::ControlRequest;
-use crate::{Name, Revision};
+use crate::{Level, Name, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -79,6 +79,11 @@ pub enum MirrorAction {
         view: PeerView,
         settings: Option<MirrorSettings>,
     },
+    /// Gives a replica the labels and settings of each of the source's members.
+    Configure {
+        labels: Vec<BTreeMap<String, String>>,
+        settings: Vec<VolumeSettings>,
+    },
     Take {
         point: PointId,
     },
@@ -116,6 +121,11 @@ pub struct NewPoint {
 }
 
 impl MirrorAction {
+    /// The lowest cluster level that has this action.
+    pub fn level(&self) -> Level {
+        if matches!(self, MirrorAction::Configure { .. }) { Level::SIX } else { Level::FIVE }
+    }
+
     /// Whether the action recurs in normal operation, and would flood the audit trail.
     pub fn is_routine(&self) -> bool {
         use MirrorAction as A;

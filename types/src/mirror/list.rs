@@ -1,6 +1,7 @@
 //! Listing mirrors, whole or as the changes since an earlier list.
 
 use super::{Mirror, MirrorId, MirrorRole};
+use crate::tagged::is_default;
 use crate::{Name, Revision};
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,9 @@ pub struct MirrorList {
     /// `changed` may miss the writes of the last so many milliseconds.
     pub changed_delay_ms: u64,
     pub links: Vec<Link>,
+    /// Whether the cluster has reached level 6, and therefore keeps the settings of members.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_level_6: bool,
 }
 
 /// The connection to a peer that has mirrors.

@@ -11,8 +11,9 @@ pub use change::{MirrorAction, MirrorChange, MirrorContact, NewPoint};
 pub use list::{Link, MirrorList, MirrorQuery};
 pub use status::MirrorState;
 
+use crate::qos::Qos;
 use crate::tagged::is_default;
-use crate::{DiskName, Name, Revision, VolumeId};
+use crate::{DiskName, Name, Revision, SectorSize, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -113,9 +114,25 @@ pub struct Member {
     pub name: Name,
     /// `None` until a replica's volumes are created, and after a mirror has ended. The name may then be another volume's.
     pub volume: Option<VolumeId>,
-    /// The volume's labels when this side last took a point.
+    /// On a source, the volume's labels: below level 6, those at its last point. On a replica, those that it last copied.
     #[serde(default, skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
+    /// Likewise, from level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub settings: VolumeSettings,
+}
+
+/// What a replica's volume takes from its source besides the data and the labels.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeSettings {
+    #[serde(skip_serializing_if = "is_default")]
+    pub wipe_freed: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub qos: Qos,
+    /// It takes effect only when the volume is created.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sector_size: SectorSize,
 }
 
 /// Set on the primary, and copied to the replica.

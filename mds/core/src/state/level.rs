@@ -21,6 +21,7 @@ impl ClusterState {
             self.adopt_owners();
         }
         self.seed_from_era();
+        self.publish_all_mirror_settings();
         // Pools may grow from now on.
         self.layout_changes();
         self.done()

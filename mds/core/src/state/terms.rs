@@ -30,7 +30,10 @@ impl ClusterState {
         }
         qos.check().map_err(|error| invalid(error.to_string()))?;
         let volumes = names.iter().map(|name| Ok(self.volume(name)?.id)).collect::<Result<Vec<_>, _>>()?;
-        volumes.into_iter().for_each(|volume| self.set_qos(volume, qos));
+        for volume in volumes {
+            self.set_qos(volume, qos);
+            self.publish_mirror_settings(volume);
+        }
         self.done()
     }
 

@@ -415,6 +415,7 @@ impl ClusterState {
             self.check_sector_size(volume, properties.sector_size)?;
         }
         self.volume_mut(id).properties = properties;
+        self.publish_mirror_settings(id);
         Ok(ControlReply::Volume(self.volume_info(&self.volumes[&id])))
     }
 

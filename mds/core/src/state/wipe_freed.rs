@@ -47,6 +47,7 @@ impl ClusterState {
         // W3
         for volume in &all {
             self.set_wipe_freed(*volume, on);
+            self.publish_mirror_settings(*volume);
         }
         if is_news {
             self.touch_wiping();

@@ -90,6 +90,33 @@ fn a_replica_takes_a_complete_point_with_its_age() {
 }
 
 #[test]
+fn changed_settings_come_before_data_and_promotions_if_both_sides_have_level_6() {
+    for (role, points) in [(Primary, &[1][..]), (Primary, &[1, 2]), (Demoted { hand_over: true }, &[1])] {
+        let mut source = mirror(role, points);
+        source.members[0].settings.wipe_freed = true;
+        let configure = A::Configure { labels: vec![[].into()], settings: vec![source.members[0].settings] };
+        let mut pair = Pair::new(mirror(Replica, &[1]), source);
+        for levels in [(true, true), (true, false), (false, true)] {
+            (pair.local.has_level_6, pair.remote.list.has_level_6) = levels;
+            assert_eq!(pair.step(NOW).as_ref() == Some(&configure), levels == (true, true));
+        }
+    }
+}
+
+#[test]
+fn a_volume_with_large_sectors_is_not_copied_to_an_older_peer() {
+    let mut source = mirror(Primary, &[]);
+    source.members[0].settings.sector_size = ashlar_types::SectorSize::Bytes4096;
+    let mut pair = Pair::new(source, mirror(Replica, &[]));
+    let Some(Action::Record(ControlRequest::MirrorChange(change))) = pair.round(&mut driver(), NOW).pop() else {
+        panic!("the obstacle is recorded")
+    };
+    assert!(matches!(change.action, A::Trouble { text: Some(text) } if text.contains("needs level 6")));
+    pair.remote.list.has_level_6 = true;
+    assert_eq!(pair.step(NOW), Some(A::Take { point: PointId(77) }));
+}
+
+#[test]
 fn diverged_sides_wait_for_an_operator() {
     for (own, other) in
         [(Replica, Primary), (Primary, Replica), (Primary, Primary), (Replica, Demoted { hand_over: true })]

@@ -49,7 +49,12 @@ fn mirror(role: MirrorRole, points: &[u64]) -> Mirror {
         id: MirrorId(1),
         name: name("v"),
         peer: name("peer"),
-        members: vec![Member { name: name("v"), volume: Some(VolumeId(1)), labels: [].into() }],
+        members: vec![Member {
+            name: name("v"),
+            volume: Some(VolumeId(1)),
+            labels: [].into(),
+            settings: Default::default(),
+        }],
         settings: MirrorSettings { rpo_seconds: 10, keep: 1, pool: None, notes: [].into() },
         role,
         term: 1,

@@ -36,11 +36,12 @@ impl ClusterState {
             return Err(limit(format!("a cluster can have at most {MIRRORED_VOLUMES_MAX} mirrored volumes")));
         }
         check_settings(&settings, count)?;
+        let member = |name| Member { name, volume: None, labels: BTreeMap::new(), settings: Default::default() };
         Ok(Mirror {
             id,
             name,
             peer,
-            members: volumes.into_iter().map(|name| Member { name, volume: None, labels: BTreeMap::new() }).collect(),
+            members: volumes.into_iter().map(member).collect(),
             settings,
             role: MirrorRole::Replica,
             term: 0,

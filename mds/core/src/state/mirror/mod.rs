@@ -13,6 +13,7 @@ mod points;
 mod receive;
 mod restore;
 mod roles;
+mod settings;
 
 pub(crate) use idle::UnsentLayers;
 
@@ -103,6 +104,7 @@ impl ClusterState {
             A::Resync(how) => roles::resync(&mut mirror, how)?,
             A::Hold { point, until } => points::hold(&mut mirror, point, at, until)?,
             A::Observe { view, settings } => self.observe_peer(&mut mirror, view, settings, at)?,
+            A::Configure { labels, settings } => self.configure_replica(&mut mirror, labels, settings)?,
             A::Take { point } => {
                 if !mirror.wants_point {
                     self.check_merge_backlog(&mirror, at)?;
@@ -126,6 +128,7 @@ impl ClusterState {
         }
         mirror.revision = Revision(self.applied);
         mirror.kept = self.existing_kept(&mirror);
+        self.read_member_settings(&mut mirror);
         self.mirrors.of_volume.extend(volumes_of(&mirror).map(|volume| (volume, mirror.id)));
         let link = || Link { peer: mirror.peer.clone(), reached_at: None, trouble: None };
         self.mirrors.links.entry(mirror.peer.clone()).or_insert_with(link);

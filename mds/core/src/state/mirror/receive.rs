@@ -3,7 +3,7 @@
 use super::{Checked, volumes_of};
 use crate::state::volume::check_size;
 use crate::state::{ClusterState, check_text, invalid, not_found, wrong_state};
-use ashlar_types::control::{ControlError, PropertyChange};
+use ashlar_types::control::ControlError;
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::mirror::{Cursor, Incoming, Mirror, MirrorRole, NewPoint, Resync, Traffic};
 use std::collections::BTreeMap;
@@ -55,7 +55,9 @@ impl ClusterState {
         self.check_room_for_volumes(pool, mirror.members.len())?;
         self.check_promise(pool, new.point.sizes.iter().sum())?;
         for (member, size) in mirror.members.iter_mut().zip(&new.point.sizes) {
-            member.volume = Some(self.add_volume(member.name.clone(), *size, pool, None));
+            let volume = self.add_volume(member.name.clone(), *size, pool, None);
+            self.apply_first_settings(volume, member);
+            member.volume = Some(volume);
         }
         Ok(())
     }
@@ -87,18 +89,6 @@ impl ClusterState {
         self.keep_data_without_point(mirror, at / 1000);
         self.reset_members(mirror, new.base, Some(&new.point.sizes));
         Ok(())
-    }
-
-    /// Replaces the labels that came with the last point, and leaves those that were set in this cluster.
-    fn copy_labels(&mut self, mirror: &mut Mirror, labels: Vec<BTreeMap<String, String>>) {
-        for (member, labels) in mirror.members.iter_mut().zip(labels).filter(|(member, new)| member.labels != *new) {
-            let removed = member.labels.keys().cloned().map(|key| PropertyChange::RemoveLabel { key });
-            let set = labels.clone().into_iter().map(|(key, value)| PropertyChange::SetLabel { key, value });
-            // Too many labels must not keep the data from arriving.
-            if self.volume_update(&member.name, removed.chain(set).collect()).is_ok() {
-                member.labels = labels;
-            }
-        }
     }
 
     pub(super) fn commit_transfer(&mut self, mirror: &mut Mirror, worker: &str, traffic: Traffic, at: u64) -> Checked {
@@ -145,7 +135,11 @@ fn check_new_point(mirror: &Mirror, NewPoint { base, point, labels, .. }: &NewPo
     if shrinks || point.sizes.len() != mirror.members.len() || labels.len() != mirror.members.len() {
         return Err(invalid(format!("point {} does not match the volumes of mirror {name}", point.id)));
     }
-    point.sizes.iter().try_for_each(|size| check_size(*size))
+    point.sizes.iter().try_for_each(|size| check_size(*size))?;
+    if !mirror.members.iter().zip(&point.sizes).all(|(member, size)| member.settings.sector_size.divides(*size)) {
+        return Err(invalid(format!("the sizes of point {} do not match the sectors of mirror {name}", point.id)));
+    }
+    Ok(())
 }
 
 pub(super) fn progress(mirror: &mut Mirror, worker: &str, cursor: Cursor, traffic: Traffic) -> Checked {

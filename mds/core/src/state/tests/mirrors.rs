@@ -3,6 +3,7 @@
 mod guards;
 mod restores;
 mod roles;
+mod volume_settings;
 
 use super::*;
 use ashlar_types::mirror::MirrorRole::{Demoted, Ended, Primary, Replica};

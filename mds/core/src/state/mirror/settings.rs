@@ -1,0 +1,107 @@
+//! The labels and settings of a mirror's volumes, which a source publishes in its record and a replica copies from there.
+
+use super::{Checked, volumes_of};
+use crate::state::{ClusterState, invalid, wrong_state};
+use ashlar_types::control::{PropertyChange, VolumeProperties};
+use ashlar_types::mirror::{Member, Mirror, MirrorRole, VolumeSettings};
+use ashlar_types::{Level, VolumeId};
+use std::collections::BTreeMap;
+use std::slice::from_ref;
+
+type Labels = BTreeMap<String, String>;
+
+impl ClusterState {
+    /// Call this after a volume's labels or settings have changed.
+    pub(in crate::state) fn publish_mirror_settings(&mut self, volume: VolumeId) {
+        let Some(stored) = self.mirror_of(volume) else { return };
+        let mut mirror = stored.clone();
+        self.read_member_settings(&mut mirror);
+        if mirror.members != stored.members {
+            self.store_mirror(mirror);
+        }
+    }
+
+    /// For a cluster that has just reached level 6.
+    pub(in crate::state) fn publish_all_mirror_settings(&mut self) {
+        for volume in self.mirrors().filter_map(|mirror| volumes_of(mirror).next()).collect::<Vec<_>>() {
+            self.publish_mirror_settings(volume);
+        }
+    }
+
+    pub(super) fn read_member_settings(&self, mirror: &mut Mirror) {
+        if self.level() < Level::SIX || !mirror.role.is_source() {
+            return;
+        }
+        for member in &mut mirror.members {
+            let Some(volume) = member.volume.map(|id| &self.volumes[&id]) else { continue };
+            let (wipe_freed, sector_size) = (volume.wipe_freed, volume.properties.sector_size);
+            member.settings = VolumeSettings { wipe_freed, qos: self.qos_of(volume.id), sector_size };
+            member.labels.clone_from(&volume.properties.labels);
+        }
+    }
+
+    /// Applies only what the source has changed since the last time, so what was set in this cluster otherwise stays.
+    pub(super) fn configure_replica(
+        &mut self,
+        mirror: &mut Mirror,
+        labels: Vec<Labels>,
+        settings: Vec<VolumeSettings>,
+    ) -> Checked {
+        let (name, members) = (&mirror.name, mirror.members.len());
+        if mirror.role != MirrorRole::Replica {
+            return Err(wrong_state(format!("only the replica of mirror {name} copies its peer's settings")));
+        }
+        if labels.len() != members || settings.len() != members {
+            return Err(invalid(format!("the peer's settings do not match the volumes of mirror {name}")));
+        }
+        for (labels, settings) in labels.iter().zip(&settings) {
+            VolumeProperties::default().changed(label_changes(&Labels::new(), labels))?;
+            settings.qos.check().map_err(|error| invalid(error.to_string()))?;
+        }
+        for (member, (labels, settings)) in mirror.members.iter_mut().zip(labels.into_iter().zip(settings)) {
+            let old = std::mem::replace(&mut member.settings, settings);
+            // The first transfer creates the volume with these settings, and brings its labels.
+            let Some(volume) = member.volume else { continue };
+            if settings.wipe_freed != old.wipe_freed {
+                self.volume_set_wipe_freed(from_ref(&member.name), settings.wipe_freed)
+                    .expect("a member is not deleted");
+            }
+            if settings.qos != old.qos {
+                self.set_qos(volume, &settings.qos);
+            }
+            if labels != member.labels {
+                for change in label_changes(&member.labels, &labels) {
+                    // This cluster's own labels can leave no room for one, which must not stop the mirror.
+                    let _ = self.volume_update(&member.name, vec![change]);
+                }
+                member.labels = labels;
+            }
+        }
+        Ok(())
+    }
+
+    /// For a replica's volume that has just been created.
+    pub(super) fn apply_first_settings(&mut self, volume: VolumeId, member: &Member) {
+        let VolumeSettings { wipe_freed, qos, sector_size } = member.settings;
+        if wipe_freed {
+            self.wipe_from_the_start(volume);
+        }
+        self.set_qos(volume, &qos);
+        self.volume_mut(volume).properties.sector_size = sector_size;
+    }
+
+    /// Replaces the labels that came from the source before, and leaves those that were set in this cluster.
+    pub(super) fn copy_labels(&mut self, mirror: &mut Mirror, labels: Vec<Labels>) {
+        for (member, labels) in mirror.members.iter_mut().zip(labels).filter(|(member, new)| member.labels != *new) {
+            // Too many labels must not keep the data from arriving.
+            if self.volume_update(&member.name, label_changes(&member.labels, &labels)).is_ok() {
+                member.labels = labels;
+            }
+        }
+    }
+}
+
+fn label_changes(old: &Labels, new: &Labels) -> Vec<PropertyChange> {
+    let removed = old.keys().cloned().map(|key| PropertyChange::RemoveLabel { key });
+    removed.chain(new.clone().into_iter().map(|(key, value)| PropertyChange::SetLabel { key, value })).collect()
+}
