@@ -69,10 +69,17 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     // Keeps its peers in records. Its tests run metadata nodes in their own process.
     ("ashlar-mirror-link", &["ashlar-trust", "ashlar-types", "ashlar-wire-control"], &["ashlar-mds"]),
     ("ashlar-mirror-core", &["ashlar-types"], &[]),
-    // The shell of the mirroring protocol reads and writes volumes as any client does.
+    // The shell of the mirroring protocol reads and writes volumes as any client does. The health model says how much a pool can store.
     (
         "ashlar-mirror",
-        &["ashlar-client", "ashlar-mirror-core", "ashlar-mirror-link", "ashlar-types", "ashlar-wire-control"],
+        &[
+            "ashlar-client",
+            "ashlar-health",
+            "ashlar-mirror-core",
+            "ashlar-mirror-link",
+            "ashlar-types",
+            "ashlar-wire-control",
+        ],
         &[],
     ),
     ("ashlar-images", &["ashlar-client", "ashlar-types"], &[]),

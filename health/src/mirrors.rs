@@ -49,7 +49,7 @@ pub fn error(mirror: &Mirror) -> Option<String> {
 
 /// The bytes that an unfinished transfer has written to the replica, in either cluster.
 pub fn transferred_bytes(mirror: &Mirror) -> Option<u64> {
-    let here = mirror.incoming.as_ref().map(|incoming| incoming.traffic.data_bytes);
+    let here = mirror.incoming.as_ref().map(|incoming| incoming.staged_bytes());
     here.or_else(|| mirror.peer_state()?.incoming_bytes)
 }
 

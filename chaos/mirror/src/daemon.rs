@@ -133,6 +133,9 @@ impl Site {
         let (completions, mut open) = (Completions::default(), None);
         loop {
             for completion in completions.take() {
+                if completion == Err(Some(Refusal::Full)) {
+                    self.send(mirror, transfer.discard(self.clock())).await?;
+                }
                 transfer.on_written(completion.map_err(|refusal| format!("a write failed: {refusal:?}"))?);
             }
             if let Some(report) = transfer.next_report(self.clock()) {

@@ -97,6 +97,13 @@ impl Site {
         }
     }
 
+    /// Diverged writes tend to fill the pool of the side that resyncs.
+    pub fn maybe_fill_after(&self, action: &MirrorAction) {
+        if matches!(action, MirrorAction::Resync(_)) && self.conditions().is_busy && self.one_in(4) {
+            self.full_until.set(self.now() + self.between(2000, 15_000));
+        }
+    }
+
     pub async fn inject_faults(self) {
         let pause = self.pick(&[4000, 10_000, 30_000]);
         loop {

@@ -236,6 +236,7 @@ impl Site {
         if let Some(change) = change {
             self.report(self.check_data_without_point(&change.action, &contents));
             self.report(self.check_change(sender, change, before));
+            self.maybe_fill_after(&change.action);
             self.maybe_crash_after(&change.action);
         }
         self.report(self.check_records());

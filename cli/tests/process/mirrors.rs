@@ -3,6 +3,7 @@
 mod bad_input;
 mod data;
 mod flapping_link;
+mod full_pools;
 mod interruptions;
 mod roles;
 mod runbook;

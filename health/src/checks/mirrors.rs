@@ -12,6 +12,8 @@ use ashlar_types::mirror::{Mirror, MirrorRole, MirrorState};
 
 /// An outage or an error is not reported for this long, unless an RPO is missed.
 const GRACE_SECONDS: u64 = 15;
+/// A replica that has an error and nothing of a point this old has dropped it, or cannot begin.
+const EMPTY_TRANSFER_MS_MAX: u64 = 5000;
 const FIRST_COPY_START_SECONDS_MAX: u64 = 600;
 
 pub(super) fn check(snapshot: &Snapshot) -> Vec<Problem> {
@@ -106,7 +108,14 @@ fn failure(mirror: &Mirror, now_ms: u64, is_copying: bool) -> Option<String> {
     let never_started = mirror.state() == MirrorState::FirstCopy && age > FIRST_COPY_START_SECONDS_MAX && !is_copying;
     let unexplained =
         || format!("its first copy has not started; check that {} also reaches this cluster", mirror.peer);
-    error(mirror).filter(|_| is_delayed).or_else(|| never_started.then(unexplained))
+    error(mirror).filter(|_| is_delayed || has_unfit_point(mirror, now_ms)).or_else(|| never_started.then(unexplained))
+}
+
+/// A full pool does not pass by itself, so it counts long before a large RPO is in danger.
+fn has_unfit_point(mirror: &Mirror, now_ms: u64) -> bool {
+    let is_old = mirror.newest().is_some_and(|newest| now_ms.saturating_sub(newest.taken_at) >= EMPTY_TRANSFER_MS_MAX);
+    let peer = mirror.peer_state().filter(|peer| peer.incoming_bytes == Some(0) && peer.trouble.is_some());
+    mirror.incoming.as_ref().is_some_and(|incoming| incoming.is_discarded) || peer.is_some() && is_old
 }
 
 fn failing(mirrors: &[&Mirror], why: &str) -> Problem {

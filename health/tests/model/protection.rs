@@ -146,6 +146,23 @@ fn an_error_counts_once_it_delays_a_point_and_explains_only_its_own_mirror() {
 }
 
 #[test]
+fn a_point_that_does_not_fit_counts_on_both_sides_before_the_rpo_is_in_danger() {
+    let (mut cluster, trouble) = (Cluster::with_mirrors(1), Some("the pool is full".to_owned()));
+    let full = PeerState { incoming_bytes: Some(0), trouble: trouble.clone(), ..peer(MirrorRole::Replica, &[1]) };
+    cluster.mirror(0).points.push(Point { id: PointId(2), taken_at: ago(1), sizes: vec![4096] });
+    cluster.mirror(0).peer_view = PeerView::Known(full);
+    assert_eq!(cluster.codes(), []);
+    cluster.mirror(0).points[1].taken_at = ago(6);
+    assert!(cluster.only(Code::MirrorFailing).what.ends_with("the pool is full"));
+
+    let (point, (worker, cursor, traffic)) = (cluster.mirror(0).points[1].clone(), Default::default());
+    let unfit = ashlar_types::mirror::Incoming { base: None, point, worker, cursor, traffic, is_discarded: true };
+    let peer_view = PeerView::Known(peer(MirrorRole::Primary, &[1, 2]));
+    *cluster.mirror(0) = Mirror { role: MirrorRole::Replica, incoming: Some(unfit), peer_view, trouble, ..mirror(0) };
+    assert!(cluster.only(Code::MirrorFailing).what.ends_with("is failing: the pool is full"));
+}
+
+#[test]
 fn a_first_copy_may_take_long_or_queue_but_must_start() {
     let mut cluster = Cluster::with_mirrors(2);
     *cluster.mirror(0) = Mirror { peer_view: PeerView::Missing, current_at: None, created_at: ago(60), ..mirror(0) };

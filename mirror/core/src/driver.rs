@@ -124,6 +124,15 @@ impl Driver {
         }
     }
 
+    /// If this `Begin` repeats a transfer that did not fit, returns one of its volumes and the bytes that it had written.
+    pub fn unfit_attempt(&self, begin: &MirrorChange) -> Option<(Name, u64)> {
+        let MirrorAction::Begin { new, .. } = &begin.action else { return None };
+        let mirror = self.local.mirrors.get(&begin.id)?;
+        let last = mirror.incoming.as_ref().filter(|last| last.is_discarded)?;
+        let volume = &mirror.members.first()?.name;
+        ((last.base, last.point.id) == (new.base, new.point.id)).then(|| (volume.clone(), last.traffic.data_bytes))
+    }
+
     fn on_unreachable(&mut self, trouble: &str) -> Option<Action> {
         // The peer may come back with an earlier state, and failed transfers should resume as soon as it does.
         self.remote = Catalog::default();

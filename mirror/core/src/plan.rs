@@ -2,11 +2,14 @@
 
 use crate::catalog::Catalog;
 use ashlar_types::mirror::{
-    Member, Mirror, MirrorAction, MirrorRole, MirrorState, NewPoint, PeerState, PeerView, Point, PointId, WORKER_PREFIX,
+    Incoming, Member, Mirror, MirrorAction, MirrorRole, MirrorState, NewPoint, PeerState, PeerView, Point, PointId,
+    WORKER_PREFIX,
 };
 use ashlar_types::{Name, SectorSize};
 
 const TROUBLE_CHARS_MAX: usize = 500;
+/// A point that did not fit is replaced when it is this many times as old as the attempt took, which spares the link.
+const UNFIT_AGE_FACTOR: u64 = 4;
 
 /// Makes any error text acceptable to the metadata service.
 pub(crate) fn one_line(text: &str) -> String {
@@ -35,7 +38,7 @@ impl Round<'_> {
                 term: other.term,
                 points: other.points.iter().map(|point| point.id).chain(own_writes).collect(),
                 is_resyncing: other.resync.is_some(),
-                incoming_bytes: other.incoming.as_ref().map(|incoming| incoming.traffic.data_bytes),
+                incoming_bytes: other.incoming.as_ref().map(Incoming::staged_bytes),
                 trouble: other.trouble.as_deref().map(one_line),
             })
         });
@@ -102,19 +105,33 @@ impl Round<'_> {
 
     fn source_step(&self, own: &Mirror, replica: &Mirror, random: &mut dyn FnMut() -> u64) -> Option<MirrorAction> {
         use MirrorState::{HandedOver, HandingOver, Mirroring};
-        // At most one point waits for the replica, which bounds the source's space while the peer is down.
+        // Only one point waits for the replica, which bounds the source's space while the peer is down.
         let is_delivered = own.newest().is_none_or(|newest| replica.point(newest.id).is_some());
+        // A newer point may fit where this one did not.
+        let is_of_newest = |incoming: &Incoming| own.newest().is_some_and(|newest| newest.id == incoming.point.id);
+        let unfit = replica.incoming.as_ref().filter(|incoming| incoming.is_discarded && is_of_newest(incoming));
         // Half of the RPO is left for the transfer.
-        let is_due = |newest: &Point| {
-            self.local.is_changed(own.id) && self.now.abs_diff(newest.taken_at) >= own.settings.rpo_seconds * 500
-        };
-        let is_wanted = own.wants_point || replica.resync.is_some() || own.newest().is_none_or(is_due);
+        let interval = (own.settings.rpo_seconds * 500)
+            .max(unfit.map_or(0, |attempt| attempt.traffic.millis.saturating_mul(UNFIT_AGE_FACTOR)));
+        let is_due = |newest: &Point| self.local.is_changed(own.id) && self.now.abs_diff(newest.taken_at) >= interval;
+        let is_wanted =
+            own.wants_point || replica.resync.is_some() && unfit.is_none() || own.newest().is_none_or(is_due);
         let is_claimed = replica.claim_until > self.remote_now
             && matches!(own.state(), Mirroring | HandingOver | HandedOver)
             && own.role != MirrorRole::Demoted { hand_over: true };
+        let may_take = own.is_flowing() && (is_delivered || unfit.is_some());
         // Either step may be refused for a long time, so neither always comes first.
-        if own.is_flowing() && is_delivered && is_wanted && (!is_claimed || random().is_multiple_of(2)) {
-            return Some(MirrorAction::Take { point: PointId(random()) });
+        if may_take && is_wanted && (!is_claimed || random().is_multiple_of(2)) {
+            // M4: the replica may yet retry the newest point, but never the one before it.
+            let is_surplus = |point: &&Point| {
+                unfit.is_some()
+                    && own.points.len() > own.settings.keep as usize + 1
+                    && replica.point(point.id).is_none()
+            };
+            return Some(match own.points.iter().nth_back(1).filter(is_surplus) {
+                Some(point) => MirrorAction::Skip { point: point.id },
+                None => MirrorAction::Take { point: PointId(random()) },
+            });
         }
         is_claimed.then(|| MirrorAction::Demote { point: PointId(random()), hand_over: true, force: false })
     }
@@ -124,7 +141,7 @@ impl Round<'_> {
             return None;
         }
         let base = own.next_base();
-        let started = own.incoming.as_ref().filter(|incoming| incoming.base == base);
+        let started = own.incoming.as_ref().filter(|incoming| incoming.base == base && !incoming.is_discarded);
         let newest =
             || source.newest().filter(|point| own.point(point.id).is_none() && !self.remote.is_creating(own.id));
         let point = started.and_then(|incoming| source.point(incoming.point.id)).or_else(newest)?;

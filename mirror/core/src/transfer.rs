@@ -128,6 +128,11 @@ impl Transfer {
         })
     }
 
+    /// Ends a transfer that does not fit into the pool.
+    pub fn discard(&mut self, now: u64) -> MirrorAction {
+        MirrorAction::Discard { worker: self.incoming.worker.clone(), traffic: self.traffic(now) }
+    }
+
     fn traffic(&mut self, now: u64) -> Traffic {
         self.incoming.traffic.millis += now.saturating_sub(std::mem::replace(&mut self.reported_at, now));
         self.incoming.traffic

@@ -21,6 +21,11 @@ pub enum MirrorError {
     Read { volume: Name, source: BlockError },
     #[error("cannot write to the replica of volume {volume}")]
     Write { volume: Name, source: BlockError },
+    #[error(
+        "the point does not fit, because the replica's pool is full or nearly so; add or free space there, for example \
+         by deleting the kept snapshots in `ashlar mirror status` that you no longer need"
+    )]
+    Full,
     #[error("the OSDs have not answered for two minutes; see `ashlar health` in that cluster")]
     Stalled,
     /// A peer gets this for another peer's mirror too.

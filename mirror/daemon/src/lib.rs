@@ -11,6 +11,7 @@ mod pages;
 mod receive;
 mod runner;
 mod site;
+mod space;
 mod task;
 mod verify;
 

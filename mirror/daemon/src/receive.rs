@@ -2,18 +2,29 @@
 
 use crate::messages::{self, Reply, Request};
 use crate::site::Site;
+use crate::space::{Allowance, check_retry};
 use crate::task::{Stream, unless_stalled};
 use crate::{MirrorError, change, now_ms, random_id};
 use ashlar_client::Disk;
 use ashlar_mirror_core::{Page, Transfer, Write};
 use ashlar_types::mirror::{Mirror, MirrorAction, MirrorChange};
-use ashlar_types::{BootId, Name};
+use ashlar_types::{BlockError, BootId, Name};
 use tokio::task::JoinSet;
 
-pub(crate) async fn receive(site: &Site, begin: MirrorChange) -> Result<(), MirrorError> {
+/// `unfit` comes from [`Driver::unfit_attempt`](ashlar_mirror_core::Driver::unfit_attempt).
+pub(crate) async fn receive(site: &Site, begin: MirrorChange, unfit: Option<(Name, u64)>) -> Result<(), MirrorError> {
+    if let Some((volume, written)) = unfit {
+        check_retry(site, &volume, written).await?;
+    }
     let mirror = change(&site.control, begin).await?.ok_or(MirrorError::UnexpectedReply)?;
     let mut transfer = Transfer::new(&mirror, now_ms()).ok_or(MirrorError::UnexpectedReply)?;
     let result = run(site, &mirror, &mut transfer).await;
+    // Below level 6 the discard is refused. The transfer then keeps its space, and resumes.
+    if matches!(result, Err(MirrorError::Full))
+        && change(&site.control, mirror.change(now_ms(), transfer.discard(now_ms()))).await.is_ok()
+    {
+        return result;
+    }
     if result.is_err()
         && let Some(progress) = transfer.progress(now_ms())
     {
@@ -27,7 +38,7 @@ async fn run(site: &Site, mirror: &Mirror, transfer: &mut Transfer) -> Result<()
     let mut pages = fetch(site, &mirror.peer, transfer);
     let mut open: Option<(usize, Disk)> = None;
     let mut writes: JoinSet<Result<u64, MirrorError>> = JoinSet::new();
-    let mut failure = None;
+    let (mut failure, mut allowance) = (None, Allowance::new());
     loop {
         if let Some(report) = transfer.next_report(now_ms()) {
             let is_last = matches!(report, MirrorAction::Commit { .. });
@@ -57,6 +68,13 @@ async fn run(site: &Site, mirror: &Mirror, transfer: &mut Transfer) -> Result<()
                 }
             }
         };
+        // `on_page` refuses a page of a member that does not exist.
+        if let Some(member) = mirror.members.get(page.start.member as usize)
+            && let Err(error) = allowance.take(site, &member.name, page.data.len() as u64).await
+        {
+            failure = Some(error);
+            continue;
+        }
         for write in transfer.on_page(&page, link_bytes)? {
             let volume = &mirror.members[write.member].name;
             let disk = match open.take().filter(|(member, _)| *member == write.member) {
@@ -94,5 +112,8 @@ async fn apply(disk: Disk, volume: Name, write: Write) -> Result<u64, MirrorErro
         Some(data) => disk.write(write.offset, data).await,
         None => disk.zero(write.offset, write.len).await,
     };
-    result.map(|()| write.page).map_err(|source| MirrorError::Write { volume, source })
+    result.map(|()| write.page).map_err(|source| match source {
+        BlockError::NoSpace => MirrorError::Full,
+        source => MirrorError::Write { volume, source },
+    })
 }

@@ -146,22 +146,25 @@ impl Runner {
     }
 
     fn start(&mut self, step: MirrorChange, is_transfer: bool) {
-        let (site, id) = (self.site.clone(), step.id);
+        let (site, id, unfit) = (self.site.clone(), step.id, self.driver.unfit_attempt(&step));
         let (canceller, cancelled) = oneshot::channel();
         self.cancellers.insert(id, canceller);
         self.work.spawn(async move {
             tokio::select! {
-                outcome = perform(&site, step, is_transfer) => (id, outcome),
+                outcome = perform(&site, step, is_transfer, unfit) => (id, outcome),
                 _ = cancelled => (id, Outcome::Superseded),
             }
         });
     }
 }
 
-async fn perform(site: &Site, step: MirrorChange, is_transfer: bool) -> Outcome {
+async fn perform(site: &Site, step: MirrorChange, is_transfer: bool, unfit: Option<(Name, u64)>) -> Outcome {
     let name = step.name.clone();
-    let result =
-        if is_transfer { receive::receive(site, step).await } else { change(&site.control, step).await.map(drop) };
+    let result = if is_transfer {
+        receive::receive(site, step, unfit).await
+    } else {
+        change(&site.control, step).await.map(drop)
+    };
     match result {
         Ok(()) => Outcome::Done,
         Err(error) if matches!(error.refusal(), Some(ControlError::Conflict(_))) => Outcome::Superseded,

@@ -102,6 +102,16 @@ pub enum MirrorAction {
         worker: String,
         traffic: Traffic,
     },
+    /// Frees the space of a transfer that does not fit. During a resync, the diverged points become ordinary snapshots,
+    /// which an operator can delete.
+    Discard {
+        worker: String,
+        traffic: Traffic,
+    },
+    /// Deletes a source's point that did not fit into the replica, which has moved on to a later one.
+    Skip {
+        point: PointId,
+    },
     Trouble {
         text: Option<String>,
     },
@@ -123,7 +133,8 @@ pub struct NewPoint {
 impl MirrorAction {
     /// The lowest cluster level that has this action.
     pub fn level(&self) -> Level {
-        if matches!(self, MirrorAction::Configure { .. }) { Level::SIX } else { Level::FIVE }
+        use MirrorAction::{Configure, Discard, Skip};
+        if matches!(self, Configure { .. } | Discard { .. } | Skip { .. }) { Level::SIX } else { Level::FIVE }
     }
 
     /// Whether the action recurs in normal operation, and would flood the audit trail.
@@ -136,6 +147,8 @@ impl MirrorAction {
                 | A::Begin { .. }
                 | A::Progress { .. }
                 | A::Commit { .. }
+                | A::Discard { .. }
+                | A::Skip { .. }
                 | A::Trouble { .. }
                 | A::Hold { .. }
         )

@@ -226,6 +226,17 @@ pub struct Incoming {
     /// Everything before this position is durable.
     pub cursor: Cursor,
     pub traffic: Traffic,
+    /// The point did not fit into the pool, and what had been written is dropped. `traffic` is that of the failed
+    /// attempt. From level 6.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_discarded: bool,
+}
+
+impl Incoming {
+    /// The bytes of data that the top layers hold.
+    pub fn staged_bytes(&self) -> u64 {
+        if self.is_discarded { 0 } else { self.traffic.data_bytes }
+    }
 }
 
 /// A position in the volumes of a mirror. The end of a member is written as the start of the next.

@@ -29,6 +29,8 @@ impl Site {
             }
             A::Resync(_) => self.expect(group).may_resync |= sender == Sender::Operator,
             A::Commit { traffic, .. } => self.on_commit(group, &before, traffic)?,
+            A::Discard { .. } => self.on_discard(group, &before)?,
+            A::Skip { .. } => self.count("full: point skipped"),
             A::Promote { force, point } => {
                 self.on_promote(group, &before, *force && sender == Sender::Operator, *point)?
             }
@@ -89,6 +91,28 @@ impl Site {
             let source = self.peer().cluster().volume(&group.volumes[0]);
             self.count_if(source.is_some_and(|volume| volume.origin.is_some()), "transfer: clone");
             self.count_if(tip.is_some(), "transfer: full resync");
+        }
+        self.check_data(group)
+    }
+
+    fn on_discard(&self, group: &Group, before: &Mirror) -> Checked {
+        self.count("full: transfer discarded");
+        self.truth(group).had_unfit_point = true;
+        let newest = self.mirror(group).and_then(|mut mirror| mirror.points.pop());
+        if let Some(older) = newest.filter(|newest| before.newest() != Some(newest)) {
+            self.count("full: diverged points set aside");
+            let may_resync = self.expect(group).may_resync;
+            Check::LostWrite
+                .require(may_resync, || format!("{} went back without an operator's resync", group.name))?;
+            self.expect_kept(group, before)?;
+            let older = self.point_truth(group, older.id)?;
+            self.expect(group).branch(older.version, older.sizes);
+        }
+        for name in &group.volumes {
+            let cluster = self.cluster();
+            let top = cluster.volume(name).expect("it is mirrored").layers[0];
+            let is_empty = cluster.disks.read(&[top]).is_some_and(|blocks| blocks.is_empty());
+            Check::Bounded.require(is_empty, || format!("{name} keeps the blocks of a discarded transfer"))?;
         }
         self.check_data(group)
     }

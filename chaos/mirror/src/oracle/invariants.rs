@@ -15,7 +15,8 @@ impl Site {
             let unsettled = std::mem::take(&mut self.expect(group).unsettled);
             let Some(own) = cluster.mirror(group) else { continue };
             unsettled.into_iter().try_for_each(|point| self.settle(group, own, point))?;
-            let most = own.settings.keep as usize + 1 + self.truth(group).extra_points;
+            let undelivered = 1 + usize::from(self.truth(group).had_unfit_point);
+            let most = own.settings.keep as usize + undelivered + self.truth(group).extra_points;
             Check::Bounded
                 .require(own.points.len() <= most, || format!("{} has {} points", own.name, own.points.len()))?;
             if let Some(other) = peer.cluster().mirror(group).filter(|other| other.id == own.id) {

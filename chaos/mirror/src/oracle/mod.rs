@@ -21,6 +21,8 @@ pub struct Truth {
     pub was_forced: bool,
     /// A restore or a promotion to an older point can leave the sides without a common point.
     pub was_rewound: bool,
+    /// A point that did not fit stays until its replacement has been tried.
+    pub had_unfit_point: bool,
     /// Each demotion, restore, hold, attached point and lowered `keep` may leave points beyond the usual number.
     pub extra_points: usize,
 }

@@ -89,7 +89,7 @@ pub fn span(seconds: u64) -> String {
 }
 
 pub fn transferred_bytes(mirror: &Mirror) -> Option<u64> {
-    let own = mirror.incoming.as_ref().map(|incoming| incoming.traffic.data_bytes);
+    let own = mirror.incoming.as_ref().map(|incoming| incoming.staged_bytes());
     own.or_else(|| mirror.peer_state()?.incoming_bytes)
 }
 

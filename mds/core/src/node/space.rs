@@ -6,7 +6,7 @@ use super::MetadataNode;
 use super::detector::Heard;
 use crate::state::{Command, Demand, Verdict};
 use ashlar_types::control::{ControlError, ControlRequest, Provision, SpaceReport};
-use ashlar_types::mirror::MirrorAction;
+use ashlar_types::mirror::{Mirror, MirrorAction};
 use ashlar_types::view::RESERVED_HEADROOM_BLOCKS;
 use ashlar_types::{BLOCK_BYTES, LayerId, Name, OsdId};
 use std::collections::BTreeMap;
@@ -53,8 +53,13 @@ impl MetadataNode {
             }
             R::MirrorChange(change) => {
                 use MirrorAction::{Commit, Demote, Take};
-                let freezes = matches!(change.action, Take { .. } | Demote { .. } | Commit { .. });
-                let members = state.mirror(change.id).filter(|_| freezes).into_iter().flat_map(|m| &m.members);
+                // The steps that end a split brain must work in a full pool. A volume then loses its reservation.
+                let must_fit = |mirror: &&Mirror| match change.action {
+                    Take { .. } | Demote { hand_over: true, .. } => true,
+                    Commit { .. } => mirror.resync.is_none(),
+                    _ => false,
+                };
+                let members = state.mirror(change.id).filter(must_fit).into_iter().flat_map(|m| &m.members);
                 return self.check_frozen_space("a mirror's point", "", members.map(|member| &member.name));
             }
             R::ScheduledCreate { volumes, .. } => {

@@ -4,7 +4,7 @@ use super::*;
 use crate::{Action, Driver, Listing, Outcome};
 use ashlar_types::control::ControlRequest;
 use ashlar_types::mirror::MirrorRole::{Demoted, Ended, Primary, Replica};
-use ashlar_types::mirror::{Link, MirrorAction as A, MirrorContact, MirrorList, MirrorState};
+use ashlar_types::mirror::{Link, MirrorAction as A, MirrorContact, MirrorList, MirrorState, Traffic};
 
 fn list(mirrors: &[Mirror]) -> MirrorList {
     MirrorList {
@@ -114,6 +114,37 @@ fn a_volume_with_large_sectors_is_not_copied_to_an_older_peer() {
     assert!(matches!(change.action, A::Trouble { text: Some(text) } if text.contains("needs level 6")));
     pair.remote.list.has_level_6 = true;
     assert_eq!(pair.step(NOW), Some(A::Take { point: PointId(77) }));
+}
+
+fn replica_that_discarded(id: u64) -> Mirror {
+    let traffic = Traffic { data_bytes: 9, millis: 2000, ..Traffic::default() };
+    let unfit = Incoming { base: Some(PointId(1)), traffic, is_discarded: true, ..incoming(id) };
+    Mirror { incoming: Some(unfit), ..mirror(Replica, &[1]) }
+}
+
+#[test]
+fn a_source_replaces_a_point_that_did_not_fit_and_keeps_at_most_two_undelivered() {
+    let take = Some(A::Take { point: PointId(77) });
+    for (points, unfit, age, step) in [
+        (&[1, 2][..], 2, 8000, take),
+        (&[1, 2], 2, 7999, None),
+        (&[1, 2, 3], 2, 8000, None),
+        (&[1, 2, 3], 3, 8000, Some(A::Skip { point: PointId(2) })),
+    ] {
+        let mut pair = Pair::new(mirror(Primary, points), replica_that_discarded(unfit));
+        pair.local.changed.push(MirrorId(1));
+        assert_eq!(pair.step(NOW + age), step);
+    }
+}
+
+#[test]
+fn a_replica_goes_on_to_the_newest_point_and_remembers_what_did_not_fit() {
+    for (points, newest, attempt) in [(&[1, 2][..], 2, Some((name("v"), 9))), (&[1, 2, 3], 3, None)] {
+        let (pair, mut driver) = (Pair::new(replica_that_discarded(2), mirror(Primary, points)), driver());
+        let Some(Action::Receive(begin)) = pair.round(&mut driver, NOW).pop() else { panic!("the source is ahead") };
+        assert!(matches!(&begin.action, A::Begin { new, .. } if new.point.id == PointId(newest)));
+        assert_eq!(driver.unfit_attempt(&begin), attempt);
+    }
 }
 
 #[test]

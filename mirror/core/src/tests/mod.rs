@@ -35,13 +35,8 @@ fn point(id: u64) -> Point {
 }
 
 fn incoming(id: u64) -> Incoming {
-    Incoming {
-        base: None,
-        point: point(id),
-        worker: "w".into(),
-        cursor: Cursor::default(),
-        traffic: Default::default(),
-    }
+    let (cursor, traffic) = Default::default();
+    Incoming { base: None, point: point(id), worker: "w".into(), cursor, traffic, is_discarded: false }
 }
 
 fn mirror(role: MirrorRole, points: &[u64]) -> Mirror {

@@ -114,6 +114,8 @@ impl ClusterState {
             A::Begin { new, worker } => self.begin_transfer(&mut mirror, new, worker, at)?,
             A::Progress { worker, cursor, traffic } => receive::progress(&mut mirror, &worker, cursor, traffic)?,
             A::Commit { worker, traffic } => self.commit_transfer(&mut mirror, &worker, traffic, at)?,
+            A::Discard { worker, traffic } => self.discard_transfer(&mut mirror, &worker, traffic)?,
+            A::Skip { point } => self.skip_point(&mut mirror, point, at)?,
             A::Trouble { text } => {
                 check_trouble(text.as_deref())?;
                 mirror.trouble = text;

@@ -1,7 +1,7 @@
 //! The snapshots that make up a mirror's points: taking, keeping and deleting them.
 
 use super::{Checked, volumes_of};
-use crate::state::{ClusterState, mix, not_found, wrong_state};
+use crate::state::{ClusterState, mix, not_found, unavailable, wrong_state};
 use ashlar_types::Name;
 use ashlar_types::control::SnapshotState;
 use ashlar_types::mirror::{Mirror, Point, PointId};
@@ -82,6 +82,25 @@ impl ClusterState {
                 mirror.points.retain(|point| point.id != id);
             }
         }
+    }
+
+    /// M4: deletes an undelivered point that is not the newest.
+    pub(super) fn skip_point(&mut self, mirror: &mut Mirror, point: PointId, at: u64) -> Checked {
+        let is_newest = mirror.newest() == Some(mirror.point(point).ok_or_else(|| not_found("point", point))?);
+        let may_be_delivered = mirror.peer_state().is_none_or(|peer| peer.points.contains(&point));
+        if is_newest || may_be_delivered || !mirror.role.is_source() {
+            return Err(wrong_state(format!("mirror {} still needs point {point}", mirror.name)));
+        }
+        if mirror.holds.iter().any(|(held, until)| *held == point && *until > at) {
+            return Err(unavailable(format!(
+                "cannot delete point {point} of mirror {}: it is being read",
+                mirror.name
+            )));
+        }
+        self.check_point_detached(mirror, point)?;
+        self.delete_point(mirror, point);
+        mirror.points.retain(|other| other.id != point);
+        Ok(())
     }
 
     pub(super) fn check_point_detached(&self, mirror: &Mirror, point: PointId) -> Checked {

@@ -19,7 +19,8 @@ impl ClusterState {
                 mirror.name
             )));
         }
-        let resumed = mirror.incoming.clone().filter(|old| (old.base, old.point.id) == (new.base, new.point.id));
+        let is_same = |old: &Incoming| (old.base, old.point.id) == (new.base, new.point.id);
+        let resumed = mirror.incoming.clone().filter(|old| is_same(old) && !old.is_discarded);
         if !mirror.has_volumes() {
             self.create_replica_volumes(mirror, &new)?;
         } else if resumed.is_none() {
@@ -37,7 +38,14 @@ impl ClusterState {
         let NewPoint { base, point, .. } = new;
         mirror.incoming = Some(match resumed {
             Some(resumed) => Incoming { worker, ..resumed },
-            None => Incoming { base, point, worker, cursor: Cursor::default(), traffic: Traffic::default() },
+            None => Incoming {
+                base,
+                point,
+                worker,
+                cursor: Cursor::default(),
+                traffic: Traffic::default(),
+                is_discarded: false,
+            },
         });
         Ok(())
     }
@@ -109,6 +117,23 @@ impl ClusterState {
         Ok(())
     }
 
+    /// The record of the transfer stays, which tells the source to replace the point.
+    pub(super) fn discard_transfer(&mut self, mirror: &mut Mirror, worker: &str, traffic: Traffic) -> Checked {
+        let incoming = transfer_of(mirror, worker)?.clone();
+        // The diverged points may be what fills the pool, and an operator can delete only ordinary snapshots.
+        let common = mirror.common_point().filter(|common| mirror.resync.is_some() && mirror.newest() != Some(*common));
+        match common.map(|common| (common.id, common.taken_at)) {
+            Some((common, taken_at)) => {
+                self.reset_members(mirror, Some(common), None);
+                self.set_points_aside(mirror, Some(common));
+                mirror.current_at = mirror.current_at.min(Some(taken_at));
+            }
+            None => self.abort_transfer(mirror),
+        }
+        mirror.incoming = Some(Incoming { cursor: Cursor::default(), traffic, is_discarded: true, ..incoming });
+        Ok(())
+    }
+
     /// Discards a partial transfer. A failover depends on this, so it may briefly exceed the pool's layer limit.
     pub(super) fn abort_transfer(&mut self, mirror: &mut Mirror) {
         if mirror.incoming.take().is_some() {
@@ -156,5 +181,6 @@ pub(super) fn progress(mirror: &mut Mirror, worker: &str, cursor: Cursor, traffi
 }
 
 fn transfer_of<'a>(mirror: &'a mut Mirror, worker: &str) -> Result<&'a mut Incoming, ControlError> {
-    mirror.incoming.as_mut().filter(|incoming| incoming.worker == worker).ok_or_else(|| not_found("transfer", worker))
+    let running = mirror.incoming.as_mut().filter(|incoming| incoming.worker == worker && !incoming.is_discarded);
+    running.ok_or_else(|| not_found("transfer", worker))
 }

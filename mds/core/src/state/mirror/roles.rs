@@ -99,7 +99,8 @@ impl ClusterState {
             // The source has gone back. If it stays idle, no other transfer will replace this one.
             let is_gone = mirror.incoming.as_ref().is_some_and(|incoming| !peer.points.contains(&incoming.point.id));
             // A first copy is always replaced, and until then shows that the volumes hold nothing else (M8).
-            if is_gone && !(mirror.points.is_empty() && self.level() >= Level::SIX) {
+            let must_stay = mirror.points.is_empty() && self.level() >= Level::SIX;
+            if is_gone && !must_stay {
                 self.abort_transfer(mirror);
             }
         } else if mirror.role.is_source() && peer.role == MirrorRole::Replica {

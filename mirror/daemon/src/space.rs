@@ -1,0 +1,76 @@
+//! Stops a transfer before it has filled the replica's pool.
+
+use crate::MirrorError;
+use crate::site::Site;
+use ashlar_health::space::available;
+use ashlar_types::Name;
+use ashlar_types::control::{ControlReply, ControlRequest, Provision};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A transfer leaves this part of each OSD to the other volumes.
+const HEADROOM_PERCENT: u64 = 5;
+/// Most transfers are smaller than this, and send no requests about space.
+const UNCHECKED_BYTES: u64 = 4 << 20;
+/// Other writers use space too, so it is checked again after this much.
+const STEP_BYTES: u64 = 256 << 20;
+/// After this time, the OSDs have reported the last writes, and idle PGs have returned their space credit.
+const REPORT_DELAY: Duration = Duration::from_millis(1500);
+
+/// The bytes that a transfer may write before it checks the space again.
+pub(crate) struct Allowance {
+    left: u64,
+    /// The last check found less than a step.
+    is_tight: bool,
+}
+
+impl Allowance {
+    pub(crate) fn new() -> Allowance {
+        Allowance { left: UNCHECKED_BYTES, is_tight: false }
+    }
+
+    /// Fails if the volume's pool has no room for these bytes.
+    pub(crate) async fn take(&mut self, site: &Site, volume: &Name, bytes: u64) -> Result<(), MirrorError> {
+        while bytes > self.left {
+            let was_tight = self.is_tight;
+            if was_tight {
+                tokio::time::sleep(REPORT_DELAY).await;
+            }
+            self.left = room(site, volume).await.unwrap_or(STEP_BYTES).min(STEP_BYTES);
+            self.is_tight = self.left < STEP_BYTES;
+            if was_tight && bytes > self.left {
+                return Err(MirrorError::Full);
+            }
+        }
+        self.left -= bytes;
+        Ok(())
+    }
+}
+
+/// Refuses to repeat a transfer that failed after `written` bytes, until the pool has more room than that. One that
+/// failed early is cheap to repeat, and may need less than the headroom.
+pub(crate) async fn check_retry(site: &Site, volume: &Name, written: u64) -> Result<(), MirrorError> {
+    let needed = written.saturating_add(2 * UNCHECKED_BYTES);
+    if written >= UNCHECKED_BYTES / 2 && room(site, volume).await.is_some_and(|room| room < needed) {
+        return Err(MirrorError::Full);
+    }
+    Ok(())
+}
+
+/// Returns `None` if the room is unknown, or if the volume has its own reservation. The OSDs still refuse what does not fit.
+async fn room(site: &Site, volume: &Name) -> Option<u64> {
+    let show = ControlRequest::VolumeShow { name: volume.clone() };
+    let pool = match site.control.request(show).await.ok()? {
+        ControlReply::Volume(info) if info.provision == Provision::Thin => info.pool,
+        _ => return None,
+    };
+    let ControlReply::Status(status) = site.control.request(ControlRequest::ServiceStatus).await.ok()? else {
+        return None;
+    };
+    let view = site.cluster().await.ok()?.view();
+    let mut usage: BTreeMap<_, _> = status.usage.into_iter().collect();
+    for osd in usage.values_mut() {
+        osd.free = osd.free.saturating_sub(osd.total / 100 * HEADROOM_PERCENT);
+    }
+    Some(available(&view, &usage, pool)?.bytes)
+}
