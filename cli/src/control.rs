@@ -4,7 +4,7 @@ use crate::error::CliError;
 use crate::placement;
 use ashlar_trust::{Credentials, Role};
 use ashlar_types::control::{ControlReply, ControlRequest, OsdUsage, VolumeInfo};
-use ashlar_types::monitoring::Startup;
+use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::perf::OsdPerf;
 use ashlar_types::view::{ClusterView, PoolInfo};
 use ashlar_types::{ClusterId, Name, OsdId, PgId, Revision};
@@ -92,11 +92,11 @@ impl Control {
         }
     }
 
-    /// The OSDs that are mounting their stores. Empty if the leader is too old to know, or does not answer.
-    pub async fn starting_osds(&self) -> BTreeMap<OsdId, Startup> {
+    /// Empty if the leader is too old to know, or does not answer.
+    pub async fn monitor_status(&self) -> MonitorStatus {
         match self.ask(ControlRequest::MonitorStatus).await {
-            Ok(ControlReply::Monitor(monitor)) => monitor.starting,
-            _ => BTreeMap::new(),
+            Ok(ControlReply::Monitor(monitor)) => *monitor,
+            _ => MonitorStatus::default(),
         }
     }
 

@@ -95,7 +95,7 @@ fn hosts(state: &ClusterState, loads: &Loads) -> Vec<Host> {
         let (place, pgs) = (layout.place(*id), copies.get(id).copied().unwrap_or(0));
         // An OSD that is down leaves its PGs at once, before its copies have been rebuilt.
         let is_moving = pgs > 0 || recovery.jobs.iter().any(|job| job.goal.osd() == Some(*id) && job.left > 0);
-        let fragmentation = usage.get(id).map(|usage| usage.fragmentation).unwrap_or_default();
+        let fragmentation = state.snapshot.monitor.fragmentation.get(id).copied().unwrap_or_default();
         let osd = Osd {
             id: id.0,
             up: info.up,

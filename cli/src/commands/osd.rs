@@ -11,27 +11,24 @@ use crate::up::Services;
 use crate::{placement, process};
 use ashlar_types::control::Fragmentation;
 use ashlar_types::layout::{OsdPlace, Out};
-use ashlar_types::monitoring::Startup;
+use ashlar_types::monitoring::{MonitorStatus, Startup};
 use ashlar_types::view::{ClusterView, OsdInfo};
 use ashlar_types::{OsdId, format_bytes};
 use rustix::process::Signal;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 const FOLDER_PATIENCE: Duration = Duration::from_secs(90);
 const KILL_PATIENCE: Duration = Duration::from_secs(10);
 
-pub type Starting = BTreeMap<OsdId, Startup>;
-
 pub async fn list(control: &Control) -> Result<Output, CliError> {
     let view = control.view().await?;
     let service = control.status().await?;
-    let starting = if view.osds.values().all(|osd| osd.up) { Starting::new() } else { control.starting_osds().await };
-    Ok(Output::new(osd_table(&view, &service, &starting).render(), osds_json(&view, &service, &starting)))
+    let monitor = control.monitor_status().await;
+    Ok(Output::new(osd_table(&view, &service, &monitor).render(), osds_json(&view, &service, &monitor)))
 }
 
-pub fn osd_table(view: &ClusterView, service: &ServiceStatus, starting: &Starting) -> Table {
+pub fn osd_table(view: &ClusterView, service: &ServiceStatus, monitor: &MonitorStatus) -> Table {
     let mut table = Table::new(&[
         "OSD",
         "STATE",
@@ -56,7 +53,7 @@ pub fn osd_table(view: &ClusterView, service: &ServiceStatus, starting: &Startin
         let copies = placement::copies_on(view, osd.id).to_string();
         let cells = [
             osd.id.to_string(),
-            state(osd, starting).to_owned(),
+            state(osd, monitor).to_owned(),
             describe_in(&place),
             used,
             format_bytes(osd.capacity),
@@ -64,7 +61,7 @@ pub fn osd_table(view: &ClusterView, service: &ServiceStatus, starting: &Startin
         ];
         let stands = [&osd.host, &place.rack, &place.zone, &placement::class(view, osd.id), &osd.address]
             .map(|text| or_dash(text));
-        let fragmentation = usage.map(|usage| usage.fragmentation).unwrap_or_default();
+        let fragmentation = monitor.fragmentation.get(&osd.id).copied().unwrap_or_default();
         let scattering = [
             fragmentation.extents_per_mib().map(|extents| format!("{extents:.1}")),
             fragmentation.free_fragmented_percent().map(|percent| format!("{percent:.0} %")),
@@ -74,8 +71,8 @@ pub fn osd_table(view: &ClusterView, service: &ServiceStatus, starting: &Startin
     table
 }
 
-fn state(osd: &OsdInfo, starting: &Starting) -> &'static str {
-    match starting.get(&osd.id) {
+fn state(osd: &OsdInfo, monitor: &MonitorStatus) -> &'static str {
+    match monitor.starting.get(&osd.id) {
         _ if osd.up => "up",
         Some(startup) if startup.is_stuck() => "stuck",
         Some(_) => "starting",
@@ -119,15 +116,16 @@ pub fn out_reason(out: Out) -> &'static str {
     }
 }
 
-pub fn osds_json(view: &ClusterView, service: &ServiceStatus, starting: &Starting) -> Vec<OsdJson> {
+pub fn osds_json(view: &ClusterView, service: &ServiceStatus, monitor: &MonitorStatus) -> Vec<OsdJson> {
     let describe = |osd: &OsdInfo| {
         let usage = service.usage.get(&osd.id);
         let place = placement::place(view, osd.id);
+        let fragmentation = monitor.fragmentation.get(&osd.id).copied().unwrap_or_default();
         OsdJson {
             id: osd.id.0,
             up: osd.up,
-            state: state(osd, starting),
-            starting: starting.get(&osd.id).copied(),
+            state: state(osd, monitor),
+            starting: monitor.starting.get(&osd.id).copied(),
             address: osd.address.clone(),
             host: osd.host.clone(),
             rack: place.rack.clone(),
@@ -141,7 +139,7 @@ pub fn osds_json(view: &ClusterView, service: &ServiceStatus, starting: &Startin
             space: usage.map(space::osd_json),
             lost_blocks: usage.map(|usage| usage.lost_blocks),
             pgs: placement::copies_on(view, osd.id),
-            fragmentation: usage.map(|usage| fragmentation_json(usage.fragmentation)),
+            fragmentation: usage.map(|_| fragmentation_json(fragmentation)),
         }
     };
     view.osds.values().map(describe).collect()

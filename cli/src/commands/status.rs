@@ -3,7 +3,7 @@
 mod protection;
 
 use super::maintenance::Maintenance;
-use super::osd::{Starting, osd_table, osds_json};
+use super::osd::{osd_table, osds_json};
 use super::pool::pool_json;
 use super::volume::{attachment_json, describe_attachment};
 use super::{balance, gateway, health, job, move_job, scrub, upgrade, wipe, wipe_freed};
@@ -20,6 +20,7 @@ use ashlar_health::{PoolHealth, PoolState, Problem, Report, Severity, Snapshot};
 use ashlar_types::control::{AttachmentInfo, VolumeInfo};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::job::{JobInfo, JobState};
+use ashlar_types::monitoring::MonitorStatus;
 use ashlar_types::recovery::MoveJob;
 use ashlar_types::view::ClusterView;
 use ashlar_types::wipe::{WipeInfo, WipeState};
@@ -37,7 +38,7 @@ const FORECAST_DAYS_MAX: f64 = 365.0;
 struct Facts {
     level: Level,
     service: ServiceStatus,
-    starting: Starting,
+    monitor: MonitorStatus,
     view: ClusterView,
     volumes: Vec<VolumeInfo>,
     pgs: PgSummary,
@@ -78,14 +79,14 @@ async fn gather(control: &Control, place: &Place) -> Result<Facts, CliError> {
     let gateways = place.gateways();
     let (pgs, moving) = (summarize(&view), placement::moving(&view));
     let level = upgrade::level(control).await?;
-    let (moves, starting) = (recovery.jobs, monitor.starting);
+    let moves = recovery.jobs;
     Ok(Facts {
         level,
         pgs,
         moving,
         report,
         service,
-        starting,
+        monitor,
         view,
         volumes,
         jobs,
@@ -111,12 +112,12 @@ fn for_people(facts: &Facts) -> String {
         let _ = writeln!(text, "upgrade  {}", upgrade::describe(facts.level));
     }
     let up = view.osds.values().filter(|osd| osd.up).count();
-    let starting = match facts.starting.len() {
+    let starting = match facts.monitor.starting.len() {
         0 => String::new(),
         count => format!(", {count} starting"),
     };
     let _ = writeln!(text, "osds     {up} of {} up{starting}", view.osds.len());
-    text.push_str(&indent(&osd_table(view, &facts.service, &facts.starting).render()));
+    text.push_str(&indent(&osd_table(view, &facts.service, &facts.monitor).render()));
     for host in Maintenance::all(view) {
         let _ = writeln!(text, "host     {}", style::warning(host.sentence()));
     }
@@ -260,7 +261,7 @@ fn for_programs(facts: &Facts) -> StatusJson {
         severity: facts.report.severity,
         level: facts.level,
         mds_leader: facts.service.leader.clone(),
-        osds: osds_json(view, &facts.service, &facts.starting),
+        osds: osds_json(view, &facts.service, &facts.monitor),
         gateways: facts
             .gateways
             .as_ref()

@@ -130,7 +130,7 @@ impl<'a> Services<'a> {
             let rollbacks = self.rollbacks_if_needed(&waiting, begin).await?;
             let is_slow = begin.elapsed() > SLOW_AFTER;
             if is_slow && waiting.iter().any(|one| matches!(one.service, Service::Osd(_))) {
-                let starting = self.control()?.with_patience(PROBE_TIMEOUT).starting_osds().await;
+                let starting = self.control()?.with_patience(PROBE_TIMEOUT).monitor_status().await.starting;
                 waiting.iter_mut().for_each(|one| one.follow_mount(&starting));
             }
             let mut still = Vec::new();

@@ -13,7 +13,7 @@ use crate::shell::{DataPort, Shared, ToControl, ToData};
 use crate::space_outbox::SpaceOutbox;
 use ashlar_metrics::{Daemon, Monitor};
 use ashlar_osd_core::SpaceNews;
-use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat};
+use ashlar_types::control::{ControlError, ControlRequest, OsdHeartbeat, OsdReport};
 use ashlar_types::history::{DiskEvidence, OsdProcess};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BootId, ClusterId, OsdId, Revision};
@@ -29,6 +29,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, watch};
 /// Within the grace of a suspected OSD (`osd_suspect_grace`) one comes, even if it is 100 ms late. Shorter costs: each wakes half a dozen
 /// threads of a cluster that is idle otherwise.
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(150);
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
 /// Between two attempts of a heartbeat that failed.
 const HEARTBEAT_RETRY: Duration = Duration::from_millis(20);
 /// Between two attempts that are refused because of a rollback.
@@ -167,6 +168,7 @@ impl Control {
                 },
                 () = self.registered.notified(), if !is_watching => {
                     (views, is_watching) = (self.client.watch(Revision(0)), true);
+                    tokio::spawn(self.clone().report_statistics());
                     monitor = Some(self.start_monitor().await);
                 }
                 Some(view) = views.recv() => {
@@ -204,6 +206,23 @@ impl Control {
         let daemon =
             Daemon { id: osd.into(), host, address, listen, control: self.client.clone(), follows_clean_stop: false };
         Monitor::start(daemon, self.metrics.clone()).await
+    }
+
+    /// Runs until the runtime ends. Unchanged figures are sent again, because a new leader has none.
+    async fn report_statistics(self: Arc<Self>) {
+        let osd = self.identity.osd;
+        loop {
+            let newest = self.space().fragmentation();
+            let Some(fragmentation) = newest else {
+                tokio::time::sleep(HEARTBEAT_PERIOD).await;
+                continue;
+            };
+            let request = ControlRequest::OsdReport(Box::new(OsdReport::new(osd, fragmentation)));
+            if let Err(error) = self.client.request_within(request, REPORT_PERIOD).await {
+                tracing::debug!(osd = osd.0, %error, "cannot report statistics to the metadata service");
+            }
+            tokio::time::sleep(REPORT_PERIOD).await;
+        }
     }
 
     fn on_message(self: &Arc<Self>, message: ToControl) {
@@ -355,7 +374,7 @@ impl Control {
     async fn send_heartbeat(&self, stream: &mut ashlar_wire_control::HeartbeatStream) -> bool {
         let suspects = self.suspects().iter().map(|(osd, boot)| (*osd, *boot)).collect();
         let Identity { osd, boot, .. } = self.identity;
-        let (SpaceNews { view, usage, layers }, perf) = (self.space().take(), self.perf().take());
+        let (SpaceNews { view, usage, layers, .. }, perf) = (self.space().take(), self.perf().take());
         let usage = Box::new(usage);
         let heartbeat = OsdHeartbeat { osd, boot, suspects, usage, view, layers, perf };
         let sent = stream.send(heartbeat).await;

@@ -3,6 +3,7 @@
 
 use ashlar_osd_core::SpaceNews;
 use ashlar_types::LayerId;
+use ashlar_types::control::Fragmentation;
 use ashlar_types::history::DiskMark;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +37,10 @@ impl SpaceOutbox {
 
     pub(crate) fn mark(&self) -> DiskMark {
         self.newest.usage.mark
+    }
+
+    pub(crate) fn fragmentation(&self) -> Option<Fragmentation> {
+        self.newest.fragmentation
     }
 
     /// What goes with the next heartbeat.

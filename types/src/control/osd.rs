@@ -66,11 +66,23 @@ pub struct OsdUsage {
     pub blocked: Option<(PgId, OsdId)>,
     #[serde(skip)]
     pub dropped: Dropped,
-    #[serde(skip)]
+}
+
+/// An OSD's statistics, sent once a second from level 6. New ones go here, because callers build [`OsdUsage`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OsdReport {
+    pub osd: OsdId,
     pub fragmentation: Fragmentation,
 }
 
-/// How scattered the data and the free space of a disk are. All zero for an OSD of an older version.
+impl OsdReport {
+    pub fn new(osd: OsdId, fragmentation: Fragmentation) -> OsdReport {
+        OsdReport { osd, fragmentation }
+    }
+}
+
+/// How scattered the data and the free space of a disk are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

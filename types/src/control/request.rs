@@ -4,7 +4,9 @@
 //! [`ControlRequest::properties`] is the table of how each request is handled.
 
 use super::idle::IdleReport;
-use super::{AttachMode, DiskMode, OsdHeartbeat, OverCommit, PgChange, PropertyChange, Provision, RequestProperties};
+use super::{
+    AttachMode, DiskMode, OsdHeartbeat, OsdReport, OverCommit, PgChange, PropertyChange, Provision, RequestProperties,
+};
 #[cfg(doc)]
 use super::{ControlError, ControlReply};
 use crate::erasure::Code;
@@ -623,6 +625,8 @@ pub enum ControlRequest {
     DaemonReport(Box<DaemonReport>),
     /// Kept in the leader's memory for a few seconds.
     PathReport(Box<PathReport>),
+    /// The leader keeps each OSD's last one in memory.
+    OsdReport(Box<OsdReport>),
     /// Stops monitoring a gateway or an API instance until it reports again. Refused while it is up.
     DaemonForget {
         daemon: DaemonId,
@@ -797,7 +801,7 @@ impl ControlRequest {
             R::OsdStopping { .. } => logged(1, ByRule).repeatable(),
             R::OsdsUnreachable { .. } => leader(2, ByRule).repeatable(),
             // Soon out of date; the sender repeats what still holds.
-            R::PathReport(_) => leader(6, ByRule),
+            R::OsdReport(_) | R::PathReport(_) => leader(6, ByRule),
             R::PeersFailing { .. } => leader(2, ByRule),
             R::PerfStatus => leader(1, Monitor).repeatable(),
             R::PgChange { .. } => logged(1, ByRule).repeatable(),

@@ -1,6 +1,7 @@
 //! The leader's evidence for health checks and service discovery.
 
 use super::{DaemonId, DaemonInfo, MediaCounts, PathReport};
+use crate::control::Fragmentation;
 use crate::tagged::is_default;
 use crate::{Name, OsdId, PoolId};
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,9 @@ pub struct MonitorStatus {
     /// Since when each pool's scrubs are scheduled; none is overdue for the time before. Empty below level 6.
     #[serde(skip_serializing_if = "is_default")]
     pub scrubs_since: BTreeMap<PoolId, u64>,
+    /// From each OSD's last report to this leader. Empty below level 6.
+    #[serde(skip_serializing_if = "is_default")]
+    pub fragmentation: BTreeMap<OsdId, Fragmentation>,
 }
 
 /// The progress of an OSD's mount.

@@ -363,7 +363,6 @@ fn requests_come_back_the_same() {
         overlay_max: 14,
         overlay_full_pgs: 15,
         recoded_rows: 16,
-        fragmentation: Default::default(),
         host: None,
     });
     let suspects = vec![(OsdId(1), BOOT), (OsdId(2), BootId(1))];

@@ -9,12 +9,12 @@ mod registry;
 
 use super::MetadataNode;
 use crate::state::check_text;
-use ashlar_types::control::{ControlError, ControlReply};
+use ashlar_types::control::{ControlError, ControlReply, Fragmentation, OsdReport};
 use ashlar_types::monitoring::{
     CERTIFICATES_MAX, DaemonId, DaemonKind, DaemonReport, DaemonStatus, MediaErrors, MonitorStatus, PathReport,
     PoolVolumes,
 };
-use ashlar_types::{Duration, Level, MdsId, PoolId, Tick};
+use ashlar_types::{Duration, Level, MdsId, OsdId, PoolId, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 const API_INSTANCES_MAX: usize = 1024;
@@ -36,6 +36,7 @@ pub(super) struct Monitor {
     heard: BTreeMap<DaemonId, Heard>,
     /// With the time of their arrival.
     paths: BTreeMap<DaemonId, (Tick, PathReport)>,
+    fragmentation: BTreeMap<OsdId, Fragmentation>,
     summary: Option<VolumeSummary>,
 }
 
@@ -124,6 +125,14 @@ impl MetadataNode {
         Ok(ControlReply::Done { revision: self.state.view_revision() })
     }
 
+    pub(super) fn on_osd_report(&mut self, report: &OsdReport) -> Result<ControlReply, ControlError> {
+        if self.state.osd_info(report.osd).is_none() {
+            return Err(ControlError::NotFound { what: "OSD".into(), name: report.osd.to_string() });
+        }
+        self.monitor.fragmentation.insert(report.osd, report.fragmentation);
+        Ok(ControlReply::Done { revision: self.state.view_revision() })
+    }
+
     /// The address that a running metadata node has in its own configuration.
     pub(super) fn reported_address(&self, node: MdsId) -> Option<&str> {
         let heard = self.monitor.heard.get(&DaemonId::from(node))?;
@@ -198,6 +207,7 @@ impl MetadataNode {
             // The daemon fills this in, since only it can read the records of hosts.
             revoked_hosts: Default::default(),
             scrubs_since: self.state.scrubs_since().clone(),
+            fragmentation: self.monitor.fragmentation.clone(),
         })))
     }
 

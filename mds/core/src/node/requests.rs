@@ -195,6 +195,7 @@ impl MetadataNode {
             R::ClientsReport { gateway, report } => self.on_clients_report(now, gateway, report),
             R::ClientsOf { gateway } => Ok(ControlReply::Clients(self.clients_of(now, gateway))),
             R::OsdStarting { osd, boot, io_bytes } => self.on_osd_starting(*osd, *boot, *io_bytes),
+            R::OsdReport(report) => self.on_osd_report(report),
             R::PathReport(report) => self.on_path_report(report),
             R::GatewayList => self.gateways(now).map(ControlReply::Gateways),
             R::MonitorStatus => self.monitor_status(now),

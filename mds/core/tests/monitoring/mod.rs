@@ -100,6 +100,22 @@ fn a_new_leader_notices_a_vanished_daemon_and_an_operator_can_forget_it() {
 }
 
 #[test]
+fn the_last_fragmentation_of_a_known_osd_is_kept() {
+    use ashlar_types::OsdId;
+    use ashlar_types::control::{Fragmentation, OsdReport};
+    let mut cluster = Monitored::new();
+    let mut fragmentation = Fragmentation::default();
+    for extents in [7, 3] {
+        fragmentation.data_extents = extents;
+        cluster.ask(R::OsdReport(Box::new(OsdReport::new(OsdId(1), fragmentation))));
+    }
+    let unknown = cluster.group.request(R::OsdReport(Box::new(OsdReport::new(OsdId(999), fragmentation))));
+    assert!(matches!(unknown, Err(ControlError::NotFound { .. })), "{unknown:?}");
+    cluster.pass(7, &[]);
+    assert_eq!(Vec::from_iter(cluster.status().fragmentation), [(OsdId(1), fragmentation)]);
+}
+
+#[test]
 fn a_path_report_is_shown_until_it_is_no_longer_repeated() {
     let mut cluster = Monitored::new();
     let of = |from: &str| {

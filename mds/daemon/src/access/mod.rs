@@ -54,6 +54,7 @@ impl Asker<'_> {
 
             R::MdsAdd { .. } => self.is(&[Admin, Mds], "add a metadata node"),
             R::DaemonReport(report) => self.is_daemon(&report.id),
+            R::OsdReport(report) => self.is_daemon(&report.osd.into()),
             R::PathReport(report) => self.is_daemon(&report.from),
             R::SpaceUse { volume: None } if role == Mds => Ok(()),
             // The dashboard drains disks.

@@ -93,8 +93,10 @@ fn osds(page: &mut Page, Snapshot { view, usage, monitor, .. }: &Snapshot) {
         if let Some(usage) = usage.get(id) {
             gauge(page, "osd_used_bytes", "Used space, including the log and the index.", labels, usage.used);
             gauge(page, "osd_free_bytes", "Space that writes can take.", labels, usage.free);
-            fragmentation(page, labels, &usage.fragmentation);
             used = usage.used.saturating_add(used);
+        }
+        if let Some(reported) = monitor.fragmentation.get(id) {
+            fragmentation(page, labels, reported);
         }
     }
     gauge(page, "cluster_capacity_bytes", "Size of all OSDs.", &[], capacity);

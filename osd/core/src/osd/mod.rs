@@ -25,7 +25,7 @@ use crate::store::api::{StoreConfig, StoreEvent};
 use crate::wiping::Wiping;
 use crate::wiping_freed::WipingFreed;
 use crate::{Action, ConnId, Event};
-use ashlar_types::control::{ControlReply, OsdUsage};
+use ashlar_types::control::{ControlReply, Fragmentation, OsdUsage};
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, Level, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
 use idle::IdleWatch;
@@ -42,6 +42,8 @@ pub struct SpaceNews {
     /// By what this view says is reserved.
     pub view: Revision,
     pub usage: OsdUsage,
+    /// `None` below level 6, where it cannot be reported.
+    pub fragmentation: Option<Fragmentation>,
     /// Blocks of layers that have changed; 0 of one that is gone.
     pub layers: Vec<(LayerId, u64)>,
 }
@@ -421,7 +423,6 @@ impl<P: Policy> Osd<P> {
             mark: self.mark(),
             blocked: self.pgs.values().find_map(|pg| Some((pg.id, pg.blocked_by()?))),
             dropped: self.env.dropped,
-            fragmentation: self.env.store.fragmentation(),
             total: bytes(space.total),
             used: bytes(space.used),
             free: bytes(space.free.saturating_sub(self.env.credit.outstanding())),
@@ -440,7 +441,8 @@ impl<P: Policy> Osd<P> {
     /// For a heartbeat.
     pub fn space_news(&mut self) -> SpaceNews {
         let layers = self.env.store.take_changed_layers(LAYERS_TOLD_MAX);
-        SpaceNews { view: self.env.view.revision, usage: self.usage(), layers }
+        let fragmentation = self.env.view.has_level(Level::SIX).then(|| self.env.store.fragmentation());
+        SpaceNews { view: self.env.view.revision, usage: self.usage(), fragmentation, layers }
     }
 
     /// What [`Osd::space_news`] gave was lost.

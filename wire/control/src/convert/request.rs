@@ -673,7 +673,6 @@ impl From<OsdUsage> for proto::OsdUsage {
             mark: Some(usage.mark.into()),
             blocked: usage.blocked.map(copy_to_proto),
             dropped: usage.dropped.0.to_vec(),
-            fragmentation: super::part_to_proto(&usage.fragmentation),
         }
     }
 }
@@ -701,8 +700,6 @@ impl From<proto::OsdUsage> for OsdUsage {
             mark: usage.mark.unwrap_or_default().into(),
             blocked: usage.blocked.map(copy_from_proto),
             dropped: Dropped(std::array::from_fn(|reason| usage.dropped.get(reason).copied().unwrap_or(0))),
-            // Statistics must not make a heartbeat fail.
-            fragmentation: super::part_from_proto("OsdUsage.fragmentation", &usage.fragmentation).unwrap_or_default(),
         }
     }
 }
