@@ -6,6 +6,7 @@ mod idle;
 mod links;
 mod merges;
 mod monitoring;
+mod offers;
 mod operations;
 mod replica_reads;
 mod scrubs;
