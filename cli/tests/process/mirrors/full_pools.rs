@@ -46,7 +46,7 @@ fn a_split_brain_ends_although_the_losing_side_s_pool_is_full() {
     // There is no room to reserve the volume's size again above its last point.
     ok(east, "volume set db --provision lazy");
     fill(&mut db.clone(), east, 64 * MIB, 1);
-    fill(&mut db, west, 56 * MIB, 2);
+    fill(&mut db, west, 64 * MIB, 2);
     wait_for_state(east, "db", "split-brain");
 
     ok(east, "mirror demote db");
