@@ -29,6 +29,7 @@ mod osd;
 mod perf;
 mod placement;
 mod pool;
+mod protection;
 mod provision;
 mod qos;
 mod schedule;
@@ -72,6 +73,7 @@ pub use osd::{FsckArgs, InspectArgs, InspectKind, OsdAction, OsdAdoptArgs, OsdCo
 pub use perf::PerfArgs;
 pub use placement::{BalanceArgs, BalanceCommand, ExplainCommand, FailureDomainArg, WhatIfArgs};
 pub use pool::{PoolCommand, PoolCreateArgs, PoolSetArgs};
+pub use protection::{ProtectionAction, ProtectionArgs, StandingArg};
 pub use provision::{OverCommitArg, ProvisionArg, ReserveArgs, VolumeSetArgs};
 pub use qos::{QosCommand, QosTarget};
 pub use schedule::{ScheduleCommand, ScheduleOptions};
@@ -202,6 +204,8 @@ pub enum Command {
     /// Create and expire snapshots and backups on a schedule
     #[command(subcommand)]
     Schedule(ScheduleCommand),
+    /// Show each volume's newest copies, and which volumes have none or have lost theirs
+    Protection(ProtectionArgs),
     /// Show or empty the volume API's cache of Glance images
     #[command(subcommand)]
     ImageCache(ImageCacheCommand),

@@ -91,6 +91,7 @@ pub fn run(command_line: CommandLine, given: &ArgMatches) -> Result<Output, CliE
             block_on(commands::identity::restore_admin(place, &args))
         }
         Command::Schedule(command) => ask(place, async |control, _| commands::schedule::run(control, command).await),
+        Command::Protection(args) => ask(place, async |control, _| commands::protection::run(control, args).await),
         Command::Scrub(args) => ask(place, async |control, _| commands::scrub::run(control, &args).await),
         Command::Top(args) => ask(place, async |control, _| commands::top::run(control, &args, json).await),
         Command::Metrics => ask(place, async |control, _| commands::metrics::run(control).await),

@@ -2,6 +2,7 @@
 
 use crate::GatherError;
 use crate::gather::if_understood;
+use ashlar_schedule_types::protection::Summary;
 use ashlar_schedule_types::{KEY_PREFIX, Schedule};
 use ashlar_types::control::{ControlReply as Reply, ControlRequest as Request};
 use ashlar_types::mirror::{Link, Mirror};
@@ -21,6 +22,8 @@ pub struct Protection {
     pub mirrors: Vec<Mirror>,
     pub links: Vec<Link>,
     pub schedules: Vec<Schedule>,
+    /// As an API instance has last stored it. Empty below level 6.
+    pub summary: Summary,
 }
 
 impl Protection {
@@ -92,12 +95,13 @@ where
         Some(_) => return Err(GatherError::UnexpectedReply("mirrors")),
         None => return Ok(Protection::default()),
     };
-    let (mut schedules, mut after) = (Vec::new(), None);
+    let (mut schedules, mut summary, mut after) = (Vec::new(), None::<Summary>, None);
     loop {
         let Reply::Records(page) = ask(Request::RecordsOf { prefix: KEY_PREFIX.into(), after }).await? else {
             return Err(GatherError::UnexpectedReply("schedules"));
         };
         schedules.extend(page.records.iter().filter_map(Schedule::from_record));
+        summary = summary.or_else(|| page.records.iter().find_map(Summary::from_record));
         after = page.records.last().filter(|_| page.more).map(|record| record.key.clone());
         if after.is_none() {
             break;
@@ -105,7 +109,7 @@ where
     }
     list.mirrors.sort_by_cached_key(|mirror| mirror.name.clone());
     schedules.sort_by_cached_key(|schedule| schedule.name.clone());
-    Ok(Protection { at_ms, mirrors: list.mirrors, links: list.links, schedules })
+    Ok(Protection { at_ms, mirrors: list.mirrors, links: list.links, schedules, summary: summary.unwrap_or_default() })
 }
 
 #[cfg(test)]
@@ -118,7 +122,7 @@ mod tests {
 
     fn record(number: u64) -> Record {
         let (timing, keep) = (Timing::Every(60), Retention { last: 1, ..Retention::default() });
-        let policy = Policy { action: Action::Snapshot, timing, zone: "UTC".into(), keep, paused: false };
+        let policy = Policy { action: Action::Snapshot, timing, zone: "UTC".into(), keep, paused: false, verify: None };
         let (name, target) =
             (Name::new(&format!("s{number:03}")).unwrap(), Target::Label { key: "a".into(), value: None });
         let schedule = Schedule::new(ScheduleId(number), name, target, policy, 0).unwrap();

@@ -588,6 +588,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: ashlar_health_check{cluster="c",code="PROTECTION_LOST",severity="warning",muted="false"}
+        values: _ 1x16
+    alert_rule_test:
+      - { alertname: AshlarProtectionLost, eval_time: 15m, exp_alerts: [] }
+      - alertname: AshlarProtectionLost
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { cluster: c, code: PROTECTION_LOST, severity: warning }
+            exp_annotations:
+              summary: "Volumes are not protected as intended"
+              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#protection_lost
+
+  - interval: 1m
+    input_series:
       - series: ashlar_mirror_peer_rpo_missed{cluster="c",peer="west"}
         values: 0 1 0 2 0 1 0
       - series: ashlar_mirror_peer_rpo_missed{cluster="c",peer="one-outage"}

@@ -203,6 +203,13 @@ groups:
           summary: "A schedule fails or is overdue{{ with $labels.subject }}: {{ . }}{{ end }}"
           runbook_url: *runbook
 
+      - alert: AshlarProtectionLost
+        expr: ashlar:problems{code=~"PROTECTION_LOST|SCHEDULE_INEFFECTIVE"}
+        for: 15m
+        annotations:
+          summary: "Volumes are not protected as intended{{ with $labels.subject }}: {{ . }}{{ end }}"
+          runbook_url: *runbook
+
   # These cover what a health check cannot see.
   - name: ashlar-metrics
     rules:

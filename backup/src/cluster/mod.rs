@@ -45,9 +45,26 @@ impl Backups {
     /// The backups of an existing volume under any of its names, oldest first. It omits damaged records, the volume
     /// API's backups, and those that this cluster cannot show to be the volume's, such as after a rollback.
     pub async fn list(&self, volume: &Name) -> Result<Vec<BackupInfo>, BackupError> {
-        let volume = self.volume(volume).await?;
-        let all = self.repository.intact(&self.directory(&volume).await?).await?;
-        Ok(self.owned(&volume, all).await?.backups)
+        self.list_of(&self.volume(volume).await?).await
+    }
+
+    /// Like [`Backups::list`], for a caller that has the volume's description.
+    pub async fn list_of(&self, volume: &VolumeInfo) -> Result<Vec<BackupInfo>, BackupError> {
+        let all = self.repository.intact(&self.directory(volume).await?).await?;
+        if all.is_empty() { Ok(all) } else { Ok(self.owned(volume, all).await?.backups) }
+    }
+
+    /// All volumes, by the directory that an operator's backups of each go to.
+    pub async fn volumes_by_directory(&self) -> Result<BTreeMap<String, VolumeInfo>, BackupError> {
+        let mut all = BTreeMap::new();
+        for volume in ask!(self, ControlRequest::VolumeList, Volumes)? {
+            all.insert(self.directory(&volume).await?, volume);
+        }
+        Ok(all)
+    }
+
+    pub fn repository(&self) -> &Repository {
+        &self.repository
     }
 
     /// Deletes a backup, the data that only it needs, and its base snapshot. It may be repeated.

@@ -12,7 +12,7 @@ pub enum ScheduleCommand {
     #[command(
         group(ArgGroup::new("target").args(["volumes", "group", "pool", "label", "metadata"]).required(true).multiple(true)),
         group(ArgGroup::new("timing").args(["every", "cron"]).required(true)),
-        group(ArgGroup::new("keep").args(["keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly"]).required(true).multiple(true)),
+        group(ArgGroup::new("keep").args(["keep_last", "keep_hourly", "keep_daily", "keep_weekly", "keep_monthly", "keep_yearly"]).required(true).multiple(true)),
     )]
     Create {
         /// Schedule name, with which the names of its snapshots begin
@@ -41,6 +41,15 @@ pub enum ScheduleCommand {
         name: Name,
         #[command(flatten)]
         options: Box<ScheduleOptions>,
+    },
+    /// Run a schedule now, in addition to its planned runs
+    Run {
+        /// Schedule name
+        #[arg(value_parser = name)]
+        name: Name,
+        /// Wait for the run to finish, and exit with an error if it fails
+        #[arg(long)]
+        wait: bool,
     },
     /// Stop creating and deleting copies until the schedule is resumed
     Pause {
@@ -76,9 +85,9 @@ pub struct ScheduleOptions {
     /// Pool whose present and future volumes are covered
     #[arg(long, value_parser = name, conflicts_with_all = ["volumes", "group"])]
     pub pool: Option<Name>,
-    /// Label that selects the volumes of each run
+    /// Labels that select the volumes of each run, comma-separated or repeated; a volume must have all
     #[arg(long, value_name = "KEY[=VALUE]", conflicts_with_all = ["volumes", "group", "pool"])]
-    pub label: Option<String>,
+    pub label: Vec<String>,
     /// Back up the metadata to this directory on the metadata leader's host
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath, conflicts_with_all = ["volumes", "group", "pool", "label"])]
     pub metadata: Option<String>,
@@ -106,6 +115,18 @@ pub struct ScheduleOptions {
     /// Keep the newest copy of each of the last N months that have one
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub keep_monthly: Option<u32>,
+    /// Keep the newest copy of each of the last N years that have one
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub keep_yearly: Option<u32>,
+    /// Read each volume's newest backup back in every run, before old ones expire
+    #[arg(long)]
+    pub verify: bool,
+    /// Like --verify, but only when the volume's last verification is this old, such as 7d
+    #[arg(long, value_name = "TIME", value_parser = bin::retention, allow_hyphen_values = true, conflicts_with = "verify")]
+    pub verify_every: Option<u64>,
+    /// Do not verify backups; the default for a new schedule
+    #[arg(long, conflicts_with_all = ["verify", "verify_every"])]
+    pub no_verify: bool,
 }
 
 /// The limit leaves room for the dot and the site's name that each peer appends.

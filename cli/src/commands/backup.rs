@@ -4,6 +4,7 @@ mod copy;
 mod delete;
 mod init;
 mod list;
+mod protection;
 mod repository;
 mod verify;
 
@@ -25,11 +26,15 @@ use tokio::runtime::{Builder, Runtime};
 
 pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
     let opened = Opened::new(place.clone(), &args.location)?;
-    let cluster = || {
-        let place = Place::or_default(place)?;
+    let connect = || {
+        let place = Place::or_default(place.clone())?;
         let control = Control::new(place.mds_addresses()?, place.credentials(Role::Admin)?.as_deref())?;
-        Ok::<_, CliError>(Backups::new(control.client().clone(), opened.repository.clone()))
+        let backups = Backups::new(control.client().clone(), opened.repository.clone());
+        Ok::<_, CliError>((control, backups))
     };
+    let cluster = || connect().map(|(_, backups)| backups);
+    // Only the backups in the API's own repository count as a volume's protection.
+    let reporter = || protection::Reporter(connect().ok().filter(|_| opened.is_configured));
     let writes = matches!(
         args.command,
         BackupCommand::Init | BackupCommand::Create(_) | BackupCommand::Delete { .. } | BackupCommand::Prune
@@ -38,13 +43,15 @@ pub fn run(place: Option<Place>, args: BackupArgs) -> Result<Output, CliError> {
     let output = runtime.block_on(async {
         match args.command {
             BackupCommand::Init => init::init(&opened, &cluster()?).await,
-            BackupCommand::Create(args) => copy::create(&opened, &cluster()?, args).await,
+            BackupCommand::Create(args) => copy::create(&opened, &cluster()?, reporter(), args).await,
             BackupCommand::List { volume } => list::list(&opened, cluster().ok(), volume.as_deref()).await,
             BackupCommand::Show { id } => list::show(&opened, &id).await,
             BackupCommand::Restore(args) => copy::restore(&cluster()?, &opened.backup(&args.id).await?, args).await,
-            BackupCommand::Delete { id } => delete::delete(&opened, cluster(), &id).await,
+            BackupCommand::Delete { id } => delete::delete(&opened, cluster(), reporter(), &id).await,
             BackupCommand::Prune => delete::prune(&opened, cluster()).await,
-            BackupCommand::Verify { backup } => verify::verify(&opened, cluster().ok(), backup.as_deref()).await,
+            BackupCommand::Verify { backup } => {
+                verify::verify(&opened, cluster().ok(), reporter(), backup.as_deref()).await
+            }
         }
     });
     // A thread may be stuck on a dead NFS mount.

@@ -52,6 +52,7 @@ pub mod perf;
 mod plan;
 pub mod pool;
 mod pool_delete;
+pub mod protection;
 pub mod qos;
 mod rename;
 mod reserve;

@@ -49,7 +49,7 @@ impl Kind {
             ("mirror", _, "name" | "names") => Some(Kind::Mirror),
             ("mirror", _, "volume" | "volumes") => Some(Kind::Volume),
             (_, _, "pool") | ("pool", _, "name") => Some(Kind::Pool),
-            ("schedule", _, "volumes") => Some(Kind::Volume),
+            ("schedule" | "protection", _, "volumes") => Some(Kind::Volume),
             ("snapshot", "create", "disk") | ("snapshot", _, "volume" | "volumes") => Some(Kind::Volume),
             ("snapshot", _, "disk" | "snapshot" | "names") | ("volume", _, "source") => Some(Kind::Snapshot),
             ("volume", "attach" | "detach" | "access", "name")

@@ -14,7 +14,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Volumes",
         &["volume", "snapshot", "pool", "qos", "job", "bin", "wipe", "backup", "schedule", "mirror", "image-cache"],
     ),
-    ("Monitoring", &["status", "health", "events", "df", "top", "perf", "metrics", "attach", "iscsi"]),
+    ("Monitoring", &["status", "health", "protection", "events", "df", "top", "perf", "metrics", "attach", "iscsi"]),
     ("Cluster", &["host", "disk", "osd", "mds", "gateway", "api", "csi", "config", "upgrade"]),
     ("Placement and repair", &["balance", "explain", "what-if", "scrub"]),
     ("Security", &["audit", "data-path", "identity"]),

@@ -142,6 +142,44 @@ fn a_site_that_was_rolled_back_keeps_the_backups_of_its_lost_volumes() {
     assert_eq!(read(cluster, "found"), 2);
 }
 
+fn wait_for_codes(cluster: &Cluster, expected: &[&str]) {
+    wait_until("the health codes", TIMEOUT, || {
+        std::thread::sleep(Duration::from_millis(200));
+        let report = cluster.run(&["health", "--json"]).stdout;
+        let codes = ["SCHEDULE_INEFFECTIVE", "PROTECTION_LOST"].into_iter().filter(|code| report.contains(*code));
+        if codes.eq(expected.iter().copied()) { Ok(()) } else { Err(report.clone()) }
+    });
+}
+
+#[test]
+fn protection_follows_a_restore_and_reports_backups_that_vanish() {
+    let cluster = &Cluster::up(SMALL);
+    let db = || ask(cluster, "protection --volumes db")["volumes"][0].take();
+    ask(cluster, "volume create db --size 8MiB");
+    assert_eq!(db()["state"], "none");
+    write(cluster, "db", 1);
+    let backup = ask(cluster, "backup create db");
+    assert!(db()["state"] == "manual" && db()["verified_backup_at"].is_null(), "{}", db());
+    ask(cluster, "backup verify");
+    assert!(db()["backup_at"].is_u64() && db()["verified_backup_at"] == db()["backup_at"], "{}", db());
+
+    ask(cluster, "schedule create vault --backup --volumes db --cron @yearly --keep-yearly 2 --verify");
+    ask(cluster, "volume rename db db-old");
+    ask(cluster, &format!("backup restore {} db", backup["id"].as_str().expect("an id")));
+    wait_for_codes(cluster, &["SCHEDULE_INEFFECTIVE"]);
+    assert_eq!(db()["state"], "lost");
+    ask(cluster, "schedule set vault --volumes db");
+    assert_eq!(ask(cluster, "schedule run vault --wait")["last_run"]["created"], 1);
+    assert!(db()["state"] == "protected" && db()["verified_backup_at"].is_u64(), "{}", db());
+    wait_for_codes(cluster, &[]);
+
+    let directory = &backup["directory"];
+    std::fs::remove_dir_all(cluster.dir().join("backups").join(directory.as_str().expect("a name"))).expect("removed");
+    wait_for_codes(cluster, &["PROTECTION_LOST"]);
+    assert_eq!(ask(cluster, "protection accept db-old")["accepted"], json!(["db-old"]));
+    wait_for_codes(cluster, &[]);
+}
+
 #[test]
 fn a_lower_retention_makes_room_in_a_full_directory_of_metadata_backups() {
     let cluster = &Cluster::up(SMALL);
@@ -177,7 +215,8 @@ fn the_metadata_backs_itself_up_and_bad_input_changes_nothing() {
         ("create s --volumes db --every 1h", "--keep-last"),
         ("create s --volumes db --every 1h --keep-last 501", "1 to 500"),
         ("create s --label =x --every 1h --keep-last 1", "invalid label key"),
-        ("create s1.5h --label a=b,c=d --every 1.5h --keep-last 1", "one label"),
+        ("create s1.5h --label a=b,a=c --every 1.5h --keep-last 1", "given twice"),
+        ("create s --volumes db --every 1h --keep-last 1 --verify", "backs up volumes"),
         ("create db.weekly --volumes nope --every 1w --keep-last 1", "\"nope\" does not exist"),
         ("set meta --cron 5", "needs 5 fields"),
         ("set meta --every 0s", "1 second"),

@@ -103,7 +103,13 @@ fn add_protection(snapshot: &Snapshot, problems: &mut Vec<Problem>) {
         file_under(problems, problem, |cause, _| lacks_api && stops_api(cause));
     }
     problems.extend(schedules::overdue(&snapshot.protection, true));
-    problems.extend(schedules::failing(&snapshot.protection));
+    problems.extend(schedules::ineffective(&snapshot.protection));
+    for problem in schedules::failing(&snapshot.protection) {
+        file_under(problems, problem, |cause, effect| {
+            cause.code == Code::ScheduleIneffective && cause.subject == effect.subject
+        });
+    }
+    problems.extend(schedules::lost_protection(&snapshot.protection));
 }
 
 /// Whether the daemons of `outage` are missing because the cluster refuses them for `cause`.

@@ -1,9 +1,37 @@
-//! Schedules that fail or do not run.
+//! Schedules that fail, do not run or protect nothing, and volumes that have lost their protection.
 
 use super::work::first_few;
-use crate::text::span;
+use crate::text::{count, span};
 use crate::{Code, Problem, Protection};
-use ashlar_schedule_types::{Schedule, State};
+use ashlar_schedule_types::{Failure, Schedule, State};
+
+pub(super) fn ineffective(protection: &Protection) -> Vec<Problem> {
+    // The summary may be older than a schedule's deletion or pause.
+    let running = protection.schedules.iter().filter(|schedule| !schedule.policy.paused);
+    let found = running.filter_map(|schedule| protection.summary.ineffective.get_key_value(&schedule.name));
+    first_few(found, |(name, Failure { subject, reason })| {
+        Problem::new(Code::ScheduleIneffective, name, format!("schedule {name} is ineffective for {subject}: {reason}"))
+            .error()
+            .means("the volumes that it was meant for get no new copies")
+            .advice("correct its volumes with `ashlar schedule set`, or pause or delete it")
+            .command(format!("ashlar schedule show {name}"))
+    })
+}
+
+pub(super) fn lost_protection(protection: &Protection) -> Option<Problem> {
+    let (summary, first) = (&protection.summary, protection.summary.losses.first()?);
+    let what = match summary.reported {
+        1 => format!("volume {} has lost protection: {}", first.subject, first.reason),
+        all => format!("{} have lost protection, such as {}: {}", count(all, "volume"), first.subject, first.reason),
+    };
+    let problem = Problem::new(Code::ProtectionLost, "", what)
+        .means("a restore may be impossible, or return old data")
+        .advice(
+            "restore the schedule, the mirror or the backups; if the loss is intended, run `ashlar protection accept`",
+        )
+        .command("ashlar protection --state lost");
+    Some(problem)
+}
 
 pub(super) fn failing(protection: &Protection) -> Vec<Problem> {
     let found = protection.schedules.iter().filter(|schedule| schedule.state(protection.at()) == State::Failing);

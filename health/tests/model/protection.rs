@@ -3,7 +3,7 @@
 use crate::fixture::{Cluster, NOW, PG, name, symptoms};
 use ashlar_health::mirrors::{LinkState, peers};
 use ashlar_health::{Code, Probe, Protection, Severity};
-use ashlar_schedule_types::{Action, Outcome, Policy, Retention, Schedule, ScheduleId, Target, Timing};
+use ashlar_schedule_types::{Action, Failure, Outcome, Policy, Retention, Schedule, ScheduleId, Target, Timing};
 use ashlar_types::mirror::*;
 use ashlar_types::monitoring::DaemonState;
 use ashlar_types::view::Barrier;
@@ -55,7 +55,7 @@ fn mirror(number: u64) -> Mirror {
 
 fn hourly(number: u64, due: u64) -> Schedule {
     let (timing, keep) = (Timing::Every(3600), Retention { last: 1, ..Retention::default() });
-    let policy = Policy { action: Action::Backup, timing, zone: "UTC".into(), keep, paused: false };
+    let policy = Policy { action: Action::Backup, timing, zone: "UTC".into(), keep, paused: false, verify: None };
     let target = Target::Label { key: "gold".into(), value: None };
     Schedule::new(ScheduleId(number), name(&format!("s{number}")), target, policy, due).expect("valid")
 }
@@ -66,7 +66,7 @@ impl Cluster {
         cluster.add_daemon("api.a", "a");
         let links = vec![Link { peer: name("west"), reached_at: Some(ago(1)), trouble: None }];
         let mirrors = (0..count).map(mirror).collect();
-        *cluster.protection() = Protection { at_ms: ago(0), mirrors, links, schedules: Vec::new() };
+        *cluster.protection() = Protection { at_ms: ago(0), mirrors, links, ..Protection::default() };
         cluster
     }
 
@@ -234,4 +234,21 @@ fn failing_schedules_are_reported_until_they_are_paused_and_the_list_is_bounded(
     cluster.protection().schedules.iter_mut().skip(1).for_each(|schedule| schedule.policy.paused = true);
     let problem = cluster.only(Code::ScheduleFailing);
     assert!(problem.subject == "s0" && problem.what.ends_with("volume db: the repository is full"), "{problem:?}");
+}
+
+#[test]
+fn an_ineffective_schedule_explains_its_failures_and_losses_are_one_problem() {
+    let (mut cluster, mut outcome, mut schedule) = (Cluster::with_mirrors(1), Outcome::default(), hourly(1, NOW));
+    let failure = |subject: &str, reason: &str| Failure { subject: subject.into(), reason: reason.into() };
+    outcome.fail("label gold".into(), "it selects no volume");
+    schedule.begin(NOW).expect("valid");
+    schedule.finish(outcome, NOW);
+    cluster.protection().schedules.push(schedule);
+    cluster.protection().summary.ineffective.insert(name("s1"), failure("label gold", "it selects no volume"));
+    assert_eq!(symptoms(&cluster.only(Code::ScheduleIneffective)), [Code::ScheduleFailing]);
+
+    cluster.protection().schedules.clear();
+    let summary = &mut cluster.protection().summary;
+    (summary.reported, summary.losses) = (40_000, vec![failure("db", "why")]);
+    assert_eq!(cluster.only(Code::ProtectionLost).what, "40000 volumes have lost protection, such as db: why");
 }

@@ -235,8 +235,14 @@ mod tests {
 
     fn run_in(directory: &Path, is_known: bool, started_at: u64) -> Files {
         let keep = Retention { last: 1, ..Retention::default() };
-        let policy =
-            Policy { action: Action::Backup, timing: Timing::Every(60), zone: "UTC".into(), keep, paused: false };
+        let policy = Policy {
+            action: Action::Backup,
+            timing: Timing::Every(60),
+            zone: "UTC".into(),
+            keep,
+            paused: false,
+            verify: None,
+        };
         let target = Target::Metadata { directory: directory.display().to_string() };
         let schedule = Schedule::new(ScheduleId(1), "meta".parse().expect("a name"), target, policy, 0).expect("valid");
         let state = Arc::new(ClusterState::new(ClusterId(1)).encode());

@@ -1,7 +1,9 @@
-//! Backs up the snapshots of a run, and deletes expired backups.
+//! Backs up the snapshots of a run, verifies the backups, and deletes expired backups.
 
+use crate::protection::{self, BackupEvent};
 use crate::run::{Attempt, Status, Unit};
 use crate::{Host, Repository, RequestError, SaveError, expiry, reads};
+use ashlar_types::VolumeId;
 use ashlar_types::control::ScheduledSnapshot;
 use std::cmp::Reverse;
 
@@ -14,7 +16,11 @@ impl<H: Host> Attempt<'_, H> {
             self.set(unit, Status::snapshot_lost());
             return Ok(());
         };
-        for (volume, result) in unit.chunks(1).zip(self.save_all(repository, &newest).await?) {
+        let results = self.save_all(repository, unit, &newest).await?;
+        for ((volume, snapshot), result) in unit.chunks(1).zip(&newest).zip(results) {
+            if result.is_ok() {
+                self.events.push((volume[0].first_id, BackupEvent::Saved(snapshot.taken_at)));
+            }
             match result {
                 Ok(true) => self.set(volume, Status::Created),
                 Ok(false) => {}
@@ -27,7 +33,17 @@ impl<H: Host> Attempt<'_, H> {
             all.of(volume)[1..].iter().rev().filter(|snapshot| !snapshot.is_in_use).skip(usize::from(!is_saved))
         });
         self.delete_snapshots(older.collect()).await?;
-        if is_saved && let Err(reason) = self.expire_backups(repository, &newest, true).await? {
+        if is_saved && let Some(interval) = self.stored.schedule.policy.verify {
+            for (volume, snapshot) in unit.chunks(1).zip(&newest) {
+                if let Err(reason) = self.verify(repository, volume[0].first_id, snapshot, interval).await? {
+                    self.set(volume, Status::Failed(reason));
+                }
+            }
+        }
+        // A backup that has failed its verification must not push out a good one.
+        if !self.has_failed(unit)
+            && let Err(reason) = self.expire_backups(repository, unit, &newest, true).await?
+        {
             self.set(
                 unit,
                 Status::Failed(format!(
@@ -38,11 +54,55 @@ impl<H: Host> Attempt<'_, H> {
         Ok(())
     }
 
+    /// Verifies the snapshot's backup, unless one of the volume's has passed within the interval or in this run.
+    async fn verify(
+        &mut self,
+        repository: &impl Repository,
+        volume: VolumeId,
+        snapshot: &ScheduledSnapshot,
+        interval: u64,
+    ) -> Result<Result<(), String>, RequestError> {
+        let (entry, data_at) = (protection::read_entry(self.host, volume).await?.entry, snapshot.taken_at);
+        let (started_at, now) = (self.run.started_at, self.host.now());
+        let is_recent = entry.verified.is_some_and(|last| {
+            let is_of_this_run = last.data_at == data_at && last.checked_at > started_at;
+            last.checked_at <= now && (is_of_this_run || now - last.checked_at < interval)
+        });
+        if is_recent && entry.damaged_at.is_none() && entry.gone.is_none() {
+            return Ok(Ok(()));
+        }
+        let backups = repository.list(&self.stored.schedule, &snapshot.volume_name).await;
+        let result = match backups.map(|all| all.into_iter().rfind(|backup| backup.taken_at == data_at)) {
+            Ok(Some(backup)) => repository.verify(&backup.handle).await,
+            Ok(None) => Err("the repository does not list it".to_owned()),
+            Err(reason) => Err(reason),
+        };
+        let damage = match result {
+            Ok(damage) => damage,
+            Err(reason) => return Ok(Err(format!("its backup could not be verified: {reason}"))),
+        };
+        let event = BackupEvent::Verified { data_at, is_intact: damage.is_none(), now: self.host.now() };
+        self.events.push((volume, event));
+        let advice = "find all damaged backups with `ashlar backup verify`, and delete them";
+        Ok(damage.map_or(Ok(()), |damage| Err(format!("its newest backup is damaged: {damage}; {advice}"))))
+    }
+
+    pub(crate) async fn record_events(&mut self) -> Result<(), RequestError> {
+        self.recorded_at = self.host.now();
+        let events = std::mem::take(&mut self.events);
+        match protection::record(self.host, &events).await {
+            // The backups matter more than their entries, which the next inspection of the repository corrects.
+            Err(RequestError::Refused(_) | RequestError::Outdated) => Ok(()),
+            result => result,
+        }
+    }
+
     /// Returns the result for each snapshot. In a full repository it applies the retention to the existing backups and
     /// tries again, because a lower retention could otherwise never make room.
     async fn save_all(
         &mut self,
         repository: &impl Repository,
+        unit: Unit<'_>,
         newest: &[&ScheduledSnapshot],
     ) -> Result<Vec<Result<bool, SaveError>>, RequestError> {
         let (schedule, expired_before) = (&self.stored.schedule, self.expired);
@@ -54,7 +114,7 @@ impl<H: Host> Attempt<'_, H> {
         if !results.iter().any(is_full) {
             return Ok(results);
         }
-        let freed = self.expire_backups(repository, newest, false).await?;
+        let freed = self.expire_backups(repository, unit, newest, false).await?;
         for (result, snapshot) in results.iter_mut().zip(newest) {
             if is_full(result) && self.expired > expired_before {
                 *result = repository.save(schedule, snapshot).await;
@@ -70,12 +130,13 @@ impl<H: Host> Attempt<'_, H> {
     async fn expire_backups(
         &mut self,
         repository: &impl Repository,
+        unit: Unit<'_>,
         newest: &[&ScheduledSnapshot],
         is_saved: bool,
     ) -> Result<Result<(), String>, RequestError> {
         let schedule = &self.stored.schedule;
         let mut volumes = Vec::new();
-        for snapshot in newest {
+        for (volume, snapshot) in unit.iter().zip(newest) {
             let mut backups = match repository.list(schedule, &snapshot.volume_name).await {
                 Ok(backups) => backups,
                 Err(reason) => return Ok(Err(reason)),
@@ -86,14 +147,16 @@ impl<H: Host> Attempt<'_, H> {
             if is_saved && backups.first().is_none_or(|backup| backup.taken_at != snapshot.taken_at) {
                 return Ok(Err("the repository does not list the new backup".into()));
             }
-            volumes.push(backups);
+            volumes.push(backups.into_iter().map(|backup| (volume.first_id, backup)).collect::<Vec<_>>());
         }
-        for backup in expiry::expired(&schedule.policy.keep, &self.zone, volumes, |b| (b.taken_at, b.taken_at)) {
+        let expired = expiry::expired(&schedule.policy.keep, &self.zone, volumes, |(_, b)| (b.taken_at, b.taken_at));
+        for (volume, backup) in expired {
             self.confirm_schedule().await?;
             if let Err(reason) = repository.delete(&backup.handle).await {
                 return Ok(Err(reason));
             }
             self.expired += 1;
+            self.events.push((volume, BackupEvent::Expired(backup.taken_at)));
         }
         for snapshot in newest {
             if let Err(reason) = repository.reclaim(&snapshot.volume_name).await {

@@ -7,7 +7,7 @@ use crate::{Host, RequestError, reads};
 use ashlar_schedule_types::{Invalid, Origin, Policy, Schedule, ScheduleId, Stored, Target};
 use ashlar_types::control::{ControlRequest, VolumeInfo};
 use ashlar_types::mirror::{Mirror, MirrorAction, MirrorRole};
-use ashlar_types::{ClusterId, Name, VolumeId};
+use ashlar_types::{ClusterId, Level, Name, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +48,7 @@ pub struct Exchange {
 
 struct Site {
     own_note: String,
+    level: Level,
     schedules: Vec<Stored>,
     mirrors: Vec<Mirror>,
     volumes: BTreeMap<VolumeId, VolumeInfo>,
@@ -64,7 +65,8 @@ pub async fn exchange(host: &impl Host, cluster: ClusterId) -> Result<Exchange, 
     let volumes = if needs_volumes { reads::volumes(host).await? } else { Vec::new() };
     let mut report = Exchange { cost: mirrors.len() + volumes.len(), ..Exchange::default() };
     let volumes = volumes.into_iter().map(|volume| (volume.id, volume)).collect();
-    let site = Site { own_note: format!("{NOTE_PREFIX}{cluster}"), schedules, mirrors, volumes };
+    let level = if has_notes { host.level().await? } else { Level::FIVE };
+    let site = Site { own_note: format!("{NOTE_PREFIX}{cluster}"), level, schedules, mirrors, volumes };
 
     let now = host.now();
     let received = site.receive(now, &mut report.problems);
@@ -149,7 +151,10 @@ impl Site {
                     problems.insert(format!("{}: the schedules sent by {} are unreadable", mirror.name, mirror.peer));
                     Vec::new()
                 });
-                for entry in entries {
+                for mut entry in entries {
+                    if self.level < Level::SIX {
+                        entry.policy = entry.policy.at_level_five();
+                    }
                     let members = entry.members.iter().filter(|_| mirror.role == MirrorRole::Primary);
                     let members: Vec<_> = members.filter_map(|at| Some(self.member(mirror, *at)?.first_id)).collect();
                     let name = format!("{:.130}.{:.64}", entry.name.as_str(), mirror.peer.as_str());

@@ -3,8 +3,8 @@
 #![allow(async_fn_in_trait, reason = "the scheduler runs on one thread, so its futures need not be Send")]
 
 use ashlar_schedule_types::Schedule;
-use ashlar_types::Name;
 use ashlar_types::control::{ControlError, ControlReply, ControlRequest, ScheduledSnapshot, VolumeInfo};
+use ashlar_types::{Level, Name};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
@@ -34,6 +34,8 @@ impl From<ControlError> for RequestError {
 
 pub trait Metadata {
     async fn request(&self, request: ControlRequest) -> Result<ControlReply, RequestError>;
+
+    async fn level(&self) -> Result<Level, RequestError>;
 
     /// Whether the backup engine has marked the volume as partly restored.
     fn is_being_restored(&self, volume: &VolumeInfo) -> bool;
@@ -66,6 +68,15 @@ pub trait Repository {
 
     /// Frees the data that deletions of the volume's backups have left, and fails for as long as damage prevents that.
     async fn reclaim(&self, volume: &Name) -> Result<(), String>;
+
+    /// Reads all data of the backup, and returns the first damage. An error proves nothing about the backup.
+    async fn verify(&self, backup: &Self::Handle) -> Result<Option<String>, String>;
+
+    /// The times of the data in the volume's backups, whether a schedule or an operator has made them.
+    async fn times(&self, volume: &VolumeInfo) -> Result<Vec<u64>, String>;
+
+    /// Whether the repository that the cluster has used is missing or was replaced.
+    async fn is_lost(&self) -> Result<bool, String>;
 }
 
 #[derive(Clone, Debug)]

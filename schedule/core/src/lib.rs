@@ -11,6 +11,7 @@ mod backups;
 mod carry;
 mod expiry;
 mod host;
+pub mod protection;
 pub mod reads;
 mod run;
 mod selection;

@@ -32,7 +32,7 @@ pub(crate) async fn partly_written(service: &impl Metadata) -> Result<Vec<String
     records(service, owner::VOLUMES, parse).await
 }
 
-async fn records<T>(
+pub(crate) async fn records<T>(
     service: &impl Metadata,
     prefix: &str,
     parse: fn(&Record) -> Option<T>,

@@ -1,5 +1,6 @@
 //! One attempt at a run, from claiming it to storing its outcome.
 
+use crate::protection::BackupEvent;
 use crate::{Host, RequestError, reads, select};
 use ashlar_schedule_types::{Action, Invalid, Outcome, Schedule, Stored, Zone};
 use ashlar_types::VolumeId;
@@ -8,6 +9,9 @@ use std::collections::BTreeMap;
 
 /// Every pending snapshot enlarges each update of the cluster view, so only this many are taken at a time.
 const BATCH_UNITS: usize = 32;
+/// Each change of records is audited and makes the volume API's transactions retry, so events are stored in batches.
+const EVENTS_MAX: usize = 200;
+const EVENTS_SECONDS: u64 = 10;
 
 /// Volumes that are frozen together: one volume, or all of a group.
 pub(crate) type Unit<'a> = &'a [VolumeInfo];
@@ -34,6 +38,9 @@ pub(crate) struct Attempt<'a, H> {
     pub(crate) expired: u64,
     /// Cleared after a timeout, so that unreachable OSDs delay the other volumes only once.
     pub(crate) detects_changes: bool,
+    /// What has happened to backups since `recorded_at`.
+    pub(crate) events: Vec<(VolumeId, BackupEvent)>,
+    pub(crate) recorded_at: u64,
 }
 
 /// Does the work that is due, if any. After an error, read the schedule again and repeat the call to resume the run.
@@ -55,6 +62,8 @@ pub async fn run(host: &impl Host, mut stored: Stored) -> Result<Option<Outcome>
         statuses: BTreeMap::new(),
         expired: 0,
         detects_changes: true,
+        events: Vec::new(),
+        recorded_at: host.now(),
     };
     let outcome = attempt.perform(&mut schedule).await?;
     schedule.finish(outcome, host.now());
@@ -102,7 +111,11 @@ impl<H: Host> Attempt<'_, H> {
                     if !self.has_failed(unit) {
                         self.back_up(repository, unit).await?;
                     }
+                    if self.events.len() >= EVENTS_MAX || self.host.now().abs_diff(self.recorded_at) >= EVENTS_SECONDS {
+                        self.record_events().await?;
+                    }
                 }
+                self.record_events().await?;
             }
             (Action::Backup, None) => {
                 let reason =

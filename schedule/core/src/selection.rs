@@ -4,7 +4,7 @@ use crate::{Metadata, RequestError, reads};
 use ashlar_schedule_types::{Failure, Target};
 use ashlar_types::control::{ControlReply, ControlRequest, DiskMode, VolumeInfo, VolumeState};
 use ashlar_types::mirror::MirrorRole;
-use ashlar_types::{Name, VolumeId};
+use ashlar_types::{Level, Name, VolumeId};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
@@ -12,15 +12,16 @@ pub struct Selection {
     pub volumes: Vec<VolumeInfo>,
     /// The covered volumes that cannot take part, each with the reason.
     pub skipped: Vec<(Name, &'static str)>,
-    /// The volumes or the pool that the operator named, and that are gone.
+    /// The volumes or the pool that the operator named and that are gone, and the other flaws of the target.
     pub missing: Vec<Failure>,
 }
 
 /// Also updates the names in the target.
 pub async fn select(service: &impl Metadata, target: &mut Target) -> Result<Selection, RequestError> {
     let mut covered = reads::volumes(service).await?;
+    let flaws = target.flaws(&covered);
     covered.retain(|volume| target.covers(volume));
-    target.refresh_names(&covered);
+    target.refresh_names(&covered, service.level().await? >= Level::SIX);
     let mirrors = reads::mirrors(service).await?;
     let replicas = mirrors.iter().filter(|mirror| mirror.role != MirrorRole::Primary);
     let replicas: BTreeSet<VolumeId> = replicas.flat_map(|mirror| &mirror.members).filter_map(|m| m.volume).collect();
@@ -28,6 +29,10 @@ pub async fn select(service: &impl Metadata, target: &mut Target) -> Result<Sele
     let partly_written = if has_tenants { reads::partly_written(service).await? } else { Vec::new() };
 
     let mut selection = Selection { missing: missing(service, target, &covered).await?, ..Selection::default() };
+    // That its volumes were deleted says enough about a target that selects nothing.
+    if selection.missing.is_empty() || !covered.is_empty() {
+        selection.missing.extend(flaws);
+    }
     for volume in covered {
         let reason = match (volume.state, volume.disk_mode) {
             _ if replicas.contains(&volume.id) => "this side of its mirror is not the primary",

@@ -3,6 +3,7 @@
 use crate::repository::Store;
 use ashlar_client::{Cluster, Observer};
 use ashlar_schedule_core::{Host, Metadata, Repository, RequestError};
+use ashlar_types::Level;
 use ashlar_types::control::{ControlReply, ControlRequest, ScheduledSnapshot, VolumeInfo};
 use ashlar_wire_control::{ControlClient, ControlClientError};
 use std::error::Error;
@@ -21,6 +22,13 @@ const QUERIES_MAX: usize = 8;
 pub struct Service(pub ControlClient);
 
 impl Metadata for Service {
+    async fn level(&self) -> Result<Level, RequestError> {
+        match self.request(ControlRequest::LevelStatus).await? {
+            ControlReply::Levels(levels) => Ok(levels.cluster),
+            _ => Err(RequestError::Unanswered("the metadata service did not report its level".into())),
+        }
+    }
+
     fn is_being_restored(&self, volume: &VolumeInfo) -> bool {
         ashlar_backup::is_being_restored(volume)
     }
@@ -40,6 +48,10 @@ pub(crate) struct Site {
 }
 
 impl Metadata for Site {
+    async fn level(&self) -> Result<Level, RequestError> {
+        self.service.level().await
+    }
+
     fn is_being_restored(&self, volume: &VolumeInfo) -> bool {
         self.service.is_being_restored(volume)
     }

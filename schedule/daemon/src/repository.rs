@@ -1,10 +1,13 @@
 //! Connects the scheduler to the backup repository of this API instance.
 
-use ashlar_backup::{BackupError, BackupId, BackupInfo, Backups, CreateRequest, Created, Task};
+use ashlar_backup::{
+    BackupError, BackupId, BackupInfo, Backups, Checked, CreateRequest, Created, RepositoryError, Task, TransferError,
+};
 use ashlar_schedule_core::{Backup, Repository, SaveError};
 use ashlar_schedule_types::Schedule;
-use ashlar_types::control::ScheduledSnapshot;
+use ashlar_types::control::{ScheduledSnapshot, VolumeInfo};
 use ashlar_types::{DiskName, Name};
+use std::cell::Cell;
 use std::sync::Once;
 use std::time::Duration;
 
@@ -90,6 +93,48 @@ impl Repository for Store {
             });
         }
         Ok(())
+    }
+
+    async fn verify(&self, backup: &BackupInfo) -> Result<Option<String>, String> {
+        let (repository, has_progressed) = (self.0.repository(), Cell::new(true));
+        let (mut damage, mut failure) = (None, None);
+        let check = repository.verify(&backup.directory, std::slice::from_ref(backup), |checked| {
+            has_progressed.set(true);
+            if let Checked::Wrong(wrong) = checked {
+                let first = if wrong.reason.is_damage() { &mut damage } else { &mut failure };
+                first.get_or_insert_with(|| wrong.reason.to_string());
+            }
+        });
+        let stalled = async {
+            while has_progressed.replace(false) {
+                tokio::time::sleep(Duration::from_secs(STALL_MINUTES * 60)).await;
+            }
+        };
+        tokio::select! {
+            () = Box::pin(check) => {}
+            () = stalled => return Err(format!("the repository sent no data for {STALL_MINUTES} minutes")),
+        }
+        if damage.is_none() {
+            return failure.map_or(Ok(None), Err);
+        }
+        // Data is missing too if the backup was deleted, or its share unmounted, meanwhile.
+        repository.record(&backup.directory, &backup.id.to_string()).await.map_err(|error| error.to_string())?;
+        Ok(damage)
+    }
+
+    async fn times(&self, volume: &VolumeInfo) -> Result<Vec<u64>, String> {
+        let all = Box::pin(self.0.list_of(volume)).await.map_err(|error| error.to_string())?;
+        Ok(all.iter().map(|backup| backup.data_at).collect())
+    }
+
+    async fn is_lost(&self) -> Result<bool, String> {
+        match self.0.check_repository().await {
+            Ok(_) => Ok(false),
+            Err(BackupError::Transfer(TransferError::Repository(
+                RepositoryError::Gone { .. } | RepositoryError::Replaced { .. },
+            ))) => Ok(true),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     async fn reclaim(&self, volume: &Name) -> Result<(), String> {

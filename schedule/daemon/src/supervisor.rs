@@ -1,13 +1,13 @@
 //! Starts a task for each schedule that is due, while this instance has the duty.
 
 use crate::host::Site;
-use ashlar_schedule_core::{Host, Metadata, RequestError, exchange, reads};
+use ashlar_schedule_core::{Host, Metadata, RequestError, exchange, protection, reads};
 use ashlar_schedule_types::{Failure, Outcome, ScheduleId, Stored};
-use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
+use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::{ClusterId, Level, Name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
@@ -26,14 +26,13 @@ impl Drop for Worker {
 }
 
 pub(crate) async fn run(site: Rc<Site>, cluster: ClusterId, instance: String) {
-    let is_supported = |reply| matches!(reply, ControlReply::Levels(levels) if levels.cluster >= Level::FIVE);
-    while !site.request(ControlRequest::LevelStatus).await.is_ok_and(is_supported) {
+    while !site.level().await.is_ok_and(|level| level >= Level::FIVE) {
         sleep(RETRY_PAUSE).await;
     }
     let duty = Name::new("schedules").expect("only letters");
     let take = ControlRequest::DutyTake { duty, holder: instance, seconds: DUTY_SECONDS };
     let mut runs: BTreeMap<ScheduleId, Worker> = BTreeMap::new();
-    let mut carrier = None;
+    let mut upkeep = None;
     loop {
         let schedules = async {
             site.request(take.clone()).await?;
@@ -41,7 +40,10 @@ pub(crate) async fn run(site: Rc<Site>, cluster: ClusterId, instance: String) {
         };
         match schedules.await {
             Ok(mut schedules) => {
-                carrier.get_or_insert_with(|| Worker(spawn_local(carry(site.clone(), cluster))));
+                upkeep.get_or_insert_with(|| {
+                    let carrier = spawn_local(carry(site.clone(), cluster));
+                    [carrier, spawn_local(survey(site.clone())), spawn_local(inspect(site.clone()))].map(Worker)
+                });
                 schedules
                     .retain(|Stored { schedule, .. }| !schedule.is_of_metadata() && schedule.next_run_at().is_some());
                 runs.retain(|id, run| !run.0.is_finished() && schedules.iter().any(|stored| stored.schedule.id == *id));
@@ -52,7 +54,7 @@ pub(crate) async fn run(site: Rc<Site>, cluster: ClusterId, instance: String) {
             }
             Err(RequestError::Refused(ControlError::Exists { .. })) => {
                 runs.clear();
-                carrier = None;
+                upkeep = None;
             }
             // The rest of the API reports an outage of the metadata service.
             Err(error) => tracing::debug!(%error, "cannot read the schedules"),
@@ -91,5 +93,27 @@ async fn carry(site: Rc<Site>, cluster: ClusterId) {
         known = report.problems;
         // Each round lists all mirrors and volumes, so large clusters have fewer rounds.
         sleep(Duration::from_secs((report.cost as u64 / 50).clamp(2, 60))).await;
+    }
+}
+
+async fn survey(site: Rc<Site>) {
+    let mut volumes = 0;
+    loop {
+        match protection::survey(&*site, site.now()).await {
+            Ok(count) => volumes = count as u64,
+            Err(error) => tracing::debug!(%error, "cannot update the protection of volumes"),
+        }
+        // Each round lists all volumes, so large clusters have fewer rounds.
+        sleep(Duration::from_secs((volumes / 200).clamp(2, 600))).await;
+    }
+}
+
+async fn inspect(site: Rc<Site>) {
+    loop {
+        let began = Instant::now();
+        let volumes = protection::inspect(&*site).await.unwrap_or(0) as u64;
+        // Requests to a bucket cost money, so a small cluster must not repeat them all the time.
+        let pause = Duration::from_secs(3 * volumes).max(4 * began.elapsed());
+        sleep(pause.clamp(RETRY_PAUSE, Duration::from_secs(3600))).await;
     }
 }

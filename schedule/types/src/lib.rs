@@ -7,6 +7,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod progress;
+pub mod protection;
 mod record;
 mod retention;
 mod schedule;
@@ -16,7 +17,7 @@ pub use ashlar_types::control::ScheduleId;
 pub use progress::{Failure, Outcome, Progress, Run, State};
 pub use record::{KEY_PREFIX, METADATA_PREFIX, Stored};
 pub use retention::Retention;
-pub use schedule::{Action, Member, Origin, Policy, Schedule, Target};
+pub use schedule::{Action, LabelSelector, Member, Origin, Policy, Schedule, Target};
 pub use timing::{Timing, Zone};
 
 /// Why a schedule's definition is invalid.

@@ -3,6 +3,7 @@
 use crate::timing::timestamp;
 use crate::{Invalid, Policy, Schedule, Target, Timing, Zone};
 use ashlar_types::Name;
+use ashlar_types::tagged::is_default;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -28,6 +29,9 @@ pub struct Progress {
     /// The hosts that have saved a metadata backup in the schedule's directory, which must therefore still hold one there.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub saved_on: BTreeSet<String>,
+    /// An operator has asked for a run outside the schedule's times. From level 6 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_requested: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +107,25 @@ impl Schedule {
     pub fn next_run_at(&self) -> Option<u64> {
         let is_standby = matches!(&self.target, Target::Mirrored { volumes, .. } if volumes.is_empty());
         let retry_at = self.progress.run.and_then(|run| run.retry_at).unwrap_or(u64::MAX);
-        (!self.policy.paused && !is_standby).then_some(self.progress.next_at.min(retry_at))
+        // Runs are identified by the second in which they start.
+        let earliest = self.progress.run.map_or(self.progress.planned_at, |run| run.started_at.saturating_add(1));
+        let requested_at = if self.progress.is_requested { earliest } else { u64::MAX };
+        (!self.policy.paused && !is_standby).then_some(self.progress.next_at.min(retry_at).min(requested_at))
+    }
+
+    /// Makes a new run begin at once, or after the one that is active. The planned runs keep their times.
+    pub fn request_run(&mut self) -> Result<(), Invalid> {
+        let name = &self.name;
+        match self.next_run_at() {
+            None if self.policy.paused => {
+                Err(Invalid(format!("schedule {name} is paused; run `ashlar schedule resume {name}` first")))
+            }
+            None => Err(Invalid(format!("schedule {name} is on standby: none of its volumes is primary here"))),
+            Some(_) => {
+                self.progress.is_requested = true;
+                Ok(())
+            }
+        }
     }
 
     pub fn has_work(&self, now: u64) -> bool {
@@ -124,10 +146,16 @@ impl Schedule {
         let progress = &mut self.progress;
         let run = match progress.run.filter(|_| now < progress.next_at) {
             Some(run) if run.is_active => run,
-            Some(run) => Run { is_active: true, retries: run.retries.saturating_add(1), retry_at: None, ..run },
-            None => {
-                progress.next_at = self.policy.timing.next(&Zone::named(&self.policy.zone)?, progress.next_at, now)?;
-                progress.planned_at = now;
+            Some(run) if !progress.is_requested => {
+                Run { is_active: true, retries: run.retries.saturating_add(1), retry_at: None, ..run }
+            }
+            _ => {
+                if now >= progress.next_at {
+                    let zone = Zone::named(&self.policy.zone)?;
+                    progress.next_at = self.policy.timing.next(&zone, progress.next_at, now)?;
+                    progress.planned_at = now;
+                }
+                progress.is_requested = false;
                 Run { started_at: now, is_active: true, retries: 0, retry_at: None }
             }
         };

@@ -2,6 +2,7 @@
 //! clock can make all of them expire.
 
 use crate::Zone;
+use ashlar_types::tagged::is_default;
 use jiff::Zoned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -15,12 +16,16 @@ pub struct Retention {
     pub daily: u32,
     pub weekly: u32,
     pub monthly: u32,
+    /// From level 6 on.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub yearly: u32,
 }
 
 impl Retention {
     /// Takes the times of a volume's copies, newest first, and returns for each whether it stays. The first always does.
     pub fn keeps(&self, zone: &Zone, newest_first: impl IntoIterator<Item = u64>) -> Vec<bool> {
-        let mut rules = [self.hourly, self.daily, self.weekly, self.monthly].map(|count| (count, BTreeSet::new()));
+        let mut rules =
+            [self.hourly, self.daily, self.weekly, self.monthly, self.yearly].map(|count| (count, BTreeSet::new()));
         let keeps = |(position, at): (usize, u64)| {
             let mut is_kept = position < self.last.max(1) as usize;
             for ((count, seen), period) in rules.iter_mut().zip(periods(&zone.local(at))) {
@@ -32,12 +37,12 @@ impl Retention {
     }
 
     pub fn total(&self) -> u64 {
-        [self.last, self.hourly, self.daily, self.weekly, self.monthly].into_iter().map(u64::from).sum()
+        [self.last, self.hourly, self.daily, self.weekly, self.monthly, self.yearly].into_iter().map(u64::from).sum()
     }
 }
 
-/// Numbers the hour, day, ISO week and month of a time. The hour that repeats in autumn counts as two.
-fn periods(time: &Zoned) -> [i64; 4] {
+/// Numbers the hour, day, ISO week, month and year of a time. The hour that repeats in autumn counts as two.
+fn periods(time: &Zoned) -> [i64; 5] {
     let within = |year: i16, part: i16| i64::from(year) * 1000 + i64::from(part);
     let week = time.date().iso_week_date();
     [
@@ -45,13 +50,19 @@ fn periods(time: &Zoned) -> [i64; 4] {
         within(time.year(), time.day_of_year()),
         within(week.year(), week.week().into()),
         within(time.year(), time.month().into()),
+        time.year().into(),
     ]
 }
 
 impl fmt::Display for Retention {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rules =
-            [(self.hourly, "hourly"), (self.daily, "daily"), (self.weekly, "weekly"), (self.monthly, "monthly")];
+        let rules = [
+            (self.hourly, "hourly"),
+            (self.daily, "daily"),
+            (self.weekly, "weekly"),
+            (self.monthly, "monthly"),
+            (self.yearly, "yearly"),
+        ];
         let rules = rules.iter().filter(|(count, _)| *count > 0).map(|(count, word)| format!("{count} {word}"));
         let last = (self.last > 0).then(|| format!("last {}", self.last));
         f.write_str(&last.into_iter().chain(rules).collect::<Vec<_>>().join(", "))

@@ -1,7 +1,7 @@
 //! The definition of a schedule.
 
-use crate::{Invalid, Progress, Retention, ScheduleId, Timing, Zone};
-use ashlar_types::control::VolumeInfo;
+use crate::{Failure, Invalid, Progress, Retention, ScheduleId, Timing, Zone};
+use ashlar_types::control::{DiskMode, VolumeInfo};
 use ashlar_types::{Name, PoolId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +11,8 @@ use std::fmt;
 const NAME_BYTES_MAX: usize = 200;
 const VOLUMES_MAX: usize = 500;
 const GROUP_VOLUMES_MAX: usize = 64;
+const LABELS_MAX: usize = 16;
+const FORMER_NAMES_MAX: usize = 2;
 /// Half of a volume's layers stay free for other snapshots.
 const SNAPSHOTS_MAX: u64 = 500;
 const BACKUPS_MAX: u64 = 10_000;
@@ -35,6 +37,16 @@ pub struct Policy {
     pub zone: String,
     pub keep: Retention,
     pub paused: bool,
+    /// A run verifies a volume's newest backup if the last verification is this many seconds old. From level 6 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify: Option<u64>,
+}
+
+impl Policy {
+    /// Without the settings that need level 6.
+    pub fn at_level_five(&self) -> Policy {
+        Policy { keep: Retention { yearly: 0, ..self.keep }, verify: None, ..self.clone() }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +74,10 @@ pub enum Target {
         key: String,
         value: Option<String>,
     },
+    /// The volumes that match all of several labels. From level 6 on.
+    Labels {
+        all: Vec<LabelSelector>,
+    },
     /// The volumes of another site's schedule for which this site has become the primary.
     Mirrored {
         group: Option<Name>,
@@ -76,8 +92,28 @@ pub enum Target {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub id: VolumeId,
-    /// As of the last run; only for messages.
+    /// As of the last run.
     pub name: Name,
+    /// Its last few names before that, since the operator listed it. From level 6 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<Name>,
+}
+
+/// Without a value, any value matches.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LabelSelector {
+    pub key: String,
+    pub value: Option<String>,
+}
+
+fn has_label(volume: &VolumeInfo, key: &str, value: Option<&String>) -> bool {
+    volume.properties.labels.get(key).is_some_and(|found| value.is_none_or(|value| value == found))
+}
+
+fn check_label(key: &str, value: Option<&String>) -> Result<(), Invalid> {
+    use ashlar_types::control::{PropertyChange, VolumeProperties};
+    let label = PropertyChange::SetLabel { key: key.to_owned(), value: value.cloned().unwrap_or_default() };
+    VolumeProperties::default().changed(vec![label]).map(drop).map_err(|error| Invalid(error.to_string()))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +150,9 @@ impl Schedule {
                 "the --keep options add up to {total}; a schedule keeps 1 to {max} {action}s"
             )));
         }
+        if self.policy.verify.is_some() && (*action == Action::Snapshot || self.is_of_metadata()) {
+            return Err(Invalid("only a schedule that backs up volumes can verify its copies".into()));
+        }
         self.target.check()
     }
 
@@ -141,29 +180,81 @@ impl Target {
         match self {
             Target::Volumes { members, .. } => members.iter().any(|member| member.id == volume.first_id),
             Target::Pool { id, .. } => volume.pool == *id,
-            Target::Label { key, value } => {
-                volume.properties.labels.get(key).is_some_and(|found| value.as_ref().is_none_or(|value| value == found))
-            }
+            Target::Label { key, value } => has_label(volume, key, value.as_ref()),
+            Target::Labels { all } => all.iter().all(|label| has_label(volume, &label.key, label.value.as_ref())),
             Target::Mirrored { volumes, .. } => volumes.contains(&volume.first_id),
             Target::Metadata { .. } => false,
         }
     }
 
+    /// Like [`Target::covers`] for each volume, but also fast for a long list.
+    pub fn covered<'a>(&self, volumes: &'a [VolumeInfo]) -> Vec<&'a VolumeInfo> {
+        let Target::Volumes { members, .. } = self else {
+            return volumes.iter().filter(|volume| self.covers(volume)).collect();
+        };
+        let ids: BTreeSet<VolumeId> = members.iter().map(|member| member.id).collect();
+        volumes.iter().filter(|volume| ids.contains(&volume.first_id)).collect()
+    }
+
+    /// Whether runs copy a covered disk of this mode.
+    pub fn takes(&self, mode: DiskMode) -> bool {
+        mode != DiskMode::IndependentNonpersistent
+            && (mode != DiskMode::IndependentPersistent || self.group().is_none())
+    }
+
+    /// Each listed volume that was renamed, together with the unlisted volume that now has its name.
+    pub fn replaced<'a>(&self, volumes: &'a [VolumeInfo]) -> Vec<(&'a VolumeInfo, &'a VolumeInfo)> {
+        let Target::Volumes { members, .. } = self else { return Vec::new() };
+        let listed: BTreeMap<VolumeId, &VolumeInfo> =
+            self.covered(volumes).into_iter().map(|volume| (volume.first_id, volume)).collect();
+        let mut vacated: BTreeMap<&Name, &VolumeInfo> = BTreeMap::new();
+        for member in members {
+            let Some(volume) = listed.get(&member.id).copied() else { continue };
+            let names = member.former.iter().chain([&member.name]).filter(|name| **name != volume.name);
+            vacated.extend(names.map(|name| (name, volume)));
+        }
+        let successors = volumes.iter().filter_map(|volume| Some((*vacated.get(&volume.name)?, volume)));
+        successors.filter(|(_, successor)| !listed.contains_key(&successor.first_id)).collect()
+    }
+
+    /// Why runs that succeed would still not protect what the operator meant. Takes all volumes of the cluster.
+    pub fn flaws(&self, volumes: &[VolumeInfo]) -> Vec<Failure> {
+        if matches!(self, Target::Mirrored { .. } | Target::Metadata { .. }) {
+            return Vec::new();
+        }
+        if !self.covered(volumes).iter().any(|volume| self.takes(volume.disk_mode)) {
+            let subject = self.to_string().chars().take(200).collect();
+            return vec![Failure { subject, reason: "it selects no volume that can be copied".into() }];
+        }
+        let replaced = self.replaced(volumes).into_iter().map(|(followed, successor)| Failure {
+            subject: format!("volume {}", successor.name),
+            reason: format!(
+                "the schedule follows {}, which had this name before; list the right one with `ashlar schedule set --volumes`",
+                followed.name
+            ),
+        });
+        replaced.collect()
+    }
+
     pub fn group(&self) -> Option<&Name> {
         match self {
             Target::Volumes { group, .. } | Target::Mirrored { group, .. } => group.as_ref(),
-            Target::Pool { .. } | Target::Label { .. } | Target::Metadata { .. } => None,
+            Target::Pool { .. } | Target::Label { .. } | Target::Labels { .. } | Target::Metadata { .. } => None,
         }
     }
 
-    /// Updates the names of renamed volumes and pools.
-    pub fn refresh_names(&mut self, volumes: &[VolumeInfo]) {
+    /// Updates the names of renamed volumes and pools. `keeps_former` needs level 6.
+    pub fn refresh_names(&mut self, volumes: &[VolumeInfo], keeps_former: bool) {
         match self {
             Target::Volumes { members, .. } => {
-                let mut names: BTreeMap<_, _> = members.iter_mut().map(|Member { id, name }| (*id, name)).collect();
+                let mut members: BTreeMap<_, _> = members.iter_mut().map(|member| (member.id, member)).collect();
                 for volume in volumes {
-                    if let Some(name) = names.remove(&volume.first_id) {
-                        name.clone_from(&volume.name);
+                    if let Some(member) = members.remove(&volume.first_id).filter(|member| member.name != volume.name) {
+                        let former = std::mem::replace(&mut member.name, volume.name.clone());
+                        if keeps_former {
+                            member.former.insert(0, former);
+                            member.former.truncate(FORMER_NAMES_MAX);
+                        }
                     }
                 }
             }
@@ -172,12 +263,11 @@ impl Target {
                     name.clone_from(&volume.pool_name);
                 }
             }
-            Target::Label { .. } | Target::Mirrored { .. } | Target::Metadata { .. } => {}
+            Target::Label { .. } | Target::Labels { .. } | Target::Mirrored { .. } | Target::Metadata { .. } => {}
         }
     }
 
     fn check(&self) -> Result<(), Invalid> {
-        use ashlar_types::control::{PropertyChange, VolumeProperties};
         match self {
             Target::Volumes { group, members } => {
                 let (what, max) = if group.is_some() { ("group", GROUP_VOLUMES_MAX) } else { ("list", VOLUMES_MAX) };
@@ -188,9 +278,17 @@ impl Target {
                 let repeated = members.iter().find(|member| !seen.insert(member.id));
                 repeated.map_or(Ok(()), |member| Err(Invalid(format!("volume {} is named twice", member.name))))
             }
-            Target::Label { key, value } => {
-                let label = PropertyChange::SetLabel { key: key.clone(), value: value.clone().unwrap_or_default() };
-                VolumeProperties::default().changed(vec![label]).map(drop).map_err(|error| Invalid(error.to_string()))
+            Target::Label { key, value } => check_label(key, value.as_ref()),
+            Target::Labels { all } => {
+                if !(1..=LABELS_MAX).contains(&all.len()) {
+                    return Err(Invalid(format!("a schedule selects by 1 to {LABELS_MAX} labels, not {}", all.len())));
+                }
+                all.iter().try_for_each(|label| check_label(&label.key, label.value.as_ref()))?;
+                let mut seen = BTreeSet::new();
+                match all.iter().find(|label| !seen.insert(label.key.clone())) {
+                    Some(label) => Err(Invalid(format!("label {} is given twice; a volume must match all", label.key))),
+                    None => Ok(()),
+                }
             }
             Target::Metadata { directory }
                 if !directory.starts_with('/') || directory.len() > 2048 || directory.contains(char::is_control) =>
@@ -214,6 +312,13 @@ impl fmt::Display for Target {
             Target::Pool { name, .. } => write!(f, "pool {name}"),
             Target::Label { key, value: Some(value) } => write!(f, "label {key}={value}"),
             Target::Label { key, value: None } => write!(f, "label {key}"),
+            Target::Labels { all } => {
+                let shown = all.iter().map(|LabelSelector { key, value }| match value {
+                    Some(value) => format!("{key}={value}"),
+                    None => key.clone(),
+                });
+                write!(f, "labels {}", shown.collect::<Vec<_>>().join(" and "))
+            }
             Target::Mirrored { group: Some(group), .. } => write!(f, "mirrored group {group}"),
             Target::Mirrored { group: None, .. } => f.write_str("mirrored volumes"),
             Target::Metadata { directory } => write!(f, "metadata to {directory}"),

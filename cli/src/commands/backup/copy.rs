@@ -1,6 +1,7 @@
 //! `ashlar backup create` and `restore`.
 
 use super::list::{BackupJson, encryption};
+use super::protection::Reporter;
 use super::repository::Opened;
 use super::{failed, watched};
 use crate::args::backup::{CreateArgs, RestoreArgs};
@@ -8,11 +9,17 @@ use crate::commands::time::utc;
 use crate::error::CliError;
 use crate::output::{self, Output};
 use ashlar_backup::{BackupId, BackupInfo, Backups, CreateRequest, Created, RestoreRequest, Restored};
+use ashlar_schedule_core::protection::BackupEvent;
 use ashlar_types::{Name, format_bytes};
 use serde::Serialize;
 use std::time::Instant;
 
-pub async fn create(opened: &Opened, backups: &Backups, args: CreateArgs) -> Result<Output, CliError> {
+pub async fn create(
+    opened: &Opened,
+    backups: &Backups,
+    reporter: Reporter,
+    args: CreateArgs,
+) -> Result<Output, CliError> {
     let CreateArgs { disk, id, description, full, skip_unchanged } = args;
     if let Some(id) = id
         && let Some(other) = opened.catalog(&id.to_string()).await?.backups.pop()
@@ -36,6 +43,7 @@ pub async fn create(opened: &Opened, backups: &Backups, args: CreateArgs) -> Res
         Created::Unchanged(_) => ("unchanged", format!("{disk} has not changed since backup {id}"), None, 0),
     };
     warn_if_encrypted(created.backup());
+    reporter.report(vec![(created.backup(), BackupEvent::Saved(created.backup().data_at))]).await;
     Ok(Output::new(
         text,
         CreatedJson { backup: BackupJson::of(created.backup()), result, read_bytes, stored_bytes, seconds },

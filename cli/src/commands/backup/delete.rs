@@ -1,14 +1,21 @@
 //! `ashlar backup delete` and `prune`. They also work without a cluster, and then leave its snapshots alone.
 
+use super::protection::Reporter;
 use super::repository::{Opened, Unused};
 use super::{failed, watched};
 use crate::error::CliError;
 use crate::output::{self, Output};
 use ashlar_backup::{BackupError, Backups, Freed, is_api_directory};
+use ashlar_schedule_core::protection::BackupEvent;
 use ashlar_types::format_bytes;
 use serde::Serialize;
 
-pub async fn delete(opened: &Opened, cluster: Result<Backups, CliError>, prefix: &str) -> Result<Output, CliError> {
+pub async fn delete(
+    opened: &Opened,
+    cluster: Result<Backups, CliError>,
+    reporter: Reporter,
+    prefix: &str,
+) -> Result<Output, CliError> {
     let (directory, id, backup) = match opened.entry(prefix).await? {
         Ok(backup) => (backup.directory.clone(), backup.id.to_string(), Some(backup)),
         Err(entry) => (entry.directory, entry.id.expect("it is a record"), None),
@@ -19,6 +26,7 @@ pub async fn delete(opened: &Opened, cluster: Result<Backups, CliError>, prefix:
     .await?;
     // An older version's repository must remain one without its last backup. The deletion has succeeded either way.
     let _ = opened.repository.identify().await;
+    reporter.report(backup.iter().map(|backup| (backup, BackupEvent::Deleted(backup.data_at))).collect()).await;
     if let Some(backup) = backup.filter(|backup| backup.snapshot.as_ref().is_some_and(|source| source.is_kept)) {
         in_cluster(cluster, async |backups| backups.release_base(&backup).await).await;
     }

@@ -28,7 +28,7 @@ pub struct Opened {
     /// For messages.
     pub name: String,
     pub repository: Repository,
-    is_configured: bool,
+    pub is_configured: bool,
 }
 
 impl Opened {

@@ -1,10 +1,13 @@
 //! `ashlar backup verify`: whether what is kept of backups is what was written.
 
+use super::protection::Reporter;
 use super::repository::{Opened, Unused};
+use crate::commands::scrub::unix_now;
 use crate::error::{CliError, reasons};
 use crate::output::Output;
 use crate::transfer::Progress;
 use ashlar_backup::{BackupInfo, Backups, Catalog, Checked, Unreadable, Wrong};
+use ashlar_schedule_core::protection::BackupEvent;
 use ashlar_types::format_bytes;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -12,7 +15,12 @@ use std::collections::BTreeSet;
 /// Faults that are told one by one; where there are more, the whole place is gone.
 const TOLD_MAX: usize = 1000;
 
-pub async fn verify(opened: &Opened, cluster: Option<Backups>, id: Option<&str>) -> Result<Output, CliError> {
+pub async fn verify(
+    opened: &Opened,
+    cluster: Option<Backups>,
+    reporter: Reporter,
+    id: Option<&str>,
+) -> Result<Output, CliError> {
     // A backup that is asked for by its id is found or not, so there is no need to wait for a cluster that is down.
     opened.confirm(cluster.as_ref().filter(|_| id.is_none()), Unused::Refuse).await?;
     let Catalog { mut backups, unreadable } = opened.catalog(id.unwrap_or_default()).await?;
@@ -38,6 +46,17 @@ pub async fn verify(opened: &Opened, cluster: Option<Backups>, id: Option<&str>)
         opened.repository.verify(&of_volume[0].directory, of_volume, tell).await;
     }
     progress.end();
+    let mut events = Vec::new();
+    for backup in &backups {
+        let id = backup.id.to_string();
+        let is_intact = !report.damaged.contains(&id);
+        // Neither a failed request nor a backup that has expired meanwhile proves damage.
+        if is_intact || (report.proven.contains(&id) && opened.repository.record(&backup.directory, &id).await.is_ok())
+        {
+            events.push((backup, BackupEvent::Verified { data_at: backup.data_at, is_intact, now: unix_now() }));
+        }
+    }
+    reporter.report(events).await;
     Ok(report.output())
 }
 
@@ -50,12 +69,17 @@ struct Report {
     /// The first of them, for people and for programs.
     told: Vec<(String, FaultJson)>,
     damaged: BTreeSet<String>,
+    /// Those of `damaged` whose data is wrong or missing, and did not just fail to arrive.
+    proven: BTreeSet<String>,
 }
 
 impl Report {
     fn add(&mut self, wrong: &Wrong) {
         self.faults += 1;
         self.damaged.extend(wrong.backups.iter().cloned());
+        if wrong.reason.is_damage() {
+            self.proven.extend(wrong.backups.iter().cloned());
+        }
         if self.told.len() < TOLD_MAX {
             let reason = reasons(&wrong.reason);
             let at = wrong.offset.map(|offset| format!(", at volume offset {offset}")).unwrap_or_default();

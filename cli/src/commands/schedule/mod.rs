@@ -1,6 +1,7 @@
 //! `ashlar schedule`: creates, changes and deletes the records that the daemons run.
 
 mod options;
+mod run;
 mod show;
 
 use super::scrub::unix_now;
@@ -10,7 +11,7 @@ use crate::control::Control;
 use crate::error::CliError;
 use crate::output::Output;
 use ashlar_schedule::Service;
-use ashlar_schedule_core::{Metadata, RequestError, local_id, reads};
+use ashlar_schedule_core::{Metadata, RequestError, local_id, protection, reads};
 use ashlar_schedule_types::{Action, Invalid, Policy, Retention, Schedule, Stored, Target};
 use ashlar_types::control::{ControlError, ControlRequest};
 use ashlar_types::{Level, Name};
@@ -25,11 +26,17 @@ pub async fn run(control: &Control, command: ScheduleCommand) -> Result<Output, 
         return Err(refuse("schedules require level 5; upgrade all daemons, and run `ashlar upgrade finish`"));
     }
     let service = &Service(control.client().clone());
+    if let ScheduleCommand::Create { options, .. } | ScheduleCommand::Set { options, .. } = &command
+        && let Some(option) = options::of_level_six(options)
+    {
+        check_level_six(service, option).await?;
+    }
     match command {
         ScheduleCommand::Create { name, backup, options } => create(control, service, name, backup, &options).await,
         ScheduleCommand::List => Ok(show::list(&reads::schedules(service).await?)),
         ScheduleCommand::Show { name } => show::one(service, find(service, &name).await?.schedule).await,
         ScheduleCommand::Set { name, options } => set(control, service, &name, &options).await,
+        ScheduleCommand::Run { name, wait } => run::run(service, &name, wait).await,
         ScheduleCommand::Pause { name } => Ok(show::changed(&set_paused(service, &name, true).await?, "paused")),
         ScheduleCommand::Resume { name } => Ok(show::changed(&set_paused(service, &name, false).await?, "resumed")),
         ScheduleCommand::Delete { name, snapshots } => delete(service, name, snapshots).await,
@@ -51,6 +58,7 @@ async fn create(
         zone: "UTC".into(),
         keep: Retention::default(),
         paused: false,
+        verify: None,
     };
     let mut random = [0; 8];
     crate::random::fill(&mut random)?;
@@ -105,7 +113,12 @@ async fn set(control: &Control, service: &Service, name: &Name, given: &Schedule
         schedule.set_policy(options::policy(schedule.policy.clone(), given), unix_now())?;
         Ok(stored.replace(schedule))
     });
-    Ok(show::changed(&change.await?, "changed"))
+    let changed = change.await?;
+    if target.is_some() {
+        // This only spares the health checks the wait for the API's next survey.
+        let _ = protection::survey(service, unix_now()).await;
+    }
+    Ok(show::changed(&changed, "changed"))
 }
 
 async fn set_paused(service: &Service, name: &Name, paused: bool) -> Result<Schedule, CliError> {
@@ -161,6 +174,13 @@ async fn update(
 async fn find(service: &Service, name: &Name) -> Result<Stored, CliError> {
     let found = reads::schedules(service).await?.into_iter().find(|stored| stored.schedule.name == *name);
     found.ok_or_else(|| not_found("schedule", name))
+}
+
+async fn check_level_six(service: &Service, what: &str) -> Result<(), CliError> {
+    if service.level().await? < Level::SIX {
+        return Err(refuse(format!("{what} requires level 6; upgrade all daemons, and run `ashlar upgrade finish`")));
+    }
+    Ok(())
 }
 
 fn check_local(schedule: &Schedule, verb: &str) -> Result<(), CliError> {

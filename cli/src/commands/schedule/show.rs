@@ -4,9 +4,10 @@ use crate::commands::scrub::unix_now;
 use crate::error::CliError;
 use crate::output::{Output, Table};
 use crate::style;
+use ashlar_health::text::span;
 use ashlar_schedule::Service;
 use ashlar_schedule_core::{reads, select};
-use ashlar_schedule_types::{Outcome, Policy, Retention, Schedule, State, Stored, Target, Timing, Zone};
+use ashlar_schedule_types::{LabelSelector, Outcome, Policy, Retention, Schedule, State, Stored, Target, Timing, Zone};
 use ashlar_types::Name;
 use serde::Serialize;
 
@@ -33,13 +34,25 @@ pub fn changed(schedule: &Schedule, verb: &str) -> Output {
     Output::new(format!("schedule {} {verb}{next}", schedule.name), json(schedule))
 }
 
+/// The result of a run that the operator has waited for.
+pub fn finished(schedule: &Schedule, last: &Outcome) -> Output {
+    let mut lines = vec![format!("schedule {} ran: {}", schedule.name, counts(last))];
+    lines.extend(last.failures.iter().map(|failure| format!("{}: {}", failure.subject, failure.reason)));
+    let failure = (last.failed > 0).then(|| format!("the run of schedule {} had failures", schedule.name));
+    Output::new(lines.join("\n"), json(schedule)).failed(failure)
+}
+
+fn counts(Outcome { created, unchanged, skipped, failed, expired, .. }: &Outcome) -> String {
+    format!("{created} created, {unchanged} unchanged, {skipped} skipped, {failed} failed, {expired} expired")
+}
+
 /// Warns of a target that protects less than the operator may think.
 pub async fn coverage_notes(service: &Service, mut target: Target) -> Result<Vec<String>, CliError> {
     let selection = select(service, &mut target).await?;
     let skipped = selection.skipped.iter().take(ITEMS_SHOWN);
     let mut notes: Vec<_> = skipped.map(|(volume, why)| format!("ashlar: volume {volume} is skipped: {why}")).collect();
     if notes.is_empty() && selection.volumes.is_empty() && !matches!(target, Target::Metadata { .. }) {
-        notes.push(format!("ashlar: {target} has no volumes yet"));
+        notes.push(format!("ashlar: {target} has no volumes yet; `ashlar health` reports that as an error"));
     }
     Ok(notes)
 }
@@ -76,16 +89,19 @@ fn describe(schedule: &Schedule, details: &DetailsJson<'_>) -> String {
     if !in_use.is_empty() {
         lines.push(("in use", shorten(in_use.iter().map(|snapshot| format!("{}@{}", snapshot.volume, snapshot.name)))));
     }
-    lines.extend([("when", format!("{timing} ({zone})")), ("keep", keep.to_string()), ("state", state(schedule))]);
+    lines.extend([("when", format!("{timing} ({zone})")), ("keep", keep.to_string())]);
+    lines.extend(schedule.policy.verify.map(|seconds| match seconds {
+        0 => ("verify", "in every run".to_owned()),
+        _ => ("verify", format!("every {}", span(seconds))),
+    }));
+    lines.push(("state", state(schedule)));
     if schedule.state(unix_now()) == State::Overdue {
         lines.extend(details.schedule.problem.clone().map(|problem| ("problem", problem)));
     }
     lines.push(("next run", time(schedule, schedule.next_run_at())));
     lines.push(("last success", time(schedule, schedule.progress.succeeded_at)));
     if let Some(last) = &schedule.progress.last {
-        let Outcome { created, unchanged, skipped, failed, expired, .. } = last;
-        let counts = format!("{created} created, {unchanged} unchanged, {skipped} skipped, {failed} failed");
-        lines.push(("last run", format!("{}: {counts}, {expired} expired", time(schedule, Some(last.started_at)))));
+        lines.push(("last run", format!("{}: {}", time(schedule, Some(last.started_at)), counts(last))));
         lines.extend(last.file.clone().map(|file| ("file", file)));
         lines
             .extend(last.failures.iter().map(|failure| ("failed", format!("{}: {}", failure.subject, failure.reason))));
@@ -126,6 +142,7 @@ fn json(schedule: &Schedule) -> ScheduleJson<'_> {
         }
         Target::Pool { name, .. } => TargetJson::Pool { pool: name },
         Target::Label { key, value } => TargetJson::Label { key, value },
+        Target::Labels { all } => TargetJson::Labels { labels: all },
         Target::Mirrored { group, .. } => TargetJson::Mirrored { group },
         Target::Metadata { directory } => TargetJson::Metadata { directory },
     };
@@ -139,6 +156,7 @@ fn json(schedule: &Schedule) -> ScheduleJson<'_> {
         cron,
         timezone: &policy.zone,
         keep: policy.keep,
+        verify_every_seconds: policy.verify,
         paused: policy.paused,
         state: schedule.state(now).word(),
         problem: schedule.problem(now),
@@ -159,6 +177,8 @@ struct ScheduleJson<'a> {
     cron: Option<String>,
     timezone: &'a str,
     keep: Retention,
+    /// 0 means in every run.
+    verify_every_seconds: Option<u64>,
     paused: bool,
     state: &'static str,
     problem: Option<String>,
@@ -173,6 +193,7 @@ enum TargetJson<'a> {
     Volumes { group: &'a Option<Name>, volumes: Vec<&'a Name> },
     Pool { pool: &'a Name },
     Label { key: &'a str, value: &'a Option<String> },
+    Labels { labels: &'a [LabelSelector] },
     Mirrored { group: &'a Option<Name> },
     Metadata { directory: &'a str },
 }

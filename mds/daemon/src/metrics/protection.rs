@@ -1,4 +1,4 @@
-//! The metric families of mirrors and schedules.
+//! The metric families of mirrors, schedules and the protection of volumes.
 
 use super::cluster::{count, gauge};
 use ashlar_health::mirrors::{self, LinkState};
@@ -12,6 +12,22 @@ pub(super) fn collect(page: &mut Page, snapshot: &Snapshot) {
     of_peers(page, snapshot);
     of_mirrors(page, &snapshot.protection);
     of_schedules(page, &snapshot.protection);
+    of_volumes(page, snapshot);
+}
+
+fn of_volumes(page: &mut Page, snapshot: &Snapshot) {
+    let summary = &snapshot.protection.summary;
+    let all: u64 = snapshot.monitor.pools.values().map(|pool| pool.count).sum();
+    let uncovered = all.saturating_sub(summary.covered);
+    gauge(page, "protection_uncovered_volumes", "Volumes that no schedule or mirror covers.", &[], uncovered);
+    gauge(page, "protection_lost_volumes", "Volumes that have lost protection.", &[], summary.lost);
+    for (copy, number) in [
+        ("backup", summary.with_backup),
+        ("verified_backup", summary.with_verified_backup),
+        ("mirror_point", summary.with_mirror_point),
+    ] {
+        gauge(page, "protection_copied_volumes", "Volumes that have a copy of this kind.", &[("copy", copy)], number);
+    }
 }
 
 fn of_peers(page: &mut Page, snapshot: &Snapshot) {

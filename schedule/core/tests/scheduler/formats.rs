@@ -1,5 +1,6 @@
 //! Pins the names under which schedules and their log entries are stored. Never edit these texts; add new ones.
 
+use ashlar_schedule_types::protection::{Entry, Summary};
 use ashlar_schedule_types::{Schedule, Target};
 use ashlar_types::control::ControlRequest;
 use serde::Serialize;
@@ -31,5 +32,26 @@ fn stored_names_do_not_change() {
     assert_stable::<Vec<ControlRequest>>(
         r#"[{"ScheduledCreate": {"run": {"s": 7, "t": 5}, "name": "n", "volumes": [1], "taken_at": 6}},
         {"ScheduledExpire": {"schedule": 7, "snapshots": [[1, 2]]}}]"#,
+    );
+}
+
+#[test]
+fn the_names_of_level_6_do_not_change() {
+    assert_stable::<Schedule>(
+        r#"{"id": 7, "name": "s", "origin": null,
+        "target": {"volumes": {"group": null, "members": [{"id": 1, "name": "v", "former": ["u"]}]}},
+        "policy": {"action": "backup", "timing": {"every": 60}, "zone": "UTC", "paused": false, "verify": 0,
+            "keep": {"last": 1, "hourly": 2, "daily": 3, "weekly": 4, "monthly": 5, "yearly": 6}},
+        "progress": {"next_at": 9, "planned_at": 5, "succeeded_at": null, "run": null, "last": null,
+            "is_requested": true}}"#,
+    );
+    assert_stable::<Target>(r#"{"labels": {"all": [{"key": "k", "value": "v"}, {"key": "l", "value": null}]}}"#);
+    assert_stable::<Entry>(
+        r#"{"snapshot_schedule": {"name": "s"}, "backup_schedule": {"name": "b", "ended_at": 1}, "mirror": {"name": "p"},
+        "backup_at": 2, "verified": {"data_at": 3, "checked_at": 4}, "damaged_at": 5, "gone": "repository"}"#,
+    );
+    assert_stable::<Summary>(
+        r#"{"covered": 1, "with_backup": 2, "with_verified_backup": 3, "with_mirror_point": 4, "lost": 5, "reported": 6,
+        "losses": [{"subject": "v", "reason": "why"}], "ineffective": {"s": {"subject": "label k", "reason": "why"}}}"#,
     );
 }

@@ -4,5 +4,6 @@ mod calendar;
 mod faults;
 mod formats;
 mod mirrors;
+mod protection;
 mod runs;
 mod world;

@@ -8,7 +8,7 @@ use ashlar_types::control::{
     ControlError, ControlReply, ControlRequest as R, Provision, ScheduledSnapshot, SnapshotInfo, VolumeInfo,
 };
 use ashlar_types::records::RecordsChange;
-use ashlar_types::{BootId, ClusterId, LayerId, Name, OsdId, PoolId, Revision, SnapshotId, VolumeId};
+use ashlar_types::{BootId, ClusterId, LayerId, Level, Name, OsdId, PoolId, Revision, SnapshotId, VolumeId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
@@ -31,6 +31,9 @@ pub struct World {
     pub capacity: Cell<usize>,
     /// Whether a damaged backup keeps deletions from freeing data.
     pub is_damaged: Cell<bool>,
+    /// The backups that fail a verification.
+    pub rotten: RefCell<BTreeSet<SnapshotId>>,
+    pub is_unmounted: Cell<bool>,
     /// The volume whose barriers do not pass.
     pub stuck: Cell<Option<VolumeId>>,
     pub loses_next_reply: Cell<bool>,
@@ -46,7 +49,7 @@ pub fn of<T: std::str::FromStr<Err: std::fmt::Debug>>(text: &str) -> T {
 
 pub fn policy(action: Action, last: u32) -> Policy {
     let keep = Retention { last, ..Retention::default() };
-    Policy { action, timing: Timing::Every(HOUR), zone: "UTC".into(), keep, paused: false }
+    Policy { action, timing: Timing::Every(HOUR), zone: "UTC".into(), keep, paused: false, verify: None }
 }
 
 pub fn pool() -> Target {
@@ -90,6 +93,8 @@ impl World {
             is_full: false.into(),
             capacity: usize::MAX.into(),
             is_damaged: false.into(),
+            rotten: Default::default(),
+            is_unmounted: false.into(),
             stuck: None.into(),
             loses_next_reply: false.into(),
             delays_next_request: false.into(),
@@ -183,7 +188,10 @@ impl World {
     }
 
     pub fn list(&self, group: Option<&str>, volumes: &[&str]) -> Target {
-        let members = volumes.iter().map(|name| Member { id: self.volume(name).first_id, name: of(name) }).collect();
+        let members = volumes
+            .iter()
+            .map(|name| Member { id: self.volume(name).first_id, name: of(name), former: Vec::new() })
+            .collect();
         Target::Volumes { group: group.map(of), members }
     }
 
@@ -218,6 +226,10 @@ impl World {
 }
 
 impl Metadata for World {
+    async fn level(&self) -> Result<Level, RequestError> {
+        Ok(self.state.borrow().level())
+    }
+
     fn is_being_restored(&self, volume: &VolumeInfo) -> bool {
         volume.name.as_str() == "restoring"
     }
@@ -291,6 +303,19 @@ impl Repository for World {
     async fn delete(&self, backup: &SnapshotId) -> Result<(), String> {
         effect(|| self.backups.borrow_mut().remove(backup)).await;
         Ok(())
+    }
+
+    async fn verify(&self, backup: &SnapshotId) -> Result<Option<String>, String> {
+        Ok(effect(|| self.rotten.borrow().contains(backup)).await.then(|| "a piece is missing".to_owned()))
+    }
+
+    async fn times(&self, volume: &VolumeInfo) -> Result<Vec<u64>, String> {
+        let all = self.backups.borrow();
+        Ok(all.values().filter(|backup| backup.volume == volume.id).map(|backup| backup.taken_at).collect())
+    }
+
+    async fn is_lost(&self) -> Result<bool, String> {
+        Ok(self.is_unmounted.get())
     }
 
     async fn reclaim(&self, _: &Name) -> Result<(), String> {

@@ -1,0 +1,45 @@
+//! Tells the cluster what a command has done to backups, for `ashlar protection`.
+
+use crate::control::Control;
+use crate::output;
+use ashlar_backup::{BackupInfo, Backups};
+use ashlar_schedule::Service;
+use ashlar_schedule_core::protection::{self, BackupEvent};
+use std::error::Error;
+use std::time::Duration;
+
+/// Backups are often verified or deleted because the cluster is lost, so its answer is not awaited for long.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Without a cluster, it reports nothing.
+pub struct Reporter(pub Option<(Control, Backups)>);
+
+impl Reporter {
+    /// The command has done its work either way, so a failure is only a warning.
+    pub async fn report(self, mut events: Vec<(&BackupInfo, BackupEvent)>) {
+        // The volume API keeps the records of its own backups.
+        events.retain(|(backup, _)| backup.cluster().is_some());
+        let Some((control, backups)) = self.0.filter(|_| !events.is_empty()) else { return };
+        if let Err(error) = record(&control, &backups, &events).await {
+            output::note(&format!("warning: `ashlar protection` will not show this result: {error}"));
+        }
+    }
+}
+
+async fn record(
+    control: &Control,
+    backups: &Backups,
+    events: &[(&BackupInfo, BackupEvent)],
+) -> Result<(), Box<dyn Error>> {
+    let volumes = tokio::time::timeout(CLUSTER_TIMEOUT, backups.volumes_by_directory()).await;
+    let volumes = volumes.map_err(|_| "the cluster does not answer")??;
+    let mut own = Vec::new();
+    for (backup, event) in events {
+        if let Some(volume) = volumes.get(&backup.directory)
+            && backup.volume_identity().is_none_or(|identity| volume.identity() == Some(identity))
+        {
+            own.push((volume.first_id, *event));
+        }
+    }
+    Ok(protection::record(&Service(control.client().clone()), &own).await?)
+}

@@ -1,0 +1,221 @@
+//! Keeps the records of the volumes' protection up to date (docs/protection.md). It stores nothing below level 6.
+
+use crate::{Host, Metadata, Repository, RequestError, reads};
+use ashlar_schedule_types::protection::{Assessment, Entry, Facts, StoredEntry, Summary};
+use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo, VolumeState};
+use ashlar_types::records::{Condition, RecordKey, RecordsChange};
+use ashlar_types::{Level, Name, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Entries in one log entry, whose audit record lists their keys.
+const CHANGE_BATCH: usize = 100;
+/// Volumes that are looked up in the repository between two pauses.
+const INSPECTION_BATCH: usize = 32;
+const INSPECTION_PAUSE_MILLIS: u64 = 32_000;
+const ATTEMPTS_MAX: usize = 5;
+
+/// What has happened to the backup with the data of some time.
+#[derive(Clone, Copy, Debug)]
+pub enum BackupEvent {
+    Saved(u64),
+    Expired(u64),
+    Deleted(u64),
+    Verified { data_at: u64, is_intact: bool, now: u64 },
+}
+
+/// Assesses all volumes, with their snapshots and their tenants' backups. It changes nothing.
+pub async fn list(service: &impl Metadata, now: u64) -> Result<Assessment, RequestError> {
+    let mut facts = read_facts(service, &Facts::LIST_PREFIXES).await?;
+    let ControlReply::Snapshots(snapshots) = service.request(ControlRequest::SnapshotList { volume: None }).await?
+    else {
+        return Err(reads::unexpected());
+    };
+    facts.snapshots = snapshots;
+    Ok(facts.assess(now))
+}
+
+/// Stores what covers each volume, and the summary. Writes nothing without news. Returns the number of volumes.
+pub async fn survey(service: &impl Metadata, now: u64) -> Result<usize, RequestError> {
+    if service.level().await? < Level::SIX {
+        return Ok(0);
+    }
+    let mut facts = read_facts(service, &Facts::PREFIXES).await?;
+    let Assessment { volumes, summary } = facts.assess(now);
+    let mut changes = Vec::new();
+    for volume in volumes {
+        let stored = facts.entries.remove(&volume.first_id).unwrap_or_else(|| StoredEntry::absent(volume.first_id));
+        changes.push((stored, volume.entry));
+    }
+    // The remaining entries are those of deleted volumes.
+    changes.extend(facts.entries.into_values().map(|stored| (stored, Entry::default())));
+    store(service, changes).await?;
+    if summary != facts.summary {
+        let key = RecordKey::new(Summary::KEY).expect("two words");
+        let conditions = vec![Condition::At { key: key.clone(), revision: facts.summary_revision }];
+        let mut change = RecordsChange { conditions, ..RecordsChange::default() };
+        if summary == Summary::default() {
+            change.delete.push(key);
+        } else {
+            change.put.push((key, serde_json::to_vec(&summary).expect("a summary has a JSON form")));
+        }
+        service.request(ControlRequest::RecordsChange(Box::new(change))).await?;
+    }
+    Ok(facts.volumes.len())
+}
+
+/// Declares the losses of these volumes, or of all, as intended. Returns the volumes that had any.
+pub async fn accept(
+    service: &impl Metadata,
+    names: Option<&BTreeSet<Name>>,
+    now: u64,
+) -> Result<Vec<Name>, RequestError> {
+    let mut accepted = BTreeSet::new();
+    for _ in 0..ATTEMPTS_MAX {
+        let mut facts = read_facts(service, &Facts::PREFIXES).await?;
+        let mut changes = Vec::new();
+        for volume in facts.assess(now).volumes {
+            let mut entry = volume.entry.clone();
+            entry.accept_losses();
+            if entry != volume.entry
+                && names.is_none_or(|names| names.contains(&volume.coverage.name))
+                && let Some(stored) = facts.entries.remove(&volume.first_id)
+            {
+                accepted.insert(volume.coverage.name);
+                changes.push((stored, entry));
+            }
+        }
+        let mut result = store(service, changes).await;
+        if result.is_ok() {
+            // The warning ends with the next summary.
+            result = survey(service, now).await.map(drop);
+        }
+        match result {
+            Err(RequestError::Outdated) => {}
+            result => return result.map(|()| accepted.into_iter().collect()),
+        }
+    }
+    Err(RequestError::Outdated)
+}
+
+/// Records events in their order. Volumes are given by their first ids.
+pub async fn record(service: &impl Metadata, events: &[(VolumeId, BackupEvent)]) -> Result<(), RequestError> {
+    if events.is_empty() || service.level().await? < Level::SIX {
+        return Ok(());
+    }
+    let mut by_volume: BTreeMap<VolumeId, Vec<BackupEvent>> = BTreeMap::new();
+    for (volume, event) in events {
+        by_volume.entry(*volume).or_default().push(*event);
+    }
+    let by_volume: Vec<_> = by_volume.into_iter().collect();
+    for batch in by_volume.chunks(CHANGE_BATCH) {
+        let mut result = Err(RequestError::Outdated);
+        for _ in 0..ATTEMPTS_MAX {
+            result = record_batch(service, batch).await;
+            if result != Err(RequestError::Outdated) {
+                break;
+            }
+        }
+        result?;
+    }
+    Ok(())
+}
+
+async fn record_batch(service: &impl Metadata, batch: &[(VolumeId, Vec<BackupEvent>)]) -> Result<(), RequestError> {
+    let mut changes = Vec::new();
+    for (volume, events) in batch {
+        let stored = read_entry(service, *volume).await?;
+        let mut entry = stored.entry.clone();
+        for event in events {
+            match *event {
+                BackupEvent::Saved(data_at) => entry.backup_saved(data_at),
+                BackupEvent::Expired(data_at) => entry.backup_expired(data_at),
+                BackupEvent::Deleted(data_at) => entry.backup_deleted(data_at),
+                BackupEvent::Verified { data_at, is_intact, now } => entry.backup_verified(data_at, is_intact, now),
+            }
+        }
+        changes.push((stored, entry));
+    }
+    store(service, changes).await
+}
+
+/// Compares every volume's entry with the repository. It takes a second for each volume, but hurries for as long as it
+/// finds differences. Returns the number of volumes.
+pub async fn inspect(host: &impl Host) -> Result<usize, RequestError> {
+    let Some(repository) = host.repository() else { return Ok(0) };
+    if host.level().await? < Level::SIX {
+        return Ok(0);
+    }
+    let mut volumes = reads::volumes(host).await?;
+    volumes.retain(|volume| volume.state != VolumeState::Deleting);
+    let mut is_quiet = false;
+    for batch in volumes.chunks(INSPECTION_BATCH) {
+        if is_quiet {
+            host.sleep(INSPECTION_PAUSE_MILLIS).await;
+        }
+        // A failed request must not restart a pass that takes hours. The next pass makes up for this batch.
+        is_quiet = !inspect_batch(host, repository, batch).await.unwrap_or(false);
+    }
+    Ok(volumes.len())
+}
+
+/// Returns whether an entry has changed. A repository that does not answer proves no loss, and changes none.
+async fn inspect_batch(
+    host: &impl Host,
+    repository: &impl Repository,
+    batch: &[VolumeInfo],
+) -> Result<bool, RequestError> {
+    let Ok(is_lost) = repository.is_lost().await else { return Ok(false) };
+    let mut changes = Vec::new();
+    for volume in batch {
+        // The entry is read first, so that its revision guards against a backup that is made meanwhile.
+        let stored = read_entry(host, volume.first_id).await?;
+        let mut entry = stored.entry.clone();
+        if is_lost {
+            entry.repository_lost();
+        } else {
+            let mut times = repository.times(volume).await;
+            if entry.backup_at.is_some() && times.as_ref().is_ok_and(Vec::is_empty) {
+                // A listing can miss both the backup that a run adds and the one that it expires.
+                times = repository.times(volume).await;
+            }
+            if let Ok(times) = times {
+                entry.backups_found(&times);
+            }
+        }
+        changes.push((stored, entry));
+    }
+    let has_changed = changes.iter().any(|(stored, entry)| stored.entry != *entry);
+    store(host, changes).await.map(|()| has_changed)
+}
+
+pub(crate) async fn read_entry(service: &impl Metadata, volume: VolumeId) -> Result<StoredEntry, RequestError> {
+    let mut found = reads::records(service, StoredEntry::key(volume).as_str(), StoredEntry::from_record).await?;
+    Ok(found.pop().unwrap_or_else(|| StoredEntry::absent(volume)))
+}
+
+async fn read_facts(service: &impl Metadata, prefixes: &[&str]) -> Result<Facts, RequestError> {
+    let mut facts = Facts::default();
+    for prefix in prefixes {
+        for record in reads::records(service, prefix, |record| Some(record.clone())).await? {
+            facts.add_record(&record);
+        }
+    }
+    if service.level().await? >= Level::FIVE {
+        facts.mirrors = reads::mirrors(service).await?;
+    }
+    facts.volumes = reads::volumes(service).await?;
+    Ok(facts)
+}
+
+/// Replaces each entry that differs from its new value.
+async fn store(service: &impl Metadata, mut changes: Vec<(StoredEntry, Entry)>) -> Result<(), RequestError> {
+    changes.retain(|(stored, entry)| stored.entry != *entry);
+    for batch in changes.chunks(CHANGE_BATCH) {
+        let mut change = RecordsChange::default();
+        for (stored, entry) in batch {
+            stored.replace(entry, &mut change);
+        }
+        service.request(ControlRequest::RecordsChange(Box::new(change))).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,153 @@
+//! The record of one volume's protection. Backups are identified by the time of their data.
+
+use ashlar_types::records::{Condition, Record, RecordKey, RecordsChange};
+use ashlar_types::{Name, Revision, VolumeId};
+use serde::{Deserialize, Serialize};
+
+pub const ENTRY_PREFIX: &str = "protection/";
+
+/// The field names are a stored format. An empty entry is not stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Entry {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot_schedule: Option<Cover>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_schedule: Option<Cover>,
+    /// Named after the peer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<Cover>,
+    /// The newest backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_at: Option<u64>,
+    /// The newest backup that has passed a verification.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verified: Option<Verified>,
+    /// A backup that has failed a verification. Later backups may share the damaged data, so this lasts until one passes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damaged_at: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gone: Option<Gone>,
+}
+
+/// A schedule or a mirror that covers a volume, or did.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cover {
+    pub name: Name,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    pub data_at: u64,
+    pub checked_at: u64,
+}
+
+/// Why a volume no longer has the backups that it had.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Gone {
+    Backups,
+    Repository,
+}
+
+impl Entry {
+    pub fn backup_saved(&mut self, data_at: u64) {
+        self.backup_at = self.backup_at.filter(|_| self.gone.is_none()).max(Some(data_at));
+        if self.gone.take().is_some() {
+            self.verified = None;
+        }
+    }
+
+    pub fn backup_expired(&mut self, data_at: u64) {
+        self.backup_at = self.backup_at.filter(|at| *at != data_at);
+        self.verified = self.verified.filter(|verified| verified.data_at != data_at);
+    }
+
+    /// An operator has deleted the backup, so its absence is no loss.
+    pub fn backup_deleted(&mut self, data_at: u64) {
+        self.backup_expired(data_at);
+        self.damaged_at = self.damaged_at.filter(|at| *at != data_at);
+        self.gone = self.gone.filter(|_| self.backup_at.is_some());
+    }
+
+    /// Takes the times of all backups that the repository has of the volume.
+    pub fn backups_found(&mut self, times: &[u64]) {
+        match times.iter().max() {
+            Some(newest) => {
+                (self.backup_at, self.gone) = (Some(*newest), None);
+                self.verified = self.verified.filter(|verified| times.contains(&verified.data_at));
+            }
+            None => self.gone = self.backup_at.map(|_| Gone::Backups),
+        }
+    }
+
+    pub fn repository_lost(&mut self) {
+        self.gone = self.backup_at.map(|_| Gone::Repository);
+    }
+
+    pub fn backup_verified(&mut self, data_at: u64, is_intact: bool, now: u64) {
+        // The result for an old backup says nothing about a newer one.
+        if self.verified.is_some_and(|verified| verified.data_at > data_at) {
+            return;
+        }
+        if is_intact {
+            self.backup_saved(data_at);
+            self.verified = Some(Verified { data_at, checked_at: now });
+            self.damaged_at = self.damaged_at.filter(|at| *at > data_at);
+        } else {
+            self.verified = self.verified.filter(|verified| verified.data_at != data_at);
+            self.damaged_at = self.damaged_at.max(Some(data_at));
+        }
+    }
+
+    /// Forgets what the volume has lost.
+    pub fn accept_losses(&mut self) {
+        for cover in [&mut self.snapshot_schedule, &mut self.backup_schedule, &mut self.mirror] {
+            cover.take_if(|cover| cover.ended_at.is_some());
+        }
+        if self.gone.take().is_some() {
+            (self.backup_at, self.verified) = (None, None);
+        }
+        self.damaged_at = None;
+    }
+}
+
+/// An entry, and the revision at which it was read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredEntry {
+    /// The volume's first id.
+    pub volume: VolumeId,
+    pub entry: Entry,
+    /// 0 if there is no record.
+    pub revision: Revision,
+}
+
+impl StoredEntry {
+    pub fn absent(volume: VolumeId) -> StoredEntry {
+        StoredEntry { volume, ..StoredEntry::default() }
+    }
+
+    /// All keys have the same length, so none is the prefix of another.
+    pub fn key(volume: VolumeId) -> RecordKey {
+        RecordKey::new(&format!("{ENTRY_PREFIX}{:016x}", volume.0)).expect("a word and a number")
+    }
+
+    pub fn from_record(record: &Record) -> Option<StoredEntry> {
+        let volume = VolumeId(u64::from_str_radix(record.key.as_str().strip_prefix(ENTRY_PREFIX)?, 16).ok()?);
+        let entry = serde_json::from_slice(&record.value).unwrap_or_default();
+        Some(StoredEntry { volume, entry, revision: record.revision })
+    }
+
+    /// Adds the replacement of this entry to a change, which then fails if the entry has changed since it was read.
+    pub fn replace(&self, new: &Entry, change: &mut RecordsChange) {
+        let key = StoredEntry::key(self.volume);
+        change.conditions.push(Condition::At { key: key.clone(), revision: self.revision });
+        if *new == Entry::default() {
+            change.delete.push(key);
+        } else {
+            change.put.push((key, serde_json::to_vec(new).expect("an entry has a JSON form")));
+        }
+    }
+}
