@@ -7,6 +7,7 @@ const PAGES = {
   Backups: "No backups",
   Mirrors: "No mirrors",
   Schedules: "No schedules",
+  Protection: "desk-2",
   Bin: "The bin is empty",
   Jobs: "No jobs",
   Events: "osd.",

@@ -8,12 +8,14 @@ mod history_file;
 pub mod index;
 pub mod load;
 mod poll;
+mod protection;
 pub mod stages;
 mod trigrams;
 
 use crate::error::{Error, Result};
 use crate::unix_now;
 use ashlar_health::ProtectionCache;
+use ashlar_schedule_types::protection::Coverage;
 use ashlar_types::control::SpaceUse;
 use ashlar_types::{ClusterId, VolumeId};
 use ashlar_volume_api::service::Service;
@@ -40,6 +42,7 @@ pub struct Monitor {
     cluster: Feed<ClusterState>,
     protection: ProtectionCache,
     catalog: Feed<Catalog>,
+    coverage: Feed<Vec<Coverage>>,
     space: Feed<HashMap<VolumeId, SpaceUse>>,
     stages: Feed<OsdStages>,
     loads: Feed<Loads>,
@@ -66,6 +69,7 @@ impl Monitor {
             cluster: Feed::new(),
             protection: ProtectionCache::default(),
             catalog: Feed::new(),
+            coverage: Feed::new(),
             space: Feed::new(),
             stages: Feed::new(),
             loads: Feed::new(),
@@ -97,6 +101,10 @@ impl Monitor {
     /// Returns an older catalog rather than wait for longer than `timeout`.
     pub async fn catalog_within(&self, timeout: Duration) -> Result<Arc<Catalog>> {
         tokio::time::timeout(timeout, self.catalog()).await.unwrap_or_else(|_| self.catalog.last())
+    }
+
+    pub async fn coverage(&self) -> Result<Arc<Vec<Coverage>>> {
+        self.read(&self.coverage).await
     }
 
     pub async fn space_of(&self, volume: VolumeId) -> Option<SpaceUse> {

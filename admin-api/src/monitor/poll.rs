@@ -6,7 +6,7 @@ use super::feed::Feed;
 use super::history::Subject;
 use super::index::Indexed;
 use super::load::{Loads, Traffic};
-use super::{Monitor, stages};
+use super::{Monitor, protection, stages};
 use crate::control::ask;
 use crate::error::{Error, ErrorCode, Result};
 use crate::unix_now;
@@ -39,6 +39,7 @@ impl Monitor {
         tokio::join!(
             self.poll_cluster(),
             self.poll_catalog(),
+            self.poll_coverage(),
             self.poll_load(),
             self.poll_while_read(&self.space, SPACE_PAUSE, space),
             self.poll_while_read(&self.stages, SECOND, || stages::measure(&self.control)),
@@ -97,6 +98,23 @@ impl Monitor {
             let took = started.elapsed();
             sleep(took).await;
             self.catalog.pause(if self.catalog.is_idle() { IDLE_PAUSE } else { SECOND.max(4 * took) }).await;
+        }
+    }
+
+    async fn poll_coverage(&self) {
+        loop {
+            self.coverage.pause(SPACE_PAUSE).await;
+            if self.coverage.is_idle() {
+                continue;
+            }
+            let started = Instant::now();
+            let fetch = async {
+                let mirrors = self.cluster().await?.snapshot.protection.mirrors.clone();
+                protection::fetch(&self.control, mirrors).await
+            };
+            self.coverage.refresh(async { self.unless_outage(fetch).await? }).await;
+            // Each round lists all volumes and snapshots, which must take a bounded share of the leader's time.
+            sleep(4 * started.elapsed()).await;
         }
     }
 

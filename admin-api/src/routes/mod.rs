@@ -16,6 +16,7 @@ pub mod openapi;
 mod overview;
 mod paging;
 mod pools;
+mod protection;
 mod schedules;
 mod session;
 mod snapshots;
@@ -69,6 +70,7 @@ pub fn all() -> Vec<RouteGroup> {
         .routes(routes!(mirrors::show_mirror))
         .routes(routes!(mirrors::list_mirror_peers))
         .routes(routes!(schedules::list_schedules))
+        .routes(routes!(protection::list_protection))
         .routes(routes!(logs::list_events))
         .routes(routes!(logs::list_audit));
     let change_cluster = OpenApiRouter::new()

@@ -13,6 +13,7 @@ const PATHS = {
   backup: "M3 4h18v5H3zM5 9v11h14V9M10 13h4",
   mirror: "M4 8h16M16 4l4 4-4 4M20 16H4M8 12l-4 4 4 4",
   schedule: "M4 5h16v15H4zM4 10h16M8 3v4M16 3v4",
+  protection: "M12 3l8 3v6c0 4-3 8-8 9-5-1-8-5-8-9V6zM9 12l2 2 4-4",
   event: "M3 12h4l3-7 4 14 3-7h4",
   audit: "M6 3h9l4 4v14H6zM10 12h5M10 16h5",
   ok: `${CIRCLE}M8 12l3 3 5-6`,

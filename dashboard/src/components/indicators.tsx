@@ -15,8 +15,8 @@ export function Badge({ tone, children }: { tone?: Tone; children: ComponentChil
 
 function toneOf(state: string): Tone | undefined {
   if (/^(error|failed|unavailable|read_only|down)/.test(state)) return "error";
-  if (["warning", "degraded", "paused", "failing", "overdue"].includes(state)) return "warning";
-  if (["ok", "up", "available"].includes(state)) return "ok";
+  if (["warning", "degraded", "paused", "failing", "overdue", "lost"].includes(state)) return "warning";
+  if (["ok", "up", "available", "protected"].includes(state)) return "ok";
   return state === "attached" || state.endsWith("ing") ? "info" : undefined;
 }
 

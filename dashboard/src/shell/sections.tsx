@@ -13,6 +13,7 @@ import { MirrorPage } from "../pages/mirror";
 import { MirrorsPage } from "../pages/mirrors";
 import { OverviewPage } from "../pages/overview";
 import { PoolsPage } from "../pages/pools";
+import { ProtectionPage } from "../pages/protection";
 import { SchedulesPage } from "../pages/schedules";
 import { VolumePage } from "../pages/volume";
 import { VolumesPage } from "../pages/volumes";
@@ -51,6 +52,7 @@ const SECTIONS: Section[] = [
     page: ({ id }) => (id ? <MirrorPage encodedId={id} /> : <MirrorsPage />),
   },
   { id: "schedules", label: "Schedules", icon: "schedule", page: () => <SchedulesPage /> },
+  { id: "protection", label: "Protection", icon: "protection", page: () => <ProtectionPage /> },
   { id: "bin", label: "Bin", icon: "bin", page: () => <BinPage /> },
   { id: "jobs", label: "Jobs", icon: "job", forTenants: true, page: () => <JobsPage /> },
   { id: "events", label: "Events", icon: "event", page: () => <EventsPage /> },

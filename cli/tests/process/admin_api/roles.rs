@@ -40,6 +40,7 @@ const ROUTES: &[(&str, &[&str])] = &[
     ("GET /mirrors/{id}", OBSERVERS),
     ("GET /mirror-peers", OBSERVERS),
     ("GET /schedules", OBSERVERS),
+    ("GET /protection", OBSERVERS),
     ("GET /events", OBSERVERS),
     ("GET /audit", OBSERVERS),
     ("POST /health/mute", ADMINS),

@@ -14,6 +14,7 @@ fn a_pause_shows_at_once_and_metadata_backups_cannot_be_paused() {
     admin.until("/schedules", |page| (0..2).all(|nth| page["items"][nth]["last_success_at"].is_u64()));
     assert_eq!(column(&admin.get("/schedules?search=VOLUME+db")["items"], "id"), ["hourly"]);
 
+    admin.until("/protection?search=PROTECTED", |page| page["items"][0]["schedules"] == json!(["hourly"]));
     admin.ok("POST /schedules/hourly/pause", NONE);
     admin.refused("POST /schedules/saved/pause", NONE, "forbidden");
     admin.refused("POST /schedules/hour/pause", NONE, "not_found");

@@ -1,0 +1,46 @@
+// The newest copies of each volume, and what it has lost.
+import type { VolumeProtection } from "../api/schema";
+import { StateBadge } from "../components/indicators";
+import { Page } from "../components/layout";
+import { PagedList } from "../components/paged-list";
+import { Empty } from "../components/states";
+import { sentence, time } from "../format";
+
+function nameCell({ id, schedules, mirror_peer, losses }: VolumeProtection) {
+  const covers = schedules
+    .map((name) => `schedule ${name}`)
+    .concat(mirror_peer ? [`a mirror with ${mirror_peer}`] : []);
+  return (
+    <>
+      <bdi>{id}</bdi>
+      {covers.length > 0 && <p class="muted">Covered by {covers.join(", ")}</p>}
+      {losses.map((loss) => (
+        <p key={loss}>{sentence(loss)}</p>
+      ))}
+    </>
+  );
+}
+
+export function ProtectionPage() {
+  return (
+    <Page title="Protection" subtitle="The newest copies of each volume. Volumes that have lost theirs come first.">
+      <PagedList<VolumeProtection>
+        path="/protection"
+        noun="volumes"
+        empty={
+          <Empty icon="protection" title="No volumes">
+            Each volume appears here with its snapshots, backups and mirror.
+          </Empty>
+        }
+        columns={[
+          { title: "Volume", kind: "text", cell: nameCell },
+          { title: "State", cell: (volume) => <StateBadge state={volume.state} /> },
+          { title: "Snapshot", cell: (volume) => time(volume.snapshot_at) },
+          { title: "Backup", cell: (volume) => time(volume.backup_at) },
+          { title: "Verified backup", cell: (volume) => time(volume.verified_backup_at) },
+          { title: "Mirror point", cell: (volume) => time(volume.mirror_point_at) },
+        ]}
+      />
+    </Page>
+  );
+}
