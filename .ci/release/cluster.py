@@ -33,6 +33,8 @@ class Cluster:
         self.binary = home / "ashlar"
         self.mds_addresses = [f"127.0.0.1:{port}" for port in free_ports[:3]]
         self.nbd_port, self.iscsi_port, self.api_port, self.spare_port, self.mirror_port = free_ports[3:8]
+        # Every command gets these variables, and so do the daemons that it starts.
+        self.variables = {"ASHLAR_CLUSTER": str(self.directory)}
         self._osd_port_first = free_ports[8]
         self._installed: dict[Path, os.stat_result] = {}
 
@@ -47,7 +49,7 @@ class Cluster:
         staged.replace(self.binary)
         self._installed[binary] = self.binary.stat()
 
-    def create(self, metadata_nodes: int = len(METADATA_NODES), osds: int = len(OSDS)) -> Any:
+    def create(self, metadata_nodes: int = len(METADATA_NODES), osds: int = len(OSDS), osd_size: str = "2GiB") -> Any:
         """Creates and starts the cluster. `up` has no options for ports or metadata nodes, but reads cluster.toml."""
         (self.directory / "gateway").mkdir(parents=True)
         del self.mds_addresses[metadata_nodes:]
@@ -58,7 +60,7 @@ class Cluster:
             f'nbd_socket = "{self.directory}/gateway/nbd.sock"\niscsi = "127.0.0.1:{self.iscsi_port}"\n'
             f'[api]\naddress = "127.0.0.1:{self.api_port}"\n{"".join(nodes)}'
         )
-        return self.up("--osds", str(osds), "--osd-size", "2GiB")
+        return self.up("--osds", str(osds), "--osd-size", osd_size)
 
     def up(self, *options: str) -> Any:
         """Starts every daemon that is not running, with the installed binary."""
@@ -70,7 +72,7 @@ class Cluster:
         return self.json("down", "--timeout", "60")
 
     def run(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
-        return binaries.run(self.binary, arguments, self.home, {"ASHLAR_CLUSTER": str(self.directory), **variables})
+        return binaries.run(self.binary, arguments, self.home, {**self.variables, **variables})
 
     def json(self, *arguments: str, **variables: str) -> Any:
         """Runs a command that must succeed, and returns its `--json` output."""

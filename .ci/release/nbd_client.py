@@ -14,8 +14,14 @@ CMD_READ, CMD_WRITE, CMD_TRIM = 0, 1, 4
 MIB = 1 << 20
 
 
+class RequestError(AssertionError):
+    def __init__(self, request: str, code: int) -> None:
+        super().__init__(f"{request} failed with error {code}")
+        self.code = code
+
+
 class NbdClient:
-    """Raises ConnectionError if the gateway closes the connection, and AssertionError if a request fails."""
+    """Raises ConnectionError if the gateway closes the connection, and RequestError if a request fails."""
 
     def __init__(self, port: int, export: str) -> None:
         self._export = export
@@ -53,7 +59,8 @@ class NbdClient:
         self._socket.sendall(struct.pack(">IHHQQI", REQUEST_MAGIC, 0, command, 0, offset, length) + data)
         magic, error, _ = struct.unpack(">IIQ", self._receive(16))
         require(magic == SIMPLE_REPLY_MAGIC, f"the gateway sent the reply magic {magic:#x}")
-        require(error == 0, f"NBD command {command} at offset {offset} of {self._export} failed with error {error}")
+        if error:
+            raise RequestError(f"NBD command {command} at offset {offset} of {self._export}", error)
 
     def _receive(self, length: int) -> bytes:
         data = bytearray()
