@@ -82,6 +82,7 @@ CODED_SAMPLE = f"^(crash|discards|clone_data)::|^{CODED_LIFECYCLE}"
 
 GATE_SEEDS = 200
 SIMULATOR_SLICES = 9
+SOAK_MINUTES = 30
 
 
 @dataclass(frozen=True)
@@ -360,6 +361,15 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             inputs=PROCESS_TESTS,
             watches=Files(paths=("mirror/", "mds/core/src/state/mirror/", "cli/tests/process/mirrors/flapping")),
             seconds=240,
+        ),
+        Step(
+            "soak",
+            heavy,
+            f"{SOAK_MINUTES} minutes of churn, schedules, mirrors and faults lose no data and leak nothing",
+            (".ci/soak/run", "--minutes", str(SOAK_MINUTES), "--seed", str(numbers.first_seed)),
+            inputs=PRODUCT.plus(".ci/soak/", ".ci/release/"),
+            # The rest is for its last round and its checks. A soak that the budget stops has shown nothing.
+            seconds=(SOAK_MINUTES + 10) * 60,
         ),
         *observability_steps(numbers),
         *stack_steps(),

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from .hashes import Package, Sources, read_sources
 from .model import Files, Step, Tier
-from .plan import Budget, Planner, UnknownStepError, select
+from .plan import BUDGET_MINUTES, CORES_BUDGET_MINUTES, Budget, Planner, UnknownStepError, select
 from .record import Record
-from .steps import Numbers, all_steps
+from .steps import SOAK_MINUTES, Numbers, all_steps
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = {
@@ -121,6 +121,14 @@ class Table(unittest.TestCase):
         steps = all_steps(Numbers(), ROOT)
         self.assertEqual(len({step.name for step in steps}), len(steps))
         self.assertEqual([step.name for step in select(steps, ["heavy"]) if step.seconds <= 0], [])
+
+    def test_the_soak_is_in_the_full_tier_and_starts_in_the_gate_only_with_time_to_finish(self):
+        soak = select(select(all_steps(Numbers(), ROOT), ["heavy"]), ["soak"])
+        planner = Planner(sources(), Record())
+        soak = [replace(step, inputs=Files()) for step in soak]
+        for minutes in (BUDGET_MINUTES, CORES_BUDGET_MINUTES, SOAK_MINUTES + 5):
+            self.assertEqual(admitted(planner, soak, minutes * 60), [])
+        self.assertEqual(admitted(planner, soak, 2 * SOAK_MINUTES * 60), ["soak"])
 
     def test_an_unknown_name_is_refused(self):
         with self.assertRaisesRegex(UnknownStepError, "no step 'simulatr'"):
