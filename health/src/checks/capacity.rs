@@ -41,6 +41,12 @@ pub(super) fn purge_bin(cx: &Context) -> &'static str {
 }
 
 fn full_osd(cx: &Context, osd: OsdId, usage: &OsdUsage) -> Option<Problem> {
+    if usage.free >= FULL_BYTES && usage.free.saturating_sub(usage.unfilled) < FULL_BYTES {
+        // Only a warning, since the OSD may hold nothing but thick volumes.
+        let what = format!("{osd} is full: thick volumes have reserved its free {}", format_bytes(usage.free));
+        let means = "writes to thin volumes fail with ENOSPC; thick volumes keep their reservations";
+        return Some(cx.of_osd(Code::OsdFull, osd, what).means(means).advice(make_room(cx)));
+    }
     if usage.free >= usage.total / NEARLY_FULL_DIVISOR {
         return None;
     }

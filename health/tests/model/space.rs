@@ -32,9 +32,11 @@ fn over_commit_and_reservations_warn_at_their_limits() {
         cluster.usage(1).unfilled = unfilled;
         cluster.codes()
     };
-    assert_eq!(with(1599, Some(OverCommit(200)), 400 * GIB), []);
+    assert_eq!(with(1599, Some(OverCommit(200)), 399 * GIB), []);
+    assert_eq!(with(1599, None, 400 * GIB), [Code::OsdFull], "no space is left for thin volumes");
     assert_eq!(with(1600, Some(OverCommit(200)), 0), [Code::PoolOverCommitted]);
-    assert_eq!(with(9999, None, 401 * GIB), [Code::ReservationShort]);
+    let short = with(9999, None, 401 * GIB);
+    assert!(short.len() == 2 && short.contains(&Code::ReservationShort) && short.contains(&Code::OsdFull), "{short:?}");
 }
 
 #[test]
