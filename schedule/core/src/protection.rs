@@ -48,7 +48,11 @@ pub async fn survey(service: &impl Metadata, now: u64) -> Result<usize, RequestE
     }
     // The remaining entries are those of deleted volumes.
     changes.extend(facts.entries.into_values().map(|stored| (stored, Entry::default())));
-    store(service, changes).await?;
+    match store(service, changes).await {
+        // A backup run changes entries for hours, and must not hold up the summary. The next round stores the rest.
+        Ok(()) | Err(RequestError::Outdated) => {}
+        Err(error) => return Err(error),
+    }
     if summary != facts.summary {
         let key = RecordKey::new(Summary::KEY).expect("two words");
         let conditions = vec![Condition::At { key: key.clone(), revision: facts.summary_revision }];
@@ -207,15 +211,23 @@ async fn read_facts(service: &impl Metadata, prefixes: &[&str]) -> Result<Facts,
     Ok(facts)
 }
 
-/// Replaces each entry that differs from its new value.
+/// Replaces each entry that differs from its new value. A conflict is returned after the other batches are stored.
 async fn store(service: &impl Metadata, mut changes: Vec<(StoredEntry, Entry)>) -> Result<(), RequestError> {
     changes.retain(|(stored, entry)| stored.entry != *entry);
-    for batch in changes.chunks(CHANGE_BATCH) {
+    let mut result = Ok(());
+    for (index, batch) in changes.chunks(CHANGE_BATCH).enumerate() {
+        if index > 0 {
+            service.give_way().await;
+        }
         let mut change = RecordsChange::default();
         for (stored, entry) in batch {
             stored.replace(entry, &mut change);
         }
-        service.request(ControlRequest::RecordsChange(Box::new(change))).await?;
+        match service.request(ControlRequest::RecordsChange(Box::new(change))).await {
+            Ok(_) => {}
+            Err(RequestError::Outdated) => result = Err(RequestError::Outdated),
+            Err(error) => return Err(error),
+        }
     }
-    Ok(())
+    result
 }

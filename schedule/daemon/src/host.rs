@@ -12,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::task::JoinSet;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const GIVE_WAY_PAUSE: Duration = Duration::from_millis(100);
 /// A query waits for as long as a PG is down.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Each query has its own connections to the OSDs.
@@ -22,6 +23,10 @@ const QUERIES_MAX: usize = 8;
 pub struct Service(pub ControlClient);
 
 impl Metadata for Service {
+    async fn give_way(&self) {
+        tokio::time::sleep(GIVE_WAY_PAUSE).await;
+    }
+
     async fn level(&self) -> Result<Level, RequestError> {
         match self.request(ControlRequest::LevelStatus).await? {
             ControlReply::Levels(levels) => Ok(levels.cluster),
@@ -48,6 +53,10 @@ pub(crate) struct Site {
 }
 
 impl Metadata for Site {
+    async fn give_way(&self) {
+        self.service.give_way().await;
+    }
+
     async fn level(&self) -> Result<Level, RequestError> {
         self.service.level().await
     }

@@ -1,8 +1,9 @@
 //! What volumes have and lose, and the options of schedules that serve it.
 
 use crate::runs::counts;
-use crate::world::{HOUR, START, World, complete, of, policy, pool};
+use crate::world::{HOUR, START, World, complete, of, policy, pool, step};
 use ashlar_mds_core::state::ClusterState;
+use ashlar_schedule_core::protection::BackupEvent;
 use ashlar_schedule_core::{protection, run};
 use ashlar_schedule_types::protection::{Coverage, Standing, Summary};
 use ashlar_schedule_types::{Action, LabelSelector, Policy, Retention, Target, Zone};
@@ -46,6 +47,22 @@ fn a_volume_that_never_had_protection_is_listed_and_nothing_is_stored() {
     assert_eq!(survey(&world), Summary::default());
     assert_eq!(world.state.borrow().applied(), applied);
     assert_eq!([coverage(&world, "a").state, coverage(&world, "b").state], [Standing::None, Standing::Manual]);
+}
+
+#[test]
+fn a_conflict_holds_up_neither_the_later_entries_nor_the_summary() {
+    let names: Vec<String> = (0..250).map(|number| format!("v{number:03}")).collect();
+    let world = World::new(1, &names.iter().map(String::as_str).collect::<Vec<_>>());
+    let count = |prefix: &str| world.state.borrow().records_below(prefix).count();
+    world.create("s", pool(), policy(Action::Backup, 1));
+    let mut round = Box::pin(protection::survey(&world, START));
+    while count("protection/") == 0 {
+        assert!(step(round.as_mut()).is_pending());
+    }
+    complete(protection::record(&world, &[(world.volume("v150").first_id, BackupEvent::Saved(START))])).unwrap();
+    assert_eq!(complete(round), Ok(250));
+    assert_eq!((count("protection/"), count(Summary::KEY)), (151, 1), "only the second batch is left out");
+    assert_eq!((survey(&world).covered, count("protection/")), (250, 250));
 }
 
 #[test]

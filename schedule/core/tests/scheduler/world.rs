@@ -226,6 +226,10 @@ impl World {
 }
 
 impl Metadata for World {
+    async fn give_way(&self) {
+        effect(|| ()).await;
+    }
+
     async fn level(&self) -> Result<Level, RequestError> {
         Ok(self.state.borrow().level())
     }
