@@ -5,6 +5,9 @@ use crate::output;
 use ashlar_backup::{BackupInfo, Backups};
 use ashlar_schedule::Service;
 use ashlar_schedule_core::protection::{self, BackupEvent};
+use ashlar_types::Name;
+use ashlar_types::control::VolumeInfo;
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
 
@@ -31,7 +34,13 @@ async fn record(
     backups: &Backups,
     events: &[(&BackupInfo, BackupEvent)],
 ) -> Result<(), Box<dyn Error>> {
-    let volumes = tokio::time::timeout(CLUSTER_TIMEOUT, backups.volumes_by_directory()).await;
+    let find = async {
+        match only_volume(control, events).await {
+            Some(entry) => Ok(BTreeMap::from([entry])),
+            None => backups.volumes_by_directory().await,
+        }
+    };
+    let volumes = tokio::time::timeout(CLUSTER_TIMEOUT, Box::pin(find)).await;
     let volumes = volumes.map_err(|_| "the cluster does not answer")??;
     let mut own = Vec::new();
     for (backup, event) in events {
@@ -42,4 +51,17 @@ async fn record(
         }
     }
     Ok(protection::record(&Service(control.client().clone()), &own).await?)
+}
+
+/// The directory and the volume of backups that are all of one volume, if it still has its name. This spares most
+/// commands the list of all volumes.
+async fn only_volume(control: &Control, events: &[(&BackupInfo, BackupEvent)]) -> Option<(String, VolumeInfo)> {
+    let (first, _) = events.first()?;
+    let identity = first.volume_identity()?;
+    if events.iter().any(|(backup, _)| backup.directory != first.directory) {
+        return None;
+    }
+    let volume = control.volume(Name::new(&first.volume).ok()?).await.ok()?;
+    let is_owner = volume.identity() == Some(identity);
+    is_owner.then(|| (first.directory.clone(), volume))
 }
