@@ -81,12 +81,17 @@ fn a_clone_is_flattened_while_it_is_written_and_its_origin_can_go() {
     // The guest goes on: over what is filled, and before that.
     let mut written = Vec::new();
     let mut at = 0;
-    while !jobs(&cluster).is_empty() {
-        at = (at * 5 + 7) % (48 * 256);
-        write(&mut nbd, at * BLOCK, 201, BLOCK);
-        nbd.write(at * BLOCK + 512, &[202; 512]).expect("connected").expect("written");
-        written.push(at);
-    }
+    // The writes do not wait for the commands that poll the job, which are slow on a busy machine.
+    std::thread::scope(|scope| {
+        let poller = scope.spawn(|| while !jobs(&cluster).is_empty() {});
+        while !poller.is_finished() {
+            at = (at * 5 + 7) % (48 * 256);
+            write(&mut nbd, at * BLOCK, 201, BLOCK);
+            nbd.write(at * BLOCK + 512, &[202; 512]).expect("connected").expect("written");
+            written.push(at);
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    });
     assert!(written.len() > 20, "it took its time");
     assert!(origin(&cluster, "clone").is_null());
     cluster.ok(&["volume", "delete", "golden", "--snapshots"]);
