@@ -114,7 +114,16 @@ impl<H: Host> Attempt<'_, H> {
         if !results.iter().any(is_full) {
             return Ok(results);
         }
-        let freed = self.expire_backups(repository, unit, newest, false).await?;
+        let mut has_damage = false;
+        for volume in unit {
+            has_damage |= protection::read_entry(self.host, volume.first_id).await?.entry.damaged_at.is_some();
+        }
+        // The retention would keep the newer, damaged backups, and give up the last good one.
+        let freed = if has_damage {
+            Err("a backup has failed its verification; delete the damaged ones first".to_owned())
+        } else {
+            self.expire_backups(repository, unit, newest, false).await?
+        };
         for (result, snapshot) in results.iter_mut().zip(newest) {
             if is_full(result) && self.expired > expired_before {
                 *result = repository.save(schedule, snapshot).await;

@@ -169,6 +169,19 @@ fn a_damaged_backup_fails_the_run_and_pushes_no_good_one_out() {
 }
 
 #[test]
+fn a_full_repository_keeps_the_good_backup_below_a_damaged_one() {
+    let world = World::new(1, &["a"]);
+    world.capacity.set(2);
+    world.create("s", pool(), Policy { verify: Some(0), ..policy(Action::Backup, 1) });
+    world.run_at(0, &[]);
+    world.rotten.replace((1..100).map(SnapshotId).collect());
+    world.run_at(1, &["a"]);
+    let outcome = world.run_at(2, &["a"]).unwrap();
+    assert_eq!(backup_hours(&world), [0, 1]);
+    assert!(outcome.failures[0].reason.ends_with("delete the damaged ones first"), "{outcome:?}");
+}
+
+#[test]
 fn verification_keeps_its_interval_also_for_an_idle_volume() {
     let world = World::new(1, &["a"]);
     world.create("s", pool(), Policy { verify: Some(2 * HOUR), ..policy(Action::Backup, 1) });
