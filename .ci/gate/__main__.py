@@ -14,9 +14,6 @@ from .runner import RECORD_FILE, Runner
 from .steps import SIMULATOR, Numbers, all_steps, package_step
 from .workspace import Workspace
 
-STOP_SECONDS = 10
-"""Kept free at the end of the budget, for stopping a step and cleaning up after it."""
-
 
 def list_steps(steps: list[Step]) -> None:
     for step in steps:
@@ -40,9 +37,9 @@ def run_gate(runner: Runner, steps: list[Step], minutes: int | None, begin: floa
     if not run_steps(runner, steps, plan.select(steps, [Tier.GATE.value])):
         return
     planner.record.cores = cores
-    # They start only now, so that they cannot slow down the steps that the budget must not cut short.
+    # They start only now, so that they cannot slow down the gate's own steps.
     heavy = planner.queue(plan.select(steps, [Tier.HEAVY.value]))
-    runner.run_all(heavy, plan.Budget(planner, begin + minutes * 60 - STOP_SECONDS))
+    runner.run_all(heavy, plan.Budget(planner, begin + minutes * 60))
 
 
 def run_steps(runner: Runner, steps: list[Step], chosen: list[Step]) -> bool:
@@ -81,7 +78,8 @@ def check(options: Namespace, workspace: Workspace, steps: list[Step], numbers: 
         workspace.copy_in()
         sources = read_sources(workspace.tree)
         record = Record.load(workspace.cache / RECORD_FILE)
-        runner = Runner(workspace, plan.Planner(sources, record, options.resume, options.force))
+        planner = plan.Planner(sources, record, options.resume, options.force)
+        runner = Runner(workspace, planner, is_strict=options.full, timeout_factor=numbers.rounds)
         if options.command:
             return run_command(runner, steps, options.command)
         if options.package is not None:

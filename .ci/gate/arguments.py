@@ -20,7 +20,7 @@ def not_negative(text: str) -> int:
 def parse(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="./check", description=DESCRIPTION, allow_abbrev=False)
     add, add_mode = parser.add_argument, parser.add_mutually_exclusive_group().add_argument
-    add_mode("--full", action="store_true", help="run the full tier: the gate and all heavy steps")
+    add_mode("--full", action="store_true", help="run the full tier: the gate and all heavy steps; a skip fails it")
     add_mode("--only", action="append", metavar="STEP", help="run a step, a group or a tier; repeat it or use commas")
     add_mode("-p", "--package", metavar="CRATE", help="build and run the tests of one crate, by name or directory")
     add_mode("--list", action="store_true", help="list the steps")

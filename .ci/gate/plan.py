@@ -10,6 +10,7 @@ BUDGET_MINUTES = 17
 CORES_BUDGET_MINUTES = 25
 """After a change to the cores or below them, which rebuilds most packages and repeats the simulator's steps."""
 COLD_BUDGET_MINUTES = 60
+HOUR = 3600
 
 
 class UnknownStepError(Exception):
@@ -20,6 +21,11 @@ def budget_minutes(is_cold: bool, have_cores_changed: bool) -> int:
     if is_cold:
         return COLD_BUDGET_MINUTES
     return CORES_BUDGET_MINUTES if have_cores_changed else BUDGET_MINUTES
+
+
+def timeout(step: Step) -> int:
+    """After how many seconds a step counts as hung. It leaves room for a slow machine that also runs the other lane."""
+    return HOUR // 2 + 4 * (step.seconds + step.first_seconds) if step.seconds else 2 * HOUR
 
 
 def select(steps: list[Step], names: list[str]) -> list[Step]:
@@ -58,8 +64,7 @@ class Planner:
 
     def estimate(self, step: Step) -> int:
         history = self.record.of(step.name)
-        # A step that was stopped needs clearly more than it had, or it would take the others' time in every gate.
-        return max(step.seconds + (0 if history.passed_at else step.first_seconds), round(1.5 * history.stopped_after))
+        return max(step.seconds + (0 if history.passed_at else step.first_seconds), round(history.seconds))
 
     def queue(self, heavy: list[Step]) -> list[Step]:
         """The order in which the gate offers its remaining time: due steps first, and the longest unrun first."""

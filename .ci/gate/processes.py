@@ -29,7 +29,7 @@ def run(
     environment: dict[str, str],
     log: Path,
     is_background: bool,
-    deadline: float | None,
+    deadline: float,
 ) -> int | None:
     """Returns the exit status, or None if the command was stopped. Output goes to the log, and unless the command
     runs in the background, to the terminal as well."""
@@ -59,7 +59,7 @@ def run(
                     sys.stdout.flush()
                 if interrupted.is_set():
                     return None
-                if status is not None or (deadline is not None and time.monotonic() >= deadline):
+                if status is not None or time.monotonic() >= deadline:
                     return status
         finally:
             # A command that is asked to stop can still release its loop devices and mounts.

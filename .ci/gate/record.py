@@ -16,8 +16,8 @@ class History:
     watched: str = ""
     """The hash of the watched code at the last pass."""
     passed_at: float = 0.0
-    stopped_after: float = 0.0
-    """For how many seconds the step had run when a budget stopped it. A pass resets this."""
+    seconds: float = 0.0
+    """How long the last pass took, without the set-up of a first run."""
 
 
 @dataclass
@@ -29,9 +29,10 @@ class Record:
     def of(self, name: str) -> History:
         return self.steps.setdefault(name, History())
 
-    def add_pass(self, name: str, inputs: str, watched: str, now: float) -> None:
+    def add_pass(self, name: str, inputs: str | None, watched: str, now: float, seconds: float = 0.0) -> None:
+        """A pass without `inputs` is incomplete, so no later run can rely on it."""
         earlier = [known for known in self.of(name).inputs if known != inputs]
-        self.steps[name] = History([*earlier, inputs][-INPUTS_KEPT:], watched, now)
+        self.steps[name] = History([*earlier, inputs][-INPUTS_KEPT:] if inputs else earlier, watched, now, seconds)
 
     def add_failure(self, name: str, inputs: str) -> None:
         """A failure outweighs earlier passes, so the step is due until it passes again."""

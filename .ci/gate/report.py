@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 from .model import Result, Tally, Verdict
 
 SKIPPED = re.compile(r"\bSKIPPED(?: .*?)?: (.*)")
+UNITTEST_SKIPPED = re.compile(r"""(?:^| \.\.\. )skipped ['"](.*)['"]$""", re.MULTILINE)
 # Not SIGTERM or SIGINT: those are how a step is stopped.
 FAILURE = re.compile(r"^ashlar chaos sim --seed |^ *(FAIL|TIMEOUT|SIGABRT|SIGSEGV) \[| \.\.\. (FAIL|ERROR)$")
 NOTE = re.compile(r"^NOTE (.*)", re.MULTILINE)
@@ -36,7 +37,7 @@ def failures_in(log: str) -> list[str]:
 
 
 def read_log(log: str) -> Tally:
-    return Tally(skips=SKIPPED.findall(log), failures=failures_in(log))
+    return Tally(skips=SKIPPED.findall(log) + UNITTEST_SKIPPED.findall(log), failures=failures_in(log))
 
 
 def ignored_tests(tree: Path, paths: list[str]) -> list[str]:

@@ -5,9 +5,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
-from . import processes, report
+from . import processes, report, skips
 from .model import Result, Step, Tally, Verdict
-from .plan import Budget, Planner
+from .plan import Budget, Planner, timeout
 from .workspace import Workspace
 
 RECORD_FILE = "record.json"
@@ -17,6 +17,9 @@ RECORD_FILE = "record.json"
 class Runner:
     workspace: Workspace
     planner: Planner
+    is_strict: bool = False
+    """A skip fails its step, unless `skips.py` allows it."""
+    timeout_factor: float = 1
     results: list[Result] = field(default_factory=list)
     lock: threading.Lock = field(default_factory=threading.Lock)
 
@@ -42,7 +45,7 @@ class Runner:
             with self.lock:
                 result = self.excuse(step, budget)
             if result is None:
-                result = self.execute(step, budget.deadline if budget else None)
+                result = self.execute(step)
             with self.lock:
                 self.results.append(result)
                 self.remember(result)
@@ -54,7 +57,7 @@ class Runner:
             return Result(step, Verdict.LEFT_OUT, reason=refusal)
         return None
 
-    def execute(self, step: Step, deadline: float | None) -> Result:
+    def execute(self, step: Step) -> Result:
         log = self.workspace.logs / f"{step.name}.log"
         junit = self.workspace.logs / f"{step.name}.xml"
         junit.unlink(missing_ok=True)
@@ -62,31 +65,34 @@ class Runner:
         heading = f"\n== {step.name}: {step.about}"
         print(f"{heading} (in the background; see {log})" if step.is_background else heading, flush=True)
         begin = time.monotonic()
+        deadline = begin + timeout(step) * self.timeout_factor
         status = processes.run(step.command, self.workspace.tree, environment, log, step.is_background, deadline)
         seconds = time.monotonic() - begin
         output = log.read_text(errors="replace")
         if step.is_background:
             print(f"{heading}\n{output}", end="", flush=True)
         if status is None:
-            # A failure is never hidden by the budget, even though the report of a stopped step is missing.
-            if failures := report.failures_in(output):
-                tally = Tally(failed=len(failures), failures=failures)
-                return Result(step, Verdict.FAILED, seconds, f"see {log}", tally)
-            reason = "interrupted" if processes.interrupted.is_set() else "stopped at the end of the budget"
-            return Result(step, Verdict.LEFT_OUT, seconds, reason)
+            # The report of a stopped step is missing, but its log shows the failures so far.
+            failures = report.failures_in(output)
+            tally = Tally(failed=len(failures), failures=failures)
+            if not processes.interrupted.is_set():
+                return Result(step, Verdict.FAILED, seconds, f"it timed out; see {log}", tally)
+            return Result(step, Verdict.FAILED if failures else Verdict.LEFT_OUT, seconds, "interrupted", tally)
         tally = report.read_junit(junit.read_text()) if junit.exists() else report.read_log(output)
         if status != 0:
             return Result(step, Verdict.FAILED, seconds, f"see {log}", tally)
+        if self.is_strict and skips.unexpected(step.name, tally.skips):
+            return Result(step, Verdict.FAILED, seconds, "it skipped tests that the full tier requires", tally)
         return Result(step, Verdict.PASSED, seconds, tally=tally)
 
     def remember(self, result: Result) -> None:
         sources, record, step = self.planner.sources, self.planner.record, result.step
         # A step that skipped all of its work has shown nothing, and stays due.
-        has_run = result.tally.passed > 0 or not result.tally.skips
-        if result.verdict is Verdict.PASSED and has_run:
-            record.add_pass(step.name, sources.of_inputs(step), sources.of_watched(step), time.time())
+        is_complete = not skips.unexpected(step.name, result.tally.skips)
+        if result.verdict is Verdict.PASSED and (is_complete or result.tally.passed > 0):
+            inputs = sources.of_inputs(step) if is_complete else None
+            seconds = result.seconds - (0 if record.of(step.name).passed_at else step.first_seconds)
+            record.add_pass(step.name, inputs, sources.of_watched(step), time.time(), seconds)
         elif result.verdict is Verdict.FAILED:
             record.add_failure(step.name, sources.of_inputs(step))
-        elif result.verdict is Verdict.LEFT_OUT and result.seconds and not processes.interrupted.is_set():
-            record.of(step.name).stopped_after = result.seconds
         record.save(self.workspace.cache / RECORD_FILE)

@@ -27,9 +27,9 @@ FORMATS_AND_PROTOCOLS = Files(
 )
 STORED_DATA_AND_INTERFACES = FORMATS_AND_PROTOCOLS.plus(
     *("cli/src/", "gateway/src/", "osd/daemon/src/config.rs", "volume-api/src/", "admin-api/src/", "backup/src/"),
-    *("csi/src/", "metrics/src/", "mirror/", "schedule/", ".ci/release/"),
+    *("csi/src/", "metrics/src/", "mirror/", "schedule/", "client/src/", "health/src/", ".ci/release/"),
 )
-ERASURE_CODING = Files(paths=("osd/core/src/", "client/src/core/", "types/src/erasure"))
+ERASURE_CODING = Files(paths=("osd/core/src/", "client/src/core/", "types/src/erasure", "cli/tests/process/"))
 REPLICATION = Files(
     paths=(
         "osd/core/src/pg/",
@@ -136,7 +136,7 @@ def simulation(name: str, tier: Tier, group: str | None, seeds: range, *options:
         group,
         SIMULATOR,
         # Erasure-coded clusters have more OSDs.
-        seconds=round(len(seeds) * (0.6 if "--ec" in options else 0.3)),
+        seconds=round(len(seeds) * (1.0 if "--ec" in options else 0.5)),
         is_deterministic=True,
         is_background=True,
     )
@@ -368,7 +368,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             f"{SOAK_MINUTES} minutes of churn, schedules, mirrors and faults lose no data and leak nothing",
             (".ci/soak/run", "--minutes", str(SOAK_MINUTES), "--seed", str(numbers.first_seed)),
             inputs=PRODUCT.plus(".ci/soak/", ".ci/release/"),
-            # The rest is for its last round and its checks. A soak that the budget stops has shown nothing.
+            # The rest is for its last round and its checks.
             seconds=(SOAK_MINUTES + 10) * 60,
         ),
         *observability_steps(numbers),

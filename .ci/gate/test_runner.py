@@ -12,7 +12,7 @@ from pathlib import Path
 from . import processes, report
 from .hashes import Sources
 from .model import Step, Tier, Verdict
-from .plan import Budget, Planner
+from .plan import Budget, Planner, timeout
 from .record import Record
 from .runner import RECORD_FILE, Runner
 from .workspace import Workspace
@@ -37,9 +37,9 @@ class Running(unittest.TestCase):
         self.enterContext(self.workspace.lock())
         self.workspace.copy_in()
 
-    def run_steps(self, *steps, seconds=None, resumes=False):
+    def run_steps(self, *steps, seconds=None, resumes=False, **options):
         record = Record.load(self.workspace.cache / RECORD_FILE)
-        self.runner = Runner(self.workspace, Planner(Sources({}, {}, ""), record, resumes))
+        self.runner = Runner(self.workspace, Planner(Sources({}, {}, ""), record, resumes), **options)
         self.runner.run_all(list(steps), seconds and Budget(self.runner.planner, time.monotonic() + seconds))
         return {result.step.name: result.verdict for result in self.runner.results}
 
@@ -57,16 +57,31 @@ class Running(unittest.TestCase):
     def test_a_missing_program_fails_its_step(self):
         self.assertEqual(self.run_steps(Step("a", Tier.GATE, "", ("no-such-program",))), {"a": Verdict.FAILED})
 
-    def test_a_step_that_outlasts_the_budget_is_stopped_and_stays_due(self):
-        slow = step("slow", "sleep 600")
-        self.assertEqual(self.run_steps(slow, seconds=2), {"slow": Verdict.LEFT_OUT})
-        self.assertTrue(self.runner.planner.is_due(slow))
-        self.run_steps(slow, seconds=2)
-        self.assertRegex(self.runner.results[0].reason, r"it is due; it needs \d+ s")
+    def test_a_step_that_hangs_fails_with_the_failures_that_it_has_printed(self):
+        steps = step("silent", "sleep 600"), step("loud", "echo '        FAIL [   1.000s] a b'; sleep 600")
+        verdicts = self.run_steps(*steps, seconds=600, timeout_factor=3 / timeout(steps[0]))
+        self.assertEqual(verdicts, {"silent": Verdict.FAILED, "loud": Verdict.FAILED})
+        self.assertIn("timed out", self.runner.results[0].reason)
+        self.assertEqual(self.runner.results[1].tally.failures, ["FAIL [   1.000s] a b"])
 
-    def test_the_budget_hides_no_failure(self):
-        slow = step("slow", "echo '        FAIL [   1.000s] a b'; sleep 600")
-        self.assertEqual(self.run_steps(slow, seconds=3), {"slow": Verdict.FAILED})
+    def test_a_step_that_outlasts_the_budget_finishes_and_gets_a_higher_estimate(self):
+        slow = step("slow", "sleep 4")
+        self.assertEqual(self.run_steps(slow, seconds=3), {"slow": Verdict.PASSED})
+        self.assertEqual(self.run_steps(slow, seconds=3), {"slow": Verdict.LEFT_OUT})
+
+    def test_the_full_tier_fails_on_a_skip_that_is_not_listed_even_after_the_gate_has_passed(self):
+        no_mirrors = "echo \"test_a (A.test_a) ... skipped 'the release has no mirrors'\""
+        some = JUNIT.replace("<failure/>", "")
+        steps = (
+            step("release-0.1.0", no_mirrors),
+            step("release-0.2.0", no_mirrors),
+            step("suite", "echo 'SKIPPED: no guest'"),
+            step("some", f"echo '{some}' >\"$ASHLAR_TEST_REPORT\""),
+        )
+        self.assertEqual(set(self.run_steps(*steps).values()), {Verdict.PASSED})
+        verdicts = self.run_steps(*steps, resumes=True, is_strict=True)
+        self.assertEqual(list(verdicts.values()), [Verdict.UNCHANGED, *[Verdict.FAILED] * 3])
+        self.assertEqual(self.run_steps(steps[0], is_strict=True), {"release-0.1.0": Verdict.PASSED})
 
     def test_a_step_leaves_no_daemon_and_no_temporary_file(self):
         self.run_steps(step("a", 'setsid sleep 600 & echo $! >pid; touch "$TMPDIR/file"; printf %s "$TMPDIR" >scratch'))
