@@ -38,7 +38,11 @@ def parse(words: list[str]) -> argparse.Namespace:
     add("--seeds", type=positive, metavar="N", help="seeds of the simulator in the full tier (default: 2000)")
     add("--first-seed", type=not_negative, metavar="S", help="the first of these seeds (default: 0)")
     add("--rounds", type=positive, metavar="R", help="repetitions of the randomised tests (default: 1)")
-    options = parser.parse_args(words)
+    # argparse would end the command at its first `--`.
+    end = words.index("--exec") + 1 if "--exec" in words else len(words)
+    options = parser.parse_args(words[:end])
+    if options.command is not None:
+        options.command += words[end:]
 
     has_seeds = options.seeds is not None or options.first_seed is not None
     runs_steps = options.package is None and options.command is None and not options.list

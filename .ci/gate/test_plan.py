@@ -5,6 +5,7 @@ import unittest
 from dataclasses import replace
 from pathlib import Path
 
+from . import arguments
 from .hashes import Package, Sources, read_sources
 from .model import Files, Step, Tier
 from .plan import BUDGET_MINUTES, CORES_BUDGET_MINUTES, Budget, Planner, UnknownStepError, select
@@ -129,6 +130,10 @@ class Table(unittest.TestCase):
         for minutes in (BUDGET_MINUTES, CORES_BUDGET_MINUTES, SOAK_MINUTES + 5):
             self.assertEqual(admitted(planner, soak, minutes * 60), [])
         self.assertEqual(admitted(planner, soak, 2 * SOAK_MINUTES * 60), ["soak"])
+
+    def test_a_command_keeps_the_arguments_after_its_separator(self):
+        command = ["cargo", "test", "-p", "a", "--", "--nocapture", "b"]
+        self.assertEqual(arguments.parse(["--exec", *command]).command, command)
 
     def test_an_unknown_name_is_refused(self):
         with self.assertRaisesRegex(UnknownStepError, "no step 'simulatr'"):
