@@ -11,15 +11,17 @@ use crate::message::{
     Decided, Decision, DigestEntry, DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Hello,
     HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun,
     LayersReply, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare,
-    Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk,
-    ReportedWrite, ReservedGrant, ReservedRequest, RetryId, Scope, SignedHello, SignedStack, Stack, WriteMeta,
+    Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Relay, RelayReply, RelayedFloor,
+    Report, ReportedChunk, ReportedWrite, ReservedGrant, ReservedRequest, RetryId, Scope, SignedHello, SignedStack,
+    Stack, WriteMeta,
 };
 use crate::probe::Probe;
 use ashlar_types::capability::{Secret, Signature};
-use ashlar_types::view::{Fences, PgConfig};
+use ashlar_types::history::Position;
+use ashlar_types::view::{Fences, Floor, PgConfig};
 use ashlar_types::{
     AttachmentId, BLOCK_BYTES, BLOCKS_PER_CHUNK, BlockIndex, BlockRange, BootId, ChunkId, ChunkIndex, ClusterId, Crc,
-    Epoch, Generation, KeyNumber, LayerId, OpId, OpNumber, OsdId, PgId, PoolId, STACK_LAYERS_MAX, SessionId,
+    Epoch, Generation, KeyNumber, LayerId, OpId, OpNumber, OsdId, PgId, PoolId, Revision, STACK_LAYERS_MAX, SessionId,
     StackRevision, Tick, Version, VolumeId,
 };
 use bytes::{Bytes, BytesMut};
@@ -101,6 +103,8 @@ pub(crate) fn put<'m>(message: &'m Message, out: &mut BytesMut) -> &'m Bytes {
         Message::DestageRequest(m) => m.put(out),
         Message::DestageGrant(m) => m.put(out),
         Message::Progress(m) => m.put(out),
+        Message::Relay(m) => m.put(out),
+        Message::RelayReply(m) => m.put(out),
     }
     &NO_PAYLOAD
 }
@@ -164,6 +168,8 @@ pub(crate) fn get(kind: Kind, body: &[u8], payload: Bytes) -> Result<Message, Fr
         Kind::DestageRequest => Message::DestageRequest(Field::get(from)?),
         Kind::DestageGrant => Message::DestageGrant(Field::get(from)?),
         Kind::Progress => Message::Progress(Field::get(from)?),
+        Kind::Relay => Message::Relay(Field::get(from)?),
+        Kind::RelayReply => Message::RelayReply(Field::get(from)?),
     };
     match contradiction(&message) {
         Some(what) => Err(from.contradiction(what)),
@@ -362,7 +368,7 @@ macro_rules! tags {
 newtype! {
     AttachmentId(u64) BootId(u64) ChunkIndex(u32) ClusterId(u128) Crc(u32) Epoch(u32) Generation(u32) LayerId(u64)
     OpNumber(u64) OsdId(u32) PoolId(u32) SessionId(u64) StackRevision(u32) Tick(u64) VolumeId(u64)
-    KeyNumber(u64) Secret([u8; 32])
+    KeyNumber(u64) Revision(u64) Secret([u8; 32])
 }
 
 tags! {
@@ -433,6 +439,10 @@ layout! {
     Decided { pg: PgId, epoch: Epoch, outcome: Outcome }
     RaiseFloor { pg: PgId, epoch: Epoch, barrier: u64, fences: Fences }
     FloorRaised { pg: PgId, epoch: Epoch, barrier: u64, outcome: Outcome }
+    Position { revision: Revision, era: u64 }
+    Relay { view: Position, waiting: Vec<VolumeId>, pgs: Vec<(PgId, Epoch)>, floors: Vec<RelayedFloor> }
+    RelayedFloor { barrier: u64, volume: VolumeId, pool: PoolId, floor: Floor }
+    RelayReply { view: Position, passed: Vec<VolumeId> }
     Progress { oldest_micros: u64, ops_per_second: u32, is_catching_up: bool, storing: Vec<PgId>, reading: Vec<PgId> }
 
     JoinStart { pg: PgId, epoch: Epoch, join: u32, after: Option<ChunkId>, meta: Option<JoinMeta> }

@@ -32,6 +32,7 @@ pub enum DataVersion {
     V6 = 6,
     /// Sent only from level 6. `Progress`: a busy disk is working. `Close`, and any frame on a [`Channel`]: shared
     /// connections. `BriefPromise`, `BriefPromiseReply`: floor digests. `Probe`, `ProbeReply`: tests of a path.
+    /// `Relay`, `RelayReply`: barriers without the metadata service.
     V7 = 7,
 }
 
@@ -110,10 +111,12 @@ pub enum Kind {
     BriefPromiseReply = 44,
     Probe = 45,
     ProbeReply = 46,
+    Relay = 47,
+    RelayReply = 48,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 46] = [
+    pub const ALL: [Kind; 48] = [
         Kind::Hello,
         Kind::HelloReply,
         Kind::IoRequest,
@@ -160,6 +163,8 @@ impl Kind {
         Kind::BriefPromiseReply,
         Kind::Probe,
         Kind::ProbeReply,
+        Kind::Relay,
+        Kind::RelayReply,
     ];
 
     #[inline]
@@ -218,6 +223,8 @@ impl Kind {
             Message::DestageRequest(_) => Kind::DestageRequest,
             Message::DestageGrant(_) => Kind::DestageGrant,
             Message::Progress(_) => Kind::Progress,
+            Message::Relay(_) => Kind::Relay,
+            Message::RelayReply(_) => Kind::RelayReply,
         }
     }
 
@@ -232,7 +239,7 @@ impl Kind {
                 DataVersion::V6
             }
             Kind::Progress | Kind::Close | Kind::BriefPromise | Kind::BriefPromiseReply => DataVersion::V7,
-            Kind::Probe | Kind::ProbeReply => DataVersion::V7,
+            Kind::Probe | Kind::ProbeReply | Kind::Relay | Kind::RelayReply => DataVersion::V7,
             _ => DataVersion::V1,
         }
     }

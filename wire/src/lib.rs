@@ -34,8 +34,8 @@ pub use message::{
     Decided, Decision, DigestEntry, DigestReply, DigestRequest, FetchReply, FetchRequest, FloorRaised, Hello,
     HelloReply, HelloStatus, IoKind, IoReply, IoRequest, IoStatus, JoinChunks, JoinMeta, JoinStart, LayerRun,
     LayersReply, LayersRequest, LeaseGrant, LeaseRequest, Message, Outcome, OverReply, OverRequest, PeerHello, Prepare,
-    Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Report, ReportedChunk,
-    ReportedWrite, ReservedGrant, ReservedRequest, RetryId, STACKS_KEPT, Scope, SignedHello, SignedStack, Stack,
-    WriteMeta,
+    Prepared, Progress, Promise, PromiseReply, Push, Pushed, PushedBlock, RaiseFloor, Relay, RelayReply, RelayedFloor,
+    Report, ReportedChunk, ReportedWrite, ReservedGrant, ReservedRequest, RetryId, STACKS_KEPT, Scope, SignedHello,
+    SignedStack, Stack, WriteMeta,
 };
 pub use probe::{PathTest, Probe};

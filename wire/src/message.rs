@@ -84,6 +84,8 @@ pub enum Message {
     DestageGrant(ReservedGrant),
 
     Progress(Progress),
+    Relay(Relay),
+    RelayReply(RelayReply),
 }
 
 impl Message {
@@ -104,6 +106,7 @@ impl Message {
             | Message::BriefPromise(_)
             | Message::Decide(_)
             | Message::RaiseFloor(_)
+            | Message::Relay(_)
             | Message::JoinStart(_)
             | Message::Push(_)
             | Message::FetchRequest(_)
@@ -129,6 +132,7 @@ impl Message {
             | Message::BriefPromiseReply(_)
             | Message::Decided(_)
             | Message::FloorRaised(_)
+            | Message::RelayReply(_)
             | Message::JoinChunks(_)
             | Message::Pushed(_)
             | Message::FetchReply(_)

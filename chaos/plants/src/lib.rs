@@ -58,6 +58,7 @@ plants! {
         BootIdIgnored, "boot-id-ignored";
         FloorSkipped, "floor-skipped";
         StaleStackRead, "stale-stack-read";
+        StackOfferedEarly, "stack-offered-early";
         ForgottenBase, "forgotten-base";
         ReadAcrossMerge, "read-across-merge";
         LayerPurgedEarly, "layer-purged-early";

@@ -8,7 +8,7 @@ use crate::osd::OsdConfig;
 use crate::pace::{Need, Pace};
 use crate::peers::Peers;
 use crate::perf::Perf;
-use crate::pg::{MergeWindow, Pending, UnsentCommits};
+use crate::pg::{MergeWindow, Pending, RelayedWaits, UnsentCommits};
 use crate::policy::{Bug, Policy};
 use crate::progress::Tracker;
 use crate::renewals::Renewals;
@@ -79,6 +79,7 @@ pub(crate) struct Env<P: Policy> {
     timers: BTreeSet<(Tick, PgId)>,
     /// Barriers passed, to be told with the next poll.
     passed: BTreeMap<u64, BTreeSet<PgId>>,
+    pub relayed_waits: RelayedWaits,
     pub renewals: Renewals,
     pub unsent_commits: UnsentCommits,
     /// Merges that a PG is done with, likewise.
@@ -175,6 +176,7 @@ impl<P: Policy> Env<P> {
             asked: BTreeMap::new(),
             timers: BTreeSet::new(),
             passed: BTreeMap::new(),
+            relayed_waits: RelayedWaits::default(),
             renewals: Renewals::default(),
             unsent_commits: UnsentCommits::default(),
             merged: BTreeMap::new(),

@@ -35,6 +35,8 @@ pub enum Bug {
     ReplacedNotWiped,
     /// L2: reads by an older stack are served when a newer one is.
     StaleStackRead,
+    /// A primary offers the new stack of a shared volume or a group before all PGs have passed the barriers.
+    StackOfferedEarly,
     /// Layers: a write that covers an unwritten block of a clone partly takes the rest for zeroes.
     ForgottenBase,
     /// M2: a read through the stack that a merge has overtaken is answered all the same.

@@ -292,6 +292,8 @@ pub(crate) fn message(kind: Kind, rng: &mut Rng) -> Message {
         Kind::DestageRequest => Message::DestageRequest(Sample::sample(rng)),
         Kind::DestageGrant => Message::DestageGrant(Sample::sample(rng)),
         Kind::Progress => Message::Progress(Sample::sample(rng)),
+        Kind::Relay => Message::Relay(Sample::sample(rng)),
+        Kind::RelayReply => Message::RelayReply(Sample::sample(rng)),
         Kind::Pushed => Message::Pushed(Sample::sample(rng)),
         Kind::FetchRequest => Message::FetchRequest(Sample::sample(rng)),
         Kind::FetchReply => {

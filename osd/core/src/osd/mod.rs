@@ -7,6 +7,7 @@ mod clients;
 mod host_space;
 mod idle;
 mod other_osds;
+mod relay;
 mod views;
 
 use crate::env::{Env, earliest};
@@ -29,6 +30,7 @@ use ashlar_types::control::{ControlReply, Fragmentation, OsdUsage};
 use ashlar_types::{BLOCK_BYTES, BootId, Duration, Epoch, FlatMap, LayerId, Level, PgId, Revision, Tick};
 use ashlar_wire::{IoRequest, LayersRequest, Message, OverRequest, SignedHello, SignedStack};
 use idle::IdleWatch;
+use relay::Relaying;
 use views::Views;
 
 const ROUNDS_MAX: usize = 16;
@@ -81,6 +83,7 @@ pub struct Osd<P: Policy = Honest> {
     key_fetch: KeyFetch,
     views: Views,
     idle: IdleWatch,
+    relaying: Relaying,
     has_failed: bool,
     store_events: Vec<StoreEvent>,
     wiping: Wiping,
@@ -102,6 +105,7 @@ impl<P: Policy> Osd<P> {
             key_fetch: KeyFetch::default(),
             views: Views::default(),
             idle: IdleWatch::default(),
+            relaying: Relaying::default(),
             has_failed: false,
             store_events: Vec::new(),
             wiping: Wiping::default(),
@@ -184,6 +188,9 @@ impl<P: Policy> Osd<P> {
             self.split_pgs();
         }
         self.leave_pgs();
+        if self.relaying.next_at.is_some_and(|at| at <= self.env.now) {
+            self.relay_barriers();
+        }
         if self.shares.has_waiting() {
             self.serve_by_shares();
         }
@@ -219,6 +226,7 @@ impl<P: Policy> Osd<P> {
             self.wiping_freed.next(env),
             self.leaving.next(now),
             self.splitting.next(),
+            self.relaying.next_at,
             self.shares.next(now),
         ])
     }

@@ -24,6 +24,7 @@ impl<P: Policy> Osd<P> {
                 self.env.primary_digests.insert(promise.config.pg, (promise.config.epoch, digests.clone()));
                 return self.on_promise(conn, promise.clone());
             }
+            Message::Relay(m) => return self.on_relay(conn, from.0, m),
             Message::Prepare(m) => m.pg,
             Message::Commit(m) => m.pg,
             Message::CreditRequest(m) => m.pg,
@@ -126,6 +127,7 @@ impl<P: Policy> Osd<P> {
             return;
         }
         let pg = match &message {
+            Message::RelayReply(m) => return self.on_relay_reply(from, m),
             Message::Prepared(m) => m.pg,
             Message::CreditGrant(m) => m.pg,
             Message::ReservedGrant(m) => m.pg,

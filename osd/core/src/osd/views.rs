@@ -1,7 +1,7 @@
 //! Which views the OSD acts on. It waits for one that names this process, because the metadata service has compared
 //! the disk with its records by then (R15), and it records each view before acting on it (R14).
 
-use super::Osd;
+use super::{Osd, Relaying};
 use crate::Action;
 use crate::policy::{Bug, Policy};
 use crate::store::api::{StoreOp, Token};
@@ -78,13 +78,18 @@ impl<P: Policy> Osd<P> {
         self.follow_view(true);
     }
 
-    fn follow_view(&mut self, changes_shares: bool) {
-        let position = self.env.view.position();
+    /// R14.
+    pub(super) fn record_position(&mut self, position: Position) {
         if position > self.env.store.seen() && !P::has(Bug::OldMetadataTrusted) {
             let token = self.env.new_token();
             self.env.store.submit(token, StoreOp::Seen(position));
             self.views.recording.push_back((token, position));
         }
+    }
+
+    fn follow_view(&mut self, changes_shares: bool) {
+        self.record_position(self.env.view.position());
+        self.relaying = Relaying::new(&self.env.view, self.env.now);
         if self.env.view.has_level(Level::SIX) && !self.env.store.is_format_2() {
             let token = self.env.new_token();
             self.env.store.submit(token, StoreOp::Upgrade);

@@ -17,19 +17,49 @@ use crate::env::Env;
 use crate::policy::{Bug, Policy};
 use crate::store::api::StoreOp;
 use ashlar_types::dropped::DropReason;
-use ashlar_types::view::{Barrier, Floor};
-use ashlar_types::{Duration, Epoch, LayerId, OsdId, StackRevision, Tick, VolumeId};
-use ashlar_wire::{IoStatus, Message, Outcome, RaiseFloor, WriteMeta};
+use ashlar_types::view::{Barrier, ClusterView, Floor};
+use ashlar_types::{Duration, Epoch, LayerId, OsdId, Revision, StackRevision, Tick, VolumeId};
+use ashlar_wire::{IoStatus, Message, Outcome, RaiseFloor, RelayedFloor, WriteMeta};
 use std::collections::BTreeSet;
 
 /// A passed barrier is told again after this time, while the view still waits for it.
 const TELL_AGAIN: Duration = Duration::from_millis(300);
+/// Marks the id of a relayed barrier. It drops no layers, so a member's reply to it must not count for the whole barrier.
+const RELAYED: u64 = 1 << 63;
+
+/// The volumes that wait for a barrier, according to the newest view that was relayed (osd/relay.rs).
+#[derive(Debug, Default)]
+pub(crate) struct RelayedWaits {
+    view: Revision,
+    volumes: BTreeSet<VolumeId>,
+}
+
+impl RelayedWaits {
+    pub(crate) fn learn(&mut self, view: Revision, waiting: &[VolumeId]) {
+        if view >= self.view {
+            // Within one view, barriers only pass.
+            let still_waits = |volume: &VolumeId| view > self.view || self.volumes.contains(volume);
+            *self = RelayedWaits { view, volumes: waiting.iter().copied().filter(still_waits).collect() };
+        }
+    }
+
+    /// Whether any of `volumes` has a pending barrier. Only the newer source covers every floor that a primary has.
+    pub(super) fn is_any_pending(&self, volumes: &[VolumeId], own: &ClusterView) -> bool {
+        if self.view >= own.revision {
+            volumes.iter().any(|volume| self.volumes.contains(volume))
+        } else {
+            own.barriers.iter().any(|barrier| volumes.contains(&barrier.volume))
+        }
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct FloorOp {
     barrier: Barrier,
     /// It brings a stack that this PG has not served.
     raises_stack: bool,
+    /// The view that another OSD has relayed it from, until this OSD's own is as new.
+    relayed: Option<Revision>,
     stage: Stage,
 }
 
@@ -131,7 +161,7 @@ impl Pg {
         let is_raising = |f: &FloorOp| f.is_raising(StackRevision::FIRST);
         let raising: BTreeSet<VolumeId> =
             primary.floors.values().filter(|f| is_raising(f)).map(FloorOp::volume).collect();
-        primary.floors.retain(|id, _| wanted.contains(id));
+        primary.floors.retain(|id, op| wanted.contains(id) || op.relayed.is_some_and(|view| view > env.view.revision));
         let mut fresh = Vec::new();
         for barrier in new {
             let known = env.store.pg(pg).and_then(|s| s.fences.floors.get(&barrier.volume)).map(|f| f.stack_revision);
@@ -142,11 +172,43 @@ impl Pg {
                 continue;
             }
             fresh.push((barrier.volume, barrier.floor.clone()));
-            primary.floors.insert(barrier.id, FloorOp { barrier, raises_stack, stage: Stage::Draining });
+            primary.floors.insert(barrier.id, FloorOp { barrier, raises_stack, relayed: None, stage: Stage::Draining });
         }
         for (volume, floor) in fresh {
             self.refuse_below(volume, &floor, env);
         }
+    }
+
+    /// Takes up a floor from another OSD's view, in which this PG has `epoch`. Returns whether all awaited members
+    /// durably refuse the older stacks.
+    pub(crate) fn follow_relayed_floor<P: Policy>(
+        &mut self,
+        view: Revision,
+        epoch: Epoch,
+        relayed: &RelayedFloor,
+        env: &mut Env<P>,
+    ) -> bool {
+        let (pg, volume, floor) = (self.id, relayed.volume, &relayed.floor);
+        // Every later epoch then comes with a view that has the barrier, so no successor admits what is refused here.
+        let Some(primary) = self.primary().filter(|p| p.epoch == epoch) else { return false };
+        if primary.floors.values().any(|op| op.volume() == volume && !op.is_passed()) {
+            return false;
+        }
+        let stored = env.store.pg(pg).and_then(|s| s.fences.floors.get(&volume));
+        if stored.is_some_and(|stored| stored.stack_revision >= floor.stack_revision) {
+            return true;
+        }
+        if view > env.view.revision {
+            let (id, (gone, retire)) = (relayed.barrier | RELAYED, Default::default());
+            let barrier = Barrier { id, volume, floor: floor.clone(), gone, retire, pgs: vec![pg] };
+            primary
+                .floors
+                .insert(id, FloorOp { barrier, raises_stack: true, relayed: Some(view), stage: Stage::Draining });
+            self.refuse_below(volume, floor, env);
+            self.drive_floor(id, env);
+            self.keep_timer(env);
+        }
+        false
     }
 
     /// Queued requests below the floor will never start.
@@ -230,7 +292,10 @@ impl Pg {
             return;
         }
         missing.remove(&from);
-        if missing.is_empty() {
+        if missing.is_empty() && op.relayed.is_some() {
+            // The metadata service hears of it when the view has brought the whole barrier.
+            primary.floors.remove(&barrier);
+        } else if missing.is_empty() {
             op.stage = Stage::Passed { told: now };
             env.barrier_passed(barrier, pg);
         }

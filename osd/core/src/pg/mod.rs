@@ -47,6 +47,7 @@ use ashlar_types::view::PgConfig;
 use ashlar_types::{BlockIndex, ChunkId, Crc, Epoch, FlatMap, OpId, OsdId, PgId, Tick, Version};
 use ashlar_wire::{FetchRequest, IoStatus, Message, Outcome, Promise, ShardRequest};
 use coded::{Gathers, Scheme};
+pub(crate) use floor::RelayedWaits;
 pub(crate) use layers::Form;
 use member_read::MemberReads;
 pub(crate) use merge::MergeWindow;

@@ -21,6 +21,7 @@ mod merge_batches;
 mod merges;
 mod paths;
 mod perf;
+mod relays;
 mod repairs;
 mod replica_reads;
 mod reserved;

@@ -5,7 +5,7 @@ use crate::ConnId;
 use crate::env::Env;
 use crate::net::Peer;
 use crate::pg::Pg;
-use crate::policy::Policy;
+use crate::policy::{Bug, Policy};
 use ashlar_types::lineage::StackRecord;
 use ashlar_wire::{IoRequest, Message, SignedStack, Stack};
 
@@ -22,19 +22,18 @@ impl Pg {
     fn newer_stack<P: Policy>(&self, conn: ConnId, request: &IoRequest, has_base: bool, env: &Env<P>) -> Option<Stack> {
         // Another member can have a floor that is newer than its view, which then lacks the barriers to wait for.
         let Some(Peer::Client(client)) = env.net.peer(conn).filter(|_| self.is_active()) else { return None };
-        let barriers = &env.view.barriers;
-        let floor = match barriers.iter().find(|barrier| barrier.volume == request.volume) {
-            Some(pending) => &pending.floor,
-            None => env.store.pg(self.id)?.fences.floors.get(&request.volume)?,
-        };
+        let stored = env.store.pg(self.id).and_then(|state| state.fences.floors.get(&request.volume));
+        let pending = env.view.barriers.iter().find(|barrier| barrier.volume == request.volume);
+        // The pending floor wins a tie. The stored one is newer only if it was relayed.
+        let floor = stored.into_iter().chain(pending.map(|b| &b.floor)).max_by_key(|floor| floor.stack_revision)?;
         let (record, rule) = StackRecord::decode_with_rule(floor.lineage.as_ref()?)?;
         // An offer cannot tell the client that its volume has been flattened.
         if record.is_clone != has_base || floor.fences(request.attachment, request.generation) {
             return None;
         }
         let layers = if rule.attachments.contains(&request.attachment) {
-            let must_wait = barriers.iter().any(|barrier| rule.waits_for.contains(&barrier.volume));
-            record.layers().filter(|_| !must_wait)?
+            let must_wait = env.relayed_waits.is_any_pending(&rule.waits_for, &env.view);
+            record.layers().filter(|_| !must_wait || P::has(Bug::StackOfferedEarly))?
         } else {
             // A reader of frozen layers needs only the new revision. A job's worker needs the metadata service anyway.
             let named = client.stack(request.stack_revision).filter(|old| old.is_proven && client.hello.read_only)?;
