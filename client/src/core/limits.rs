@@ -9,7 +9,8 @@ pub struct ClientLimits {
     pub span_max: usize,
     /// Further parts wait while the unanswered ones ask for so many bytes. Far less than an OSD queues for a connection (docs/protocol.md).
     pub read_bytes_max: u64,
-    /// A part without an answer for this long is sent again; doubled each time, up to sixteen times this.
+    /// A part without an answer for this long is sent again; doubled each time, up to sixteen times this,
+    /// or to the time that its data takes at 32 KiB/s.
     pub answer_timeout: Duration,
     /// A read that the member which keeps its block has not answered for this long goes to the primary.
     pub keeper_timeout: Duration,

@@ -12,6 +12,15 @@ use ashlar_types::view::place_chunk;
 use ashlar_types::{ChunkId, Crc, Duration, Epoch, OpId, OpNumber, OsdId, PgId, Tick};
 use ashlar_wire::{IoKind, IoRequest, LayersRequest, Message, OverRequest};
 
+/// A link that passes the probes in time carries about this much.
+const SLOWEST_BYTES_PER_SECOND: u64 = 32 << 10;
+
+/// How long the data of a part may take on a link that is slow but works.
+fn transfer_time_max(part: &Part) -> Duration {
+    let bytes = if part.kind == IoKind::Read { u64::from(part.len) } else { part.payload.len() as u64 };
+    Duration::from_millis(bytes * 1000 / SLOWEST_BYTES_PER_SECOND)
+}
+
 impl Router {
     pub(in crate::core) fn take(&mut self, now: Tick, mut part: Part, actions: &mut Vec<ClientAction>) {
         let id = self.lane_of(&part);
@@ -110,7 +119,8 @@ impl Router {
             actions.push(ClientAction::LinkSend(osd, self.stacks.message(stack_revision)));
         }
         assert!(part.sent.is_none(), "T1: a part that waits isn't sent");
-        let patience = Duration(self.limits.answer_timeout.0 << part.timeouts.min(4));
+        let doubled = |times: u32| Duration(self.limits.answer_timeout.0 << times);
+        let patience = doubled(part.timeouts.min(8)).min(doubled(4).max(transfer_time_max(part)));
         let deadline = now + if is_to_keeper { self.limits.keeper_timeout } else { patience };
         part.sent = Some(Sent { osd, epoch, at: now, deadline, is_to_keeper });
         part.has_tried_keeper = true;
@@ -162,6 +172,15 @@ impl Router {
         self.open_link(now, osd, actions).then_some((osd, epoch))
     }
 
+    /// Whether a large part that is not overdue may still occupy the link. A new connection would start it from its first
+    /// byte, so a stream of small requests could keep it from ever arriving.
+    fn is_behind_transfer(&self, now: Tick, overdue: &Sent) -> bool {
+        self.window.iter().any(|(_, part)| {
+            let ahead = part.sent.filter(|sent| sent.osd == overdue.osd && sent.at <= overdue.at);
+            ahead.is_some_and(|sent| now < sent.deadline.min(sent.at + transfer_time_max(part)))
+        })
+    }
+
     /// Parts whose answer is overdue. If the OSD has been silent since, the connection may be dead: take another.
     pub(super) fn repeat_unanswered(&mut self, now: Tick, actions: &mut Vec<ClientAction>) {
         let mut overdue = Vec::new();
@@ -186,7 +205,7 @@ impl Router {
                 part.timeouts += 1;
             }
             let silent = self.links.get(&sent.osd).is_some_and(|l| l.state == LinkState::Up && l.heard_at <= sent.at);
-            if silent {
+            if silent && !self.is_behind_transfer(now, sent) {
                 self.on_silence(now, sent.osd, sent.at);
             } else if self.window.get(*number).is_some_and(|part| part.sent.is_some()) {
                 self.unsend(*number);

@@ -73,6 +73,33 @@ fn probes_that_return_slowly_cause_no_report() {
     assert_eq!((rig.sent().len(), rig.unreachable.len()), (1, 0));
 }
 
+/// Sends a write of 1 MiB over a link that needs `seconds` for it. Each new connection starts it again. Returns
+/// whether it arrives.
+fn crosses_a_slow_link(seconds: u64, has_reads_behind_it: bool) -> bool {
+    let mut rig = Rig::connected(2 * MIB);
+    rig.submit(0, BlockOp::Write { offset: 0, data: Bytes::from(vec![1; 1 << 20]) });
+    let (mut connection, mut since) = (rig.hellos.len(), 0);
+    for second in 1..100 {
+        if has_reads_behind_it {
+            rig.submit(second, BlockOp::Read { offset: MIB, len: 4096 });
+        }
+        pass(&mut rig, 1000);
+        if rig.hellos.len() != connection {
+            (connection, since) = (rig.hellos.len(), second);
+        } else if second - since >= seconds {
+            return true;
+        }
+    }
+    false
+}
+
+#[test]
+fn a_large_write_crosses_a_slow_link_in_the_end() {
+    assert!(crosses_a_slow_link(25, false));
+    assert!(crosses_a_slow_link(3, true), "small requests that time out behind it must not keep restarting it");
+    assert!(!crosses_a_slow_link(40, false), "a silent connection is still replaced");
+}
+
 #[test]
 fn a_session_is_stuck_only_while_its_oldest_request_stays_the_same() {
     let mut rig = Rig::connected(MIB);
