@@ -88,6 +88,9 @@ pub(crate) enum Act {
     Snapshot {
         volume: u32,
     },
+    CrashAllMds {
+        down: Instant,
+    },
     DeleteSnapshot {
         draw: u64,
     },
@@ -344,6 +347,12 @@ impl Faults {
             Act::Migrate { volume, draw } => world.migrate(volume, &mut Rng::new(draw)),
             Act::GiveUp { draw } => world.give_a_job_up(&mut Rng::new(draw)),
             Act::Snapshot { volume } => world.snapshot(volume),
+            Act::CrashAllMds { down } => {
+                for node in world.mds.keys().copied().collect::<Vec<_>>() {
+                    world.crash_mds(node);
+                    world.restart_mds_in(node, down);
+                }
+            }
             Act::DeleteSnapshot { draw } => world.delete_snapshot(&mut Rng::new(draw)),
             Act::SlowDisk { osd, factor, span } => world.slow_disk(osd, factor, span),
             Act::MakeEager { draw } => world.zero_a_volume(&mut Rng::new(draw)),

@@ -10,6 +10,9 @@ use ashlar_types::OsdId;
 impl Faults {
     pub(super) fn snapshots(&mut self, world: &mut World) -> Instant {
         let volume = u32::try_from(self.rng.below(u64::from(world.volume_count()))).expect("few");
+        if world.shape.interrupts_barriers && self.rng.permille(500) {
+            return self.interrupted_barrier(world, volume);
+        }
         if self.rng.permille(300) {
             return self.merges_without_a_member(world, volume);
         }
@@ -46,6 +49,35 @@ impl Faults {
             self.plan(at, Act::Crash { osd, power, down });
         }
         self.rng.between(200, 2000) * MS
+    }
+
+    /// The metadata service fails when only some OSDs have a barrier, or have reported it. An OSD may fail while they relay it.
+    fn interrupted_barrier(&mut self, world: &mut World, volume: u32) -> Instant {
+        let osds: Vec<OsdId> = world.osds.keys().copied().collect();
+        let down = self.rng.between(800, 2500) * MS;
+        for osd in &osds {
+            match self.rng.below(5) {
+                0 | 1 => world.blind(ProcId::Osd(*osd), self.rng.between(100 * MS, 2 * down)),
+                2 => world.mute(ProcId::Osd(*osd), 1000, 100 * MS),
+                _ => {}
+            }
+        }
+        if world.volume_count() > 1 && self.rng.permille(500) {
+            self.snapshot_group(world);
+        } else {
+            world.snapshot(volume);
+        }
+        let at = world.now + self.rng.between(10, 100) * MS;
+        self.plan(at, Act::CrashAllMds { down });
+        let osd = *self.rng.choose(&osds).expect("a cluster has OSDs");
+        let (at, span) = (at + self.rng.between(900, 1400) * MS, self.down_time());
+        match self.rng.below(6) {
+            0 => self.plan(at, Act::Crash { osd, power: true, down: span }),
+            1 => self.plan(at, Act::PauseOsd { osd, span }),
+            2 => self.plan(at, Act::SlowDisk { osd, factor: 1000, span }),
+            _ => {}
+        }
+        down + 1500 * MS
     }
 
     /// Snapshots come and go while a member is down, and while it catches up on a slow disk.

@@ -172,6 +172,11 @@ fn seeds() -> std::ops::Range<u64> {
     0..std::env::var("ASHLAR_TEST_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(1)
 }
 
+/// Each round has a seed of its own for each aim.
+fn seeds_for<const N: usize>(aims: [Aim; N]) -> impl Iterator<Item = (u64, Aim)> {
+    (0..).zip(seeds().flat_map(move |_| aims))
+}
+
 #[test]
 fn two_osds_that_are_cut_from_each_other_stay_in_sync_under_a_third() {
     seeds().for_each(|seed| assert!(partition(seed, &[osd(1)], &[osd(2)])));

@@ -237,6 +237,7 @@ impl World {
         shape.reader_host = replica_reads::draw_host(&rng, options, &shape);
         shape.drive = seeking::drive_of(seed, options);
         shape.is_rotational = shape.drive.is_some() && seed % 40 != 9;
+        shape.interrupts_barriers = seed % 4 == 3 && options.plant.or(options.aim_as_if).is_none();
         change(&mut shape, &mut workload);
         let profile = NetProfile {
             delay: *rng.choose(&[30, 100, 100, 400]).expect("not empty"),

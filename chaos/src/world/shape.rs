@@ -51,6 +51,8 @@ pub struct Shape {
     pub racks: Option<racks::Racks>,
     /// The host of the first gateway; host 0 has no OSD. `None`: replicated pools are read at their primaries.
     pub reader_host: Option<u32>,
+    /// Whether the metadata service fails during snapshots, for so long that OSDs relay the barriers.
+    pub interrupts_barriers: bool,
 }
 
 impl Shape {
@@ -97,6 +99,7 @@ impl Shape {
             growth: None,
             racks: None,
             reader_host: None,
+            interrupts_barriers: false,
             code: None,
             destage_after: 0,
         };
