@@ -203,8 +203,8 @@ impl Net {
         self.cuts.iter().copied().collect()
     }
 
-    /// Opens a connection, abandoning the one that stands.
-    pub fn open(&mut self, now: Instant, client: ProcId, server: OsdId) {
+    /// Opens a connection, abandoning the one that stands. `has_left`: the server is no longer at the dialled address.
+    pub fn dial(&mut self, now: Instant, client: ProcId, server: OsdId, has_left: bool) {
         if let Some(older) = self.links.remove(&(client, server)) {
             self.abandon(now, older, Way::ToServer);
         }
@@ -215,7 +215,7 @@ impl Net {
             Conn { client, server, is_established: false, to_server: Stream::default(), to_client: Stream::default() };
         self.conns.insert(id, conn);
         let target = ProcId::Osd(server);
-        let timer = if self.is_cut(client, target) || self.is_cut(target, client) {
+        let timer = if has_left || self.is_cut(client, target) || self.is_cut(target, client) {
             (now + self.profile.patience, NetTimer::Refuse(id))
         } else {
             (now + self.delay(), NetTimer::Arrive(id))

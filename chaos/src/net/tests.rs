@@ -43,7 +43,7 @@ fn run(net: &mut Net, queue: &mut Queue<NetTimer>, end: Instant) -> Vec<(ProcId,
 fn connected(profile: NetProfile) -> (Net, Queue<NetTimer>) {
     let mut net = Net::new(Rng::new(1), CLUSTER, profile);
     let mut queue = Queue::default();
-    net.open(0, CLIENT, SERVER);
+    net.dial(0, CLIENT, SERVER, false);
     let told = run(&mut net, &mut queue, SECOND / 2);
     assert!(matches!(told[..], [(CLIENT, NetEvent::LinkUp(SERVER))]));
     greet(&mut net, SECOND / 2);
@@ -69,7 +69,7 @@ fn a_connection_delivers_in_order() {
 fn the_rest_of_an_old_connection_arrives_after_the_new_one_stands() {
     let (mut net, mut queue) = connected(profile());
     net.send_on_link(SECOND, CLIENT, SERVER, &message(1));
-    net.open(SECOND, CLIENT, SERVER);
+    net.dial(SECOND, CLIENT, SERVER, false);
     run(&mut net, &mut queue, SECOND + 5 * MS);
     greet(&mut net, SECOND + 5 * MS);
     net.send_on_link(SECOND + 5 * MS, CLIENT, SERVER, &message(2));

@@ -135,7 +135,7 @@ impl World {
     fn on_base_action(&mut self, id: u32, action: ClientAction) {
         let me = ProcId::Base(id);
         match action {
-            ClientAction::Link { osd, .. } => self.net.open(self.now, me, osd),
+            ClientAction::Link { osd, address, .. } => self.dial(me, osd, &address),
             ClientAction::LinkSend(osd, message) => {
                 self.trace(|| format!("base {id} -> {osd} {}", super::trace::brief(&message)));
                 self.net.send_on_link(self.now, me, osd, &message);

@@ -364,7 +364,7 @@ impl World {
     fn on_client_action(&mut self, id: u32, action: ClientAction) {
         let me = ProcId::Client(id);
         match action {
-            ClientAction::Link { osd, .. } => self.net.open(self.now, me, osd),
+            ClientAction::Link { osd, address, .. } => self.dial(me, osd, &address),
             ClientAction::LinkSend(osd, message) => {
                 self.trace(|| format!("client {id} -> {osd} {}", super::trace::brief(&message)));
                 self.count_read(id, osd, &message);

@@ -2,6 +2,7 @@
 //! what recovery costs. Each drill ends like any seed, with all its checks.
 
 mod coded;
+mod hosts;
 mod idle;
 mod links;
 mod merges;

@@ -4,6 +4,7 @@
 //! W2: a process hears of nothing while it is paused, and of nothing that was meant for an earlier life of it.
 //! The shells here do what the daemons' shells do, and have no more opinion about the protocol than those.
 
+mod addresses;
 mod bad_disk;
 mod base;
 mod client;
@@ -160,6 +161,7 @@ pub struct World {
     is_freed: bool,
     loss: lost_shards::Loss,
     moved_aside: rollbacks::MovedAside,
+    host_changes: addresses::HostChanges,
     metadata_backups: Vec<ashlar_mds_core::state::ClusterState>,
     steps: steps::Steps,
     /// The next parity that is sent is wrong, with a checksum that fits it.
@@ -281,6 +283,7 @@ impl World {
             is_freed: false,
             loss: lost_shards::Loss::default(),
             moved_aside: Default::default(),
+            host_changes: Default::default(),
             metadata_backups: Vec::new(),
             steps: steps::Steps::default(),
             spoils_parity: false,

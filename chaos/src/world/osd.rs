@@ -328,9 +328,9 @@ impl World {
                 self.spring_ambush(osd, &message);
             }
             Action::Close(conn) => self.net.close(self.now, conn.0),
-            Action::Link { osd: peer, boot, .. } => {
+            Action::Link { osd: peer, boot, address } => {
                 self.osds.get_mut(&osd).expect("it has just acted").linked.insert(peer, boot);
-                self.net.open(self.now, me, peer);
+                self.dial(me, peer, &address);
             }
             Action::LinkSend(peer, mut message) => {
                 if self.spoils_parity {
@@ -376,7 +376,7 @@ impl World {
     }
 
     pub(super) fn osd_process(&self, osd: OsdId, boot: BootId) -> history::OsdProcess {
-        let (address, host) = (format!("osd-{}", osd.0), format!("host-{}", self.host_of(osd)));
+        let (address, host) = (self.address_of(osd), self.host_name_of(osd));
         history::OsdProcess { osd, boot, address, host, capacity: self.shape.disk_bytes }
     }
 

@@ -242,7 +242,7 @@ impl World {
         let me = ProcId::Worker(id);
         let Some(WorkerState::Working(work)) = self.workers.get_mut(&id).map(|w| &mut w.state) else { return };
         match action {
-            ClientAction::Link { osd, .. } => self.net.open(self.now, me, osd),
+            ClientAction::Link { osd, address, .. } => self.dial(me, osd, &address),
             ClientAction::LinkSend(osd, message) => {
                 self.trace(|| format!("worker {id} -> {osd} {}", super::trace::brief(&message)));
                 self.net.send_on_link(self.now, me, osd, &message);
