@@ -201,6 +201,7 @@ impl World {
 
     fn on_client_answer(&mut self, id: u32, purpose: Purpose, result: Result<ControlReply, ControlError>) {
         let aim = self.aim();
+        let is_4kn = matches!(result, Ok(ControlReply::Opened4Kn(_)));
         let client = self.clients.get_mut(&id).expect("inputs are for processes that exist");
         match (purpose, result) {
             (Purpose::Watch, Ok(ControlReply::View(view))) => {
@@ -212,7 +213,7 @@ impl World {
                     self.step_client(id, ClientEvent::View(Arc::from(view)));
                 }
             }
-            (Purpose::Shell, Ok(ControlReply::Opened(grant))) => {
+            (Purpose::Shell, Ok(ControlReply::Opened(grant) | ControlReply::Opened4Kn(grant))) => {
                 if client.is_running() && client.session == grant.session {
                     client.placement = Some((grant.pool, grant.placement_key));
                     return self.step_client(id, grant.into());
@@ -227,6 +228,10 @@ impl World {
                 }
                 client.falls_back_to.into_iter().for_each(|base| self.history.end_snapshot(base));
                 self.trace(|| format!("client {id} opened {grant:?}"));
+                let sector_size = self.shape.sector_size;
+                if is_4kn != (sector_size == ashlar_types::SectorSize::Bytes4096) || !sector_size.divides(grant.size) {
+                    self.fail(Reason::Answers(format!("{grant:?} does not fit {sector_size}-byte sectors")));
+                }
                 self.fence_others(id, volume, &gateway, grant.attachment, grant.session);
                 let client = self.clients.get_mut(&id).expect("it was just there");
                 client.placement = Some((grant.pool, grant.placement_key));

@@ -11,6 +11,7 @@ mod offers;
 mod operations;
 mod replica_reads;
 mod scrubs;
+mod sectors;
 mod seeking;
 mod starting;
 mod torn;

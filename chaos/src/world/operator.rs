@@ -12,8 +12,10 @@ use crate::clock::{Instant, MS};
 use crate::net::ProcId;
 use crate::rng::Rng;
 use crate::run::Reason;
-use ashlar_types::control::{AttachMode, ControlError, ControlReply, ControlRequest, Provision, SnapshotState};
-use ashlar_types::{AttachmentId, DiskName, Name, SessionId, VolumeId};
+use ashlar_types::control::{
+    AttachMode, ControlError, ControlReply, ControlRequest, PropertyChange, Provision, SnapshotState,
+};
+use ashlar_types::{AttachmentId, DiskName, Name, SectorSize, SessionId, VolumeId};
 use std::collections::VecDeque;
 
 /// [`ControlError::is_failed_check`] as a pattern.
@@ -140,6 +142,10 @@ impl World {
                 provision,
                 wipe_freed: false,
             });
+            if self.shape.sector_size != SectorSize::Bytes512 {
+                let changes = vec![PropertyChange::SetSectorSize(self.shape.sector_size)];
+                self.operator.script.push_back(ControlRequest::VolumeUpdate { name: name.clone(), changes });
+            }
             self.wipe_what_it_frees(name.clone());
             self.give_share(name.clone());
             if provision == Provision::Lazy {
@@ -508,6 +514,7 @@ impl World {
             (ControlRequest::ScrubStart { .. }, Ok(ControlReply::Scrub { number, .. })) => self.on_scrub_wished(number),
             (ControlRequest::ScrubCancel { .. }, Ok(ControlReply::Scrub { .. })) => {}
             (ControlRequest::PoolCreate { .. } | ControlRequest::VolumeCreate { .. }, Ok(_)) => {}
+            (ControlRequest::VolumeUpdate { .. }, Ok(_)) => {}
             (ControlRequest::VolumeSetWipeFreed { .. }, Ok(ControlReply::Volumes(_))) => {}
             (ControlRequest::VolumeSetQos { .. }, Ok(ControlReply::Done { .. })) => {}
             (

@@ -4,6 +4,7 @@ use super::{migrations, racks, splits, wipe_freed};
 use crate::aim::Aim;
 use crate::clock::{Instant, SECOND};
 use crate::rng::Rng;
+use ashlar_types::SectorSize;
 
 /// How large a cluster the seed has drawn.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +19,7 @@ pub struct Shape {
     pub volumes: u32,
     /// Gateways that share each volume at the same time.
     pub sharers: u32,
+    pub sector_size: SectorSize,
     pub disk_bytes: u64,
     pub log_bytes: u64,
     pub index_cache_bytes: u64,
@@ -67,6 +69,7 @@ impl Shape {
         let mut shape = Shape {
             has_lazy,
             has_other_pool: false,
+            sector_size: SectorSize::Bytes512,
             mds_nodes: if rng.permille(700) { 1 } else { 3 },
             osds: u32::from(replicas) + u32::from(rng.permille(150)),
             replicas,
