@@ -45,10 +45,10 @@ pub enum RepositoryError {
     #[error("this process was stalled, and its lock in the backup repository has expired; try again")]
     LockLost,
     #[error(
-        "backup {backup} was made while this deletion had no room for its lock, and has lost data; delete it, and back \
-         the volume up again"
+        "the backup repository has no room for a lock, so no data was freed; add space or raise the quota, and run \
+         `ashlar backup prune`"
     )]
-    Overtaken { backup: String },
+    NoRoomForLock,
     #[error(
         "{place} no longer holds the cluster's backup repository; mount or restore it, or run `ashlar backup init` for \
          it to start a new one"
@@ -81,7 +81,7 @@ impl RepositoryError {
     /// For users, whom paths and addresses don't concern.
     pub fn in_short(&self) -> &'static str {
         match self {
-            RepositoryError::Full => "the backup repository is full",
+            RepositoryError::Full | RepositoryError::NoRoomForLock => "the backup repository is full",
             RepositoryError::Gone { .. } | RepositoryError::Replaced { .. } => {
                 "the backup repository is missing or has been replaced"
             }
@@ -90,7 +90,6 @@ impl RepositoryError {
                 "some of the backup's data is damaged"
             }
             RepositoryError::LockLost => "the lock in the backup repository has expired",
-            RepositoryError::Overtaken { .. } => "a backup that was made during the deletion has lost data",
             RepositoryError::Store(_) => "the backup repository returned an error",
         }
     }

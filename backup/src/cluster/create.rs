@@ -246,7 +246,7 @@ impl Creation<'_> {
             repository.reclaim(&self.directory, self.task).await?;
         } else if created.is_err_and(BackupError::is_repository_full) {
             // The part of a backup that does not fit would keep the backups of all other volumes out.
-            repository.prune(&self.directory).await?.run(self.task).await?;
+            repository.prune_if_room(&self.directory, self.task).await?;
         }
         Ok(())
     }

@@ -4,8 +4,12 @@
 //! are empty, so that backups can be deleted from a full file system. A heartbeat is a separate file, because rewriting
 //! the lock would hide from its holder that it had been broken.
 //!
-//! A sweep that has no room even for its lock goes on without one. It then looks for writers before each deletion, and
-//! afterwards breaks the locks of those that began meanwhile, which makes them check their data before they commit.
+//! No data is deleted without a lock. A sweep that has no room for a new file gets one from [`rename`] or [`spare`].
+
+mod rename;
+mod spare;
+#[cfg(test)]
+mod tests;
 
 use super::fence::Fence;
 use super::{Repository, RepositoryError};
@@ -13,12 +17,12 @@ use crate::manifest::Hash;
 use crate::{now, random};
 use object_store::path::Path;
 use rustix::process::{Pid, test_kill_process};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-const HEARTBEAT: Duration = Duration::from_secs(30);
+pub(super) const HEARTBEAT: Duration = Duration::from_secs(30);
 /// Longer than a request to S3 with all its retries.
 const EXPIRY_SECONDS: u64 = 300;
 
@@ -81,8 +85,8 @@ impl Holder {
 
 #[derive(Debug, Default)]
 struct Files {
-    has_lock: bool,
-    /// Seconds since 1970, by the repository's clock.
+    /// `None` without a lock file. Both times are seconds since 1970, by the repository's clock.
+    locked_at: Option<u64>,
     touched_at: u64,
 }
 
@@ -91,6 +95,11 @@ pub(super) struct Locks {
     holders: BTreeMap<Holder, Files>,
     /// Each says that the directory may hold data that no backup needs.
     pub marks: Vec<Path>,
+    /// The tokens of a bucket's spare locks, and of those that no sweep has taken.
+    spares: BTreeSet<u64>,
+    idle: BTreeSet<u64>,
+    /// For how many seconds the caller of [`Lock::others`] has held its lock, at least.
+    own_age: u64,
 }
 
 impl Locks {
@@ -115,12 +124,18 @@ impl Repository {
                 Some(("garbage", token)) if u64::from_str_radix(token, 16).is_ok() => {
                     locks.marks.push(Path::from_iter([volume_id, name]));
                 }
+                Some((prefix @ ("spare" | "idle"), text)) if self.folder.is_none() => {
+                    let tokens = if prefix == "spare" { &mut locks.spares } else { &mut locks.idle };
+                    tokens.extend(u64::from_str_radix(text, 16).ok().filter(|token| format!("{token:x}") == text));
+                }
                 Some((prefix @ ("lock" | "beat"), rest)) => {
                     let Some(holder) = Holder::parse(rest).filter(|holder| holder.file(prefix) == name) else {
                         continue;
                     };
                     let files = locks.holders.entry(holder).or_default();
-                    files.has_lock |= prefix == "lock";
+                    if prefix == "lock" {
+                        files.locked_at = Some(file.modified_at);
+                    }
                     files.touched_at = files.touched_at.max(file.modified_at);
                 }
                 _ => {}
@@ -147,16 +162,28 @@ impl Repository {
     }
 
     async fn is_held(&self, volume_id: &str, holder: &Holder) -> Result<bool, RepositoryError> {
-        Ok(self.locks(volume_id).await?.holders.get(holder).is_some_and(|files| files.has_lock))
+        Ok(self.locks(volume_id).await?.holders.get(holder).is_some_and(|files| files.locked_at.is_some()))
     }
 
     /// A broken lock gets no heartbeat, or a process that hangs would block the others again.
     async fn renew(&self, volume_id: &str, holder: &Holder) -> Result<(), RepositoryError> {
-        if self.is_held(volume_id, holder).await? {
-            self.touch(&Path::from_iter([volume_id, &holder.file("beat")])).await?;
+        if !self.is_held(volume_id, holder).await? {
+            return Ok(());
         }
-        Ok(())
+        let path = |prefix: &str| Path::from_iter([volume_id, &holder.file(prefix)]);
+        match self.touch(&path("beat")).await {
+            Err(RepositoryError::Full) => self.refresh(&path("lock")).await?.map(drop).ok_or(RepositoryError::Full),
+            written => written.map(drop),
+        }
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    Created,
+    Renamed,
+    /// With the spare's token.
+    Spare(u64),
 }
 
 /// Dropping it stops the heartbeat, so that the lock expires.
@@ -166,8 +193,7 @@ pub(super) struct Lock {
     pub volume_id: String,
     holder: Holder,
     announced_at: u64,
-    /// False while a sweep has found no room for its lock file.
-    pub is_announced: bool,
+    pub origin: Origin,
     /// Whether the store keeps the versions of deleted files.
     pub is_versioned: bool,
     heartbeat: JoinSet<()>,
@@ -181,6 +207,36 @@ impl Lock {
         kind: Kind,
         backup_id: &str,
     ) -> Result<Lock, RepositoryError> {
+        let mut lock = Lock::prepare(repository, volume_id, kind, backup_id);
+        lock.announce_again().await?;
+        Ok(lock)
+    }
+
+    /// Like [`Lock::announce`] for a sweep, also in a full repository. It may use up the `record` that is to be deleted.
+    pub async fn for_sweep(
+        repository: &Repository,
+        volume_id: &str,
+        backup_id: &str,
+        record: Option<&Path>,
+    ) -> Result<Lock, RepositoryError> {
+        let mut lock = Lock::prepare(repository, volume_id, Kind::Sweep, backup_id);
+        if lock.announce_if_room().await? {
+            return Ok(lock);
+        }
+        if lock.take_by_rename(record).await? {
+            return Ok(Lock { origin: Origin::Renamed, ..lock });
+        }
+        if let Some(record) = record {
+            repository.delete(vec![record.clone()]).await?;
+            if lock.announce_if_room().await? {
+                return Ok(lock);
+            }
+        }
+        let token = repository.locks(volume_id).await?.any_spare().ok_or(RepositoryError::NoRoomForLock)?;
+        Ok(Lock { origin: Origin::Spare(token), ..lock })
+    }
+
+    fn prepare(repository: &Repository, volume_id: &str, kind: Kind, backup_id: &str) -> Lock {
         let holder = Holder {
             kind,
             owner: digest(backup_id),
@@ -193,11 +249,10 @@ impl Lock {
             volume_id: volume_id.to_owned(),
             holder,
             announced_at: now(),
-            is_announced: false,
+            origin: Origin::Created,
             is_versioned: false,
             heartbeat: JoinSet::new(),
         };
-        lock.announce_again().await?;
         let (repository, volume_id) = (repository.clone(), volume_id.to_owned());
         lock.heartbeat.spawn(async move {
             loop {
@@ -207,7 +262,14 @@ impl Lock {
                 }
             }
         });
-        Ok(lock)
+        lock
+    }
+
+    async fn announce_if_room(&mut self) -> Result<bool, RepositoryError> {
+        match self.announce_again().await {
+            Err(RepositoryError::Full) => Ok(false),
+            result => result.map(|()| true),
+        }
     }
 
     pub async fn announce_again(&mut self) -> Result<(), RepositoryError> {
@@ -217,12 +279,16 @@ impl Lock {
             Err(_) if self.repository.folder.is_some() => self.repository.touch(&path).await,
             result => result,
         };
-        match written {
-            Ok(is_versioned) => (self.is_announced, self.is_versioned) = (true, is_versioned),
-            Err(RepositoryError::Full) if self.holder.kind == Kind::Sweep => {}
-            Err(error) => return Err(error),
-        }
+        self.is_versioned = written?;
         Ok(())
+    }
+
+    pub fn is_spare(&self) -> bool {
+        matches!(self.origin, Origin::Spare(_))
+    }
+
+    pub async fn renew(&self) -> Result<(), RepositoryError> {
+        self.repository.renew(&self.volume_id, &self.holder).await
     }
 
     pub fn token(&self) -> u64 {
@@ -235,8 +301,11 @@ impl Lock {
 
     /// Renews the lock unless it is new, and fails with `LockLost` if it has been broken.
     pub async fn confirm(&self) -> Result<(), RepositoryError> {
+        if let Origin::Spare(token) = self.origin {
+            return self.confirm_spare(token).await;
+        }
         if now().abs_diff(self.announced_at) >= HEARTBEAT.as_secs() {
-            self.repository.renew(&self.volume_id, &self.holder).await?;
+            self.renew().await?;
         }
         if self.is_held().await? { Ok(()) } else { Err(RepositoryError::LockLost) }
     }
@@ -259,10 +328,6 @@ impl Lock {
 
     /// Deletes files of the volume, unless the lock has been broken.
     pub async fn delete(&self, paths: Vec<Path>) -> Result<(), RepositoryError> {
-        if !self.is_announced {
-            let deleted = self.repository.delete(paths).await;
-            return self.break_writers().await.and(deleted);
-        }
         let asked_at = now();
         let Some(fence) = self.confirm_fenced().await? else {
             // After a stall, the listing that confirmed the lock is outdated.
@@ -285,26 +350,18 @@ impl Lock {
     pub async fn others(&self) -> Result<Locks, RepositoryError> {
         loop {
             let mut locks = self.repository.locks(&self.volume_id).await?;
-            let own_time = locks.holders.remove(&self.holder).map_or(0, |own| own.touched_at);
-            // Without a lock file there is only the local clock. A writer whose lock it breaks too early notices that.
-            let writers_time = if self.is_announced { own_time } else { now() };
+            let Files { locked_at, touched_at: own_time } = locks.holders.remove(&self.holder).unwrap_or_default();
+            locks.own_age = locked_at.map_or(0, |since| own_time - since);
+            // With a spare there is only the local clock. A writer whose lock it breaks too early notices that.
+            let writers_time = if self.is_spare() { now() } else { own_time };
             let stale = locks.holders.iter().find(|(holder, files)| {
                 let time = if holder.kind == Kind::Write { writers_time } else { own_time };
                 self.repository.is_stale(holder, files, time)
             });
             let Some((holder, files)) = stale else { return Ok(locks) };
             // The heartbeat goes only after another listing, which shows whether its holder has just woken up.
-            self.remove(holder, if files.has_lock { &["lock"] } else { &["beat"] }, true).await?;
+            self.remove(holder, if files.locked_at.is_some() { &["lock"] } else { &["beat"] }, true).await?;
         }
-    }
-
-    async fn break_writers(&self) -> Result<(), RepositoryError> {
-        for holder in self.repository.locks(&self.volume_id).await?.holders.keys() {
-            if holder.kind == Kind::Write {
-                self.remove(holder, &["lock", "beat"], true).await?;
-            }
-        }
-        Ok(())
     }
 
     /// Breaks the locks of earlier attempts to create or delete the same backup.
@@ -319,45 +376,30 @@ impl Lock {
         Ok(())
     }
 
+    fn new_mark(&self) -> Path {
+        self.path(&format!("garbage.{:x}", random()))
+    }
+
     /// Notes that the directory may hold data that no backup needs, and returns whether that has succeeded.
     pub async fn mark_garbage(&self) -> bool {
-        let marked = self.repository.touch(&self.path(&format!("garbage.{:x}", random()))).await;
+        let marked = self.repository.touch(&self.new_mark()).await;
         marked.inspect_err(|error| tracing::warn!(%error, "cannot mark unused data in the backup repository")).is_ok()
     }
 
     async fn remove(&self, holder: &Holder, prefixes: &[&str], leaves_garbage: bool) -> Result<(), RepositoryError> {
-        if leaves_garbage {
-            self.mark_garbage().await;
-        }
+        let lacks_mark = leaves_garbage && !self.mark_garbage().await;
         if let Some(fence) = self.fence(holder) {
             fence.remove().await?;
+        }
+        if lacks_mark && prefixes.contains(&"lock") {
+            self.repository.rename(&self.path(&holder.file("lock")), &self.new_mark()).await?;
         }
         self.repository.delete(prefixes.iter().map(|prefix| self.path(&holder.file(prefix))).collect()).await
     }
 
     pub async fn release(mut self, leaves_garbage: bool) -> Result<(), RepositoryError> {
         self.heartbeat.shutdown().await;
-        self.remove(&self.holder, &["beat"], leaves_garbage).await?;
-        self.remove(&self.holder, &["lock"], false).await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_deletion_without_a_lock_breaks_that_of_a_writer_that_began_meanwhile() {
-        let root = tempfile::tempdir().expect("a temporary directory");
-        let repository = Repository::folder(root.path()).expect("it exists");
-        let mut sweep = Lock::announce(&repository, "v", Kind::Sweep, "old").await.expect("locked");
-        // As if there had been no room for it.
-        sweep.remove(&sweep.holder, &["lock"], false).await.expect("removed");
-        sweep.is_announced = false;
-
-        let writer = Lock::announce(&repository, "v", Kind::Write, "new").await.expect("locked");
-        assert!(sweep.others().await.expect("listed").has(Kind::Write));
-        sweep.delete(vec!["v/0/piece".into()]).await.expect("deleted");
-        assert!(matches!(writer.confirm().await, Err(RepositoryError::LockLost)));
+        self.remove(&self.holder, &["beat"], false).await?;
+        self.remove(&self.holder, &["lock"], leaves_garbage).await
     }
 }

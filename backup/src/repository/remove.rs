@@ -1,8 +1,8 @@
 //! Deleting backups, whole ones and what was begun and never became one: the record first, the manifest last. So whoever goes on after a death finds the
 //! rest, and nobody finds a backup that lacks a part.
 
-use super::lock::{Kind, Lock};
-use super::{Repository, RepositoryError, Shelf, unless_damaged};
+use super::lock::{Kind, Lock, Origin};
+use super::{Repository, RepositoryError, Shelf};
 use crate::manifest::{Hash, Manifest};
 use crate::{BackupId, Task};
 use object_store::path::Path;
@@ -55,9 +55,6 @@ pub struct Removal {
     shelves: Vec<Shelf>,
     /// The garbage marks that this removal settles.
     marks: Vec<Path>,
-    /// The size of the next batch without a lock. It starts at one file, which often makes room for the lock, and
-    /// doubles, so that few files are deleted after a backup could have begun.
-    unlocked_batch: usize,
     freed: Freed,
 }
 
@@ -78,7 +75,8 @@ impl Removal {
             return Ok(());
         };
         // Garbage from earlier work can be on any page, and a full repository had no room to mark it.
-        let root = root.filter(|_| self.marks.is_empty() && self.lock.is_announced && !others.roots.is_empty());
+        let root =
+            root.filter(|_| self.marks.is_empty() && self.lock.origin == Origin::Created && !others.roots.is_empty());
         let pages = self.repository.doubtful(&self.volume_id, root, &others.manifests).await?;
         self.shelves = [Shelf::Manifests].into_iter().chain(pages.into_iter().map(Shelf::Page)).collect();
         self.others = others;
@@ -107,52 +105,23 @@ impl Removal {
         let (repository, volume_id) = (&self.repository.clone(), &self.volume_id.clone());
         let mut unused = Vec::from_iter(repository.shelf(volume_id, shelf).await?);
         unused.retain(|(hash, _)| !kept.contains(hash));
-        let mut rest = unused.as_slice();
-        while !rest.is_empty() {
-            if !self.lock.is_announced && !self.is_still_alone().await? {
-                self.freed.is_deferred = true;
-                self.shelves.clear();
-                return Ok(());
+        for batch in unused.chunks(BATCH) {
+            let paths = batch.iter().map(|(hash, _)| Repository::path(volume_id, shelf, *hash)).collect();
+            match self.lock.delete(paths).await {
+                // A spare lock yields to a backup.
+                Err(RepositoryError::LockLost) if self.lock.is_spare() => {
+                    self.freed.is_deferred = true;
+                    self.shelves.clear();
+                    return Ok(());
+                }
+                deleted => deleted?,
             }
-            let count = if self.lock.is_announced { BATCH } else { self.unlocked_batch };
-            let (batch, later) = rest.split_at(count.min(rest.len()));
-            self.delete(batch.iter().map(|(hash, _)| Repository::path(volume_id, shelf, *hash)).collect()).await?;
             self.freed.bytes += batch.iter().map(|(_, bytes)| bytes).sum::<u64>();
-            rest = later;
         }
         if shelf == Shelf::Manifests {
             repository.delete_unfinished(&Repository::records(volume_id)).await?;
         }
         repository.delete_unfinished(&shelf.path(volume_id)).await
-    }
-
-    async fn delete(&mut self, paths: Vec<Path>) -> Result<(), RepositoryError> {
-        let deleted = self.lock.delete(paths).await;
-        if self.lock.is_announced {
-            return deleted;
-        }
-        self.unlocked_batch = (2 * self.unlocked_batch).min(BATCH);
-        // Running backups have lost their locks by now, and check their own data. One that has finished cannot.
-        let Removal { repository, volume_id, others, .. } = &*self;
-        for id in repository.backups(volume_id).await?.into_iter().filter(|id| !others.ids.contains(id)) {
-            let Some(backup) = unless_damaged(repository.record(volume_id, &id).await)? else { continue };
-            if unless_damaged(repository.is_complete(volume_id, backup.root).await)? != Some(true) {
-                return Err(RepositoryError::Overtaken { backup: id });
-            }
-        }
-        deleted
-    }
-
-    /// For a sweep without a lock file: takes the lock if there is room by now, and returns whether no backup has begun
-    /// since the plan was made.
-    async fn is_still_alone(&mut self) -> Result<bool, RepositoryError> {
-        self.lock.announce_again().await?;
-        // The order matters: a writer has its lock until its record exists.
-        if self.lock.others().await?.has(Kind::Write) {
-            return Ok(false);
-        }
-        let ids = self.repository.backups(&self.volume_id).await?;
-        Ok(ids.iter().all(|id| self.others.ids.contains(id)))
     }
 
     /// Releases the lock. Call it after an error too: it leaves the remaining steps to the next removal.
@@ -162,10 +131,16 @@ impl Removal {
             // A replaced worker may have taken its lock only after this removal began.
             self.lock.break_predecessors(false).await?;
         }
+        if !self.freed.is_deferred
+            && self.others.roots.is_empty()
+            && let Err(error) = self.lock.remove_idle_spares().await
+        {
+            tracing::warn!(%error, "cannot delete the spare lock of a volume that has no backups left");
+        }
         self.freed.is_versioned = self.lock.is_versioned;
         // A deferred removal replaces the marks with a newer one.
         let settles_marks = !self.freed.is_deferred || self.lock.mark_garbage().await;
-        self.lock.release(false).await?;
+        self.lock.release(!settles_marks).await?;
         if settles_marks {
             self.repository.delete(self.marks).await?;
         }
@@ -185,8 +160,6 @@ impl Removal {
 /// What the volume's other backups need.
 #[derive(Debug, Default)]
 struct Others {
-    /// Of those that have a record.
-    ids: BTreeSet<String>,
     roots: BTreeSet<Hash>,
     manifests: Vec<Manifest>,
 }
@@ -200,14 +173,21 @@ impl Repository {
         root: Option<Hash>,
         known: &BTreeMap<String, Hash>,
     ) -> Result<Removal, RepositoryError> {
-        self.delete(vec![Repository::records(volume_id).join(backup_id)]).await?;
-        self.removal(volume_id, backup_id, root, known).await
+        self.removal(volume_id, backup_id, Some(Repository::records(volume_id).join(backup_id)), root, known).await
     }
 
     /// Starts to free all of a volume's data that no record needs. Not for the volume API's directories, because an
     /// imported backup may have no record there.
     pub async fn prune(&self, volume_id: &str) -> Result<Removal, RepositoryError> {
-        self.removal(volume_id, &BackupId::random().to_string(), None, &BTreeMap::new()).await
+        self.removal(volume_id, &BackupId::random().to_string(), None, None, &BTreeMap::new()).await
+    }
+
+    /// Prunes a volume's directory, or defers that if a full repository has no lock for it.
+    pub async fn prune_if_room(&self, volume_id: &str, task: &Task) -> Result<Freed, RepositoryError> {
+        match self.prune(volume_id).await {
+            Err(RepositoryError::NoRoomForLock) => Ok(Freed { is_deferred: true, ..Freed::default() }),
+            removal => removal?.run(task).await,
+        }
     }
 
     /// Prunes a volume's directory if earlier work has marked unused data in it.
@@ -222,29 +202,33 @@ impl Repository {
         &self,
         volume_id: &str,
         owner: &str,
+        record: Option<Path>,
         root: Option<Hash>,
         known: &BTreeMap<String, Hash>,
     ) -> Result<Removal, RepositoryError> {
         let mut removal = Removal {
             repository: self.clone(),
             volume_id: volume_id.to_owned(),
-            lock: Lock::announce(self, volume_id, Kind::Sweep, owner).await?,
+            lock: Lock::for_sweep(self, volume_id, owner, record.as_ref()).await?,
             others: Others::default(),
             shelves: Vec::new(),
             marks: Vec::new(),
-            unlocked_batch: 1,
             freed: Freed::default(),
         };
-        match removal.plan(root, known).await {
+        let planned = async {
+            self.delete(Vec::from_iter(record)).await?;
+            removal.plan(root, known).await
+        };
+        match planned.await {
             Ok(()) => Ok(removal),
             Err(error) => removal.lock.release(true).await.and(Err(error)),
         }
     }
 
     async fn others(&self, volume_id: &str, known: &BTreeMap<String, Hash>) -> Result<Others, RepositoryError> {
-        let ids = BTreeSet::from_iter(self.backups(volume_id).await?);
-        let mut others = Others { ids, roots: known.values().copied().collect(), manifests: Vec::new() };
-        for id in others.ids.iter().filter(|id| !known.contains_key(*id)) {
+        let ids = self.backups(volume_id).await?;
+        let mut others = Others { roots: known.values().copied().collect(), manifests: Vec::new() };
+        for id in ids.iter().filter(|id| !known.contains_key(*id)) {
             others.roots.insert(self.record(volume_id, id).await?.root);
         }
         for root in &others.roots {
@@ -327,31 +311,4 @@ impl Repository {
 /// Other names with a `#`, such as an editor's `#notes#`, are not ours to delete.
 fn is_unfinished(name: &str) -> bool {
     name.split_once('#').is_some_and(|(_, number)| number.parse::<u64>().is_ok())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_deletion_without_a_lock_reports_a_backup_that_has_overtaken_it_and_lacks_data() {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let repository = Repository::folder(directory.path()).expect("it exists");
-        let (volume, id) = (BackupId::random().to_string(), BackupId::random().to_string());
-        let mut removal = repository.prune(&volume).await.expect("planned");
-        // As if there had been no room for the lock.
-        removal.lock.is_announced = false;
-        let root = Hash::of(b"manifest");
-        let manifest = vec![Repository::path(&volume, Shelf::Manifests, root)];
-        removal.delete(manifest.clone()).await.expect("no backup needs it");
-
-        let record = serde_json::json!({
-            "version": 1, "id": id, "volume_id": volume, "project_id": "p", "size": 1, "root": root, "data_at": 0,
-            "created_at": 0,
-        });
-        let path = Repository::records(&volume).join(id.as_str());
-        repository.put_record(&path, &record.to_string()).await.expect("written");
-        let result = removal.delete(manifest).await;
-        assert!(matches!(&result, Err(RepositoryError::Overtaken { backup }) if *backup == id), "{result:?}");
-    }
 }

@@ -1,11 +1,11 @@
 //! Protects the data of a new backup from deletions until its record is written, and that of a restore.
 
-use super::lock::{Kind, Lock};
+use super::lock::{HEARTBEAT, Kind, Lock, Locks};
 use super::{Repository, RepositoryError, Shelf, unless_damaged};
 use crate::manifest::Hash;
 use crate::{BackupError, BackupId, Phase, Task};
 use object_store::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(500);
 
@@ -52,10 +52,11 @@ impl Repository {
                 return work.await;
             }
         };
-        let result = match task.unless_cancelled(writer.ready(task)).await {
+        // A deletion with a spare lock stops by itself, and a reader reuses nothing that it may still delete.
+        let result = match task.unless_cancelled(writer.wait_while(task, |locks| locks.has(Kind::Sweep))).await {
             Err(BackupError::Cancelled) => Err(BackupError::Cancelled),
             // An append-only repository refuses the removal of stale locks.
-            Ok(()) | Err(_) => work.await,
+            Ok(_) | Err(_) => work.await,
         };
         writer.end(false).await;
         result
@@ -65,16 +66,30 @@ impl Repository {
 impl Writer {
     /// Waits for the deletions that are already running. It must succeed before the writer is used.
     pub async fn ready(&mut self, task: &Task) -> Result<(), RepositoryError> {
-        while self.lock.others().await?.has(Kind::Sweep) {
+        let locks = self.wait_while(task, |locks| locks.has(Kind::Sweep) || locks.has_active_spare()).await?;
+        self.lock.replace_spares(&locks).await?;
+        self.is_ready = true;
+        Ok(())
+    }
+
+    async fn wait_while(&mut self, task: &Task, is_busy: fn(&Locks) -> bool) -> Result<Locks, RepositoryError> {
+        let mut renewed_at = Instant::now();
+        loop {
+            let locks = self.lock.others().await?;
+            if !is_busy(&locks) {
+                return Ok(locks);
+            }
             task.begin(Phase::WaitingForLock, 0);
             tokio::time::sleep(POLL).await;
             // Without a lock of its own, this writer could not tell when the deletion's has expired.
             if !self.lock.is_held().await? {
                 self.lock.announce_again().await?;
+            } else if renewed_at.elapsed() >= HEARTBEAT {
+                // Nor could it without heartbeats, so their failure must end the wait.
+                self.lock.renew().await?;
+                renewed_at = Instant::now();
             }
         }
-        self.is_ready = true;
-        Ok(())
     }
 
     pub(crate) fn place(&self) -> (&Repository, &str) {

@@ -40,8 +40,7 @@ pub async fn prune(opened: &Opened, cluster: Result<Backups, CliError>) -> Resul
     let pruned = watched("prune the repository".to_owned(), async |task| {
         let mut sum = Freed::default();
         for directory in repository.volumes().await?.iter().filter(|directory| !is_api_directory(directory)) {
-            let freed = repository.prune(directory).await?.run(task).await?;
-            sum.merge(freed);
+            sum.merge(repository.prune_if_room(directory, task).await?);
             if task.is_cancelled() {
                 return Err(BackupError::Cancelled);
             }
@@ -77,7 +76,10 @@ fn describe(freed: &Freed) -> String {
             "{done}; the rest is kept for a damaged backup ({damage}), so find it with `ashlar backup verify` and delete it"
         ),
         None if freed.is_deferred => {
-            format!("{done}; to free the rest, run `ashlar backup prune` when no backup is running or being restored")
+            format!(
+                "{done}; to free the rest, run `ashlar backup prune` when no backup is running or being restored, and the \
+                 repository has room for a lock"
+            )
         }
         None => done,
     }

@@ -108,15 +108,19 @@ async fn an_unmounted_repository_takes_no_backup_and_forgets_none() {
     assert_eq!(kept.restored(&backup).await, [(0, 1)]);
 }
 
-#[tokio::test]
-async fn a_bucket_over_its_quota_frees_space_without_a_lock_and_despite_stray_objects() {
+async fn in_bucket() -> (Bucket, Kept) {
     let (bucket, endpoint) = Bucket::serve().await;
     let folder = tempfile::tempdir().expect("a directory");
     let credentials = folder.path().join("credentials");
     std::fs::write(&credentials, format!("aws_access_key_id={KEY}\naws_secret_access_key=s\n")).expect("ours");
     let (url, endpoint, credentials_file) = ("s3://bucket".to_owned(), Some(endpoint), Some(credentials));
     let options = S3Options { url, endpoint, region: None, credentials_file };
-    let kept = Kept::at(Repository::s3_through(&options, Proxies::default()).expect("valid"), folder);
+    (bucket, Kept::at(Repository::s3_through(&options, Proxies::default()).expect("valid"), folder))
+}
+
+#[tokio::test]
+async fn a_bucket_over_its_quota_frees_space_despite_stray_objects() {
+    let (bucket, kept) = in_bucket().await;
     let volume = kept.volume(&[(0, 1)]).await;
     let first = kept.backup(json!({"volume_id": volume}), "available").await;
     for stray in ["", "0/", "backups/", "backups//", "backups/Icon&#13;", "backups/.DS_Store"] {
@@ -124,7 +128,9 @@ async fn a_bucket_over_its_quota_frees_space_without_a_lock_and_despite_stray_ob
     }
     let pruned = kept.repository.prune(&volume).await.expect("locked").run(&Task::default()).await.expect("pruned");
     assert!(pruned.is_versioned && !pruned.is_deferred, "{pruned:?}");
-    let before = bucket.keys();
+    let without_spares =
+        || Vec::from_iter(bucket.keys().into_iter().filter(|key| !key.contains("/spare.") && !key.contains("/idle.")));
+    let before = without_spares();
     kept.disks.write(&volume, 0, 2);
     let second = kept.backup(json!({"volume_id": volume}), "available").await;
 
@@ -132,6 +138,6 @@ async fn a_bucket_over_its_quota_frees_space_without_a_lock_and_despite_stray_ob
     let failed = kept.backup(json!({"volume_id": volume}), "error").await;
     assert_eq!(kept.fail_reason(&failed).await, "the backup repository is full");
     kept.delete(&second).await;
-    assert_eq!(bucket.keys(), before);
+    assert_eq!(without_spares(), before);
     assert_eq!(kept.restored(&first).await, [(0, 1)]);
 }

@@ -16,8 +16,12 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
     let released = held.service.release_snapshots(&backup.volume_id, Release::Unneeded { whole: None }).await;
     released.map_err(|fault| StepError::Again(fault.message))?;
     let removed = remove_data(held, &backup).await;
-    let is_untouched =
-        matches!(removed, Err(CopyError::Repository(RepositoryError::Gone { .. } | RepositoryError::Replaced { .. })));
+    let is_untouched = matches!(
+        removed,
+        Err(CopyError::Repository(
+            RepositoryError::Gone { .. } | RepositoryError::Replaced { .. } | RepositoryError::NoRoomForLock
+        ))
+    );
     let deleted = verdict((id, "cannot delete a backup"), removed)?;
     let message_id = Uuid::new_v4();
     held.end(|draft| {
@@ -29,7 +33,7 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
             Err(reason) => {
                 report_failure(draft, id, Status::Deleting, reason, message_id);
                 if let Some(backup) = draft.state().get::<Backup>(id) {
-                    // Some of it may be gone, unless the repository was not there.
+                    // Some of it may be gone, unless the deletion could not begin.
                     let (root, fail_reason) = (backup.root.clone().filter(|_| is_untouched), Some(reason.clone()));
                     draft.put(&Backup { status: Status::Error, root, fail_reason, ..(**backup).clone() });
                 }
@@ -57,7 +61,11 @@ async fn remove_data(held: &Held, backup: &Backup) -> Result<(), CopyError> {
     });
     let others = others.await??;
     must_be_held(held).await?;
-    let mut removal = repository.remove(&backup.volume_id, &backup.id, root, &others).await?;
+    let mut removal = match repository.remove(&backup.volume_id, &backup.id, root, &others).await {
+        // A failed backup that had stored anything would have left something to lock with.
+        Err(RepositoryError::NoRoomForLock) if root.is_none() => return Ok(()),
+        removal => removal?,
+    };
     let steps = async {
         while removal.step().await? {
             must_be_held(held).await?;
