@@ -248,6 +248,32 @@ async fn a_damaged_record_hides_no_other_and_keeps_its_data_until_it_is_deleted(
 }
 
 #[tokio::test]
+async fn a_record_that_is_out_of_reach_is_reported_and_keeps_its_data() {
+    let record = format!("{VOLUME}/backups/{}", id("a"));
+    let records = format!("{VOLUME}/backups");
+    // The links are broken, loop, or lead to the wrong kind of file.
+    for (path, target) in [
+        (record.as_str(), "unmounted"),
+        (record.as_str(), id("a").as_str()),
+        (record.as_str(), "."),
+        (records.as_str(), "unmounted"),
+        (records.as_str(), "/dev/null"),
+        (VOLUME, "unmounted"),
+    ] {
+        let (store, case) = (Store::new(), format!("{path} -> {target}"));
+        store.back_up("a", &sector(1).await).await;
+        let (path, aside) = (store.directory.path().join(path), store.directory.path().join("aside"));
+        fs::rename(&path, &aside).and_then(|()| std::os::unix::fs::symlink(target, &path)).unwrap();
+        assert_eq!(store.repository.catalog("").await.unwrap().unreadable.len(), 1, "{case}");
+        if let Ok(freed) = store.repository.prune_if_room(VOLUME, &Task::default()).await {
+            assert_eq!((freed.bytes, freed.damage.is_some()), (0, true), "{case}");
+        }
+        fs::remove_file(&path).and_then(|()| fs::rename(&aside, &path)).unwrap();
+        store.assert_holds("a", 1).await;
+    }
+}
+
+#[tokio::test]
 async fn stray_files_are_no_backups_and_stay() {
     let store = Store::new();
     store.back_up("old", &sector(1).await).await;

@@ -49,15 +49,32 @@ impl Repository {
         }
     }
 
+    /// Reads a record that was listed. `None` if it has been deleted since, which a broken link has not.
+    pub(super) async fn listed_record(
+        &self,
+        volume_id: &str,
+        backup_id: &str,
+    ) -> Result<Option<BackupInfo>, RepositoryError> {
+        let record = self.record(volume_id, backup_id).await;
+        let is_deleted = matches!(record, Err(RepositoryError::Missing { .. }))
+            && !self.backups(volume_id).await?.iter().any(|id| id == backup_id);
+        if is_deleted { Ok(None) } else { record.map(Some) }
+    }
+
     /// The ids of a volume's backups that have a record. Any file that is named like one counts, however damaged it is.
     pub async fn backups(&self, volume_id: &str) -> Result<Vec<String>, RepositoryError> {
-        let names = self.list(&Repository::records(volume_id)).await?.files.into_iter().map(|file| file.name);
+        let listing = self.list(&Repository::records(volume_id)).await?;
+        // In a bucket, a directory cannot have taken the place of a record.
+        let directories = listing.directories.into_iter().filter(|_| self.folder.is_some());
+        let names = listing.files.into_iter().map(|file| file.name).chain(directories);
         Ok(names.filter(|name| name.contains('-') && name.parse::<BackupId>().is_ok()).collect())
     }
 
     /// The directories of all volumes that have any data here.
     pub async fn volumes(&self) -> Result<Vec<String>, RepositoryError> {
-        let ids = self.list(&Path::ROOT).await?.directories.into_iter();
+        let listing = self.list(&Path::ROOT).await?;
+        let links = listing.files.into_iter().filter(|file| file.is_broken_link).map(|file| file.name);
+        let ids = listing.directories.into_iter().chain(links);
         Ok(ids.filter(|id| is_api_directory(id) || parse_directory(id).is_some()).collect())
     }
 
@@ -103,7 +120,7 @@ impl Repository {
             for (directory, id) in batch.iter().cloned() {
                 let repository = self.clone();
                 reads.spawn(async move {
-                    repository.record(&directory, &id).await.map_err(|reason| Unreadable {
+                    repository.listed_record(&directory, &id).await.map_err(|reason| Unreadable {
                         directory,
                         id: Some(id),
                         reason,
@@ -112,9 +129,7 @@ impl Repository {
             }
             for read in reads.join_all().await {
                 match read {
-                    Ok(backup) => catalog.backups.push(backup),
-                    // It was deleted after the listing.
-                    Err(Unreadable { reason: RepositoryError::Missing { .. }, .. }) => {}
+                    Ok(backup) => catalog.backups.extend(backup),
                     Err(entry) => catalog.unreadable.push(entry),
                 }
             }

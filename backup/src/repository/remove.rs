@@ -229,7 +229,7 @@ impl Repository {
         let ids = self.backups(volume_id).await?;
         let mut others = Others { roots: known.values().copied().collect(), manifests: Vec::new() };
         for id in ids.iter().filter(|id| !known.contains_key(*id)) {
-            others.roots.insert(self.record(volume_id, id).await?.root);
+            others.roots.extend(self.listed_record(volume_id, id).await?.map(|backup| backup.root));
         }
         for root in &others.roots {
             others.manifests.push(self.manifest(volume_id, *root).await?);

@@ -29,7 +29,7 @@ impl Repository {
         for at in (0..manifest.pages.len()).filter(|at| manifest.pages[*at] != Hash::ZEROES) {
             let stored = self.shelf(volume_id, Shelf::Page(at)).await?;
             let pieces = self.page(volume_id, &manifest, at).await?;
-            if !pieces.iter().all(|piece| *piece == Hash::ZEROES || stored.contains_key(piece)) {
+            if !pieces.iter().all(|piece| *piece == Hash::ZEROES || stored.get(piece).is_some_and(|bytes| *bytes > 0)) {
                 return Ok(false);
             }
         }

@@ -67,6 +67,10 @@ impl Connections {
             return Err(HttpError::new(HttpErrorKind::Unknown, io::Error::from(io::ErrorKind::StorageFull)));
         }
         if is_listing && let Ok(listing) = std::str::from_utf8(&content) {
+            if head.status.is_success() && is_incomplete(listing) {
+                let reason = "the server sent an incomplete listing; it must support ListObjectsV2";
+                return Err(HttpError::new(HttpErrorKind::Decode, io::Error::other(reason)));
+            }
             let objects = without_invalid_names(listing, "Contents", "Key");
             content = without_invalid_names(&objects, "CommonPrefixes", "Prefix").into_bytes();
         }
@@ -118,6 +122,13 @@ fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
 fn is_out_of_space(status: StatusCode, body: &[u8]) -> bool {
     let code = std::str::from_utf8(body).ok().and_then(|body| element(body, "Code")).unwrap_or_default();
     status == StatusCode::INSUFFICIENT_STORAGE || code.ends_with("QuotaExceeded") || code.ends_with("StorageFull")
+}
+
+/// `object_store` would take these for complete listings, and a deletion would free the data of the records that they lack.
+fn is_incomplete(listing: &str) -> bool {
+    let is_cut = element(listing, "IsTruncated") == Some("true")
+        && element(listing, "NextContinuationToken").is_none_or(str::is_empty);
+    is_cut || !(listing.contains("ListBucket") || listing.contains("IsTruncated"))
 }
 
 /// Drops the entries of a listing that are not valid paths, because `object_store` rejects the whole listing for one
@@ -199,6 +210,15 @@ mod tests {
             () = server => unreachable!("it never ends"),
             result = put(&listener, PIECE_BYTES, timeout) => assert_eq!(result.unwrap().status(), StatusCode::OK),
         }
+    }
+
+    #[test]
+    fn a_listing_that_cannot_be_continued_or_is_another_document_is_incomplete() {
+        let cut = |rest: &str| format!("<ListBucketResult><IsTruncated>true</IsTruncated>{rest}</ListBucketResult>");
+        assert!(is_incomplete(&cut("<NextMarker>a</NextMarker>")));
+        assert!(is_incomplete("<Error><Code>InternalError</Code></Error>") && is_incomplete("<html></html>"));
+        assert!(!is_incomplete(&cut("<NextContinuationToken>a</NextContinuationToken>")));
+        assert!(!is_incomplete("<ListBucketResult/>"));
     }
 
     #[test]

@@ -38,14 +38,18 @@ pub async fn prune(opened: &Opened, cluster: Result<Backups, CliError>) -> Resul
     opened.confirm(cluster.as_ref().ok(), Unused::Accept).await?;
     let repository = &opened.repository;
     let pruned = watched("prune the repository".to_owned(), async |task| {
-        let mut sum = Freed::default();
+        let (mut sum, mut failure) = (Freed::default(), None);
         for directory in repository.volumes().await?.iter().filter(|directory| !is_api_directory(directory)) {
-            sum.merge(repository.prune_if_room(directory, task).await?);
+            // One unreadable directory must not keep the others from being pruned.
+            match repository.prune_if_room(directory, task).await {
+                Ok(freed) => sum.merge(freed),
+                Err(error) => failure = failure.or(Some(BackupError::from(error))),
+            }
             if task.is_cancelled() {
                 return Err(BackupError::Cancelled);
             }
         }
-        Ok(sum)
+        failure.map_or(Ok(sum), Err)
     });
     let freed = pruned.await?;
     let snapshots = in_cluster(cluster, async |backups| backups.prune_snapshots().await).await.unwrap_or(0);
