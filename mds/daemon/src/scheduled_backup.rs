@@ -20,6 +20,10 @@ use tokio::task::{AbortHandle, JoinSet};
 const PERIOD: Duration = Duration::from_secs(1);
 /// Encoding the state is expensive, so an interrupted run is not repeated at once.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Copies of a cluster run a schedule in the same second. A run tries the file names of this many seconds.
+const NAMES_MAX: u64 = 16;
+const SHARED: &str = "the file of this run is unreadable, or a copy of this cluster has written it; check the storage, \
+                      and give each cluster its own directory";
 
 type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -87,14 +91,16 @@ async fn back_up(node: &NodeHandle, stored: Stored) -> Fallible<()> {
     let mut result = files.on_thread(Files::save).await;
     // Otherwise a lower retention could never make room.
     if result.as_ref().is_err_and(|error| is_out_of_space(&**error)) {
-        outcome.expired = expire(node, &claimed, &files).await.unwrap_or(0);
+        outcome.expired = expire(node, &claimed, &files, None).await.unwrap_or(0);
         result = files.on_thread(Files::save).await;
     }
-    if result.is_ok() {
+    let saved = result.as_ref().ok().copied();
+    let mut result = result.map(drop);
+    if let Some(at) = saved {
         schedule.progress.saved_on.insert(host.clone());
-        (outcome.created, outcome.file) = (1, Some(format!("{host}:{}", files.path(started_at).display())));
+        (outcome.created, outcome.file) = (1, Some(format!("{host}:{}", files.path(at).display())));
         ask(node, ControlRequest::MdsBackupDone { at: unix_now() }).await?;
-        result = expire(node, &claimed, &files).await.map(|count| outcome.expired += count);
+        result = expire(node, &claimed, &files, saved).await.map(|count| outcome.expired += count);
     }
     if let Err(error) = result {
         tracing::warn!(schedule = %schedule.name, %error, "a scheduled metadata backup failed");
@@ -104,8 +110,8 @@ async fn back_up(node: &NodeHandle, stored: Stored) -> Fallible<()> {
     ask(node, claimed.replace(&schedule)).await.map(drop)
 }
 
-async fn expire(node: &NodeHandle, claimed: &Stored, files: &Files) -> Fallible<u64> {
-    let expired = files.on_thread(Files::expired).await?;
+async fn expire(node: &NodeHandle, claimed: &Stored, files: &Files, saved: Option<u64>) -> Fallible<u64> {
+    let expired = files.on_thread(move |files| files.expired(saved)).await?;
     // Otherwise the retention may have changed, or the list may include the files of a later run.
     if !schedules(node).await?.contains(claimed) {
         return Ok(0);
@@ -158,15 +164,20 @@ impl Files {
         .into())
     }
 
-    /// Only a backup that can be read makes older ones expire. A resumed run keeps the file that it has written.
-    fn save(&self) -> Fallible<()> {
+    /// Returns the time in the file's name. A resumed run keeps the file that it has written.
+    fn save(&self) -> Fallible<u64> {
         self.check_directory()?;
-        let path = self.path(self.started_at);
-        if fs::read(&path).is_ok_and(|present| ClusterState::decode(&present).is_ok()) {
-            return Ok(());
+        let current = ClusterState::decode(&self.state)?;
+        for at in self.started_at..self.started_at + NAMES_MAX {
+            let path = self.path(at);
+            match path.symlink_metadata().ok().map(|_| classify(&path, &current)) {
+                Some(Kind::Foreign) => continue,
+                Some(Kind::Own) => {}
+                Some(Kind::Damaged) | None => ashlar_trust::write_private(&path, &self.state)?,
+            }
+            return Ok(at);
         }
-        ClusterState::decode(&self.state)?;
-        Ok(ashlar_trust::write_private(&path, &self.state)?)
+        Err(SHARED.into())
     }
 
     /// The start times of the runs whose files exist.
@@ -177,37 +188,46 @@ impl Files {
         Ok(runs.collect())
     }
 
-    fn expired(&self) -> Fallible<Vec<PathBuf>> {
-        let mut runs = self.runs()?;
-        if !runs.contains(&self.started_at) {
-            // This run has found no room, so foreign files must not push out the last of our own.
-            let current = ClusterState::decode(&self.state)?;
-            runs.retain(|at| !is_foreign(&self.path(*at), &current));
+    /// Only the intact files of this cluster's history count towards the retention. `saved` is this run's file.
+    fn expired(&self, saved: Option<u64>) -> Fallible<Vec<PathBuf>> {
+        let current = ClusterState::decode(&self.state)?;
+        let mut runs: Vec<_> = self.runs()?.into_iter().map(|at| (at, classify(&self.path(at), &current))).collect();
+        if saved.is_some_and(|at| !runs.contains(&(at, Kind::Own))) {
+            return Err(SHARED.into());
         }
         // This run comes first even if a wrong clock has dated others later.
-        runs.sort_by_key(|at| Reverse((*at == self.started_at, *at)));
+        runs.sort_by_key(|(at, _)| Reverse((Some(*at) == saved, *at)));
         let policy = &self.schedule.policy;
-        let keeps = policy.keep.keeps(&Zone::named(&policy.zone)?, runs.iter().copied());
-        let mut expired: Vec<_> =
-            runs.into_iter().zip(keeps).filter(|(_, is_kept)| !is_kept).map(|(at, _)| self.path(at)).collect();
-        if !expired.is_empty() {
-            let current = ClusterState::decode(&self.state)?;
-            expired.retain(|path| !is_foreign(path, &current));
+        let (zone, mut expired) = (Zone::named(&policy.zone)?, Vec::new());
+        // A damaged file expires when it would if it were intact, but pushes no intact one out.
+        for expiring in [Kind::Own, Kind::Damaged] {
+            let counted = runs.iter().filter(|(_, kind)| [Kind::Own, expiring].contains(kind));
+            let keeps = policy.keep.keeps(&zone, counted.clone().map(|(at, _)| *at));
+            let surplus = counted.zip(keeps).filter(|((_, kind), is_kept)| *kind == expiring && !is_kept);
+            expired.extend(surplus.map(|((at, _), _)| self.path(*at)));
         }
         Ok(expired)
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Own,
+    Damaged,
+    /// Not shown to be of this cluster's history.
+    Foreign,
+}
+
 /// A copy of the cluster, or the history that a rollback has lost, has the same schedule and so the same file names.
-fn is_foreign(path: &Path, current: &ClusterState) -> bool {
+fn classify(path: &Path, current: &ClusterState) -> Kind {
     match fs::read(path).map(|bytes| ClusterState::decode(&bytes)) {
-        Ok(Ok(state)) => !current.has_passed(state.position()),
-        Ok(Err(FormatError::Short { .. } | FormatError::Magic { .. } | FormatError::Checksum { .. })) => false,
-        // A newer version has written it.
-        Ok(Err(_)) => true,
+        Ok(Ok(state)) if current.has_passed(state.position()) => Kind::Own,
+        Ok(Err(FormatError::Short { .. } | FormatError::Magic { .. } | FormatError::Checksum { .. })) => Kind::Damaged,
+        // It has another history, or a newer version has written it.
+        Ok(_) => Kind::Foreign,
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot read an expired metadata backup; keeping it");
-            true
+            tracing::warn!(path = %path.display(), %error, "cannot read a metadata backup; keeping it");
+            Kind::Foreign
         }
     }
 }
@@ -261,19 +281,38 @@ mod tests {
         assert_eq!(fs::read_dir(mount_point.path()).expect("listed").count(), 0);
     }
 
-    #[test]
-    fn only_files_of_this_history_and_damaged_ones_expire() {
+    /// A run at second 600 that keeps two files, an earlier state of its history, and a state of another history.
+    fn after_rollback(directory: &Path) -> (Files, Vec<u8>, Vec<u8>) {
         let in_era = |mut state: ClusterState, id| {
             state.apply(state.applied() + 1, Command::EraBegin { id }).expect("never refused");
             state
         };
         let image = in_era(ClusterState::new(ClusterId(1)), 1);
         let (lost, current) = (in_era(image.clone(), 2), in_era(image.clone(), 3));
+        let mut files = Files { state: Arc::new(current.encode()), ..run_in(directory, false, 600) };
+        files.schedule.policy.keep.last = 2;
+        (files, image.encode(), lost.encode())
+    }
+
+    #[test]
+    fn foreign_and_damaged_files_do_not_count_towards_the_retention() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let path = directory.path().join("backup.mds");
-        for (bytes, expected) in [(image.encode(), false), (lost.encode(), true), (b"torn".to_vec(), false)] {
-            fs::write(&path, bytes).expect("written");
-            assert_eq!(is_foreign(&path, &current), expected);
+        let ((files, own, lost), torn) = (after_rollback(directory.path()), b"torn".to_vec());
+        for (at, bytes) in [(60, &lost), (120, &torn), (180, &own), (240, &own), (300, &lost), (360, &torn)] {
+            fs::write(files.path(at), bytes).expect("written");
         }
+        assert_eq!(files.expired(None).expect("listed"), [files.path(120)], "the run has found no room");
+        assert_eq!(files.save().expect("saved"), 600);
+        assert_eq!(files.expired(Some(600)).expect("listed"), [files.path(180), files.path(120)]);
+    }
+
+    #[test]
+    fn a_foreign_file_of_the_same_second_is_not_taken_for_the_backup() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let (files, _, foreign) = after_rollback(directory.path());
+        fs::write(files.path(600), &foreign).expect("written");
+        assert_eq!([files.save().expect("saved"), files.save().expect("resumed")], [601, 601]);
+        assert_eq!([600, 601].map(|at| fs::read(files.path(at)).expect("read")), [foreign, files.state.to_vec()]);
+        assert!(files.expired(Some(600)).is_err(), "as if the copy had replaced the file of this run");
     }
 }
