@@ -50,6 +50,11 @@ pub enum RepositoryError {
     )]
     NoRoomForLock,
     #[error(
+        "the bucket denies the deletion of objects, which locks and expiry need; allow s3:DeleteObject, and protect the \
+         backups with versioning or Object Lock"
+    )]
+    DeleteDenied,
+    #[error(
         "{place} no longer holds the cluster's backup repository; mount or restore it, or run `ashlar backup init` for \
          it to start a new one"
     )]
@@ -89,6 +94,7 @@ impl RepositoryError {
             RepositoryError::Damaged { .. } | RepositoryError::Record { .. } | RepositoryError::Manifest(_) => {
                 "some of the backup's data is damaged"
             }
+            RepositoryError::DeleteDenied => "the backup repository denies the deletion of objects",
             RepositoryError::LockLost => "the lock in the backup repository has expired",
             RepositoryError::Store(_) => "the backup repository returned an error",
         }
@@ -99,17 +105,18 @@ impl From<object_store::Error> for RepositoryError {
     fn from(error: object_store::Error) -> RepositoryError {
         match error {
             object_store::Error::NotFound { path, .. } => RepositoryError::Missing { path },
-            error if is_full(&error) => RepositoryError::Full,
+            error if is_caused_by(&error, &[io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded]) => {
+                RepositoryError::Full
+            }
             error => RepositoryError::Store(error),
         }
     }
 }
 
-fn is_full(error: &(dyn Error + 'static)) -> bool {
+fn is_caused_by(error: &(dyn Error + 'static), kinds: &[io::ErrorKind]) -> bool {
     let mut next = Some(error);
     while let Some(error) = next {
-        let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
-        if matches!(kind, Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)) {
+        if error.downcast_ref::<io::Error>().is_some_and(|error| kinds.contains(&error.kind())) {
             return true;
         }
         next = error.source();

@@ -207,7 +207,7 @@ impl Lock {
         kind: Kind,
         backup_id: &str,
     ) -> Result<Lock, RepositoryError> {
-        let mut lock = Lock::prepare(repository, volume_id, kind, backup_id);
+        let mut lock = Lock::prepare(repository, volume_id, kind, backup_id).await?;
         lock.announce_again().await?;
         Ok(lock)
     }
@@ -219,7 +219,7 @@ impl Lock {
         backup_id: &str,
         record: Option<&Path>,
     ) -> Result<Lock, RepositoryError> {
-        let mut lock = Lock::prepare(repository, volume_id, Kind::Sweep, backup_id);
+        let mut lock = Lock::prepare(repository, volume_id, Kind::Sweep, backup_id).await?;
         if lock.announce_if_room().await? {
             return Ok(lock);
         }
@@ -236,7 +236,12 @@ impl Lock {
         Ok(Lock { origin: Origin::Spare(token), ..lock })
     }
 
-    fn prepare(repository: &Repository, volume_id: &str, kind: Kind, backup_id: &str) -> Lock {
+    async fn prepare(
+        repository: &Repository,
+        volume_id: &str,
+        kind: Kind,
+        backup_id: &str,
+    ) -> Result<Lock, RepositoryError> {
         let holder = Holder {
             kind,
             owner: digest(backup_id),
@@ -253,6 +258,10 @@ impl Lock {
             is_versioned: false,
             heartbeat: JoinSet::new(),
         };
+        if repository.folder.is_none() {
+            // A bucket that denies deletions must fail now, before it has a lock that no process can remove.
+            repository.delete(vec![lock.path(&holder.file("lock"))]).await?;
+        }
         let (repository, volume_id) = (repository.clone(), volume_id.to_owned());
         lock.heartbeat.spawn(async move {
             loop {
@@ -262,7 +271,7 @@ impl Lock {
                 }
             }
         });
-        lock
+        Ok(lock)
     }
 
     async fn announce_if_room(&mut self) -> Result<bool, RepositoryError> {

@@ -2,11 +2,12 @@
 //! rest, and nobody finds a backup that lacks a part.
 
 use super::lock::{Kind, Lock, Origin};
-use super::{Repository, RepositoryError, Shelf};
+use super::{Repository, RepositoryError, Shelf, is_caused_by};
 use crate::manifest::{Hash, Manifest};
 use crate::{BackupId, Task};
 use object_store::path::Path;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use tokio_stream::StreamExt;
 
 /// The lock is confirmed before each batch of so many deletions.
@@ -283,6 +284,9 @@ impl Repository {
         while let Some(deleted) = deleted.next().await {
             match deleted {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) if self.folder.is_none() && is_caused_by(&error, &[ErrorKind::PermissionDenied]) => {
+                    return Err(RepositoryError::DeleteDenied);
+                }
                 Err(error) => return Err(error.into()),
             }
         }

@@ -55,6 +55,8 @@ impl Connections {
             request.headers_mut().insert(PROXY_AUTHORIZATION, value);
         }
         let is_upload = *request.method() == Method::PUT;
+        let is_deletion =
+            *request.method() == Method::DELETE || matches!(request.uri().query(), Some("delete" | "delete="));
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
         let (head, body) = self.client.request(request).await.map_err(|error| retryable(&error))?.into_parts();
         // The caller checks the length of a large object before it reads it, and resumes an interrupted read.
@@ -65,6 +67,10 @@ impl Connections {
         let mut content = collect(body).await?;
         if is_upload && is_out_of_space(head.status, &content) {
             return Err(HttpError::new(HttpErrorKind::Unknown, io::Error::from(io::ErrorKind::StorageFull)));
+        }
+        // The refusal of single keys comes with the status 200.
+        if is_deletion && error_code(&content) == "AccessDenied" {
+            return Err(HttpError::new(HttpErrorKind::Unknown, io::Error::from(io::ErrorKind::PermissionDenied)));
         }
         if is_listing && let Ok(listing) = std::str::from_utf8(&content) {
             if head.status.is_success() && is_incomplete(listing) {
@@ -118,9 +124,13 @@ fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0)
 }
 
+fn error_code(body: &[u8]) -> &str {
+    std::str::from_utf8(body).ok().and_then(|body| element(body, "Code")).unwrap_or_default()
+}
+
 /// S3 has no standard error for this. These codes cover Ceph's and MinIO's.
 fn is_out_of_space(status: StatusCode, body: &[u8]) -> bool {
-    let code = std::str::from_utf8(body).ok().and_then(|body| element(body, "Code")).unwrap_or_default();
+    let code = error_code(body);
     status == StatusCode::INSUFFICIENT_STORAGE || code.ends_with("QuotaExceeded") || code.ends_with("StorageFull")
 }
 

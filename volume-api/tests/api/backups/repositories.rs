@@ -141,3 +141,22 @@ async fn a_bucket_over_its_quota_frees_space_despite_stray_objects() {
     assert_eq!(without_spares(), before);
     assert_eq!(kept.restored(&first).await, [(0, 1)]);
 }
+
+#[tokio::test]
+async fn a_bucket_that_denies_deletions_is_refused_with_the_cause_and_can_be_restored_from() {
+    const REASON: &str = "the backup repository denies the deletion of objects";
+    let (bucket, kept) = in_bucket().await;
+    let volume = kept.volume(&[(0, 1)]).await;
+    let backup = kept.backup(json!({"volume_id": volume}), "available").await;
+    let before = bucket.keys();
+
+    bucket.deny_deletions();
+    let failed = kept.backup(json!({"volume_id": volume}), "error").await;
+    assert_eq!(kept.fail_reason(&failed).await, REASON);
+    kept.cloud.expect(202, MEMBER, &format!("DELETE /v3/backups/{backup}"), Value::Null).await;
+    assert_eq!(kept.fail_reason(&backup).await, REASON);
+    let reset = json!({"os-reset_status": {"status": "available"}});
+    kept.cloud.expect(202, ADMIN, &format!("POST /v3/backups/{backup}/action"), reset).await;
+    assert_eq!(kept.restored(&backup).await, [(0, 1)]);
+    assert_eq!(bucket.keys(), before);
+}

@@ -14,7 +14,11 @@ use tokio::net::TcpListener;
 pub const KEY: &str = "bucketkey";
 
 #[derive(Clone, Default)]
-pub struct Bucket(Arc<Mutex<BTreeMap<String, Bytes>>>, Arc<AtomicBool>);
+pub struct Bucket {
+    objects: Arc<Mutex<BTreeMap<String, Bytes>>>,
+    is_full: Arc<AtomicBool>,
+    denies_deletions: Arc<AtomicBool>,
+}
 
 impl Bucket {
     /// With its address. It is served for as long as the test runs.
@@ -28,21 +32,25 @@ impl Bucket {
     }
 
     pub fn keys(&self) -> Vec<String> {
-        self.0.lock().expect("nobody panicked").keys().cloned().collect()
+        self.objects.lock().expect("nobody panicked").keys().cloned().collect()
     }
 
     /// Stores an empty object, as another program would.
     pub fn put(&self, key: &str) {
-        self.0.lock().expect("nobody panicked").insert(key.to_owned(), Bytes::new());
+        self.objects.lock().expect("nobody panicked").insert(key.to_owned(), Bytes::new());
     }
 
     /// From now on it refuses all uploads, even empty ones.
     pub fn exceed_quota(&self) {
-        self.1.store(true, Ordering::SeqCst);
+        self.is_full.store(true, Ordering::SeqCst);
+    }
+
+    pub fn deny_deletions(&self) {
+        self.denies_deletions.store(true, Ordering::SeqCst);
     }
 
     fn list(&self, prefix: &str) -> String {
-        let objects = self.0.lock().expect("nobody panicked");
+        let objects = self.objects.lock().expect("nobody panicked");
         let (mut contents, mut folders) = (String::new(), BTreeSet::new());
         for (key, content) in objects.iter().filter(|(key, _)| key.starts_with(prefix)) {
             match key[prefix.len()..].find('/') {
@@ -64,7 +72,11 @@ impl Bucket {
         let keys = wishes.split("<Key>").skip(1).filter_map(|rest| rest.split("</Key>").next());
         let mut deleted = String::new();
         for key in keys {
-            self.0.lock().expect("nobody panicked").remove(key);
+            if self.denies_deletions.load(Ordering::SeqCst) {
+                deleted.push_str(&format!("<Error><Key>{key}</Key><Code>AccessDenied</Code><Message/></Error>"));
+                continue;
+            }
+            self.objects.lock().expect("nobody panicked").remove(key);
             deleted.push_str(&format!("<Deleted><Key>{key}</Key></Deleted>"));
         }
         format!("<DeleteResult>{deleted}</DeleteResult>")
@@ -90,16 +102,16 @@ async fn answer(
             assert_eq!(query["delimiter"], "/");
             bucket.list(query.get("prefix").map_or("", String::as_str)).into_response()
         }
-        Method::GET => match bucket.0.lock().expect("nobody panicked").get(&key) {
+        Method::GET => match bucket.objects.lock().expect("nobody panicked").get(&key) {
             Some(content) => (marks, content.clone()).into_response(),
             None => StatusCode::NOT_FOUND.into_response(),
         },
         Method::PUT if !head.headers.contains_key("x-amz-checksum-sha256") => StatusCode::BAD_REQUEST.into_response(),
-        Method::PUT if bucket.1.load(Ordering::SeqCst) => {
+        Method::PUT if bucket.is_full.load(Ordering::SeqCst) => {
             (StatusCode::FORBIDDEN, "<Error><Code>QuotaExceeded</Code></Error>").into_response()
         }
         Method::PUT => {
-            bucket.0.lock().expect("nobody panicked").insert(key, body);
+            bucket.objects.lock().expect("nobody panicked").insert(key, body);
             marks.into_response()
         }
         Method::POST if query.contains_key("delete") => {

@@ -19,7 +19,10 @@ pub(in crate::service::work) async fn delete(held: &Held, id: &str) -> Result<()
     let is_untouched = matches!(
         removed,
         Err(CopyError::Repository(
-            RepositoryError::Gone { .. } | RepositoryError::Replaced { .. } | RepositoryError::NoRoomForLock
+            RepositoryError::Gone { .. }
+                | RepositoryError::Replaced { .. }
+                | RepositoryError::NoRoomForLock
+                | RepositoryError::DeleteDenied
         ))
     );
     let deleted = verdict((id, "cannot delete a backup"), removed)?;
