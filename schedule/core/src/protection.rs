@@ -19,8 +19,14 @@ const ATTEMPTS_MAX: usize = 5;
 pub enum BackupEvent {
     Saved(u64),
     Expired(u64),
+    /// An operator is about to delete it.
+    Deleting(u64),
     Deleted(u64),
-    Verified { data_at: u64, is_intact: bool, now: u64 },
+    Verified {
+        data_at: u64,
+        is_intact: bool,
+        now: u64,
+    },
 }
 
 /// Assesses all volumes, with their snapshots and their tenants' backups. It changes nothing.
@@ -133,6 +139,7 @@ async fn record_batch(service: &impl Metadata, batch: &[(VolumeId, Vec<BackupEve
             match *event {
                 BackupEvent::Saved(data_at) => entry.backup_saved(data_at),
                 BackupEvent::Expired(data_at) => entry.backup_expired(data_at),
+                BackupEvent::Deleting(data_at) => entry.deleting.extend([data_at]),
                 BackupEvent::Deleted(data_at) => entry.backup_deleted(data_at),
                 BackupEvent::Verified { data_at, is_intact, now } => entry.backup_verified(data_at, is_intact, now),
             }

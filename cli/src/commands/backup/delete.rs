@@ -20,6 +20,9 @@ pub async fn delete(
         Ok(backup) => (backup.directory.clone(), backup.id.to_string(), Some(backup)),
         Err(entry) => (entry.directory, entry.id.expect("it is a record"), None),
     };
+    if let Some(backup) = &backup {
+        reporter.announce_deletion(backup).await;
+    }
     let freed = watched(format!("delete backup {id}"), async |task| {
         opened.repository.delete_backup(&directory, &id, task).await
     })

@@ -18,6 +18,14 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Reporter(pub Option<(Control, Backups)>);
 
 impl Reporter {
+    /// Keeps the cluster from taking the backup for lost while its data is being freed, or if the command is killed.
+    pub async fn announce_deletion(&self, backup: &BackupInfo) {
+        if let Some((control, backups)) = self.0.as_ref().filter(|_| backup.cluster().is_some()) {
+            // The report after the deletion makes up for a failure, or warns.
+            let _ = record(control, backups, &[(backup, BackupEvent::Deleting(backup.data_at))]).await;
+        }
+    }
+
     /// The command has done its work either way, so a failure is only a warning.
     pub async fn report(self, mut events: Vec<(&BackupInfo, BackupEvent)>) {
         // The volume API keeps the records of its own backups.

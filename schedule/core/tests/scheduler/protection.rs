@@ -152,6 +152,33 @@ fn backups_that_vanish_are_lost_until_they_return_or_are_replaced() {
 }
 
 #[test]
+fn deleting_the_last_backup_is_no_loss_at_any_step_of_an_inspection() {
+    for (is_known, is_killed) in [(false, false), (false, true), (true, false), (true, true)] {
+        for steps in 0..20 {
+            let world = World::new(1, &["a"]);
+            let record = |event| complete(protection::record(&world, &[(world.volume("a").first_id, event)])).unwrap();
+            world.create("s", pool(), policy(Action::Backup, 1));
+            world.run_at(0, &[]);
+            if !is_known {
+                record(BackupEvent::Expired(START));
+            }
+            let mut inspection = Box::pin(protection::inspect(&world));
+            let has_ended = (0..steps).any(|_| step(inspection.as_mut()).is_ready());
+            record(BackupEvent::Deleting(START));
+            world.backups.borrow_mut().clear();
+            if !is_killed {
+                record(BackupEvent::Deleted(START));
+            }
+            if !has_ended {
+                complete(inspection).unwrap();
+            }
+            assert!(coverage(&world, "a").losses.is_empty(), "step {steps}");
+            assert_eq!(survey(&world), Summary { covered: 1, ..Summary::default() }, "step {steps}");
+        }
+    }
+}
+
+#[test]
 fn a_damaged_backup_fails_the_run_and_pushes_no_good_one_out() {
     let world = World::new(1, &["a"]);
     world.create("s", pool(), Policy { verify: Some(0), ..policy(Action::Backup, 1) });

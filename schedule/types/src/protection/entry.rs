@@ -1,8 +1,10 @@
 //! The record of one volume's protection. Backups are identified by the time of their data.
 
 use ashlar_types::records::{Condition, Record, RecordKey, RecordsChange};
+use ashlar_types::tagged::is_default;
 use ashlar_types::{Name, Revision, VolumeId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 pub const ENTRY_PREFIX: &str = "protection/";
 
@@ -28,6 +30,12 @@ pub struct Entry {
     pub damaged_at: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gone: Option<Gone>,
+    /// The backups that an operator has begun to delete, so that their absence is no loss.
+    #[serde(skip_serializing_if = "is_default")]
+    pub deleting: BTreeSet<u64>,
+    /// The deletions since the last inspection. Each changes the record, so that an older listing cannot be stored.
+    #[serde(skip_serializing_if = "is_default")]
+    pub deletions: u64,
 }
 
 /// A schedule or a mirror that covers a volume, or did.
@@ -67,6 +75,8 @@ impl Entry {
 
     /// An operator has deleted the backup, so its absence is no loss.
     pub fn backup_deleted(&mut self, data_at: u64) {
+        self.deleting.remove(&data_at);
+        self.deletions += 1;
         self.backup_expired(data_at);
         self.damaged_at = self.damaged_at.filter(|at| *at != data_at);
         self.gone = self.gone.filter(|_| self.backup_at.is_some());
@@ -74,6 +84,12 @@ impl Entry {
 
     /// Takes the times of all backups that the repository has of the volume.
     pub fn backups_found(&mut self, times: &[u64]) {
+        for data_at in self.deleting.clone() {
+            if !times.contains(&data_at) {
+                self.backup_deleted(data_at);
+            }
+        }
+        self.deletions = 0;
         match times.iter().max() {
             Some(newest) => {
                 (self.backup_at, self.gone) = (Some(*newest), None);
