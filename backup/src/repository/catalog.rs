@@ -1,6 +1,6 @@
 //! Finds the backups in a repository. A record's file has two lines: the hash of the record, and the record.
 
-use super::{Repository, RepositoryError, unless_damaged};
+use super::{Repository, RepositoryError, Shelf, unless_damaged};
 use crate::Settings;
 use crate::manifest::{Hash, PIECE_BYTES};
 use crate::record::{BackupId, BackupInfo, is_api_directory, parse_directory};
@@ -68,6 +68,12 @@ impl Repository {
         let directories = listing.directories.into_iter().filter(|_| self.folder.is_some());
         let names = listing.files.into_iter().map(|file| file.name).chain(directories);
         Ok(names.filter(|name| name.contains('-') && name.parse::<BackupId>().is_ok()).collect())
+    }
+
+    /// The hashes of a volume's manifests, without the empty files and broken links.
+    pub async fn roots(&self, volume_id: &str) -> Result<Vec<Hash>, RepositoryError> {
+        let manifests = self.shelf(volume_id, Shelf::Manifests).await?;
+        Ok(manifests.into_iter().filter(|(_, bytes)| *bytes > 0).map(|(root, _)| root).collect())
     }
 
     /// The directories of all volumes that have any data here.

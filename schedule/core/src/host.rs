@@ -78,6 +78,9 @@ pub trait Repository {
     /// The times of the data in the volume's backups, whether a schedule or an operator has made them.
     async fn times(&self, volume: &VolumeInfo) -> Result<Vec<u64>, String>;
 
+    /// The hashes of the manifests of the volume with this id in the volume API. An imported backup may have no record.
+    async fn tenant_roots(&self, volume_id: &str) -> Result<Vec<String>, String>;
+
     /// Whether the repository that the cluster has used is missing or was replaced.
     async fn is_lost(&self) -> Result<bool, String>;
 }

@@ -1,7 +1,7 @@
 //! Keeps the records of the volumes' protection up to date (docs/protection.md). It stores nothing below level 6.
 
 use crate::{Host, Metadata, Repository, RequestError, reads};
-use ashlar_schedule_types::protection::{Assessment, Entry, Facts, StoredEntry, Summary};
+use ashlar_schedule_types::protection::{Assessment, Entry, Facts, StoredEntry, Summary, TenantBackup};
 use ashlar_types::control::{ControlReply, ControlRequest, VolumeInfo, VolumeState};
 use ashlar_types::records::{Condition, RecordKey, RecordsChange};
 use ashlar_types::{Level, Name, VolumeId};
@@ -158,13 +158,19 @@ pub async fn inspect(host: &impl Host) -> Result<usize, RequestError> {
     }
     let mut volumes = reads::volumes(host).await?;
     volumes.retain(|volume| volume.state != VolumeState::Deleting);
+    let mut of_tenants: BTreeMap<String, Vec<TenantBackup>> = BTreeMap::new();
+    if volumes.iter().any(|volume| volume.owner.is_some()) {
+        for backup in reads::records(host, TenantBackup::PREFIX, TenantBackup::from_record).await? {
+            of_tenants.entry(backup.volume_id.clone()).or_default().push(backup);
+        }
+    }
     let mut is_quiet = false;
     for batch in volumes.chunks(INSPECTION_BATCH) {
         if is_quiet {
             host.sleep(INSPECTION_PAUSE_MILLIS).await;
         }
         // A failed request must not restart a pass that takes hours. The next pass makes up for this batch.
-        is_quiet = !inspect_batch(host, repository, batch).await.unwrap_or(false);
+        is_quiet = !inspect_batch(host, repository, batch, &of_tenants).await.unwrap_or(false);
     }
     Ok(volumes.len())
 }
@@ -174,6 +180,7 @@ async fn inspect_batch(
     host: &impl Host,
     repository: &impl Repository,
     batch: &[VolumeInfo],
+    of_tenants: &BTreeMap<String, Vec<TenantBackup>>,
 ) -> Result<bool, RequestError> {
     let Ok(is_lost) = repository.is_lost().await else { return Ok(false) };
     let mut changes = Vec::new();
@@ -193,10 +200,39 @@ async fn inspect_batch(
                 entry.backups_found(&times);
             }
         }
+        match volume.owner.as_ref().and_then(|owner| of_tenants.get_key_value(&owner.id)) {
+            Some((id, backups)) => {
+                let roots = if is_lost { Ok(Vec::new()) } else { repository.tenant_roots(id).await };
+                if let Ok(roots) = roots {
+                    check_tenant_backups(host, backups, &roots, &mut entry).await?;
+                }
+            }
+            None => entry.tenant_loss = None,
+        }
         changes.push((stored, entry));
     }
     let has_changed = changes.iter().any(|(stored, entry)| stored.entry != *entry);
     store(host, changes).await.map(|()| has_changed)
+}
+
+/// `backups` were read before `roots`. The API withdraws a backup before it deletes any data, so one that is missing and
+/// still offered afterwards is lost.
+async fn check_tenant_backups(
+    service: &impl Metadata,
+    backups: &[TenantBackup],
+    roots: &[String],
+    entry: &mut Entry,
+) -> Result<(), RequestError> {
+    let (mut missing, mut found_at) = (Vec::new(), None);
+    for backup in backups {
+        if backup.root.as_ref().is_some_and(|root| roots.contains(root)) {
+            found_at = found_at.max(Some(backup.data_at));
+        } else if reads::records(service, backup.key.as_str(), TenantBackup::from_record).await?.contains(backup) {
+            missing.push(backup.data_at);
+        }
+    }
+    entry.tenant_backups_checked(&missing, found_at);
+    Ok(())
 }
 
 pub(crate) async fn read_entry(service: &impl Metadata, volume: VolumeId) -> Result<StoredEntry, RequestError> {

@@ -127,6 +127,11 @@ impl Repository for Store {
         Ok(all.iter().map(|backup| backup.data_at).collect())
     }
 
+    async fn tenant_roots(&self, volume_id: &str) -> Result<Vec<String>, String> {
+        let roots = self.0.repository().roots(volume_id).await.map_err(|error| error.to_string())?;
+        Ok(roots.iter().map(ToString::to_string).collect())
+    }
+
     async fn is_lost(&self) -> Result<bool, String> {
         match self.0.check_repository().await {
             Ok(_) => Ok(false),

@@ -6,9 +6,11 @@
 
 mod assessment;
 mod entry;
+mod tenant;
 
 pub use assessment::{Assessed, Assessment, Coverage, Facts, Standing};
 pub use entry::{Cover, ENTRY_PREFIX, Entry, Gone, StoredEntry, Verified};
+pub use tenant::{TenantBackup, TenantLoss};
 
 use crate::Failure;
 use ashlar_types::Name;

@@ -9,7 +9,9 @@ use ashlar_schedule_types::protection::{Coverage, Standing, Summary};
 use ashlar_schedule_types::{Action, LabelSelector, Policy, Retention, Target, Zone};
 use ashlar_types::control::{ControlReply, ControlRequest as R, PropertyChange};
 use ashlar_types::mirror::{MirrorAction, MirrorChange, MirrorId, MirrorSettings};
+use ashlar_types::records::{RecordKey, RecordsChange};
 use ashlar_types::{ClusterId, Level, Name, SnapshotId};
+use serde_json::json;
 
 /// Returns the stored summary.
 fn survey(world: &World) -> Summary {
@@ -242,4 +244,63 @@ fn the_newest_copy_of_each_year_stays() {
     let times = [0, 20, 180, 390, 750].map(|days| START - days * 24 * HOUR);
     let keep = Retention { yearly: 3, ..Retention::default() };
     assert_eq!(keep.keeps(&Zone::default(), times), [true, true, false, true, false]);
+}
+
+fn put(world: &World, key: &str, value: &serde_json::Value) {
+    let put = vec![(RecordKey::new(key).unwrap(), value.to_string().into_bytes())];
+    world.ok(R::RecordsChange(Box::new(RecordsChange { put, ..RecordsChange::default() })));
+}
+
+fn put_tenant_backup(world: &World, at: u64, status: &str) {
+    let fields = json!({"volume_id": "1", "status": status, "root": at.to_string(), "data_at": at * 1_000_000});
+    put(world, &format!("backup/{at}"), &fields);
+}
+
+/// The tenant has backups of the seconds 1 and 2.
+fn with_tenant() -> World {
+    let world = World::new(1, &["volume-1"]);
+    let claim = json!({"id": "1", "project_id": "p", "cluster_name": "volume-1", "pool": "p", "size": 1, "status": "available"});
+    put(&world, "volume/1", &claim);
+    for at in [1, 2] {
+        put_tenant_backup(&world, at, "available");
+        world.roots.borrow_mut().push(at.to_string());
+    }
+    world
+}
+
+#[test]
+fn a_tenants_backup_that_vanishes_is_lost_until_that_is_accepted_or_it_is_deleted() {
+    let world = with_tenant();
+    let seen = || (survey(&world).reported, coverage(&world, "volume-1").backup_at);
+    assert_eq!(seen(), (0, Some(2)));
+    world.is_unmounted.set(true);
+    assert_eq!(seen(), (1, None));
+    world.is_unmounted.set(false);
+    assert_eq!(seen(), (0, Some(2)));
+
+    world.roots.borrow_mut().pop();
+    assert_eq!(seen(), (1, Some(1)));
+    complete(protection::accept(&world, None, START)).unwrap();
+    assert_eq!(seen(), (0, Some(1)));
+    world.roots.borrow_mut().pop();
+    assert_eq!(survey(&world).losses[0].reason, "the repository lacks 2 of its tenant's backups");
+    for at in [1, 2] {
+        put_tenant_backup(&world, at, "deleting");
+    }
+    assert_eq!(seen(), (0, None));
+}
+
+#[test]
+fn a_backup_that_its_tenant_deletes_during_an_inspection_is_no_loss() {
+    for steps in 0..20 {
+        let world = with_tenant();
+        let mut inspection = Box::pin(protection::inspect(&world));
+        let has_ended = (0..steps).any(|_| step(inspection.as_mut()).is_ready());
+        put_tenant_backup(&world, 2, "deleting");
+        world.roots.borrow_mut().pop();
+        if !has_ended {
+            complete(inspection).unwrap();
+        }
+        assert_eq!(coverage(&world, "volume-1").state, Standing::Manual, "step {steps}");
+    }
 }

@@ -33,6 +33,8 @@ pub struct World {
     pub is_damaged: Cell<bool>,
     /// The backups that fail a verification.
     pub rotten: RefCell<BTreeSet<SnapshotId>>,
+    /// The manifests of tenants' backups.
+    pub roots: RefCell<Vec<String>>,
     pub is_unmounted: Cell<bool>,
     /// The volume whose barriers do not pass.
     pub stuck: Cell<Option<VolumeId>>,
@@ -94,6 +96,7 @@ impl World {
             capacity: usize::MAX.into(),
             is_damaged: false.into(),
             rotten: Default::default(),
+            roots: Default::default(),
             is_unmounted: false.into(),
             stuck: None.into(),
             loses_next_reply: false.into(),
@@ -316,6 +319,10 @@ impl Repository for World {
     async fn times(&self, volume: &VolumeInfo) -> Result<Vec<u64>, String> {
         let all = self.backups.borrow();
         Ok(all.values().filter(|backup| backup.volume == volume.id).map(|backup| backup.taken_at).collect())
+    }
+
+    async fn tenant_roots(&self, _: &str) -> Result<Vec<String>, String> {
+        Ok(effect(|| self.roots.borrow().clone()).await)
     }
 
     async fn is_lost(&self) -> Result<bool, String> {

@@ -1,18 +1,17 @@
 //! Compares what protects each volume now with what did before.
 
-use super::{Cover, ENTRY_PREFIX, Entry, Gone, StoredEntry, Summary};
+use super::{Cover, ENTRY_PREFIX, Entry, Gone, StoredEntry, Summary, TenantBackup};
 use crate::{Action, Failure, KEY_PREFIX, Schedule, Target};
 use ashlar_types::control::{DiskMode, SnapshotInfo, SnapshotState, VolumeInfo, VolumeState};
 use ashlar_types::mirror::{Mirror, MirrorRole};
 use ashlar_types::records::Record;
 use ashlar_types::{Name, Revision, VolumeId};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The time that an operator has to replace a schedule or a mirror, before its end is reported.
 const REPLACEMENT_SECONDS: u64 = 3600;
 const LOSSES_NAMED: usize = 3;
-const TENANT_BACKUP_PREFIX: &str = "backup/";
 
 /// What an assessment is made from. Read the records before the volumes, or a new volume's entry would look obsolete.
 #[derive(Debug, Default)]
@@ -106,27 +105,18 @@ impl Facts {
     /// The records that entries and the summary depend on.
     pub const PREFIXES: [&str; 2] = [KEY_PREFIX, ENTRY_PREFIX];
     /// The records that a list needs.
-    pub const LIST_PREFIXES: [&str; 3] = [KEY_PREFIX, ENTRY_PREFIX, TENANT_BACKUP_PREFIX];
+    pub const LIST_PREFIXES: [&str; 3] = [KEY_PREFIX, ENTRY_PREFIX, TenantBackup::PREFIX];
 
     pub fn add_record(&mut self, record: &Record) {
-        #[derive(Deserialize)]
-        struct TenantBackup {
-            volume_id: String,
-            status: String,
-            /// Microseconds.
-            data_at: u64,
-        }
         if let Some(stored) = StoredEntry::from_record(record) {
             self.entries.insert(stored.volume, stored);
         } else if let Some(summary) = Summary::from_record(record) {
             (self.summary, self.summary_revision) = (summary, record.revision);
-        } else if !record.key.as_str().starts_with(TENANT_BACKUP_PREFIX) {
+        } else if !record.key.as_str().starts_with(TenantBackup::PREFIX) {
             self.schedules.extend(Schedule::from_record(record));
-        } else if let Ok(backup) = serde_json::from_slice::<TenantBackup>(&record.value)
-            && matches!(backup.status.as_str(), "available" | "restoring")
-        {
+        } else if let Some(backup) = TenantBackup::from_record(record) {
             let newest = self.tenant_backups.entry(backup.volume_id).or_default();
-            *newest = (*newest).max(backup.data_at / 1_000_000);
+            *newest = (*newest).max(backup.data_at);
         }
     }
 
@@ -199,6 +189,9 @@ impl Facts {
             None if entry.damaged_at.is_some() => losses.push(Loss::sudden("a backup has failed its verification")),
             None => {}
         }
+        if let Some(loss) = entry.tenant_loss.filter(|loss| !loss.is_accepted) {
+            losses.push(Loss::sudden(&format!("the repository lacks {} of its tenant's backups", loss.count)));
+        }
         if present.mirror.is_some_and(|mirror| mirror.role != MirrorRole::Primary) {
             // The primary's site protects the data.
             (entry.snapshot_schedule, entry.backup_schedule, entry.mirror) = (None, None, None);
@@ -241,6 +234,10 @@ impl Facts {
 
     fn describe(&self, volume: &VolumeInfo, present: &Present<'_>, entry: &Entry, losses: Vec<Loss>) -> Coverage {
         let of_tenant = volume.owner.as_ref().and_then(|owner| self.tenant_backups.get(&owner.id)).copied();
+        let of_tenant = match entry.tenant_loss {
+            Some(loss) if of_tenant <= Some(loss.missing_at) => loss.found_at.min(of_tenant),
+            _ => of_tenant,
+        };
         let backup_at = entry.backup_at.filter(|_| entry.gone.is_none()).max(of_tenant);
         let verified = entry.verified.filter(|_| entry.gone.is_none());
         let point = present.mirror.and_then(|mirror| match mirror.role {

@@ -1,5 +1,6 @@
 //! The record of one volume's protection. Backups are identified by the time of their data.
 
+use super::TenantLoss;
 use ashlar_types::records::{Condition, Record, RecordKey, RecordsChange};
 use ashlar_types::tagged::is_default;
 use ashlar_types::{Name, Revision, VolumeId};
@@ -36,6 +37,8 @@ pub struct Entry {
     /// The deletions since the last inspection. Each changes the record, so that an older listing cannot be stored.
     #[serde(skip_serializing_if = "is_default")]
     pub deletions: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant_loss: Option<TenantLoss>,
 }
 
 /// A schedule or a mirror that covers a volume, or did.
@@ -99,6 +102,15 @@ impl Entry {
         }
     }
 
+    /// Takes the times of the tenant's backups that the repository lacks, and of the newest that it has.
+    pub fn tenant_backups_checked(&mut self, missing: &[u64], found_at: Option<u64>) {
+        let (accepted, count) = (self.tenant_loss.filter(|loss| loss.is_accepted), missing.len());
+        self.tenant_loss = missing.iter().max().map(|&missing_at| {
+            let is_accepted = accepted.is_some_and(|loss| count <= loss.count && missing_at <= loss.missing_at);
+            TenantLoss { count, missing_at, found_at, is_accepted }
+        });
+    }
+
     pub fn repository_lost(&mut self) {
         self.gone = self.backup_at.map(|_| Gone::Repository);
     }
@@ -127,6 +139,9 @@ impl Entry {
             (self.backup_at, self.verified) = (None, None);
         }
         self.damaged_at = None;
+        if let Some(loss) = &mut self.tenant_loss {
+            loss.is_accepted = true;
+        }
     }
 }
 
