@@ -33,9 +33,9 @@ impl<H: Host> Attempt<'_, H> {
             all.of(volume)[1..].iter().rev().filter(|snapshot| !snapshot.is_in_use).skip(usize::from(!is_saved))
         });
         self.delete_snapshots(older.collect()).await?;
-        if is_saved && let Some(interval) = self.stored.schedule.policy.verify {
+        if is_saved {
             for (volume, snapshot) in unit.chunks(1).zip(&newest) {
-                if let Err(reason) = self.verify(repository, volume[0].first_id, snapshot, interval).await? {
+                if let Err(reason) = self.verify(repository, volume[0].first_id, snapshot).await? {
                     self.set(volume, Status::Failed(reason));
                 }
             }
@@ -54,15 +54,18 @@ impl<H: Host> Attempt<'_, H> {
         Ok(())
     }
 
-    /// Verifies the snapshot's backup, unless one of the volume's has passed within the interval or in this run.
+    /// Verifies the snapshot's backup, unless one of the volume's has passed within the interval or in this run. A
+    /// schedule without an interval verifies only while the volume has a damaged backup, whose data the new one may share.
     async fn verify(
         &mut self,
         repository: &impl Repository,
         volume: VolumeId,
         snapshot: &ScheduledSnapshot,
-        interval: u64,
     ) -> Result<Result<(), String>, RequestError> {
         let (entry, data_at) = (protection::read_entry(self.host, volume).await?.entry, snapshot.taken_at);
+        let Some(interval) = self.stored.schedule.policy.verify.or(entry.damaged_at.map(|_| 0)) else {
+            return Ok(Ok(()));
+        };
         let (started_at, now) = (self.run.started_at, self.host.now());
         let is_recent = entry.verified.is_some_and(|last| {
             let is_of_this_run = last.data_at == data_at && last.checked_at > started_at;

@@ -198,6 +198,20 @@ fn a_damaged_backup_fails_the_run_and_pushes_no_good_one_out() {
 }
 
 #[test]
+fn damage_that_an_operator_has_found_stops_the_expiry_of_a_schedule_that_does_not_verify() {
+    let world = World::new(1, &["a"]);
+    world.create("s", pool(), policy(Action::Backup, 2));
+    world.run_at(0, &[]);
+    world.run_at(1, &["a"]);
+    world.rotten.replace((1..100).map(SnapshotId).collect());
+    let found = BackupEvent::Verified { data_at: START + HOUR, is_intact: false, now: START + HOUR };
+    complete(protection::record(&world, &[(world.volume("a").first_id, found)])).unwrap();
+    assert_eq!((counts(world.run_at(2, &["a"])), backup_hours(&world)), ([0, 0, 0, 1], vec![0, 1, 2]));
+    world.rotten.borrow_mut().clear();
+    assert_eq!((counts(world.run_at(3, &["a"])), backup_hours(&world)), ([1, 0, 0, 0], vec![2, 3]));
+}
+
+#[test]
 fn a_full_repository_keeps_the_good_backup_below_a_damaged_one() {
     let world = World::new(1, &["a"]);
     world.capacity.set(2);
