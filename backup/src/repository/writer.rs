@@ -1,7 +1,7 @@
 //! Protects the data of a new backup from deletions until its record is written, and that of a restore.
 
 use super::lock::{HEARTBEAT, Kind, Lock, Locks};
-use super::{Repository, RepositoryError, Shelf, unless_damaged};
+use super::{Repository, RepositoryError, Shelf};
 use crate::manifest::Hash;
 use crate::{BackupError, BackupId, Phase, Task};
 use object_store::path::Path;
@@ -102,7 +102,7 @@ impl Writer {
         self.lock.token()
     }
 
-    /// Publishes the backup (P1). Fails with `LockLost` if the lock had expired and some of the data is gone.
+    /// Publishes the backup (P1). Fails with `LockLost` if the lock had expired and some of the data may be gone.
     pub async fn commit(&mut self, root: Hash, record: &str) -> Result<(), RepositoryError> {
         self.secure(root).await?;
         self.lock.repository.put_record(&self.record, record).await?;
@@ -120,14 +120,18 @@ impl Writer {
             Err(RepositoryError::LockLost) => {}
             result => return result,
         }
-        self.lock.announce_again().await?;
-        self.ready(&Task::default()).await?;
-        let (repository, volume_id) = self.place();
-        if unless_damaged(repository.is_complete(volume_id, root).await)? == Some(true) {
-            Ok(())
-        } else {
-            Err(RepositoryError::LockLost)
-        }
+        let is_complete = async {
+            self.lock.announce_again().await?;
+            self.ready(&Task::default()).await?;
+            let (repository, volume_id) = self.place();
+            repository.is_complete(volume_id, root).await
+        };
+        // Data that cannot be checked counts as gone. A record that stayed would pass for a complete backup.
+        let is_complete = is_complete.await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot check the data of a backup whose lock has expired");
+            false
+        });
+        if is_complete { Ok(()) } else { Err(RepositoryError::LockLost) }
     }
 
     /// Releases the lock. A retry can reuse the data of a failed backup until the next removal frees it.

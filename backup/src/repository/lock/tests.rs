@@ -1,4 +1,4 @@
-//! Deletions that have no room for a lock, interrupted after each of their file operations.
+//! Deletions that have no room for a lock, and backups, interrupted after each of their file operations.
 
 use crate::manifest::Hash;
 use crate::{BackupId, Checked, Freed, Phase, Plan, Repository, RepositoryError, Task, Upload, Writer};
@@ -156,6 +156,10 @@ async fn try_backup(mut writer: Writer, byte: u8, name: &str) -> Option<Writer> 
     None
 }
 
+fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap()
+}
+
 /// Lets `work` do so many file operations, and returns whether it has ended. It has not seen the result of the last.
 async fn advance(mut work: Pin<&mut impl Future>, steps: usize) -> bool {
     for _ in 0..steps {
@@ -175,7 +179,7 @@ async fn advance(mut work: Pin<&mut impl Future>, steps: usize) -> bool {
 
 /// Calls `then` with a deletion that is suspended at each of its steps, in a directory and in a bucket.
 fn at_every_step(then: impl AsyncFn(&Site, Pin<Box<dyn Future<Output = ()> + '_>>, &str)) {
-    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
+    let runtime = runtime();
     for is_bucket in [false, true] {
         let has_ended = async |steps: usize| {
             let site = Site::new(is_bucket).await;
@@ -257,4 +261,21 @@ async fn a_full_bucket_without_a_spare_frees_nothing_and_says_so() {
     site.files("spare.").iter().try_for_each(fs::remove_file).unwrap();
     assert!(matches!(site.delete(1).await, Err(RepositoryError::NoRoomForLock)));
     assert!(site.has_piece(1));
+}
+
+#[test]
+fn a_backup_that_loses_its_lock_as_it_commits_and_cannot_check_its_data_leaves_no_record() {
+    runtime().block_on(async {
+        let site = Site::new(false).await;
+        let root = site.roomy.record(VOLUME, &id(1, "old")).await.unwrap().root;
+        let mut writer = site.writer(1, "new").await;
+        let mut commit = Box::pin(writer.commit(root, "record"));
+        assert!(!advance(commit.as_mut(), 2).await);
+        assert_eq!(site.roomy.backups(VOLUME).await.unwrap().len(), 3);
+        site.files("lock.").iter().try_for_each(fs::remove_file).unwrap();
+        let page = site.files("0").remove(0);
+        fs::remove_dir_all(&page).and_then(|()| fs::write(&page, "")).unwrap();
+        assert!(matches!(commit.await, Err(RepositoryError::LockLost)));
+        assert_eq!(site.roomy.backups(VOLUME).await.unwrap().len(), 2);
+    });
 }
