@@ -1,8 +1,7 @@
 //! How a gateway exports an attachment: to whom, by which protocol, and how fast.
 
+use crate::Revision;
 use crate::qos::{Limits, QosError};
-use crate::tagged::is_default;
-use crate::{Revision, SectorSize};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
@@ -42,9 +41,6 @@ pub struct Terms {
     pub volume_limits: Limits,
     /// So many other attachments take an equal part of `volume_limits`.
     pub other_attachments: u32,
-    /// The volume's. It never changes while the volume is attached.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub sector_size: SectorSize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -69,11 +69,12 @@ async fn attach(control: &Control, place: &Place, args: AttachArgs) -> Result<Ou
         _ => None,
     };
     let output = describe(&attachment, is_tls, certificates);
+    let sector_size = control.volume(args.name.volume.clone()).await?.properties.sector_size;
     if !args.libvirt {
-        note_sector_size(attachment.terms.sector_size);
+        note_sector_size(sector_size);
         return Ok(output);
     }
-    Ok(libvirt::with_xml(output, libvirt::nbd(&args, control.view().await?.cluster, &attachment, is_tls)))
+    Ok(libvirt::with_xml(output, libvirt::nbd(&args, control.view().await?.cluster, &attachment, sector_size, is_tls)))
 }
 
 /// QEMU does not pass the sector size of an NBD or iSCSI disk on to its guest.

@@ -205,7 +205,7 @@ impl Gateway {
         let asked = volume.size_mark();
         let grant = request_grant(cluster, name, holder, options.renew_patience);
         match tokio::time::timeout(options.renew_patience, grant).await {
-            Ok(Ok(grant)) if grant.session == volume.session() => {
+            Ok(Ok((grant, _))) if grant.session == volume.session() => {
                 volume.resize(grant.size, asked);
                 volume.learn_terms(*grant.terms);
             }
@@ -230,8 +230,8 @@ impl Gateway {
         let open = slot.lock().volume.clone();
         let Inner { cluster, holder, options, .. } = &*self.inner;
         let asked = open.as_ref().map(|volume| volume.size_mark());
-        let grant = match (request_grant(cluster, &name, holder, options.open_patience).await, open) {
-            (Ok(grant), Some(volume)) if volume.session() == grant.session => {
+        let (grant, sector_size) = match (request_grant(cluster, &name, holder, options.open_patience).await, open) {
+            (Ok((grant, _)), Some(volume)) if volume.session() == grant.session => {
                 if volume.is_fenced() {
                     return Err(OpenError::Fenced { name });
                 }
@@ -239,7 +239,7 @@ impl Gateway {
                 volume.learn_terms(*grant.terms);
                 return Ok(self.share(slot, volume));
             }
-            (Ok(grant), _) => grant,
+            (Ok(granted), _) => granted,
             (Err(OpenError::Control { .. }), Some(volume)) if !volume.is_fenced() => {
                 return Ok(self.share(slot, volume));
             }
@@ -249,7 +249,7 @@ impl Gateway {
         let used = slot.lock().used.filter(|(session, _)| *session == grant.session);
         let progress = used.map_or_else(SessionProgress::default, |(_, progress)| progress);
         let placement = self.place(&name);
-        let volume = self.start(placement.runtime(), grant, progress).await?;
+        let volume = self.start(placement.runtime(), grant, sector_size, progress).await?;
         let mut state = slot.lock();
         // Connections to a session that is over keep it until they go; it has nothing more to do.
         state.volume = Some(volume.clone());
@@ -267,11 +267,13 @@ impl Gateway {
         &self,
         runtime: &Handle,
         grant: AttachGrant,
+        sector_size: SectorSize,
         progress: SessionProgress,
     ) -> Result<Arc<Volume>, OpenError> {
         let inner = self.inner.clone();
-        let start =
-            async move { Volume::start(&inner.cluster, grant, inner.options.limits, progress, &inner.bases).await };
+        let start = async move {
+            Volume::start(&inner.cluster, grant, sector_size, inner.options.limits, progress, &inner.bases).await
+        };
         // In a set, so that it ends if the caller gives up.
         let mut task = JoinSet::new();
         task.spawn_on(start, runtime);

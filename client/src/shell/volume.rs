@@ -108,6 +108,7 @@ pub struct Volume {
     id: VolumeId,
     attachment: AttachmentId,
     generation: Generation,
+    sector_size: SectorSize,
     terms: watch::Sender<Terms>,
     changes: Arc<Changes>,
     runtime: Handle,
@@ -125,22 +126,23 @@ impl Volume {
         patience: Duration,
     ) -> Result<Arc<Volume>, OpenError> {
         let holder = Holder { gateway: gateway.to_owned(), boot };
-        let grant = request_grant(cluster, name, &holder, patience).await?;
+        let (grant, sector_size) = request_grant(cluster, name, &holder, patience).await?;
         let limits = ClientLimits::default();
         let bases = Arc::new(Bases::new(cluster.clone(), limits, BASE_CACHE_BYTES));
-        Volume::start(cluster, grant, limits, SessionProgress::default(), &bases).await
+        Volume::start(cluster, grant, sector_size, limits, SessionProgress::default(), &bases).await
     }
 
     /// Serves a grant, from where an earlier session of the same number in this process has ended.
     pub(super) async fn start(
         cluster: &Cluster,
         grant: AttachGrant,
+        sector_size: SectorSize,
         limits: ClientLimits,
         progress: SessionProgress,
         bases: &Arc<Bases>,
     ) -> Result<Arc<Volume>, OpenError> {
         let base = bases.under(&grant).await?;
-        Ok(Volume::run(cluster, grant, limits, progress, base, GrantedBy::Attachment(bases.clone())))
+        Ok(Volume::spawn(cluster, grant, sector_size, limits, progress, base, GrantedBy::Attachment(bases.clone())))
     }
 
     /// Reads a frozen layer for clones, which stands on `base` if it is a clone's itself.
@@ -154,9 +156,22 @@ impl Volume {
         Volume::run(cluster, grant, limits, SessionProgress::default(), base, GrantedBy::Clones(layer))
     }
 
+    /// Starts a session that no front end serves, and whose sector size therefore does not matter.
     pub(super) fn run(
         cluster: &Cluster,
         grant: AttachGrant,
+        limits: ClientLimits,
+        progress: SessionProgress,
+        base: Option<Arc<BaseDisk>>,
+        granted_by: GrantedBy,
+    ) -> Arc<Volume> {
+        Volume::spawn(cluster, grant, SectorSize::default(), limits, progress, base, granted_by)
+    }
+
+    fn spawn(
+        cluster: &Cluster,
+        grant: AttachGrant,
+        sector_size: SectorSize,
         limits: ClientLimits,
         progress: SessionProgress,
         base: Option<Arc<BaseDisk>>,
@@ -191,7 +206,19 @@ impl Volume {
         let runtime = Handle::current();
         runtime.spawn(engine.run());
         let (size, shrinking) = (Mutex::new(KnownSize::new(size)), tokio::sync::Mutex::new(()));
-        Arc::new(Volume { shared, commands, size, shrinking, id, attachment, generation, terms, changes, runtime })
+        Arc::new(Volume {
+            shared,
+            commands,
+            size,
+            shrinking,
+            id,
+            attachment,
+            generation,
+            sector_size,
+            terms,
+            changes,
+            runtime,
+        })
     }
 
     pub fn name(&self) -> &DiskName {
@@ -334,7 +361,7 @@ impl BlockDevice for Volume {
     }
 
     fn sector_size(&self) -> SectorSize {
-        self.terms.borrow().sector_size
+        self.sector_size
     }
 
     /// Puts the request into the engine's queue, which is as long as the callers have requests under way.
@@ -425,14 +452,17 @@ pub(super) async fn request_grant(
     name: &DiskName,
     holder: &Holder,
     patience: Duration,
-) -> Result<AttachGrant, OpenError> {
+) -> Result<(AttachGrant, SectorSize), OpenError> {
     let deadline = Instant::now() + patience;
     let mut pause = FENCING_PAUSE_FIRST;
     loop {
         let Holder { gateway, boot } = holder.clone();
         let request = ControlRequest::OpenAttachment { name: name.clone(), gateway, boot };
         let refusal = match cluster.control().request(request).await {
-            Ok(ControlReply::Opened(grant)) if !grant.layers.is_empty() => return Ok(grant),
+            Ok(ControlReply::Opened(grant)) if !grant.layers.is_empty() => return Ok((grant, SectorSize::Bytes512)),
+            Ok(ControlReply::Opened4Kn(grant)) if !grant.layers.is_empty() => {
+                return Ok((grant, SectorSize::Bytes4096));
+            }
             Ok(_) => return Err(OpenError::Control { name: name.clone(), source: wrong_answer("a grant") }),
             Err(ControlClientError::Refused(refusal)) => refusal,
             Err(source) => return Err(OpenError::Control { name: name.clone(), source }),

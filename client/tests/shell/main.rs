@@ -3,6 +3,7 @@
 mod chain;
 mod changes;
 mod fake;
+mod released;
 mod shared;
 mod shrinks;
 mod terms;

@@ -87,4 +87,7 @@ pub enum ControlReply {
     IdleProbe(Box<IdleProbe>),
     /// `None`: the scrub starts from the beginning.
     ScrubCursor(PgId, Option<Box<crate::scrub::ScrubCursor>>),
+    /// Replaces `Opened` in the reply to `OpenAttachment` for a volume with 4096-byte sectors. The sector size is not a
+    /// field of the grant, because callers build [`AttachGrant`].
+    Opened4Kn(AttachGrant),
 }

@@ -6,8 +6,8 @@ use super::{Body, Call, NoContent};
 use crate::core::attachment::{self, Attachment, Detacher, NewAttachment, Unit};
 use crate::core::{Draft, Fault, Microversion, State, Volume, listing, volume};
 use crate::service::random_secret;
-use ashlar_types::Name;
 use ashlar_types::control::{AttachmentInfo, ControlReply, ControlRequest, VolumeInfo};
+use ashlar_types::{Name, SectorSize};
 use ashlar_wire_control::ControlClientError;
 use axum::Json;
 use axum::extract::Path;
@@ -189,7 +189,7 @@ async fn serving(call: &Call, volume_id: &str) -> Result<String, Fault> {
         Ok(state.of_parent::<Attachment>(id).any(|attachment| attachment.connector.is_some()))
     };
     let served = if call.read(is_served).await? { served(call, volume_id).await.ok() } else { None };
-    Ok(served.map_or_else(|| call.api.gateway.clone(), |served| served.gateway))
+    Ok(served.map_or_else(|| call.api.gateway.clone(), |(served, _)| served.gateway))
 }
 
 /// The host that asks how to connect needs the answer at once.
@@ -198,26 +198,28 @@ async fn with_way(call: &Call, attachment: Attachment) -> Result<Attachment, Fau
     if call.read(is_open).await? {
         return Ok(attachment);
     }
-    let served = served(call, &attachment.volume_id).await?;
+    let (served, sector_size) = served(call, &attachment.volume_id).await?;
     let service = &call.api.service;
     let cluster = service.cluster_id().await?;
     let secret = call.api.iscsi_chap.then(random_secret).transpose()?;
     let is_over_nbd = call.look(|state| attachment::initiator_at(state, &attachment, &served.gateway).is_none());
     let is_tls = is_over_nbd && service.requires_nbd_tls(&served.nbd_address).await;
     let open = |draft: &mut Draft<'_>| {
-        attachment::open_way(draft, &attachment.id, cluster, &served, secret.as_deref(), is_tls)
+        attachment::open_way(draft, &attachment.id, cluster, &served, sector_size, secret.as_deref(), is_tls)
     };
     Ok(call.change(open).await?.value)
 }
 
 /// The volume as a gateway has it. Another one than it was given to may have taken it.
-async fn served(call: &Call, volume_id: &str) -> Result<AttachmentInfo, Fault> {
+async fn served(call: &Call, volume_id: &str) -> Result<(AttachmentInfo, SectorSize), Fault> {
     let name = call.read(|state| Ok(state.find::<Volume>(volume_id)?.cluster_name.clone())).await?;
-    let attachments = shown(call, name).await?.map(|volume| volume.attachments).unwrap_or_default();
+    let (attachments, sector_size) =
+        shown(call, name).await?.map(|volume| (volume.attachments, volume.properties.sector_size)).unwrap_or_default();
     let served = attachments.into_iter().filter(|a| a.name.snapshot.is_none() && !a.nbd_address.is_empty());
     let gateway = &call.api.gateway;
     served
         .max_by_key(|attachment| attachment.gateway == *gateway)
+        .map(|attachment| (attachment, sector_size))
         .ok_or_else(|| Fault::unavailable(format!("The gateway {gateway} is unavailable. Try again.")))
 }
 

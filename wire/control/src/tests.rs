@@ -199,13 +199,7 @@ fn policy() -> Box<ExportPolicy> {
 }
 
 fn terms() -> Box<Terms> {
-    Box::new(Terms {
-        revision: Revision(70),
-        policy: *policy(),
-        volume_limits: qos().limits,
-        other_attachments: 2,
-        sector_size: SectorSize::Bytes4096,
-    })
+    Box::new(Terms { revision: Revision(70), policy: *policy(), volume_limits: qos().limits, other_attachments: 2 })
 }
 
 fn snapshot(state: SnapshotState) -> SnapshotInfo {
@@ -724,6 +718,7 @@ fn answers_come_back_the_same() {
         Ok(R::Attachments(vec![attachment(), attachment()])),
         Ok(R::Volumes(vec![of_deleted, no_clone])),
         Ok(R::Opened(grant)),
+        Ok(R::Opened4Kn(of_clone.clone())),
         Ok(R::Opened(of_clone)),
         Ok(R::OsdCreated { osd: OsdId(1), cluster: CLUSTER }),
         Ok(R::View(Box::new(view()))),

@@ -28,7 +28,13 @@ pub(super) fn with_xml(mut output: Output, xml: String) -> Output {
 }
 
 /// Prefers TCP, which needs no file permissions and stays valid when the domain migrates.
-pub(super) fn nbd(args: &AttachArgs, cluster: ClusterId, attachment: &AttachmentInfo, is_tls: bool) -> String {
+pub(super) fn nbd(
+    args: &AttachArgs,
+    cluster: ClusterId,
+    attachment: &AttachmentInfo,
+    sector_size: SectorSize,
+    is_tls: bool,
+) -> String {
     let allowed = &attachment.terms.policy.allow;
     let is_local_only = !allowed.is_empty() && allowed.iter().all(|client| matches!(client, Principal::User(_)));
     let (host, tls) = if is_local_only {
@@ -41,7 +47,7 @@ pub(super) fn nbd(args: &AttachArgs, cluster: ClusterId, attachment: &Attachment
     };
     let attributes = format!("protocol='nbd' name='{}'{tls}", Escaped(&attachment.name));
     let source = element("source", &attributes, &[host, format!("<reconnect delay='{RECONNECT_SECONDS}'/>")]);
-    network_disk(args, cluster, attachment.first_id, attachment.terms.sector_size, source)
+    network_disk(args, cluster, attachment.first_id, sector_size, source)
 }
 
 /// QEMU's initiator has no multipath, so the disk has one portal.

@@ -6,7 +6,7 @@ use crate::commands::mirror::MirrorSummary;
 use crate::output::to_value;
 use ashlar_types::control::{AttachmentInfo, OriginInfo, VolumeInfo, VolumeProperties};
 use ashlar_types::owner::Owner;
-use ashlar_types::{AttachmentId, Generation, LayerId, Name, SectorSize, VolumeId};
+use ashlar_types::{AttachmentId, Generation, LayerId, Name, VolumeId};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -102,7 +102,6 @@ pub struct AttachmentJson<'a> {
     nbd_socket: &'a str,
     allow: Vec<String>,
     resizable: bool,
-    sector_size: SectorSize,
     limits: BTreeMap<String, u64>,
 }
 
@@ -121,7 +120,6 @@ impl<'a> From<&'a AttachmentInfo> for AttachmentJson<'a> {
             nbd_socket: &attachment.nbd_socket,
             allow: access::allowed(&attachment.terms.policy),
             resizable: attachment.terms.policy.resizable,
-            sector_size: attachment.terms.sector_size,
             limits: attachment.terms.policy.limits.settings().into_iter().collect(),
         }
     }

@@ -15,7 +15,7 @@ use ashlar_types::control::{AttachGrant, AttachMode, AttachmentInfo, ControlErro
 use ashlar_types::daemon::GatewayInfo;
 use ashlar_types::export::ExportPolicy;
 use ashlar_types::tagged::is_default;
-use ashlar_types::{AttachmentId, BootId, DiskName, Generation, SessionId, SnapshotId, VolumeId};
+use ashlar_types::{AttachmentId, BootId, DiskName, Generation, SectorSize, SessionId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -281,11 +281,18 @@ impl ClusterState {
         if attachment.boot != boot {
             return None;
         }
-        Some(self.grant_if_it_holds(volume, attachment))
+        Some(self.grant_if_it_holds(volume, attachment).map(|grant| match volume.properties.sector_size {
+            SectorSize::Bytes512 => ControlReply::Opened(grant),
+            SectorSize::Bytes4096 => ControlReply::Opened4Kn(grant),
+        }))
     }
 
     /// A3, U2.
-    fn grant_if_it_holds(&self, volume: &VolumeRecord, attachment: &AttachmentRecord) -> Outcome {
+    fn grant_if_it_holds(
+        &self,
+        volume: &VolumeRecord,
+        attachment: &AttachmentRecord,
+    ) -> Result<AttachGrant, ControlError> {
         if attachment.snapshot.is_none()
             && let Some(waiting_for) = self.cut_waits_for(volume.id)
         {
@@ -296,7 +303,7 @@ impl ClusterState {
             Some(barrier) if !attachment.active || is_shared || self.is_leaving(volume.id) => {
                 Err(ControlError::Fencing { waiting_for: self.waiting_for(barrier) })
             }
-            _ => Ok(ControlReply::Opened(self.signed(self.grant(volume, attachment)))),
+            _ => Ok(self.signed(self.grant(volume, attachment))),
         }
     }
 
@@ -306,7 +313,7 @@ impl ClusterState {
         let is_it = |a: &&AttachmentRecord| a.session == session && a.boot != BootId(0);
         let found = volume.attachments.values().find(is_it);
         let attachment = found.ok_or_else(|| not_found("session", format!("{session} of {name}")))?;
-        self.grant_if_it_holds(volume, attachment)
+        self.grant_if_it_holds(volume, attachment).map(ControlReply::Opened)
     }
 
     pub(super) fn register_gateway(

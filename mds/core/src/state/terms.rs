@@ -131,7 +131,6 @@ impl ClusterState {
             policy: attachment.policy(),
             volume_limits: limits.copied().unwrap_or_default(),
             other_attachments: u32::try_from(others).expect("a volume has few attachments"),
-            sector_size: volume.properties.sector_size,
         })
     }
 

@@ -332,6 +332,7 @@ pub fn open_way(
     id: &str,
     cluster: ClusterId,
     served: &AttachmentInfo,
+    sector_size: SectorSize,
     secret: Option<&str>,
     is_tls: bool,
 ) -> Result<Attachment, Fault> {
@@ -350,8 +351,7 @@ pub fn open_way(
             (Some(served.nbd_address.clone()), None)
         }
     };
-    let attachment =
-        Attachment { address, is_tls, sector_size: served.terms.sector_size, target, ..attachment.clone() };
+    let attachment = Attachment { address, is_tls, sector_size, target, ..attachment.clone() };
     draft.put(&attachment);
     Ok(attachment)
 }

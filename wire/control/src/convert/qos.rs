@@ -4,7 +4,7 @@ use super::ProtoError;
 use crate::proto;
 use ashlar_types::export::{ExportPolicy, Terms};
 use ashlar_types::qos::{Limits, Qos, Rate, Share, Shares};
-use ashlar_types::{PoolId, Revision, SectorSize, VolumeId};
+use ashlar_types::{PoolId, Revision, VolumeId};
 
 pub(super) fn unless_default<T: Default + PartialEq + Into<P>, P>(value: T) -> Option<P> {
     (value != T::default()).then(|| value.into())
@@ -28,7 +28,6 @@ impl From<Terms> for proto::Terms {
             policy: unless_default(t.policy),
             volume_limits: unless_default(t.volume_limits),
             other_attachments: t.other_attachments,
-            sector_bytes: unless_default(t.sector_size),
         }
     }
 }
@@ -36,16 +35,11 @@ impl From<Terms> for proto::Terms {
 impl TryFrom<proto::Terms> for Terms {
     type Error = ProtoError;
     fn try_from(t: proto::Terms) -> Result<Self, ProtoError> {
-        let sector_size = |bytes: u32| {
-            SectorSize::try_from(bytes)
-                .map_err(|_| ProtoError::Range { field: "Terms.sector_bytes", found: bytes.into() })
-        };
         Ok(Terms {
             revision: Revision(t.revision),
             policy: try_or_default(t.policy)?,
             volume_limits: or_default(t.volume_limits),
             other_attachments: t.other_attachments,
-            sector_size: t.sector_bytes.map(sector_size).transpose()?.unwrap_or_default(),
         })
     }
 }

@@ -69,6 +69,7 @@ impl From<ControlReply> for proto::ControlReply {
                 Kind::Attachments(proto::Attachments { attachments: attachments.into_iter().map(Into::into).collect() })
             }
             R::Opened(grant) if grant.base.is_some() => Kind::OpenedClone(grant.into()),
+            R::Opened4Kn(grant) => Kind::OpenedLargeSectors(grant.into()),
             R::Opened(grant) => Kind::Opened(grant.into()),
             R::OsdCreated { osd, cluster } => {
                 Kind::OsdCreated(proto::OsdCreated { osd: osd.0, cluster: cluster_to_bytes(cluster) })
@@ -132,6 +133,7 @@ impl TryFrom<proto::ControlReply> for ControlReply {
             Kind::Bin(bin) => R::Bin(each(bin.volumes)?),
             Kind::Attachment(attachment) => R::Attachment(attachment.try_into()?),
             Kind::Attachments(attachments) => R::Attachments(each(attachments.attachments)?),
+            Kind::OpenedLargeSectors(grant) => R::Opened4Kn(grant.try_into()?),
             Kind::Opened(grant) => R::Opened(grant.try_into()?),
             Kind::OpenedClone(grant) if grant.base.is_none() => return Err(ProtoError::Missing("AttachGrant.base")),
             Kind::OpenedClone(grant) => R::Opened(grant.try_into()?),

@@ -12,13 +12,19 @@ fn sector_size(cluster: &Cluster, volume: &str) -> SectorSize {
     cluster.show(volume).expect("exists").properties.sector_size
 }
 
+fn opens_as_4kn(cluster: &mut Cluster, disk: &str) -> bool {
+    let open =
+        ControlRequest::OpenAttachment { name: disk.parse().expect("a name"), gateway: "g".into(), boot: BootId(1) };
+    matches!(cluster.ask(open), Ok(ControlReply::Opened4Kn(_)))
+}
+
 #[test]
 fn the_sector_size_needs_level_6_and_is_fixed_once_the_volume_is_used() {
     assert_eq!(set("v", Bytes4096).properties().level, ashlar_types::Level::SIX);
     let mut cluster = Cluster::with_volume(1, 1);
     cluster.ask(set("v", Bytes4096)).expect("unused");
     cluster.attach_disk("v", "g").expect("free");
-    assert_eq!(cluster.open_disk("v", "g", 1).expect("fresh").terms.sector_size, Bytes4096);
+    assert!(opens_as_4kn(&mut cluster, "v"));
     assert!(matches!(cluster.ask(set("v", Bytes512)), Err(ControlError::WrongState(_))));
     cluster.detach(None).expect("attached");
     cluster.pass_all_barriers();
@@ -57,5 +63,5 @@ fn clones_inherit_the_sector_size_and_a_migration_keeps_it() {
     assert_eq!(sector_size(&cluster, "v"), Bytes4096);
     assert!(matches!(cluster.ask(set("c", Bytes512)), Err(ControlError::WrongState(_))));
     cluster.attach_disk("v@s", "g").expect("available");
-    assert_eq!(cluster.open_disk("v@s", "g", 1).expect("fresh").terms.sector_size, Bytes4096);
+    assert!(opens_as_4kn(&mut cluster, "v@s"));
 }
