@@ -13,5 +13,5 @@ pub mod shell;
 pub use crate::core::ReadPolicy;
 pub use shell::{
     AttachError, Cluster, Control, Disk, DiskId, DiskState, Gateway, GatewayOptions, IoThreads, Observer, OpenError,
-    OpenVolume, Placement, SizeMark, SnapshotReader, Volume, VolumeMonitor,
+    OpenVolume, Placement, SizeMark, SnapshotReader, Volume, VolumeMonitor, stuck_volumes,
 };

@@ -26,5 +26,6 @@ pub mod vhost_socket;
 
 pub use config::{GatewayConfig, IscsiConfig, NbdTlsConfig, ProofConfig, ReadFrom, SOCKET_PATH_BYTES_MAX};
 pub use error::GatewayError;
+pub use metrics::report_stuck_copies;
 pub use process::{run, run_as_process};
 pub use serve::SHUTDOWN_TIME_MAX;

@@ -1,6 +1,5 @@
 //! Where the requests of a session have spent their time.
 
-use ashlar_types::monitoring::Stall;
 use ashlar_types::{Duration, OsdId, PoolId};
 use std::collections::BTreeMap;
 
@@ -28,6 +27,4 @@ pub struct Delays {
     pub throttled: Delay,
     /// Round trips to each OSD. A request makes one for each chunk that it touches.
     pub osds: BTreeMap<OsdId, Delay>,
-    /// Set if the oldest request is stuck. Its time counts from the first interval that ended with it pending.
-    pub stall: Option<Stall>,
 }

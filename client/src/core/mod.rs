@@ -28,6 +28,7 @@ mod routes;
 mod shrink;
 mod size;
 mod stacks;
+mod stall;
 mod sweep;
 mod trouble;
 mod window;
@@ -45,10 +46,10 @@ pub use router::ReadPolicy;
 pub(crate) use routes::Routes;
 pub use shrink::{ShrinkAction, ShrinkJob, ShrinkJobAction, ShrinkRefusal, Shrinker};
 pub use size::{KnownSize, SizeMark};
+pub(crate) use stall::Stuck;
 pub(crate) use trouble::cut;
 
 use ashlar_types::control::{AttachGrant, BaseLayer};
-use ashlar_types::monitoring::{STUCK_AFTER, Stall};
 use ashlar_types::view::ClusterView;
 use ashlar_types::{BlockError, BlockOp, BlockReply, BlockRequest, BootId, OpNumber, OsdId, Tick, VolumeId, Wait};
 use ashlar_wire::{Message, OverReply};
@@ -152,8 +153,7 @@ pub struct VolumeClient {
     fenced: bool,
     /// A hold was asked for, and not yet said to be there.
     awaits_hold: bool,
-    /// The lowest unanswered number at the last sample, and since when samples have found it.
-    oldest: Option<(OpNumber, Tick)>,
+    samples: stall::Samples,
 }
 
 impl VolumeClient {
@@ -173,7 +173,7 @@ impl VolumeClient {
         let requests = Requests::new(grant.size, grant.read_only, grant.base, &limits);
         let base = Base::new(grant.base);
         let router = Router::new(grant, limits, progress);
-        VolumeClient { requests, base, router, fenced: false, awaits_hold: false, oldest: None }
+        VolumeClient { requests, base, router, fenced: false, awaits_hold: false, samples: stall::Samples::default() }
     }
 
     /// Chooses the copies that serve later reads. A new client has [`ReadPolicy::Primary`].
@@ -214,19 +214,8 @@ impl VolumeClient {
     }
 
     /// Takes the delays since the previous call, including those in the session's `limiter`.
-    pub(crate) fn take_delays(&mut self, now: Tick, limiter: &mut Limiter) -> Delays {
-        let (pool, stall) = (self.router.grant().pool, self.sample_stall(now));
-        Delays { pool, throttled: limiter.take_delay(), osds: self.router.take_round_trips(), stall }
-    }
-
-    /// The lowest unanswered number stands still only while a request hangs. It also rises during a long request of many
-    /// parts, and needs no timestamp in each request.
-    fn sample_stall(&mut self, now: Tick) -> Option<Stall> {
-        let lowest = self.router.window().lowest();
-        let since = self.oldest.filter(|(number, _)| *number == lowest).map_or(now, |(_, since)| since);
-        self.oldest = (!self.is_idle()).then_some((lowest, since));
-        let waited = now - since;
-        (!self.is_idle() && waited >= STUCK_AFTER).then(|| self.router.stall(waited.as_micros() / 1_000_000))
+    pub(crate) fn take_delays(&mut self, limiter: &mut Limiter) -> Delays {
+        Delays { pool: self.router.grant().pool, throttled: limiter.take_delay(), osds: self.router.take_round_trips() }
     }
 
     /// The OSDs that answer this session's hellos, but do not return its probes.

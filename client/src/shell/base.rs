@@ -211,6 +211,10 @@ impl BaseDisk {
         &self.volume
     }
 
+    pub(super) fn below(&self) -> Option<&BaseDisk> {
+        self.below.as_deref()
+    }
+
     /// A gateway is granted a base only while it has a clone of it, and a lower one may be the first to learn that it had none.
     fn is_over(&self) -> bool {
         let below = self.below.as_ref().filter(|_| self.volume.stack().has_base);

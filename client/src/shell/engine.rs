@@ -7,6 +7,7 @@ use super::cluster::Cluster;
 use super::connection::LinkError;
 use super::link::{Destination, Link, LinkChange};
 use super::same_host::Target;
+use super::stuck::Listing;
 use super::throttle::Throttle;
 use super::volume::{GrantedBy, Shared, request_stack};
 use crate::core::{ClientAction, ClientEvent, ClientLimits, Delays, Routes, SessionProgress, VolumeClient};
@@ -31,6 +32,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep};
 
 const COMMANDS_PER_BATCH: usize = 256;
+const SAMPLE_EVERY: ashlar_types::Duration = ashlar_types::Duration::from_millis(1000);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 pub(super) enum Command {
@@ -103,6 +105,9 @@ pub(super) struct Engine {
     wake_at: Option<Tick>,
     /// When the throttle lets the next request go on.
     release_at: Option<Tick>,
+    /// When to look for stuck requests. An idle session is not woken for that.
+    sample_at: Option<Tick>,
+    stuck: Option<Listing>,
     sleep: Pin<Box<Sleep>>,
     /// Whether `sleep` is to be waited for.
     armed: bool,
@@ -150,6 +155,8 @@ impl Engine {
             has_new_source: false,
             wake_at: None,
             release_at: None,
+            sample_at: None,
+            stuck: None,
             sleep: Box::pin(tokio::time::sleep_until(started)),
             armed: false,
             asked: None,
@@ -182,6 +189,10 @@ impl Engine {
             // Behind those whose steps may ask, so that a new question is polled before the task sleeps.
             busy |= self.poll_stack(cx);
             self.connections.values_mut().for_each(Link::flush);
+            if self.sample_at.is_none() && !self.core.is_idle() {
+                self.sample_at = Some(self.now() + SAMPLE_EVERY);
+                self.arm();
+            }
             busy |= std::mem::take(&mut self.has_new_source);
             if self.is_over() {
                 return Poll::Ready(());
@@ -262,9 +273,8 @@ impl Engine {
             }
             Command::TellWaits => self.owes_waits = true,
             Command::TakeDelays(reply) => {
-                let now = self.now();
                 // The caller may have gone.
-                let _ = reply.send(self.core.take_delays(now, &mut self.throttle.limiter));
+                let _ = reply.send(self.core.take_delays(&mut self.throttle.limiter));
             }
             Command::View(view, routes) => self.on_view(view, routes),
             // Who told of a smaller size last was late: without a hold volumes only grow.
@@ -335,8 +345,22 @@ impl Engine {
             self.wake_at = None;
             self.step(ClientEvent::Timer);
         }
+        if self.sample_at.is_some_and(|at| at <= self.now()) {
+            self.sample_at = None;
+            self.sample_stall();
+        }
         self.arm();
         self.armed
+    }
+
+    fn sample_stall(&mut self) {
+        match self.core.sample_stall(self.now()) {
+            Some(stuck) => {
+                let listing = self.stuck.get_or_insert_with(|| Listing::new(self.cluster.id(), self.shared.session));
+                listing.update(&self.shared, self.base.as_deref(), stuck);
+            }
+            None => self.stuck = None,
+        }
     }
 
     fn poll_throttle(&mut self) -> bool {
@@ -493,10 +517,13 @@ impl Engine {
         }
     }
 
-    /// Sets the one timer to what comes first: what the core asked for, the throttle's next request, or the end.
+    /// Sets the one timer to what comes first: what the core asked for, the throttle's next request, a sample, or the end.
     fn arm(&mut self) {
-        let wake =
-            self.wake_at.into_iter().chain(self.release_at).min().map(|at| self.started + Duration::from_micros(at.0));
+        let wake = [self.wake_at, self.release_at, self.sample_at]
+            .into_iter()
+            .flatten()
+            .min()
+            .map(|at| self.started + Duration::from_micros(at.0));
         let end = self.closing.as_ref().map(|(deadline, _)| *deadline);
         if let Some(at) = wake.into_iter().chain(end).min() {
             self.sleep.as_mut().reset(at);

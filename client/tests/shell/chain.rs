@@ -2,9 +2,11 @@
 
 use super::fake::{Asked, Caller, grant};
 use super::{MIB, Setup};
+use ashlar_client::stuck_volumes;
 use ashlar_types::control::{AttachGrant, BaseLayer};
-use ashlar_types::{LayerId, SessionId, StackRevision, VolumeId};
+use ashlar_types::{BlockOp, LayerId, OsdId, SessionId, StackRevision, VolumeId};
 use ashlar_wire::IoKind;
+use std::time::Duration;
 use tokio::time::timeout;
 
 const BLOCK: u32 = 4096;
@@ -151,4 +153,22 @@ async fn a_map_is_forgotten_with_its_stack() {
     assert_eq!(chain.block(4).await, 4);
     let asked = |wanted| chain.setup.lock().asked.contains(&wanted);
     assert!(asked((base(2), Asked::Layers)) && !asked((base(3), Asked::Layers)), "only its map is asked for anew");
+}
+
+#[tokio::test]
+async fn a_read_that_hangs_on_an_ancestor_is_listed_with_that_ancestors_osd() {
+    let chain = Chain::new(SIZE).await;
+    chain.know_the_chunk().await;
+    chain.setup.lock().mute_for = Some(base(3));
+    let read = chain.reader.submit(BlockOp::Read { offset: 3 * u64::from(BLOCK), len: BLOCK });
+    let until_listed = async |expected: &[(bool, Option<OsdId>)]| {
+        while !stuck_volumes().iter().map(|it| (it.waits_for_parent, it.stall.osd)).eq(expected.iter().copied()) {
+            assert_eq!(chain.block(1).await, 1, "other reads complete");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(3 * super::PATIENCE, until_listed(&[(true, Some(OsdId(0)))])).await.expect("it is listed");
+    chain.setup.lock().mute_for = None;
+    timeout(3 * super::PATIENCE, until_listed(&[])).await.expect("it is no longer listed");
+    assert!(read.await.expect("completed").is_ok());
 }

@@ -312,6 +312,8 @@ pub struct FakeStore {
     pub fenced: bool,
     /// Takes requests and says nothing.
     pub mute: bool,
+    /// Likewise, for one volume.
+    pub mute_for: Option<VolumeId>,
     /// Requests seen, each number once.
     pub numbers: BTreeSet<(SessionId, OpNumber)>,
     pub hellos: Vec<(SessionId, u64)>,
@@ -457,7 +459,7 @@ fn handle(request: &IoRequest, asked: Asked, store: &SharedStore, epoch: u32) ->
     store.numbers.insert(id);
     let reply =
         |status, blocks, payload| Some(IoReply { op: request.op, status, epoch: Epoch(epoch), blocks, payload });
-    if store.mute {
+    if store.mute || store.mute_for == Some(request.volume) {
         return None;
     }
     store.asked.push((request.volume, asked));

@@ -5,6 +5,8 @@ mod counters;
 mod paths;
 mod volumes;
 
+pub use paths::report_stuck_copies;
+
 use crate::clients::{Activity, Clients};
 use ashlar_client::core::Delays;
 use ashlar_client::{Gateway, VolumeMonitor};
@@ -145,7 +147,7 @@ impl Source for GatewayMetrics {
         let mut increase = sum(exports.into_values());
         samples.iter().for_each(|sample| increase.merge(&sample.increase));
         self.record(&samples, &increase);
-        self.report_paths(&report.id, &samples);
+        self.report_paths(&report.id);
         samples.retain(|sample| sample.increase.activity() > 0);
         samples.sort_by_cached_key(|sample| Reverse(sample.increase.activity()));
         let volumes = samples.iter().take(LOAD_VOLUMES_MAX).map(Sample::load).collect();

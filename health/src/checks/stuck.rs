@@ -1,5 +1,6 @@
-//! Requests that gateways have been unable to complete for some time.
+//! Requests that gateways or API instances have been unable to complete for some time.
 
+use super::daemons::title;
 use super::paths::host_of_daemon;
 use super::work::first_few;
 use super::{Context, file_under, share_an_osd};
@@ -14,8 +15,8 @@ use std::cmp::Reverse;
 pub(super) fn add(cx: &Context, causes: &mut Vec<Problem>) {
     let reports = cx.snapshot.monitor.paths.iter();
     let mut stuck: Vec<_> = reports.flat_map(|it| it.stuck.iter().map(move |volume| (&it.from, volume))).collect();
-    stuck.sort_by_key(|(_, volume)| Reverse(volume.stall.seconds));
-    for problem in first_few(stuck.into_iter(), |(gateway, volume)| describe(cx, gateway, volume)) {
+    stuck.sort_by_key(|(_, volume)| (volume.is_background, Reverse(volume.stall.seconds)));
+    for problem in first_few(stuck.into_iter(), |(daemon, volume)| describe(cx, daemon, volume)) {
         // Maintenance raises no alert, so it must not hide that guests wait.
         file_under(causes, problem, |cause, stuck| {
             cause.severity == Severity::Error && cause.code != Code::HostMaintenance && share_an_osd(cause, stuck)
@@ -23,8 +24,8 @@ pub(super) fn add(cx: &Context, causes: &mut Vec<Problem>) {
     }
 }
 
-fn describe<'a>(cx: &Context<'a>, gateway: &'a DaemonId, volume: &StuckVolume) -> Problem {
-    let (Stall { seconds, pg, osd }, host) = (volume.stall, host_of_daemon(cx, gateway));
+fn describe<'a>(cx: &Context<'a>, daemon: &'a DaemonId, volume: &StuckVolume) -> Problem {
+    let (Stall { seconds, pg, osd }, host) = (volume.stall, host_of_daemon(cx, daemon));
     let config = pg.and_then(|pg| cx.view.pgs.get(&pg));
     let missing: Vec<OsdId> = config.map_or_else(Vec::new, |config| {
         config.members.iter().copied().filter(|member| !is_serving(config, *member, cx.view)).collect()
@@ -44,19 +45,28 @@ fn describe<'a>(cx: &Context<'a>, gateway: &'a DaemonId, volume: &StuckVolume) -
             (format!("a primary of {pg}, which lacks {}", join(&missing)), format!("bring back {}", join(&missing)))
         }
         (None, _) => (
-            "the metadata service or the clone's parent".to_owned(),
+            "the metadata service".to_owned(),
             format!("run `ashlar doctor` on {host}; `ashlar attach list` shows what the requests wait for"),
         ),
     };
+    let awaited = match (volume.waits_for_parent, pg) {
+        (true, Some(_)) => format!("the clone's parent, which waits for {awaited}"),
+        (true, None) => "the clone's parent".to_owned(),
+        (false, _) => awaited,
+    };
+    let effect = match volume.is_background {
+        true => "a job, mirror, backup or image copy of the volume makes no progress",
+        false => "the volume's guest is blocked, and may give its requests up",
+    };
     let what = format!(
-        "requests of volume {} on gateway {} are stuck: the oldest has waited {} for {awaited}",
+        "requests of volume {} on {} are stuck: the oldest has waited {} for {awaited}",
         volume.name,
-        gateway.name,
+        title(daemon),
         span(seconds)
     );
     Problem::new(Code::RequestsStuck, &volume.name, what)
-        .error()
-        .means("the volume's guest is blocked, and may give its requests up")
+        .error_if(!volume.is_background)
+        .means(effect)
         .advice(advice)
         .command("ashlar attach list")
         .affects(cx.pools_of(pg))

@@ -42,7 +42,7 @@ fn a_slow_link_and_a_slow_disk_are_told_apart() {
 fn stuck_requests_are_named_with_volume_gateway_and_osd_and_filed_under_an_outage() {
     let mut cluster = Cluster::of_three();
     let stall = Stall { seconds: 20, pg: Some(PG), osd: Some(OsdId(1)) };
-    let stuck = vec![StuckVolume { name: "db".into(), stall }];
+    let stuck = vec![StuckVolume { name: "db".into(), stall, waits_for_parent: false, is_background: false }];
     cluster.0.monitor.paths = vec![PathReport { stuck, ..report("gateway.g") }];
     let problem = cluster.only(Code::RequestsStuck);
     assert_eq!((problem.severity, problem.subject.as_str()), (Severity::Error, "db"));
@@ -53,4 +53,19 @@ fn stuck_requests_are_named_with_volume_gateway_and_osd_and_filed_under_an_outag
     (2..=3).for_each(|osd| cluster.fail(osd, Probe::Refused));
     assert!(!cluster.codes().contains(&Code::RequestsStuck));
     assert!(cluster.problems().iter().any(|problem| symptoms(problem).contains(&Code::RequestsStuck)));
+}
+
+#[test]
+fn a_copy_that_hangs_on_a_parent_is_a_warning_that_names_the_parents_osd() {
+    let mut cluster = Cluster::of_three();
+    let stall = Stall { seconds: 20, pg: Some(PG), osd: Some(OsdId(1)) };
+    let stuck = vec![StuckVolume { name: "db@s".into(), stall, waits_for_parent: true, is_background: true }];
+    cluster.0.monitor.paths = vec![PathReport { stuck, ..report("api.a:8776") }];
+    let problem = cluster.only(Code::RequestsStuck);
+    assert_eq!(problem.severity, Severity::Warning);
+    assert_eq!(
+        problem.what,
+        "requests of volume db@s on API instance a:8776 are stuck: the oldest has waited 20 seconds for the clone's \
+         parent, which waits for osd.1 on host a (pg.1.0)"
+    );
 }

@@ -19,7 +19,7 @@ pub struct PathReport {
     pub drops_large_packets: Vec<OsdId>,
     /// The slow OSDs whose bottleneck an OSD has found.
     pub slow: Vec<(OsdId, Bottleneck)>,
-    /// A gateway's volumes, longest wait first.
+    /// The volumes of a gateway or an API instance, longest wait first.
     pub stuck: Vec<StuckVolume>,
 }
 
@@ -42,13 +42,17 @@ pub struct StuckVolume {
     /// `VOLUME` or `VOLUME@SNAPSHOT`
     pub name: String,
     pub stall: Stall,
+    /// Whether the request waits for a clone's parent. The PG and the OSD are then the parent's.
+    pub waits_for_parent: bool,
+    /// Whether the request is of a job, a mirror, a backup or an image copy, and not of a guest.
+    pub is_background: bool,
 }
 
 /// The oldest request of a session, once it is [stuck](STUCK_AFTER).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stall {
     pub seconds: u64,
-    /// `None` if the request waits for the metadata service or for a clone's parent.
+    /// `None` if the request waits for the metadata service.
     pub pg: Option<PgId>,
     /// The OSD that has the request, or else the PG's primary.
     pub osd: Option<OsdId>,

@@ -6,7 +6,8 @@ use crate::control::Control;
 use crate::up::host_name;
 use ashlar_admin_api::ApiMetrics;
 use ashlar_metrics::{Daemon, Monitor, Page, Source};
-use ashlar_types::monitoring::{DaemonId, DaemonKind};
+use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonReport};
+use ashlar_wire_control::ControlClient;
 use std::sync::Arc;
 
 pub(super) async fn start(
@@ -20,11 +21,12 @@ pub(super) async fn start(
     let name = format!("{host}:{}", config.listen.port());
     let address = if config.listen.ip().is_unspecified() { name.clone() } else { config.listen.to_string() };
     let (id, listen) = (DaemonId::new(DaemonKind::Api, name), config.metrics_listen.clone());
-    let daemon = Daemon { id, host, address, listen, control, follows_clean_stop: false };
-    Monitor::start(daemon, Arc::new(ApiSource { metrics, https })).await
+    let daemon = Daemon { id, host, address, listen, control: control.clone(), follows_clean_stop: false };
+    Monitor::start(daemon, Arc::new(ApiSource { control, metrics, https })).await
 }
 
 struct ApiSource {
+    control: ControlClient,
     metrics: Arc<ApiMetrics>,
     https: Option<Certificate>,
 }
@@ -32,6 +34,10 @@ struct ApiSource {
 impl Source for ApiSource {
     async fn collect(&self, page: &mut Page) {
         self.metrics.collect(page);
+    }
+
+    async fn report(&self, report: &mut DaemonReport) {
+        ashlar_gateway::report_stuck_copies(&self.control, &report.id);
     }
 
     fn certificates(&self) -> Vec<(&'static str, (u64, u64))> {

@@ -114,6 +114,12 @@ impl Requests {
         self.pending.iter().map(|(key, request)| (request.tag, wait(key, request))).collect()
     }
 
+    /// The key of each request with parts in flight, oldest first, and how many of its parts are done.
+    pub(in crate::core) fn progress(&self) -> impl Iterator<Item = (u64, usize)> {
+        let begun = self.pending.iter().filter(|(_, request)| request.outstanding > 0);
+        begun.map(|(key, request)| (*key, request.slots - request.outstanding))
+    }
+
     /// Takes a request in, or says how it ends at once.
     pub(in crate::core) fn submit(&mut self, request: BlockRequest, is_behind: bool) -> Option<Finished> {
         let tag = request.tag;

@@ -221,3 +221,21 @@ fn a_flattened_clone_asks_its_base_nothing_at_once() {
     read(&mut rig, 1, 1, 1);
     assert!(base_reads(&mut rig).is_empty());
 }
+
+#[test]
+fn a_read_that_hangs_on_the_parent_is_stuck_although_other_requests_complete() {
+    let mut rig = clone();
+    unwritten(&mut rig);
+    base_reads(&mut rig);
+    let hanging = last_key(&rig);
+    for second in 0..=15 {
+        let stuck = rig.client.sample_stall(rig.now).map(|stuck| (stuck.stall.seconds, stuck.waits_for_parent));
+        assert_eq!(stuck, (second == 15).then_some((15, true)));
+        rig.submit(1, BlockOp::Read { offset: MIB / 2, len: BLOCK });
+        unwritten(&mut rig);
+        assert_eq!(rig.client.pending(), 1);
+        rig.now = rig.now + ashlar_types::Duration::from_millis(1000);
+    }
+    rig.step(ClientEvent::BaseRead { key: hanging, result: Ok(data(1, BLOCK)) });
+    assert_eq!(rig.client.sample_stall(rig.now), None);
+}

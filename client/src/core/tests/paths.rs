@@ -3,6 +3,7 @@
 use super::*;
 use ashlar_types::Duration;
 use ashlar_types::layout::Layout;
+use ashlar_types::monitoring::Stall;
 use bytes::Bytes;
 
 const OSD: OsdId = OsdId(0);
@@ -105,7 +106,7 @@ fn a_session_is_stuck_only_while_its_oldest_request_stays_the_same() {
     let mut rig = Rig::connected(MIB);
     let sample = |rig: &mut Rig, seconds: u64| {
         rig.now = rig.now + Duration::from_millis(seconds * 1000);
-        rig.client.sample_stall(rig.now)
+        rig.client.sample_stall(rig.now).map(|stuck| stuck.stall)
     };
     assert_eq!([0, 60].map(|seconds| sample(&mut rig, seconds)), [None, None], "an idle session");
     let first = write(&mut rig);

@@ -22,10 +22,11 @@ impl MetadataNode {
         let is_member = match from.kind {
             DaemonKind::Osd => from.osd().is_some_and(|osd| self.state.osd_info(osd).is_some()),
             DaemonKind::Gateway => self.state.has_gateway(&from.name),
-            DaemonKind::Mds | DaemonKind::Api => false,
+            DaemonKind::Api => self.monitor.heard.contains_key(from),
+            DaemonKind::Mds => false,
         };
         if !is_member {
-            return Err(ControlError::NotFound { what: "gateway or OSD".into(), name: from.to_string() });
+            return Err(ControlError::NotFound { what: "daemon".into(), name: from.to_string() });
         }
         self.monitor.paths.insert(from.clone(), (self.detector.ran(), report.clone()));
         Ok(ControlReply::Done { revision: self.state.view_revision() })
