@@ -2,7 +2,7 @@
 
 use crate::probe::is_host_local;
 use crate::{Probe, Snapshot};
-use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState, DaemonStatus, MonitorStatus};
+use ashlar_types::monitoring::{DaemonId, DaemonKind, DaemonState, DaemonStatus, Lockout, MonitorStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The purpose of the certificate with which a daemon connects to the others.
@@ -85,10 +85,19 @@ pub(crate) fn of(snapshot: &Snapshot) -> Vec<Daemon<'_>> {
             },
             (condition, _) => condition,
         };
+        let has_reported = matches!(condition, NotListening | Silent | Stopped | Unreachable)
+            && lockout(&snapshot.monitor, &daemon.id, daemon.host).is_some();
+        let condition = if has_reported { CutOff } else { condition };
         let may_run = matches!(condition, NotListening | Silent | Stopped);
         daemons[index].condition = if may_run && locked_out.contains(&daemon.id) { LockedOut } else { condition };
     }
     daemons
+}
+
+/// The notice in which a daemon, or another with the same certificate, has said why it cannot authenticate.
+pub(crate) fn lockout<'a>(monitor: &'a MonitorStatus, id: &DaemonId, host: &str) -> Option<&'a Lockout> {
+    let name = if id.kind == DaemonKind::Gateway { id.name.as_str() } else { host };
+    monitor.lockouts.iter().find(|lockout| lockout.kind == id.kind && lockout.name == name)
 }
 
 /// Whether a daemon is missing and cannot return, because its certificate has expired.

@@ -3,6 +3,7 @@
 use crate::health::{TIMEOUT, first_problem};
 use crate::metrics::{address_of, eventually};
 use crate::scrub::{disk_of, flip, place_of, written};
+use crate::setup;
 use crate::support::cluster::{Daemons, binary, free_port, freeze, kill, signal};
 use crate::support::nbd::Nbd;
 use crate::support::tools::{skipped, wait_until};
@@ -142,6 +143,42 @@ fn a_gateway_that_runs_with_a_wrong_clock_is_not_called_dead() {
 }
 
 #[test]
+fn a_wrong_clock_and_a_foreign_ca_on_another_host_are_named() {
+    if missing("a_wrong_clock_and_a_foreign_ca", &["faketime"]) {
+        return;
+    }
+    let [first, second, foreign] = [(); 3].map(|()| setup::Host::new());
+    let init = |host: &setup::Host, options: &str| {
+        host.ok(&format!("init --dir {} --address {} {options}", host.cli.dir().display(), host.mds))
+    };
+    second.ok(&second.join(&setup::tokens(&init(&first, "--name h1 --hosts h2 --start"))[0]));
+    second.ok("osd create --disk a --size 256MiB --start");
+    first.ok("pool create default --replicas 1");
+    first.ok("volume create v --size 16MiB");
+    first.ok("volume attach v --gateway h2");
+    second.power_off();
+    let library = run_ok(Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]));
+    let start = |offset: &str, lines: &[&str]| {
+        let clock = [("LD_PRELOAD", library.trim()), ("FAKETIME", offset), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
+        let mut daemons = Daemons::default();
+        lines.iter().for_each(|line| daemons.start(line, second.command(line).envs(clock)));
+        daemons
+    };
+    let [osd, gateway] = ["osd --config osd-1.toml", "gateway --config gateway.toml"];
+    for (offset, words) in [("+2401h", "100 days ahead of"), ("-721h", "30 days behind")] {
+        let _daemons = start(offset, &[osd, gateway]);
+        for subject in ["host h2", "osd.1", "gateway h2"] {
+            wait_for_line(&first.cli, &[&format!("{subject} is locked out: the clock of host h2 is {words}")]);
+        }
+    }
+    init(&foreign, "--name h2");
+    std::fs::copy(foreign.path("credentials/gateway.pem"), second.path("credentials/gateway.pem")).expect("copied");
+    let _daemons = start("+0", &[osd, gateway]);
+    wait_for_line(&first.cli, &["gateway h2 is locked out: the credentials on host h2 are from another CA"]);
+    first_problem(&first.cli, "GATEWAY_CUT_OFF", "gateway.h2");
+}
+
+#[test]
 fn an_erasure_coded_pool_without_redundancy_is_an_error() {
     let cluster = healthy(&["--ec", "2+1"]);
     kill(pid(&cluster, "osd.2"));
@@ -181,15 +218,17 @@ fn a_stuck_request_is_named_with_its_volume_and_gateway() {
     assert!(nbd.write(0, &[1; 4096]).expect("connected").is_ok());
     freeze(pid(&cluster, "osd.1"));
     let writer = std::thread::spawn(move || nbd.write(0, &[2; 4096]).expect("connected").is_ok());
-    wait_until("the stuck request is not named", TIMEOUT, || {
-        let text = cluster.run(&["health"]).stdout;
-        let names_all =
-            |line: &str| line.contains("volume db on gateway gateway.1 are stuck") && line.contains("osd.1");
-        text.lines().any(names_all).then_some(()).ok_or(text)
-    });
+    wait_for_line(&cluster, &["volume db on gateway gateway.1 are stuck", "osd.1"]);
     signal(pid(&cluster, "osd.1"), Signal::CONT);
     assert!(writer.join().expect("no panic"));
     cluster.wait_healthy();
+}
+
+fn wait_for_line(cluster: &Cluster, words: &[&str]) {
+    wait_until(&format!("health has no line with {words:?}"), TIMEOUT, || {
+        let text = cluster.run(&["health"]).stdout;
+        text.lines().any(|line| words.iter().all(|word| line.contains(word))).then_some(()).ok_or(text)
+    });
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Describes one missing daemon: how it is missing, what follows from that, and what helps.
 
 use super::remedies::{self, start_command};
-use super::{Context, rebuild};
-use crate::roster::{Condition, Daemon};
+use super::{Context, lockouts, rebuild};
+use crate::roster::{Condition, Daemon, lockout};
 use crate::text::{count, quote, span};
 use crate::{Code, Problem, placement};
 use ashlar_types::layout::Out;
@@ -109,10 +109,13 @@ fn diagnosis(cx: &Context, daemon: &Daemon) -> Problem {
              look for a firewall on that port"
                 .to_owned(),
         ),
-        Condition::CutOff => (
-            format!("is cut off: it runs on {host}, but the metadata leader does not hear it"),
-            remedies::reconnect(&host),
-        ),
+        Condition::CutOff => match lockout(&cx.snapshot.monitor, id, daemon.host) {
+            Some(lockout) => lockouts::describe(lockout, daemon.host),
+            None => (
+                format!("is cut off: it runs on {host}, but the metadata leader does not hear it"),
+                remedies::reconnect(&host),
+            ),
+        },
         _ => (
             format!("is down, hung or cut off: it is silent, and this machine cannot reach it on {host}"),
             format!("check on {host} whether it runs; if so, check its state and the network, and otherwise its log"),
@@ -193,6 +196,11 @@ pub(super) fn never_started(cx: &Context) -> Vec<Problem> {
     let osds = cx.view.osds.values().filter(|osd| osd.boot.0 == 0 && !osd.up).map(|osd| osd.id);
     osds.filter(|osd| !cx.snapshot.monitor.starting.contains_key(osd))
         .map(|osd| {
+            if let Some(lockout) = lockout(&cx.snapshot.monitor, &osd.into(), cx.host_of(osd)) {
+                let (state, advice) = lockouts::describe(lockout, cx.host_of(osd));
+                let problem = cx.of_osd(Code::OsdCutOff, osd, format!("{osd} {state}"));
+                return problem.means(missing_copies(cx, osd)).advice(advice).command("ashlar events");
+            }
             let start = start_command(cx.snapshot, &osd.into());
             cx.of_osd(Code::OsdNeverStarted, osd, format!("{osd} was never started"))
                 .means(missing_copies(cx, osd))

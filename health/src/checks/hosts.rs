@@ -1,6 +1,6 @@
 //! Decides whether missing daemons have failed one by one or together with their host.
 
-use super::{Context, daemons, rebuild, remedies};
+use super::{Context, daemons, lockouts, rebuild, remedies};
 use crate::roster::{self, Condition, Daemon};
 use crate::text::{name_some, quote, utc};
 use crate::{Code, Problem, placement};
@@ -94,11 +94,15 @@ fn whole_host(cx: &Context, host: &str, all: &[Daemon], out: &[&Daemon]) -> Opti
     let any = |condition| out.iter().any(|daemon| daemon.condition == condition);
     // A daemon that could not be probed contradicts no explanation.
     let only = |these: &[Condition]| out.iter().all(|it| it.condition == Silent || these.contains(&it.condition));
+    let lockout = out.iter().find_map(|daemon| roster::lockout(&cx.snapshot.monitor, &daemon.id, host));
+    let lockout = lockout.map(|lockout| lockouts::describe(lockout, host));
     let (code, what, advice) = if any(Unreachable) && only(&[Unreachable, Stopped]) {
         let what = "is down or disconnected: neither the metadata leader nor this machine reaches it";
         (Code::HostDown, what, format!("check the power and the network link of {host}"))
     } else if out.len() < 2 {
         return None;
+    } else if let Some((what, advice)) = &lockout {
+        (Code::HostCutOff, what.as_str(), advice.clone())
     } else if any(CutOff) && only(&[CutOff, Unreachable]) {
         let what = "is cut off: its daemons run, but the metadata leader does not hear them";
         (Code::HostCutOff, what, remedies::reconnect(host))

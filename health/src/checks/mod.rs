@@ -12,6 +12,7 @@ mod damage;
 mod disks;
 mod host_space;
 mod hosts;
+mod lockouts;
 mod metadata;
 mod mirrors;
 mod paths;

@@ -12,6 +12,7 @@ mod config;
 mod enrolment;
 mod hosts;
 mod listener;
+mod lockouts;
 mod metrics;
 mod node_thread;
 mod rotation;
@@ -118,7 +119,7 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     settings.may_create = may_create;
     let credentials = keys.as_ref().map(|keys| keys.credentials.clone());
     let client = ControlClient::with_credentials(settings.peers.values().cloned(), credentials.clone())?;
-    let door = listener::Door { credentials, allows_plaintext: config.allow_plaintext };
+    let door = listener::Door { credentials, allows_plaintext: config.allow_plaintext, lockouts: Arc::default() };
     if door.allows_plaintext {
         tracing::warn!("allow_plaintext is set: any client that can reach this node has full access");
     }
@@ -135,8 +136,8 @@ async fn serve(config: MdsConfig, may_create: bool, shutdown: Boxed<'_, ()>) -> 
     let hosts = Arc::new(hosts::Hosts::new(settings.id, space.clone()));
     let raft_out = transport::Outgoing::new(&opened.node_config, book.clone(), door.clone(), space.clone());
     let told_of_peers = raft_out.node();
-    let (handle, mut done) =
-        node_thread::start(node, opened.store, raft_out, space).map_err(|source| MdsError::Thread { source })?;
+    let (handle, mut done) = node_thread::start(node, opened.store, raft_out, space, door.lockouts.clone())
+        .map_err(|source| MdsError::Thread { source })?;
     let _ = told_of_peers.set(handle.clone());
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let control = server::ControlService::new(handle.clone(), keys.is_some() && !config.allow_plaintext, hosts.clone());

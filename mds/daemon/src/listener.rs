@@ -3,7 +3,9 @@
 
 use crate::caller::Caller;
 use crate::enrolment::REQUEST_BYTES_MAX;
-use ashlar_trust::{Certificate, Credentials};
+use crate::lockouts::Lockouts;
+use ashlar_trust::{Certificate, Credentials, unix_now};
+use ashlar_wire_control::LockoutNotice;
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
@@ -33,6 +35,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Door {
     pub(crate) credentials: Option<Credentials>,
     pub(crate) allows_plaintext: bool,
+    pub(crate) lockouts: Arc<Lockouts>,
 }
 
 impl Door {
@@ -78,12 +81,21 @@ impl Door {
     }
 
     async fn greet(&self, stream: TcpStream) -> io::Result<Connection> {
-        let plain = Caller::Plaintext(stream.peer_addr()?.ip());
+        let source = stream.peer_addr()?.ip();
+        let plain = Caller::Plaintext(source);
         let Some(credentials) = &self.credentials else {
             return Ok(Connection { stream: Box::pin(stream), caller: plain });
         };
         let mut first = [0];
         stream.peek(&mut first).await?;
+        if first == [LockoutNotice::FIRST_BYTE] {
+            let notice = LockoutNotice::receive(stream).await?;
+            self.lockouts.on_notice(notice, source, credentials.authority(), unix_now());
+            return Err(io::Error::new(
+                io::ErrorKind::PermissionDenied,
+                "the peer reports that it cannot authenticate",
+            ));
+        }
         if first != [TLS_HANDSHAKE] {
             let caller = if self.allows_plaintext { plain } else { Caller::Stranger };
             return Ok(Connection { stream: Box::pin(stream), caller });
@@ -163,7 +175,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
 
-        let door = Door { credentials: Some(credentials), allows_plaintext: false };
+        let door = Door { credentials: Some(credentials), allows_plaintext: false, lockouts: Arc::default() };
         assert!(door.greet(stream).await.is_err());
         assert_eq!(caller.read(&mut [0; 1]).unwrap_or(0), 0, "no answer was computed");
     }

@@ -5,6 +5,7 @@
 use crate::MdsError;
 use crate::access::{self, Refusal};
 use crate::caller::{Caller, Denial, Revocations, revoked_hosts};
+use crate::lockouts::Lockouts;
 use crate::rotation::Rotation;
 use crate::store::{Guarded, SpaceStatus, Store};
 use crate::transport::Outgoing;
@@ -164,6 +165,7 @@ pub(crate) fn start(
     store: Store,
     raft_out: Outgoing,
     space: Arc<SpaceStatus>,
+    lockouts: Arc<Lockouts>,
 ) -> std::io::Result<(NodeHandle, oneshot::Receiver<Result<(), MdsError>>)> {
     let (inputs, receiver) = sync_channel(INPUTS_MAX);
     let entropy = draw_entropy()?;
@@ -175,6 +177,7 @@ pub(crate) fn start(
         raft_out,
         publish,
         revocations,
+        lockouts,
         answers: HashMap::new(),
         rotations_asked: BTreeSet::new(),
         rotations: Vec::new(),
@@ -249,6 +252,7 @@ struct Driver {
     publish: watch::Sender<Published>,
     /// As of this index of the log.
     revocations: (u64, Revocations),
+    lockouts: Arc<Lockouts>,
     /// By the id given to the node; never iterated.
     answers: HashMap<u64, oneshot::Sender<Answer>>,
     /// Those of `answers` that are to a `KeysRotate`.
@@ -361,6 +365,7 @@ impl Driver {
             (_, mut result) => {
                 if let Ok(ControlReply::Monitor(status)) = &mut result {
                     status.revoked_hosts = revoked_hosts(self.node.state());
+                    status.lockouts = self.lockouts.recent();
                 }
                 let _ = answer.send(Ok(result));
             }

@@ -224,7 +224,7 @@ impl Peer {
     }
 
     async fn dial(&self, address: &str) -> Result<Channel, DialError> {
-        let Door { credentials, allows_plaintext } = &self.us.door;
+        let Door { credentials, allows_plaintext, .. } = &self.us.door;
         let Some(credentials) = credentials else { return dial(address, &Security::Plaintext).await };
         match dial(address, &Security::Member(credentials.clone())).await {
             // The peer may not have changed over yet.

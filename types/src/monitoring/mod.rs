@@ -6,6 +6,7 @@
 mod daemon_id;
 mod event;
 mod load;
+mod lockout;
 mod paths;
 mod report;
 mod status;
@@ -13,6 +14,7 @@ mod status;
 pub use daemon_id::{DaemonId, DaemonIdError, DaemonKind};
 pub use event::{EVENT_PAGE_MAX, EVENTS_MAX, Event, EventCursor, EventPage, EventSeverity};
 pub use load::{DaemonLoad, IoLoad, LOAD_OSDS_MAX, LOAD_VOLUMES_MAX, Load, OpLoad, OsdLoad, VolumeLoad};
+pub use lockout::{Lockout, LockoutCause};
 pub use paths::{Bottleneck, PATH_OSDS_MAX, PathReport, STUCK_AFTER, STUCK_VOLUMES_MAX, Stall, StuckVolume};
 pub use report::{CERTIFICATES_MAX, CertificateInfo, DaemonInfo, DaemonReport, MediaCounts};
 pub use status::{

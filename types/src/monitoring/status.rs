@@ -1,6 +1,6 @@
 //! The leader's evidence for health checks and service discovery.
 
-use super::{DaemonId, DaemonInfo, MediaCounts, PathReport};
+use super::{DaemonId, DaemonInfo, Lockout, MediaCounts, PathReport};
 use crate::control::Fragmentation;
 use crate::tagged::is_default;
 use crate::{Name, OsdId, PoolId};
@@ -44,6 +44,9 @@ pub struct MonitorStatus {
     /// The hosts that were revoked and have not joined again.
     #[serde(skip_serializing_if = "is_default")]
     pub revoked_hosts: BTreeSet<String>,
+    /// The recent notices of daemons that cannot authenticate.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lockouts: Vec<Lockout>,
     /// Since when each pool's scrubs are scheduled; none is overdue for the time before. Empty below level 6.
     #[serde(skip_serializing_if = "is_default")]
     pub scrubs_since: BTreeMap<PoolId, u64>,

@@ -96,7 +96,7 @@ async fn handshake(address: &str, config: Arc<rustls::ClientConfig>) -> io::Resu
 }
 
 /// Tries the addresses of a name in turn. They share the timeout, so that one that never answers does not hide the others.
-async fn connect(address: &str) -> io::Result<TcpStream> {
+pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
     let candidates = resolver::SYSTEM.resolve(address).await?;
     let limit = CONNECT_LIMIT / u32::try_from(candidates.len()).unwrap_or(u32::MAX).max(1);
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to an address");

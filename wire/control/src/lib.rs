@@ -7,11 +7,13 @@
 mod client;
 pub mod convert;
 mod dial;
+mod notice;
 mod resolver;
 
 pub use client::{ControlClient, ControlClientError, HeartbeatStream, Joined, claimed_user, on_behalf_of};
 pub use convert::ProtoError;
 pub use dial::{DialError, Security, Untrusted, dial};
+pub use notice::LockoutNotice;
 pub use resolver::resolve;
 
 /// The largest message taken, in bytes: a view or a Raft snapshot of a large cluster.

@@ -204,8 +204,9 @@ impl MetadataNode {
             paths,
             starting: self.starting_osds(),
             crashes,
-            // The daemon fills this in, since only it can read the records of hosts.
+            // The daemon fills these two in, since only it reads the records of hosts and receives the notices.
             revoked_hosts: Default::default(),
+            lockouts: Vec::new(),
             scrubs_since: self.state.scrubs_since().clone(),
             fragmentation: self.monitor.fragmentation.clone(),
         })))

@@ -3,7 +3,7 @@
 use super::nodes::Nodes;
 use super::{Attempt, ControlClient, ControlClientError, DEADLINE};
 use crate::proto::enrolment_client::EnrolmentClient;
-use crate::{Security, proto};
+use crate::{LockoutNotice, Security, proto};
 use ashlar_trust::{
     Authority, Credentials, HTTPS_CERTIFICATE, HttpsNames, Issued, JoinToken, Key, Role, TrustError, unix_now,
 };
@@ -14,6 +14,7 @@ use std::time::Duration;
 
 /// Between two looks at a certificate's age, and so between two attempts to renew it.
 const RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(60);
+const NOTICE_PERIOD: Duration = Duration::from_secs(2);
 const RENEWAL_PERIOD_MIN: Duration = Duration::from_millis(200);
 
 /// What a token was good for.
@@ -96,9 +97,25 @@ impl ControlClient {
         }
     }
 
-    /// A task for as long as a daemon runs.
+    /// A task for as long as a daemon runs. It renews the certificate, and reports when certificates are refused.
     pub async fn keep_renewed(self) {
         let Some(credentials) = self.credentials() else { return };
+        tokio::join!(self.renew_when_due(credentials), self.report_lockouts(credentials));
+    }
+
+    async fn report_lockouts(&self, credentials: &Credentials) {
+        loop {
+            self.nodes.distrusted.notified().await;
+            for address in self.nodes.addresses() {
+                if let Err(error) = LockoutNotice::of(credentials).send(&address).await {
+                    tracing::debug!(address, %error, "cannot send a lockout notice to a metadata node");
+                }
+            }
+            tokio::time::sleep(NOTICE_PERIOD).await;
+        }
+    }
+
+    async fn renew_when_due(&self, credentials: &Credentials) {
         loop {
             let path = credentials.path().display();
             match self.renew_if_due().await {

@@ -10,7 +10,7 @@ use ashlar_types::control::{ControlError, ControlReply, ControlRequest};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tonic::transport::Channel;
 
 /// Nodes learned from answers are kept up to this many.
@@ -38,6 +38,8 @@ pub(super) struct Nodes {
     configured: Vec<String>,
     known: Mutex<Known>,
     pub(super) security: Security,
+    /// Notified when a connection fails because of a certificate.
+    pub(super) distrusted: Notify,
 }
 
 impl Nodes {
@@ -64,7 +66,7 @@ impl Nodes {
             dials: BTreeMap::new(),
             listed: Instant::now(),
         };
-        Ok(Nodes { configured, known: Mutex::new(known), security })
+        Ok(Nodes { configured, known: Mutex::new(known), security, distrusted: Notify::new() })
     }
 
     pub(super) fn addresses(&self) -> Vec<String> {
@@ -108,7 +110,11 @@ impl Nodes {
             let channel = self.lock().channels.get(address).cloned();
             return channel.ok_or_else(|| DialError::Network("a concurrent connection attempt failed".into()));
         };
-        let channel = dial(address, &self.security).await?;
+        let channel = dial(address, &self.security).await.inspect_err(|error| {
+            if matches!(error, DialError::Untrusted(_)) {
+                self.distrusted.notify_one();
+            }
+        })?;
         self.lock().channels.insert(address.to_owned(), channel.clone());
         Ok(channel)
     }
