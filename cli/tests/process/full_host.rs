@@ -49,13 +49,39 @@ impl Drop for Small {
     }
 }
 
-/// A cluster of three OSDs whose whole directory is on 256 MiB.
-fn small_cluster(test: &str) -> Option<(Cluster, Small)> {
+/// A cluster of three OSDs whose whole directory is on 256 MiB. The mount is dropped before the directory.
+struct SmallCluster {
+    small: Small,
+    cluster: Cluster,
+}
+
+impl Drop for SmallCluster {
+    /// The pid files and the logs vanish with the mount, so the cluster's own clean-up would find none.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.cluster.logs());
+        }
+        self.cluster.kill_everything();
+    }
+}
+
+fn small_cluster(test: &str) -> Option<SmallCluster> {
     let cluster = Cluster::nothing();
     let small = Small::mount(test, cluster.dir(), "256m")?;
-    cluster.keep_ports();
-    cluster.up_again(&["--osd-size", "1GiB"]);
-    Some((cluster, small))
+    let both = SmallCluster { small, cluster };
+    both.cluster.keep_ports();
+    both.cluster.up_again(&["--osd-size", "1GiB"]);
+    Some(both)
+}
+
+#[test]
+fn a_cluster_on_a_small_file_system_ends_with_its_test() {
+    let Some(both) = small_cluster("a_cluster_on_a_small_file_system") else { return };
+    let (pids, dir) = (both.cluster.pids(), both.cluster.dir().to_owned());
+    drop(both);
+    let runs = |pid: i32| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty());
+    assert!(!pids.is_empty() && !pids.iter().any(|(_, pid)| runs(*pid)), "{pids:?}");
+    assert!(!dir.exists());
 }
 
 fn connect(address: &str, name: &str) -> Nbd {
@@ -95,7 +121,7 @@ fn wait_for_problem(cluster: &Cluster, words: &[&str]) {
 
 #[test]
 fn volumes_that_fill_the_host_get_enospc_and_deleting_one_makes_room() {
-    let Some((cluster, small)) = small_cluster("volumes_that_fill_the_host") else { return };
+    let Some(SmallCluster { small, cluster }) = &small_cluster("volumes_that_fill_the_host") else { return };
     let pids = cluster.pids();
     let mut kept = connect(&cluster.volume("kept", "1GiB").address, "kept");
     (0..4).for_each(|mib| write(&mut kept, mib).expect("written"));
@@ -106,7 +132,7 @@ fn volumes_that_fill_the_host_get_enospc_and_deleting_one_makes_room() {
         end = write_until_full(&mut nbd, end);
         if small.available() < 32 * MIB { Ok(()) } else { Err(format!("{end} MiB are written")) }
     });
-    wait_for_problem(&cluster, &["osd.1, osd.2, osd.3", "full"]);
+    wait_for_problem(cluster, &["osd.1, osd.2, osd.3", "full"]);
     verify(&mut nbd, 0..end);
     nbd.disconnect();
     cluster.ok(&["volume", "detach", "large"]);
@@ -122,17 +148,17 @@ fn volumes_that_fill_the_host_get_enospc_and_deleting_one_makes_room() {
 
 #[test]
 fn a_host_that_another_program_fills_ends_no_daemon_and_restarts_and_takes_discards() {
-    let Some((cluster, small)) = small_cluster("a_host_that_another_program_fills") else { return };
+    let Some(SmallCluster { small, cluster }) = &small_cluster("a_host_that_another_program_fills") else { return };
     let (pids, address) = (cluster.pids(), cluster.volume("v", "1GiB").address);
     let mut nbd = connect(&address, "v");
     (0..24).for_each(|mib| write(&mut nbd, mib).expect("written"));
     small.fill(45 * MIB);
-    wait_for_problem(&cluster, &["osd.1", "nearly full"]);
-    wait_for_problem(&cluster, &["mds.1", "nearly full"]);
+    wait_for_problem(cluster, &["osd.1", "nearly full"]);
+    wait_for_problem(cluster, &["mds.1", "nearly full"]);
     small.fill(0);
     let end = write_until_full(&mut nbd, 24);
     small.fill(0);
-    wait_for_problem(&cluster, &["osd.1", "is full"]);
+    wait_for_problem(cluster, &["osd.1", "is full"]);
     cluster.ok(&["volume", "create", "other", "--size", "1GiB"]);
     cluster.ok(&["volume", "delete", "other"]);
     assert_eq!(cluster.pids(), pids, "no daemon has ended");
