@@ -25,7 +25,7 @@ pub fn read(path: &Path) -> Result<MasterKey, CliError> {
     if path.metadata().map_err(file)?.permissions().mode() & OTHERS != 0 {
         return Err(wrong("the master key is accessible to other users; restrict it with `chmod o=`"));
     }
-    parse(text.trim()).map(|key| MasterKey::new(&key)).ok_or_else(|| {
+    parse(text.trim_start_matches('\u{feff}').trim()).map(|key| MasterKey::new(&key)).ok_or_else(|| {
         wrong("is not a valid master key: expected exactly 64 hexadecimal digits, as printed by `openssl rand -hex 32`")
     })
 }
@@ -70,6 +70,8 @@ mod tests {
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o644)).expect("ours");
         let open = read(&path).expect_err("open to all").one_line();
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).expect("ours");
+        std::fs::write(&path, format!("\u{feff}{text}")).expect("ours");
+        assert_eq!(read(&path).expect("readable").name(), name);
         std::fs::write(&path, &text[1..]).expect("ours");
         let short = read(&path).expect_err("too short").one_line();
         assert!(open.contains("chmod") && short.contains("64 hexadecimal digits"), "{open} {short}");

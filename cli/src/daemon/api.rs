@@ -270,7 +270,7 @@ fn read_password(path: &Path) -> Result<String, CliError> {
         path: path.to_owned(),
         source,
     })?;
-    Ok(password.trim_end_matches(['\r', '\n']).to_owned())
+    Ok(password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// How the API's own user signs in.
@@ -284,4 +284,14 @@ fn keystone_options(config: &KeystoneConfig) -> Result<KeystoneOptions, CliError
         project_domain: config.project_domain.clone(),
         remember: Duration::from_secs(config.remember_seconds),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_byte_order_mark_is_not_part_of_a_password() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, "\u{feff} pass word \r\n").expect("written");
+        assert_eq!(super::read_password(file.path()).expect("readable"), " pass word ");
+    }
 }
