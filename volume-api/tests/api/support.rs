@@ -141,6 +141,10 @@ impl TestCluster {
         if let Some(answer) = node.state.query(&request) {
             return answer;
         }
+        // A real node checks the level before the state sees the request.
+        if request.properties().level > node.state.level() {
+            return Err(ControlError::WrongState("the cluster's level is too low".into()));
+        }
         let answer = node.apply(request);
         node.obey();
         if !node.is_busy {

@@ -62,6 +62,14 @@ pub fn create(
     let asked_type = asked_type.or_else(|| request.image.as_ref()?.volume_type());
     let volume_type = volume_type::of_new_volume(state, caller, asked_type, source_type)?;
     volume_type::check_volume_size(volume_type, size)?;
+    if origin.is_some() {
+        let source_type = source_type.and_then(|id| state.get::<volume_type::VolumeType>(id));
+        volume_type::check_sector_size(source_type.map(|of| &**of), volume_type)?;
+    }
+    let is_restored = request.beginning != Beginning::Nothing;
+    let is_4kn = volume_type::is_4kn(volume_type) && !is_restored;
+    // The cached images have 512-byte sectors.
+    let request = &CreateVolume { uses_cache: request.uses_cache && !is_4kn, ..request.clone() };
     replication::check_type(state, volume_type, None)?;
     quota::check_volume_size(state, &caller.project_id, size)?;
     request.group_id.as_deref().map_or(Ok(()), |id| group::admit(state, caller, id, &volume_type.id))?;
@@ -80,7 +88,7 @@ pub fn create(
     let beside = beside.filter(|pool| scheduler::fits(state, pools, pool, &wish));
     let pool = beside.or_else(|| scheduler::choose(state, pools, &wish));
     let is_whole = match origin {
-        None => request.image.is_none(),
+        None => request.image.is_none() && !is_4kn,
         Some(origin) => origin.snapshot.is_some() && origin.size() == size,
     };
     let status = match pool {
@@ -129,9 +137,8 @@ pub fn create(
     if let Some(image) = request.image.as_ref().filter(|_| request.uses_cache && pool.is_some()) {
         draft.begin(id, download(&volume, image, request));
     } else if let Some(pool) = pool {
-        // Zeroing counts as use, so it must wait until a restore has set the backup's sector size.
-        let is_restored = request.beginning != Beginning::Nothing;
-        let provision = if is_restored { volume_type::provision_at_first(volume_type) } else { provision };
+        // Zeroing counts as use, so it must wait until a task has set the sector size.
+        let provision = if is_restored || is_4kn { volume_type::provision_at_first(volume_type) } else { provision };
         let (command, work) = begin(&volume, bytes, pool, provision, origin, draft.now(), &request.request_id);
         draft.command(command);
         if volume.status == Status::Creating {

@@ -68,6 +68,7 @@ pub fn retype(
 
 fn check(volume: &Volume, old_type: Option<&VolumeType>, new_type: &VolumeType) -> Result<(), Fault> {
     volume_type::check_volume_size(new_type, volume.size)?;
+    volume_type::check_sector_size(old_type, new_type)?;
     must_stay_as_it_is(old_type, new_type)?;
     if volume.is_multiattach != new_type.is_multiattach() && volume.status != Status::Available {
         return Err(Fault::bad_request(format!(

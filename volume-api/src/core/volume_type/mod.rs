@@ -12,7 +12,10 @@ pub use encryption::{
     ControlLocation, Encryption, Scheme, UpdateEncryption, create_encryption, delete_encryption, no_encryption,
     update_encryption,
 };
-pub use specs::{Specs, check_volume_size, no_such_spec, provision, provision_at_first, set_specs, unset_spec, zones};
+pub use specs::{
+    Specs, check_sector_size, check_volume_size, is_4kn, no_such_spec, provision, provision_at_first, set_specs,
+    unset_spec, zones,
+};
 
 use specs::check_specs;
 

@@ -2,12 +2,14 @@
 //! (`core::scheduler`); the others below are read here.
 //! - `multiattach`: `<is> True`
 //! - `ashlar:provision`: `thin`, `lazy` or `eager`; without it `provisioning:type`: `thick` is as `lazy`
+//! - `ashlar:sector_size`: `512` or `4096`
 //! - `provisioning:min_vol_size`, `provisioning:max_vol_size`: GiB
 //! - `RESKEY:availability_zones`: `az1,az2`
 //! - `ashlar:replication_*`: see core/replication/specs.rs
 
 use super::{VolumeType, change};
 use crate::core::{Draft, Fault, replication};
+use ashlar_types::SectorSize;
 use ashlar_types::control::Provision;
 use std::collections::BTreeMap;
 
@@ -18,6 +20,7 @@ pub(super) const MULTIATTACH: &str = "multiattach";
 pub(super) const CACHEABLE: &str = "cacheable";
 const PROVISION: &str = "ashlar:provision";
 const PROVISIONING_TYPE: &str = "provisioning:type";
+const SECTOR_SIZE: &str = "ashlar:sector_size";
 const MIN_SIZE: &str = "provisioning:min_vol_size";
 const MAX_SIZE: &str = "provisioning:max_vol_size";
 const ZONES: &str = "RESKEY:availability_zones";
@@ -63,12 +66,12 @@ pub(super) fn check_specs(specs: &Specs, with_spaces: bool) -> Result<(), Fault>
 
 /// What is read here must be readable: it would only be noticed when somebody makes a volume.
 fn check_value(key: &str, value: &str) -> Result<(), Fault> {
-    let is_right = match key {
-        PROVISION => provision_of(value).is_some(),
-        MIN_SIZE | MAX_SIZE => value.is_empty() || value.trim().parse::<u64>().is_ok(),
+    let (is_right, expected) = match key {
+        PROVISION => (provision_of(value).is_some(), "thin, lazy or eager"),
+        SECTOR_SIZE => (value.trim().parse::<SectorSize>().is_ok(), "512 or 4096"),
+        MIN_SIZE | MAX_SIZE => (value.is_empty() || value.trim().parse::<u64>().is_ok(), "a number of GiB"),
         _ => return replication::check_spec(key, value),
     };
-    let expected = if key == PROVISION { "thin, lazy or eager" } else { "a number of GiB" };
     if is_right { Ok(()) } else { Err(Fault::bad_request(format!("Invalid input: {key} must be {expected}."))) }
 }
 
@@ -128,6 +131,28 @@ pub fn provision_at_first(volume_type: &VolumeType) -> Provision {
     match provision(volume_type) {
         Provision::Thin => Provision::Thin,
         Provision::Lazy | Provision::Eager => Provision::Lazy,
+    }
+}
+
+fn sector_size(volume_type: &VolumeType) -> Option<SectorSize> {
+    volume_type.spec(SECTOR_SIZE)?.trim().parse().ok()
+}
+
+/// Whether its new volumes get 4096-byte sectors, unless they are copies.
+pub fn is_4kn(volume_type: &VolumeType) -> bool {
+    sector_size(volume_type) == Some(SectorSize::Bytes4096)
+}
+
+/// Data keeps its sector size, so it cannot pass from the type `old` to one that demands another.
+pub fn check_sector_size(old: Option<&VolumeType>, new: &VolumeType) -> Result<(), Fault> {
+    let present = old.and_then(sector_size).unwrap_or_default();
+    match sector_size(new) {
+        Some(wanted) if wanted != present => Err(Fault::bad_request(format!(
+            "Invalid input: volume type '{}' has {wanted}-byte sectors, and the data comes from a type with \
+             {present}-byte sectors. The sector size of existing data cannot change; choose another type.",
+            new.name
+        ))),
+        _ => Ok(()),
     }
 }
 

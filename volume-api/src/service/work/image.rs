@@ -37,6 +37,8 @@ enum CopyError {
     Unwritable(ImageFormat),
     #[error("the image's partition table is for {0}-byte sectors, which the volume does not have")]
     Sectors(SectorSize),
+    #[error("the cluster refused the sector size of the volume type")]
+    SectorsRefused,
     #[error("the operation did not finish in time")]
     Overdue,
     #[error(transparent)]

@@ -5,7 +5,7 @@ use ashlar_client::{AttachError, Disk};
 use ashlar_types::control::{ControlReply, ControlRequest};
 use ashlar_types::{
     BlockDevice, BlockError, BlockOp, BlockReply, BlockRequest, Completions, DeviceInfo, DiskName, Extent, LayerExtent,
-    LayerId, LayerPlace,
+    LayerId, LayerPlace, SectorSize,
 };
 use ashlar_volume_api::service::{DiskFuture, Disks};
 use bytes::Bytes;
@@ -26,6 +26,7 @@ struct Store {
 
 struct MemoryDisk {
     size: u64,
+    sector_size: SectorSize,
     /// Top first.
     layers: Vec<LayerId>,
     /// What it stands on as a clone.
@@ -96,6 +97,10 @@ impl BlockDevice for MemoryDisk {
         DeviceInfo { size: self.size, read_only: false, description: String::new() }
     }
 
+    fn sector_size(&self) -> SectorSize {
+        self.sector_size
+    }
+
     fn submit(&self, request: BlockRequest, completions: &Arc<dyn Completions>) {
         completions.complete(request.tag, self.run(request.op));
     }
@@ -130,7 +135,7 @@ impl MemoryDisks {
             base.extend(grant.layers);
             next = grant.base;
         }
-        MemoryDisk { size, layers, base, store: self.store.clone() }
+        MemoryDisk { size, sector_size: info.properties.sector_size, layers, base, store: self.store.clone() }
     }
 
     fn of_volume(&self, volume_id: &str) -> MemoryDisk {

@@ -9,10 +9,10 @@ use crate::core::{State, Volume};
 use crate::glance::{Images, download_error};
 use crate::service::tasks::{Held, StepError};
 use crate::service::work::backup::{must_be_held, take_back};
-use crate::service::work::volume::is_made;
+use crate::service::work::volume::{NO_4KN, Sectors, is_made, set_sector_size};
 use ashlar_client::Disk;
 use ashlar_images::{Before, ImageFormat, Source, SourceError, TransferError, fill};
-use ashlar_types::Name;
+use ashlar_types::{Name, SectorSize};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -29,7 +29,10 @@ pub(in crate::service::work) async fn download(
     let Some(name) = found.await.map_err(|fault| StepError::Again(fault.message))? else {
         return held.end(|_| Ok(())).await;
     };
-    let copied = match is_made(held, &name).await? {
+    let is_there = is_made(held, &name).await?;
+    let sectors = if is_there && is_new { set_sector_size(held, id, &name).await? } else { Sectors::Unchanged };
+    let copied = match is_there {
+        true if sectors == Sectors::Refused => Err(CopyError::SectorsRefused),
         true => {
             say_that_it_begins(held, id).await?;
             tokio::select! {
@@ -48,10 +51,15 @@ pub(in crate::service::work) async fn download(
     let copied = copied.as_ref().map_err(|error| event(error, is_new));
     let tells = held.service.compute_task().filter(|_| !is_new);
     let outcome = if copied.is_ok() { Event::Reimaged } else { Event::ReimageFailed };
-    let told = Uuid::new_v4();
+    let (told, next) = (Uuid::new_v4(), Uuid::new_v4());
     held.end(|draft| {
         if !held.is_overdue(draft.state()) {
             volume::end_download(draft, id, copied, asker, told);
+            let filled =
+                draft.state().get::<Volume>(id).filter(|it| copied.is_ok() && it.status == Status::Downloading);
+            if let Some(volume) = filled.filter(|_| sectors == Sectors::Set) {
+                volume::fill_if_eager(draft, volume, next);
+            }
             compute::tell(draft, tells, outcome, id, &asker.request);
         }
         Ok(())
@@ -84,10 +92,15 @@ fn event(error: &CopyError, is_new: bool) -> (Action, Detail) {
         CopyError::Transfer(TransferError::Source(SourceError::TooSmall { .. } | SourceError::Long { .. })) => {
             Detail::IMAGE_TOO_LARGE
         }
-        CopyError::Sectors(_) => Detail::other(
-            "The image is partitioned for another sector size than the volume has. An operator can import it with \
-             `ashlar volume import` and manage the new volume.",
+        CopyError::Sectors(SectorSize::Bytes4096) => Detail::other(
+            "The image is partitioned for 4096-byte sectors, and the volume has 512-byte sectors. Create a volume \
+             whose type has the extra spec ashlar:sector_size=4096.",
         ),
+        CopyError::Sectors(SectorSize::Bytes512) => Detail::other(
+            "The image is partitioned for 512-byte sectors, and the volume has 4096-byte sectors. Create a volume \
+             whose type does not have the extra spec ashlar:sector_size=4096.",
+        ),
+        CopyError::SectorsRefused => Detail::other(NO_4KN),
         CopyError::Format(_) => Detail::IMAGE_FORMAT,
         CopyError::Transfer(TransferError::Source(error)) if is_about_the_image(error) => Detail::IMAGE_FORMAT,
         CopyError::NoVolume => Detail::CREATE_FAILED,
