@@ -467,7 +467,7 @@ impl Checkpoint {
             let mem = state.pgs.get_mut(&leaf.pg).expect("a PG is never forgotten");
             match mem.directory.leaf_of_mut(leaf.original[0].chunk()) {
                 Some(live) if Arc::ptr_eq(&live.entries, &leaf.original) => {
-                    *live = Leaf { entries: leaf.updated, stored: Some(Stored { addr, crc }) };
+                    (live.entries, live.stored) = (leaf.updated, Some(Stored { addr, crc }));
                 }
                 _ => {
                     let changed = leaf.original.iter().zip(leaf.updated.iter()).filter(|(b, n)| b != n);

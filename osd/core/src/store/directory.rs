@@ -8,6 +8,7 @@ use crate::format::directory_page::{DirectoryEntry, DirectoryPage, ENTRIES_MAX, 
 use crate::format::index_page::QUARTERS;
 use crate::format::{BlockAddr, FormatError, Identity};
 use ashlar_types::{ChunkId, ChunkIndex, Crc, LayerId, Version};
+use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -112,9 +113,19 @@ pub(super) struct Leaf {
     pub entries: Arc<Vec<Entry>>,
     /// `None`: changed since it was written, or never written.
     pub stored: Option<Stored>,
+    /// D3: while the leaf is in a directory, the highest committed version of its chunks other than shards.
+    highest: Version,
+}
+
+fn highest_of(entries: &[Entry]) -> Version {
+    entries.iter().filter(|entry| !entry.chunk().is_shards()).map(|entry| entry.committed).max().unwrap_or_default()
 }
 
 impl Leaf {
+    pub(super) fn new(entries: Vec<Entry>) -> Leaf {
+        Leaf { highest: highest_of(&entries), entries: Arc::new(entries), stored: None }
+    }
+
     /// Decodes the page that a checkpoint refers to, on a disk of so many bytes.
     pub(super) fn decode(bytes: &[u8], at: &LeafRef, identity: Identity, capacity: u64) -> Result<Leaf, FormatError> {
         let (page, crc) = DirectoryPage::decode(bytes, identity)?;
@@ -124,8 +135,8 @@ impl Leaf {
         if page.entries.iter().any(|e| e.pages.iter().any(|p| p.addr().byte_offset() >= capacity)) {
             return Err(FormatError::Invalid("it refers to a page outside the disk"));
         }
-        let entries = Arc::new(page.entries.into_iter().map(Into::into).collect());
-        Ok(Leaf { entries, stored: Some(Stored { addr: at.addr, crc }) })
+        let leaf = Leaf::new(page.entries.into_iter().map(Into::into).collect());
+        Ok(Leaf { stored: Some(Stored { addr: at.addr, crc }), ..leaf })
     }
 }
 
@@ -214,6 +225,24 @@ impl Directory {
         Some(&mut Arc::make_mut(&mut leaf.entries)[at])
     }
 
+    /// Raises the committed version of a chunk that has an entry.
+    pub(super) fn commit(&mut self, chunk: ChunkId, version: Version) {
+        let leaf = self.leaves.floor_mut(&chunk).expect("S2");
+        let at = leaf.entries.binary_search_by_key(&chunk, Entry::chunk).expect("S2");
+        (leaf.stored, leaf.highest) = (None, leaf.highest.max(version));
+        Arc::make_mut(&mut leaf.entries)[at].committed = version;
+    }
+
+    /// The entries, other than shards, of the `count` leaves that have the highest versions.
+    pub(super) fn newest_leaves(&self, count: usize) -> impl Iterator<Item = &Entry> {
+        let mut leaves: Vec<&(ChunkId, Leaf)> = self.leaves.iter().collect();
+        if leaves.len() > count {
+            leaves.select_nth_unstable_by_key(count, |(key, leaf)| Reverse((leaf.highest, *key)));
+        }
+        let entries = leaves.into_iter().take(count).flat_map(|(_, leaf)| leaf.entries.iter());
+        entries.filter(|entry| !entry.chunk().is_shards())
+    }
+
     /// The entry of a chunk, made if it is missing.
     pub(super) fn entry(&mut self, chunk: ChunkId, generation: u32) -> &mut Entry {
         if self.get(chunk).is_none() {
@@ -225,7 +254,7 @@ impl Directory {
     fn insert(&mut self, entry: Entry) {
         self.len += 1;
         let Some(key) = self.leaf_key(entry.chunk()) else {
-            self.leaves.insert(entry.chunk(), Leaf { entries: Arc::new(vec![entry]), stored: None });
+            self.leaves.insert(entry.chunk(), Leaf::new(vec![entry]));
             return;
         };
         let key = if entry.chunk() < key { self.lower_first(key, entry.chunk()) } else { key };
@@ -237,12 +266,14 @@ impl Directory {
             entries.reserve_exact(GROWTH);
         }
         entries.insert(at, entry);
+        leaf.highest = leaf.highest.max(highest_of(&[entry]));
         if entries.len() > ENTRIES_MAX {
             // Chunks mostly come in rising order: then the left leaf stays full.
             let keep = if at == ENTRIES_MAX { ENTRIES_MAX } else { ENTRIES_MAX / 2 };
             let right = entries.split_off(keep);
             entries.shrink_to_fit();
-            self.leaves.insert(right[0].chunk(), Leaf { entries: Arc::new(right), stored: None });
+            leaf.highest = highest_of(entries);
+            self.leaves.insert(right[0].chunk(), Leaf::new(right));
         }
     }
 
@@ -259,6 +290,7 @@ impl Directory {
         let at = leaf.entries.binary_search_by_key(&chunk, Entry::chunk).ok()?;
         leaf.stored = None;
         let entry = Arc::make_mut(&mut leaf.entries).remove(at);
+        leaf.highest = highest_of(&leaf.entries);
         if leaf.entries.is_empty() {
             self.leaves.remove(&key);
         }
@@ -277,9 +309,8 @@ impl Directory {
                 return false;
             }
             if from < end {
-                let entries = Arc::new(Arc::make_mut(&mut leaf.entries).drain(from..end).collect());
-                leaf.stored = None;
-                taken.push(Leaf { entries, stored: None });
+                taken.push(Leaf::new(Arc::make_mut(&mut leaf.entries).drain(from..end).collect()));
+                (leaf.stored, leaf.highest) = (None, highest_of(&leaf.entries));
             }
             true
         });
@@ -330,6 +361,7 @@ impl Directory {
         let mut last = None;
         for leaf in self.leaves.values() {
             assert!((1..=ENTRIES_MAX).contains(&leaf.entries.len()), "D1");
+            assert_eq!(leaf.highest, highest_of(&leaf.entries), "D3");
             for entry in leaf.entries.iter() {
                 assert!(last < Some(entry.chunk()), "D1");
                 last = Some(entry.chunk());
@@ -358,12 +390,15 @@ mod tests {
             if x.is_multiple_of(3) {
                 assert_eq!(directory.remove(chunk(index)).is_some(), model.remove(&chunk(index)).is_some());
             } else {
-                directory.entry(chunk(index), 0).committed = Version::from_bits(step.into());
+                directory.entry(chunk(index), 0);
+                directory.commit(chunk(index), Version::from_bits(step.into()));
                 model.insert(chunk(index), Version::from_bits(step.into()));
             }
             if step % 500 == 0 {
                 directory.assert_invariants();
                 assert!(directory.iter().map(|e| (e.chunk(), e.committed)).eq(model.iter().map(|(c, v)| (*c, *v))));
+                let sample: Vec<Version> = directory.newest_leaves(2).map(|entry| entry.committed).collect();
+                assert!(sample.len() <= 2 * ENTRIES_MAX && sample.iter().max() == model.values().max());
                 let after = chunk(index);
                 let rest = model.range((std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded));
                 assert!(directory.iter_after(Some(after)).map(Entry::chunk).eq(rest.map(|(c, _)| *c)));

@@ -84,7 +84,7 @@ impl Dropped {
             Arc::make_mut(&mut leaf.entries).insert(at, entry);
             leaf.stored = None;
         } else {
-            let leaf = Leaf { entries: Arc::new(vec![entry]), stored: None };
+            let leaf = Leaf::new(vec![entry]);
             self.leaves.push(DroppedLeaf { pg: PgId::default(), leaf, wipe });
         }
     }

@@ -46,7 +46,7 @@ impl<P: Policy> Store<P> {
     pub fn recent_chunks(&self, pg: PgId) -> BTreeSet<ChunkId> {
         let Some(mem) = self.state.pgs.get(&pg) else { return BTreeSet::new() };
         let mut highest = BinaryHeap::with_capacity(RECENT_MAX);
-        for entry in mem.directory.iter().take_while(|entry| !entry.chunk().is_shards()) {
+        for entry in mem.directory.newest_leaves(RECENT_MAX) {
             let entry = Reverse((entry.committed, entry.chunk()));
             if highest.len() < RECENT_MAX {
                 highest.push(entry);

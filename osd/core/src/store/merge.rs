@@ -125,6 +125,7 @@ impl WaitingMerge {
         for chunk in lost {
             device.stats.bad_pages += 1;
             state.pg_mut(pg).directory.get_mut(chunk).into_iter().for_each(super::directory::Entry::set_lost);
+            state.has_lost_chunks = true;
         }
         if self.outstanding > 0 { Gathered::Missing } else { Gathered::Moved(moved) }
     }

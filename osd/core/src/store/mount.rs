@@ -268,6 +268,7 @@ impl Mount {
         for (at, result) in self.body.leaves[self.done..].iter().zip(results) {
             let corrupt = |e| corrupt("directory page", at.addr, e);
             let leaf = self.decode_leaf(at, result).map_err(corrupt)?;
+            cx.state.has_lost_chunks |= leaf.entries.iter().any(|entry| entry.is_lost());
             if !cx.state.pg_mut(at.pg).directory.append(leaf) {
                 return Err(corrupt(FormatError::Invalid("its chunks are out of order")));
             }

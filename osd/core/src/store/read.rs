@@ -218,6 +218,7 @@ impl Reads {
                 mem.directory.get(place.chunk).is_some_and(|e| e.pages[usize::from(place.quarter)].addr() == addr);
             if is_cached {
                 mem.directory.get_mut(place.chunk).expect("it was just found").set_lost();
+                cx.state.has_lost_chunks = true;
             }
         }
         if is_cached {

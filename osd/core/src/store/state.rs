@@ -82,6 +82,8 @@ pub(super) struct State {
     pub pgs: PgTable,
     /// Something durable was lost (see `MountReport::damaged`).
     pub damaged: bool,
+    /// Whether any directory entry may be marked as lost. If not, a join need not look for them.
+    pub has_lost_chunks: bool,
     /// The newest view that is recorded.
     pub seen: Position,
     pub freed: Freed,
@@ -329,7 +331,7 @@ impl State {
             let mem = self.pgs.get_or_add(pg);
             let Some(entry) = mem.remove_prepared(chunk, Version::NONE, upto) else { break };
             stamp = entry.public.write.version;
-            mem.directory.get_mut(chunk).expect("S2").committed = stamp;
+            mem.directory.commit(chunk, stamp);
             self.prepared_pages -= pages_of(&entry.public.write);
             if !entry.public.data_good {
                 self.wiped_layers.doubt(&IdSet::range(chunk.data_layer(), chunk.data_layer()));
@@ -464,7 +466,8 @@ impl State {
         assert_eq!(mem.versions(chunk), expected, "R8: a push to {chunk}");
         assert!(to >= from && to > Version::NONE, "R8: only upward");
         self.empty_layers.remove(&chunk.layer);
-        mem.directory.entry(chunk, generation).committed = to;
+        mem.directory.entry(chunk, generation);
+        mem.directory.commit(chunk, to);
         let mut addrs = runs.iter().flat_map(|run| run.blocks());
         for pushed in blocks {
             let slot = match pushed.state {
@@ -605,6 +608,7 @@ impl State {
         for (pg, mem) in self.pgs.iter() {
             prepared_pages += mem.prepared.values().map(|p| pages_of(&p.public.write)).sum::<usize>();
             mem.directory.assert_invariants();
+            assert!(self.has_lost_chunks || !mem.directory.iter().any(Entry::is_lost), "{pg} has a lost chunk");
             assert_eq!(mem.session_index, SessionIndex::of(&mem.state), "{pg}");
             assert_eq!(mem.floor_digests, FloorDigests::of(&mem.state.fences), "{pg}");
             pages += mem.active.len();

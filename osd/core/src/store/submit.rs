@@ -158,8 +158,9 @@ fn join(cx: &mut SubmitContext<'_>, token: Token, pg: PgId, meta: &JoinMeta) {
     cx.state.join(pg, meta);
     log_record::encode_join(&mut cx.running.log.open_batch().bytes, pg, meta);
     added(cx, None);
-    let lost: Vec<ChunkId> =
-        cx.state.pg_mut(pg).directory.iter().filter(|e| e.is_lost()).map(|e| e.chunk().owner()).collect();
+    let damaged = cx.state.pgs.get(&pg).filter(|_| cx.state.has_lost_chunks);
+    let entries = damaged.into_iter().flat_map(|mem| mem.directory.iter());
+    let lost: Vec<ChunkId> = entries.filter(|e| e.is_lost()).map(|e| e.chunk().owner()).collect();
     for chunk in lost {
         cx.state.drop_chunk(pg, chunk);
         log_record::encode_drop_chunk(&mut cx.running.log.open_batch().bytes, pg, chunk);

@@ -214,6 +214,7 @@ impl Checkpoint {
         }
         if wanted.page == Some(CachedPage::Damaged) {
             entry.set_lost();
+            cx.state.has_lost_chunks = true;
         }
     }
 

@@ -102,7 +102,7 @@ impl Scan {
             self.findings.push(damaged_page(pg, PagePlace::of(chunk, quarter, page)));
             cx.device.stats.bad_pages += 1;
             cx.state.pg_mut(pg).directory.get_mut(chunk).expect("it named the page").set_lost();
-            cx.state.damaged = true;
+            (cx.state.damaged, cx.state.has_lost_chunks) = (true, true);
             cx.state.summaries.load(addr, PageSummary::UNREADABLE);
             cx.cache.insert(addr, CachedPage::Damaged);
             return Ok(());
