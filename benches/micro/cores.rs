@@ -211,6 +211,7 @@ impl Process {
                 share_depth: OsdConfig::SHARE_DEPTH_DEFAULT,
                 destage_after: ashlar_osd_core::DESTAGE_AFTER,
                 lost_after: ashlar_osd_core::LOST_AFTER,
+                scan_page: OsdConfig::SCAN_PAGE_DEFAULT,
             },
             now,
         );

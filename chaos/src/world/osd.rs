@@ -91,6 +91,14 @@ impl World {
         self.queue.put(self.now, Happening::StartOsd(osd));
     }
 
+    /// Simulated PGs are small, so half of the OSDs scan them in tiny pages. Drills and plants keep the real size.
+    fn scan_page(&self, boot: BootId) -> usize {
+        match (boot.0 >> 1) % 4 {
+            draw @ (1 | 2) if self.plant.is_none() && self.aim() != Some(crate::aim::Aim::Gentle) => draw as usize,
+            _ => OsdConfig::SCAN_PAGE_DEFAULT,
+        }
+    }
+
     pub(super) fn start_osd(&mut self, osd: OsdId) {
         if self.is_lost(osd) {
             return;
@@ -104,6 +112,7 @@ impl World {
             share_depth: super::shares::DEPTH,
             destage_after,
             lost_after: super::lost_blocks::lost_after(self.aim()),
+            scan_page: self.scan_page(boot),
         };
         let now = self.tick_of(ProcId::Osd(osd));
         let Some(o) = self.osds.get_mut(&osd).filter(|o| !o.process.is_up) else { return };

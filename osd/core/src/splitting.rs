@@ -21,6 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Clients wait meanwhile.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// Between the splits of large PGs.
+const REST: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Splitting {
@@ -61,14 +63,20 @@ impl Splitting {
     /// Submits and returns the splits whose layers are all known, and asks about the others.
     pub(crate) fn act<P: Policy>(&mut self, env: &mut Env<P>) -> Vec<Split> {
         let (mut done, mut unknown) = (Vec::new(), BTreeSet::new());
+        let mut visited = 0;
         for pg in self.behind.clone() {
-            while let Some(split) = next_split(env, pg) {
+            while let Some(split) = next_split(env, pg).filter(|_| unknown.len() < LAYERS_ASKED_MAX) {
+                // A split is atomic, but an OSD that was absent may have one for each of its PGs.
+                if visited > env.config.scan_page {
+                    self.act_at = env.now + REST;
+                    return done;
+                }
                 let layers = self.unknown_layers(split.parent, env);
                 if !layers.is_empty() {
                     unknown.extend(layers);
                     break;
                 }
-                self.submit(split, env);
+                visited += self.submit(split, env);
                 done.push(split);
             }
         }
@@ -89,18 +97,21 @@ impl Splitting {
     }
 
     /// Chunks of a retired layer stay with the parent. Only an OSD that missed the layer's barrier has any, and drops them when it joins
-    /// the parent or leaves it.
-    fn submit<P: Policy>(&self, split: Split, env: &mut Env<P>) {
+    /// the parent or leaves it. Returns the number of the parent's chunks and floors.
+    fn submit<P: Policy>(&self, split: Split, env: &mut Env<P>) -> usize {
         let Split { parent, child, epoch } = split;
         let moves = |chunk: &ChunkId| {
             let key = self.volumes[&chunk.layer].map(|volume| placement_key(env.view.cluster, volume));
             key.is_some_and(|key| place_chunk(key, chunk.index, child.index + 1) == child.index)
         };
-        let chunks = env.store.chunks(parent, None, usize::MAX).into_iter().map(|(c, _)| c).filter(moves).collect();
+        let all = env.store.chunks(parent, None, usize::MAX);
+        let size = all.len() + env.store.pg(parent).map_or(0, |state| state.fences.floors.len());
+        let chunks = all.into_iter().map(|(c, _)| c).filter(moves).collect();
         env.grants.inherit(parent, child);
         env.credit.begin_epoch(parent, epoch);
         // Whatever relies on it waits for a promise that is behind it in the log.
         env.store(parent, StoreOp::Split { split, chunks }, Pending::Nothing);
+        size
     }
 
     pub(crate) fn defer(&mut self, conn: ConnId, promise: Promise) {

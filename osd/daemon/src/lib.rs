@@ -133,11 +133,16 @@ pub fn run_planted<P: Policy>(config: OsdDaemonConfig, shutdown: Shutdown) -> Re
         .spawn(move || control.run(control_inbox, shutdown))
         .map_err(|source| OsdError::System { what: "cannot start the control thread", source })?;
 
-    let share_depth = config.share_depth.unwrap_or(OsdConfig::SHARE_DEPTH_DEFAULT);
-    let (unix_at_tick_0, destage_after, lost_after) =
-        (clock::unix_at_tick_0(), ashlar_osd_core::DESTAGE_AFTER, ashlar_osd_core::LOST_AFTER);
-    let core =
-        Osd::<P>::new(OsdConfig { store, boot, unix_at_tick_0, share_depth, destage_after, lost_after }, clock::now());
+    let core_config = OsdConfig {
+        store,
+        boot,
+        unix_at_tick_0: clock::unix_at_tick_0(),
+        share_depth: config.share_depth.unwrap_or(OsdConfig::SHARE_DEPTH_DEFAULT),
+        destage_after: ashlar_osd_core::DESTAGE_AFTER,
+        lost_after: ashlar_osd_core::LOST_AFTER,
+        scan_page: OsdConfig::SCAN_PAGE_DEFAULT,
+    };
+    let core = Osd::<P>::new(core_config, clock::now());
     let (osd, cluster) = (config.osd, config.cluster);
     let parts = Parts { core, osd, cluster, disk, listeners, limit, credentials, port, inbox, outbox, shared };
     let served = Shell::new(parts).and_then(Shell::run);

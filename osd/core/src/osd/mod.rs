@@ -68,10 +68,13 @@ pub struct OsdConfig {
     pub lost_after: Duration,
     /// Requests of clients that are served at a time while volumes with shares compete; at least 1.
     pub share_depth: usize,
+    /// How many chunks or floors of a PG a join or a census visits in one turn; at least 1.
+    pub scan_page: usize,
 }
 
 impl OsdConfig {
     pub const SHARE_DEPTH_DEFAULT: usize = 16;
+    pub const SCAN_PAGE_DEFAULT: usize = 1024;
 }
 
 #[derive(Debug)]

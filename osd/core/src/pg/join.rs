@@ -10,6 +10,7 @@
 //! J6: a merge that begins during a join goes to the member only if that has both chunks. Otherwise the member is later told to drop the lower
 //!     chunk, and is then pushed the upper one (merged.rs).
 
+mod compare;
 mod merged;
 mod prefetch;
 mod push;
@@ -23,9 +24,11 @@ use crate::progress::Work;
 use ashlar_types::control::{ControlRequest, PgChange};
 use ashlar_types::dropped::DropReason;
 use ashlar_types::scrub::ScrubTarget;
-use ashlar_types::{BootId, ChunkId, Duration, Epoch, FlatMap, OsdId, PgId, Tick, Version};
-use ashlar_wire::{JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed};
+use ashlar_types::view::Fences;
+use ashlar_types::{BootId, ChunkId, Duration, Epoch, FlatMap, OsdId, PgId, Tick, Version, VolumeId};
+use ashlar_wire::{JoinChunks, JoinMeta, JoinStart, Message, Outcome, Push, Pushed, WriteMeta};
 use bytes::Bytes;
+use compare::Comparison;
 use prefetch::Prefetch;
 use push::Reading;
 use std::collections::BTreeMap;
@@ -62,9 +65,18 @@ pub(super) struct Join {
 
 #[derive(Debug)]
 enum Stage {
-    Listing { theirs: BTreeMap<ChunkId, Version> },
+    /// The member still needs the floors from this volume on.
+    Fencing {
+        next: VolumeId,
+    },
+    Listing {
+        theirs: BTreeMap<ChunkId, Version>,
+    },
+    Comparing(Comparison),
     Pushing,
-    BackOff { until: Tick },
+    BackOff {
+        until: Tick,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +103,14 @@ impl Join {
 
     /// Whether the member has not answered the beginning of the join: what it granted belongs to an older account.
     pub(super) fn is_beginning(&self) -> bool {
-        matches!(self.stage, Stage::Listing { .. })
+        matches!(self.stage, Stage::Fencing { .. } | Stage::Listing { .. } | Stage::Comparing(_))
+    }
+
+    /// J7
+    pub(super) fn on_write(&mut self, write: &WriteMeta) {
+        if let Stage::Comparing(comparison) = &mut self.stage {
+            comparison.on_write(write);
+        }
     }
 
     fn is_pushing(&self) -> bool {
@@ -176,15 +195,8 @@ impl Pg {
             let number = primary.joins_begun;
             // The member begins a new account with the join.
             primary.credit.remove(&member);
-            let join = Join::new(number, boot, Stage::Listing { theirs: BTreeMap::new() }, now);
-            primary.joins.insert(member, join);
-            let meta = env.store.pg(pg).map_or_else(JoinMeta::default, |state| JoinMeta {
-                fences: state.fences.clone(),
-                rolled_back: state.rolled_back.iter().copied().collect(),
-            });
-            env.next_join_at = now + Duration::from_millis((meta.fences.floors.len() / FLOORS_PER_MILLISECOND) as u64);
-            let start = JoinStart { pg, epoch, join: number, after: None, meta: Some(meta) };
-            env.send(pg, member, Message::JoinStart(start));
+            let stage = send_floors(pg, epoch, number, member, VolumeId(0), env);
+            primary.joins.insert(member, Join::new(number, boot, stage, now));
         }
         self.keep_timer(env);
     }
@@ -264,11 +276,17 @@ impl Pg {
         let (now, is_ahead) = (env.now, chunks.iter().any(|(chunk, version)| self.lacks(*chunk, *version, env)));
         let Some(join) = self.join_of(member, epoch, number) else { return env.dropped.count(DropReason::NotAwaited) };
         join.heard = now;
-        let Stage::Listing { theirs } = &mut join.stage else { return env.dropped.count(DropReason::NotAwaited) };
-        if outcome != Outcome::Ok {
-            self.back_off(member, BACK_OFF, env);
-            return;
-        }
+        let theirs = match &mut join.stage {
+            Stage::Fencing { .. } | Stage::Listing { .. } if outcome != Outcome::Ok => {
+                return self.back_off(member, BACK_OFF, env);
+            }
+            Stage::Fencing { next } => {
+                join.stage = send_floors(pg, epoch, number, member, *next, env);
+                return;
+            }
+            Stage::Listing { theirs } => theirs,
+            _ => return env.dropped.count(DropReason::NotAwaited),
+        };
         if is_ahead {
             // R16: catching the member up from here would undo its writes.
             return self.on_outdated([env.me()], env);
@@ -281,44 +299,8 @@ impl Pg {
             return;
         }
         let theirs = std::mem::take(theirs);
-        let mut todo = self.differences(theirs, env);
-        // J6. The store does not show a merge that still waits for its index pages.
-        for (upper, prev) in self.primary().into_iter().flat_map(|primary| primary.merges.in_flight()) {
-            todo.entry(upper).or_insert(prev);
-        }
-        let Some(join) = self.join_of(member, epoch, number) else { return };
-        join.todo = todo;
-        join.stage = Stage::Pushing;
+        self.begin_comparison(member, theirs);
         self.drive_joins(env);
-    }
-
-    /// Every chunk of which the member has another version than this primary's newest.
-    fn differences<P: Policy>(
-        &self,
-        mut theirs: BTreeMap<ChunkId, Version>,
-        env: &Env<P>,
-    ) -> BTreeMap<ChunkId, Version> {
-        const PAGE: usize = 4096;
-        let mut todo = BTreeMap::new();
-        let mut after = None;
-        loop {
-            let page = env.store.chunks(self.id, after, PAGE);
-            for (chunk, versions) in &page {
-                let has = theirs.remove(chunk).unwrap_or(Version::NONE);
-                // J4
-                let is_merging = || env.store.prepared_of(self.id, *chunk).any(|p| p.write.change.is_merge());
-                if has != versions.newest || is_merging() {
-                    todo.insert(*chunk, has);
-                }
-            }
-            after = page.last().map(|(chunk, _)| *chunk);
-            if page.len() < PAGE {
-                break;
-            }
-        }
-        // What is left this primary does not have at all.
-        todo.extend(theirs);
-        todo
     }
 
     /// Keeps pushes going, and proposes who needs no more.
@@ -326,6 +308,7 @@ impl Pg {
         let (pg, epoch) = (self.id, self.config.epoch);
         let members: Vec<OsdId> = self.primary().map(|p| p.joins.keys().copied().collect()).unwrap_or_default();
         for member in members {
+            self.drive_comparison(member, env);
             let mut left = PUSHES_PER_TURN;
             while let Some((chunk, from)) = self.next_push(member, env) {
                 if env.store.is_seeking() && from < env.store.versions(pg, chunk).committed {
@@ -459,6 +442,32 @@ impl Pg {
         env.release_push_slots(1);
         self.drive_joins(env);
     }
+}
+
+/// Sends the page of the PG's floors that begins at `first`, and returns the join's next stage. Each page begins the join
+/// again at the member, as all versions allow. Floors that rise meanwhile reach it like any member.
+fn send_floors<P: Policy>(
+    pg: PgId,
+    epoch: Epoch,
+    join: u32,
+    member: OsdId,
+    first: VolumeId,
+    env: &mut Env<P>,
+) -> Stage {
+    let mut next = None;
+    let meta = env.store.pg(pg).map_or_else(JoinMeta::default, |state| {
+        let mut floors = state.fences.floors.range(first..);
+        let page = floors.by_ref().take(env.config.scan_page).map(|(volume, floor)| (*volume, floor.clone()));
+        let mut fences = Fences { floors: page.collect(), ..Fences::default() };
+        next = floors.next().map(|(volume, _)| *volume);
+        if first == VolumeId(0) {
+            (fences.gone, fences.retired) = (state.fences.gone.clone(), state.fences.retired.clone());
+        }
+        JoinMeta { fences, rolled_back: state.rolled_back.iter().copied().collect() }
+    });
+    env.next_join_at = env.now + Duration::from_millis((meta.fences.floors.len() / FLOORS_PER_MILLISECOND) as u64);
+    env.send(pg, member, Message::JoinStart(JoinStart { pg, epoch, join, after: None, meta: Some(meta) }));
+    next.map_or(Stage::Listing { theirs: BTreeMap::new() }, |next| Stage::Fencing { next })
 }
 
 fn is_deep_scrub_wished<P: Policy>(pg: PgId, env: &Env<P>) -> bool {

@@ -22,8 +22,6 @@ use ashlar_wire::{
 };
 use std::collections::BTreeMap;
 
-/// How many chunks one page of a joining member's list names.
-const JOIN_PAGE: usize = 4096;
 /// How much of what a PG refuses goes into one record of the log: a few tens of KiB.
 const FENCES_PER_RECORD: usize = 1024;
 /// Index pages of an erasure-coded chunk and its shards.
@@ -442,8 +440,8 @@ impl Pg {
         if self.joining != Some((epoch, join)) {
             return;
         }
-        let page = env.store.chunks(self.id, after, JOIN_PAGE);
-        let last = page.len() < JOIN_PAGE;
+        let page = env.store.chunks(self.id, after, env.config.scan_page);
+        let last = page.len() < env.config.scan_page;
         let chunks = page.into_iter().map(|(chunk, versions)| (chunk, versions.newest)).collect();
         let answer = JoinChunks { pg: self.id, epoch, join, outcome: Outcome::Ok, after, chunks, last };
         env.reply(conn, Message::JoinChunks(answer));

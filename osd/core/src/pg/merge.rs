@@ -175,7 +175,7 @@ impl Pg {
         let (mut waiting, mut cost) = (BTreeSet::new(), 0);
         for lower in self.verified(candidates, env) {
             let upper = ChunkId { layer: merge.into, ..lower };
-            if self.destages_before_merge(lower) || self.is_being_pushed(lower) || self.is_being_pushed(upper) {
+            if self.destages_before_merge(lower, env) || self.is_being_pushed(lower) || self.is_being_pushed(upper) {
                 continue;
             }
             let has_upper = env.store.versions(pg, upper).newest != Version::NONE;

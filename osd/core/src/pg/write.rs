@@ -331,6 +331,9 @@ impl Pg {
             waiting = MemberSet::of(&[me]);
         }
         let Some(primary) = self.primary() else { return };
+        if !primary.joins.is_empty() {
+            primary.joins.values_mut().for_each(|join| join.on_write(&write));
+        }
         let in_flight = InFlight {
             write,
             payload,

@@ -70,11 +70,9 @@ impl<P: Policy> Store<P> {
         chunks.take(limit).map(|chunk| (chunk, mem.versions(chunk))).collect()
     }
 
-    /// The chunks of an erasure-coded PG that may have something to destage (E1 in coded.rs).
-    pub fn unclean_chunks(&self, pg: PgId) -> impl Iterator<Item = ChunkId> {
-        let entries = self.state.pgs.get(&pg).into_iter().flat_map(|mem| mem.directory.iter());
-        let chunks = entries.take_while(|entry| !entry.chunk().is_shards());
-        chunks.filter(move |e| self.versions(pg, e.chunk().shards()).committed != e.committed).map(|e| e.chunk())
+    /// Whether a chunk of an erasure-coded PG may have something to destage (E1 in coded.rs).
+    pub fn is_unclean(&self, pg: PgId, chunk: ChunkId) -> bool {
+        self.versions(pg, chunk.shards()).committed != self.versions(pg, chunk).committed
     }
 
     /// As [`Store::pages_of`], of a write to an erasure-coded chunk.

@@ -5,7 +5,9 @@ use crate::support::node::{Node, PG};
 use ashlar_osd_core::Event;
 use ashlar_types::view::{Fences, Floor};
 use ashlar_types::{Epoch, Level, OsdId, StackRevision, VolumeId};
-use ashlar_wire::{BriefPromise, BriefPromiseReply, Message, Outcome, Promise, PromiseReply, RaiseFloor, Report};
+use ashlar_wire::{
+    BriefPromise, BriefPromiseReply, JoinStart, Message, Outcome, Promise, PromiseReply, RaiseFloor, Report,
+};
 
 const ALL: &[u32] = &[7, 8, 9];
 const VOLUMES: u64 = 1024;
@@ -77,4 +79,20 @@ fn below_level_6_all_floors_are_exchanged_as_older_osds_expect() {
     node.lead(2, ALL, ALL, 2);
     assert!(node.sent.iter().all(|(_, message)| !matches!(message, Message::BriefPromise(_))));
     assert_eq!(decided(&node), floors(1..=VOLUMES, 2));
+}
+
+#[test]
+fn a_joining_member_gets_all_floors_in_pages() {
+    let (mut node, conn) = member(Level::SIX);
+    let raise = RaiseFloor { pg: PG, epoch: Epoch(1), barrier: 2, fences: floors(1..=2 * VOLUMES + 5, 2) };
+    node.step(Event::Received(conn, Message::RaiseFloor(raise)));
+    node.lead(2, ALL, &[7, 8], 2);
+    let (mut sizes, mut received) = (Vec::new(), Fences::default());
+    for (_, message) in &node.sent {
+        if let Message::JoinStart(JoinStart { meta: Some(meta), .. }) = message {
+            sizes.push(meta.fences.floors.len());
+            received.raise(&meta.fences);
+        }
+    }
+    assert_eq!((sizes, received), (vec![1024, 1024, 5], floors(1..=2 * VOLUMES + 5, 2)));
 }

@@ -26,6 +26,11 @@ fn frozen(chunks: u32) -> Node {
 
 /// Member 8 falls out of sync, and lists these chunks when it joins. It answers no push of `unanswered`.
 fn rejoin(node: &mut Node, has: Vec<(ChunkId, Version)>, unanswered: Vec<ChunkId>) {
+    script_joiner(node, has, unanswered);
+    node.lead(2, &[7, 8], &[7], 1);
+}
+
+fn script_joiner(node: &mut Node, has: Vec<(ChunkId, Version)>, unanswered: Vec<ChunkId>) {
     node.script = Box::new(move |_, message| match message {
         Message::JoinStart(start) => {
             let (epoch, join, chunks) = (start.epoch, start.join, has.clone());
@@ -36,7 +41,6 @@ fn rejoin(node: &mut Node, has: Vec<(ChunkId, Version)>, unanswered: Vec<ChunkId
         _ => None,
     });
     node.sent.clear();
-    node.lead(2, &[7, 8], &[7], 1);
 }
 
 /// Each push as its chunk and the versions from and to.
@@ -138,4 +142,31 @@ fn a_joining_member_takes_part_only_in_merges_of_chunks_that_it_has() {
     assert!(node.has_merged(1));
     let copied = |index| (at(2, index), Version::NONE, node.versions(at(2, index)));
     assert_eq!(pushes(&node), [(at(1, 4), lower, Version::NONE), copied(3), copied(4)]);
+}
+
+/// J7
+#[test]
+fn a_large_pg_is_compared_in_several_turns_and_a_write_meanwhile_reaches_the_joiner() {
+    let mut node = frozen(1100);
+    for index in 0..1100 {
+        node.ask(PG, at(2, index), IoKind::Write, 0..1, 2);
+    }
+    node.pass(1000);
+    let stored = node.osd.store().chunks(PG, None, usize::MAX);
+    let (lacking, written, extra) = (at(1, 1024), at(2, 0), at(2, 5000));
+    let has: Vec<_> = stored.iter().filter(|(chunk, _)| *chunk != lacking).map(|(c, v)| (*c, v.newest)).collect();
+    let before = node.versions(written);
+    script_joiner(&mut node, has, vec![]);
+    node.lead_pg(PG, 2, &[7, 8], &[7], 1);
+    node.pass(1);
+    assert!(node.sent.iter().any(|(_, message)| matches!(message, Message::JoinStart(_))));
+    // Two of the three pages have been compared, and with them `written`.
+    let writes = [written, extra].map(|chunk| node.ask(PG, chunk, IoKind::Write, 1..2, 3));
+    node.settle();
+    assert_eq!((writes.map(|op| node.answers[&op]), pushes(&node)), ([IoStatus::Ok; 2], vec![]));
+    node.pass(5000);
+    let mut pushed = pushes(&node);
+    pushed.sort_unstable();
+    let from = [(lacking, Version::NONE), (written, before), (extra, Version::NONE)];
+    assert_eq!(pushed, from.map(|(chunk, from)| (chunk, from, node.versions(chunk))));
 }

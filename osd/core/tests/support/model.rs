@@ -325,7 +325,8 @@ pub fn check_pg<P: Policy>(rig: &Rig<P>, pg: PgId, expected: &Pg) -> Result<(), 
     if chunks != wanted {
         return Err(format!("{pg}: chunks {chunks:?} instead of {wanted:?}"));
     }
-    let unclean: Vec<ChunkId> = rig.store.unclean_chunks(pg).collect();
+    let stored = rig.store.chunks(pg, None, usize::MAX).into_iter().map(|(chunk, _)| chunk);
+    let unclean: Vec<ChunkId> = stored.filter(|chunk| rig.store.is_unclean(pg, *chunk)).collect();
     let wanted: Vec<_> = expected.chunks.iter().filter(|(_, c)| c.clean_at != c.committed).map(|(id, _)| *id).collect();
     if unclean != wanted {
         return Err(format!("{pg}: {unclean:?} are to be destaged instead of {wanted:?}"));

@@ -3,39 +3,68 @@
 //!
 //! What it finds may have been destaged since. Too much is counted then, until the chunk's next round; never too little.
 
+use super::Destage;
 use crate::env::Env;
 use crate::pg::{Pending, Pg};
 use crate::policy::Policy;
 use crate::store::api::{ReadKind, ReadOutcome};
-use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, Tick};
+use ashlar_types::{BlockRange, ChunkId, Duration, Epoch, PgId, Tick};
 
 /// Chunks whose index one PG reads at a time,
 const AT_A_TIME: usize = 4;
 /// and how long it rests between: indexes that are in memory would all be read in one turn.
 const REST: Duration = Duration::from_millis(1);
+/// Between two pages of the directory. After a failover, many PGs search at once.
+const SEARCH_REST: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Default)]
 pub(super) struct Census {
+    /// Whether the directory beyond `after` may have unclean chunks that the overlay does not know.
+    is_searching: bool,
+    after: Option<ChunkId>,
     uncounted: Vec<ChunkId>,
     reading: usize,
     rest_until: Tick,
 }
 
+impl Census {
+    pub(super) fn is_searching(&self) -> bool {
+        self.is_searching
+    }
+
+    /// Whether the chunk is unclean, and the search has yet to reach it.
+    pub(super) fn will_find<P: Policy>(&self, pg: PgId, chunk: ChunkId, env: &Env<P>) -> bool {
+        self.is_searching && self.after < Some(chunk) && env.store.is_unclean(pg, chunk)
+    }
+}
+
 impl Pg {
     pub(in crate::pg) fn begin_destage<P: Policy>(&mut self, env: &mut Env<P>) {
-        let (pg, is_coded) = (self.id, self.scheme.is_some());
+        let is_coded = self.scheme.is_some();
         let Some(destage) = self.destage().filter(|_| is_coded) else { return };
-        let unclean: Vec<ChunkId> = env.store.unclean_chunks(pg).collect();
-        unclean.iter().for_each(|chunk| destage.overlay.schedule(*chunk, env.now));
-        destage.census.uncounted = unclean;
+        destage.census.is_searching = true;
         self.drive_census(env);
         self.drive_destage(env);
     }
 
     pub(in crate::pg) fn drive_census<P: Policy>(&mut self, env: &mut Env<P>) {
         let (pg, epoch) = (self.id, self.config.epoch);
-        let census = self.destage().map(|destage| &mut destage.census);
-        let Some(census) = census.filter(|census| census.reading == 0 && census.rest_until <= env.now) else { return };
+        let Some(Destage { census, overlay, .. }) = self.destage() else { return };
+        if census.reading > 0 || env.now < census.rest_until {
+            return;
+        }
+        if census.is_searching {
+            let page = env.store.chunks(pg, census.after, env.config.scan_page);
+            (census.is_searching, census.after) = (page.len() == env.config.scan_page, page.last().map(|last| last.0));
+            for (chunk, _) in page.into_iter().filter(|(chunk, _)| env.store.is_unclean(pg, *chunk)) {
+                overlay.schedule(chunk, env.now);
+                census.uncounted.push(chunk);
+            }
+        }
+        if census.is_searching {
+            census.rest_until = env.now + SEARCH_REST;
+            env.wake_in(pg, SEARCH_REST);
+        }
         for chunk in census.uncounted.drain(census.uncounted.len().saturating_sub(AT_A_TIME)..) {
             census.reading += 1;
             env.read(pg, chunk, BlockRange::WHOLE, ReadKind::States, Pending::Census { epoch });

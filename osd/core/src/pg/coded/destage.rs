@@ -23,7 +23,7 @@ use crate::store::Store;
 use crate::store::api::{ReadKind, ReadOutcome, Token};
 use ashlar_types::control::PgChange;
 use ashlar_types::erasure::Code;
-use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Duration, Epoch, Tick, Version};
+use ashlar_types::{BLOCK_BYTES, BlockIndex, BlockRange, ChunkId, Duration, Epoch, PgId, Tick, Version};
 use ashlar_wire::{Change, Coded, Content, Entry, IoKind, WriteMeta};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -95,7 +95,11 @@ impl Destage {
     }
 
     pub(in crate::pg) fn is_done(&self) -> bool {
-        self.overlay.is_empty() && self.round.is_none()
+        self.overlay.is_empty() && self.round.is_none() && !self.census.is_searching()
+    }
+
+    fn is_dirty<P: Policy>(&self, pg: PgId, chunk: ChunkId, env: &Env<P>) -> bool {
+        self.overlay.is_dirty(chunk) || self.census.will_find(pg, chunk, env)
     }
 
     pub(in crate::pg) fn is_running(&self) -> bool {
@@ -137,7 +141,7 @@ impl Pg {
         let Some(destage) = self.destage().filter(|_| is_coded) else { return };
         if let Change::Coded(coded) = change {
             coded.leaves_clean =
-                !destage.overlay.is_dirty(chunk) && coded.blocks.iter().all(|e| e.content.is_striped());
+                !destage.is_dirty(pg, chunk, env) && coded.blocks.iter().all(|e| e.content.is_striped());
         }
         let cold_at = env.now + env.config.destage_after;
         destage.overlay.on_write(chunk, change, cold_at);
@@ -471,9 +475,10 @@ impl Pg {
     }
 
     /// Whether a chunk that is to be merged is to be destaged first: what was zeroed in it could not be told afterwards. It is due at once then.
-    pub(in crate::pg) fn destages_before_merge(&mut self, lower: ChunkId) -> bool {
+    pub(in crate::pg) fn destages_before_merge<P: Policy>(&mut self, lower: ChunkId, env: &Env<P>) -> bool {
+        let pg = self.id;
         let Some(destage) = self.destage() else { return false };
-        let is_first = destage.overlay.is_dirty(lower) && !destage.overlay.is_stuck(lower);
+        let is_first = destage.is_dirty(pg, lower, env) && !destage.overlay.is_stuck(lower);
         if is_first {
             destage.overlay.schedule(lower, Tick(0));
         }
