@@ -8,7 +8,8 @@ use std::collections::BinaryHeap;
 struct Entry<T> {
     at: Instant,
     number: u64,
-    what: T,
+    /// Boxed, because the heap moves its entries many times.
+    what: Box<T>,
 }
 
 impl<T> PartialEq for Entry<T> {
@@ -44,11 +45,11 @@ impl<T> Default for Queue<T> {
 impl<T> Queue<T> {
     pub fn put(&mut self, at: Instant, what: T) {
         self.next_number += 1;
-        self.heap.push(Entry { at, number: self.next_number, what });
+        self.heap.push(Entry { at, number: self.next_number, what: Box::new(what) });
     }
 
     pub fn take(&mut self) -> Option<(Instant, T)> {
-        self.heap.pop().map(|entry| (entry.at, entry.what))
+        self.heap.pop().map(|entry| (entry.at, *entry.what))
     }
 }
 
