@@ -60,8 +60,9 @@ fn a_discarded_range_reads_as_zeroes() {
     let (mut ring, file) = (Ring::new().expect("a ring"), file());
     run(&mut ring, Op::Write { file: file.clone(), at: 0, pieces: vec![Bytes::from(vec![7; 8192])], through: false });
     let discard = run(&mut ring, Op::Discard { file: file.clone(), at: 0, len: 4096 });
-    if discard.result.is_err() {
-        return; // a file system without holes
+    if let Err(error) = discard.result {
+        assert_eq!(error.raw_os_error(), Some(libc::EOPNOTSUPP), "{error}");
+        return eprintln!("SKIPPED: the file system of the temporary directory cannot punch holes");
     }
     let Op::Read { buffer, .. } = run(&mut ring, Op::Read { file, at: 0, len: 8192, buffer: aligned_payload(8192) }).op
     else {
