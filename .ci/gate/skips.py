@@ -2,6 +2,7 @@
 
 ALLOWED = {
     ("release-0.1.0", "the release has no mirrors"): "Mirrors came with 0.2.0, whose step tests them.",
+    ("tests", "ext4_grows_in_use: it needs CAP_SYS_RESOURCE"): "Containers withhold this capability even from root.",
 }
 """Why a skip is acceptable, by the step and by the end of the reason that the test prints."""
 
