@@ -30,7 +30,7 @@ class Files:
 
 
 EVERYTHING = Files(paths=("",))
-PRODUCT = Files(("ashlar",), ("dashboard/dist/",))
+PRODUCT = Files(("ashlar",), ("admin/dashboard/dist/",))
 
 
 @dataclass(frozen=True)

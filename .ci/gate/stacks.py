@@ -4,7 +4,7 @@ from .model import PRODUCT, Files, Step, Tier
 
 CINDER = Files(paths=("integrations/cinder/", ".ci/cinder-driver/", ".ci/cloud/", "docs/cinder.md"))
 CLOUD = Files(paths=(".ci/cloud/", "docs/openstack.md", "volume-api/src/"))
-CSI = Files(paths=("csi/", "cli/src/daemon/csi", "integrations/kubernetes/", "packaging/image"))
+CSI = Files(paths=("integrations/csi/", "cli/src/daemon/csi", "integrations/kubernetes/", "packaging/image"))
 ISCSI_HOSTS = (".ci/machine/", "docs/iscsi.md", "driver-iscsi/src/", "gateway/src/iscsi")
 
 

@@ -17,8 +17,8 @@ OPENSTACK = PRODUCT.plus(".ci/openstack", ".ci/clients/")
 FORMATS_AND_PROTOCOLS = Files(
     paths=(
         "Cargo.lock",
-        "types/src/",
-        "wire/",
+        "lib/types/src/",
+        "lib/wire/",
         "osd/core/src/format",
         "osd/core/src/store/",
         "osd/core/golden/",
@@ -26,10 +26,25 @@ FORMATS_AND_PROTOCOLS = Files(
     )
 )
 STORED_DATA_AND_INTERFACES = FORMATS_AND_PROTOCOLS.plus(
-    *("cli/src/", "gateway/src/", "osd/daemon/src/config.rs", "volume-api/src/", "admin-api/src/", "backup/src/"),
-    *("csi/src/", "metrics/src/", "mirror/", "schedule/", "client/src/", "health/src/", ".ci/release/"),
+    *(
+        "cli/src/",
+        "gateway/src/",
+        "osd/daemon/src/config.rs",
+        "volume-api/src/",
+        "admin/api/src/",
+        "services/backup/src/",
+    ),
+    *(
+        "integrations/csi/src/",
+        "monitoring/metrics/src/",
+        "services/mirror/",
+        "services/schedule/",
+        "client/src/",
+        "monitoring/health/src/",
+        ".ci/release/",
+    ),
 )
-ERASURE_CODING = Files(paths=("osd/core/src/", "client/src/core/", "types/src/erasure", "cli/tests/process/"))
+ERASURE_CODING = Files(paths=("osd/core/src/", "client/src/core/", "lib/types/src/erasure", "cli/tests/process/"))
 REPLICATION = Files(
     paths=(
         "osd/core/src/pg/",
@@ -37,16 +52,16 @@ REPLICATION = Files(
         "mds/core/src/node/",
         "mds/daemon/src/",
         "client/src/",
-        "wire/control/src/client/",
+        "lib/wire/control/src/client/",
         "chaos/hosts/",
         "cli/tests/partitions.rs",
     )
 )
 VOLUME_API = Files(paths=("volume-api/src/", ".ci/openstack", ".ci/clients/"))
 PACKAGING = Files(paths=("packaging/", "integrations/", ".ci/installation/", "README.md", "docs/install.md"))
-HEALTH = Files(paths=("health/src/", "metrics/src/", "mds/core/src/node/", "mds/daemon/src/"))
+HEALTH = Files(paths=("monitoring/health/src/", "monitoring/metrics/src/", "mds/core/src/node/", "mds/daemon/src/"))
 MONITORING = Files(paths=("integrations/prometheus/", "integrations/grafana/", ".ci/monitoring/", ".ci/isolation"))
-DASHBOARD = Files(paths=("dashboard/", "admin-api/openapi.json", ".ci/dashboard"))
+DASHBOARD = Files(paths=("admin/dashboard/", "admin/api/openapi.json", ".ci/dashboard"))
 CHART = PRODUCT.plus(".ci/chart", ".ci/isolation", "integrations/kubernetes/")
 MANUAL = PRODUCT.plus(".ci/manual/", ".ci/isolation", "README.md", "docs/")
 
@@ -295,7 +310,7 @@ def observability_steps(numbers: Numbers) -> list[Step]:
             "the dashboard in headless Chromium",
             (".ci/dashboard", "browser"),
             inputs=PRODUCT.plus(*DASHBOARD.paths),
-            watches=DASHBOARD.plus("admin-api/src/"),
+            watches=DASHBOARD.plus("admin/api/src/"),
             seconds=180,
             first_seconds=60,
         ),
@@ -359,7 +374,9 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "a mirror between network namespaces, over a flapping link",
             nextest(numbers, TWO_SITES),
             inputs=PROCESS_TESTS,
-            watches=Files(paths=("mirror/", "mds/core/src/state/mirror/", "cli/tests/process/mirrors/flapping")),
+            watches=Files(
+                paths=("services/mirror/", "mds/core/src/state/mirror/", "cli/tests/process/mirrors/flapping")
+            ),
             seconds=240,
         ),
         Step(
@@ -396,7 +413,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "an RBD image is imported from a real Ceph cluster",
             (".ci/manual/run", "ceph"),
             inputs=MANUAL,
-            watches=Files(paths=("docs/ceph.md", ".ci/manual/", "images/", "cli/src/transfer/")),
+            watches=Files(paths=("docs/ceph.md", ".ci/manual/", "services/images/", "cli/src/transfer/")),
             seconds=120,
             first_seconds=60,
         ),

@@ -13,7 +13,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-NOT_COPIED = ("/target", "/fuzz/target", "/fuzz/corpus", "/fuzz/artifacts", "__pycache__", ".*_cache", "node_modules")
+NOT_COPIED = (
+    "/target",
+    "/tests/fuzz/target",
+    "/tests/fuzz/corpus",
+    "/tests/fuzz/artifacts",
+    "__pycache__",
+    ".*_cache",
+    "node_modules",
+)
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from manual.pages import ROOT, anchors
 from .shipped import CONFIGURATION, RULE_TESTS, RULES, boards, find_all
 
 ALERTS = find_all(r"- alert: (\w+)", RULES)
-CODES = find_all(r'= "([A-Z_]+)",', ROOT / "health/src/code.rs")
+CODES = find_all(r'= "([A-Z_]+)",', ROOT / "monitoring/health/src/code.rs")
 
 
 class Rules(unittest.TestCase):

@@ -1,4 +1,4 @@
-//! The simulated shell around [`Driver`] and [`Transfer`]. It follows `mirror/daemon`.
+//! The simulated shell around [`Driver`] and [`Transfer`]. It follows `services/mirror/daemon`.
 
 use crate::disks::{BLOCK, Refusal, value_of};
 use crate::plant::Plant;

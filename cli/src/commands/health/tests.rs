@@ -1,7 +1,7 @@
 //! The commands that health advises can be typed as they are.
 
 #[allow(dead_code, reason = "the health model's own tests use the rest")]
-#[path = "../../../../health/tests/model/fixture.rs"]
+#[path = "../../../../monitoring/health/tests/model/fixture.rs"]
 mod fixture;
 
 use ashlar_health::{Code, Probe};

@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 import { expect } from "@playwright/test";
 
 const execute = promisify(execFile);
-const BINARY = process.env.ASHLAR ?? "../target/release/ashlar";
+const BINARY = process.env.ASHLAR ?? "../../target/release/ashlar";
 
 // Only node1 has a second disk, so only its disks can be drained.
 const OSDS = [

@@ -78,7 +78,7 @@ mod tests {
         let committed: serde_json::Value = serde_json::from_str(&text).expect("JSON");
         assert!(
             committed == *super::document(),
-            "run `curl API/admin/v1/openapi.json | jq . > admin-api/openapi.json`"
+            "run `curl API/admin/v1/openapi.json | jq . > admin/api/openapi.json`"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The control protocol's requests and answers as plain types. `wire/control` gives them their form on the network
+//! The control protocol's requests and answers as plain types. `lib/wire/control` gives them their form on the network
 //! (gRPC); the metadata core takes and gives them as they are.
 //!
 //! A [`ControlRequest`] is answered by a [`ControlReply`] or a [`ControlError`]; the other types are what these carry. Where one is
