@@ -2,10 +2,10 @@
 
 from .model import PRODUCT, Files, Step, Tier
 
-CINDER = Files(paths=("integrations/cinder/", ".ci/cinder-driver/", ".ci/cloud/", "docs/cinder.md"))
-CLOUD = Files(paths=(".ci/cloud/", "docs/openstack.md", "volume-api/src/"))
+CINDER = Files(paths=("integrations/cinder/", "tests/cinder-driver/", "tests/cloud/", "docs/cinder.md"))
+CLOUD = Files(paths=("tests/cloud/", "docs/openstack.md", "volume-api/src/"))
 CSI = Files(paths=("integrations/csi/", "cli/src/daemon/csi", "integrations/kubernetes/", "packaging/image"))
-ISCSI_HOSTS = (".ci/machine/", "docs/iscsi.md", "driver-iscsi/src/", "gateway/src/iscsi")
+ISCSI_HOSTS = ("tests/machine/", "docs/iscsi.md", "driver-iscsi/src/", "gateway/src/iscsi")
 
 
 def stack(name: str, about: str, command: str, watches: Files, seconds: int, first_seconds: int) -> Step:
@@ -15,7 +15,7 @@ def stack(name: str, about: str, command: str, watches: Files, seconds: int, fir
         about,
         tuple(command.split()),
         group="stacks",
-        inputs=PRODUCT.plus(*watches.paths, ".ci/", "docs/"),
+        inputs=PRODUCT.plus(*watches.paths, ".ci/", "tests/", "docs/"),
         watches=watches,
         seconds=seconds,
         first_seconds=first_seconds,
@@ -27,7 +27,7 @@ def stack_steps() -> list[Step]:
         stack(
             "cinder-driver",
             "the driver's tests in a real Cinder",
-            ".ci/cinder-driver/run driver",
+            "tests/cinder-driver/run driver",
             CINDER.plus("volume-api/src/"),
             seconds=180,
             first_seconds=60,
@@ -35,7 +35,7 @@ def stack_steps() -> list[Step]:
         stack(
             "cinder-tempest",
             "tempest through a real Cinder with the driver",
-            ".ci/cinder-driver/run tempest",
+            "tests/cinder-driver/run tempest",
             CINDER,
             seconds=290,
             first_seconds=60,
@@ -43,40 +43,40 @@ def stack_steps() -> list[Step]:
         stack(
             "nova",
             "servers in a real Nova with two emulated compute hosts",
-            ".ci/nova/run",
-            CLOUD.plus(".ci/nova/", "docs/nova.md", *ISCSI_HOSTS),
+            "tests/nova/run",
+            CLOUD.plus("tests/nova/", "docs/nova.md", *ISCSI_HOSTS),
             seconds=1200,
             first_seconds=240,
         ),
         stack(
             "cloud-clients",
             "Horizon's forms in a browser, and OpenTofu",
-            ".ci/cloud-clients/run",
-            CLOUD.plus(".ci/cloud-clients/", "docs/horizon.md"),
+            "tests/horizon-opentofu/run",
+            CLOUD.plus("tests/horizon-opentofu/", "docs/horizon.md"),
             seconds=360,
             first_seconds=90,
         ),
         stack(
             "telemetry",
             "notifications and the image cache with a real RabbitMQ and Glance",
-            ".ci/telemetry/run",
-            CLOUD.plus(".ci/telemetry/", "docs/telemetry.md", "docs/image-cache.md"),
+            "tests/telemetry/run",
+            CLOUD.plus("tests/telemetry/", "docs/telemetry.md", "docs/image-cache.md"),
             seconds=240,
             first_seconds=60,
         ),
         stack(
             "kubernetes",
             "the CSI driver in a real Kubernetes with two emulated nodes",
-            ".ci/kubernetes/run",
-            CSI.plus(".ci/kubernetes/", "docs/kubernetes.md", *ISCSI_HOSTS),
+            "tests/kubernetes/run",
+            CSI.plus("tests/kubernetes/", "docs/kubernetes.md", *ISCSI_HOSTS),
             seconds=1200,
             first_seconds=180,
         ),
         stack(
             "libvirt",
             "domains in a real libvirtd",
-            ".ci/libvirt/run",
-            Files(paths=(".ci/libvirt/", ".ci/machine/", "docs/libvirt.md", "cli/src/commands/attach", "driver-")),
+            "tests/libvirt/run",
+            Files(paths=("tests/libvirt/", "tests/machine/", "docs/libvirt.md", "cli/src/commands/attach", "driver-")),
             seconds=120,
             first_seconds=120,
         ),

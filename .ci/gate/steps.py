@@ -12,7 +12,7 @@ CARGO = ("--locked", "--profile", "ci")
 SIMULATOR = Files(packages=("ashlar-chaos",))
 SIMULATOR_TESTS = SIMULATOR.plus("chaos/tests/", "chaos/seeds/")
 PROCESS_TESTS = Files(("ashlar", "ashlar-guest", "ashlar-hosts", "ashlar-powerloss"), ("cli/tests/",))
-OPENSTACK = PRODUCT.plus(".ci/openstack", ".ci/clients/")
+OPENSTACK = PRODUCT.plus("tests/openstack", "tests/openstack-clients/")
 
 FORMATS_AND_PROTOCOLS = Files(
     paths=(
@@ -41,7 +41,7 @@ STORED_DATA_AND_INTERFACES = FORMATS_AND_PROTOCOLS.plus(
         "services/schedule/",
         "client/src/",
         "monitoring/health/src/",
-        ".ci/release/",
+        "tests/release/",
     ),
 )
 ERASURE_CODING = Files(paths=("osd/core/src/", "client/src/core/", "lib/types/src/erasure", "cli/tests/process/"))
@@ -57,13 +57,13 @@ REPLICATION = Files(
         "cli/tests/partitions.rs",
     )
 )
-VOLUME_API = Files(paths=("volume-api/src/", ".ci/openstack", ".ci/clients/"))
-PACKAGING = Files(paths=("packaging/", "integrations/", ".ci/installation/", "README.md", "docs/install.md"))
+VOLUME_API = Files(paths=("volume-api/src/", "tests/openstack", "tests/openstack-clients/"))
+PACKAGING = Files(paths=("packaging/", "integrations/", "tests/installation/", "README.md", "docs/install.md"))
 HEALTH = Files(paths=("monitoring/health/src/", "monitoring/metrics/src/", "mds/core/src/node/", "mds/daemon/src/"))
-MONITORING = Files(paths=("integrations/prometheus/", "integrations/grafana/", ".ci/monitoring/", ".ci/isolation"))
-DASHBOARD = Files(paths=("admin/dashboard/", "admin/api/openapi.json", ".ci/dashboard"))
-CHART = PRODUCT.plus(".ci/chart", ".ci/isolation", "integrations/kubernetes/")
-MANUAL = PRODUCT.plus(".ci/manual/", ".ci/isolation", "README.md", "docs/")
+MONITORING = Files(paths=("integrations/prometheus/", "integrations/grafana/", "tests/monitoring/", "tests/isolation"))
+DASHBOARD = Files(paths=("admin/dashboard/", "admin/api/openapi.json", "tests/dashboard"))
+CHART = PRODUCT.plus("tests/chart", "tests/isolation", "integrations/kubernetes/")
+MANUAL = PRODUCT.plus("tests/manual/", "tests/isolation", "README.md", "docs/")
 
 PLANTS = "binary_id(ashlar-chaos::plants)"
 PARTITIONS = "binary_id(ashlar::partitions)"
@@ -191,12 +191,12 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             "typescript",
             gate,
             "tsc, eslint and the dashboard's bundle",
-            (".ci/dashboard", "lint"),
+            ("tests/dashboard", "lint"),
             inputs=DASHBOARD,
             needs_build=False,
         ),
-        Step("alert-rules", gate, "promtool and the runbook", (".ci/monitoring/run", "rules"), needs_build=False),
-        Step("manual-links", gate, "the links in the manual", (".ci/manual/run", "links"), needs_build=False),
+        Step("alert-rules", gate, "promtool and the runbook", ("tests/monitoring/run", "rules"), needs_build=False),
+        Step("manual-links", gate, "the links in the manual", ("tests/manual/run", "links"), needs_build=False),
         Step(
             "driver",
             gate,
@@ -226,9 +226,9 @@ def gate_steps(numbers: Numbers) -> list[Step]:
             {"ASHLAR_TEST_EC": "2+1"},
             inputs=PROCESS_TESTS,
         ),
-        Step("manual-commands", gate, "the manual's commands", (".ci/manual/run", "commands"), inputs=MANUAL),
-        Step("chart", gate, "the Helm chart", (".ci/chart",), inputs=CHART),
-        Step("flows", gate, "OpenStack's clients", (".ci/openstack", "--only", "flows"), inputs=OPENSTACK),
+        Step("manual-commands", gate, "the manual's commands", ("tests/manual/run", "commands"), inputs=MANUAL),
+        Step("chart", gate, "the Helm chart", ("tests/chart",), inputs=CHART),
+        Step("flows", gate, "OpenStack's clients", ("tests/openstack", "--only", "flows"), inputs=OPENSTACK),
         Step(
             "simulator-tests",
             gate,
@@ -299,7 +299,7 @@ def observability_steps(numbers: Numbers) -> list[Step]:
             "prometheus",
             Tier.HEAVY,
             "alerts and boards with a real Prometheus and Alertmanager",
-            (".ci/monitoring/run", "live"),
+            ("tests/monitoring/run", "live"),
             inputs=PRODUCT.plus(*MONITORING.paths),
             watches=HEALTH.plus(*MONITORING.paths),
             seconds=310,
@@ -308,7 +308,7 @@ def observability_steps(numbers: Numbers) -> list[Step]:
             "browser",
             Tier.HEAVY,
             "the dashboard in headless Chromium",
-            (".ci/dashboard", "browser"),
+            ("tests/dashboard", "browser"),
             inputs=PRODUCT.plus(*DASHBOARD.paths),
             watches=DASHBOARD.plus("admin/api/src/"),
             seconds=180,
@@ -325,9 +325,9 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
                 f"release-{version}",
                 heavy,
                 f"the data and interfaces of {version}",
-                (".ci/release/run", "--release", version),
+                ("tests/release/run", "--release", version),
                 group="release",
-                inputs=PRODUCT.plus(".ci/release/", ".ci/old-binary"),
+                inputs=PRODUCT.plus("tests/release/", ".ci/old-binary"),
                 watches=STORED_DATA_AND_INTERFACES,
                 seconds=seconds,
                 first_seconds=130,
@@ -383,15 +383,15 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "soak",
             heavy,
             f"{SOAK_MINUTES} minutes of churn, schedules, mirrors and faults lose no data and leak nothing",
-            (".ci/soak/run", "--minutes", str(SOAK_MINUTES), "--seed", str(numbers.first_seed)),
-            inputs=PRODUCT.plus(".ci/soak/", ".ci/release/"),
+            ("tests/soak/run", "--minutes", str(SOAK_MINUTES), "--seed", str(numbers.first_seed)),
+            inputs=PRODUCT.plus("tests/soak/", "tests/release/"),
             # The rest is for its last round and its checks.
             seconds=(SOAK_MINUTES + 10) * 60,
         ),
         *observability_steps(numbers),
         *stack_steps(),
         *(
-            Step(name, heavy, about, (".ci/openstack", "--only", name), {}, None, OPENSTACK, VOLUME_API, seconds)
+            Step(name, heavy, about, ("tests/openstack", "--only", name), {}, None, OPENSTACK, VOLUME_API, seconds)
             for name, about, seconds in (
                 ("tempest", "OpenStack's API tests", 130),
                 ("schemathesis", "requests generated from the OpenAPI document", 135),
@@ -401,8 +401,8 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "packages",
             heavy,
             "install, upgrade, reboot and purge in systemd containers",
-            (".ci/installation/run",),
-            inputs=PRODUCT.plus(*PACKAGING.paths, ".ci/release/", ".ci/packages", "CHANGELOG.md", "docs/"),
+            ("tests/installation/run",),
+            inputs=PRODUCT.plus(*PACKAGING.paths, "tests/release/", ".ci/packages", "CHANGELOG.md", "docs/"),
             watches=PACKAGING.plus("cli/src/setup/", "cli/src/commands/enrol.rs", "gateway/src/restart"),
             seconds=300,
             first_seconds=150,
@@ -411,9 +411,9 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "ceph-import",
             heavy,
             "an RBD image is imported from a real Ceph cluster",
-            (".ci/manual/run", "ceph"),
+            ("tests/manual/run", "ceph"),
             inputs=MANUAL,
-            watches=Files(paths=("docs/ceph.md", ".ci/manual/", "services/images/", "cli/src/transfer/")),
+            watches=Files(paths=("docs/ceph.md", "tests/manual/", "services/images/", "cli/src/transfer/")),
             seconds=120,
             first_seconds=60,
         ),
@@ -457,18 +457,18 @@ def requested_steps(checkout: Path) -> list[Step]:
             "the store's tests with many seeds",
             (*nextest(Numbers(rounds=2), many_seeds), "--run-ignored=only"),
         ),
-        ("libvirt-xml", "the XML in the docs against libvirt's schema", (".ci/libvirt-xml",)),
-        ("fuse-fsx", "fsx on ext4 on nbdfuse, under faults", (".ci/fuse-fsx",)),
-        ("slow-shares", "weights and reservations on a slow disk", (".ci/slow-shares",)),
-        ("guest-attach", "a Linux guest in each way to attach", (".ci/guest-attach", *guest_options)),
-        ("guest-paths", "a Linux host with two iSCSI paths", (".ci/guest-paths",)),
-        ("client-suites", "the OpenStack clients' own tests", (".ci/openstack", "--only", "suites")),
-        ("keystone", "OpenStack's clients with a real Keystone", (".ci/openstack", "--keystone")),
+        ("libvirt-xml", "the XML in the docs against libvirt's schema", ("tests/libvirt-xml",)),
+        ("fuse-fsx", "fsx on ext4 on nbdfuse, under faults", ("tests/fuse-fsx",)),
+        ("slow-shares", "weights and reservations on a slow disk", ("tests/slow-shares",)),
+        ("guest-attach", "a Linux guest in each way to attach", ("tests/guest-attach", *guest_options)),
+        ("guest-paths", "a Linux host with two iSCSI paths", ("tests/guest-paths",)),
+        ("client-suites", "the OpenStack clients' own tests", ("tests/openstack", "--only", "suites")),
+        ("keystone", "OpenStack's clients with a real Keystone", ("tests/openstack", "--keystone")),
     )
     steps = [Step(name, Tier.ON_REQUEST, about, command) for name, about, command in scripts]
     own_builds = (
-        ("packages-dist", "the release packages on Debian 12 and 13", (".ci/installation/run", "--dist")),
-        ("cargo-install", "cargo install --git on Debian 13", (".ci/installation/cargo-install",)),
+        ("packages-dist", "the release packages on Debian 12 and 13", ("tests/installation/run", "--dist")),
+        ("cargo-install", "cargo install --git on Debian 13", ("tests/installation/cargo-install",)),
     )
     steps += [Step(name, Tier.ON_REQUEST, about, command, needs_build=False) for name, about, command in own_builds]
     for aim in ("cluster", "splits", "shares", "lost-blocks"):

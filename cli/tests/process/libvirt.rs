@@ -1,4 +1,4 @@
-//! The XML of `volume attach --libvirt`. `.ci/libvirt/run` gives it to a real libvirtd.
+//! The XML of `volume attach --libvirt`. `tests/libvirt/run` gives it to a real libvirtd.
 
 use crate::support::Cluster;
 

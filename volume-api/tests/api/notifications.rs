@@ -1,4 +1,4 @@
-//! Which notifications each operation causes. `.ci/telemetry` tests AMQP and the format with the real peers.
+//! Which notifications each operation causes. `tests/telemetry` tests AMQP and the format with the real peers.
 
 mod delivery;
 

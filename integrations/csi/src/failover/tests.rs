@@ -1,4 +1,4 @@
-//! Which objects a round deletes. `.ci/kubernetes` tests the effect on a real cluster.
+//! Which objects a round deletes. `tests/kubernetes` tests the effect on a real cluster.
 
 use super::*;
 use percent_encoding::percent_decode_str;

@@ -1,1 +1,0 @@
-"""Real OpenStack services for tests. They use fixed ports, so run them under .ci/isolation."""

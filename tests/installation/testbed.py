@@ -1,0 +1,75 @@
+"""Three containers on two private networks, and checks of the cluster on them."""
+
+import json
+import os
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from checks import eventually, require
+from container import Container
+from shell import run
+
+NETWORKS = ("10.0.0", "10.1.0")
+NBD_PORT = 10809
+
+
+@contextmanager
+def three_hosts() -> Iterator[list[Container]]:
+    """The test shares the network namespace of host-1, so it reaches that gateway at 127.0.0.1."""
+    links = [link["ifname"] for link in json.loads(run("ip", "--json", "link", "show", "up"))]
+    require(links == ["lo"], "this test needs a network namespace of its own; start it with tests/installation/run")
+    roots = os.environ["ASHLAR_ROOTS"].split(":")
+    with ExitStack() as cleanup:
+        directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
+        hosts = []
+        for number in (1, 2, 3):
+            name = f"host-{number}"
+            _connect(name, number, cleanup)
+            hosts.append(Container(name, Path(roots[(number - 1) % len(roots)]), directory / name, cleanup))
+            hosts[-1].boot()
+            hosts[-1].type("cat /etc/debian_version")
+        try:
+            yield hosts
+        except Exception:
+            for host in hosts:
+                print(f"== the journal of {host.name}\n{host.journal()}", flush=True)
+            raise
+
+
+def _connect(name: str, number: int, cleanup: ExitStack) -> None:
+    """The interface of the first host is the bridge."""
+    if number == 1:
+        link = "eth0"
+        run("ip", "netns", "attach", name, str(os.getpid()))
+        run("ip", "link", "add", link, "type", "bridge")
+    else:
+        link = name
+        run("ip", "netns", "add", name)
+        run("ip", "link", "add", link, "up", "master", "eth0", "type", "veth", "peer", "eth0", "netns", name)
+    cleanup.callback(run, "ip", "netns", "delete", name)
+    cleanup.callback(run, "ip", "link", "delete", link)
+    for network in NETWORKS:
+        run("ip", "-n", name, "address", "add", f"{network}.{number}/24", "dev", "eth0")
+    for interface in ("lo", "eth0"):
+        run("ip", "-n", name, "link", "set", interface, "up")
+
+
+def wait_until_healthy(admin: Container) -> None:
+    """Waits for three voting metadata nodes, an OSD on each host, and three replicas in sync."""
+
+    def check() -> None:
+        status = json.loads(admin.run("ashlar status --json 2>/dev/null"))
+        require(status["healthy"], f"the cluster is not healthy: {status['problems']}")
+        hosts = sorted(osd["host"] for osd in status["osds"] if osd["up"])
+        require(hosts == ["host-1", "host-2", "host-3"], f"OSDs are up on {hosts}")
+        pools = [(pool["replicas"], pool["failure_domain_met"]) for pool in status["pools"]]
+        require(pools == [(3, True)], f"the pools are {status['pools']}")
+        pgs = status["pgs"]
+        require(pgs["active"] == pgs["total"] and not pgs["degraded"], f"the placement groups are {pgs}")
+        nodes = json.loads(admin.run("ashlar mds list --json 2>/dev/null"))
+        require([node["votes"] and node["heard"] for node in nodes] == [True] * 3, f"the metadata nodes are {nodes}")
+
+    eventually(check)
+    eventually(lambda: admin.run(f"qemu-io -r -f raw -c 'read 0 4k' nbd://127.0.0.1:{NBD_PORT}/disk1"))

@@ -1,0 +1,1 @@
+"""A real Kubernetes on an Ashlar cluster, and its tests. tests/kubernetes/run starts them."""
