@@ -1,1 +1,1 @@
-"""The driver behind `./check`. `steps` lists what there is to run, and docs/testing.md explains the tiers."""
+"""The driver behind `./check`. `steps` lists what there is to run, and docs/internals/testing.md explains the tiers."""

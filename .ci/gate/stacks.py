@@ -2,10 +2,10 @@
 
 from .model import PRODUCT, Files, Step, Tier
 
-CINDER = Files(paths=("integrations/cinder/", "tests/cinder-driver/", "tests/cloud/", "docs/cinder.md"))
-CLOUD = Files(paths=("tests/cloud/", "docs/openstack.md", "volume-api/src/"))
+CINDER = Files(paths=("integrations/cinder/", "tests/cinder-driver/", "tests/cloud/", "docs/openstack/cinder.md"))
+CLOUD = Files(paths=("tests/cloud/", "docs/openstack/setup.md", "volume-api/src/"))
 CSI = Files(paths=("integrations/csi/", "cli/src/daemon/csi", "integrations/kubernetes/", "packaging/image"))
-ISCSI_HOSTS = ("tests/machine/", "docs/iscsi.md", "driver-iscsi/src/", "gateway/src/iscsi")
+ISCSI_HOSTS = ("tests/machine/", "docs/guide/iscsi.md", "driver-iscsi/src/", "gateway/src/iscsi")
 
 
 def stack(name: str, about: str, command: str, watches: Files, seconds: int, first_seconds: int) -> Step:
@@ -44,7 +44,7 @@ def stack_steps() -> list[Step]:
             "nova",
             "servers in a real Nova with two emulated compute hosts",
             "tests/nova/run",
-            CLOUD.plus("tests/nova/", "docs/nova.md", *ISCSI_HOSTS),
+            CLOUD.plus("tests/nova/", "docs/openstack/nova.md", *ISCSI_HOSTS),
             seconds=1200,
             first_seconds=240,
         ),
@@ -52,7 +52,7 @@ def stack_steps() -> list[Step]:
             "cloud-clients",
             "Horizon's forms in a browser, and OpenTofu",
             "tests/horizon-opentofu/run",
-            CLOUD.plus("tests/horizon-opentofu/", "docs/horizon.md"),
+            CLOUD.plus("tests/horizon-opentofu/", "docs/openstack/horizon.md"),
             seconds=360,
             first_seconds=90,
         ),
@@ -60,7 +60,7 @@ def stack_steps() -> list[Step]:
             "telemetry",
             "notifications and the image cache with a real RabbitMQ and Glance",
             "tests/telemetry/run",
-            CLOUD.plus("tests/telemetry/", "docs/telemetry.md", "docs/image-cache.md"),
+            CLOUD.plus("tests/telemetry/", "docs/openstack/telemetry.md", "docs/openstack/image-cache.md"),
             seconds=240,
             first_seconds=60,
         ),
@@ -68,7 +68,7 @@ def stack_steps() -> list[Step]:
             "kubernetes",
             "the CSI driver in a real Kubernetes with two emulated nodes",
             "tests/kubernetes/run",
-            CSI.plus("tests/kubernetes/", "docs/kubernetes.md", *ISCSI_HOSTS),
+            CSI.plus("tests/kubernetes/", "docs/guide/kubernetes.md", *ISCSI_HOSTS),
             seconds=1200,
             first_seconds=180,
         ),
@@ -76,7 +76,15 @@ def stack_steps() -> list[Step]:
             "libvirt",
             "domains in a real libvirtd",
             "tests/libvirt/run",
-            Files(paths=("tests/libvirt/", "tests/machine/", "docs/libvirt.md", "cli/src/commands/attach", "driver-")),
+            Files(
+                paths=(
+                    "tests/libvirt/",
+                    "tests/machine/",
+                    "docs/guide/libvirt.md",
+                    "cli/src/commands/attach",
+                    "driver-",
+                )
+            ),
             seconds=120,
             first_seconds=120,
         ),

@@ -58,7 +58,7 @@ REPLICATION = Files(
     )
 )
 VOLUME_API = Files(paths=("volume-api/src/", "tests/openstack", "tests/openstack-clients/"))
-PACKAGING = Files(paths=("packaging/", "integrations/", "tests/installation/", "README.md", "docs/install.md"))
+PACKAGING = Files(paths=("packaging/", "integrations/", "tests/installation/", "README.md", "docs/guide/install.md"))
 HEALTH = Files(paths=("monitoring/health/src/", "monitoring/metrics/src/", "mds/core/src/node/", "mds/daemon/src/"))
 MONITORING = Files(paths=("integrations/prometheus/", "integrations/grafana/", "tests/monitoring/", "tests/isolation"))
 DASHBOARD = Files(paths=("admin/dashboard/", "admin/api/openapi.json", "tests/dashboard"))
@@ -413,7 +413,7 @@ def heavy_steps(numbers: Numbers) -> list[Step]:
             "an RBD image is imported from a real Ceph cluster",
             ("tests/manual/run", "ceph"),
             inputs=MANUAL,
-            watches=Files(paths=("docs/ceph.md", "tests/manual/", "services/images/", "cli/src/transfer/")),
+            watches=Files(paths=("docs/guide/ceph.md", "tests/manual/", "services/images/", "cli/src/transfer/")),
             seconds=120,
             first_seconds=60,
         ),

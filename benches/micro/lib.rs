@@ -1,5 +1,5 @@
 //! Micro-benchmarks: the data path without sockets, disks and clocks, in one thread. The same inputs give the same steps, so that
-//! instructions can be counted; `docs/testing.md#instruction-counts` says how.
+//! instructions can be counted; `docs/internals/testing.md#instruction-counts` says how.
 //!
 //! - [`benchmark`] has the list of them, each in the file of its part: [`frames`], [`checksum`], [`store`], and [`cores`], the whole of it.
 //! - [`stream`] carries bytes between cores, [`memory_disk`] keeps blocks, [`scatter`] says which.

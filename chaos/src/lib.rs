@@ -1,6 +1,6 @@
 //! The simulator: a whole cluster (metadata service, OSDs, clients, their disks, clocks and wires) in one thread, from one
 //! number. It runs the very state machines that the daemons run, breaks everything around them, and checks what
-//! clients saw. docs/testing.md says how to use it.
+//! clients saw. docs/internals/testing.md says how to use it.
 
 pub mod aim;
 pub mod check;

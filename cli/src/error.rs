@@ -51,7 +51,7 @@ pub enum CliError {
     AddressTaken { service: Service, address: String, told: String },
     #[error(
         "cannot create {id}: that id has been used, so the metadata or cluster.toml is older than the disks; no \
-         disk was formatted. Restore the current state (see docs/recover.md)"
+         disk was formatted. Restore the current state (see docs/guide/recover.md)"
     )]
     OsdIdUsed { id: OsdId },
     #[error("no free port for {service} at or above {first}")]

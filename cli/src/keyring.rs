@@ -68,7 +68,7 @@ impl Keyring {
         let found = Credentials::load(&self.path(role))?.identity().cluster;
         let reason = format!(
             "holds credentials of cluster {found}, which a new CA would replace; restore that cluster's missing files \
-             (docs/security.md), or move this directory away"
+             (docs/guide/security.md), or move this directory away"
         );
         Err(CliError::Config { path: self.0.clone(), reason })
     }

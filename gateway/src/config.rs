@@ -29,7 +29,7 @@ pub struct GatewayConfig {
     pub nbd_advertise: Option<String>,
     /// A Unix socket to serve NBD on; at most 107 bytes long.
     pub nbd_socket: PathBuf,
-    /// NBD connections at a time; for one more, a host that has many gives way (docs/attach.md). Default 4096.
+    /// NBD connections at a time; for one more, a host that has many gives way (docs/guide/nbd.md). Default 4096.
     #[serde(default = "default_connections")]
     pub nbd_connections_max: usize,
     /// Serve NBD on `nbd_listen` only with TLS. Default: only without.

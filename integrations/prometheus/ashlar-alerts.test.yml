@@ -14,7 +14,7 @@ tests:
           - exp_labels: { cluster: c, code: DATA_LOST, subject: default, severity: critical }
             exp_annotations:
               summary: "Data is damaged, lost or outdated: default"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#data_lost
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#data_lost
 
   - interval: 1m
     input_series:
@@ -28,7 +28,7 @@ tests:
           - exp_labels: { cluster: c, code: DISK_MEDIA_ERRORS, subject: osd.2, severity: warning }
             exp_annotations:
               summary: "A disk is failing: osd.2"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#disk_media_errors
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#disk_media_errors
 
   - interval: 1m
     input_series:
@@ -42,7 +42,7 @@ tests:
           - exp_labels: { cluster: c, code: DAEMON_CRASHING, subject: osd.2, severity: warning }
             exp_annotations:
               summary: "A daemon keeps crashing: osd.2"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#daemon_crashing
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#daemon_crashing
 
   - interval: 1m
     input_series:
@@ -56,7 +56,7 @@ tests:
           - exp_labels: { cluster: c, code: HOST_DOWN, subject: host-3, severity: warning }
             exp_annotations:
               summary: "A host is unavailable: host-3"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#host_down
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#host_down
 
   - interval: 1m
     input_series:
@@ -70,7 +70,7 @@ tests:
           - exp_labels: { cluster: c, code: OSD_DOWN, subject: osd.1, severity: warning }
             exp_annotations:
               summary: "An OSD is unavailable: osd.1"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#osd_down
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#osd_down
 
   - interval: 1m
     input_series:
@@ -84,7 +84,7 @@ tests:
           - exp_labels: { cluster: c, code: MDS_DOWN, subject: mds.2, severity: warning }
             exp_annotations:
               summary: "A metadata node is unavailable: mds.2"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#mds_down
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#mds_down
 
   - interval: 1m
     input_series:
@@ -98,7 +98,7 @@ tests:
           - exp_labels: { cluster: c, code: GATEWAY_DOWN, subject: host-2, severity: warning }
             exp_annotations:
               summary: "A gateway is unavailable: host-2"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#gateway_down
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#gateway_down
 
   - interval: 1m
     input_series:
@@ -112,7 +112,7 @@ tests:
           - exp_labels: { cluster: c, code: API_DOWN, subject: host-1, severity: warning }
             exp_annotations:
               summary: "An API instance is unavailable: host-1"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#api_down
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#api_down
 
   - interval: 1m
     input_series:
@@ -126,7 +126,7 @@ tests:
           - exp_labels: { cluster: c, code: NETWORK_PARTITION, subject: osd.4, severity: warning }
             exp_annotations:
               summary: "OSDs cannot reach each other: osd.4"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#network_partition
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#network_partition
 
   - interval: 1m
     input_series:
@@ -140,7 +140,7 @@ tests:
           - exp_labels: { cluster: c, code: NETWORK_MTU_MISMATCH, subject: "a,b", severity: warning }
             exp_annotations:
               summary: "A path drops large packets: a,b"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#network_mtu_mismatch
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#network_mtu_mismatch
 
   - interval: 1m
     input_series:
@@ -154,7 +154,7 @@ tests:
           - exp_labels: { cluster: c, code: REQUESTS_STUCK, subject: db, severity: critical }
             exp_annotations:
               summary: "Requests of a volume are stuck: db"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#requests_stuck
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#requests_stuck
 
   - interval: 1m
     input_series:
@@ -168,7 +168,7 @@ tests:
           - exp_labels: { cluster: c, code: PG_UNAVAILABLE, subject: default, severity: critical }
             exp_annotations:
               summary: "A pool cannot serve all requests: default"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#pg_unavailable
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#pg_unavailable
 
   - interval: 1m
     input_series:
@@ -182,7 +182,7 @@ tests:
           - exp_labels: { cluster: c, code: POOL_FULL, subject: default, severity: critical }
             exp_annotations:
               summary: "Storage is full: default"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#pool_full
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#pool_full
 
   - interval: 1m
     input_series:
@@ -196,7 +196,7 @@ tests:
           - exp_labels: { cluster: c, code: POOL_NEARLY_FULL, subject: default, severity: warning }
             exp_annotations:
               summary: "Storage is nearly full: default"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#pool_nearly_full
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#pool_nearly_full
 
   - interval: 1m
     input_series:
@@ -210,7 +210,7 @@ tests:
           - exp_labels: { cluster: c, code: OSD_SLOW, subject: osd.5, severity: warning }
             exp_annotations:
               summary: "An OSD is slow: osd.5"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#osd_slow
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#osd_slow
 
   - interval: 1m
     input_series:
@@ -224,7 +224,7 @@ tests:
           - exp_labels: { cluster: c, code: CLOCK_SKEW, subject: host-2, severity: warning }
             exp_annotations:
               summary: "A clock is wrong: host-2"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#clock_skew
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#clock_skew
 
   - interval: 1m
     input_series:
@@ -238,7 +238,7 @@ tests:
           - exp_labels: { cluster: c, code: CERTIFICATE_EXPIRING, subject: host-1, severity: warning }
             exp_annotations:
               summary: "A certificate is about to expire: host-1"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#certificate_expiring
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#certificate_expiring
 
   - interval: 1m
     input_series:
@@ -252,7 +252,7 @@ tests:
           - exp_labels: { cluster: c, code: PG_DEGRADED, subject: default, severity: warning }
             exp_annotations:
               summary: "A pool has reduced redundancy: default"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#pg_degraded
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#pg_degraded
 
   - interval: 1m
     input_series:
@@ -266,7 +266,7 @@ tests:
           - exp_labels: { cluster: c, code: JOB_STALLED, subject: job.7, severity: warning }
             exp_annotations:
               summary: "An operation cannot finish: job.7"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#job_stalled
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#job_stalled
 
   - interval: 1m
     input_series:
@@ -280,7 +280,7 @@ tests:
           - exp_labels: { cluster: c, code: POOL_FILLING, subject: default, severity: warning }
             exp_annotations:
               summary: "A pool will run out of space: default"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#pool_filling
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#pool_filling
 
   - interval: 1m
     input_series:
@@ -294,7 +294,7 @@ tests:
           - exp_labels: { cluster: c, code: POOL_TOO_FEW_DOMAINS, subject: default, severity: warning }
             exp_annotations:
               summary: "The setup is incomplete: default"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#pool_too_few_domains
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#pool_too_few_domains
 
   - interval: 1m
     input_series:
@@ -308,7 +308,7 @@ tests:
           - exp_labels: { cluster: c, code: METADATA_BACKUP_STALE, severity: warning }
             exp_annotations:
               summary: "The metadata has no recent backup"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#metadata_backup_stale
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#metadata_backup_stale
 
   - interval: 1m
     input_series:
@@ -322,7 +322,7 @@ tests:
           - exp_labels: { cluster: c, code: SCRUB_OVERDUE, subject: default, severity: warning }
             exp_annotations:
               summary: "Scrubs are overdue in a pool: default"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#scrub_overdue
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#scrub_overdue
 
   - interval: 1m
     input_series:
@@ -336,7 +336,7 @@ tests:
           - exp_labels: { cluster: c, code: OSD_STARTING, subject: osd.1, severity: warning }
             exp_annotations:
               summary: "An OSD takes long to start: osd.1"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#osd_starting
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#osd_starting
 
   - interval: 1m
     input_series:
@@ -352,7 +352,7 @@ tests:
           - exp_labels: { cluster: c, severity: critical }
             exp_annotations:
               summary: "The metadata service has no leader that Prometheus can reach"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#mds_no_leader
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#mds_no_leader
 
   - interval: 1m
     input_series:
@@ -366,7 +366,7 @@ tests:
           - exp_labels: { job: ashlar, severity: critical }
             exp_annotations:
               summary: "Prometheus has discovered no Ashlar daemon"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnotargets
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarnotargets
 
   - interval: 1m
     input_series:
@@ -384,7 +384,7 @@ tests:
           - exp_labels: { cluster: c, instance: osd.1, severity: warning }
             exp_annotations:
               summary: "Prometheus cannot scrape osd.1"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarscrapefailing
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarscrapefailing
 
   - interval: 1m
     input_series:
@@ -404,7 +404,7 @@ tests:
           - exp_labels: { cluster: c, pool: ec, severity: critical }
             exp_annotations:
               summary: "One more failure loses data in pool ec"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnoredundancyleft
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarnoredundancyleft
 
   - interval: 1m
     input_series:
@@ -418,7 +418,7 @@ tests:
           - exp_labels: { cluster: c, instance: osd.1, severity: warning }
             exp_annotations:
               summary: "osd.1 has restarted three times in 30 minutes"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlardaemonrestarting
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlardaemonrestarting
 
   - interval: 1m
     input_series:
@@ -432,7 +432,7 @@ tests:
           - exp_labels: { cluster: c, volume: db, severity: warning }
             exp_annotations:
               summary: "Requests to volume db fail"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarvolumeerrors
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarvolumeerrors
 
   - interval: 1m
     input_series:
@@ -464,7 +464,7 @@ tests:
           - exp_labels: { cluster: c, volume: db, severity: warning }
             exp_annotations:
               summary: "Over 1% of the requests to volume db take more than a second"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarvolumeslow
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarvolumeslow
 
   - interval: 1m
     input_series:
@@ -484,7 +484,7 @@ tests:
           - exp_labels: { cluster: c, instance: api.a, severity: warning }
             exp_annotations:
               summary: "Over 5% of the requests to api.a fail"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarapierrors
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarapierrors
 
   - interval: 1m
     input_series:
@@ -500,7 +500,7 @@ tests:
           - exp_labels: { cluster: c, severity: warning }
             exp_annotations:
               summary: "Notifications have waited over ten minutes for RabbitMQ"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnotificationsdelayed
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarnotificationsdelayed
       - { alertname: AshlarNotificationsDropped, eval_time: 10m, exp_alerts: [] }
       - alertname: AshlarNotificationsDropped
         eval_time: 11m
@@ -508,7 +508,7 @@ tests:
           - exp_labels: { cluster: c, severity: critical }
             exp_annotations:
               summary: "Notifications were dropped because their backlog is full"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnotificationsdropped
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarnotificationsdropped
 
   - interval: 1m
     input_series:
@@ -528,7 +528,7 @@ tests:
           - exp_labels: { cluster: c, project: web, resource: volumes, severity: info }
             exp_annotations:
               summary: "Project web uses over 90% of its quota of volumes"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarquotanearlyused
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarquotanearlyused
 
   - interval: 1m
     input_series:
@@ -542,7 +542,7 @@ tests:
           - exp_labels: { cluster: c, code: MIRROR_RPO_MISSED, subject: west, severity: warning }
             exp_annotations:
               summary: "Mirrors with a peer miss their RPO: west"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#mirror_rpo_missed
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#mirror_rpo_missed
 
   - interval: 1m
     input_series:
@@ -556,7 +556,7 @@ tests:
           - exp_labels: { cluster: c, code: MIRROR_PEER_UNREACHABLE, subject: west, severity: warning }
             exp_annotations:
               summary: "Mirroring with a peer is interrupted: west"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#mirror_peer_unreachable
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#mirror_peer_unreachable
 
   - interval: 1m
     input_series:
@@ -570,7 +570,7 @@ tests:
           - exp_labels: { cluster: c, code: MIRROR_SPLIT_BRAIN, subject: west, severity: critical }
             exp_annotations:
               summary: "Mirrors with a peer need an operator's decision: west"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#mirror_split_brain
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#mirror_split_brain
 
   - interval: 1m
     input_series:
@@ -584,7 +584,7 @@ tests:
           - exp_labels: { cluster: c, code: SCHEDULE_FAILING, subject: nightly, severity: warning }
             exp_annotations:
               summary: "A schedule fails or is overdue: nightly"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#schedule_failing
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#schedule_failing
 
   - interval: 1m
     input_series:
@@ -598,7 +598,7 @@ tests:
           - exp_labels: { cluster: c, code: PROTECTION_LOST, severity: warning }
             exp_annotations:
               summary: "Volumes are not protected as intended"
-              runbook_url: file:///usr/share/doc/ashlar/docs/health.md#protection_lost
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#protection_lost
 
   - interval: 1m
     input_series:
@@ -614,7 +614,7 @@ tests:
           - exp_labels: { cluster: c, peer: west, severity: warning }
             exp_annotations:
               summary: "Mirrors with peer west have missed their RPO three times in 30 minutes"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarmirrorrpounstable
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarmirrorrpounstable
 
   - interval: 1m
     input_series:
@@ -630,7 +630,7 @@ tests:
           - exp_labels: { cluster: c, instance: osd.1, severity: warning }
             exp_annotations:
               summary: "osd.1 refuses connections"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarconnectionsrefused
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarconnectionsrefused
 
   - interval: 4m
     input_series:
@@ -646,7 +646,7 @@ tests:
           - exp_labels: { cluster: c, instance: osd.1, severity: warning }
             exp_annotations:
               summary: "The background rewrite of osd.1 does not keep up"
-              runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlardatascattered
+              runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlardatascattered
 
   - name: a problem outlasts an election, and ends when it is muted
     interval: 1m

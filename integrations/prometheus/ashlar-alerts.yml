@@ -1,4 +1,4 @@
-# Alert rules for Ashlar. docs/alerts.md describes them, and ashlar-alerts.test.yml tests them.
+# Alert rules for Ashlar. docs/reference/alerts.md describes them, and ashlar-alerts.test.yml tests them.
 groups:
   # These follow `ashlar health`, which reports causes: a dead host raises one alert, not one for each OSD.
   - name: ashlar-health
@@ -16,7 +16,7 @@ groups:
         expr: ashlar:problems{code=~"DATA_LOST|DATA_INCONSISTENT|DATA_DAMAGED|STATE_OUTDATED"}
         annotations:
           summary: "Data is damaged, lost or outdated{{ with $labels.subject }}: {{ . }}{{ end }}"
-          runbook_url: &runbook file:///usr/share/doc/ashlar/docs/health.md#{{ $labels.code | toLower }}
+          runbook_url: &runbook file:///usr/share/doc/ashlar/docs/reference/health.md#{{ $labels.code | toLower }}
 
       - alert: AshlarDiskFailing
         expr: ashlar:problems{code=~"DISK_MEDIA_ERRORS|DISK_SMART_FAILED"}
@@ -219,7 +219,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The metadata service has no leader that Prometheus can reach"
-          runbook_url: file:///usr/share/doc/ashlar/docs/health.md#mds_no_leader
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/health.md#mds_no_leader
 
       - alert: AshlarNoTargets
         expr: absent(up{job="ashlar"})
@@ -227,7 +227,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Prometheus has discovered no Ashlar daemon"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnotargets
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarnotargets
 
       # An outage that the health checks report has its own alert.
       - alert: AshlarScrapeFailing
@@ -239,7 +239,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.instance }}"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarscrapefailing
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarscrapefailing
 
       # The second line excludes pools that were created without redundancy.
       - alert: AshlarNoRedundancyLeft
@@ -250,21 +250,21 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "One more failure loses data in pool {{ $labels.pool }}"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnoredundancyleft
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarnoredundancyleft
 
       - alert: AshlarDaemonRestarting
         expr: max by (cluster, instance) (changes(process_start_time_seconds{job="ashlar"}[30m])) >= 3
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has restarted three times in 30 minutes"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlardaemonrestarting
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlardaemonrestarting
 
       - alert: AshlarVolumeErrors
         expr: sum by (cluster, volume) (rate(ashlar_volume_errors_total[5m])) > 0
         labels: { severity: warning }
         annotations:
           summary: "Requests to volume {{ $labels.volume }} fail"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarvolumeerrors
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarvolumeerrors
 
       # A volume at its QoS limit is slow on purpose.
       - alert: AshlarVolumeSlow
@@ -275,7 +275,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Over 1% of the requests to volume {{ $labels.volume }} take more than a second"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarvolumeslow
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarvolumeslow
 
       # The lag drops with each delivered point, so a slow link may never miss the RPO for a whole minute.
       - alert: AshlarMirrorRpoUnstable
@@ -283,7 +283,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Mirrors with peer {{ $labels.peer }} have missed their RPO three times in 30 minutes"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarmirrorrpounstable
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarmirrorrpounstable
 
       - alert: AshlarConnectionsRefused
         expr: sum by (cluster, instance) (rate(ashlar_osd_connections_refused_total[2m])) > 0
@@ -291,7 +291,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} refuses connections"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarconnectionsrefused
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarconnectionsrefused
 
       - alert: AshlarDataScattered
         expr: max by (cluster, instance) (ashlar_osd_extents_per_mib) > 64
@@ -299,7 +299,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The background rewrite of {{ $labels.instance }} does not keep up"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlardatascattered
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlardatascattered
 
       - alert: AshlarApiErrors
         expr: |
@@ -309,21 +309,21 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Over 5% of the requests to {{ $labels.instance }} fail"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarapierrors
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarapierrors
 
       - alert: AshlarNotificationsDelayed
         expr: max by (cluster) (ashlar_notifications_delay_seconds) > 600
         labels: { severity: warning }
         annotations:
           summary: "Notifications have waited over ten minutes for RabbitMQ"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnotificationsdelayed
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarnotificationsdelayed
 
       - alert: AshlarNotificationsDropped
         expr: max by (cluster) (increase(ashlar_notifications_dropped_total[1h])) > 0
         labels: { severity: critical }
         annotations:
           summary: "Notifications were dropped because their backlog is full"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarnotificationsdropped
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarnotificationsdropped
 
       - alert: AshlarQuotaNearlyUsed
         expr: max by (cluster, project, resource) (ashlar_project_usage / (ashlar_project_quota > 0)) > 0.9
@@ -331,4 +331,4 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "Project {{ $labels.project }} uses over 90% of its quota of {{ $labels.resource }}"
-          runbook_url: file:///usr/share/doc/ashlar/docs/alerts.md#ashlarquotanearlyused
+          runbook_url: file:///usr/share/doc/ashlar/docs/reference/alerts.md#ashlarquotanearlyused

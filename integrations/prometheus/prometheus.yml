@@ -1,4 +1,4 @@
-# A complete Prometheus configuration for an Ashlar cluster on this machine. docs/alerts.md adapts it to several hosts.
+# A complete Prometheus configuration for an Ashlar cluster on this machine. docs/reference/alerts.md adapts it to several hosts.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

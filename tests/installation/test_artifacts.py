@@ -22,7 +22,7 @@ class Artifacts(unittest.TestCase):
         for listing in (run("dpkg-deb", "--contents", artifact("*.deb")), run("tar", "-tf", artifact("*.tar.gz"))):
             for name in ("prometheus/prometheus.yml", "prometheus/ashlar-alerts.yml", "grafana/ashlar-cluster.json"):
                 self.assertIn(f"/share/ashlar/{name}\n", listing)
-            self.assertIn("/share/doc/ashlar/docs/health.md\n", listing, "the alerts link to this runbook")
+            self.assertIn("/share/doc/ashlar/docs/reference/health.md\n", listing, "the alerts link to this runbook")
 
     def test_lintian(self) -> None:
         print(run("lintian", "--allow-root", "--fail-on=error,warning", "--tag-display-limit=0", artifact("*.deb")))

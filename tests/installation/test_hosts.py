@@ -39,7 +39,7 @@ def provide_newer_package(hosts: list[Container]) -> None:
 class Hosts(unittest.TestCase):
     def test_install_page(self) -> None:
         with three_hosts() as hosts:
-            follow("docs/install.md", hosts)
+            follow("docs/guide/install.md", hosts)
             wait_until_healthy(hosts[0])
             with Writer(NBD_PORT, "disk1", self.read(MIB)) as writer:
                 writer.wait_for_writes()

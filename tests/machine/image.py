@@ -9,7 +9,7 @@ import textwrap
 from collections.abc import Mapping
 from pathlib import Path
 
-ISCSI_PAGE = Path(__file__).parents[2] / "docs/iscsi.md"
+ISCSI_PAGE = Path(__file__).parents[2] / "docs/guide/iscsi.md"
 # Images are sparse and never outlive a test, so they are large and have no journal.
 MAKE_FILE_SYSTEM = ("mke2fs", "-q", "-F", "-t", "ext4", "-O", "^has_journal,^metadata_csum", "-d")
 IMAGE_SIZE = "16G"

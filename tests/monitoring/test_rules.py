@@ -19,7 +19,7 @@ class Rules(unittest.TestCase):
 
     def test_every_alert_is_tested_and_documented(self) -> None:
         self.assertCountEqual(find_all(r"- alertname: (\w+)", RULE_TESTS), ALERTS)
-        self.assertEqual(set(find_all(r"Ashlar[A-Z]\w+", ROOT / "docs/alerts.md")), set(ALERTS))
+        self.assertEqual(set(find_all(r"Ashlar[A-Z]\w+", ROOT / "docs/reference/alerts.md")), set(ALERTS))
 
     def test_every_health_code_has_one_alert(self) -> None:
         matched = "|".join(find_all(r'ashlar:problems\{code=~?"(.*)"', RULES)).split("|")
@@ -29,7 +29,7 @@ class Rules(unittest.TestCase):
     def test_every_runbook_entry_exists(self) -> None:
         links = find_all(r"runbook_url: file:///usr/share/doc/ashlar/(.*)", RULE_TESTS)
         self.assertEqual(len(links), len(ALERTS))
-        for link in links + [f"docs/health.md#{code.lower()}" for code in CODES]:
+        for link in links + [f"docs/reference/health.md#{code.lower()}" for code in CODES]:
             page, anchor = link.split("#")
             self.assertIn(anchor, anchors((ROOT / page).read_text()))
 

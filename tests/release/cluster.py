@@ -115,7 +115,7 @@ class Cluster:
         require(is_expected, f"{daemon} (pid {pid}) is not running {binary}")
 
     def discard_metadata(self) -> None:
-        """Leaves a single, empty metadata node, which is what `mds restore` starts from (docs/recover.md)."""
+        """Leaves a single, empty metadata node, which is what `mds restore` starts from (docs/guide/recover.md)."""
         for node in METADATA_NODES:
             shutil.rmtree(self.directory / node / "data")
         for path, table in (("cluster.toml", "mds"), ("mds.1/config.toml", "peers")):

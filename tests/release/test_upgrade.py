@@ -17,7 +17,7 @@ from writer import Writer
 
 # The kinds alternate, so that each kind of daemon meets both versions of the others.
 UPGRADE_ORDER = ("mds.1", "osd.1", "mds.2", "gateway", "osd.2", "api", "osd.3", "mds.3", "osd.4")
-# The superblock has at least this version on a disk of the newest format (docs/formats.md).
+# The superblock has at least this version on a disk of the newest format (docs/internals/formats.md).
 CONVERTED_SUPERBLOCK = 4
 
 
@@ -153,7 +153,7 @@ def wait_for_writes(writers):
 
 
 def upgrade(cluster, daemon, writers, blocks):
-    """Replaces one daemon as docs/upgrade.md describes."""
+    """Replaces one daemon as docs/guide/upgrade.md describes."""
     if daemon == "gateway":
         # This connection is idle during the restart, so the old gateway must hand it over to the new one.
         with NbdClient(cluster.nbd_port, "replicated") as disk:

@@ -1,1 +1,1 @@
-"""The soak, which docs/testing.md describes. It builds on the helpers of the release test."""
+"""The soak, which docs/internals/testing.md describes. It builds on the helpers of the release test."""

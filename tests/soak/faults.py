@@ -13,7 +13,7 @@ from .resident import SCHEDULES, Resident
 from .site import OSD_MIB, Site
 from .tasks import FatalError, pause, say, until
 
-# These are the rules of DAEMON_CRASHING in docs/health.md.
+# These are the rules of DAEMON_CRASHING in docs/reference/health.md.
 CRASHES_MIN, QUIET_SECONDS = 4, 15 * 60
 # By then, libfaketime has read the new offset in every daemon.
 CLOCK_DELAY_SECONDS = 2.5

@@ -1,4 +1,4 @@
-//! The REST API for administration, and the dashboard that uses it (docs/admin-api.md).
+//! The REST API for administration, and the dashboard that uses it (docs/reference/admin-api.md).
 //!
 //! Reads are answered from memory (`monitor`), so they stay fast with many volumes and work while the metadata service is down.
 //! Changes never rely on that cache. Those to a project's volume go through the volume API (`tenant`), which enforces quotas.

@@ -19,7 +19,7 @@ const BURST_IOPS: u32 = 10_000;
 const BURST_SECONDS: u64 = 3;
 const LIMIT_BAR_PERCENT: f64 = 2.0;
 const SHARE_BAR_PERCENT: f64 = 10.0;
-/// Of each volume: more than its part of `share_depth` (docs/qos.md, "Shares").
+/// Of each volume: more than its part of `share_depth` (docs/guide/qos.md, "Shares").
 const SHARE_DEPTH: usize = 64;
 
 fn off_by(what: String, measured: f64, wanted: f64, bar: f64) -> Bar {

@@ -1,4 +1,4 @@
-//! Installs the cluster as docs/install.md tells an operator to: `init` on the first host, `join` on the others.
+//! Installs the cluster as docs/guide/install.md tells an operator to: `init` on the first host, `join` on the others.
 
 use crate::cluster::{Cluster, Daemon};
 use crate::network::Host;

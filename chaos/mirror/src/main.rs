@@ -1,4 +1,4 @@
-//! Runs two clusters that mirror volumes, deterministically and under faults (docs/testing.md#the-mirror-simulator).
+//! Runs two clusters that mirror volumes, deterministically and under faults (docs/internals/testing.md#the-mirror-simulator).
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -45,7 +45,7 @@ impl Site {
         self.log(format_args!("backs up its metadata"));
         let (backup, saved_at) = (self.cluster().state.clone(), self.now());
         self.sleep(100, self.pick(&[1500, 4000, 15_000])).await;
-        // A restore does not detect a snapshot deletion that is still merging (docs/recover.md).
+        // A restore does not detect a snapshot deletion that is still merging (docs/guide/recover.md).
         while !self.cluster().is_quiet() {
             self.sleep(20, 100).await;
         }

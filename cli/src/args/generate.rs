@@ -17,6 +17,6 @@ pub enum GenerateCommand {
         /// Output directory, which is created if necessary
         directory: PathBuf,
     },
-    /// Print the command reference, docs/cli.md
+    /// Print the command reference, docs/reference/cli.md
     Reference,
 }

@@ -44,7 +44,7 @@ pub enum MdsAction {
     },
     /// Restore a backup to a single metadata node
     ///
-    /// Stop all daemons first. See docs/recover.md.
+    /// Stop all daemons first. See docs/guide/recover.md.
     Restore(MdsRestoreArgs),
 }
 

@@ -119,7 +119,7 @@ impl Adoption<'_> {
         if guard::is_removed(&self.view, id) {
             return Err(refused(format!("{id}, which was removed from the cluster and cannot return")));
         }
-        let unknown = || refused(format!("{id}, which the metadata does not know; see docs/recover.md"));
+        let unknown = || refused(format!("{id}, which the metadata does not know; see docs/guide/recover.md"));
         let info = self.view.osds.get(&id).ok_or_else(unknown)?;
 
         let present = Journal(self.folder).finished((cluster, id));

@@ -42,7 +42,7 @@ pub async fn init(args: InitArgs) -> Result<Output, CliError> {
         None => found(&folder, name, &args)?,
     };
     if args.existing_cluster.is_some() {
-        let next = "Next, enable TLS on each daemon as docs/security.md describes.";
+        let next = "Next, enable TLS on each daemon as docs/guide/security.md describes.";
         let output = report(&folder, host, Vec::new(), Vec::new(), Vec::new());
         return Ok(Output { human: format!("{}\n{next}", output.human), ..output });
     }

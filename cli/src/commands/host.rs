@@ -58,7 +58,7 @@ async fn credentials(control: &Control) -> Result<&Credentials, CliError> {
     }
     // A cluster with TLS says itself what is missing.
     control.status().await?;
-    Err(CliError::Conflict { what: "this cluster has no CA; see docs/security.md for how to enable TLS".into() })
+    Err(CliError::Conflict { what: "this cluster has no CA; see docs/guide/security.md for how to enable TLS".into() })
 }
 
 pub fn words<'a>(roles: impl IntoIterator<Item = &'a Role>) -> String {
@@ -182,7 +182,8 @@ async fn revoke(control: &Control, name: &Name, force: bool) -> Result<Output, C
     // Side by side, since a PG that is down holds the fence up, and a silent OSD the keys.
     let keys = async { if reaches_further { replace_keys(control, name.as_str()).await } else { Ok(Vec::new()) } };
     let (osds_down, fenced) = tokio::join!(keys, fence(control, name.as_str()));
-    let authority = "The host had the CA's key. If the key may have been stolen, replace the CA (docs/security.md).";
+    let authority =
+        "The host had the CA's key. If the key may have been stolen, replace the CA (docs/guide/security.md).";
     if had_authority && (osds_down.is_err() || fenced.is_err()) {
         // The command that is repeated no longer knows.
         note(&format!("{name} is revoked. {authority}"));

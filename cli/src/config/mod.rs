@@ -92,9 +92,9 @@ mod tests {
     use ashlar_types::OsdId;
     use ashlar_volume_api::service::S3Options;
 
-    const INSTALL: &str = include_str!("../../../docs/install.md");
-    const OPENSTACK: &str = include_str!("../../../docs/openstack.md");
-    const OPERATE: &str = include_str!("../../../docs/operate.md");
+    const INSTALL: &str = include_str!("../../../docs/guide/install.md");
+    const OPENSTACK: &str = include_str!("../../../docs/openstack/setup.md");
+    const OPERATE: &str = include_str!("../../../docs/guide/operate.md");
 
     /// The indented blocks that begin like TOML.
     fn toml_blocks(page: &str) -> Vec<String> {
@@ -114,7 +114,7 @@ mod tests {
 
     fn assert_accepted<C: ConfigFile>(text: &str) {
         let config: C =
-            from_toml(Path::new("docs/install.md"), text).unwrap_or_else(|e| panic!("{}\n{text}", e.one_line()));
+            from_toml(Path::new("docs/guide/install.md"), text).unwrap_or_else(|e| panic!("{}\n{text}", e.one_line()));
         assert_eq!(config.refusal(), None, "{text}");
     }
 

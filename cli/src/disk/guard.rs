@@ -77,7 +77,7 @@ fn why_needed(view: &ClusterView, id: OsdId, seen: Revision, path: &Path) -> Opt
     match view.osds.get(&id) {
         // A second path to the OSD's disk cannot be told from a copy of it.
         Some(osd) if osd.up => {
-            Some(format!("which is running on {}; if this is a copy of its disk, see docs/hosts.md", osd.host))
+            Some(format!("which is running on {}; if this is a copy of its disk, see docs/guide/hosts.md", osd.host))
         }
         Some(_) if placement::copies_on(view, id) > 0 => Some(format!(
             "which still has replicas; run it on this host with `ashlar osd adopt --disk {}`, or take it out of the \
@@ -86,7 +86,9 @@ fn why_needed(view: &ClusterView, id: OsdId, seen: Revision, path: &Path) -> Opt
             id.0
         )),
         Some(_) if seen <= view.revision => None,
-        _ => Some("which is newer than the cluster's metadata; put the current metadata back (docs/recover.md)".into()),
+        _ => Some(
+            "which is newer than the cluster's metadata; put the current metadata back (docs/guide/recover.md)".into(),
+        ),
     }
 }
 

@@ -42,7 +42,8 @@ fn config(daemon: &Daemon) -> Result<(), Finding> {
 }
 
 fn certificate(path: &Path) -> Result<(), Finding> {
-    let invalid = |error| Finding::error("certificates", reasons(&error), "check the clock, and see docs/security.md");
+    let invalid =
+        |error| Finding::error("certificates", reasons(&error), "check the clock, and see docs/guide/security.md");
     let (credentials, now) = (Credentials::load(path).map_err(invalid)?, unix_now());
     credentials.check_time(now).map_err(|error| {
         let host = credentials.identity().name;
@@ -79,7 +80,7 @@ fn secret(path: &Path) -> Result<(), Finding> {
 fn disk(config: &OsdDaemonConfig) -> Result<(), Finding> {
     let failed = |problem: String| {
         let message = format!("the disk {} of {} {problem}", config.disk.display(), config.osd);
-        Finding::error("disks", message, "look for it with `ashlar disk list`, and see docs/recover.md")
+        Finding::error("disks", message, "look for it with `ashlar disk list`, and see docs/guide/recover.md")
     };
     if let Some(error) = ashlar_osd::why_disk_is_absent(config) {
         return Err(failed(format!("cannot be opened: {error}")));

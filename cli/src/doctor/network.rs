@@ -38,7 +38,7 @@ pub async fn check(place: &Place, installation: &Installation) -> Vec<Finding> {
             let up = view.osds.iter().filter(|(_, osd)| osd.up);
             peers.extend(up.map(|(id, osd)| remote(id.to_string(), osd.address.clone())));
         }
-        Err(error) => findings.push(Finding::error("metadata", error.one_line(), "see docs/recover.md")),
+        Err(error) => findings.push(Finding::error("metadata", error.one_line(), "see docs/guide/recover.md")),
     }
     let addresses = peers.iter().map(|peer| peer.address.clone()).collect();
     findings.extend(probe("network", "every metadata node and running OSD is reachable", peers).await);

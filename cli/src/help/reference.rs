@@ -1,4 +1,4 @@
-//! Renders the command reference, `docs/cli.md`.
+//! Renders the command reference, `docs/reference/cli.md`.
 
 use super::{ENVIRONMENT, EXIT_STATUSES, GROUPS, documented, full_name, visible};
 use clap::{Arg, Command};
@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 const INTRODUCTION: &str = "\
 # Command reference
 
-`ashlar generate reference > docs/cli.md` generates this page. `ashlar COMMAND --help` and the manual pages add details
+`ashlar generate reference > docs/reference/cli.md` generates this page. `ashlar COMMAND --help` and the manual pages add details
 and examples.
 
 `ls` is an alias of `list`, and `rm` of `delete` and `remove`. Results go to standard output. Errors, warnings and

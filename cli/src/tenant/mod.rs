@@ -1,5 +1,5 @@
 //! `ashlar volume` and `ashlar snapshot` through the volume API, for who has an openrc and no certificate of the cluster.
-//! Nothing here knows a cluster's folder or its metadata service. Why there are two ways: docs/tenants.md.
+//! Nothing here knows a cluster's folder or its metadata service. Why there are two ways: docs/guide/tenants.md.
 
 mod attach;
 mod blocking;

@@ -28,7 +28,7 @@ const VOLUMES_MAX: usize = 20;
 const MARK_BYTES: u32 = 1 << 20;
 const MARK_EVERY: u64 = 4 << 20;
 const MARKS: u8 = 16;
-/// What isn't taken up at once after a death is after 30 seconds of silence (docs/api.md); the rest is for the work itself.
+/// What isn't taken up at once after a death is after 30 seconds of silence (docs/openstack/api.md); the rest is for the work itself.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The instance that `up` doesn't know.
 const SECOND: &str = "api-2";

@@ -1,4 +1,4 @@
-//! Runs the procedures of docs/hosts.md on three hosts, which have their own loopback addresses and the stand-in for
+//! Runs the procedures of docs/guide/hosts.md on three hosts, which have their own loopback addresses and the stand-in for
 //! systemd of setup.rs.
 
 use crate::setup::{Host, tokens};
@@ -15,7 +15,7 @@ use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
-const PAGE: &str = include_str!("../../../docs/hosts.md");
+const PAGE: &str = include_str!("../../../docs/guide/hosts.md");
 const SYSTEMCTL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/setup/systemctl");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CHUNKS: u8 = 16;

@@ -77,7 +77,7 @@ fn discover(address: &str, count: usize) -> Vec<Value> {
 
 #[test]
 fn discovery_finds_every_daemon_and_every_family_is_documented() {
-    const MANUAL: &str = include_str!("../../../docs/monitoring.md");
+    const MANUAL: &str = include_str!("../../../docs/reference/metrics.md");
     let cluster = Cluster::up(&["--osds", "3"]);
     write(&mut Nbd::connect(&cluster.volume("v", "8MiB").address, "v").expect("served"), 1);
     wait_for(&address_of(&cluster, "gateway"), "volume_errors_total", |errors| errors == 0.0);

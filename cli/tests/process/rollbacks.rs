@@ -61,7 +61,7 @@ fn assert_refused(cluster: &Cluster, cause: &str) {
     assert!(!health.stdout.contains("osd remove") && !health.stdout.contains("--osds"), "{health:?}");
 }
 
-/// "Restoring the metadata" in docs/recover.md, with the node's directory as the backup.
+/// "Restoring the metadata" in docs/guide/recover.md, with the node's directory as the backup.
 fn restore(cluster: &Cluster, finding: &str) {
     cluster.kill_everything();
     let backup = path(cluster, "backup");

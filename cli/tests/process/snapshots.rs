@@ -321,7 +321,7 @@ fn snapshots_are_deleted_in_any_order_and_their_space_comes_back() {
     }
 }
 
-/// The documented bound (docs/volumes.md), and one more.
+/// The documented bound (docs/guide/volumes.md), and one more.
 #[test]
 fn a_volume_of_1024_layers_is_read_and_written_and_gets_no_more() {
     let cluster = Cluster::up(&[]);

@@ -30,9 +30,10 @@ fn complete(cluster: &Cluster, line: &str) -> Vec<String> {
 
 #[test]
 fn the_command_reference_is_current() {
-    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/cli.md")).expect("readable");
+    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/cli.md"))
+        .expect("readable");
     let generated = Cluster::nothing().ok(&["generate", "reference"]);
-    assert!(page == generated, "run `ashlar generate reference > docs/cli.md`");
+    assert!(page == generated, "run `ashlar generate reference > docs/reference/cli.md`");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Limits of operations and bytes a second, in front of a session (docs/qos.md). No I/O, no clock.
+//! Limits of operations and bytes a second, in front of a session (docs/guide/qos.md). No I/O, no clock.
 //!
 //! M1: a request goes on when no bucket that applies to it is in debt, and is then charged in full; so one of any size gets through.
 //! M2: reads keep their order, and so do writes. One kind overtakes the other, unless their ranges overlap (V3).

@@ -7,7 +7,7 @@ pub struct ClientLimits {
     pub unanswered_max: usize,
     /// How far the numbers of unanswered parts may lie apart: an OSD keeps that many retry ids of a session at most.
     pub span_max: usize,
-    /// Further parts wait while the unanswered ones ask for so many bytes. Far less than an OSD queues for a connection (docs/protocol.md).
+    /// Further parts wait while the unanswered ones ask for so many bytes. Far less than an OSD queues for a connection (docs/internals/protocol.md).
     pub read_bytes_max: u64,
     /// A part without an answer for this long is sent again; doubled each time, up to sixteen times this,
     /// or to the time that its data takes at 32 KiB/s.

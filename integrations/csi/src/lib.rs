@@ -1,4 +1,4 @@
-//! The Container Storage Interface plugin (docs/kubernetes.md).
+//! The Container Storage Interface plugin (docs/guide/kubernetes.md).
 //!
 //! The [`Controller`] turns calls into requests to the volume API, and keeps no state. The [`Node`] formats and mounts
 //! the block devices that an [`Attacher`] provides. Neither is on the data path. Both are blocking code, which

@@ -57,7 +57,7 @@ impl AuditEntry {
         }
     }
 
-    /// docs/audit.md specifies these bytes for those who verify with tools of their own.
+    /// docs/guide/audit.md specifies these bytes for those who verify with tools of their own.
     fn digest(&self) -> AuditHash {
         let mut hash = Sha256::new();
         hash.update(self.previous);

@@ -1,4 +1,4 @@
-//! The geometry of erasure-coded pools: codes, rows, and which member of a PG keeps which shard (docs/erasure-coding.md).
+//! The geometry of erasure-coded pools: codes, rows, and which member of a PG keeps which shard (docs/guide/erasure-coding.md).
 
 use crate::{BLOCKS_PER_CHUNK, BlockIndex, BlockRange, ChunkId, LayerId, OsdId};
 use serde::{Deserialize, Serialize};

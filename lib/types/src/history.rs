@@ -132,7 +132,7 @@ impl Rollback {
     }
 
     pub fn advice(&self) -> String {
-        const RESTORE: &str = "follow \"Restoring the metadata\" in docs/recover.md";
+        const RESTORE: &str = "follow \"Restoring the metadata\" in docs/guide/recover.md";
         match self {
             Rollback::MetadataOlder { osd } => format!(
                 "stop the metadata nodes and put their current data directories back; if those are lost, {RESTORE}. \

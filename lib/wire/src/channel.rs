@@ -1,5 +1,5 @@
 //! Channels let many sessions share one connection. To both cores, each channel is a connection of its own
-//! (docs/protocol.md#shared-connections).
+//! (docs/internals/protocol.md#shared-connections).
 
 use crate::frame::{Encoder, FRAME_ALIGN};
 use crate::message::{Message, OverReply, OverRequest};

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
     use ashlar_types::{AttachmentId, Generation, KeyNumber, LayerId, PoolId, StackRevision, VolumeId};
 
-    /// Signer and verifier may be of different versions. The tags were computed with Python's `hmac`, from the layout in docs/protocol.md.
+    /// Signer and verifier may be of different versions. The tags were computed with Python's `hmac`, from the layout in docs/internals/protocol.md.
     #[test]
     fn the_signed_bytes_never_change() {
         let [previous, current, next] = [1, 2, 3].map(|byte| Secret([byte; 32]));

@@ -1,4 +1,4 @@
-//! What members of an erasure-coded PG say beside the messages of replication (docs/erasure-coding.md).
+//! What members of an erasure-coded PG say beside the messages of replication (docs/guide/erasure-coding.md).
 
 use crate::message::{BlockState, Outcome, Push};
 use ashlar_types::{BlockIndex, BlockRange, ChunkId, Crc, Epoch, PgId, Version};

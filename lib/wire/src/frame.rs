@@ -3,7 +3,7 @@
 //! W2: header and body are covered by one CRC; the payload by CRCs of its blocks in the body, else by one in the header.
 //! W3: numbers of kinds, statuses and outcomes are never used twice.
 //! Called by both ends' shells. Never looks into a payload that carries its CRCs in the body: the core checks those.
-//! Bytes of each body: body.rs. Reading a stream: decoder.rs. Why: docs/protocol.md.
+//! Bytes of each body: body.rs. Reading a stream: decoder.rs. Why: docs/internals/protocol.md.
 
 use crate::body;
 use crate::channel::Channel;

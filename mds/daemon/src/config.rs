@@ -116,7 +116,7 @@ impl MdsConfig {
             return wrong("listen", "a fixed port is required; port 0 would change at each start".into());
         }
         if self.credentials.is_none() && !self.allow_plaintext && !listen.ip().is_loopback() {
-            let way = "see docs/security.md to set them up; until then, `allow_plaintext = true` allows \
+            let way = "see docs/guide/security.md to set them up; until then, `allow_plaintext = true` allows \
                        unauthenticated access";
             return wrong("credentials", format!("are needed to listen on {}; {way}", listen.ip()));
         }

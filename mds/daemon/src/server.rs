@@ -67,7 +67,7 @@ impl Control for ControlService {
         if matches!(request, ControlRequest::DataTlsSet { on: true }) && !self.demands_certificates {
             let why = "daemons without certificates would be locked out; migrate the cluster from plaintext to \
                  certificates first";
-            return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/security.md)"))).into()));
+            return Ok(Response::new(Err(ControlError::Invalid(format!("{why} (docs/guide/security.md)"))).into()));
         }
         let mut answer = self.node.request_for(caller.clone(), user, request).await?;
         if let Ok(ControlReply::MdsNodes(nodes)) = &mut answer {

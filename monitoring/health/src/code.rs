@@ -1,4 +1,4 @@
-//! The stable codes of the health checks. docs/health.md has a runbook entry for each.
+//! The stable codes of the health checks. docs/reference/health.md has a runbook entry for each.
 
 use serde::{Serialize, Serializer};
 use std::fmt;

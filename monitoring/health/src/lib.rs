@@ -1,4 +1,4 @@
-//! The health model behind `ashlar health`, the metrics and the dashboard (docs/health.md).
+//! The health model behind `ashlar health`, the metrics and the dashboard (docs/reference/health.md).
 //!
 //! [`gather()`] collects a [`Snapshot`], and [`evaluate`] turns it into a [`Report`] without any I/O.
 

@@ -1,5 +1,5 @@
 //! What every daemon runs so that it can be watched: a Prometheus endpoint, and a report to the metadata service each
-//! second. A daemon implements [`Source`] and starts a [`Monitor`]. docs/monitoring.md lists the metrics.
+//! second. A daemon implements [`Source`] and starts a [`Monitor`]. docs/reference/metrics.md lists the metrics.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-"""An Ashlar cluster and a Cinder with two backends on it, set up by following docs/cinder.md."""
+"""An Ashlar cluster and a Cinder with two backends on it, set up by following docs/openstack/cinder.md."""
 
 import configparser
 import json
@@ -14,7 +14,7 @@ from manual.pages import FENCE, ROOT
 
 from .proxy import Proxy
 
-PAGE = "docs/cinder.md"
+PAGE = "docs/openstack/cinder.md"
 ASHLAR = "127.0.0.1:8776"
 CINDER = "http://127.0.0.1:18776/v3"
 ACCOUNT = services.ADMIN | {

@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 
 /// That of the golden files.
 const CLUSTER: ClusterId = ClusterId(0x0123_4567_89ab_cdef_0011_2233_4455_6677);
-/// Where docs/protocol.md puts them.
+/// Where docs/internals/protocol.md puts them.
 const HEADER_BYTES: usize = 64;
 const FRAME_ALIGN: usize = 512;
 const CRC_AT: usize = 60;

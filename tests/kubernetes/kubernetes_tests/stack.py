@@ -1,4 +1,4 @@
-"""Ashlar and Kubernetes, connected by following docs/kubernetes.md."""
+"""Ashlar and Kubernetes, connected by following docs/guide/kubernetes.md."""
 
 import os
 import subprocess
@@ -16,7 +16,7 @@ from manual.pages import FENCE, ROOT
 from . import control_plane, images, nodes
 from .api import Object
 
-PAGE = "docs/kubernetes.md"
+PAGE = "docs/guide/kubernetes.md"
 ACCOUNT = services.ADMIN | {"auth_url": f"{ashlar.API}/identity/v3", "username": "csi", "project_name": "k8s"}
 
 site = Site(Path.home(), Path(os.environ["CLOUD_LOGS"]))

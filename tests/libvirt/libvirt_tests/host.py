@@ -15,7 +15,7 @@ def shell(script: str) -> str:
 
 
 def section(heading: str) -> str:
-    return (ROOT / "docs/libvirt.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    return (ROOT / "docs/guide/libvirt.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
 
 
 def follow(heading: str) -> None:

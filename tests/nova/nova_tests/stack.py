@@ -1,4 +1,4 @@
-"""A cloud with Nova and Ashlar, set up by following docs/openstack.md and docs/nova.md."""
+"""A cloud with Nova and Ashlar, set up by following docs/openstack/setup.md and docs/openstack/nova.md."""
 
 import configparser
 import os
@@ -17,8 +17,8 @@ from manual.pages import FENCE, ROOT
 from . import compute
 from .console import EXTENT_BYTES
 
-PAGE = "docs/nova.md"
-KEYSTONE_PAGE = "docs/openstack.md"
+PAGE = "docs/openstack/nova.md"
+KEYSTONE_PAGE = "docs/openstack/setup.md"
 NOVA = f"http://{HOST}:8774/v2.1"
 NOVA_VERSION = {"OpenStack-API-Version": "compute 2.93"}
 PASSWORD = services.ADMIN["password"]

@@ -58,7 +58,7 @@ def start() -> None:
     services.start_database(site)
     services.start_keystone(site)
     services.start_glance(site)
-    limits = documented("docs/image-cache.md", "glance")
+    limits = documented("docs/openstack/image-cache.md", "glance")
     del limits["url"]
     ashlar.start(site, glance=as_toml(limits))
     CONFIG.write_text(f'metrics_listen = "{METRICS}"\n{CONFIG.read_text()}')
@@ -67,7 +67,7 @@ def start() -> None:
 def restart_api(**changes: Any) -> None:
     """Kills the API, and starts it with the manual's [notifications] and these changes."""
     local = {"hosts": [CLOSED_PORT, BROKER], "password_file": str(PASSWORD)}
-    table = documented("docs/telemetry.md", "notifications") | local | changes
+    table = documented("docs/openstack/telemetry.md", "notifications") | local | changes
     CONFIG.write_text(f"{CONFIG.read_text().partition('[notifications]')[0]}[notifications]\n{as_toml(table)}")
     process = os.pidfd_open(int((site.directory / ".ashlar/run/api.pid").read_text().split()[0]))
     signal.pidfd_send_signal(process, signal.SIGKILL)

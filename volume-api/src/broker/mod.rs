@@ -1,4 +1,4 @@
-//! Publishes notifications to RabbitMQ, with the exchange and queues that oslo.messaging uses (docs/telemetry.md).
+//! Publishes notifications to RabbitMQ, with the exchange and queues that oslo.messaging uses (docs/openstack/telemetry.md).
 
 mod frames;
 mod session;

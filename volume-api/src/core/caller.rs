@@ -1,7 +1,7 @@
 //! Who asks, and what he may. The roles and scopes are those of Cinder's present default policies: `reader` sees what his project has,
 //! `member` changes it, `admin` (in whatever project) may do everything, `service` speaks for another service.
 //! Of the offices for the whole system, `system_administrator` is as good as `admin` here, `auditor` looks at everything but what leads to data, and
-//! `security_administrator` is nobody (docs/openstack.md#separation-of-duties).
+//! `security_administrator` is nobody (docs/openstack/setup.md#separation-of-duties).
 
 use super::Fault;
 use super::access_rule::{self, AccessRule};

@@ -1,4 +1,4 @@
-//! The image service: a Glance, API v2 (docs/openstack.md#images).
+//! The image service: a Glance, API v2 (docs/openstack/setup.md#images).
 //! G1: whoever asks for an image, or for one to be made, does so with his own token; so he gets what he may have, and it is his. No token is kept for what
 //! follows in the background: with a Keystone the API's own user does that, who may read and write all images; the built-in identity gives a new token for
 //! who has asked.

@@ -221,7 +221,7 @@ async fn who_has_the_machines_can_have_an_admin_again() {
     site.expect(204, &admin, &format!("DELETE /users/{}", security.0), Value::Null).await;
 }
 
-/// Rule 2 of docs/openstack.md#separation-of-duties, by what `admin` depends on.
+/// Rule 2 of docs/openstack/setup.md#separation-of-duties, by what `admin` depends on.
 #[tokio::test]
 async fn the_security_administrator_gets_at_no_admin_by_his_domain_or_the_catalog() {
     let site = Site::new().await;

@@ -162,7 +162,7 @@ impl Inventory {
         }
         let why = format!(
             "data would be lost, because no running OSDs have all of {}; start the OSDs that are down, or adopt the \
-             disks of {} on another host with `ashlar osd adopt`. For disks that are lost, see docs/recover.md",
+             disks of {} on another host with `ashlar osd adopt`. For disks that are lost, see docs/guide/recover.md",
             name_some(endangered.iter()),
             name_some(down.iter())
         );

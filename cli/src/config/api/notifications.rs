@@ -1,4 +1,4 @@
-//! The table `[notifications]` of the API's configuration. docs/telemetry.md describes its keys.
+//! The table `[notifications]` of the API's configuration. docs/openstack/telemetry.md describes its keys.
 
 use ashlar_types::check_address;
 use ashlar_volume_api::broker::{QueueType, RabbitOptions};
@@ -81,7 +81,7 @@ impl NotificationsConfig {
 mod tests {
     use super::*;
 
-    const MANUAL: &str = include_str!("../../../../docs/telemetry.md");
+    const MANUAL: &str = include_str!("../../../../docs/openstack/telemetry.md");
 
     /// The manual's example with one more line.
     fn example(line: &str) -> NotificationsConfig {

@@ -94,7 +94,7 @@ fn libiscsis_suite_finds_no_fault() {
         format!("iscsi://{}/{}/0", portal.as_str().expect("an address"), target.as_str().expect("a name"))
     });
     let (passed, complaints) = run_suite(&uris);
-    // The first looks at its result before it has asked, the second asks for one block and wants to be told of another: docs/iscsi.md.
+    // The first looks at its result before it has asked, the second asks for one block and wants to be told of another: docs/guide/iscsi.md.
     let expected = ["ALL.iSCSITMF.LUNResetSimpleAsync", "ALL.GetLBAStatus.UnmapSingle"];
     let unexpected: Vec<&String> = complaints.iter().filter(|name| !expected.contains(&name.as_str())).collect();
     assert!(unexpected.is_empty(), "{unexpected:?}");

@@ -1,11 +1,11 @@
-//! Runs the commands of docs/disaster-recovery.md, with this test's own directories and ports.
+//! Runs the commands of docs/guide/disaster-recovery.md, with this test's own directories and ports.
 
 use super::*;
 use crate::support::cluster::{binary, free_port};
 use crate::support::{missing, run};
 use std::process::Command;
 
-const PAGE: &str = include_str!("../../../../docs/disaster-recovery.md");
+const PAGE: &str = include_str!("../../../../docs/guide/disaster-recovery.md");
 
 #[test]
 fn the_runbook_survives_the_loss_of_a_site() {

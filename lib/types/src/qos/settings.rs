@@ -1,5 +1,5 @@
 //! QoS as names and numbers: Cinder's and libvirt's names, which are ours too, and those of FusionCompute and of Cinder's SolidFire driver.
-//! The table for people is in docs/qos.md.
+//! The table for people is in docs/guide/qos.md.
 
 use super::{Limits, Qos, QosError, Rate, Share};
 use crate::parse_bytes;

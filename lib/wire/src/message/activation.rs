@@ -13,7 +13,7 @@ pub struct Promise {
     pub undecided: Vec<ChunkId>,
 }
 
-/// A promise whose report need not repeat the floors that the primary has (docs/protocol.md#floor-digests).
+/// A promise whose report need not repeat the floors that the primary has (docs/internals/protocol.md#floor-digests).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BriefPromise {
     pub promise: Promise,

@@ -2,7 +2,7 @@
 //!
 //! A process has one PEM file, named by the key `credentials` of its configuration, and loads it as [`Credentials`]. Those give a
 //! rustls configuration for each new connection, from the file as it is then, so a renewal needs no restart. Peers are checked by CA,
-//! cluster and role, never by address. What a role may do is decided by whoever is asked. Why: docs/protocol.md#authentication.
+//! cluster and role, never by address. What a role may do is decided by whoever is asked. Why: docs/internals/protocol.md#authentication.
 
 #![forbid(unsafe_code)]
 

@@ -367,7 +367,7 @@ impl MetadataNode {
         if (left.len() - missed.len()) * 2 <= left.len() {
             return Err(ControlError::WrongState(format!(
                 "without {node} no majority would be left: there is no response from {}; start it first, or remove \
-                 it instead. The only way to force it is `ashlar mds restore` (docs/recover.md), which interrupts \
+                 it instead. The only way to force it is `ashlar mds restore` (docs/guide/recover.md), which interrupts \
                  all volumes",
                 missed.join(", ")
             )));

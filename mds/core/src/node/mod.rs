@@ -136,7 +136,7 @@ pub enum NodeError {
     Removed { id: MdsId },
     #[error(
         "the leader {leader} lacks entry {index}, which this node has committed: it was elected by nodes whose data \
-         directories are older. Keep this directory, and use it for \"Restoring the metadata\" in docs/recover.md"
+         directories are older. Keep this directory, and use it for \"Restoring the metadata\" in docs/guide/recover.md"
     )]
     LeaderOlder { leader: MdsId, index: u64 },
     #[error("raft: {0}")]

@@ -285,7 +285,7 @@ impl MetadataNode {
         let copy = if is_outdated { "an older copy" } else { "a copy" };
         Err(ControlError::Invalid(format!(
             "{osd} is already running on {} at {}, and this disk is {copy} of its disk; nothing was changed. \
-             To reuse the copy, see docs/hosts.md",
+             To reuse the copy, see docs/guide/hosts.md",
             running.host, running.address
         )))
     }

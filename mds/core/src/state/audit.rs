@@ -1,4 +1,4 @@
-//! The audit trail (docs/audit.md). An entry is made by the very log entry that makes the change, so there is neither without the other.
+//! The audit trail (docs/guide/audit.md). An entry is made by the very log entry that makes the change, so there is neither without the other.
 //! No command changes or removes one; the oldest make room when the trail is full.
 
 mod describe;

@@ -1,4 +1,4 @@
-//! The snapshots of schedules (docs/schedules.md). These requests name ids, and check dependents in the log entry that
+//! The snapshots of schedules (docs/guide/schedules.md). These requests name ids, and check dependents in the log entry that
 //! deletes, so no rename, clone or attachment can come between a scheduler's decision and its effect.
 
 use super::snapshot::SnapshotRecord;

@@ -25,7 +25,7 @@ use torn::Tail;
 pub(crate) use full::{Guarded, SpaceStatus};
 
 const IF_LOST: &str = "replace this node with `ashlar mds add` and `ashlar mds remove` if a majority of the nodes runs, and \
-                       otherwise use `ashlar mds restore` (docs/recover.md)";
+                       otherwise use `ashlar mds restore` (docs/guide/recover.md)";
 
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {

@@ -59,7 +59,7 @@ fn inconsistent(cx: &Context) -> Option<Problem> {
         .advice(format!(
             "run `{scrub}` to check again and update stale copies; if the problem persists, find the chunks and \
              OSDs in the log of {primary}, copy the volumes' data elsewhere, and see the section on scrubs in \
-             docs/recover.md"
+             docs/guide/recover.md"
         ));
     Some(problem.command(scrub).affects(cx.pools_of(pgs)))
 }

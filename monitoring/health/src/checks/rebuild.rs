@@ -85,7 +85,7 @@ pub(super) fn if_lost(cx: &Context, osds: &[OsdId]) -> String {
             format!("if it is lost, run {commands} to rebuild its data on other OSDs")
         }
         Some(Obstacle::Source(why)) => {
-            format!("its data cannot be rebuilt, because {why}; if it is lost, see docs/recover.md")
+            format!("its data cannot be rebuilt, because {why}; if it is lost, see docs/guide/recover.md")
         }
         Some(Obstacle::Target(why)) => {
             let add = remedies::add_osds(cx.snapshot, osds.len());

@@ -11,7 +11,7 @@ mod upkeep;
 
 #[test]
 fn every_code_has_a_runbook_entry() {
-    let manual = include_str!("../../../../docs/health.md");
+    let manual = include_str!("../../../../docs/reference/health.md");
     let mut documented: Vec<ashlar_health::Code> =
         manual.lines().filter_map(|line| line.strip_prefix("### ")).map(|name| name.parse().expect("a code")).collect();
     documented.sort();

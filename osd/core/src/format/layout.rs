@@ -1,5 +1,5 @@
 //! The whole layout in names, sizes and offsets, from the constants that encode and decode use. The snapshot test and the tables of
-//! docs/formats.md are this text.
+//! docs/internals/formats.md are this text.
 
 use super::{change_page, checkpoint, directory_page, index_page, log_batch, log_record, prefix, superblock, table};
 use std::fmt::Write;

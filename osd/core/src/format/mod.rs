@@ -3,7 +3,7 @@
 //! F1: every structure begins with the same [`prefix`]: magic, version, CRC32C of the whole, cluster, OSD. F2: it carries its own place
 //! or sequence too, so that a misdirected or lost write is caught. F3: reserved bytes are zero and checked. F4: `decode` never panics and
 //! allocates nothing from an unchecked length.
-//! Called by `store`; no other module knows an offset or a magic. Why it is so: docs/formats.md.
+//! Called by `store`; no other module knows an offset or a magic. Why it is so: docs/internals/formats.md.
 
 pub mod change_page;
 pub mod checkpoint;

@@ -446,9 +446,9 @@ fn the_layout_is_as_it_ever_was() {
 
 #[test]
 fn the_tables_in_the_documentation_are_the_layout() {
-    let docs = include_str!("../../../../docs/formats.md");
+    let docs = include_str!("../../../../docs/internals/formats.md");
     for line in layout().lines() {
-        assert!(docs.contains(line), "docs/formats.md lacks: {line}");
+        assert!(docs.contains(line), "docs/internals/formats.md lacks: {line}");
     }
 }
 

@@ -1,5 +1,5 @@
 //! Digests of a PG's floors, by which an activation exchanges only those in which its members differ
-//! (docs/protocol.md#floor-digests). They are kept in memory only.
+//! (docs/internals/protocol.md#floor-digests). They are kept in memory only.
 
 use super::Store;
 use super::state::PgMem;

@@ -42,7 +42,7 @@ fn a_start_after_a_crash_and_an_expiry_touch_a_small_part_of_the_index() {
     }
 }
 
-/// For docs/sizing.md: run with --ignored --nocapture.
+/// For docs/guide/sizing.md: run with --ignored --nocapture.
 #[test]
 #[ignore = "takes 6 GiB of memory"]
 fn the_same_holds_with_the_index_of_a_terabyte() {

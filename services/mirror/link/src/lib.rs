@@ -1,4 +1,4 @@
-//! Pairing of clusters, and the authenticated connections between them (docs/security.md#mirror-peers).
+//! Pairing of clusters, and the authenticated connections between them (docs/guide/security.md#mirror-peers).
 //!
 //! [`pairing`] pins each cluster's certificate in the other's records. [`Links`] then opens and accepts
 //! [`Connection`]s, which carry opaque messages within the peer's bandwidth limit.

@@ -1,5 +1,5 @@
 //! The scheduler's decisions: which volumes a run covers, what it creates and deletes, and which schedules travel with
-//! mirrors (docs/schedules.md).
+//! mirrors (docs/guide/schedules.md).
 //!
 //! All effects and the clock are behind [`Host`], so the tests run the same code as the daemon. The functions keep no
 //! state between calls: each may be dropped at any `await`, repeated, or run by several processes at once.

@@ -1,4 +1,4 @@
-//! Keeps the records of the volumes' protection up to date (docs/protection.md). It stores nothing below level 6.
+//! Keeps the records of the volumes' protection up to date (docs/guide/protection.md). It stores nothing below level 6.
 
 use crate::{Host, Metadata, Repository, RequestError, reads};
 use ashlar_schedule_types::protection::{Assessment, Entry, Facts, StoredEntry, Summary, TenantBackup};

@@ -1,4 +1,4 @@
-//! The shell of the scheduler (docs/schedules.md), which runs in `ashlar api`. Metadata backups are the metadata
+//! The shell of the scheduler (docs/guide/schedules.md), which runs in `ashlar api`. Metadata backups are the metadata
 //! daemon's job.
 
 #![forbid(unsafe_code)]

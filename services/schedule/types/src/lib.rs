@@ -1,4 +1,4 @@
-//! Schedules as the metadata service stores them, and the rules for their times and retention (docs/schedules.md).
+//! Schedules as the metadata service stores them, and the rules for their times and retention (docs/guide/schedules.md).
 //!
 //! A schedule is one JSON record with its definition and its progress. Every step of a run is conditional on that
 //! record's revision, so an edit, a pause or the end of the run fences all schedulers that have not seen it. Times are

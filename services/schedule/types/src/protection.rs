@@ -1,4 +1,4 @@
-//! What protects each volume, and what it has lost (docs/protection.md).
+//! What protects each volume, and what it has lost (docs/guide/protection.md).
 //!
 //! The metadata shows only the present, and a repository is too slow to read for each question. So from level 6 on,
 //! every volume that has been protected has an [`Entry`] with what covered it and what is known of its backups. Health

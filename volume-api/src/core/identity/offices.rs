@@ -1,4 +1,4 @@
-//! The three offices of the cluster's own administration, and what keeps them apart (docs/openstack.md#separation-of-duties).
+//! The three offices of the cluster's own administration, and what keeps them apart (docs/openstack/setup.md#separation-of-duties).
 //! O1: who holds an office has no other role anywhere.
 //! O2: `admin` stands above the offices: only who has it gives it, takes it, or changes who has it. Once nobody has it, nobody gets it here.
 //! O3: who hands out roles without `admin` doesn't change his own, and sets no password of who holds an office.

@@ -1,5 +1,5 @@
 //! Tokens: who, for what, until when, signed. Every instance can check them without asking anybody, and nothing is kept for one.
-//! Signed rather than kept: a sign-in would otherwise be a write of the metadata service, and its end another (docs/security.md#api-tokens-and-keys).
+//! Signed rather than kept: a sign-in would otherwise be a write of the metadata service, and its end another (docs/guide/security.md#api-tokens-and-keys).
 //! What they allow is not in them: access.rs computes it from the documents as they are.
 
 use super::Scope;

@@ -1,4 +1,4 @@
-//! Cinder's notifications, through an outbox in the metadata service (docs/telemetry.md).
+//! Cinder's notifications, through an outbox in the metadata service (docs/openstack/telemetry.md).
 //! N1: the events of a change are derived from its records, and stored in the same transaction.
 //! N2: a stored event is deleted only after the broker has confirmed it, and has the same message id whenever it is sent.
 //! N3: no change fails or waits because of its events. Those that find no room are dropped and counted.

@@ -1,4 +1,4 @@
-//! Turns commands into the `what` of audit entries: JSON with an action and its arguments (docs/audit.md).
+//! Turns commands into the `what` of audit entries: JSON with an action and its arguments (docs/guide/audit.md).
 
 use crate::state::Command;
 use ashlar_types::control::ControlRequest as R;
