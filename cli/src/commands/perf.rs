@@ -1,5 +1,5 @@
 //! `ashlar perf`: where the time of requests goes, by the histograms that OSDs keep and tell the metadata service. What the stages mean stands
-//! in docs/guide/operate.md.
+//! in docs/guide/diagnostics.md.
 
 use crate::args::PerfArgs;
 use crate::control::Control;

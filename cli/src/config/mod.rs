@@ -94,7 +94,7 @@ mod tests {
 
     const INSTALL: &str = include_str!("../../../docs/guide/install.md");
     const OPENSTACK: &str = include_str!("../../../docs/openstack/setup.md");
-    const OPERATE: &str = include_str!("../../../docs/guide/operate.md");
+    const REFERENCE: &str = include_str!("../../../docs/reference/configuration.md");
 
     /// The indented blocks that begin like TOML.
     fn toml_blocks(page: &str) -> Vec<String> {
@@ -239,7 +239,7 @@ mod tests {
         let api_keystone = api.to_json()["keystone"].clone();
         let api_s3 = api.to_json()["backup_s3"].clone();
         let api_glance = api.to_json()["glance"].clone();
-        let page = OPERATE.split("## Settings").nth(1).expect("a section");
+        let page = REFERENCE.split("## Settings").nth(1).expect("a section");
         let daemons = [
             ("mds", mds.to_json()),
             ("osd", osd.to_json()),

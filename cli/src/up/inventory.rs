@@ -15,7 +15,7 @@ pub fn check_empty(layout: &Layout) -> Result<(), CliError> {
     parts.extend(osd_directories(layout).into_iter().map(|id| layout.config(Service::Osd(id))));
     let Some(part) = parts.iter().find(|part| part.exists()) else { return Ok(()) };
     let reason = format!(
-        "is missing, but {} belongs to a cluster; restore the file, or recreate it as described in docs/guide/operate.md",
+        "is missing, but {} belongs to a cluster; restore the file, or recreate it as described in docs/guide/local-cluster.md",
         part.display()
     );
     Err(CliError::Config { path: layout.cluster_file(), reason })

@@ -1,5 +1,5 @@
 //! Where the time of requests goes, as OSDs measure it and tell the metadata service: a histogram for each stage.
-//! What the stages are and which of them add up stands in docs/guide/operate.md; where they are taken, in `osd_core::perf`.
+//! What the stages are and which of them add up stands in docs/guide/diagnostics.md; where they are taken, in `osd_core::perf`.
 
 use crate::{BootId, Histogram, OsdId};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! The image cache (docs/openstack/image-cache.md): cluster volumes that each hold one image, and whose snapshot new volumes are cloned from.
+//! The image cache (docs/openstack/setup.md): cluster volumes that each hold one image, and whose snapshot new volumes are cloned from.
 //! I1: an entry's record is written before its volume is created, and deleted together with it, so no volume leaks.
 //! I2: each attempt to fill has a new entry and a new volume, so a worker that was replaced cannot write to one that is in use.
 //! I3: an entry is ready only when the whole image has matched its hash and the snapshot is frozen.

@@ -12,7 +12,7 @@ pub struct Event {
     pub number: u64,
     pub at: u64,
     pub severity: EventSeverity,
-    /// A stable word such as `osd_down`; docs/guide/events.md lists them.
+    /// A stable word such as `osd_down`; docs/guide/diagnostics.md lists them.
     pub kind: String,
     /// The daemon, pool, host or job that has changed.
     pub subject: String,

@@ -1,4 +1,4 @@
-//! Which scrubs are due, by each PG's last one (docs/guide/operate.md#scrubbing).
+//! Which scrubs are due, by each PG's last one (docs/guide/disks.md#scrubbing).
 
 use super::{ClusterState, Outcome, mix};
 use ashlar_types::scrub::{ScrubTarget, scrub_interval};

@@ -1,4 +1,4 @@
-//! Lists the facts whose beginning, change and end are events. docs/guide/events.md documents each kind.
+//! Lists the facts whose beginning, change and end are events. docs/guide/diagnostics.md documents each kind.
 
 use super::{Condition, Notice, mute_name};
 use crate::state::ClusterState;
