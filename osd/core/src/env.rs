@@ -518,6 +518,11 @@ impl<P: Policy> Env<P> {
         self.digests.reading.push(digest.clone());
         let DigestRead { pg, chunk, deep, .. } = digest;
         let kind = if deep { ReadKind::Verify } else { ReadKind::States };
+        // The primary's audit reads only the rows in use, which need no index page if they were written recently.
+        // Nor do its reads check the allocator.
+        if deep && self.view.codings.contains_key(&pg) {
+            self.read(pg, chunk.shards(), BlockRange::WHOLE, ReadKind::States, Pending::ShardIndex);
+        }
         self.read(pg, chunk, BlockRange::WHOLE, kind, Pending::Digest(digest));
     }
 

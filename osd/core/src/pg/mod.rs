@@ -159,6 +159,8 @@ pub(crate) enum Pending {
     },
     /// Scrub reads.
     Digest(DigestRead),
+    /// A deep scrub reads the index of this member's shards of a chunk.
+    ShardIndex,
     /// What another member gathers.
     Shards {
         conn: ConnId,
@@ -188,7 +190,7 @@ impl Pending {
             Pending::PushStates { .. } | Pending::PushData { .. } if is_seeking => IoClass::Client,
             Pending::PushStates { .. } | Pending::PushData { .. } => IoClass::Recovery,
             Pending::Prefetch { .. } | Pending::Census { .. } | Pending::BeforeMerge { .. } => IoClass::Recovery,
-            Pending::Digest(_) => IoClass::Scrub,
+            Pending::Digest(_) | Pending::ShardIndex => IoClass::Scrub,
             Pending::Shards { request, .. } => coded::class_of(request),
             Pending::OwnShards { class, .. } => *class,
             _ => IoClass::Client,
@@ -502,6 +504,7 @@ impl Pg {
             | Pending::OwnShards { .. }
             | Pending::Census { .. }
             | Pending::Destage { .. }
+            | Pending::ShardIndex
             | Pending::Digest(_) => {}
         }
     }
@@ -536,8 +539,11 @@ impl Pg {
                 self.on_push_states(token, epoch, member, join, outcome, env)
             }
             Pending::PushData { epoch, member, join } => self.on_push_data(token, epoch, member, join, outcome, env),
-            Pending::Check if !outcome.bad.is_empty() => self.repair_for(repair::Waiting::Nobody, &outcome, env),
-            Pending::Check => {}
+            Pending::Check | Pending::ShardIndex => {
+                if !outcome.bad.is_empty() {
+                    self.repair_for(repair::Waiting::Nobody, &outcome, env);
+                }
+            }
             Pending::BeforeMerge { epoch } => self.on_verified(epoch, &outcome, env),
             Pending::Fetch { conn, request } => self.answer_fetch(conn, request, outcome, env),
             Pending::Digest(digest) => self.on_digest_read(&digest, outcome, env),
